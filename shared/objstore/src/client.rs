@@ -1,27 +1,19 @@
 //! The HTTP client of a bucket: TLS, the clock of the server, and the handling of overloaded and slow servers.
 
 use crate::pace::Pace;
+use crate::standstill::{self, Standstill};
 use async_trait::async_trait;
-use bytes::Bytes;
 use farview_config::Error;
 use farview_config::tls::{Clients, TlsClientSection};
-use http_body::{Body, Frame, SizeHint};
 use object_store::ClientOptions;
-use object_store::client::{
-    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpResponseBody, HttpService,
-};
+use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
 use serde::Deserialize;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::task::{Context, Poll};
 use std::time::Duration;
-use tokio::time::Instant;
 
 /// Maximum time to wait if a server sends `Retry-After`.
 const MAX_RETRY_AFTER: Duration = Duration::from_secs(10);
-/// Maximum time that an attempt may wait for the next data.
-const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// `http_config` in the YAML. Sizes of connection pools and timeouts of the handshake are accepted but have no effect.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -37,14 +29,17 @@ pub(crate) struct HttpConfig {
     max_conns_per_host: Option<u64>,
     tls_config: TlsClientSection,
     disable_compression: Option<bool>,
+    /// Maximum time in which a request moves no data. Thanos does not have this key.
+    standstill_timeout: Option<farview_config::PromDuration>,
 }
 
-/// Creates the HTTP client of a bucket.
+/// The HTTP client of a bucket.
 #[derive(Debug, Clone)]
 pub(crate) struct Connector {
     clients: Arc<Clients<reqwest::Client>>,
     clock: Clock,
     pace: Arc<Pace>,
+    standstill: Standstill,
 }
 
 /// The clock of the bucket, as seen in the `Date` header of its responses. All processes that use the bucket agree on it, even if their
@@ -75,98 +70,43 @@ impl Connector {
     pub(crate) fn new(config: &HttpConfig, clock: &Clock) -> Result<Self, Error> {
         let mut files = config.tls_config.files(b"http/1.1");
         files.skip_verify |= config.insecure_skip_verify;
-        let clients = Clients::new(files.watch()?, |tls| {
+        let timeout = config.standstill_timeout.map(Duration::from).filter(|timeout| !timeout.is_zero());
+        let timeout = timeout.unwrap_or(standstill::DEFAULT_TIMEOUT).min(standstill::MAX_TIMEOUT);
+        let clients = Clients::new(files.watch()?, move |tls| {
             let builder = reqwest::Client::builder()
-                .connect_timeout(Duration::from_secs(5))
-                .read_timeout(READ_TIMEOUT)
+                .connect_timeout(timeout.max(standstill::DEFAULT_TIMEOUT) / 2)
                 .pool_idle_timeout(Duration::from_secs(90))
                 .no_gzip()
                 .tcp_nodelay(true)
                 .tls_backend_preconfigured(tls.clone());
+            // Only the kernel knows whether the data in its buffers move.
+            #[cfg(target_os = "linux")]
+            let builder = builder.tcp_user_timeout(3 * timeout);
             builder.build().map_err(|error| Error::Tls { what: "http_config".to_owned(), reason: error.to_string() })
         })?;
-        Ok(Self { clients: Arc::new(clients), clock: clock.clone(), pace: Pace::new() })
+        Ok(Self {
+            clients: Arc::new(clients),
+            clock: clock.clone(),
+            pace: Pace::new(),
+            standstill: Standstill::new(timeout),
+        })
     }
 }
 
 impl HttpConnector for Connector {
     fn connect(&self, _: &ClientOptions) -> object_store::Result<HttpClient> {
-        let (clients, pace) = (Arc::clone(&self.clients), Arc::clone(&self.pace));
-        Ok(HttpClient::new(ThrottledClient { clients, clock: self.clock.clone(), pace }))
-    }
-}
-
-/// Minimum rate of a response, in bytes per second. Slower responses are aborted and requested again.
-const MIN_RATE: u64 = 16 << 10;
-
-/// A response body that fails if the data arrives too slowly.
-struct MinRateBody {
-    body: HttpResponseBody,
-    bytes: u64,
-    waited: Duration,
-    /// Start of the current wait for data. The time that the reader takes does not count.
-    since: Option<Instant>,
-}
-
-impl MinRateBody {
-    fn new(body: HttpResponseBody) -> Self {
-        Self { body, bytes: 0, waited: Duration::ZERO, since: None }
-    }
-}
-
-#[derive(Debug, thiserror::Error)]
-#[error("the response is too slow: {0} bytes in {1:?}")]
-struct TooSlow(u64, Duration);
-
-impl Body for MinRateBody {
-    type Data = Bytes;
-    type Error = HttpError;
-
-    fn poll_frame(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
-        let Poll::Ready(frame) = Pin::new(&mut self.body).poll_frame(context) else {
-            self.since.get_or_insert_with(Instant::now);
-            return Poll::Pending;
-        };
-        if let Some(since) = self.since.take() {
-            self.waited += since.elapsed();
-        }
-        if let Some(Ok(frame)) = &frame {
-            self.bytes += frame.data_ref().map_or(0, |data| data.len() as u64);
-            if self.waited > READ_TIMEOUT && self.bytes < self.waited.as_secs() * MIN_RATE {
-                let error = TooSlow(self.bytes, self.waited);
-                return Poll::Ready(Some(Err(HttpError::new(HttpErrorKind::Timeout, error))));
-            }
-        }
-        Poll::Ready(frame)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
+        Ok(HttpClient::new(self.clone()))
     }
 }
 
 /// Delays the response to a refused request by the time in `Retry-After`, so that the request is not retried earlier. Also reduces the number of
 /// concurrent requests after a refusal.
-#[derive(Debug)]
-struct ThrottledClient {
-    clients: Arc<Clients<reqwest::Client>>,
-    clock: Clock,
-    pace: Arc<Pace>,
-}
-
 #[async_trait]
-impl HttpService for ThrottledClient {
+impl HttpService for Connector {
     async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
         // The turn ends when the headers have arrived: a caller may read one body while it waits for another response.
         let turn = self.pace.turn().await;
-        let response = self.clients.current().call(request).await?;
+        let response = self.standstill.send(&self.clients.current(), request).await?;
         if let Some(date) = response.headers().get(http::header::DATE).and_then(|date| date.to_str().ok()) {
             self.clock.observe(date);
         }
@@ -180,59 +120,13 @@ impl HttpService for ThrottledClient {
         } else {
             turn.accepted();
         }
-        Ok(response.map(|body| HttpResponseBody::new(MinRateBody::new(body))))
+        Ok(response)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures::StreamExt;
-    use futures::stream::BoxStream;
-
-    /// Returns `part` bytes after each interval of `wait`.
-    struct Ticking {
-        sleep: Pin<Box<tokio::time::Sleep>>,
-        wait: Duration,
-        part: usize,
-    }
-
-    impl Body for Ticking {
-        type Data = Bytes;
-        type Error = HttpError;
-
-        fn poll_frame(
-            mut self: Pin<&mut Self>,
-            context: &mut Context<'_>,
-        ) -> Poll<Option<Result<Frame<Bytes>, HttpError>>> {
-            std::task::ready!(self.sleep.as_mut().poll(context));
-            self.sleep = Box::pin(tokio::time::sleep(self.wait));
-            Poll::Ready(Some(Ok(Frame::data(Bytes::from(vec![0; self.part])))))
-        }
-    }
-
-    fn every(wait: Duration, part: usize) -> BoxStream<'static, Result<Bytes, HttpError>> {
-        let body = HttpResponseBody::new(Ticking { sleep: Box::pin(tokio::time::sleep(wait)), wait, part });
-        HttpResponseBody::new(MinRateBody::new(body)).bytes_stream()
-    }
-
-    #[tokio::test(start_paused = true)]
-    async fn slow_responses_fail_and_slow_readers_do_not() {
-        let mut trickle = every(Duration::from_secs(3), 1);
-        let mut parts = 0;
-        let error = loop {
-            match trickle.next().await.unwrap() {
-                Ok(_) => parts += 1,
-                Err(error) => break error,
-            }
-        };
-        assert!(parts < 5 && matches!(error.kind(), HttpErrorKind::Timeout), "{parts}: {error:?}");
-        let mut steady = every(Duration::from_secs(1), 32 << 10);
-        for _ in 0..20 {
-            steady.next().await.unwrap().unwrap();
-            tokio::time::sleep(Duration::from_secs(60)).await;
-        }
-    }
 
     #[test]
     fn the_clock_of_the_bucket_is_used_if_the_local_one_is_wrong() {

@@ -19,6 +19,7 @@ mod metrics;
 mod pace;
 mod purpose;
 mod signing;
+mod standstill;
 mod uploads;
 
 pub use bucket::{Bucket, Object, ObjectWriter};
