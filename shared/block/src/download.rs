@@ -68,5 +68,6 @@ pub async fn copy(from: &Bucket, to: &Bucket, block: &FetchedBlock) -> Result<()
     }
     let meta = format!("{id}/meta.json");
     to.put(&meta, from.get(&meta, PART).await?).await?;
+    to.block_uploaded();
     Ok(())
 }

@@ -349,7 +349,7 @@ impl Shipper {
         if let Some(thanos) = &mut meta.thanos {
             thanos.set_files(files);
             thanos.index_stats = stats;
-            thanos.upload_time = Some(jiff::Timestamp::now().to_string());
+            thanos.upload_time = jiff::Timestamp::from_millisecond(self.bucket.now()).ok().map(|now| now.to_string());
         }
         let concurrency = if self.config.concurrency == 0 { 4 } else { self.config.concurrency };
         let before = before.map(|objects| objects.as_ref().clone()).unwrap_or_default();

@@ -102,6 +102,7 @@ pub async fn upload(
         bucket.delete(&key).await?;
         return Err(BlockError::Vanished { block: id, file: gone.rel_path.clone() });
     }
+    bucket.block_uploaded();
     Ok(written)
 }
 

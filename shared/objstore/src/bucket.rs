@@ -87,6 +87,12 @@ impl Bucket {
         Self { clock, ..self }
     }
 
+    /// Replaces the clock behind [`Bucket::now`], for simulations.
+    #[must_use]
+    pub fn with_time(self, now: impl Fn() -> i64 + Send + Sync + 'static) -> Self {
+        self.with_clock(Clock::simulated(now))
+    }
+
     /// Returns the time of the bucket's clock in ms since the epoch, or the local time until the bucket's clock is known.
     pub fn now(&self) -> i64 {
         self.clock.now()
@@ -401,7 +407,12 @@ impl Bucket {
         .await
     }
 
-    /// Records when an earlier process last uploaded an object, for the alerts about missing uploads.
+    /// Records that a block is complete in the bucket, for the alerts about missing uploads.
+    pub fn block_uploaded(&self) {
+        self.uploaded_at(SystemTime::now());
+    }
+
+    /// Records when an earlier process last uploaded a block, for the alerts about missing uploads.
     pub fn uploaded_at(&self, at: SystemTime) {
         self.shared.metrics.uploaded(&self.shared.name, at);
     }

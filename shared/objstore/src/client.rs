@@ -44,8 +44,10 @@ pub(crate) struct Connector {
 
 /// The clock of the bucket, as seen in the `Date` header of its responses. All processes that use the bucket agree on it, even if their
 /// own clocks are wrong.
-#[derive(Debug, Clone, Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Clock {
+    /// Replaces the clock in simulations.
+    simulated: Option<Arc<dyn Fn() -> i64 + Send + Sync>>,
     /// Difference to the local clock, in ms.
     ahead: Arc<AtomicI64>,
 }
@@ -53,7 +55,17 @@ pub(crate) struct Clock {
 /// Smaller differences between the clocks, in ms, are ignored: `Date` has a resolution of one second, and the response was in transit.
 const MAX_IGNORED_DIFFERENCE: i64 = 30_000;
 
+impl std::fmt::Debug for Clock {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Clock").field("ahead", &self.ahead).finish_non_exhaustive()
+    }
+}
+
 impl Clock {
+    pub(crate) fn simulated(now: impl Fn() -> i64 + Send + Sync + 'static) -> Self {
+        Self { simulated: Some(Arc::new(now)), ..Self::default() }
+    }
+
     fn observe(&self, date: &str) {
         let Ok(date) = jiff::fmt::rfc2822::parse(date) else { return };
         let ahead = date.timestamp().as_millisecond() - jiff::Timestamp::now().as_millisecond();
@@ -62,7 +74,10 @@ impl Clock {
 
     /// Returns the time in ms since the epoch.
     pub(crate) fn now(&self) -> i64 {
-        jiff::Timestamp::now().as_millisecond() + self.ahead.load(Ordering::Relaxed)
+        match &self.simulated {
+            Some(now) => now(),
+            None => jiff::Timestamp::now().as_millisecond() + self.ahead.load(Ordering::Relaxed),
+        }
     }
 }
 
