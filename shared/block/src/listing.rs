@@ -60,6 +60,10 @@ pub async fn list(bucket: &Bucket) -> Result<Listing, BucketError> {
     for object in objects {
         let Some((id, path)) = object.key.split_once('/') else { continue };
         let Ok(id) = id.parse::<BlockId>() else { continue };
+        // Some servers list an empty folder as an object.
+        if path == "chunks" {
+            continue;
+        }
         let block = listing.blocks.entry(id).or_default();
         block.modified = block.modified.max(object.modified);
         match path {

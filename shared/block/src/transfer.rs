@@ -126,5 +126,5 @@ pub async fn delete(bucket: &Bucket, id: BlockId) -> Result<(), BucketError> {
     for key in deletion_order(bucket.list(&id.to_string()).await?) {
         bucket.delete(&key).await?;
     }
-    Ok(())
+    bucket.delete_empty_folder(&id.to_string()).await
 }

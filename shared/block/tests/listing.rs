@@ -2,26 +2,45 @@
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_block::{BlockId, list};
-use farview_objstore::{BucketConfig, BucketError, BucketMetrics};
+use farview_objstore::{Bucket, BucketConfig, BucketError, BucketMetrics};
 use farview_testkit::clouds::Cloud;
+
+fn open(yaml: &str) -> Bucket {
+    BucketConfig::parse(yaml, "test").unwrap().open(BucketMetrics::register(&mut Default::default())).unwrap()
+}
+
+/// Returns a server and its bucket with the given keys and contents.
+async fn bucket_with(objects: &[(String, &str)]) -> (Cloud, Bucket) {
+    let (server, client) = (Cloud::moto(None).await.unwrap(), reqwest::Client::new());
+    let address = server.address();
+    client.put(format!("http://{address}/blocks")).send().await.unwrap().error_for_status().unwrap();
+    for (key, body) in objects {
+        let put = client.put(format!("http://{address}/blocks/{key}")).header("content-length", body.len());
+        put.body((*body).to_owned()).send().await.unwrap().error_for_status().unwrap();
+    }
+    let config = format!("{{bucket: blocks, endpoint: '{address}', insecure: true, access_key: a, secret_key: b}}");
+    (server, open(&format!("type: S3\nconfig: {config}\n")))
+}
+
+#[tokio::test]
+async fn folders_that_are_objects_are_ignored_and_deleted_with_their_block() {
+    let (id, gone) = (BlockId::generate(), BlockId::generate());
+    let files = ["meta.json", "index", "chunks/000001"].map(|path| (format!("{id}/{path}"), "x"));
+    let folders = [id, gone].map(|id| [(format!("{id}/"), ""), (format!("{id}/chunks/"), "")]).concat();
+    let (_server, bucket) = bucket_with(&[&files[..], &folders].concat()).await;
+    let listing = list(&bucket).await.unwrap();
+    assert_eq!(listing.blocks.keys().collect::<Vec<_>>(), [&id]);
+    assert_eq!(listing.blocks[&id].files.keys().collect::<Vec<_>>(), ["chunks/000001", "index"]);
+    assert_eq!(bucket.list(&format!("{id}/chunks")).await.unwrap().len(), 1);
+    farview_block::delete(&bucket, id).await.unwrap();
+    assert_eq!(bucket.folders().await.unwrap(), [gone.to_string()]);
+}
 
 #[tokio::test]
 async fn invalid_keys_do_not_hide_the_blocks() {
-    let (server, client) = (Cloud::moto(None).await.unwrap(), reqwest::Client::new());
     let id = BlockId::generate();
-    for (key, body) in
-        [("", ""), (&*format!("/{id}/meta.json"), "{}"), (&*format!("/{id}/index"), "x"), ("/logs//x", "x")]
-    {
-        let put = client.put(format!("http://{}/blocks{key}", server.address()));
-        let made = put.body(body.to_owned()).send().await.unwrap();
-        assert!(made.status().is_success(), "{key}: {made:?}");
-    }
-    let yaml = format!(
-        "type: S3\nconfig: {{bucket: blocks, endpoint: '{}', insecure: true, access_key: a, secret_key: b}}\n",
-        server.address()
-    );
-    let metrics = BucketMetrics::register(&mut Default::default());
-    let bucket = BucketConfig::parse(&yaml, "test").unwrap().open(metrics).unwrap();
+    let objects = [(format!("{id}/meta.json"), "{}"), (format!("{id}/index"), "x"), ("logs//x".to_owned(), "x")];
+    let (_server, bucket) = bucket_with(&objects).await;
     let error = bucket.list("").await.unwrap_err();
     assert!(matches!(error, BucketError::ForeignKey { .. }) && error.to_string().contains("logs//x"), "{error}");
     let listing = list(&bucket).await.unwrap();

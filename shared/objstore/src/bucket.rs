@@ -1,6 +1,7 @@
 //! Reads and writes the objects of a bucket.
 
 mod create;
+mod list;
 mod writer;
 
 pub use writer::ObjectWriter;
@@ -19,6 +20,7 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::ops::Range;
 use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
@@ -64,6 +66,8 @@ struct Shared {
     part_size: u64,
     hedge: Option<Hedge>,
     metrics: BucketMetrics,
+    /// Whether a listing has shown a folder as an object.
+    lists_folders: AtomicBool,
 }
 
 impl Bucket {
@@ -77,7 +81,7 @@ impl Bucket {
     ) -> Self {
         let hedge = hedging.map(Hedge::new);
         Self {
-            shared: Arc::new(Shared { name, prefix, store, part_size, hedge, metrics }),
+            shared: Arc::new(Shared { name, prefix, store, part_size, hedge, metrics, lists_folders: false.into() }),
             purpose: Purpose::Sync,
             clock: Clock::default(),
         }
@@ -156,49 +160,6 @@ impl Bucket {
         let ok = result.as_ref().err().is_none_or(BucketError::is_not_found);
         self.shared.metrics.done(&self.shared.name, operation, self.purpose.name(), start.elapsed(), ok);
         result
-    }
-
-    /// Lists all objects in a folder, or all objects if `folder` is empty, sorted by key.
-    ///
-    /// # Errors
-    /// [`BucketError`] if the folder cannot be listed completely.
-    pub async fn list(&self, folder: &str) -> Result<Vec<Object>, BucketError> {
-        let whole = match (self.shared.prefix.as_str(), folder) {
-            ("", "") => None,
-            _ => Some(self.key(folder)?),
-        };
-        let strip = if self.shared.prefix.is_empty() { 0 } else { self.shared.prefix.len() + 1 };
-        self.counted("iter", async {
-            let found: Result<Vec<_>, _> = self.shared.store.list(whole.as_ref()).try_collect().await;
-            let mut objects: Vec<Object> = found
-                .map_err(|error| self.error("list", folder, error))?
-                .into_iter()
-                .map(|meta| Object {
-                    key: meta.location.as_ref().get(strip..).unwrap_or_default().to_owned(),
-                    size: meta.size,
-                    modified: meta.last_modified.timestamp_millis(),
-                    tag: meta.e_tag,
-                })
-                .collect();
-            objects.sort_by(|a, b| a.key.cmp(&b.key));
-            Ok(objects)
-        })
-        .await
-    }
-
-    /// Returns the names of the top-level folders.
-    ///
-    /// # Errors
-    /// [`BucketError`] if the bucket cannot be listed completely.
-    pub async fn folders(&self) -> Result<Vec<String>, BucketError> {
-        let prefix = (!self.shared.prefix.is_empty()).then(|| self.key("")).transpose()?;
-        self.counted("iter", async {
-            let found = self.shared.store.list_with_delimiter(prefix.as_ref()).await;
-            let found = found.map_err(|error| self.error("list", "", error))?;
-            let names = found.common_prefixes.iter().filter_map(|folder| folder.filename().map(str::to_owned));
-            Ok(names.collect())
-        })
-        .await
     }
 
     /// Returns the size of an object in bytes.

@@ -118,7 +118,8 @@ impl HttpConnector for Connector {
 /// concurrent requests after a refusal.
 #[async_trait]
 impl HttpService for Connector {
-    async fn call(&self, request: HttpRequest) -> Result<HttpResponse, HttpError> {
+    async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
+        crate::folder_objects::restore_slash(&mut request);
         // The turn ends when the headers have arrived: a caller may read one body while it waits for another response.
         let turn = self.pace.turn().await;
         let response = self.standstill.send(&self.clients.current(), request).await?;

@@ -14,6 +14,7 @@ mod bucket;
 mod client;
 mod config;
 mod error;
+mod folder_objects;
 mod hedge;
 mod metrics;
 mod pace;

@@ -104,6 +104,7 @@ impl HttpService for Signer {
         if makes_object {
             request.headers_mut().extend(signing.object_headers.clone());
         }
+        crate::folder_objects::restore_slash(&mut request);
         self.sign(&mut request, region).await?;
         self.client.execute(request).await
     }

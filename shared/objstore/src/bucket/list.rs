@@ -1,0 +1,89 @@
+//! Listings.
+
+use super::{Bucket, Object};
+use crate::BucketError;
+use crate::folder_objects::{self, ITSELF};
+use futures::TryStreamExt;
+use std::sync::atomic::Ordering;
+
+impl Bucket {
+    /// Lists all objects in a folder, or all objects if `folder` is empty, sorted by key.
+    ///
+    /// # Errors
+    /// [`BucketError`] if the folder cannot be listed completely.
+    pub async fn list(&self, folder: &str) -> Result<Vec<Object>, BucketError> {
+        self.list_while(folder, |_| true).await
+    }
+
+    /// Like [`Bucket::list`], but ends before the first key for which `goes_on` returns false. It gets the keys in the order of the server,
+    /// which is not always sorted.
+    ///
+    /// # Errors
+    /// [`BucketError`] if a request fails.
+    pub async fn list_while(
+        &self,
+        folder: &str,
+        mut goes_on: impl FnMut(&str) -> bool,
+    ) -> Result<Vec<Object>, BucketError> {
+        let whole = match (self.shared.prefix.as_str(), folder) {
+            ("", "") => None,
+            _ => Some(self.key(folder)?),
+        };
+        let strip = if self.shared.prefix.is_empty() { 0 } else { self.shared.prefix.len() + 1 };
+        self.counted("iter", async {
+            let (mut found, mut objects) = (self.shared.store.list(whole.as_ref()), Vec::new());
+            while let Some(meta) = found.try_next().await.map_err(|error| self.error("list", folder, error))? {
+                let key = meta.location.as_ref().get(strip..).unwrap_or_default().to_owned();
+                if !goes_on(&key) {
+                    break;
+                }
+                objects.push(Object {
+                    key,
+                    size: meta.size,
+                    modified: meta.last_modified.timestamp_millis(),
+                    tag: meta.e_tag,
+                });
+            }
+            objects.sort_by(|a, b| a.key.cmp(&b.key));
+            if folder_objects::remove(&mut objects, folder) {
+                self.shared.lists_folders.store(true, Ordering::Relaxed);
+            }
+            Ok(objects)
+        })
+        .await
+    }
+
+    /// Returns the names of the top-level folders.
+    ///
+    /// # Errors
+    /// [`BucketError`] if the bucket cannot be listed completely.
+    pub async fn folders(&self) -> Result<Vec<String>, BucketError> {
+        let prefix = (!self.shared.prefix.is_empty()).then(|| self.key("")).transpose()?;
+        self.counted("iter", async {
+            let found = self.shared.store.list_with_delimiter(prefix.as_ref()).await;
+            let found = found.map_err(|error| self.error("list", "", error))?;
+            let names = found.common_prefixes.iter().filter_map(|folder| folder.filename().map(str::to_owned));
+            Ok(names.collect())
+        })
+        .await
+    }
+
+    /// Deletes a folder without data and its empty subfolders, if listings have shown that the bucket keeps folders as objects. Nobody may
+    /// write to the folder meanwhile, because some servers delete a folder with its content.
+    ///
+    /// # Errors
+    /// [`BucketError`] if a request fails.
+    pub async fn delete_empty_folder(&self, folder: &str) -> Result<(), BucketError> {
+        if !self.shared.lists_folders.load(Ordering::Relaxed) {
+            return Ok(());
+        }
+        let left = self.list(folder).await?;
+        if left.iter().all(|object| object.size == 0) {
+            for object in &left {
+                self.delete(&format!("{}/{ITSELF}", object.key)).await?;
+            }
+            self.delete(&format!("{folder}/{ITSELF}")).await?;
+        }
+        Ok(())
+    }
+}
