@@ -3,7 +3,7 @@
 use crate::{BlockId, DeletionMark, MarkFile, NoCompactMark, NoDownsampleMark};
 use farview_objstore::{Bucket, BucketError, Object};
 use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The objects of one block.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -39,12 +39,38 @@ pub struct Listing {
 /// Number of block folders to list at a time.
 const FOLDERS_AT_ONCE: usize = 32;
 
-/// Lists each block separately, for buckets that contain other objects with keys that cannot be listed.
-async fn list_blocks_alone(bucket: &Bucket) -> Result<Vec<Object>, BucketError> {
-    let folders = bucket.folders().await?.into_iter().filter(|name| name.parse::<BlockId>().is_ok());
+/// Number of objects outside of blocks after which the listing of the whole bucket ends. A bucket may have millions of them.
+const MAX_OTHER_OBJECTS: usize = 500;
+
+fn folder_of(key: &str) -> &str {
+    key.split_once('/').map_or(key, |(folder, _)| folder)
+}
+
+/// Returns the objects of all blocks, and a few others.
+async fn list_objects(bucket: &Bucket) -> Result<Vec<Object>, BucketError> {
+    let (mut others, mut is_sorted, mut last) = (0, true, String::new());
+    let goes_on = |key: &str| {
+        others += usize::from(folder_of(key).parse::<BlockId>().is_err());
+        // The key of a folder that is an object comes without its slash.
+        is_sorted &= last.as_str() <= key || last.starts_with(key);
+        key.clone_into(&mut last);
+        others <= MAX_OTHER_OBJECTS
+    };
+    let mut objects = match bucket.list_while("", goes_on).await {
+        Ok(objects) if others <= MAX_OTHER_OBJECTS => return Ok(objects),
+        Ok(objects) if is_sorted => objects,
+        // An unsorted listing may have only some objects of a block. A listing with an invalid key has none.
+        Ok(_) | Err(BucketError::ForeignKey { .. }) => Vec::new(),
+        Err(error) => return Err(error),
+    };
+    // Names of blocks begin with a digit, so a sorted listing has usually shown all of them. The names of the folders prove it.
+    let mut folders = bucket.folders().await?;
+    let listed: BTreeSet<&str> = objects.iter().map(|object| folder_of(&object.key)).collect();
+    folders.retain(|name| name.parse::<BlockId>().is_ok() && !listed.contains(name.as_str()));
     let lists = stream::iter(folders).map(|folder| async move { bucket.list(&folder).await });
     let lists: Vec<Vec<Object>> = lists.buffered(FOLDERS_AT_ONCE).try_collect().await?;
-    Ok(lists.into_iter().flatten().collect())
+    objects.extend(lists.into_iter().flatten());
+    Ok(objects)
 }
 
 /// Lists the blocks of a bucket. Other objects are ignored.
@@ -52,10 +78,7 @@ async fn list_blocks_alone(bucket: &Bucket) -> Result<Vec<Object>, BucketError> 
 /// # Errors
 /// [`BucketError`] if the bucket cannot be listed completely.
 pub async fn list(bucket: &Bucket) -> Result<Listing, BucketError> {
-    let objects = match bucket.list("").await {
-        Err(BucketError::ForeignKey { .. }) => list_blocks_alone(bucket).await?,
-        objects => objects?,
-    };
+    let objects = list_objects(bucket).await?;
     let mut listing = Listing::default();
     for object in objects {
         let Some((id, path)) = object.key.split_once('/') else { continue };

@@ -4,6 +4,7 @@
 use farview_block::{BlockId, list};
 use farview_objstore::{Bucket, BucketConfig, BucketError, BucketMetrics};
 use farview_testkit::clouds::Cloud;
+use farview_testkit::s3::S3Server;
 
 fn open(yaml: &str) -> Bucket {
     BucketConfig::parse(yaml, "test").unwrap().open(BucketMetrics::register(&mut Default::default())).unwrap()
@@ -46,4 +47,30 @@ async fn invalid_keys_do_not_hide_the_blocks() {
     let listing = list(&bucket).await.unwrap();
     assert_eq!(listing.blocks.keys().collect::<Vec<_>>(), [&id]);
     assert!(listing.blocks[&id].meta.is_some() && listing.blocks[&id].files.contains_key("index"));
+}
+
+#[tokio::test]
+async fn other_folders_are_not_listed_to_their_end() {
+    let root = tempfile::tempdir().unwrap();
+    let folder = root.path().join("blocks");
+    let fill = |name: &str, count: usize| {
+        std::fs::create_dir_all(folder.join(name)).unwrap();
+        (0..count).for_each(|file| std::fs::write(folder.join(format!("{name}/{file:06}")), "x").unwrap());
+    };
+    (0..5).for_each(|_| fill(&format!("{}/chunks", BlockId::generate()), 2));
+    fill("farview/journal", 3_100);
+    let server = S3Server::start(root.path()).await.unwrap();
+    let local = open(&format!("type: FILESYSTEM\nconfig: {{directory: '{}'}}", folder.display()));
+    let remote = open(&server.yaml("blocks"));
+    let check = async || {
+        for bucket in [&local, &remote] {
+            let blocks = list(bucket).await.unwrap().blocks;
+            assert_eq!(blocks.values().map(|block| block.files.len()).collect::<Vec<_>>(), [2; 5]);
+        }
+    };
+    check().await;
+    assert_eq!(server.requests(), 2);
+    // This name comes before those of the blocks.
+    std::fs::rename(folder.join("farview"), folder.join("00")).unwrap();
+    check().await;
 }
