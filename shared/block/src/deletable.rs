@@ -1,6 +1,6 @@
 //! Selects the blocks that can be deleted.
 
-use crate::{BlockId, Fetched};
+use crate::{BlockId, Fetched, TOMBSTONE_LIFETIME, is_tombstone};
 use farview_model::time::rfc3339;
 
 /// Age in ms after which a block without `meta.json` counts as an aborted upload (Thanos' `PartialUploadThresholdAge`).
@@ -20,7 +20,12 @@ pub struct DeletionDelays {
 pub fn deletable(fetched: &Fetched, now: i64, delays: DeletionDelays) -> Vec<(BlockId, String)> {
     let mut all = Vec::new();
     for (id, block) in &fetched.blocks {
-        if let Some(marked) = block.deletion.filter(|marked| now - marked > delays.marked) {
+        if is_tombstone(&block.meta) {
+            let written = block.objects.meta.as_ref().map_or(now, |object| object.modified);
+            if now - written > TOMBSTONE_LIFETIME {
+                all.push((*id, format!("tombstone of a compactor, written at {}", rfc3339(written))));
+            }
+        } else if let Some(marked) = block.deletion.filter(|marked| now - marked > delays.marked) {
             all.push((*id, format!("marked for deletion at {}", rfc3339(marked))));
         }
     }
@@ -34,4 +39,29 @@ pub fn deletable(fetched: &Fetched, now: i64, delays: DeletionDelays) -> Vec<(Bl
         }
     }
     all
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{BlockMeta, BlockObjects, FetchedBlock};
+    use farview_objstore::Object;
+    use serde_json::json;
+
+    #[test]
+    fn tombstones_stay_for_thirty_days_and_blocks_with_their_extension_do_not() {
+        let id = BlockId::generate();
+        let is_deleted = |max_time: i64, sources: &[BlockId], days: i64| {
+            let meta = json!({"ulid": id, "minTime": 0, "maxTime": max_time, "version": 1,
+                "compaction": {"sources": sources}, "thanos": {"extensions": {"farview": {"aborted": "late"}}}});
+            let meta: BlockMeta = serde_json::from_value(meta).unwrap();
+            let object = Object { key: String::new(), size: 1, modified: 0, tag: None };
+            let objects = BlockObjects { meta: Some(object), ..BlockObjects::default() };
+            let block = FetchedBlock { meta: meta.into(), objects: objects.into(), deletion: Some(0) };
+            let fetched = Fetched { blocks: [(id, block)].into(), ..Fetched::default() };
+            !deletable(&fetched, days * 86_400_000, DeletionDelays { marked: 0, consistency: 0 }).is_empty()
+        };
+        assert!(!is_deleted(0, &[], 30) && is_deleted(0, &[], 31));
+        assert!(is_deleted(1, &[], 1) && is_deleted(0, &[id], 1));
+    }
 }

@@ -19,6 +19,7 @@ mod marks;
 mod renamed;
 mod repair;
 mod shipper;
+mod tombstone;
 mod transfer;
 
 pub use content::BlockContent;
@@ -34,4 +35,5 @@ pub use marks::{DeletionMark, MarkFile, NoCompactMark, NoDownsampleMark, mark_fo
 pub use renamed::Renamed;
 pub use repair::repair;
 pub use shipper::{Shipped, Shipper, ShipperConfig, ShipperMetrics};
+pub use tombstone::{TOMBSTONE_LIFETIME, is_tombstone};
 pub use transfer::{delete, deletion_order, describe, upload};
