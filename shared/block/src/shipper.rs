@@ -4,6 +4,8 @@
 //! first hard-linked into a staging folder, so that Prometheus can delete the block during the upload. The state file lists the uploaded
 //! blocks. It is only a cache: the bucket is listed once if there are blocks that the state file does not list.
 
+mod stage;
+
 use crate::error::BlockError;
 use crate::index_stats::measure;
 use crate::renamed::{KnownLabels, Renamed};
@@ -17,8 +19,9 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
+use stage::Stage;
 use std::collections::BTreeSet;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// Settings of a [`Shipper`].
@@ -179,7 +182,7 @@ impl Shipper {
 
     async fn try_pass(&mut self, labels: &Labels, shipped: &mut Shipped) -> Result<(), BlockError> {
         if !self.is_initialised {
-            self.clear_stage();
+            stage::clear(&self.config);
             self.uploaded = self.read_state();
             if !self.uploaded.is_empty()
                 && let Some(path) = self.state_path()
@@ -302,14 +305,14 @@ impl Shipper {
         if meta.compaction.level > 1 {
             check_overlap(&meta, there)?;
         }
-        let stage = Stage::new(&self.config.folder, &folder, id);
+        let stage = Stage::new(&self.config, &folder, id);
         meta.thanos = Some(ThanosMeta {
             version: 1,
             labels: labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
             source: self.config.source.clone(),
             ..ThanosMeta::default()
         });
-        let (place, staging_folder) = (stage.folder().to_owned(), staging_folder(&self.config.folder));
+        let (place, config) = (stage.folder().to_owned(), self.config.clone());
         let (hash, reencode) = (self.config.hash, self.config.reencode);
         let describe = move || -> Result<_, BlockError> {
             let mut files = describe(&place, hash)?;
@@ -323,7 +326,7 @@ impl Shipper {
                 && !unsupported.is_empty()
                 && unsupported.iter().all(|number| Encoding::from_byte(*number).is_some())
             {
-                let folder = reencoded_folder(&staging_folder)?;
+                let folder = stage::reencoded_folder(&config)?;
                 match encodings::reencode(&place, folder.path()) {
                     Ok(summary) => {
                         files = describe(folder.path(), hash)?;
@@ -386,15 +389,6 @@ impl Shipper {
         );
     }
 
-    fn clear_stage(&self) {
-        let stage = staging_folder(&self.config.folder);
-        if let Err(error) = std::fs::remove_dir_all(&stage)
-            && error.kind() != std::io::ErrorKind::NotFound
-        {
-            tracing::warn!(%error, folder = %stage.display(), "cannot remove the staging folder of an earlier upload");
-        }
-    }
-
     fn state_path(&self) -> Option<PathBuf> {
         Some(self.config.folder.join(self.config.state_file.as_ref()?))
     }
@@ -444,64 +438,6 @@ fn check_overlap(meta: &BlockMeta, there: &[BlockMeta]) -> Result<(), BlockError
     let Some(other) = there.iter().find(|other| other.range().overlaps(meta.range())) else { return Ok(()) };
     let reason = format!("it overlaps with block {} in the bucket, which has the same external labels", other.ulid);
     Err(BlockError::Meta { place: format!("compacted block {}", meta.ulid), reason })
-}
-
-/// Returns the staging folder for uploads in the data folder of Prometheus.
-fn staging_folder(root: &Path) -> PathBuf {
-    root.join("thanos").join("upload")
-}
-
-/// Creates a folder for a re-encoded block. If the data folder is read-only, it is created in the system's temporary folder.
-fn reencoded_folder(staging_folder: &Path) -> Result<tempfile::TempDir, BlockError> {
-    let among = std::fs::create_dir_all(staging_folder).and_then(|()| tempfile::tempdir_in(staging_folder));
-    among.or_else(|_| tempfile::tempdir()).map_err(BlockError::io(staging_folder))
-}
-
-/// Hard links to the files of a block, which are removed on drop.
-struct Stage {
-    folder: PathBuf,
-    linked: bool,
-}
-
-impl Stage {
-    /// Creates the hard links. If that fails, because the file system is read-only or does not support links, the original files are
-    /// used.
-    fn new(root: &Path, block: &Path, id: BlockId) -> Self {
-        let folder = staging_folder(root).join(id.to_string());
-        match link(block, &folder) {
-            Ok(()) => Self { folder, linked: true },
-            Err(error) => {
-                tracing::debug!(%error, block = %id, "cannot create hard links, reading the block in place");
-                let _ = std::fs::remove_dir_all(&folder);
-                Self { folder: block.to_owned(), linked: false }
-            }
-        }
-    }
-
-    fn folder(&self) -> &Path {
-        &self.folder
-    }
-}
-
-fn link(block: &Path, stage: &Path) -> std::io::Result<()> {
-    let _ = std::fs::remove_dir_all(stage);
-    std::fs::create_dir_all(stage.join("chunks"))?;
-    for name in ["index", "meta.json"] {
-        std::fs::hard_link(block.join(name), stage.join(name))?;
-    }
-    for entry in std::fs::read_dir(block.join("chunks"))? {
-        let name = entry?.file_name();
-        std::fs::hard_link(block.join("chunks").join(&name), stage.join("chunks").join(&name))?;
-    }
-    Ok(())
-}
-
-impl Drop for Stage {
-    fn drop(&mut self) {
-        if self.linked {
-            let _ = std::fs::remove_dir_all(&self.folder);
-        }
-    }
 }
 
 #[cfg(test)]

@@ -291,3 +291,16 @@ async fn all_blocks_are_uploaded_oldest_first_after_a_day_without_the_bucket() {
     assert_eq!(shipped.uploaded, day.iter().map(|meta| meta.ulid).collect::<Vec<_>>());
     assert_eq!((shipped.backlog, setup.check_visible_blocks()), (0, day.len()));
 }
+
+#[tokio::test]
+async fn other_shippers_leave_the_staging_folder_of_a_sidecar_alone() {
+    let setup = setup().await;
+    let id = setup.local()[0].ulid;
+    let staged = setup.data.join(format!("thanos/upload/{id}/chunks"));
+    std::fs::create_dir_all(&staged).unwrap();
+    for state_file in [None, Some("second.json".to_owned())] {
+        let shipped = setup.shipper(|config| config.state_file = state_file).pass(&labels()).await.unwrap();
+        assert!(shipped.uploaded.contains(&id) && staged.exists());
+        farview_block::delete(&setup.bucket(), id).await.unwrap();
+    }
+}
