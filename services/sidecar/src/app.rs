@@ -9,7 +9,7 @@ use crate::reloader::Reloader;
 use crate::siblings::{LocalSidecar, Siblings};
 use crate::state::CurrentSnapshot;
 use crate::store::{Limits, PrometheusStore};
-use crate::upload::{Flush, Upload, UploadChecks};
+use crate::upload::{Upload, UploadChecks};
 use anyhow::Context;
 use axum::Router;
 use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
@@ -83,11 +83,7 @@ fn upload(config: &Config, process: &Process, heartbeat: &Heartbeat) -> anyhow::
     };
     let metrics = process.registry.register(ShipperMetrics::register);
     let bucket = bucket.purpose(Purpose::Upload);
-    let flush = flags.flush_on_shutdown.then(|| Flush {
-        bucket: bucket.clone(),
-        config: shipper.clone(),
-        metrics: metrics.clone(),
-    });
+    let flush = flags.flush_on_shutdown.then(|| flags.tsdb_path.clone());
     Ok(Some(Upload {
         shipper: Shipper::new(bucket, shipper, metrics),
         flush,

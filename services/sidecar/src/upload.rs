@@ -3,9 +3,8 @@
 use crate::config::UploadFlags;
 use crate::state::CurrentSnapshot;
 use anyhow::Context;
-use farview_block::{Shipper, ShipperConfig, ShipperMetrics};
+use farview_block::Shipper;
 use farview_bootstrap::CancellationToken;
-use farview_objstore::Bucket;
 use farview_prometheus::Prometheus;
 use farview_storeapi::StoreError;
 use farview_telemetry::Readiness;
@@ -25,15 +24,8 @@ pub(crate) struct Upload {
     pub(crate) readiness: Readiness,
     pub(crate) rules: UploadChecks,
     pub(crate) timeout: Duration,
-    /// Set if samples that are only in memory are to be uploaded on shutdown.
-    pub(crate) flush: Option<Flush>,
-}
-
-/// Uploads the blocks of a snapshot, in the same way as those of the data folder.
-pub(crate) struct Flush {
-    pub(crate) bucket: Bucket,
-    pub(crate) config: ShipperConfig,
-    pub(crate) metrics: ShipperMetrics,
+    /// The data folder, if samples that are only in memory are to be uploaded on shutdown.
+    pub(crate) flush: Option<PathBuf>,
 }
 
 /// Timeout for creating a snapshot.
@@ -57,8 +49,7 @@ impl UploadChecks {
     }
 
     /// Returns why blocks of a Prometheus with these flags must not be uploaded, or `None` if they may be. With local compaction,
-    /// Prometheus could compact blocks before they are uploaded. Compacted blocks are not uploaded, or overlap with blocks uploaded
-    /// earlier.
+    /// Prometheus could compact blocks before they are uploaded. The results would overlap with blocks uploaded earlier.
     fn upload_blocker(&self, flags: &BTreeMap<String, String>) -> Option<String> {
         if self.ignore_unequal_block_size {
             return None;
@@ -120,7 +111,7 @@ impl Upload {
                 if let Some(problem) = &problem {
                     tracing::warn!(error = problem, "cannot upload blocks");
                 }
-                self.readiness.note("upload", problem);
+                self.readiness.note("upload", problem.or_else(|| self.left_out()));
                 match self.shipper.renamed(&snapshot.external).await {
                     Ok(renamed) => self.state.update(|snapshot| snapshot.renamed.clone_from(&renamed)),
                     Err(error) => tracing::warn!(%error, "cannot read the external labels of uploaded blocks"),
@@ -138,6 +129,16 @@ impl Upload {
         }
     }
 
+    /// Describes the blocks that do not reach the bucket, if there are any.
+    fn left_out(&self) -> Option<String> {
+        let mut blocks = self.shipper.left_out();
+        let first = blocks.next()?;
+        Some(match blocks.count() {
+            0 => first.to_string(),
+            more => format!("{first} (the log names {more} more)"),
+        })
+    }
+
     /// Uploads the samples that are only in memory, if enabled. Failures are logged and do not delay the shutdown.
     async fn finish(self) -> anyhow::Result<()> {
         let Some(flush) = &self.flush else { return Ok(()) };
@@ -153,17 +154,16 @@ impl Upload {
         Ok(())
     }
 
-    async fn flush(&self, flush: &Flush) -> anyhow::Result<usize> {
+    async fn flush(&self, data: &Path) -> anyhow::Result<usize> {
         anyhow::ensure!(!self.state.get().external.is_empty(), NO_LABELS);
         let name = self.prometheus.snapshot(SNAPSHOT_TIMEOUT).await?;
-        let folder = flush.config.folder.join("snapshots").join(name);
+        let folder = data.join("snapshots").join(name);
         anyhow::ensure!(
             folder.is_dir(),
             "the snapshot {} does not exist: --tsdb.path is not the data folder of this Prometheus",
             folder.display()
         );
-        let config = ShipperConfig { folder: folder.clone(), ..flush.config.clone() };
-        let mut shipper = Shipper::new(flush.bucket.clone(), config, flush.metrics.clone());
+        let mut shipper = self.shipper.for_snapshot(folder.clone());
         let shipped = shipper.pass(&self.state.get().external).await;
         // The snapshot consists of hard links, which would keep the disk space of deleted blocks in use.
         let removed = std::fs::remove_dir_all(&folder).with_context(|| format!("remove {}", folder.display()));

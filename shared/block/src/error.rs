@@ -53,6 +53,9 @@ pub enum BlockError {
     /// The block already exists in the bucket and is not overwritten.
     #[error("block {0} already exists in the bucket")]
     Exists(BlockId),
+    /// A block must not be uploaded.
+    #[error("{0}")]
+    LeftOut(crate::LeftOut),
     /// A file was deleted from the bucket during the upload.
     #[error("{file} of block {block} was deleted during the upload")]
     Vanished {
@@ -77,7 +80,7 @@ impl BlockError {
             Self::Io { .. } | Self::Unread { .. } => ErrorKind::Unavailable,
             Self::Meta { .. } | Self::Corrupt { .. } | Self::Content(_) => ErrorKind::Corrupt,
             Self::Local(error) => error.kind(),
-            Self::Exists(_) => ErrorKind::Invalid,
+            Self::Exists(_) | Self::LeftOut(_) => ErrorKind::Invalid,
             Self::Vanished { .. } => ErrorKind::Unavailable,
         }
     }

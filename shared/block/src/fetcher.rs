@@ -5,7 +5,7 @@ use farview_localblock::MAX_META_BYTES;
 use farview_objstore::{Bucket, Object};
 use futures::{StreamExt, stream};
 use sha2::Digest;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -80,16 +80,6 @@ impl MetaFetcher {
     /// [`BlockError`] if the bucket cannot be listed. Unreadable metadata is not an error: it is reported in [`Fetched`].
     pub async fn fetch(&mut self) -> Result<Fetched, BlockError> {
         let listing = list(&self.bucket).await?;
-        Ok(self.read(listing).await)
-    }
-
-    /// Reads the metadata that a shipper needs before it uploads: that of the blocks in `ids`, or of all blocks if `all` is set. Blocks
-    /// with invalid metadata exist as well and must not be overwritten.
-    pub(crate) async fn fetch_some(&mut self, ids: &BTreeSet<BlockId>, all: bool) -> Result<Fetched, BlockError> {
-        let mut listing = list(&self.bucket).await?;
-        if !all {
-            listing.blocks.retain(|id, _| ids.contains(id));
-        }
         Ok(self.read(listing).await)
     }
 

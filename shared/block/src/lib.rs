@@ -34,6 +34,6 @@ pub use listing::{BlockObjects, Listing, list};
 pub use marks::{DeletionMark, MarkFile, NoCompactMark, NoDownsampleMark, mark_for_deletion};
 pub use renamed::Renamed;
 pub use repair::repair;
-pub use shipper::{Shipped, Shipper, ShipperConfig, ShipperMetrics};
+pub use shipper::{LeftOut, LeftOutReason, Shipped, Shipper, ShipperConfig, ShipperMetrics};
 pub use tombstone::{TOMBSTONE_LIFETIME, is_tombstone};
 pub use transfer::{delete, deletion_order, describe, upload};

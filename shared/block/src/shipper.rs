@@ -1,17 +1,22 @@
 //! Uploads the blocks in the data folder of a Prometheus server to a bucket (Thanos `pkg/shipper`).
 //!
-//! A pass goes through the data folder, oldest block first, and uploads the blocks that are not in the bucket. The files of a block are
+//! A pass goes through the data folder, oldest block first, and uploads the blocks whose sources the bucket lacks. The files of a block are
 //! first hard-linked into a staging folder, so that Prometheus can delete the block during the upload. The state file lists the uploaded
 //! blocks. It is only a cache: the bucket is listed once if there are blocks that the state file does not list.
 
+mod choice;
+mod left_out;
 mod stage;
+
+pub use left_out::{LeftOut, Reason as LeftOutReason};
 
 use crate::error::BlockError;
 use crate::index_stats::measure;
 use crate::renamed::{KnownLabels, Renamed};
 use crate::{
-    BlockId, BlockMeta, BlockObjects, IndexStats, MetaFetcher, Source, ThanosMeta, describe, encodings, upload,
+    BlockId, BlockMeta, BlockObjects, Fetched, IndexStats, MetaFetcher, Source, ThanosMeta, describe, encodings, upload,
 };
+use choice::{Choice, Holdings, is_covered, joins_ranges};
 use farview_model::Labels;
 use farview_objstore::Bucket;
 use farview_tsdb::Encoding;
@@ -20,9 +25,14 @@ use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 use stage::Stage;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
+
+/// Maximum difference between the clocks of Prometheus and the bucket that the search for related blocks allows, in ms.
+const CLOCK_MARGIN: i64 = 86_400_000;
+/// Maximum number of deleted blocks that are remembered as left out.
+const MAX_LOST: usize = 10_000;
 
 /// Settings of a [`Shipper`].
 #[derive(Debug, Clone)]
@@ -31,7 +41,7 @@ pub struct ShipperConfig {
     pub folder: PathBuf,
     /// Name of the state file in the data folder. Without it, only the bucket shows which blocks have been uploaded.
     pub state_file: Option<String>,
-    /// Also upload blocks that Prometheus has compacted.
+    /// Also upload blocks that Prometheus compacted before the uploads began.
     pub upload_compacted: bool,
     /// Continue with newer blocks after an upload has failed.
     pub allow_out_of_order: bool,
@@ -57,6 +67,7 @@ pub struct ShipperMetrics {
     corrupted: Counter,
     compacted_done: Gauge,
     backlog: Gauge,
+    left_out: Gauge,
     uploaded_bytes: Counter,
     unsupported: Counter,
     reencoded: Counter,
@@ -82,6 +93,11 @@ impl ShipperMetrics {
             "backlog_blocks",
             "Blocks of the data folder that are not in the bucket yet",
             this.backlog.clone(),
+        );
+        own.register(
+            "left_out_blocks",
+            "Blocks that are not uploaded, although the bucket lacks their samples",
+            this.left_out.clone(),
         );
         own.register("uploaded_bytes", "Bytes of blocks uploaded", this.uploaded_bytes.clone());
         own.register(
@@ -124,6 +140,14 @@ pub struct Shipper {
     metrics: ShipperMetrics,
     uploaded: BTreeSet<BlockId>,
     is_initialised: bool,
+    /// Whether all blocks that an earlier process may have uploaded have been looked up in the bucket.
+    is_reconciled: bool,
+    /// The blocks that the last pass had to upload.
+    waiting: Vec<BlockMeta>,
+    /// Blocks in the data folder that are not uploaded.
+    skipped: BTreeMap<BlockId, LeftOut>,
+    /// Blocks that Prometheus deleted before their upload.
+    lost: Vec<LeftOut>,
     labels: KnownLabels,
 }
 
@@ -150,8 +174,30 @@ impl Shipper {
             metrics,
             uploaded: BTreeSet::new(),
             is_initialised: false,
+            is_reconciled: false,
+            waiting: Vec::new(),
+            skipped: BTreeMap::new(),
+            lost: Vec::new(),
             labels: KnownLabels::default(),
         }
+    }
+
+    /// Creates a shipper for a snapshot of the data folder. It does not repeat the uploads of this one.
+    #[must_use]
+    pub fn for_snapshot(&self, folder: PathBuf) -> Self {
+        let config = ShipperConfig { folder, state_file: None, ..self.config.clone() };
+        Self {
+            uploaded: if self.is_initialised { self.uploaded.clone() } else { self.read_state() },
+            is_initialised: true,
+            is_reconciled: self.is_reconciled,
+            skipped: self.skipped.clone(),
+            ..Self::new(self.bucket.clone(), config, self.metrics.clone())
+        }
+    }
+
+    /// Returns the blocks that are not going to be uploaded, although the bucket lacks their samples.
+    pub fn left_out(&self) -> impl Iterator<Item = &LeftOut> {
+        self.lost.iter().chain(self.skipped.values())
     }
 
     /// Uploads the blocks that are not in the bucket, with the external labels `labels`.
@@ -164,6 +210,7 @@ impl Shipper {
         let mut shipped = Shipped::default();
         let result = self.try_pass(labels, &mut shipped).await;
         self.metrics.backlog.set(shipped.backlog as i64);
+        self.metrics.left_out.set(self.left_out().count() as i64);
         if result.is_err() {
             self.metrics.pass_failures.inc();
         }
@@ -194,69 +241,121 @@ impl Shipper {
         }
         let (local, corrupted) = self.local_blocks()?;
         let here: BTreeSet<BlockId> = local.iter().map(|block| block.meta.ulid).collect();
-        let left_out = |block: &&Local| block.meta.compaction.level > 1 && !self.config.upload_compacted;
-        shipped.compacted = local.iter().filter(left_out).count();
-        let mut wanted: Vec<Local> = local.into_iter().filter(|block| self.is_wanted(&block.meta)).collect();
+        self.skipped.retain(|id, _| here.contains(id));
+        self.note_lost(&local);
+        let wanted = self.wanted(local);
+        self.waiting = wanted.iter().map(|block| block.meta.clone()).collect();
         shipped.backlog = wanted.len();
         let mut first_error = corrupted;
-        if !wanted.is_empty() {
-            let compacted = wanted.iter().any(|block| block.meta.compaction.level > 1);
-            let mut fetcher = MetaFetcher::new(self.bucket.clone(), None, 16);
-            let present = fetcher.fetch_some(&wanted.iter().map(|block| block.meta.ulid).collect(), compacted).await?;
-            // Without this metadata a block could be uploaded over an existing one, or beside a compacted block with the same samples.
-            if let Some((id, reason)) = present.failed.first_key_value() {
-                return Err(BlockError::Unread { id: *id, reason: reason.clone() });
-            }
-            wanted.retain(|block| {
-                let id = &block.meta.ulid;
-                // A block with invalid metadata exists as well and must not be overwritten.
-                let there = present.blocks.contains_key(id) || present.corrupt.contains_key(id);
-                if there {
-                    self.uploaded.insert(block.meta.ulid);
-                    shipped.backlog -= 1;
+        let found = self.look_up(&wanted).await?;
+        let mut holdings = Holdings::new(&found, &self.config);
+        for block in wanted {
+            self.metrics.backlog.set(shipped.backlog as i64);
+            let (id, range) = (block.meta.ulid, block.meta.range());
+            let is_stopped = first_error.is_some() && !self.config.allow_out_of_order;
+            match holdings.choose(&block.meta, labels, self.config.upload_compacted) {
+                Choice::Present => {
+                    self.uploaded.insert(id);
                     shipped.present += 1;
                 }
-                !there
-            });
-            let of_source = present.blocks.values().filter(|block| block.meta.external_labels().labels() == labels);
-            let mut there: Vec<BlockMeta> = of_source.map(|block| block.meta.as_ref().clone()).collect();
-            self.metrics.backlog.set(shipped.backlog as i64);
-            for block in wanted {
-                if first_error.is_some() && !self.config.allow_out_of_order {
-                    break;
+                _ if is_stopped => continue,
+                // The decision may change when the older blocks are in the bucket and can be read.
+                Choice::LeaveOut(_) if first_error.is_some() || !found.failed.is_empty() => continue,
+                Choice::LeaveOut(reason) => {
+                    let left_out = LeftOut { block: id, range, reason };
+                    tracing::warn!("{left_out}");
+                    self.skipped.insert(id, left_out);
                 }
-                let id = block.meta.ulid;
-                if block.meta.compaction.level > 1 && is_covered(&block.meta, &there) {
-                    self.uploaded.insert(id);
-                    shipped.backlog -= 1;
-                    continue;
-                }
-                match self.ship(block, labels, &there, present.partial.get(&id)).await {
+                Choice::Upload(labels) => match self.ship(block, &labels, found.partial.get(&id)).await {
                     Ok(meta) => {
-                        there.push(meta);
+                        holdings.add(Arc::new(meta));
                         self.uploaded.insert(id);
                         shipped.uploaded.push(id);
-                        shipped.backlog -= 1;
-                        self.metrics.backlog.set(shipped.backlog as i64);
                         self.write_state(&here)?;
                     }
                     Err(error) => {
                         self.metrics.upload_failures.inc();
                         tracing::warn!(block = %id, %error, "block not uploaded");
                         first_error.get_or_insert(error);
+                        continue;
                     }
+                },
+            }
+            shipped.backlog -= 1;
+        }
+        self.is_reconciled = true;
+        self.write_state(&here)?;
+        shipped.compacted = self.skipped.len();
+        let refused = self.skipped.values().next().filter(|_| self.config.upload_compacted);
+        self.metrics
+            .compacted_done
+            .set(i64::from(self.config.upload_compacted && shipped.backlog == 0 && refused.is_none()));
+        first_error.or_else(|| refused.cloned().map(BlockError::LeftOut)).map_or(Ok(()), Err)
+    }
+
+    /// Returns the blocks that the bucket may lack. Blocks that Prometheus made from uploaded blocks count as uploaded.
+    fn wanted(&mut self, mut local: Vec<Local>) -> Vec<Local> {
+        local.retain(|Local { meta, .. }| {
+            let is_uploaded = is_covered(meta, &self.uploaded);
+            if is_uploaded {
+                self.uploaded.insert(meta.ulid);
+            }
+            !is_uploaded && meta.stats.num_samples > 0
+        });
+        // An overlap may have been resolved. It is checked again when a new block needs a listing anyway.
+        if local.iter().any(|block| !self.skipped.contains_key(&block.meta.ulid)) {
+            self.skipped.retain(|_, block| block.reason == LeftOutReason::History);
+        }
+        local.retain(|block| !self.skipped.contains_key(&block.meta.ulid));
+        local
+    }
+
+    /// Records the waiting blocks that Prometheus has deleted without merging them into one of the `local` blocks.
+    fn note_lost(&mut self, local: &[Local]) {
+        self.waiting.retain(|meta| !self.uploaded.contains(&meta.ulid));
+        if self.waiting.is_empty() {
+            return;
+        }
+        let mut kept = BTreeSet::new();
+        for Local { meta, .. } in local {
+            kept.extend(&meta.compaction.sources);
+            kept.extend(meta.compaction.parents.iter().map(|parent| parent.ulid));
+        }
+        for meta in self.waiting.drain(..) {
+            if !is_covered(&meta, &kept) && !self.config.folder.join(format!("{}/meta.json", meta.ulid)).exists() {
+                let lost = LeftOut { block: meta.ulid, range: meta.range(), reason: LeftOutReason::Deleted };
+                tracing::error!("{lost}");
+                if self.lost.len() < MAX_LOST {
+                    self.lost.push(lost);
                 }
             }
         }
-        self.write_state(&here)?;
-        self.metrics.compacted_done.set(i64::from(self.config.upload_compacted && shipped.backlog == 0));
-        first_error.map_or(Ok(()), Err)
     }
 
-    fn is_wanted(&self, meta: &BlockMeta) -> bool {
-        !self.uploaded.contains(&meta.ulid)
-            && meta.stats.num_samples > 0
-            && (meta.compaction.level <= 1 || self.config.upload_compacted)
+    /// Reads the metadata of the blocks in the bucket that may have samples of the `wanted` blocks.
+    async fn look_up(&self, wanted: &[Local]) -> Result<Fetched, BlockError> {
+        if wanted.is_empty() {
+            return Ok(Fetched::default());
+        }
+        let mut listing = crate::list(&self.bucket).await?;
+        let ids: BTreeSet<BlockId> = wanted.iter().map(|block| block.meta.ulid).collect();
+        // A block that Prometheus has just cut is in no other block. Any other one can only be in blocks that were written after it began.
+        let since = wanted
+            .iter()
+            .filter(|block| listing.blocks.get(&block.meta.ulid).is_none_or(|objects| objects.meta.is_none()))
+            .filter(|block| !self.is_reconciled || block.meta.compaction.level > 1)
+            .map(|block| block.meta.min_time.min(self.bucket.now()).saturating_sub(CLOCK_MARGIN))
+            .min();
+        listing.blocks.retain(|id, objects| {
+            ids.contains(id) || since.is_some_and(|since| objects.modified.max(id.time()) >= since)
+        });
+        let found = MetaFetcher::new(self.bucket.clone(), None, 16).read(listing).await;
+        // Without this metadata a block could be uploaded over an existing one, or beside a compacted block with the same samples.
+        let needs_all = self.config.upload_compacted && wanted.iter().any(|block| joins_ranges(&block.meta));
+        match found.failed.iter().find(|(id, _)| needs_all || ids.contains(id)) {
+            Some((id, reason)) => Err(BlockError::Unread { id: *id, reason: reason.clone() }),
+            None => Ok(found),
+        }
     }
 
     /// Returns the blocks of the data folder, oldest first, and the error of the first block that cannot be read.
@@ -291,20 +390,15 @@ impl Shipper {
         Ok((blocks, wrong))
     }
 
-    /// Uploads a block. `there` are the blocks in the bucket with the same external labels, `before` is the result of an interrupted
-    /// upload.
+    /// Uploads a block. `before` is the result of an interrupted upload.
     async fn ship(
         &self,
         block: Local,
         labels: &Labels,
-        there: &[BlockMeta],
         before: Option<&Arc<BlockObjects>>,
     ) -> Result<BlockMeta, BlockError> {
         let Local { folder, mut meta } = block;
         let id = meta.ulid;
-        if meta.compaction.level > 1 {
-            check_overlap(&meta, there)?;
-        }
         let stage = Stage::new(&self.config, &folder, id);
         meta.thanos = Some(ThanosMeta {
             version: 1,
@@ -423,21 +517,6 @@ impl Shipper {
         }
         Ok(())
     }
-}
-
-/// Returns whether the bucket already has all level 1 blocks that a compacted block contains.
-fn is_covered(meta: &BlockMeta, there: &[BlockMeta]) -> bool {
-    let raw = there.iter().filter(|other| other.resolution() == 0);
-    let known: BTreeSet<&BlockId> = raw.flat_map(|other| &other.compaction.sources).collect();
-    let sources = &meta.compaction.sources;
-    !sources.is_empty() && sources.iter().all(|source| known.contains(source))
-}
-
-/// Rejects a compacted block that overlaps with a block in the bucket, because the bucket would contain some samples twice.
-fn check_overlap(meta: &BlockMeta, there: &[BlockMeta]) -> Result<(), BlockError> {
-    let Some(other) = there.iter().find(|other| other.range().overlaps(meta.range())) else { return Ok(()) };
-    let reason = format!("it overlaps with block {} in the bucket, which has the same external labels", other.ulid);
-    Err(BlockError::Meta { place: format!("compacted block {}", meta.ulid), reason })
 }
 
 #[cfg(test)]

@@ -1,7 +1,9 @@
 //! Uploads the blocks of a real Prometheus server to a real S3-compatible server.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-use farview_block::{BlockId, BlockMeta, MetaFetcher, Shipper, ShipperConfig, ShipperMetrics, Source, list};
+use farview_block::{
+    BlockId, BlockMeta, LeftOutReason, MetaFetcher, Parent, Shipper, ShipperConfig, ShipperMetrics, Source, list,
+};
 use farview_model::Labels;
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics};
 use farview_testkit::prometheus::{Prometheus, Version};
@@ -263,8 +265,10 @@ async fn compacted_blocks_are_uploaded_only_on_request_and_never_twice() {
     std::fs::remove_file(setup.data.join("thanos.shipper.json")).unwrap();
     farview_block::delete(&setup.bucket(), first).await.unwrap();
     change(first, &|meta| meta.max_time += 60_000);
+    farview_block::delete(&setup.bucket(), youngest).await.unwrap();
     let refused = setup.shipper(|config| config.upload_compacted = true).pass(&labels()).await.unwrap_err().to_string();
     assert!(refused.contains(&second.to_string()), "{refused}");
+    assert!(list(&setup.bucket()).await.unwrap().blocks.contains_key(&youngest), "newer blocks are still uploaded");
 }
 
 #[tokio::test]
@@ -303,4 +307,87 @@ async fn other_shippers_leave_the_staging_folder_of_a_sidecar_alone() {
         assert!(shipped.uploaded.contains(&id) && staged.exists());
         farview_block::delete(&setup.bucket(), id).await.unwrap();
     }
+}
+
+/// Replaces a local block with a new one that also has the source `other`, as Prometheus does with late samples.
+fn merge(setup: &Setup, block: &BlockMeta, other: BlockId) -> BlockMeta {
+    let mut merged = BlockMeta { ulid: BlockId::generate(), ..block.clone() };
+    merged.compaction.level += 1;
+    merged.compaction.sources.push(other);
+    let parent = |ulid| Parent { ulid, min_time: block.min_time, max_time: block.max_time };
+    merged.compaction.parents = vec![parent(block.ulid), parent(other)];
+    replace(&setup.data, block, &merged);
+    merged
+}
+
+fn replace(root: &Path, old: &BlockMeta, new: &BlockMeta) {
+    let folder = root.join(new.ulid.to_string());
+    std::fs::rename(root.join(old.ulid.to_string()), &folder).unwrap();
+    std::fs::write(folder.join("meta.json"), new.to_json()).unwrap();
+}
+
+#[tokio::test]
+async fn late_samples_are_uploaded_each_time_that_prometheus_merges_them() {
+    for upload_compacted in [false, true] {
+        let setup = setup().await;
+        let mut shipper = setup.shipper(|config| config.upload_compacted = upload_compacted);
+        let first = merge(&setup, &setup.local()[0], BlockId::generate());
+        assert!(shipper.pass(&labels()).await.unwrap().uploaded.contains(&first.ulid));
+        let second = merge(&setup, &first, BlockId::generate());
+        assert_eq!(shipper.pass(&labels()).await.unwrap().uploaded, [second.ulid]);
+        // Under the new labels, the older samples of the block would count twice.
+        let third = merge(&setup, &second, BlockId::generate());
+        assert_eq!(shipper.pass(&Labels::from_pairs([("cluster", "b")])).await.unwrap().uploaded, [third.ulid]);
+        let mut blocks = MetaFetcher::new(setup.bucket(), None, 4).fetch().await.unwrap().blocks;
+        farview_block::filter::by_duplication(&mut blocks, &mut BTreeMap::new());
+        assert!(blocks.len() == setup.local().len() && blocks.contains_key(&third.ulid));
+        assert_eq!(shipper.left_out().count(), 0);
+    }
+}
+
+#[tokio::test]
+async fn sources_that_the_bucket_has_in_other_blocks_are_not_uploaded_again() {
+    let setup = setup().await;
+    let (local, mut shipper) = (setup.local(), setup.shipper(|_| {}));
+    shipper.pass(&labels()).await.unwrap();
+    // Prometheus merges two uploaded blocks, and rewrites one after a deletion of series.
+    merge(&setup, &local[0], local[1].ulid);
+    let mut cleaned = BlockMeta { ulid: BlockId::generate(), ..local[2].clone() };
+    cleaned.compaction.sources = vec![cleaned.ulid];
+    cleaned.compaction.parents = vec![Parent { ulid: local[2].ulid, min_time: 0, max_time: 0 }];
+    replace(&setup.data, &local[2], &cleaned);
+    let requests = setup.server.requests();
+    shipper.pass(&labels()).await.unwrap();
+    shipper.for_snapshot(setup.data.clone()).pass(&labels()).await.unwrap();
+    assert_eq!(setup.server.requests(), requests);
+    // A compactor replaces a block in the bucket, and the state file is lost.
+    replace(
+        &setup.folder.path().join("blocks"),
+        &local[1],
+        &BlockMeta { ulid: BlockId::generate(), ..local[1].clone() },
+    );
+    std::fs::remove_file(setup.data.join("thanos.shipper.json")).unwrap();
+    assert_eq!(setup.shipper(|_| {}).pass(&labels()).await.unwrap().uploaded, []);
+}
+
+#[tokio::test]
+async fn blocks_that_do_not_reach_the_bucket_are_named() {
+    let setup = setup().await;
+    let (mut local, mut shipper) = (setup.local(), setup.shipper(|_| {}));
+    // Only the first of these compacted blocks is older than the first upload.
+    for at in [0, 3] {
+        local[at].compaction.level = 2;
+        replace(&setup.data, &local[at], &local[at]);
+    }
+    setup.server.inject(|_, _| Some(Fault::Refuse(403, None)));
+    shipper.pass(&labels()).await.unwrap_err();
+    std::fs::remove_dir_all(setup.data.join(local[1].ulid.to_string())).unwrap();
+    let merged = merge(&setup, &local[2], BlockId::generate());
+    setup.server.heal();
+    assert_eq!(shipper.pass(&labels()).await.unwrap().uploaded, [merged.ulid, local[3].ulid]);
+    let requests = setup.server.requests();
+    shipper.pass(&labels()).await.unwrap();
+    assert_eq!(setup.server.requests(), requests);
+    let named: Vec<_> = shipper.left_out().map(|left| (left.block, left.reason)).collect();
+    assert_eq!(named, [(local[1].ulid, LeftOutReason::Deleted), (local[0].ulid, LeftOutReason::History)]);
 }

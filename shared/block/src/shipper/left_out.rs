@@ -1,0 +1,47 @@
+//! Blocks of Prometheus that do not reach the bucket.
+
+use crate::BlockId;
+use farview_model::TimeRange;
+use farview_model::time::rfc3339;
+use std::fmt;
+
+/// A block that is not uploaded, although the bucket lacks its samples.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct LeftOut {
+    /// The block.
+    pub block: BlockId,
+    /// Its time range, in ms.
+    pub range: TimeRange,
+    /// Why it is not uploaded.
+    pub reason: Reason,
+}
+
+/// The reason why a block is not uploaded.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    /// Prometheus compacted it before the uploads began.
+    History,
+    /// It is compacted, and overlaps with this block of another origin.
+    Overlap(BlockId),
+    /// Prometheus deleted it while it waited for its upload.
+    Deleted,
+}
+
+impl fmt::Display for LeftOut {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (from, to) = (rfc3339(self.range.mint), rfc3339(self.range.maxt.saturating_add(1)));
+        write!(f, "block {} ({from} to {to}) is not uploaded: ", self.block)?;
+        match self.reason {
+            Reason::History => f.write_str(
+                "Prometheus compacted it before the uploads began; set --shipper.upload-compacted to upload it",
+            ),
+            Reason::Overlap(other) => write!(
+                f,
+                "it overlaps with block {other} in the bucket, which has the same external labels and other sources; upload it with other labels"
+            ),
+            Reason::Deleted => f.write_str(
+                "Prometheus deleted it first; give Prometheus a retention that outlasts outages of the bucket",
+            ),
+        }
+    }
+}
