@@ -100,7 +100,7 @@ async fn watch_endpoints(
     let mut changes = endpoints.changes();
     let timeout = tokio::time::sleep(READY_TIMEOUT);
     tokio::pin!(timeout);
-    let mut has_timed_out = false;
+    let (mut has_timed_out, mut is_ready) = (false, false);
     loop {
         let all = endpoints.all();
         let in_use = all.iter().filter(|endpoint| endpoint.live.is_some()).count();
@@ -109,7 +109,11 @@ async fn watch_endpoints(
         metrics.set_connections(live, shows_labels);
         let has_neighbours =
             all.iter().all(|endpoint| endpoint.live.is_some() || !neighbours.contains(&endpoint.address));
-        if endpoints.is_tried() && has_neighbours || has_timed_out {
+        if is_ready || endpoints.is_tried() && has_neighbours || has_timed_out {
+            // The first request must find the answers of the endpoints in the ledger.
+            if !std::mem::replace(&mut is_ready, true) {
+                drop(endpoints.current_ledger());
+            }
             latch.open();
         } else {
             latch.close(format!("{in_use} of {} endpoints have answered", all.len()));

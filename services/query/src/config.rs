@@ -75,14 +75,13 @@ pub(crate) struct EndpointFlags {
     /// Address of a gRPC endpoint: host:port, or a DNS name with the prefix dns+, dnssrv+ or dnssrvnoa+. Repeatable.
     #[arg(long = "endpoint", value_name = "ADDRESS")]
     pub(crate) endpoints: Vec<String>,
-    /// Like --endpoint, but never forgotten: answers have a warning for as long as the endpoint is unavailable. DNS
-    /// prefixes are not allowed. Repeatable.
+    /// Like --endpoint, but expected even with --farview.expect-for=0s. DNS prefixes are not allowed. Repeatable.
     #[arg(long = "endpoint-strict", value_name = "ADDRESS")]
     pub(crate) strict: Vec<String>,
     /// DNS name whose addresses are replicas with the same data. Repeatable.
     #[arg(long = "endpoint-group", value_name = "ADDRESS")]
     pub(crate) groups: Vec<String>,
-    /// Like --endpoint-group, but every answer has a warning while the DNS name has no addresses. Repeatable.
+    /// Like --endpoint-group, but expected even with --farview.expect-for=0s. Repeatable.
     #[arg(long = "endpoint-group-strict", value_name = "ADDRESS")]
     pub(crate) strict_groups: Vec<String>,
     #[command(flatten)]
@@ -112,8 +111,9 @@ pub(crate) struct EndpointFlags {
     /// Interval between Info requests to an endpoint, with a jitter of 20%.
     #[arg(long = "farview.probe-interval", default_value = "5s")]
     pub(crate) probe_interval: PromDuration,
-    /// Time for which the data of an endpoint that has disappeared are still expected. Answers without them have a
-    /// warning during this time. 0s forgets endpoints immediately, as Thanos does.
+    /// Time for which data are still expected after their endpoint was removed from the configuration, or has stopped
+    /// announcing them. Configured endpoints are expected without a time limit. 0s forgets unavailable endpoints
+    /// immediately, as Thanos does, unless they are strict.
     #[arg(long = "farview.expect-for", default_value = "15m")]
     pub(crate) expect_for: PromDuration,
     /// Accepted for compatibility with Thanos: use --farview.expect-for.

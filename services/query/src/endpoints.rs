@@ -1,30 +1,31 @@
 //! The endpoints of a query service: discovered addresses, the data that they announce, and missing data.
 //!
 //! An endpoint is queried only over a connection on which it has answered an Info request. The labels and times that it
-//! announced there decide which queries it receives. The [`ledger`] tracks data that were announced recently and that
-//! no endpoint announces any more. Such data make an answer incomplete.
+//! announced there decide which queries it receives. The [`Ledger`] tracks data that are expected and that
+//! no endpoint announces. Such data make an answer incomplete.
 
 pub(crate) mod changes;
 pub(crate) mod configured;
-pub(crate) mod ledger;
 pub(crate) mod selector;
 mod unique_series;
 
+pub(crate) use crate::ledger::{Api, EndpointCriteria};
+
 use crate::config::Config;
+use crate::ledger::{Ledger, Member, Missing, Name};
 use anyhow::Context;
 use changes::Changes;
 use configured::{ConfiguredEndpoints, FlagTls};
 use farview_bootstrap::{Compression, Process};
-use farview_channels::{Channel, ChannelConfig, Dialer, Live, Peer, PeerConfig, PeerSet, PeerStatus, Probe};
+use farview_channels::{Channel, ChannelConfig, Dialer, FanOut, Live, Peer, PeerConfig, PeerSet, PeerStatus, Probe};
 use farview_discovery::{
     Address, Change, Discovery, DiscoveryConfig, DnsMetrics, FileStatus, HickoryConfig, HickoryLookup, Lookup,
     TargetStatus, Vitals,
 };
-use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_storeapi::{EndpointInfo, MissingData};
 use farview_telemetry::GrpcMetrics;
-use ledger::{Ledger, Missing};
-use parking_lot::Mutex;
+use parking_lot::{RwLock, RwLockWriteGuard};
 use selector::Selector;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -64,8 +65,8 @@ impl Probe for InfoProbe {
     }
 }
 
-/// Time for the first answer of a new endpoint. Until then, its data are not reported as missing.
-const FIRST_ANSWER: Duration = Duration::from_secs(1);
+/// Maximum interval between updates of the ledger. A name without addresses causes no change of the endpoints.
+const LEDGER_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The state of an endpoint at the time of a query.
 #[derive(Clone)]
@@ -79,8 +80,7 @@ pub(crate) struct Endpoint {
     pub(crate) info: Option<Arc<EndpointInfo>>,
     /// Its health status.
     pub(crate) status: PeerStatus,
-    /// Whether it is configured as strict: while it is unavailable, every answer has a warning, even if it has never
-    /// answered.
+    /// Whether it is configured as strict: it is expected even with `--farview.expect-for=0s`.
     pub(crate) strict: bool,
     /// Its endpoint group, if it is configured as a member of one.
     pub(crate) group: Option<String>,
@@ -125,7 +125,7 @@ pub(crate) struct Endpoints {
     configured: Arc<ConfiguredEndpoints>,
     peers: PeerSet<EndpointInfo>,
     selector: Selector,
-    ledger: Arc<Mutex<Ledger>>,
+    ledger: Arc<RwLock<Ledger>>,
     /// Series that only one of several replicas has.
     unique_series: Arc<UniqueSeries>,
 }
@@ -159,7 +159,10 @@ impl Endpoints {
         let comparing = calls.clone();
         let probe = InfoProbe { calls, configured: Arc::clone(&configured), max_message_bytes };
         let peers = PeerSet::follow(addresses, dialer, probe, peer_config, vitals);
-        let ledger = Arc::new(Mutex::new(Ledger::new(flags.expect_for.into())));
+        let now = SystemTime::now();
+        let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), now);
+        ledger.observe(&names(&configured, &peers.peers()), now);
+        let ledger = Arc::new(RwLock::new(ledger));
         let selector = Selector::new(flags.selector.parse()?.unwrap_or_default())?;
         let unique_series = Arc::new(UniqueSeries::default());
         let this = Self { configured, peers, selector, ledger, unique_series: Arc::clone(&unique_series) };
@@ -175,24 +178,26 @@ impl Endpoints {
     fn keep_ledger(&self) {
         let (mut changes, set) = (self.changes(), self.peers.watch());
         let (ledger, configured) = (Arc::clone(&self.ledger), Arc::clone(&self.configured));
+        let unique_series = Arc::clone(&self.unique_series);
         tokio::spawn(async move {
             loop {
-                let peers = set.borrow().clone();
-                let strict = peers.peers().iter().filter(|peer| configured.strict_and_group(peer.address()).0);
-                let strict: Vec<String> = strict.map(|peer| peer.address().to_string()).collect();
-                ledger.lock().set_strict(strict.into_iter());
-                for peer in peers.peers() {
-                    if let Some(live) = peer.live() {
-                        // Queries need the ledger too, so they must not wait until thousands of endpoints are recorded.
-                        ledger.lock().record(&peer.address().to_string(), &live.identity, SystemTime::now());
-                    }
+                {
+                    let mut ledger = ledger.write();
+                    ledger.observe(&names(&configured, &set.borrow().clone()), SystemTime::now());
+                    unique_series.retain(&ledger.addresses().collect());
                 }
-                ledger.lock().remove_expired(SystemTime::now());
-                if changes.changed().await.is_err() {
+                if let Ok(Err(_)) = tokio::time::timeout(LEDGER_INTERVAL, changes.changed()).await {
                     return;
                 }
             }
         });
+    }
+
+    /// Returns the ledger after an update with the current state of all endpoints.
+    pub(crate) fn current_ledger(&self) -> RwLockWriteGuard<'_, Ledger> {
+        let mut ledger = self.ledger.write();
+        ledger.observe(&names(&self.configured, &self.peers.peers()), SystemTime::now());
+        ledger
     }
 
     /// Returns all endpoints.
@@ -227,7 +232,7 @@ impl Endpoints {
 
     /// Returns the expected label sets and their time ranges, including those that are missing.
     pub(crate) fn expected(&self) -> Vec<(Labels, TimeRange)> {
-        let mut expected = self.ledger.lock().expected();
+        let mut expected = self.ledger.read().expected(SystemTime::now());
         expected.retain(|(labels, _)| self.selector.keeps(labels));
         expected
     }
@@ -250,9 +255,9 @@ impl Endpoints {
     ) -> HashSet<String> {
         // If another endpoint announces the same labels, the ledger reports nothing as missing. That is no proof: it
         // may be a store with other blocks.
-        let missing = self.ledger.lock().missing(queried, criteria, SystemTime::now());
+        let missing = self.ledger.read().missing(queried, criteria, SystemTime::now());
         let (mut replaceable, mut others) = (HashSet::new(), HashSet::new());
-        for missing in missing.into_iter().filter(|missing| self.selector.keeps(&missing.labels)) {
+        for missing in missing.into_iter().filter(|missing| !missing.unknown && self.selector.keeps(&missing.labels)) {
             let is_unique = || self.unique_series.may_match(&missing.address, criteria.matchers);
             let addresses = if missing.replica_answers && !is_unique() { &mut replaceable } else { &mut others };
             addresses.insert(missing.address);
@@ -279,18 +284,20 @@ impl Endpoints {
 
     /// Selects the endpoints for a query, and finds missing data.
     pub(crate) fn matching(&self, criteria: &EndpointCriteria<'_>) -> Matching {
+        // The endpoints are read under the lock. Otherwise, the ledger could expect one that is newer than the list.
+        let ledger = self.ledger.read();
         let mut all = self.all();
         ignore_failed_probes(&mut all);
         let live: Vec<(String, Arc<EndpointInfo>)> = all.iter().filter_map(Endpoint::announcement).collect();
-        let mut missing = self.ledger.lock().missing(&live, criteria, SystemTime::now());
-        missing.retain(|missing| self.selector.keeps(&missing.labels));
+        let mut missing = ledger.missing(&live, criteria, SystemTime::now());
+        drop(ledger);
+        missing.retain(|missing| missing.unknown || self.selector.keeps(&missing.labels));
         for missing in &mut missing {
             missing.replica_answers &= !self.unique_series.may_match(&missing.address, criteria.matchers);
         }
         if !missing.is_empty() {
             self.explain(&mut missing, &all);
         }
-        missing.extend(self.unknown(&all, &live, criteria));
         let known = all.len();
         let mut skipped = Vec::new();
         let mut chosen = Vec::new();
@@ -313,53 +320,6 @@ impl Endpoints {
         Matching { chosen, missing, skipped, known, stale }
     }
 
-    /// Returns the sources whose data are not known yet. Every answer may lack them.
-    fn unknown(
-        &self,
-        all: &[Endpoint],
-        live: &[(String, Arc<EndpointInfo>)],
-        criteria: &EndpointCriteria<'_>,
-    ) -> Vec<Missing> {
-        let now = SystemTime::now();
-        let missing = |address: &str, component: &str, since, problem| Missing {
-            address: address.to_owned(),
-            component: component.to_owned(),
-            labels: Labels::empty(),
-            since,
-            problem,
-            replica_answers: false,
-            unknown: true,
-            gaps: vec![criteria.range],
-        };
-        let mut unknown = Vec::new();
-        // An endpoint that has never answered may hold any data, unless another member of its group is available.
-        let groups: HashSet<&str> = live.iter().map(|(_, info)| info.data_identity.as_str()).collect();
-        for endpoint in all.iter().filter(|endpoint| endpoint.info.is_none()) {
-            let status = &endpoint.status;
-            let member_answers = endpoint.group.as_ref().is_some_and(|group| groups.contains(group.as_str()));
-            let is_late = now.duration_since(status.since).unwrap_or_default() > FIRST_ANSWER;
-            let is_expected = status.last_error.is_some() || endpoint.strict || is_late;
-            if criteria.matches_address(&endpoint.address) && is_expected && !member_answers {
-                unknown.push(missing(&endpoint.address, "", status.since, endpoint.problem()));
-            }
-        }
-        for (target, problem) in self.configured.empty_strict_groups() {
-            let address = target.to_string();
-            if criteria.matches_address(&address) {
-                unknown.push(missing(&address, "group", now, problem));
-            }
-        }
-        if criteria.api == Api::Store {
-            let started = |address: &str| all.iter().find(|endpoint| endpoint.address == address);
-            for (address, slots) in self.ledger.lock().unloaded(live, criteria) {
-                let since = started(address).map_or(now, |endpoint| endpoint.status.since);
-                let problem = format!("{} of {} parts of its bucket are not loaded yet", slots.len(), Slots::COUNT);
-                unknown.push(missing(address, "store", since, problem));
-            }
-        }
-        unknown
-    }
-
     /// Fills in the reason why each source is missing: its last error, or the addresses that its DNS name has now.
     fn explain(&self, missing: &mut [Missing], all: &[Endpoint]) {
         let by_address: HashMap<&str, &Endpoint> =
@@ -368,7 +328,7 @@ impl Endpoints {
             self.history().into_iter().map(|change| (change.address.to_string(), change)).collect();
         let targets: HashMap<String, TargetStatus> =
             self.targets().into_iter().map(|target| (target.target.to_string(), target)).collect();
-        for missing in missing {
+        for missing in missing.iter_mut().filter(|missing| !missing.unknown) {
             if let Some(endpoint) = by_address.get(missing.address.as_str()) {
                 missing.problem = if endpoint.live.is_some() {
                     "it no longer announces these labels".to_owned()
@@ -394,83 +354,23 @@ impl Endpoints {
     }
 }
 
-/// Criteria for selecting endpoints.
-pub(crate) struct EndpointCriteria<'a> {
-    pub(crate) range: TimeRange,
-    pub(crate) matchers: &'a [Matcher],
-    /// Matcher sets of `storeMatch[]`. The address must match one of them. Empty for all endpoints.
-    pub(crate) store_matchers: &'a [Vec<Matcher>],
-    /// Replica labels. Empty if replicas are not deduplicated.
-    pub(crate) replica_labels: &'a [String],
-    /// The API that the endpoint must offer.
-    pub(crate) api: Api,
-}
-
-impl EndpointCriteria<'static> {
-    /// Selects all endpoints with data.
-    pub(crate) const ALL: Self =
-        Self { range: TimeRange::ALL, matchers: &[], store_matchers: &[], replica_labels: &[], api: Api::Store };
-}
-
-/// APIs of an endpoint.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Api {
-    Store,
-    Rules,
-    Targets,
-    Metadata,
-    Exemplars,
-    Status,
-}
-
-impl Api {
-    /// Reports whether an endpoint offers this API.
-    pub(crate) fn offered_by(self, info: &EndpointInfo) -> bool {
-        match self {
-            Self::Store => info.store.is_some(),
-            Self::Rules => info.rules,
-            Self::Targets => info.targets,
-            Self::Metadata => info.metric_metadata,
-            Self::Exemplars => info.exemplars.is_some(),
-            Self::Status => info.status,
+/// Returns the configured names with the state of their members.
+fn names(configured: &ConfiguredEndpoints, peers: &FanOut<EndpointInfo>) -> Vec<Name> {
+    configured.names(|address| {
+        let peer = peers.get(address);
+        if let Some(live) = peer.and_then(Peer::live) {
+            return Member::up(address.to_string(), live.identity);
         }
-    }
-}
-
-impl EndpointCriteria<'_> {
-    fn matches_address(&self, address: &str) -> bool {
-        let matches = |set: &Vec<Matcher>| set.iter().all(|matcher| matcher.matches(address));
-        self.store_matchers.is_empty() || self.store_matchers.iter().any(matches)
-    }
-
-    /// Returns the reason why an endpoint is not queried, or `None` if it is.
-    fn skip_reason(&self, address: &str, info: &EndpointInfo) -> Option<&'static str> {
-        if !self.api.offered_by(info) {
-            return Some("does not offer this API");
-        }
-        if !self.matches_address(address) {
-            return Some("excluded by storeMatch[]");
-        }
-        if self.api == Api::Store && info.store.as_ref().is_some_and(|store| !store.range.overlaps(self.range)) {
-            return Some("has no data in this time range");
-        }
-        if !info.label_sets.is_empty() && !info.label_sets.iter().any(|labels| self.may_match(labels)) {
-            return Some("its external labels do not match");
-        }
-        None
-    }
-
-    /// Reports whether series with these external labels may match.
-    pub(crate) fn may_match(&self, labels: &Labels) -> bool {
-        self.matchers.iter().all(|matcher| labels.get(matcher.name()).is_none_or(|value| matcher.matches(value)))
-    }
+        let error = peer.and_then(|peer| peer.status().last_error);
+        Member::down(address.to_string(), error.map(|(_, text)| text).unwrap_or_default())
+    })
 }
 
 /// The endpoints for a query.
 pub(crate) struct Matching {
     /// Endpoints to query.
     pub(crate) chosen: Vec<Endpoint>,
-    /// Data that were announced recently and are unavailable.
+    /// Data that are expected and unavailable.
     pub(crate) missing: Vec<Missing>,
     /// Endpoints that are not queried, with the reasons.
     pub(crate) skipped: Vec<(String, &'static str)>,

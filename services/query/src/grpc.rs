@@ -170,8 +170,7 @@ impl Grpc {
         let mut range = TimeRange::EMPTY;
         let mut tsdbs = Vec::new();
         let endpoints = self.endpoints.all();
-        let is_unknown = info.missing.iter().any(|missing| missing.labels.is_empty());
-        if is_unknown || endpoints.iter().any(|endpoint| endpoint.info.is_none()) {
+        if info.missing.iter().any(|missing| missing.labels.is_empty()) {
             // An endpoint has not announced its data yet and may hold any. With an empty label set, other query services
             // send every query here and receive a warning.
             range = TimeRange::ALL;

@@ -18,6 +18,7 @@ mod fanout;
 mod federate;
 mod gate;
 mod grpc;
+pub mod ledger;
 mod metrics;
 mod querier;
 mod query;

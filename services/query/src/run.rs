@@ -1,8 +1,8 @@
 //! The state of one request: its parameters, its warnings about missing data, and its cost.
 
 use crate::config::WebFlags;
-use crate::endpoints::ledger::Missing;
 use crate::endpoints::{Api, Endpoint, EndpointCriteria};
+use crate::ledger::Missing;
 use farview_config::PromDuration;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, TimeRange, Warnings};

@@ -1,6 +1,7 @@
 //! The configured endpoints, from flags and from files that are reloaded, with their client settings.
 
 use crate::config::EndpointFlags;
+use crate::ledger::{Member, Name};
 use anyhow::Context;
 use farview_bootstrap::GrpcClientFlags;
 use farview_channels::{ClientSettings, ClientTls, ClientTlsConfig};
@@ -201,17 +202,16 @@ impl ConfiguredEndpoints {
         self.strict_and_group(address).1
     }
 
-    /// Returns the strict groups without any address, with their last DNS answers.
-    pub(crate) fn empty_strict_groups(&self) -> Vec<(Target, String)> {
+    /// Returns all configured addresses and DNS names. `member` returns the state of an address.
+    pub(crate) fn names(&self, member: impl Fn(&Address) -> Member) -> Vec<Name> {
+        let targets = self.discovery.targets();
         let current = self.current.read();
-        if !current.values().any(|settings| settings.group && settings.strict) {
-            return Vec::new();
-        }
-        let empty = self.discovery.targets().into_iter().filter(|status| status.addresses.is_empty());
-        empty
-            .filter(|status| current.get(&status.target).is_some_and(|settings| settings.group && settings.strict))
-            .map(|status| (status.target, status.last_answer))
-            .collect()
+        let names = targets.into_iter().map(|status| {
+            let (strict, group) = current.get(&status.target).map_or((false, false), |own| (own.strict, own.group));
+            let members = status.addresses.iter().map(&member).collect();
+            Name { name: status.target.to_string(), members, strict, group, last_answer: status.last_answer }
+        });
+        names.collect()
     }
 
     /// Returns the client settings for an address.

@@ -103,6 +103,11 @@ impl UniqueSeries {
         self.0.lock().get(address).is_some_and(|difference| difference.may_match(matchers, Instant::now()))
     }
 
+    /// Removes the results of all endpoints except those at `addresses`.
+    pub(crate) fn retain(&self, addresses: &BTreeSet<&str>) {
+        self.0.lock().retain(|address, _| addresses.contains(address.as_str()));
+    }
+
     /// Reports whether the members of a group have to be compared with each other or with an unavailable replica.
     fn is_comparable(&self, group: &Labels, members: &[Member]) -> bool {
         let is_other = |address: &String| members.iter().all(|member| member.address != *address);

@@ -1,0 +1,229 @@
+//! The ledger: the data that a query service expects, and those of them that a request lacks.
+//!
+//! Every configured name is expected for as long as it is configured. The ledger has a record of the data that each
+//! member of a name has announced. If a member stops or leaves the name, its record stays until others have its data
+//! (`succession`), or until an operator declares it gone for good. Query services with the same configuration share
+//! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
+//!
+//! The ledger does no I/O and reads no clock, so that simulations can use it.
+
+mod coverage;
+mod criteria;
+mod exchange;
+mod missing;
+mod record;
+mod succession;
+#[cfg(test)]
+mod tests;
+mod unknown;
+
+pub use criteria::{Api, EndpointCriteria};
+pub use exchange::{Expectations, Refusal};
+pub use missing::Missing;
+
+use exchange::Declaration;
+use farview_model::{Labels, TimeRange};
+use farview_storeapi::EndpointInfo;
+use record::{Record, State};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+/// A configured address, DNS name or file entry.
+#[derive(Debug, Clone, Default)]
+pub struct Name {
+    /// The text in the configuration. For a fixed address, it is the address of the only member.
+    pub name: String,
+    /// Its current addresses.
+    pub members: Vec<Member>,
+    /// Whether it is expected even with `--farview.expect-for=0s`.
+    pub strict: bool,
+    /// Whether all members have the same data.
+    pub group: bool,
+    /// The last answer of DNS.
+    pub last_answer: String,
+}
+
+/// An address of a [`Name`].
+#[derive(Debug, Clone)]
+pub struct Member {
+    address: String,
+    info: Option<Arc<EndpointInfo>>,
+    problem: String,
+}
+
+impl Member {
+    /// Returns an available member.
+    pub fn up(address: impl Into<String>, info: Arc<EndpointInfo>) -> Self {
+        Self { address: address.into(), info: Some(info), problem: String::new() }
+    }
+
+    /// Returns an unavailable member. `problem` is empty during the first attempt to connect.
+    pub fn down(address: impl Into<String>, problem: impl Into<String>) -> Self {
+        Self { address: address.into(), info: None, problem: problem.into() }
+    }
+}
+
+/// The address of an available endpoint and its announcement.
+pub type Announcement = (String, Arc<EndpointInfo>);
+
+/// Returns the announcements of the available members.
+pub fn available(names: &[Name]) -> Vec<Announcement> {
+    let members = names.iter().flat_map(|name| &name.members);
+    members.filter_map(|member| Some((member.address.clone(), member.info.clone()?))).collect()
+}
+
+/// A name and its history.
+#[derive(Debug)]
+struct Configured {
+    name: Name,
+    /// Time at which it was added to the configuration.
+    since: SystemTime,
+    /// Whether any member has ever answered.
+    has_answered: bool,
+}
+
+impl Configured {
+    fn is_available(&self) -> bool {
+        self.name.members.iter().any(|member| member.info.is_some())
+    }
+}
+
+/// An address that a name has at present.
+#[derive(Debug)]
+struct Listing {
+    names: Vec<String>,
+    since: SystemTime,
+    /// Whether it joined a name whose data were already known, as a new pod does in a rollout.
+    is_newcomer: bool,
+}
+
+/// The data that a query service expects.
+#[derive(Debug)]
+pub struct Ledger {
+    names: BTreeMap<String, Configured>,
+    listed: BTreeMap<String, Listing>,
+    /// The available endpoints, by address.
+    present: BTreeMap<String, (Record, Arc<EndpointInfo>)>,
+    /// Endpoints that are unavailable, and data that available ones no longer announce. The most recent ones are first.
+    absent: Vec<Record>,
+    declarations: Vec<Declaration>,
+    expect_for: Duration,
+    replica_labels: Vec<String>,
+    started: SystemTime,
+}
+
+impl Ledger {
+    /// Creates the ledger of a service that starts at `now`. Data that were removed from the configuration, or that an
+    /// available endpoint has withdrawn, remain expected for `expect_for`. With zero, only strict names are expected.
+    pub fn new(expect_for: Duration, replica_labels: Vec<String>, now: SystemTime) -> Self {
+        let (names, listed, present, absent, declarations) = Default::default();
+        Self { names, listed, present, absent, declarations, expect_for, replica_labels, started: now }
+    }
+
+    /// Records the whole configuration and the state of all members.
+    pub fn observe(&mut self, names: &[Name], now: SystemTime) {
+        self.configure(names, now);
+        let mut before = std::mem::take(&mut self.present);
+        let mut arrived = Vec::new();
+        for (address, info) in available(names).into_iter().collect::<BTreeMap<_, _>>() {
+            let mut record = match before.remove(&address) {
+                Some((record, known)) if Arc::ptr_eq(&known, &info) => record,
+                Some((previous, _))
+                    if previous.instance == info.instance_id && previous.component == info.component =>
+                {
+                    let mut record = Record::new(&address, &info, now);
+                    self.succeed(previous, &mut record);
+                    record
+                }
+                other => {
+                    self.absent.extend(other.map(|(previous, _)| previous));
+                    arrived.push(address.clone());
+                    Record::new(&address, &info, now)
+                }
+            };
+            record.confirm(&self.listed[&address].names, &info, now);
+            self.present.insert(address, (record, info));
+        }
+        self.absent.extend(before.into_values().map(|(record, _)| record));
+        self.settle(arrived, now);
+    }
+
+    fn configure(&mut self, names: &[Name], now: SystemTime) {
+        let (known_names, known_addresses) = (std::mem::take(&mut self.names), std::mem::take(&mut self.listed));
+        for name in names {
+            let known = known_names.get(&name.name);
+            let has_answered = known.is_some_and(|known| known.has_answered);
+            for Member { address, .. } in &name.members {
+                let (since, is_newcomer) =
+                    known_addresses.get(address).map_or((now, has_answered), |known| (known.since, known.is_newcomer));
+                let listing = Listing { names: Vec::new(), since, is_newcomer };
+                self.listed.entry(address.clone()).or_insert(listing).names.push(name.name.clone());
+            }
+            let since = known.map_or(now, |known| known.since);
+            let mut configured = Configured { name: name.clone(), since, has_answered };
+            configured.has_answered |= configured.is_available();
+            self.names.insert(name.name.clone(), configured);
+        }
+    }
+
+    /// Returns the data that may match a request and that no endpoint in `live` has.
+    pub fn missing(&self, live: &[Announcement], criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
+        let live = coverage::Announcements::of(live, criteria.api);
+        let mut missing = self.uncovered(&live, criteria, now);
+        missing.extend(self.unknown(&live, criteria, now));
+        missing
+    }
+
+    /// Returns the label sets and time ranges of all expected data, including those that are missing.
+    pub fn expected(&self, now: SystemTime) -> Vec<(Labels, TimeRange)> {
+        let stores = self.records().filter(|record| record.apis.contains(&Api::Store));
+        stores.flat_map(|record| record.data_at(now)).map(|(labels, range)| (labels.clone(), range)).collect()
+    }
+
+    /// Returns the number of records and declarations.
+    pub fn size(&self) -> usize {
+        self.present.len() + self.absent.len() + self.declarations.len()
+    }
+
+    /// Returns the addresses of all endpoints that have a record.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.records().map(|record| record.address.as_str())
+    }
+
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        self.present.values().map(|(record, _)| record).chain(&self.absent)
+    }
+
+    /// Returns those of `names` that are still configured.
+    fn configured<'a>(&'a self, names: &'a [String]) -> impl Iterator<Item = &'a Configured> {
+        names.iter().filter_map(|name| self.names.get(name))
+    }
+
+    fn expects(&self, name: &Name) -> bool {
+        name.strict || !self.expect_for.is_zero()
+    }
+
+    /// Reports whether the data of a record are expected.
+    fn is_expected(&self, record: &Record, now: SystemTime) -> bool {
+        let is_configured = || self.configured(&record.names).any(|configured| self.expects(&configured.name));
+        let is_recent = elapsed(record.last_seen, now) < self.expect_for;
+        match record.state {
+            State::Expected | State::Ended => is_recent || is_configured(),
+            State::Withdrawn => is_recent,
+            State::Replaced | State::Gone => false,
+        }
+    }
+}
+
+/// Maximum duration of the replacement of a pod.
+const ROLLOUT: Duration = Duration::from_secs(15 * 60);
+
+/// Returns the time from `since` to `now`, or zero if the clock was set back.
+fn elapsed(since: SystemTime, now: SystemTime) -> Duration {
+    now.duration_since(since).unwrap_or_default()
+}
+
+fn without(labels: &Labels, names: &[String]) -> Labels {
+    labels.without(|name| names.iter().any(|label| label == name))
+}

@@ -1,0 +1,176 @@
+//! Compares the records with the announcements of the available endpoints.
+//!
+//! Data are not missing if other endpoints announce the same labels for the whole time range of a request. A sidecar
+//! therefore does not replace the store that holds its older blocks. A store that identifies its data replaces another
+//! one only if both had the same blocks recently: stores may announce the same labels and times for different blocks.
+
+use super::record::{CLOCK_TOLERANCE, Record, State, ranges};
+use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
+use farview_model::{Labels, Slots, TimeRange};
+use farview_storeapi::EndpointInfo;
+use std::cell::LazyCell;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// An endpoint that announces a label set, and its time range for this set.
+type Holder<'a> = (&'a Announcement, TimeRange);
+
+/// Indexes of the current announcements. With ten thousand endpoints, a search through all of them for each record would
+/// be too slow.
+pub(super) struct Announcements<'a> {
+    pub(super) all: &'a [Announcement],
+    api: Api,
+    by_address: HashMap<&'a str, &'a Arc<EndpointInfo>>,
+    /// Announced slots, by the group of stores that divide the blocks among each other.
+    slots: HashMap<&'a str, Slots>,
+}
+
+impl<'a> Announcements<'a> {
+    pub(super) fn of(all: &'a [Announcement], api: Api) -> Self {
+        let mut slots: HashMap<&str, Slots> = HashMap::new();
+        for shards in all.iter().filter_map(|(_, info)| info.shards.as_ref()) {
+            let known = slots.entry(&shards.group).or_default();
+            *known = known.union(shards.slots);
+        }
+        Self { all, api, by_address: all.iter().map(|(address, info)| (address.as_str(), info)).collect(), slots }
+    }
+
+    pub(super) fn at(&self, address: &str) -> Option<&'a Arc<EndpointInfo>> {
+        self.by_address.get(address).copied()
+    }
+
+    /// Reports whether the stores of a group announce all of these slots.
+    pub(super) fn serves(&self, group: &str, slots: Slots) -> bool {
+        self.slots.get(group).is_some_and(|served| served.contains_all(slots))
+    }
+
+    /// Returns the endpoints by their label sets without the labels `ignored`.
+    fn by_labels(&self, ignored: &[String]) -> HashMap<Labels, Vec<Holder<'a>>> {
+        let mut holders: HashMap<Labels, Vec<Holder<'a>>> = HashMap::new();
+        for endpoint in self.all.iter().filter(|(_, info)| self.api.offered_by(info)) {
+            for (labels, range) in ranges(&endpoint.1, &endpoint.1.label_sets) {
+                holders.entry(without(labels, ignored)).or_default().push((endpoint, range));
+            }
+        }
+        holders
+    }
+}
+
+impl Ledger {
+    /// Returns the recorded data that match a request and that no endpoint in `live` announces.
+    pub(super) fn uncovered(
+        &self,
+        live: &Announcements<'_>,
+        criteria: &EndpointCriteria<'_>,
+        now: SystemTime,
+    ) -> Vec<Missing> {
+        let holders = LazyCell::new(|| live.by_labels(&[]));
+        let replicas = LazyCell::new(|| live.by_labels(criteria.replica_labels));
+        // `live` may be newer than the last observation, or only a part of the available endpoints.
+        let changed = self.present.values().filter(|(record, known)| {
+            live.at(&record.address).is_none_or(|info| !Arc::ptr_eq(info, known) && info.label_sets != known.label_sets)
+        });
+        let records = changed.map(|(record, _)| record).chain(&self.absent).filter(|record| {
+            self.is_expected(record, now)
+                && record.apis.contains(&criteria.api)
+                && criteria.matches_address(&record.address)
+                && !record.shards.as_ref().is_some_and(|(group, slots)| live.serves(group, *slots))
+        });
+        let mut reported: HashMap<(&Labels, &str), usize> = HashMap::new();
+        let mut missing: Vec<Missing> = Vec::new();
+        for record in records {
+            for (labels, range) in record.data_at(now) {
+                // An endpoint without labels may hold any data. Its next announcement replaces that.
+                let is_outdated = labels.is_empty() && live.at(&record.address).is_some();
+                if is_outdated || !range.overlaps(criteria.range) || !criteria.may_match(labels) {
+                    continue;
+                }
+                let gaps = self.gaps_of((record, range), holders.get(labels), criteria, now);
+                if gaps.is_empty() {
+                    continue;
+                }
+                let common = without(labels, criteria.replica_labels);
+                let replica_answers = common.len() < labels.len()
+                    && self.gaps_of((record, range), replicas.get(&common), criteria, now).is_empty();
+                // The endpoint that had these labels last stands for all that had them.
+                let first = *reported.entry((labels, &record.component)).or_insert(missing.len());
+                if let Some(first) = missing.get_mut(first).filter(|_| !labels.is_empty()) {
+                    first.replica_answers &= replica_answers;
+                    first.gaps.extend(gaps);
+                    first.gaps.dedup();
+                    continue;
+                }
+                missing.push(Missing {
+                    address: record.address.clone(),
+                    component: record.component.clone(),
+                    labels: labels.clone(),
+                    since: record.last_seen,
+                    problem: match record.state {
+                        State::Withdrawn => "it no longer announces these labels".to_owned(),
+                        _ => format!("it is no longer an address of {}", record.names.join(", ")),
+                    },
+                    replica_answers,
+                    unknown: false,
+                    gaps,
+                });
+            }
+        }
+        missing.sort_by(|a, b| a.address.cmp(&b.address));
+        missing
+    }
+
+    /// Returns the requested parts of a record's time range that `holders` do not cover.
+    fn gaps_of(
+        &self,
+        (record, range): (&Record, TimeRange),
+        holders: Option<&Vec<Holder<'_>>>,
+        criteria: &EndpointCriteria<'_>,
+        now: SystemTime,
+    ) -> Vec<TimeRange> {
+        let needed = range.intersect(criteria.range);
+        let mut covered = Vec::new();
+        for ((_, info), held) in holders.into_iter().flatten().filter(|(holder, _)| self.may_hold(holder, record)) {
+            // Retention moves the start of the data. Only the same component shows how far: a sidecar has a shorter
+            // retention than a store.
+            let expired =
+                if info.component == record.component && held.maxt >= range.maxt { record.age(now) } else { 0 };
+            let has_start = held.mint <= range.mint.saturating_add(expired).saturating_add(CLOCK_TOLERANCE);
+            let held = TimeRange::new(if has_start { i64::MIN } else { held.mint }, held.maxt);
+            // The search stops early, so that thousands of endpoints with the same labels do not take quadratic time.
+            if criteria.api != Api::Store || held.intersect(needed) == needed {
+                return Vec::new();
+            }
+            covered.push(held);
+        }
+        gaps(needed, covered)
+    }
+
+    /// Reports whether an endpoint with the labels and times of a record has the same data.
+    fn may_hold(&self, (address, info): &Announcement, record: &Record) -> bool {
+        let both_divide = record.shards.is_some() && info.shards.is_some();
+        !both_divide
+            && (*address == record.address
+                || info.data_identity.is_empty()
+                || record.identities.is_empty()
+                || record.identities.contains_key(&info.data_identity)
+                || self.present.get(address).is_some_and(|(holder, _)| holder.is_twin(record)))
+    }
+}
+
+/// Returns the parts of `needed` that no range covers.
+pub(super) fn gaps(needed: TimeRange, mut ranges: Vec<TimeRange>) -> Vec<TimeRange> {
+    ranges.sort_unstable_by_key(|range| range.mint);
+    let (mut gaps, mut next) = (Vec::new(), needed.mint);
+    for range in ranges {
+        if range.mint > next {
+            gaps.push(TimeRange::new(next, needed.maxt.min(range.mint - 1)));
+        }
+        if range.maxt >= needed.maxt {
+            return gaps;
+        }
+        next = next.max(range.maxt + 1);
+    }
+    gaps.push(TimeRange::new(next, needed.maxt));
+    gaps
+}

@@ -1,0 +1,218 @@
+//! Declarations that an endpoint is gone for good, and the expectations that query services share with each other.
+
+use super::record::{Record, State};
+use super::{Api, Ledger, elapsed};
+use farview_model::time::unix_millis;
+use farview_model::{Labels, TimeRange};
+use farview_storeapi::EndpointInfo;
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashSet};
+use std::time::{Duration, SystemTime};
+
+/// Time for which a declaration is kept for query services that are unreachable.
+const DECLARATIONS_FOR: Duration = Duration::from_secs(30 * 24 * 3_600);
+/// Maximum difference between the times at which two query services notice the loss of an endpoint.
+const NOTICE_TIME: Duration = Duration::from_secs(60);
+
+/// The statement of an operator that an endpoint is gone for good.
+#[derive(Debug, Clone)]
+pub(super) struct Declaration {
+    address: String,
+    /// Distinguishes declarations about the same address. It is equal in all query services.
+    id: i64,
+    at: SystemTime,
+    /// Whether it has taken effect here. An endpoint that returns afterwards is expected again.
+    is_applied: bool,
+}
+
+/// The reason why an endpoint cannot be declared gone for good.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum Refusal {
+    /// The address is unknown, or the endpoint is available.
+    #[error("no data of {0:?} are missing in this query service: use an address from \"absent\" in /api/v1/endpoints")]
+    NotMissing(String),
+    /// The name of the endpoint has no other available member.
+    #[error("{0} is configured and has no available endpoint: remove it from the flags or the endpoint file instead")]
+    Configured(String),
+}
+
+/// The expectations of a query service, for its siblings. Times are ages, so that the clocks may differ.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Expectations {
+    /// Address, ID and age of each declaration.
+    gone: Vec<(String, i64, Duration)>,
+    records: Vec<SharedRecord>,
+    /// All current addresses, with the ages of those that are newcomers.
+    listed: BTreeMap<String, Option<Duration>>,
+}
+
+/// The wire format of a [`Record`].
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct SharedRecord {
+    address: String,
+    names: Vec<String>,
+    component: String,
+    instance: String,
+    apis: Vec<Api>,
+    data: Vec<(BTreeMap<String, String>, i64, i64)>,
+    shards: Option<(String, String)>,
+    identities: Vec<String>,
+    age: Duration,
+    state: State,
+    is_present: bool,
+}
+
+impl SharedRecord {
+    fn new(record: &Record, is_present: bool, now: SystemTime) -> Self {
+        let pairs = |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let Record { address, names, component, instance, apis, data, shards, identities, last_seen, state } =
+            record.clone();
+        let data = data.iter().map(|(labels, range)| (pairs(labels), range.mint, range.maxt)).collect();
+        let shards = shards.map(|(group, slots)| (group, slots.to_string()));
+        let (identities, age) = (identities.into_keys().collect(), elapsed(last_seen, now));
+        Self { address, names, component, instance, apis, data, shards, identities, age, state, is_present }
+    }
+
+    fn record(&self, now: SystemTime) -> Record {
+        let Self { address, names, component, instance, apis, data, shards, identities, age, state, .. } = self.clone();
+        let last_seen = before(now, age);
+        let data = data
+            .into_iter()
+            .map(|(pairs, mint, maxt)| (Labels::from_pairs(pairs), TimeRange::new(mint, maxt)))
+            .collect();
+        let shards = shards.and_then(|(group, slots)| Some((group, slots.parse().ok()?)));
+        let identities = identities.into_iter().map(|identity| (identity, last_seen)).collect();
+        Record { address, names, component, instance, apis, data, shards, identities, last_seen, state }
+    }
+}
+
+fn before(now: SystemTime, age: Duration) -> SystemTime {
+    now - age.min(elapsed(SystemTime::UNIX_EPOCH, now))
+}
+
+impl Ledger {
+    /// Returns the reason why [`Self::forget`] would fail.
+    pub fn refusal(&self, address: &str) -> Option<Refusal> {
+        let records = self.absent.iter().filter(|record| record.address == address);
+        let listing = self.listed.get(address).filter(|_| !self.present.contains_key(address));
+        let own = self.names.get_key_value(address).filter(|(_, own)| !own.is_available()).map(|(name, _)| name);
+        let names = records.map(|record| &record.names).chain(listing.map(|listing| &listing.names));
+        let names: Vec<String> = names.flatten().chain(own).cloned().collect();
+        let is_repeated = self.declarations.iter().any(|known| known.address == address);
+        if names.is_empty() && (!is_repeated || self.present.contains_key(address)) {
+            return Some(Refusal::NotMissing(address.to_owned()));
+        }
+        let unavailable = self.configured(&names).find(|configured| !configured.is_available());
+        unavailable.map(|configured| Refusal::Configured(configured.name.name.clone()))
+    }
+
+    /// Declares the endpoint at `address` gone for good. If it answers again, it is expected again.
+    ///
+    /// # Errors
+    /// If it is not missing, or if the configuration has to be changed instead.
+    pub fn forget(&mut self, address: &str, now: SystemTime) -> Result<(), Refusal> {
+        if let Some(refusal) = self.refusal(address) {
+            return Err(refusal);
+        }
+        let earlier = self.declarations.iter().find(|known| known.address == address);
+        let id = unix_millis(now).max(earlier.map_or(0, |known| known.id.saturating_add(1)));
+        self.declare(address, id, now);
+        self.settle(Vec::new(), now);
+        Ok(())
+    }
+
+    /// Keeps the latest declaration about each address.
+    fn declare(&mut self, address: &str, id: i64, at: SystemTime) {
+        if !self.declarations.iter().any(|known| known.address == address && known.id >= id) {
+            self.declarations.retain(|known| known.address != address);
+            self.declarations.push(Declaration { address: address.to_owned(), id, at, is_applied: false });
+        }
+    }
+
+    /// Closes the records of the endpoints that were declared gone, and removes old declarations.
+    pub(super) fn apply_declarations(&mut self, now: SystemTime) {
+        self.declarations.retain(|declaration| elapsed(declaration.at, now) <= DECLARATIONS_FOR);
+        for Declaration { address, at, is_applied, .. } in self.declarations.iter_mut().filter(|one| !one.is_applied) {
+            let is_present = self.present.contains_key(address);
+            // This service may not have noticed the loss yet.
+            *is_applied = !is_present || elapsed(*at, now) > NOTICE_TIME;
+            let records = self.absent.iter_mut().filter(|record| record.address == *address);
+            for record in records.filter(|record| elapsed(*at, record.last_seen) <= NOTICE_TIME) {
+                record.close(State::Gone);
+                *is_applied = true;
+            }
+            if let Some(listing) = self.listed.get(address).filter(|listing| !is_present && listing.since <= *at) {
+                let mut record =
+                    Record { names: listing.names.clone(), ..Record::new(address, &EndpointInfo::default(), *at) };
+                record.close(State::Gone);
+                self.absent.push(record);
+            }
+        }
+    }
+
+    /// Returns the declarations for a sibling, and `with_records` also the expected data.
+    pub fn share(&self, with_records: bool, now: SystemTime) -> Expectations {
+        let gone = self.declarations.iter().map(|one| (one.address.clone(), one.id, elapsed(one.at, now))).collect();
+        if !with_records {
+            return Expectations { gone, ..Expectations::default() };
+        }
+        let records =
+            self.records().enumerate().map(|(n, record)| SharedRecord::new(record, n < self.present.len(), now));
+        let listed = self
+            .listed
+            .iter()
+            .map(|(address, listing)| (address.clone(), listing.is_newcomer.then(|| elapsed(listing.since, now))));
+        Expectations { gone, records: records.collect(), listed: listed.collect() }
+    }
+
+    /// Adopts the declarations of a sibling, and its records of endpoints that this service could not see itself. Names
+    /// that are not configured here are ignored.
+    pub fn learn(&mut self, sibling: &Expectations, now: SystemTime) {
+        for (address, id, age) in &sibling.gone {
+            self.declare(address, *id, before(now, *age));
+        }
+        self.apply_declarations(now);
+        let own: HashSet<(&str, &str)> = self.absent.iter().map(|own| (&*own.address, &*own.instance)).collect();
+        let is_news = |shared: &SharedRecord, record: &Record| {
+            let present = self.present.get(&record.address).map(|(own, _)| own);
+            let is_known = own.contains(&(&*record.address, &*record.instance))
+                || shared.is_present && present.is_some_and(|own| own.instance == record.instance);
+            let is_unseen = elapsed(self.started, record.last_seen) <= NOTICE_TIME
+                || present.is_none() && self.listed.contains_key(&record.address);
+            // The sibling has not heard of the declaration yet.
+            let is_gone = self.declarations.iter().any(|gone| {
+                gone.address == record.address && record.last_seen <= gone.at && record.state != State::Gone
+            });
+            is_unseen && !is_known && !is_gone && self.configured(&record.names).next().is_some()
+        };
+        let records = sibling.records.iter().map(|shared| (shared, shared.record(now)));
+        let news: Vec<Record> =
+            records.filter(|(shared, record)| is_news(shared, record)).map(|(_, record)| record).collect();
+        self.learn_newcomers(sibling, now);
+        if news.is_empty() {
+            return;
+        }
+        self.absent.extend(news);
+        // Endpoints that the sibling has not reached yet may be the successors of those that it expects.
+        let reached = sibling.records.iter().filter(|shared| shared.is_present);
+        let reached: HashSet<_> = reached.map(|shared| (&shared.address, &shared.instance)).collect();
+        let arrived = self.present.iter().filter(|(address, (own, _))| !reached.contains(&(*address, &own.instance)));
+        self.settle(arrived.map(|(address, _)| address.clone()).collect(), now);
+    }
+
+    /// Marks the addresses that joined their names after the sibling had got to know the data of these names.
+    fn learn_newcomers(&mut self, sibling: &Expectations, now: SystemTime) {
+        let answered: HashSet<&String> = sibling.records.iter().flat_map(|record| &record.names).collect();
+        for (address, listing) in &mut self.listed {
+            match sibling.listed.get(address) {
+                Some(Some(age)) => (listing.is_newcomer, listing.since) = (true, listing.since.min(before(now, *age))),
+                Some(None) => {}
+                None => listing.is_newcomer |= listing.names.iter().all(|name| answered.contains(name)),
+            }
+        }
+        for (name, configured) in &mut self.names {
+            configured.has_answered |= answered.contains(name);
+        }
+    }
+}

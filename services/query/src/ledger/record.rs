@@ -1,0 +1,150 @@
+//! The record of one endpoint.
+
+use super::{Api, ROLLOUT, elapsed};
+use farview_model::{Labels, Slots, TimeRange};
+use farview_storeapi::{Component, EndpointInfo};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, HashMap};
+use std::time::{Duration, SystemTime};
+
+/// Stores are replicas if they had the same blocks within this time. They do not discover a new block at the same
+/// moment.
+const REPLICAS_FOR: Duration = Duration::from_secs(15 * 60);
+/// Tolerance for the start and end of time ranges that should be equal, ms.
+pub(super) const CLOCK_TOLERANCE: i64 = 60_000;
+
+/// Determines for how long the data of a record are expected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum State {
+    /// For as long as its name is configured.
+    Expected,
+    /// Like `Expected`, but a new replica has taken its place. Only its past samples are expected.
+    Ended,
+    /// For `--farview.expect-for`: the endpoint or its successor is available, and no longer has these data.
+    Withdrawn,
+    /// Others have its data. The record explains its address, and that of a successor that has not answered yet.
+    Replaced,
+    /// An operator has declared it gone for good. The record explains its address while DNS still has it.
+    Gone,
+}
+
+/// The last announcement of an endpoint.
+#[derive(Debug, Clone)]
+pub(super) struct Record {
+    pub(super) address: String,
+    /// The configured names that had the address.
+    pub(super) names: Vec<String>,
+    pub(super) component: String,
+    /// Empty for endpoints of Thanos.
+    pub(super) instance: String,
+    pub(super) apis: Vec<Api>,
+    /// The empty label set stands for data with any labels.
+    pub(super) data: BTreeMap<Labels, TimeRange>,
+    /// The group and the slots of a store that divides the blocks with others.
+    pub(super) shards: Option<(String, Slots)>,
+    /// Its recent values of [`EndpointInfo::data_identity`], with the times of their last announcements.
+    pub(super) identities: BTreeMap<String, SystemTime>,
+    pub(super) last_seen: SystemTime,
+    pub(super) state: State,
+}
+
+impl Record {
+    pub(super) fn new(address: &str, info: &EndpointInfo, now: SystemTime) -> Self {
+        let any = [Labels::empty()];
+        let sets = if info.label_sets.is_empty() { &any[..] } else { &info.label_sets };
+        let data = ranges(info, sets).into_iter().filter(|(_, range)| !range.is_empty());
+        Self {
+            address: address.to_owned(),
+            names: Vec::new(),
+            component: info.component.clone(),
+            instance: info.instance_id.clone(),
+            apis: Api::ALL.into_iter().filter(|api| api.offered_by(info)).collect(),
+            data: data.map(|(labels, range)| (labels.clone(), range)).collect(),
+            shards: info.shards.as_ref().map(|shards| (shards.group.clone(), shards.slots)),
+            identities: BTreeMap::new(),
+            last_seen: now,
+            state: State::Expected,
+        }
+    }
+
+    /// Records that the endpoint is available.
+    pub(super) fn confirm(&mut self, names: &[String], info: &EndpointInfo, now: SystemTime) {
+        names.clone_into(&mut self.names);
+        self.last_seen = now;
+        self.identities.retain(|_, seen| elapsed(*seen, now) <= REPLICAS_FOR);
+        if !info.data_identity.is_empty() {
+            self.identities.insert(info.data_identity.clone(), now);
+        }
+    }
+
+    /// Ends the expectation of its data.
+    pub(super) fn close(&mut self, state: State) {
+        self.state = state;
+        self.data.clear();
+    }
+
+    /// Reports whether a new endpoint may take the place of this one.
+    pub(super) fn is_vacancy(&self) -> bool {
+        matches!(self.state, State::Expected | State::Replaced)
+    }
+
+    pub(super) fn is_store(&self) -> bool {
+        self.component == Component::STORE
+    }
+
+    pub(super) fn is_query(&self) -> bool {
+        self.component == Component::QUERY
+    }
+
+    /// Reports whether both are the same component behind the same name.
+    pub(super) fn is_sibling(&self, other: &Self) -> bool {
+        self.component == other.component && self.names.iter().any(|name| other.names.contains(name))
+    }
+
+    /// Reports whether both had exactly the same data recently.
+    pub(super) fn is_twin(&self, other: &Self) -> bool {
+        self.identities.keys().any(|identity| other.identities.contains_key(identity))
+    }
+
+    pub(super) fn shares_labels(&self, other: &Self) -> bool {
+        self.data.keys().any(|labels| other.data.contains_key(labels))
+    }
+
+    /// Returns the data of an endpoint with a single label set that gets new samples, such as a sidecar.
+    pub(super) fn scraped(&self) -> Option<(&Labels, TimeRange)> {
+        let (labels, range) = self.data.first_key_value().filter(|_| self.data.len() == 1 && !self.is_query())?;
+        (is_open(*range) || self.state == State::Ended).then_some((labels, *range))
+    }
+
+    /// Returns the time since its last announcement, ms.
+    pub(super) fn age(&self, now: SystemTime) -> i64 {
+        i64::try_from(elapsed(self.last_seen, now).as_millis()).unwrap_or(i64::MAX)
+    }
+
+    /// Returns the data that it would have at `now`: a bucket gets new blocks while its store is unavailable.
+    pub(super) fn data_at(&self, now: SystemTime) -> impl Iterator<Item = (&Labels, TimeRange)> {
+        let grows = self.state == State::Expected && elapsed(self.last_seen, now) > ROLLOUT;
+        let growth = if grows { self.age(now) } else { 0 };
+        // Blocks have no samples of the last minutes, so that requests for them do not need the store.
+        let latest = farview_model::time::unix_millis(now) - ROLLOUT.as_millis() as i64;
+        self.data.iter().map(move |(labels, range)| {
+            (labels, TimeRange::new(range.mint, range.maxt.saturating_add(growth).min(latest).max(range.maxt)))
+        })
+    }
+}
+
+/// Reports whether a range has no end, because new samples keep arriving.
+pub(super) fn is_open(range: TimeRange) -> bool {
+    range.maxt == i64::MAX
+}
+
+/// Returns the time range that an endpoint announces for each of these label sets.
+pub(super) fn ranges<'a>(info: &EndpointInfo, sets: &'a [Labels]) -> Vec<(&'a Labels, TimeRange)> {
+    let Some(store) = &info.store else { return sets.iter().map(|set| (set, TimeRange::ALL)).collect() };
+    let mut of_sets: HashMap<&Labels, TimeRange> = HashMap::with_capacity(store.tsdbs.len());
+    for tsdb in &store.tsdbs {
+        let range = of_sets.entry(&tsdb.labels).or_insert(tsdb.range);
+        *range = range.union(tsdb.range);
+    }
+    sets.iter().map(|set| (set, of_sets.get(set).copied().unwrap_or(store.range))).collect()
+}

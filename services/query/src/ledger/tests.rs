@@ -1,0 +1,357 @@
+use super::coverage::gaps;
+use super::*;
+use farview_model::time::unix_millis;
+use farview_model::{Matcher, Slots};
+use farview_storeapi::{ShardsInfo, StoreInfo};
+
+const MINUTE: i64 = 60_000;
+const HOUR: i64 = 60 * MINUTE;
+const DAY: i64 = 24 * HOUR;
+const START: i64 = 1_000 * DAY;
+const NOTHING: [&str; 0] = [];
+
+/// Returns an announcement. Label sets have the form `cluster/replica`.
+fn info(component: &str, sets: &[&str], mint: i64, maxt: i64) -> EndpointInfo {
+    let labels = |set: &&str| Labels::from_pairs(["cluster", "replica"].into_iter().zip(set.split_terminator('/')));
+    let range = TimeRange::new(mint, maxt);
+    EndpointInfo {
+        label_sets: sets.iter().map(labels).collect(),
+        component: component.to_owned(),
+        store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs: vec![] }),
+        ..EndpointInfo::default()
+    }
+}
+
+fn up(address: &str, info: EndpointInfo) -> Member {
+    Member::up(address, Arc::new(EndpointInfo { instance_id: address.to_owned(), ..info }))
+}
+
+fn down(address: &str) -> Member {
+    Member::down(address, "refused")
+}
+
+fn sidecar_from(address: &str, set: &str, mint: i64) -> Member {
+    up(address, info("sidecar", &[set], mint, i64::MAX))
+}
+
+fn sidecar(address: &str, set: &str) -> Member {
+    sidecar_from(address, set, START - DAY)
+}
+
+fn store(address: &str, sets: &[&str], blocks: &str) -> Member {
+    up(
+        address,
+        EndpointInfo { data_identity: blocks.to_owned(), ..info("store", sets, START - 30 * DAY, START - 2 * HOUR) },
+    )
+}
+
+fn shard(address: &str, group: &str, slots: Slots) -> Member {
+    let shards = Some(ShardsInfo { group: group.to_owned(), slots, ..ShardsInfo::default() });
+    up(address, EndpointInfo { shards, ..info("store", &["west"], 0, START) })
+}
+
+fn query(address: &str, sets: &[&str]) -> Member {
+    up(address, info("query", sets, 0, i64::MAX))
+}
+
+/// A query service with a clock.
+struct Service {
+    ledger: Ledger,
+    names: Vec<Name>,
+    now: SystemTime,
+}
+
+impl Service {
+    fn new() -> Self {
+        Self::start(Vec::new(), SystemTime::UNIX_EPOCH + Duration::from_millis(START as u64))
+    }
+
+    fn start(names: Vec<Name>, now: SystemTime) -> Self {
+        let mut ledger = Ledger::new(Duration::from_secs(900), vec!["replica".to_owned()], now);
+        ledger.observe(&names, now);
+        Self { ledger, names, now }
+    }
+
+    /// Starts a sibling whose clock is an hour ahead.
+    fn sibling(&self) -> Self {
+        let mut sibling = Self::start(self.names.clone(), self.now + Duration::from_secs(3_600));
+        sibling.ask(self);
+        sibling
+    }
+
+    fn ask(&mut self, other: &Self) {
+        let text = serde_json::to_string(&other.ledger.share(true, other.now)).unwrap();
+        self.ledger.learn(&serde_json::from_str(&text).unwrap(), self.now);
+    }
+
+    fn set(&mut self, name: &str, members: impl Into<Vec<Member>>) -> &mut Self {
+        self.names.retain(|known| known.name != name);
+        self.names.push(Name { name: name.to_owned(), members: members.into(), ..Name::default() });
+        self.wait(0)
+    }
+
+    fn wait(&mut self, millis: i64) -> &mut Self {
+        self.now += Duration::from_millis(millis as u64);
+        self.ledger.observe(&self.names, self.now);
+        self
+    }
+
+    fn missing(&self, criteria: EndpointCriteria<'_>) -> Vec<Missing> {
+        let criteria = EndpointCriteria { replica_labels: &self.ledger.replica_labels, ..criteria };
+        self.ledger.missing(&available(&self.names), &criteria, self.now)
+    }
+
+    /// Returns the addresses in the warnings for a time range, and those in the infos in parentheses.
+    fn between(&self, mint: i64, maxt: i64) -> Vec<String> {
+        let missing = self.missing(EndpointCriteria { range: TimeRange::new(mint, maxt), ..EndpointCriteria::ALL });
+        missing
+            .into_iter()
+            .map(|one| if one.replica_answers { format!("({})", one.address) } else { one.address })
+            .collect()
+    }
+
+    fn named(&self) -> Vec<String> {
+        self.between(i64::MIN, i64::MAX)
+    }
+
+    fn recent(&self) -> Vec<String> {
+        self.between(unix_millis(self.now) - 5 * MINUTE, unix_millis(self.now))
+    }
+
+    fn forget(&mut self, address: &str) -> Result<(), Refusal> {
+        self.ledger.forget(address, self.now)
+    }
+}
+
+#[test]
+fn a_lost_cluster_is_missing_for_as_long_as_it_is_configured() {
+    let mut service = Service::new();
+    service.set("east", [query("e", &["east"])]).set("west", [query("w", &["west"])]);
+    assert_eq!(service.set("west", [down("w")]).wait(365 * DAY).recent(), ["w"]);
+    assert_eq!(service.set("west", []).wait(365 * DAY).recent(), ["w"]);
+    let matchers = [Matcher::equal("cluster", "east")];
+    assert_eq!(service.missing(EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }), []);
+    assert_eq!(service.between(-9, -1), NOTHING);
+    assert_eq!(service.forget("w"), Err(Refusal::Configured("west".to_owned())));
+    service.names.pop();
+    assert_eq!(service.wait(1).named(), NOTHING);
+    assert_eq!(service.ledger.size(), 1);
+}
+
+#[test]
+fn names_and_addresses_are_missing_from_the_start() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a", "west"), Member::down("b", "")]).set("stores", []);
+    assert_eq!(service.named(), ["b", "stores"]);
+    assert_eq!(service.wait(DAY).sibling().named(), ["b", "stores"]);
+    assert_eq!(service.forget("stores"), Err(Refusal::Configured("stores".to_owned())));
+    service.forget("b").unwrap();
+    assert_eq!(service.wait(99 * DAY).sibling().named(), ["stores"]);
+}
+
+#[test]
+fn without_a_time_of_expectation_only_strict_names_are_expected() {
+    let mut service = Service::new();
+    service.ledger.expect_for = Duration::ZERO;
+    service.set("a", [sidecar("a", "west")]).set("b", [sidecar("b", "east")]).set("empty", []);
+    service.names[0] = Name { members: vec![down("a")], strict: true, ..service.names[0].clone() };
+    assert_eq!(service.set("b", [down("b")]).named(), ["a"]);
+    assert_eq!(service.wait(DAY).named(), ["a"]);
+}
+
+#[test]
+fn a_member_that_left_is_missing_in_all_siblings_until_it_is_gone_for_good() {
+    let both = [sidecar("a", "west"), sidecar("b", "east")];
+    let mut one = Service::new();
+    assert_eq!(one.set("sidecars", &both[..]).set("sidecars", &both[..1]).wait(99 * DAY).recent(), ["b"]);
+    let mut two = one.sibling();
+    assert_eq!(two.recent(), ["b"]);
+    assert_eq!(two.forget("a"), Err(Refusal::NotMissing("a".to_owned())));
+    assert_eq!((two.forget("b"), two.forget("b")), (Ok(()), Ok(())));
+    two.ask(&one);
+    one.ask(&two);
+    assert_eq!([one.named(), two.named()], [NOTHING; 2]);
+    // The declaration does not apply to a later loss.
+    one.wait(1_000).set("sidecars", &both[..]).set("sidecars", &both[..1]).ask(&two);
+    assert_eq!(one.named(), ["b"]);
+    assert_eq!(one.sibling().named(), ["b"]);
+    assert_eq!(two.wait(31 * DAY).ledger.size(), 1);
+}
+
+#[test]
+fn a_replica_answers_while_a_new_pod_replays_its_log() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a1", "west/a"), sidecar("b", "west/b")]);
+    service.set("sidecars", [down("a2"), sidecar("b", "west/b")]).wait(HOUR);
+    assert_eq!(service.named(), ["(a1)", "(a2)"]);
+    assert_eq!(service.sibling().named(), ["(a1)", "(a2)"]);
+    let without_deduplication = service.ledger.missing(&available(&service.names), &EndpointCriteria::ALL, service.now);
+    assert!(!without_deduplication[0].replica_answers);
+    assert_eq!(service.set("sidecars", [sidecar_from("a2", "west/a", START), sidecar("b", "west/b")]).named(), NOTHING);
+    // The next loss is reported with the new address and its own duration.
+    service.wait(MINUTE).set("sidecars", [sidecar("b", "west/b")]).wait(80_000);
+    let text = service.missing(EndpointCriteria::ALL)[0].text(service.now);
+    assert!(text.starts_with(r#"sidecar a2 with {cluster="west", replica="a"} is missing for 80s"#), "{text}");
+}
+
+#[test]
+fn the_store_answers_for_old_data_while_the_only_prometheus_restarts() {
+    let mut service = Service::new();
+    service.set("stores", [store("s", &["west"], "x")]).set("sidecars", [sidecar("a1", "west")]);
+    assert_eq!(service.set("sidecars", [down("a2")]).recent(), ["a1", "(a2)"]);
+    assert_eq!(service.between(0, START - 3 * HOUR), ["(a2)"]);
+}
+
+#[test]
+fn an_additional_member_that_never_answers_becomes_a_warning() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a", "west")]);
+    assert_eq!(service.set("sidecars", [sidecar("a", "west"), down("b")]).named(), ["(b)"]);
+    assert_eq!(service.wait(HOUR).named(), ["b"]);
+}
+
+#[test]
+fn sidecars_never_replace_a_lost_store() {
+    let mut service = Service::new();
+    service
+        .set("stores", [store("s", &["west/a"], "x")])
+        .set("sidecars", [sidecar("a", "west/a"), sidecar("b", "west/b")]);
+    service.set("stores", []).wait(60 * DAY);
+    assert_eq!(service.between(START - HOUR, i64::MAX), NOTHING);
+    assert_eq!(service.between(START - 9 * DAY, START - 8 * DAY), ["s"]);
+    // The bucket has the blocks that Prometheus deletes, also with labels that the store has never announced.
+    service.set("sidecars", [sidecar("a", "west/a"), sidecar_from("b", "west/b", START + 50 * DAY)]);
+    assert_eq!(service.between(START + DAY, START + 2 * DAY), ["(s)"]);
+    assert_eq!(service.recent(), NOTHING);
+}
+
+#[test]
+fn the_bucket_of_a_lost_store_keeps_growing() {
+    let mut service = Service::new();
+    service.set("stores", [store("s", &["west"], "x")]).set("empty", [up("e", info("store", &[], i64::MAX, i64::MIN))]);
+    assert_eq!(service.set("stores", []).set("empty", []).recent(), NOTHING);
+    assert_eq!(service.wait(9 * DAY).between(START + DAY, START + 2 * DAY), ["s", "empty"]);
+}
+
+#[test]
+fn a_store_is_replaced_by_its_replica_or_successor_but_not_by_one_with_other_blocks() {
+    let store = |address, blocks| store(address, &["west"], blocks);
+    let mut service = Service::new();
+    service.set("stores", [store("a", "x"), store("b", "x"), store("c", "z")]).wait(MINUTE);
+    assert_eq!(service.set("stores", [down("a"), store("b", "y"), store("c", "z")]).wait(DAY).named(), NOTHING);
+    assert_eq!(service.set("stores", [store("b", "y")]).wait(DAY).named(), ["c"]);
+    assert_eq!(service.set("stores", [store("b2", "y2")]).named(), ["c"]);
+    assert_eq!(service.set("stores", [store("b2", "y2"), store("b3", "y2")]).sibling().named(), ["c"]);
+    assert_eq!(service.set("stores", [store("b2", "y2"), store("b3", "y2"), store("c2", "z2")]).named(), NOTHING);
+}
+
+#[test]
+fn slots_are_missing_until_a_store_has_loaded_them() {
+    let half: Slots = (0..64).collect();
+    let (first, rest) = (shard("a", "g", half), Slots::ALL.difference(half));
+    let mut service = Service::new();
+    assert_eq!(service.set("stores", [first.clone(), shard("b", "g", Slots::NONE)]).named(), ["b"]);
+    assert_eq!(service.set("stores", [first.clone(), shard("b", "g", rest), down("c")]).named(), NOTHING);
+    assert_eq!(service.set("stores", [first, shard("c", "g", Slots::NONE)]).wait(DAY).named(), ["b"]);
+    assert_eq!(service.set("stores", [shard("a", "g", Slots::ALL)]).named(), NOTHING);
+    assert_eq!(service.set("stores", [shard("d", "other flags", Slots::ALL)]).named(), NOTHING);
+}
+
+#[test]
+fn retention_and_changed_labels_leave_no_warning_behind() {
+    let mut service = Service::new();
+    service.set("stores", [store("s", &["old", "west"], "x")]).set("sidecars", [sidecar("a", "west")]);
+    service.set("stores", [store("s", &["west"], "y")]).set("sidecars", [sidecar("b", "renamed")]);
+    assert_eq!(service.named(), ["a", "s"]);
+    assert_eq!(service.wait(16 * MINUTE).named(), NOTHING);
+    assert_eq!(service.ledger.size(), 2);
+}
+
+#[test]
+fn another_server_at_the_same_address_replaces_nothing() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a", "west"), sidecar("b", "east")]);
+    let moved = Member { address: "a".to_owned(), ..sidecar("b2", "east") };
+    let missing = service.set("sidecars", [moved]).wait(DAY).missing(EndpointCriteria::ALL);
+    assert_eq!(missing.iter().map(|one| one.labels.get("cluster")).collect::<Vec<_>>(), [Some("west")]);
+}
+
+#[test]
+fn only_the_query_service_that_announced_a_source_can_withdraw_it() {
+    let mut service = Service::new();
+    service.set("lower", [query("q", &["", "east", "north", "west"])]);
+    assert_eq!(service.set("lower", [query("q", &["", "east", "west"])]).named(), NOTHING);
+    assert_eq!(service.set("lower", [query("q2", &["east"])]).wait(DAY).named(), ["q"]);
+    assert_eq!(service.set("lower", [query("q2", &["east", "west"])]).named(), NOTHING);
+    let thanos = |sets| [Member::up("t", Arc::new(info("query", sets, 0, i64::MAX)))];
+    assert_eq!(service.set("t", thanos(&["a", "b"])).set("t", thanos(&["a"])).wait(DAY).named(), ["t"]);
+}
+
+#[test]
+fn a_removed_replica_is_expected_until_the_bucket_has_its_samples() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a", "west/a"), sidecar("b", "west/b")]).set("s", [store("s", &["west/b"], "x")]);
+    assert_eq!(service.set("sidecars", [sidecar("a", "west/a")]).wait(HOUR).named(), ["(b)"]);
+    assert_eq!(service.set("s", [up("s", info("store", &["west/b"], 0, START))]).named(), NOTHING);
+}
+
+#[test]
+fn a_year_of_rollouts_leaves_nothing_behind() {
+    let mut service = Service::new();
+    for day in 0..365 {
+        let mint = unix_millis(service.now) - 2 * DAY;
+        let pod = |name: &str| format!("{name}{day}");
+        service.set("stateful", [sidecar_from(&pod("a"), "west/a", mint), sidecar_from(&pod("b"), "west/b", mint)]);
+        service.set("new pod names", [sidecar_from(&pod("c"), &pod("east/"), mint)]);
+        service.set("stores", [store(&pod("s"), &["west/a", &pod("west/")], &pod("blocks"))]);
+        service
+            .set("shards", (0..=day % 3).map(|n| shard(&pod(&format!("h{n}-")), "g", Slots::ALL)).collect::<Vec<_>>());
+        service.set("queries", [query(&pod("q"), &["", "north"]), query(&pod("r"), &["north"])]);
+        if day % 7 == 0 {
+            service = service.sibling();
+        }
+        assert_eq!(service.wait(HOUR).recent(), NOTHING, "day {day}");
+        assert!(service.named().iter().all(|named| named.starts_with("(c")), "day {day}: {:?}", service.named());
+        service.wait(DAY).set("new pod names", [sidecar_from(&pod("c"), &pod("east/"), mint + DAY + HOUR - 1)]);
+        assert!(service.ledger.size() <= 13, "day {day}: {:#?}", service.ledger.absent);
+    }
+}
+
+#[test]
+fn a_warning_can_be_parsed() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a:1", "east/a"), sidecar("b:1", "east/b"), sidecar("w:1", "west")]);
+    assert_eq!(service.set("sidecars", [sidecar("b:1", "east/b")]).wait(77_000).named(), ["(a:1)", "w:1"]);
+    let now = service.now;
+    for missing in service.missing(EndpointCriteria::ALL) {
+        let read = Missing::parse(&format!("q:1: {}", missing.text(now)), now).unwrap();
+        assert_eq!(Missing { gaps: missing.gaps.clone(), ..read }, missing);
+    }
+    assert!(Missing::parse("half of it is missing", now).is_none());
+    let failed = r#"q:1: sidecar w:1 with {cluster="west"} failed, its data are missing or incomplete: reset: by peer"#;
+    let read = Missing::parse(failed, now).unwrap();
+    assert_eq!((read.labels.get("cluster"), read.since, read.replica_answers), (Some("west"), now, false));
+    assert_eq!(read.problem, "reset: by peer");
+}
+
+/// With quadratic time, this test would take minutes.
+#[test]
+fn many_endpoints_with_the_same_labels_are_compared_quickly() {
+    for (identities, replaced) in [(0, true), (1, true), (20_000, false)] {
+        let identity = |n: usize| n.checked_rem(identities).map(|n| n.to_string()).unwrap_or_default();
+        let all: Vec<_> = (0..20_000).map(|n| store(&format!("s:{n}"), &["west"], &identity(n))).collect();
+        let mut service = Service::new();
+        assert_eq!(service.set("stores", &all[..]).wait(1).named(), NOTHING);
+        assert_eq!(service.set("stores", &all[..1]).named().is_empty(), replaced);
+    }
+}
+
+#[test]
+fn gaps_are_the_times_that_no_range_covers() {
+    let range = |from, to| TimeRange::new(from * HOUR, to * HOUR - 1);
+    assert_eq!(gaps(range(0, 10), vec![range(5, 10), range(0, 5)]), []);
+    assert_eq!(gaps(range(0, 10), vec![range(6, 10), range(0, 5)]), [range(5, 6)]);
+    assert_eq!(gaps(range(0, 10), vec![range(-5, 2), range(3, 4), range(11, 12)]), [range(2, 3), range(4, 10)]);
+    assert_eq!(gaps(range(0, 10), vec![]), [range(0, 10)]);
+    assert_eq!(gaps(TimeRange::ALL, vec![TimeRange::new(0, i64::MAX)]), [TimeRange::new(i64::MIN, -1)]);
+}

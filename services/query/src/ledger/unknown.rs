@@ -1,0 +1,150 @@
+//! Finds the sources that are configured and have not announced their data. Every answer may lack them.
+
+use super::coverage::Announcements;
+use super::record::{Record, State};
+use super::{Api, Configured, EndpointCriteria, Ledger, Missing, ROLLOUT, elapsed};
+use farview_model::{Labels, Slots};
+use farview_storeapi::Component;
+use std::collections::{BTreeMap, HashMap, HashSet};
+use std::time::{Duration, SystemTime};
+
+/// Time for the first answer of an endpoint that is added to a running service. Until then, it is not reported.
+const FIRST_ANSWER: Duration = Duration::from_secs(1);
+
+fn unknown(address: &str, component: &str, since: SystemTime, problem: &str) -> Missing {
+    Missing {
+        address: address.to_owned(),
+        component: component.to_owned(),
+        labels: Labels::empty(),
+        since,
+        problem: if problem.is_empty() { "the first attempt is in progress" } else { problem }.to_owned(),
+        replica_answers: false,
+        unknown: true,
+        gaps: Vec::new(),
+    }
+}
+
+impl Ledger {
+    /// Returns the names without addresses, the members that have never answered, and the slots that no store has loaded.
+    pub(super) fn unknown(
+        &self,
+        live: &Announcements<'_>,
+        criteria: &EndpointCriteria<'_>,
+        now: SystemTime,
+    ) -> Vec<Missing> {
+        let mut absent: HashMap<&str, Vec<&Record>> = HashMap::new();
+        for record in &self.absent {
+            record.names.iter().for_each(|name| absent.entry(name).or_default().push(record));
+        }
+        let mut all = Vec::new();
+        for (name, configured) in &self.names {
+            let absent = absent.get(name.as_str()).map(Vec::as_slice).unwrap_or_default();
+            let members = self.unknown_members(configured, absent, live, now);
+            if members.iter().all(|member| member.replica_answers) {
+                all.extend(self.unknown_name(configured, absent, live, now));
+            }
+            all.extend(members);
+        }
+        all.retain(|missing| criteria.matches_address(&missing.address));
+        if criteria.api == Api::Store {
+            all.extend(self.unloaded(live, criteria, now));
+        }
+        all.iter_mut().for_each(|missing| missing.gaps.push(criteria.range));
+        all
+    }
+
+    /// Reports whether a name has just been added to a file.
+    fn is_just_added(&self, configured: &Configured, now: SystemTime) -> bool {
+        configured.since > self.started && elapsed(configured.since, now) < FIRST_ANSWER && !configured.name.strict
+    }
+
+    /// Reports a name without available members, unless the records of its `absent` members describe its data.
+    fn unknown_name(
+        &self,
+        configured: &Configured,
+        absent: &[&Record],
+        live: &Announcements<'_>,
+        now: SystemTime,
+    ) -> Option<Missing> {
+        let name = &configured.name;
+        // A store whose bucket was empty may have got blocks with any labels.
+        let describes = |record: &&Record| match record.state {
+            State::Expected => !record.data.is_empty() || elapsed(record.last_seen, now) <= ROLLOUT,
+            state => state == State::Replaced,
+        };
+        let problem = name.members.first().map_or(&name.last_answer, |member| &member.problem);
+        let is_known = configured.is_available()
+            || name.members.iter().any(|member| live.at(&member.address).is_some())
+            || absent.iter().any(describes)
+            || problem.is_empty() && self.is_just_added(configured, now);
+        let since = absent.first().map_or(configured.since, |record| record.last_seen);
+        (!is_known && self.expects(name))
+            .then(|| unknown(&name.name, if name.group { "group" } else { "" }, since, problem))
+    }
+
+    /// Returns the members of a name that have never answered.
+    fn unknown_members(
+        &self,
+        configured: &Configured,
+        absent: &[&Record],
+        live: &Announcements<'_>,
+        now: SystemTime,
+    ) -> Vec<Missing> {
+        let name = &configured.name;
+        let recorded: HashSet<&str> = absent.iter().map(|record| record.address.as_str()).collect();
+        let down = name.members.iter().filter(|member| member.info.is_none() && live.at(&member.address).is_none());
+        let silent: Vec<_> = down.filter(|member| !recorded.contains(member.address.as_str())).collect();
+        let mut others = name.members.iter().filter_map(|member| live.at(&member.address)).peekable();
+        let others_have_all = others.peek().is_some()
+            && others
+                .all(|info| name.group || info.shards.as_ref().is_some_and(|own| live.serves(&own.group, Slots::ALL)));
+        if others_have_all {
+            return Vec::new();
+        }
+        // A new address in the place of an absent member is probably its successor. The record of that member decides
+        // which data are missing.
+        let has_left = |record: &Record| !self.listed.contains_key(&record.address);
+        let mut vacancies = absent.iter().filter(|record| record.is_vacancy() && has_left(record)).count();
+        let mut all = Vec::new();
+        for member in silent {
+            let listing = &self.listed[&member.address];
+            let waited = elapsed(listing.since, now);
+            let is_new = listing.is_newcomer && waited < FIRST_ANSWER || self.is_just_added(configured, now);
+            if is_new && member.problem.is_empty() {
+                continue;
+            }
+            let replica_answers = listing.is_newcomer && (vacancies > 0 || waited <= ROLLOUT);
+            vacancies = vacancies.saturating_sub(usize::from(replica_answers));
+            all.push(Missing { replica_answers, ..unknown(&member.address, "", listing.since, &member.problem) });
+        }
+        all
+    }
+
+    /// Reports slots that no store has announced yet, with the address of a store that should do so. Stores announce a
+    /// slot when they have loaded its blocks. Slots that were announced before are reported with their labels.
+    fn unloaded(&self, live: &Announcements<'_>, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
+        let mut groups: BTreeMap<&str, (Slots, &str, u32)> = BTreeMap::new();
+        for (address, info) in live.all.iter().filter(|(address, _)| criteria.matches_address(address)) {
+            let Some(shards) = &info.shards else { continue };
+            let count = shards.slots.len();
+            let (all, slowest, least) = groups.entry(&shards.group).or_insert((Slots::NONE, address, count));
+            *all = all.union(shards.slots);
+            if count < *least {
+                (*slowest, *least) = (address, count);
+            }
+        }
+        let mut unloaded = Vec::new();
+        for (group, (announced, slowest, _)) in groups.into_iter().filter(|(_, (all, ..))| *all != Slots::ALL) {
+            let expected = self.records().filter(|record| self.is_expected(record, now));
+            let recorded = expected.filter_map(|record| record.shards.as_ref());
+            let known = recorded.filter(|(other, _)| other == group).map(|(_, slots)| *slots);
+            let slots = Slots::ALL.difference(known.fold(announced, Slots::union));
+            if !slots.is_empty() {
+                let problem = format!("{} of {} parts of its bucket are not loaded yet", slots.len(), Slots::COUNT);
+                let since = self.listed.get(slowest).map_or(now, |listing| listing.since);
+                unloaded.push(unknown(slowest, Component::STORE, since, &problem));
+            }
+        }
+        unloaded
+    }
+}
