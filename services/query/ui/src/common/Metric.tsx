@@ -2,6 +2,7 @@ import type { ComponentChildren } from "preact";
 import type { Labels } from "../api/types";
 import { breakable } from "./BreakableText";
 import classes from "./Metric.module.css";
+import { labelName, literal, metricSelector } from "./promql";
 
 interface Props {
   labels: Labels;
@@ -29,12 +30,15 @@ export function Metric({ labels, without = [], pickable }: Props) {
         {breakable(text)}
       </span>,
     );
-  if (labels.__name__ && !without.includes("__name__")) add("__name__", labels.__name__);
-  let separator = "{";
+  const name = without.includes("__name__") ? undefined : labels.__name__;
+  const isQuoted = name && metricSelector(name) !== name;
+  if (isQuoted) parts.push("{");
+  if (name) add("__name__", isQuoted ? literal(name) : name);
+  let separator = isQuoted ? ", " : "{";
   for (const [label, value] of Object.entries(labels)) {
     if (label === "__name__" || without.includes(label)) continue;
-    parts.push(`${separator}${label}=`);
-    add(label, JSON.stringify(value));
+    parts.push(`${separator}${labelName(label)}=`);
+    add(label, literal(value));
     separator = ", ";
   }
   if (separator === ", ") parts.push("}");

@@ -1,6 +1,7 @@
 /** Formats numbers, durations and labels. */
 
 import type { Labels } from "../api/types";
+import { labelMatcher, metricSelector } from "./promql";
 
 /** Units of durations in ms, the longest first. */
 export const UNITS: [string, number][] = [
@@ -75,14 +76,11 @@ export const percent = (ratio: number): string => `${value(Number((100 * ratio).
 /** Formats a value with three digits, for the labels of an axis. */
 export const rough = (number: number): string => value(Number(number.toPrecision(3)));
 
-const PLAIN = /^[a-zA-Z_:][a-zA-Z0-9_:]*$/;
-
-const quoted = (name: string): string => (PLAIN.test(name) ? name : JSON.stringify(name));
-
 /** Returns the selector of a series. */
 export function selector(labels: Labels): string {
-  const { __name__: name, ...rest } = labels;
-  const pairs = Object.entries(rest).map(([label, text]) => `${quoted(label)}=${JSON.stringify(text)}`);
-  if (name && !PLAIN.test(name)) return `{${[JSON.stringify(name), ...pairs].join(", ")}}`;
-  return `${name ?? ""}${pairs.length || !name ? `{${pairs.join(", ")}}` : ""}`;
+  const { __name__: name = "", ...rest } = labels;
+  return metricSelector(
+    name,
+    Object.entries(rest).map(([label, text]) => labelMatcher(label, text)),
+  );
 }

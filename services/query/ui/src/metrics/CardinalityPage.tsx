@@ -6,6 +6,7 @@ import { Select } from "../common/controls";
 import { short } from "../common/format";
 import { Link } from "../common/Link";
 import { Page } from "../common/Page";
+import { labelMatcher, labelName } from "../common/promql";
 import { queryLink } from "../query/url";
 import { Growth } from "./Growth";
 
@@ -25,7 +26,7 @@ interface Head {
 /** Metrics and labels with the most series in the memory of the Prometheus servers, in all clusters or in one. */
 export default function CardinalityPage() {
   const [cluster, setCluster] = useParam("cluster");
-  const match = cluster ? `{cluster=${JSON.stringify(cluster)}}` : undefined;
+  const match = cluster ? `{${labelMatcher("cluster", cluster)}}` : undefined;
   const state = useApi<Head>("status/tsdb", { limit: 20, "match[]": match });
   const clusters = useApi<string[]>("label/cluster/values").response?.data ?? [];
   const options = [...new Set([...clusters, cluster])].filter(Boolean);
@@ -59,7 +60,7 @@ export default function CardinalityPage() {
             <Top title="Series by label and value" rows={head.seriesCountByLabelValuePair}>
               {(name) => {
                 const [label = "", ...rest] = name.split("=");
-                const pair = `{${label}=${JSON.stringify(rest.join("="))}}`;
+                const pair = `{${labelMatcher(label, rest.join("="))}}`;
                 return (
                   <Link to={queryLink(`topk(50, count by (__name__) (${pair}))`)}>
                     <BreakableText text={name} />
@@ -68,7 +69,11 @@ export default function CardinalityPage() {
               }}
             </Top>
             <Top title="Values by label" rows={head.labelValueCountByLabelName}>
-              {(name) => <Link to={queryLink(`topk(50, count by (${name}) ({${name}!=""}))`)}>{name}</Link>}
+              {(name) => (
+                <Link to={queryLink(`topk(50, count by (${labelName(name)}) ({${labelMatcher(name, "", "!=")}}))`)}>
+                  {name}
+                </Link>
+              )}
             </Top>
           </div>
         </>

@@ -4,6 +4,7 @@ import { useApi } from "../api/useApi";
 import { Badge, Loading } from "../common/controls";
 import { Link } from "../common/Link";
 import { Messages, Problem } from "../common/Messages";
+import { labelMatcher, metricSelector } from "../common/promql";
 import { queryLink } from "../query/url";
 import { Growth } from "./Growth";
 import { firstQuery, type Meta } from "./meta";
@@ -28,7 +29,7 @@ function labelsOf(series: Labels[]): [string, [string, number][]][] {
 }
 
 export function MetricView({ name, meta }: { name: string; meta?: Meta }) {
-  const match = `{__name__=${JSON.stringify(name)}}`;
+  const match = metricSelector(name);
   const { response, error } = useApi<Labels[]>("series", { "match[]": match, limit: LIMIT });
   const query = firstQuery(name, meta);
   const series = response?.data;
@@ -77,7 +78,7 @@ export function MetricView({ name, meta }: { name: string; meta?: Meta }) {
                   <td>
                     {values.slice(0, EXAMPLES).map(([value, count]) => (
                       <span key={value} style={{ marginRight: "12px" }}>
-                        <Link to={queryLink(`{__name__=${JSON.stringify(name)}, ${label}=${JSON.stringify(value)}}`)}>
+                        <Link to={queryLink(metricSelector(name, [labelMatcher(label, value)]))}>
                           <bdi>{value || '""'}</bdi>
                         </Link>{" "}
                         <span class="dim">{count.toLocaleString("en")}</span>

@@ -1,4 +1,5 @@
 /** Metadata of metrics: type, help text and unit. */
+import { metricSelector } from "../common/promql";
 
 export interface Meta {
   type: string;
@@ -15,7 +16,7 @@ export function metaOf(metadata: Metadata, name: string): Meta | undefined {
 
 /** Returns a useful first query for a metric of this type. */
 export function firstQuery(name: string, meta?: Meta): string {
-  const selector = /^[a-zA-Z_:][\w:]*$/.test(name) ? name : `{${JSON.stringify(name)}}`;
+  const selector = metricSelector(name);
   if (name.endsWith("_bucket")) return `histogram_quantile(0.9, sum by (le) (rate(${selector}[5m])))`;
   if (meta?.type === "histogram" && !/_(sum|count)$/.test(name))
     return `histogram_quantile(0.9, sum(rate(${selector}[5m])))`;

@@ -3,6 +3,7 @@
 import { callApi, type Params } from "../api/client";
 import type { QueryData, Series } from "../api/types";
 import { duration } from "../common/format";
+import { labelMatcher, metricSelector } from "../common/promql";
 import { similar } from "../common/similar";
 import { brief } from "../common/time";
 import { type Selector, selectorsOf, shortestRange, withMatcher, withMetric, withRange } from "./expression";
@@ -37,19 +38,19 @@ async function lastDataBefore(time: number, selector: string, signal: AbortSigna
 
 /** Returns a hint if the selector contains a label or a value that does not exist. */
 async function checkMatchers(expr: string, selector: Selector, signal: AbortSignal): Promise<Hint | undefined> {
-  const metric = selector.metric && `{__name__=${JSON.stringify(selector.metric)}}`;
+  const metric = selector.metric && metricSelector(selector.metric);
   for (const { label, op, value } of selector.matchers) {
     const path = `label/${encodeURIComponent(label)}/values`;
     const { data: values } = await callApi<string[]>(path, { "match[]": metric || undefined }, { signal });
-    if (op !== "=" || values.includes(value)) continue;
+    if (op !== "=" || !value || values.includes(value)) continue;
     const name = selector.metric || "any metric";
     if (!values.length) return { text: `There is no label ${label} in ${name}.`, fixes: [] };
     const suggestions = similar(value, values);
     const fixes = (suggestions.length ? suggestions : values.slice(0, MAX_VALUES)).map((one) => ({
-      label: `${label}=${JSON.stringify(one)}`,
+      label: labelMatcher(label, one),
       change: { exprs: [withMatcher(expr, { label, op, value: one })] },
     }));
-    return { text: `No series of ${name} has ${label}=${JSON.stringify(value)}.`, fixes };
+    return { text: `No series of ${name} has ${labelMatcher(label, value)}.`, fixes };
   }
   return undefined;
 }

@@ -17,7 +17,7 @@ export interface Exemplar {
 /** Replaces the placeholders of a template such as `https://traces.example/{trace_id}` by labels of an exemplar. */
 export function traceUrl(template: string, labels: Labels): string | undefined {
   let isComplete = template !== "";
-  const url = template.replace(/\{(\w+)\}/g, (_, label: string) => {
+  const url = template.replace(/\{([^{}"\s]+)\}/g, (_, label: string) => {
     // Client libraries write the name of this label differently.
     const value = labels[label] ?? (label === "trace_id" ? (labels.traceID ?? labels.traceId) : undefined);
     isComplete &&= value !== undefined;

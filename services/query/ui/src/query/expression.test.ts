@@ -46,3 +46,13 @@ test("the tree contains every part that is an expression", () => {
     [4, "x", true],
   ]);
 });
+
+test("selectors with quoted names stay valid when they are changed", () => {
+  const only = (expr: string, label: string, value: string, op = "=") => withMatcher(expr, { label, op, value });
+  expect(only('{"a.b", "c.d"="x", e="y"}', "c.d", "z")).toBe('{"a.b", e="y", "c.d"="z"}');
+  expect(only('{__name__="a", b="x"}', "b", "z")).toBe('a{b="z"}');
+  expect(only("a", "__name__", "a")).toBe("a");
+  expect(only("a", "__name__", "b", "!=")).toBe('{__name__="a", __name__!="b"}');
+  expect(only(String.raw`a{b=~'\\d\'\xc3\xa4\u00e4'}`, "c", "d")).toBe(String.raw`a{b=~"\\d'ää", c="d"}`);
+  expect(withMetric('a_b{c="d"} + {"a_b"}', "a_b", "a.b")).toBe('{"a.b", c="d"} + {"a.b"}');
+});

@@ -1,6 +1,7 @@
 /** Reads and changes PromQL expressions with the parser of the editor. */
 
 import { parser } from "@prometheus-io/lezer-promql";
+import { labelMatcher, metricSelector } from "../common/promql";
 import { parseDuration } from "../common/time";
 
 type Node = ReturnType<typeof parser.parse>["topNode"];
@@ -50,12 +51,25 @@ export interface Selector {
   text: string;
 }
 
+const ESCAPES: Record<string, string> = { a: "\x07", b: "\b", f: "\f", n: "\n", r: "\r", t: "\t", v: "\v" };
+
+/** Returns the value of a string literal, which has the escapes of Go. */
 function unquoted(text: string): string {
-  try {
-    return text.startsWith('"') ? JSON.parse(text) : text.slice(1, -1);
-  } catch {
-    return text.slice(1, -1);
-  }
+  if (text.startsWith("`")) return text.slice(1, -1);
+  return text
+    .slice(1, -1)
+    .replace(/((?:\\x\w\w|\\[0-7]{3})+)|\\(u\w{4}|U\w{8}|.)/g, (all, bytes?: string, code = "") => {
+      if (bytes) {
+        const values = bytes
+          .split("\\")
+          .slice(1)
+          .map((byte) => Number(byte[0] === "x" ? `0${byte}` : `0o${byte}`));
+        return new TextDecoder().decode(Uint8Array.from(values));
+      }
+      if (code.length === 1) return ESCAPES[code] ?? code;
+      const point = Number(`0x${code.slice(1)}`);
+      return point <= 0x10ffff ? String.fromCodePoint(point) : all;
+    });
 }
 
 function selectorOf(node: Node, expr: string): Selector {
@@ -77,33 +91,38 @@ function selectorOf(node: Node, expr: string): Selector {
 export const selectorsOf = (expr: string): Selector[] =>
   find(parse(expr), "VectorSelector").map((node) => selectorOf(node, expr));
 
-const PLAIN = /^[a-zA-Z_]\w*$/;
-
-/** Adds a matcher to every selector. With `=`, it replaces other matchers of the same label. */
-export function withMatcher(expr: string, { label, op, value }: Matcher): string {
-  const matcher = `${PLAIN.test(label) ? label : JSON.stringify(label)}${op}${JSON.stringify(value)}`;
-  let result = expr;
-  for (const node of find(parse(expr), "VectorSelector").reverse()) {
-    const labels = node.getChild("LabelMatchers");
-    const old = labels ? childrenOf(labels) : [];
-    const same = (one: Node) => selectorOf(node, expr).matchers[old.indexOf(one)]?.label === label;
-    const kept = old.filter((one) => op !== "=" || !same(one)).map((one) => expr.slice(one.from, one.to));
-    const written = `{${[...kept, matcher].join(", ")}}`;
-    result = result.slice(0, labels?.from ?? node.to) + written + result.slice(labels?.to ?? node.to);
-  }
-  return result;
+/** Returns the text of a selector. */
+function written({ metric, matchers }: Omit<Selector, "text">): string {
+  const texts = matchers.map(({ label, op, value }) => labelMatcher(label, value, op));
+  // A name before the braces excludes other matchers for the name.
+  return metric && matchers.some(({ label }) => label === "__name__")
+    ? metricSelector("", [labelMatcher("__name__", metric), ...texts])
+    : metricSelector(metric, texts);
 }
+
+/** Replaces each selector by the text that `change` returns. */
+function withSelectors(expr: string, change: (selector: Selector) => string): string {
+  return find(parse(expr), "VectorSelector").reduceRight(
+    (text, node) => text.slice(0, node.from) + change(selectorOf(node, expr)) + text.slice(node.to),
+    expr,
+  );
+}
+
+/** Adds a matcher to a selector. With `=`, it replaces other matchers of the same label. */
+function restricted({ metric, matchers }: Selector, matcher: Matcher): string {
+  const { label, op, value } = matcher;
+  const kept = matchers.filter((one) => one.label !== label || (op !== "=" && (one.op !== op || one.value !== value)));
+  const isName = label === "__name__" && op === "=" && (!metric || metric === value);
+  return written(isName ? { metric: value, matchers: kept } : { metric, matchers: [...kept, matcher] });
+}
+
+/** Adds a matcher to every selector. */
+export const withMatcher = (expr: string, matcher: Matcher): string =>
+  withSelectors(expr, (selector) => restricted(selector, matcher));
 
 /** Replaces the name of a metric in all selectors. */
-export function withMetric(expr: string, from: string, to: string): string {
-  let result = expr;
-  for (const node of find(parse(expr), "VectorSelector").reverse()) {
-    const name = node.getChild("Identifier");
-    if (name && expr.slice(name.from, name.to) === from)
-      result = result.slice(0, name.from) + to + result.slice(name.to);
-  }
-  return result;
-}
+export const withMetric = (expr: string, from: string, to: string): string =>
+  withSelectors(expr, (selector) => (selector.metric === from ? written({ ...selector, metric: to }) : selector.text));
 
 /** Replaces all ranges with the text `from`. */
 export function withRange(expr: string, from: string, to: string): string {

@@ -112,7 +112,9 @@ function RuleCard({ rule }: { rule: Rule }) {
           <pre>{rule.query}</pre>
           <p class="row">
             <Link to={queryLink(rule.query, "graph")}>Graph</Link>
-            {rule.type === "recording" && <Link to={queryLink(rule.name, "graph")}>Graph of the result</Link>}
+            {rule.type === "recording" && (
+              <Link to={queryLink(selector({ __name__: rule.name }), "graph")}>Graph of the result</Link>
+            )}
             {rule.type === "alerting" && rule.duration > 0 && (
               <span class="dim">for {duration(rule.duration * 1_000)}</span>
             )}
