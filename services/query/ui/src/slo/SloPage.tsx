@@ -12,7 +12,7 @@ import { dayStart, monthStart, time } from "../common/time";
 import { queryLink } from "../query/url";
 import { Days } from "./Days";
 import classes from "./Slo.module.css";
-import { budgetUse, burnRate, errorMetrics, objectiveMetrics, type Period, type Slo, slosOf } from "./slo";
+import { budgetUse, burnRate, errorQuery, hoursOf, OBJECTIVES, type Period, type Slo, slosOf } from "./slo";
 
 const HOUR = 3_600_000;
 const DAY = 24 * HOUR;
@@ -20,17 +20,14 @@ const DAY = 24 * HOUR;
 const seriesOf = (data?: QueryData): Series[] =>
   data?.resultType === "matrix" || data?.resultType === "vector" ? data.result : [];
 
-const selectorOf = (metrics: string[]): string =>
-  metrics.map((name) => `{__name__=${JSON.stringify(name)}}`).join(" or ");
-
 /** Service level objectives of all clusters. The one with the least remaining error budget comes first. */
 export default function SloPage() {
   const names = useApi<string[]>("label/__name__/values");
   return (
     <Page title="SLOs" state={names}>
       {(all) => {
-        const errors = errorMetrics(all);
-        if (errors.length) return <Slos errors={errors} objectives={objectiveMetrics(all)} />;
+        const query = errorQuery(all);
+        if (query) return <Slos query={query} />;
         return (
           <div class="card">
             <b>No service level objectives found</b>
@@ -57,25 +54,24 @@ function periodsOf(now: number, zone: string, previous: boolean): { month: Perio
   };
 }
 
-function Slos({ errors, objectives }: { errors: string[]; objectives: string[] }) {
+function Slos({ query }: { query: string }) {
   const [when, setWhen] = useParam("period", "this");
   const { zone } = useSettings();
   const [now] = useState(Date.now);
   const { month, quarter } = periodsOf(now, zone, when === "last");
-  // One point is exactly at the end of the month, or now.
-  const later = Math.max(0, Math.min(now, quarter.to) - month.to);
-  const end = Math.min(now, month.to) + Math.floor(later / HOUR) * HOUR;
-  const hours = Math.ceil((end - Math.min(month.from, quarter.from)) / HOUR);
-  const range = { start: (end - hours * HOUR) / 1_000, end: end / 1_000, step: 3_600 };
-  const past = useApi<QueryData>("query_range", {
-    query: selectorOf(errors),
-    max_source_resolution: "auto",
-    ...range,
-  });
-  const targets = useApi<QueryData>("query", { query: selectorOf(objectives) || "vector(0) < 0" });
+  const { from, to } = hoursOf(quarter, now);
+  const range = { start: from / 1_000, end: to / 1_000, step: HOUR / 1_000 };
+  const past = useApi<QueryData>("query_range", { query, max_source_resolution: "auto", ...range });
+  const current = useApi<QueryData>("query", { query });
+  const targets = useApi<QueryData>("query", { query: OBJECTIVES });
+  const error = past.error ?? current.error ?? targets.error;
   const slos = useMemo(
-    () => slosOf(seriesOf(past.response?.data), seriesOf(targets.response?.data)),
-    [past.response, targets.response],
+    () =>
+      slosOf(
+        [past, current].flatMap(({ response }) => seriesOf(response?.data)),
+        seriesOf(targets.response?.data),
+      ),
+    [past.response, current.response, targets.response],
   );
   return (
     <div class="card">
@@ -91,7 +87,7 @@ function Slos({ errors, objectives }: { errors: string[]; objectives: string[] }
         />
         <span class="dim">The error budget is that of the whole month or quarter.</span>
       </div>
-      {past.error && !past.response && <p class="bad">{past.error.message}</p>}
+      {error && <p class="bad">{error.message}</p>}
       {!past.response && !past.error && <Loading />}
       {past.response && <Table slos={slos} month={month} quarter={quarter} now={now} zone={zone} />}
     </div>
@@ -102,6 +98,13 @@ function Slos({ errors, objectives }: { errors: string[]; objectives: string[] }
 function daysOf({ from, to }: Period, zone: string): Period[] {
   const starts = Array.from({ length: 32 }, (_, i) => dayStart(from, zone, i)).filter((start) => start <= to);
   return starts.slice(1).map((end, i) => ({ from: starts[i] ?? end, to: end }));
+}
+
+/** Links to the day around an hour of a month. The graph has the same points as this page, and thus the same maximum. */
+function graphLink({ expr }: Slo, at: number, month: Period, now: number): string {
+  const { from, to } = hoursOf(month, now);
+  const [start, end] = [Math.max(from + HOUR, at - DAY / 2), Math.min(to, at + DAY / 2)];
+  return queryLink(expr, "graph", { end, range: Math.max(HOUR, end - start), step: HOUR });
 }
 
 interface TableProps {
@@ -118,7 +121,7 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
   const [by, setBy] = useState<Column>("month");
   const rows = slos.map((slo) => {
     const [inMonth, inQuarter] = [budgetUse(slo, month), budgetUse(slo, quarter)];
-    return { slo, inMonth, inQuarter, burn: burnRate(slo, now) };
+    return { slo, inMonth, inQuarter, burn: burnRate(slo) };
   });
   type Row = (typeof rows)[number];
   // Rows are sorted by these values, the largest first.
@@ -128,6 +131,7 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
     burn: (row) => row.burn ?? -1,
     worst: (row) => row.inMonth.worst?.ratio ?? -1,
   };
+  const hasScopes = slos.some((slo) => slo.scope);
   const isCurrent = now < month.to;
   const days = useMemo(() => daysOf(month, zone), [month.from, zone]);
   const monthName = new Date(month.from + DAY).toLocaleString("en", { month: "long", timeZone: "UTC" });
@@ -147,7 +151,7 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
           <tr>
             <th>Service</th>
             <th>Objective</th>
-            <th>Cluster</th>
+            <th hidden={!hasScopes}>Scope</th>
             <th>Errors by day</th>
             {header("worst", `Worst hour of ${monthName}`)}
             {header("month", `Budget left in ${monthName}`)}
@@ -161,26 +165,21 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
             .map(({ slo, inMonth, inQuarter, burn }) => (
               <tr key={slo.key}>
                 <td>
-                  <b>{slo.service}</b>
+                  <b>{slo.service || slo.name}</b>
                 </td>
                 <td>
-                  {slo.name}{" "}
+                  {slo.service && slo.name}{" "}
                   {slo.objective !== undefined && (
                     <span class="dim">{Number((100 * slo.objective).toPrecision(9))} %</span>
                   )}
                 </td>
-                <td>{slo.cluster}</td>
+                <td hidden={!hasScopes}>{slo.scope}</td>
                 <td>
                   <Days slo={slo} days={days} zone={zone} />
                 </td>
                 <td class="num">
                   {inMonth.worst && (
-                    <Link
-                      to={queryLink(slo.expr, "graph", {
-                        end: Math.min(now, inMonth.worst.at + 12 * HOUR),
-                        range: 24 * HOUR,
-                      })}
-                    >
+                    <Link to={graphLink(slo, inMonth.worst.at, month, now)}>
                       {percent(inMonth.worst.ratio)} at {time(inMonth.worst.at, zone).slice(0, 16)}
                     </Link>
                   )}

@@ -1,50 +1,104 @@
 /** Reads service level objectives from the recording rules that sloth and pyrra generate. */
 
 import type { Labels, Series } from "../api/types";
+import { selector } from "../common/format";
+import { groupBy } from "../common/groupBy";
+import { anyOf, labelMatcher } from "../common/promql";
+import { parseDuration } from "../common/time";
 
-const DAY = 86_400_000;
+const HOUR = 3_600_000;
 
 export interface Slo {
   key: string;
   service: string;
   name: string;
-  cluster: string;
+  /** The cluster, and other labels that distinguish objectives with the same name. May be empty. */
+  scope: string;
   /** Target ratio of good events, such as 0.999. Undefined if no rule records it. */
   objective?: number;
   /** Error ratio of each hour, the oldest first: time in ms and value. */
   errors: [number, number][];
-  /** Selector of the recorded error ratio. */
+  /** The latest error ratio. Undefined if it is no longer recorded. */
+  current?: number;
+  /** Expression for the recorded error ratio. */
   expr: string;
 }
 
-/** Returns the names of metrics that record the error ratio of an hour. */
-export const errorMetrics = (names: string[]): string[] =>
-  names.filter((name) => name === "slo:sli_error:ratio_rate1h" || /:burnrate1h$/.test(name));
+/** The names of error ratios end with their window. Pyrra derives it from that of the objective: 30 days give `1h4m`. */
+const ERROR_RATIO = /^(slo:sli_error:ratio_rate|.+:burnrate)(\d\w+)$/;
+/** Each objective of pyrra has a window within this factor of an hour. */
+const MAX_FACTOR = 4;
 
-export const objectiveMetrics = (names: string[]): string[] =>
-  names.filter((name) => name === "slo:objective:ratio" || name === "pyrra_objective");
+const familyOf = (name = ""): string => ERROR_RATIO.exec(name)?.[1] ?? "";
 
-const keyOf = ({ sloth_id, sloth_service, sloth_slo, slo, cluster }: Labels): string =>
-  JSON.stringify([sloth_id ?? [sloth_service, sloth_slo].join("-"), slo, cluster]);
+/** Returns the factor between the window of an error ratio and an hour, or infinity for other metrics. */
+function distanceOf(name = ""): number {
+  const hours = (parseDuration(ERROR_RATIO.exec(name)?.[2] ?? "") ?? 0) / HOUR;
+  return Math.max(hours, 1 / hours);
+}
 
+/** Returns a query for the error ratio of each objective whose window is nearest to an hour. It is empty if there are none. */
+export function errorQuery(names: string[]): string {
+  const all = names.filter((name) => distanceOf(name) < Infinity).sort((a, b) => distanceOf(a) - distanceOf(b));
+  const near = [...groupBy(all, familyOf).values()].flatMap((family) =>
+    family.filter((name, i) => i === 0 || distanceOf(name) <= MAX_FACTOR),
+  );
+  const windows = groupBy(
+    all.filter((name) => near.includes(name)),
+    (name) => name.slice(familyOf(name).length),
+  );
+  // The operator keeps the first of the series that differ only in their window.
+  return [...windows.values()].map((same) => `{${anyOf("__name__", same)}}`).join(" or ignoring (sloth_window) ");
+}
+
+export const OBJECTIVES = "slo:objective:ratio or pyrra_objective";
+
+const idOf = ({ sloth_id, sloth_service, sloth_slo, slo }: Labels): string =>
+  JSON.stringify([sloth_id ?? [sloth_service, sloth_slo].join("-"), slo]);
+const withoutWindow = ({ __name__: _name, sloth_window: _window, ...labels }: Labels): Labels => labels;
+
+/** Returns the target that agrees with an error ratio in the most labels and differs in none. Either may lack a label such as `cluster`. */
+function objectiveOf(labels: Labels, candidates: Series[] = []): number | undefined {
+  const shared = ({ metric }: Series) => Object.keys(labels).filter((label) => label in metric);
+  const fitting = candidates.filter((one) => shared(one).every((label) => one.metric[label] === labels[label]));
+  const most = Math.max(...fitting.map((one) => shared(one).length));
+  const targets = new Set(fitting.filter((one) => shared(one).length === most).map((one) => Number(one.value?.[1])));
+  return targets.size === 1 ? [...targets][0] : undefined;
+}
+
+/** `errors` has the results of `errorQuery` for each hour and for the current time. */
 export function slosOf(errors: Series[], objectives: Series[]): Slo[] {
-  const known = new Map(objectives.map((one) => [keyOf(one.metric), Number(one.value?.[1])]));
-  return errors.map(({ metric, values = [] }) => {
-    const { __name__: metricName = "", ...labels } = metric;
-    const matchers = Object.entries(labels).map(([label, value]) => `${label}=${JSON.stringify(value)}`);
+  const targets = groupBy(objectives, (one) => idOf(one.metric));
+  const namesakes = groupBy(errors, (one) => idOf(one.metric));
+  const all = groupBy(errors, ({ metric }) => familyOf(metric.__name__) + JSON.stringify(withoutWindow(metric)));
+  return [...all].map(([key, series]) => {
+    const { metric } = series[0]!;
+    const labels = withoutWindow(metric);
+    const others = namesakes.get(idOf(labels))?.filter((one) => one.metric.cluster === labels.cluster) ?? [];
+    const own = Object.entries(labels).filter(([label, value]) => others.some((one) => one.metric[label] !== value));
+    const nearest = series.toSorted((a, b) => distanceOf(a.metric.__name__) - distanceOf(b.metric.__name__));
     return {
-      key: JSON.stringify(metric),
+      key,
       service: labels.sloth_service ?? labels.service ?? labels.job ?? "",
-      name: labels.sloth_slo ?? labels.slo ?? metricName,
-      cluster: labels.cluster ?? "",
-      objective: known.get(keyOf(metric)),
-      errors: values
+      name: labels.sloth_slo ?? labels.slo ?? metric.__name__ ?? "",
+      scope: [labels.cluster, ...own.map(([label, value]) => labelMatcher(label, value))].filter(Boolean).join(", "),
+      objective: objectiveOf(labels, targets.get(idOf(labels))),
+      errors: series
+        .flatMap((one) => one.values ?? [])
         .map(([t, text]): [number, number] => [t * 1_000, Number(text)])
-        .filter(([, value]) => Number.isFinite(value)),
-      expr: `{${[`__name__=${JSON.stringify(metricName)}`, ...matchers].join(", ")}}`,
+        .filter(([, value]) => Number.isFinite(value))
+        .sort(([a], [b]) => a - b),
+      current: series.map((one) => Number(one.value?.[1])).find(Number.isFinite),
+      expr: [...new Set(nearest.map((one) => selector(one.metric)))].join(" or ignoring (sloth_window) "),
     };
   });
 }
+
+/** Returns the full hours of a period until now. They do not depend on the minute in which the page is loaded. */
+export const hoursOf = ({ from, to }: Period, now: number): Period => ({
+  from: Math.floor(from / HOUR) * HOUR,
+  to: Math.floor(Math.min(now, to) / HOUR) * HOUR,
+});
 
 export interface Period {
   /** Unix time in ms. */
@@ -67,7 +121,7 @@ export function budgetUse({ errors, objective }: Slo, { from, to }: Period): Bud
   if (!inside.length) return {};
   const sum = inside.reduce((sum, [, ratio]) => sum + ratio, 0);
   const [at, ratio] = inside.reduce((worst, one) => (one[1] > worst[1] ? one : worst));
-  const hours = (to - from) / 3_600_000;
+  const hours = (to - from) / HOUR;
   const remaining = objective === undefined || objective >= 1 ? undefined : 1 - sum / hours / (1 - objective);
   return { remaining, ratio: sum / inside.length, worst: { at, ratio } };
 }
@@ -80,7 +134,5 @@ export const errorsIn = ({ errors }: Slo, periods: Period[]): (number | undefine
   });
 
 /** Returns the current burn rate. At 1 the budget lasts exactly until the end of the period. */
-export function burnRate({ errors, objective }: Slo, now: number): number | undefined {
-  const [at, ratio] = errors.at(-1) ?? [0, 0];
-  return objective === undefined || objective >= 1 || now - at > DAY / 8 ? undefined : ratio / (1 - objective);
-}
+export const burnRate = ({ current, objective }: Slo): number | undefined =>
+  current === undefined || objective === undefined || objective >= 1 ? undefined : current / (1 - objective);
