@@ -210,7 +210,7 @@ impl Bucket {
         let location = self.key(key)?;
         self.counted("get_range", async {
             for attempt in 1.. {
-                match self.hedged(key, &location, range.clone()).await {
+                match crate::repeat::if_long(|| self.hedged(key, &location, range.clone())).await {
                     Err(BucketError::Length { .. }) if attempt < MAX_ATTEMPTS => self.shared.metrics.refetched(),
                     done => return done,
                 }
@@ -324,7 +324,7 @@ impl Bucket {
         size: u64,
     ) -> Result<(), BucketError> {
         let failed = |error| self.error("put", key, error);
-        let mut upload = self.shared.store.put_multipart(location).await.map_err(failed)?;
+        let (mut upload, _) = self.shared.store.start_upload(location).await.map_err(failed)?;
         let parts = async {
             let mut running = futures::stream::FuturesUnordered::new();
             let mut left = size;

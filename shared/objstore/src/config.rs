@@ -205,8 +205,7 @@ impl BucketConfig {
             Backend::Filesystem(folder) => (folder.open()?.into(), FOLDER_PART),
             Backend::S3(s3) => (s3.open(&clock)?, s3.parts()),
             Backend::Gcs(gcs) => (gcs.open(&clock)?, gcs.chunk_size_bytes.max(16 << 20)),
-            // Azure deletes the parts of interrupted uploads after a week.
-            Backend::Azure(azure) => (azure.open(&clock)?.into(), 64 << 20),
+            Backend::Azure(azure) => (azure.open(&clock)?, 64 << 20),
         };
         let hedging = (self.hedging.enabled && self.hedging.up_to > 1).then_some(self.hedging.quantile);
         Ok(Bucket::new(self.name(), self.prefix.clone(), store, part_size, hedging, metrics).with_clock(clock))

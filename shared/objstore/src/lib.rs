@@ -5,8 +5,8 @@
 //!
 //! `object_store` retries refused connections and the status codes 5xx, 408 and 429 for up to [`RETRY_TIMEOUT`]. If a server is
 //! overloaded, the client waits as long as `Retry-After` requests and sends fewer requests at a time (`client`, `pace`). [`Bucket`]
-//! repeats reads if the response has the wrong length, and sends a second read if the first one takes longer than most. Callers limit the
-//! total time by dropping the future.
+//! repeats reads if the response has the wrong length, and sends a second read if the first one takes longer than most. A request fails
+//! if it stands still (`standstill`). Callers limit the total time by dropping the future.
 //!
 //! No other crate creates object stores.
 
@@ -19,6 +19,7 @@ mod hedge;
 mod metrics;
 mod pace;
 mod purpose;
+mod repeat;
 mod signing;
 mod standstill;
 mod uploads;

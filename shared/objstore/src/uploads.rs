@@ -3,7 +3,7 @@
 use async_trait::async_trait;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path as Key;
-use object_store::{MultipartId, MultipartUpload, ObjectStore, PutPayload, PutResult, UploadPart};
+use object_store::{MultipartId, MultipartUpload, ObjectStore, ObjectStoreExt, PutPayload, PutResult, UploadPart};
 use parking_lot::Mutex;
 use std::fmt;
 use std::ops::Deref;
@@ -12,7 +12,7 @@ use std::sync::Arc;
 /// The client for a bucket.
 pub(crate) struct Client {
     objects: Arc<dyn ObjectStore>,
-    /// The same client, if the parts of an interrupted upload stay in the bucket until it is aborted.
+    /// The same client, if it can upload single parts.
     pub(crate) uploads: Option<Arc<dyn MultipartStore>>,
 }
 
@@ -21,6 +21,18 @@ impl Client {
         let store = Arc::new(store);
         let objects = Arc::clone(&store);
         Self { objects, uploads: Some(store) }
+    }
+
+    /// Starts an upload in parts. Returns its ID too, if the bucket keeps the parts until the upload is aborted.
+    pub(crate) async fn start_upload(
+        &self,
+        location: &Key,
+    ) -> object_store::Result<(Box<dyn MultipartUpload>, Option<MultipartId>)> {
+        let Some(store) = self.uploads.clone() else { return Ok((self.objects.put_multipart(location).await?, None)) };
+        let id = store.create_multipart(location).await?;
+        let upload = NamedUpload { store, location: location.clone(), id: id.clone(), parts: Arc::default() };
+        // Uploads to Azure have no ID. It deletes their parts after a week.
+        Ok((Box::new(upload), Some(id).filter(|id| !id.is_empty())))
     }
 }
 
@@ -45,19 +57,12 @@ impl fmt::Debug for Client {
 }
 
 /// An upload in parts.
-pub(crate) struct NamedUpload {
+struct NamedUpload {
     store: Arc<dyn MultipartStore>,
     location: Key,
-    pub(crate) id: MultipartId,
+    id: MultipartId,
     /// The parts that are uploaded.
     parts: Arc<Mutex<Vec<Option<PartId>>>>,
-}
-
-impl NamedUpload {
-    pub(crate) async fn start(store: Arc<dyn MultipartStore>, location: Key) -> object_store::Result<Self> {
-        let id = store.create_multipart(&location).await?;
-        Ok(Self { store, location, id, parts: Arc::default() })
-    }
 }
 
 impl fmt::Debug for NamedUpload {
@@ -77,7 +82,7 @@ impl MultipartUpload for NamedUpload {
         let (store, location, id) = (Arc::clone(&self.store), self.location.clone(), self.id.clone());
         let parts = Arc::clone(&self.parts);
         Box::pin(async move {
-            let part = store.put_part(&location, &id, number, data).await?;
+            let part = crate::repeat::if_long(|| store.put_part(&location, &id, number, data.clone())).await?;
             parts.lock()[number] = Some(part);
             Ok(())
         })

@@ -2,11 +2,9 @@
 
 use super::Bucket;
 use crate::BucketError;
-use crate::uploads::NamedUpload;
 use bytes::Bytes;
 use object_store::path::Path as Key;
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
-use std::sync::Arc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
@@ -113,22 +111,11 @@ impl ObjectWriter {
         Ok(())
     }
 
-    async fn start(&mut self) -> object_store::Result<()> {
-        let store = &self.bucket.shared.store;
-        self.upload = Some(match &store.uploads {
-            None => store.put_multipart(&self.location).await?,
-            Some(uploads) => {
-                let upload = NamedUpload::start(Arc::clone(uploads), self.location.clone()).await?;
-                self.upload_id = Some(upload.id.clone());
-                Box::new(upload)
-            }
-        });
-        Ok(())
-    }
-
     async fn send_part(&mut self) -> Result<(), BucketError> {
         if self.upload.is_none() {
-            self.start().await.map_err(|error| self.error(error))?;
+            let started = self.bucket.shared.store.start_upload(&self.location).await;
+            let (upload, id) = started.map_err(|error| self.error(error))?;
+            (self.upload, self.upload_id) = (Some(upload), id);
         }
         while self.running.len() >= PARTS_AT_ONCE {
             self.part_done().await?;

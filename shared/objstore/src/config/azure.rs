@@ -2,12 +2,11 @@
 
 use super::{environment, inconsistent, retry};
 use crate::client::{Clock, Connector, HttpConfig};
+use crate::uploads::Client;
 use farview_config::{Error, Secret, trimmed};
-use object_store::ObjectStore;
 use object_store::azure::{AzureConfigKey, MicrosoftAzureBuilder};
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -69,10 +68,10 @@ impl<'a> Connection<'a> {
 }
 
 impl Azure {
-    pub(super) fn open(&self, clock: &Clock) -> Result<Arc<dyn ObjectStore>, Error> {
+    pub(super) fn open(&self, clock: &Clock) -> Result<Client, Error> {
         let builder = self.builder(&environment("AZURE_"))?;
         let builder = builder.with_http_connector(Connector::new(&self.http_config, clock)?);
-        Ok(Arc::new(builder.build().map_err(|error| inconsistent("AZURE", error))?))
+        Ok(Client::with_uploads(builder.build().map_err(|error| inconsistent("AZURE", error))?))
     }
 
     fn builder(&self, env: &BTreeMap<String, String>) -> Result<MicrosoftAzureBuilder, Error> {
