@@ -1,6 +1,8 @@
 //! The same contract for every kind of object store, against real servers: a local folder, two S3 servers, Google and Azure.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+mod wire;
+
 use bytes::Bytes;
 use farview_model::ErrorKind;
 use farview_objstore::{Bucket, BucketConfig, BucketError, BucketMetrics, Purpose};
@@ -343,4 +345,51 @@ async fn objects_are_encrypted_as_configured() {
         let head = client.head(format!("{address}/blocks/{name}")).header("authorization", OWNER).send().await.unwrap();
         assert_eq!(head.headers().get(header).map(|value| value.to_str().unwrap()), Some(wanted), "{name}: {head:?}");
     }
+}
+
+/// Checks transfers that take longer than the timeout, and requests on a line that stands still.
+async fn over_a_slow_line(yaml: String, server: String) {
+    let through = async |timeout: &str| {
+        let wire = wire::Wire::to(server.clone()).await;
+        let yaml = yaml.replace(&server, &wire.address.to_string()).replace("  max_retries: 1\n", "");
+        (open(&format!("{yaml}  max_retries: 1\n  http_config: {{standstill_timeout: {timeout}}}\n")), wire)
+    };
+    let content: Bytes = (0..500_000).map(|i| (i % 251) as u8).collect();
+    let direct = open(&yaml);
+    direct.put("down", content.clone()).await.unwrap();
+    let upload = async {
+        through("4s").await.0.put("up", content.clone()).await.unwrap();
+        assert!(direct.get("up", 1 << 20).await.unwrap() == content);
+    };
+    let download = async {
+        assert!(through("4s").await.0.get("down", 1 << 20).await.unwrap() == content);
+    };
+    let ranges = async {
+        let (bucket, _) = through("4s").await;
+        let reads = (0..10).map(|i| bucket.get_range("down", i * 50_000..(i + 1) * 50_000));
+        assert!(futures::future::try_join_all(reads).await.unwrap().concat() == content);
+        assert_eq!(bucket.list("").await.unwrap()[0].key, "down");
+    };
+    let still = async {
+        let (bucket, wire) = through("300ms").await;
+        wire.stop_after(10_000);
+        let started = bucket.get("down", 1 << 20).await.unwrap_err();
+        let (list, range, put) =
+            tokio::join!(bucket.list(""), bucket.get_range("down", 0..1), bucket.put("x", content.slice(..70_000)));
+        for error in [started, list.unwrap_err(), range.unwrap_err(), put.unwrap_err()] {
+            assert!(error.to_string().contains("timed out"), "{error}");
+        }
+    };
+    tokio::join!(upload, download, ranges, still);
+}
+
+#[tokio::test]
+async fn requests_end_when_the_line_stands_still_and_not_when_it_is_slow() {
+    let folder = tempfile::tempdir().unwrap();
+    let (s3, google) = (s3s(&folder.path().join("s3"), false).await, s3s(&folder.path().join("google"), true).await);
+    let azure = Cloud::azurite(None).await.unwrap();
+    let of_azure = azurite(&format!("http://{}", azure.address()), &reqwest::Client::new()).await;
+    let all =
+        [(s3.yaml("blocks"), s3.address()), (google.yaml("blocks"), google.address()), (of_azure, azure.address())];
+    futures::future::join_all(all.map(|(yaml, server)| over_a_slow_line(yaml, server.to_string()))).await;
 }

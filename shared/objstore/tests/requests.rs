@@ -205,3 +205,22 @@ fn the_reason_for_an_unreadable_file_is_given_once() {
     // Callers append the sources of an error to its message.
     assert!(error.to_string().contains("No such file") && std::error::Error::source(&error).is_none(), "{error}");
 }
+
+/// Opens a bucket of Google whose tokens come from the server at `tokens`.
+fn with_tokens_from(tokens: SocketAddr, bucket: SocketAddr, more: &str) -> Bucket {
+    let account = format!(
+        r#"{{"type": "authorized_user", "client_id": "c", "client_secret": "s", "refresh_token": "r", "token_uri": "http://{tokens}/token"}}"#
+    );
+    open(&format!(
+        "type: GCS\nconfig: {{bucket: b, endpoint: 'http://{bucket}', service_account: '{account}'{more}}}\n"
+    ))
+}
+
+#[tokio::test]
+async fn requests_for_tokens_end_if_the_server_does_not_answer() {
+    let silent = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = silent.local_addr().unwrap();
+    let bucket = with_tokens_from(address, address, ", http_config: {standstill_timeout: 100ms}");
+    let error = bucket.list("").await.unwrap_err().to_string();
+    assert!(error.contains("no data moved"), "{error}");
+}
