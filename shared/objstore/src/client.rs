@@ -82,6 +82,11 @@ impl Clock {
 }
 
 impl Connector {
+    /// Returns a client for the servers that issue credentials. Their clocks and their refusals say nothing about the bucket.
+    pub(crate) fn for_tokens(&self) -> Self {
+        Self { clock: Clock::default(), pace: Pace::new(), ..self.clone() }
+    }
+
     pub(crate) fn new(config: &HttpConfig, clock: &Clock) -> Result<Self, Error> {
         let mut files = config.tls_config.files(b"http/1.1");
         files.skip_verify |= config.insecure_skip_verify;
@@ -123,7 +128,10 @@ impl HttpService for Connector {
         // The turn ends when the headers have arrived: a caller may read one body while it waits for another response.
         let turn = self.pace.turn().await;
         let response = self.standstill.send(&self.clients.current(), request).await?;
-        if let Some(date) = response.headers().get(http::header::DATE).and_then(|date| date.to_str().ok()) {
+        // An error of a server may come from a proxy.
+        if let Some(date) = response.headers().get(http::header::DATE).and_then(|date| date.to_str().ok())
+            && !response.status().is_server_error()
+        {
             self.clock.observe(date);
         }
         if matches!(response.status().as_u16(), 429 | 503) {

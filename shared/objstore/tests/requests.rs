@@ -29,7 +29,7 @@ async fn request(stream: &mut TcpStream) -> Option<String> {
     }
 }
 
-/// Starts a server that answers every request with `answer` and records all requests.
+/// Starts a server that answers every request with `answer` and records all requests. Answers that mention 1999 are dated to that year.
 async fn server(
     answer: impl Fn(&str) -> (u16, String) + Send + Sync + 'static,
 ) -> (SocketAddr, Arc<Mutex<Vec<String>>>) {
@@ -44,7 +44,9 @@ async fn server(
                 while let Some(request) = request(&mut stream).await {
                     let (status, body) = answer(&request);
                     kept.lock().push(request);
-                    let head = format!("HTTP/1.1 {status} X\r\netag: \"1\"\r\ncontent-length: {}\r\n\r\n", body.len());
+                    let date = if body.contains("1999") { "date: Fri, 01 Jan 1999 00:00:00 GMT\r\n" } else { "" };
+                    let head =
+                        format!("HTTP/1.1 {status} X\r\n{date}etag: \"1\"\r\ncontent-length: {}\r\n\r\n", body.len());
                     stream.write_all(format!("{head}{body}").as_bytes()).await.unwrap();
                 }
             });
@@ -223,4 +225,19 @@ async fn requests_for_tokens_end_if_the_server_does_not_answer() {
     let bucket = with_tokens_from(address, address, ", http_config: {standstill_timeout: 100ms}");
     let error = bucket.list("").await.unwrap_err().to_string();
     assert!(error.contains("no data moved"), "{error}");
+}
+
+#[tokio::test]
+async fn only_the_bucket_sets_the_clock() {
+    let (address, _) = server(|request| match request {
+        text if text.starts_with("post /token") => (200, r#"{"access_token": "1999"}"#.to_owned()),
+        text if text.contains("prefix=dated") => (200, EMPTY.replace(">b<", ">1999<")),
+        _ => (200, EMPTY.to_owned()),
+    })
+    .await;
+    let (bucket, year_2000) = (with_tokens_from(address, address, ""), 946_684_800_000);
+    bucket.list("").await.unwrap();
+    assert!(bucket.now() > year_2000);
+    bucket.list("dated").await.unwrap();
+    assert!(bucket.now() < year_2000);
 }

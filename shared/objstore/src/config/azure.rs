@@ -69,9 +69,13 @@ impl<'a> Connection<'a> {
 
 impl Azure {
     pub(super) fn open(&self, clock: &Clock) -> Result<Client, Error> {
-        let builder = self.builder(&environment("AZURE_"))?;
-        let builder = builder.with_http_connector(Connector::new(&self.http_config, clock)?);
-        Ok(Client::with_uploads(builder.build().map_err(|error| inconsistent("AZURE", error))?))
+        let connector = Connector::new(&self.http_config, clock)?;
+        let builder = self.builder(&environment("AZURE_"))?.with_http_connector(connector.for_tokens());
+        let invalid = |error| inconsistent("AZURE", error);
+        let credentials = builder.clone().build().map_err(invalid)?.credentials().clone();
+        Ok(Client::with_uploads(
+            builder.with_credentials(credentials).with_http_connector(connector).build().map_err(invalid)?,
+        ))
     }
 
     fn builder(&self, env: &BTreeMap<String, String>) -> Result<MicrosoftAzureBuilder, Error> {

@@ -36,7 +36,7 @@ impl Gcs {
         let mut builder = GoogleCloudStorageBuilder::new()
             .with_bucket_name(&self.bucket)
             .with_retry(retry(self.max_retries))
-            .with_http_connector(connector.clone());
+            .with_http_connector(connector.for_tokens());
         // The environment only provides settings that are not in the YAML.
         let env = environment("GOOGLE_");
         if !self.endpoint.is_empty() {
@@ -50,7 +50,7 @@ impl Gcs {
         };
         if let Some(account) = federated {
             let account = account.map_err(|error| inconsistent("service_account", error))?;
-            builder = builder.with_credentials(Arc::new(Federated::new(account, &connector)?));
+            builder = builder.with_credentials(Arc::new(Federated::new(account, &connector.for_tokens())?));
         } else if !self.service_account.is_empty() {
             builder = builder.with_service_account_key(self.service_account.expose());
         } else {
@@ -65,7 +65,11 @@ impl Gcs {
                 builder = builder.with_service_account_path(path);
             }
         }
-        Ok(Client::with_uploads(builder.build().map_err(|error| inconsistent("GCS", error))?))
+        let invalid = |error| inconsistent("GCS", error);
+        let credentials = builder.clone().build().map_err(invalid)?.credentials().clone();
+        Ok(Client::with_uploads(
+            builder.with_credentials(credentials).with_http_connector(connector).build().map_err(invalid)?,
+        ))
     }
 }
 

@@ -95,9 +95,11 @@ impl S3 {
     pub(super) fn open(&self, clock: &Clock) -> Result<Client, Error> {
         let env = environment("AWS_");
         let connector = Connector::new(&self.http_config, clock)?;
-        let builder = self.builder(&env)?.with_http_connector(connector.clone());
+        let builder = self.builder(&env)?.with_http_connector(connector.for_tokens());
         let address = self.address(&env)?;
         let invalid = |error: object_store::Error| inconsistent("S3", error);
+        let credentials = builder.clone().build().map_err(invalid)?.credentials().clone();
+        let builder = builder.with_credentials(Arc::clone(&credentials)).with_http_connector(connector.clone());
         let is_on = |key| builder.get_config_value(&key).is_some_and(|value| value == "true");
         // Requests to public buckets are not signed, and directory buckets need signatures of a different kind.
         if is_on(AmazonS3ConfigKey::SkipSignature) || is_on(AmazonS3ConfigKey::S3Express) {
@@ -111,7 +113,7 @@ impl S3 {
             md5: self.send_content_md5,
             sign_payload: !is_on(AmazonS3ConfigKey::UnsignedPayload),
             request_payer: is_on(AmazonS3ConfigKey::RequestPayer),
-            credentials: builder.clone().build().map_err(invalid)?.credentials().clone(),
+            credentials,
         };
         let connector = SigningConnector { connector, signing: Arc::new(signing) };
         let builder = builder.with_skip_signature(true).with_http_connector(connector);
