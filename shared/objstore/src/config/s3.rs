@@ -217,8 +217,11 @@ impl S3 {
         let name = host.split(':').next().unwrap_or_default();
         let amazon = name.is_empty() || name.ends_with(".amazonaws.com") || name.ends_with(".amazonaws.com.cn");
         let virtual_hosted = match self.bucket_lookup_type.as_str() {
-            // The wildcard certificates of Amazon do not cover bucket names with dots.
-            "" | "auto" => amazon && !(scheme == "https" && self.bucket.contains('.')),
+            // Wildcard certificates do not cover bucket names with dots.
+            "" | "auto" => {
+                (amazon || is_aliyun(name) || name == "storage.googleapis.com")
+                    && !(scheme == "https" && self.bucket.contains('.'))
+            }
             "virtual-hosted" => true,
             "path" => false,
             other => {
@@ -244,7 +247,7 @@ impl S3 {
     /// Returns the URL of the bucket to which requests for its region are sent.
     fn bucket_url(&self, address: &Address) -> String {
         let endpoint = address.endpoint.as_deref().unwrap_or("https://s3.amazonaws.com");
-        match address.virtual_hosted && self.bucket_lookup_type == "virtual-hosted" {
+        match address.virtual_hosted && (self.bucket_lookup_type == "virtual-hosted" || is_aliyun(endpoint)) {
             true => format!("{}/", endpoint.replacen("://", &format!("://{}.", self.bucket), 1)),
             false => format!("{endpoint}/{}", self.bucket),
         }
@@ -268,6 +271,11 @@ impl S3 {
         }
         Ok(headers)
     }
+}
+
+/// Returns whether an address belongs to Alibaba Cloud, which refuses the name of a bucket in the path.
+fn is_aliyun(address: &str) -> bool {
+    address.split(':').any(|part| part.ends_with(".aliyuncs.com"))
 }
 
 /// Returns the region in a host name of Amazon, such as `s3.eu-west-1.amazonaws.com` or `s3-eu-west-1.amazonaws.com`.
@@ -418,6 +426,20 @@ mod tests {
         for (yaml, endpoint, virtual_hosted, region, bucket_url) in [
             ("region: eu-west-1", None, true, Some("eu-west-1"), "https://s3.amazonaws.com/b"),
             ("endpoint: s3.amazonaws.com", Some("https://s3.amazonaws.com"), true, None, "https://s3.amazonaws.com/b"),
+            (
+                "endpoint: oss-cn-beijing.aliyuncs.com",
+                Some("https://oss-cn-beijing.aliyuncs.com"),
+                true,
+                None,
+                "https://b.oss-cn-beijing.aliyuncs.com/",
+            ),
+            (
+                "endpoint: storage.googleapis.com",
+                Some("https://storage.googleapis.com"),
+                true,
+                None,
+                "https://storage.googleapis.com/b",
+            ),
             ("endpoint: 'minio:9000/'", Some("https://minio:9000"), false, None, "https://minio:9000/b"),
             ("endpoint: 'minio:9000', insecure: true", Some("http://minio:9000"), false, None, "http://minio:9000/b"),
             ("endpoint: 'http://minio:9000'", Some("http://minio:9000"), false, None, "http://minio:9000/b"),
