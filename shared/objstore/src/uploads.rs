@@ -9,6 +9,9 @@ use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
 
+/// The size of parts for a bucket that takes each object in one request.
+pub(crate) const NO_PARTS: u64 = u64::MAX;
+
 /// The client for a bucket.
 pub(crate) struct Client {
     objects: Arc<dyn ObjectStore>,

@@ -241,3 +241,15 @@ async fn only_the_bucket_sets_the_clock() {
     bucket.list("dated").await.unwrap();
     assert!(bucket.now() < year_2000);
 }
+
+#[tokio::test]
+async fn streams_are_uploaded_in_one_request_if_parts_are_disabled() {
+    let (address, seen) = server(|_| (200, String::new())).await;
+    let bucket = open(&format!(
+        "type: S3\nconfig: {{bucket: b, endpoint: 'http://{address}', region: x, access_key: a, secret_key: s, disable_multipart: true}}\n"
+    ));
+    let mut writer = bucket.writer("key", 2).unwrap();
+    writer.write(Bytes::from_static(b"abcde")).await.unwrap();
+    writer.finish().await.unwrap();
+    assert!(matches!(&seen.lock()[..], [only] if only.starts_with("put /b/key ") && only.ends_with("abcde")));
+}

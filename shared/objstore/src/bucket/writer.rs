@@ -2,6 +2,7 @@
 
 use super::Bucket;
 use crate::BucketError;
+use crate::uploads::NO_PARTS;
 use bytes::Bytes;
 use object_store::path::Path as Key;
 use object_store::{MultipartUpload, ObjectStoreExt, PutPayload};
@@ -15,7 +16,7 @@ const PARTS_AT_ONCE: usize = 3;
 /// the upload.
 ///
 /// # Memory
-/// Up to four parts: one that is being filled and three that are being uploaded.
+/// Up to four parts: one that is being filled and three that are being uploaded. The whole object if the bucket takes no parts.
 #[derive(Debug)]
 pub struct ObjectWriter {
     bucket: Bucket,
@@ -40,11 +41,12 @@ impl Bucket {
     /// # Errors
     /// [`BucketError`] if the key is invalid. No request is sent yet.
     pub fn writer(&self, key: &str, part_size: u64) -> Result<ObjectWriter, BucketError> {
+        let part_size = if self.shared.part_size == NO_PARTS { NO_PARTS } else { part_size.min(self.shared.part_size) };
         Ok(ObjectWriter {
             location: self.key(key)?,
             bucket: self.clone(),
             key: key.to_owned(),
-            part_size: usize::try_from(part_size.min(self.shared.part_size)).unwrap_or(usize::MAX).max(1),
+            part_size: usize::try_from(part_size).unwrap_or(usize::MAX).max(1),
             begun: Instant::now(),
             upload: None,
             upload_id: None,

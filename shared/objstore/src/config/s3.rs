@@ -3,7 +3,7 @@
 use super::{environment, inconsistent, retry};
 use crate::client::{Clock, Connector, HttpConfig};
 use crate::signing::{Signing, SigningConnector, metadata_header};
-use crate::uploads::Client;
+use crate::uploads::{Client, NO_PARTS};
 use base64::Engine;
 use farview_config::{Error, Secret, read_text};
 use http::{HeaderMap, HeaderValue};
@@ -197,7 +197,7 @@ impl S3 {
     /// Returns the size of the parts of an uploaded file, in bytes.
     pub(super) fn parts(&self) -> u64 {
         match self.part_size {
-            _ if self.disable_multipart => u64::MAX,
+            _ if self.disable_multipart => NO_PARTS,
             0 => 128 << 20,
             size => size.max(5 << 20),
         }
