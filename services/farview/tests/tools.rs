@@ -51,6 +51,22 @@ impl World {
         (output.status.code().unwrap(), text(&output.stdout), text(&output.stderr))
     }
 
+    /// Uploads the blocks and returns their IDs.
+    fn upload(&self) -> Vec<String> {
+        self.found(&["upload-blocks", &format!("--path={}", self.path("data").display()), "--label=cluster=\"east\""]);
+        self.found(&["ls"]).lines().map(str::to_owned).collect()
+    }
+
+    fn meta(&self, id: &str) -> serde_json::Value {
+        serde_json::from_slice(&std::fs::read(self.path(&format!("bucket/{id}/meta.json"))).unwrap()).unwrap()
+    }
+
+    fn change_meta(&self, id: &str, change: impl FnOnce(&mut serde_json::Value)) {
+        let mut meta = self.meta(id);
+        change(&mut meta);
+        std::fs::write(self.path(&format!("bucket/{id}/meta.json")), meta.to_string()).unwrap();
+    }
+
     fn found(&self, args: &[&str]) -> String {
         let (code, out, said) = self.run(args);
         assert_eq!(code, 0, "{args:?}: {out}{said}");
@@ -350,4 +366,20 @@ fn invalid_arguments_are_named_in_the_error() {
         .output()
         .unwrap();
     assert!(help.status.success() && String::from_utf8_lossy(&help.stdout).contains("upload-blocks"));
+}
+
+#[test]
+fn a_copy_has_all_blocks_or_ends_with_an_error() {
+    let world = World::new();
+    let ids = world.upload();
+    world.change_meta(&ids[0], |meta| meta["compaction"]["level"] = 7.into());
+    world.found(&["mark", "--marker=no-compact-mark.json", "--details=large", "--id", &ids[0]]);
+    world.change_meta(&ids[1], |meta| meta["version"] = 9.into());
+    let to =
+        format!("--objstore-to.config={{type: FILESYSTEM, config: {{directory: {}}}}}", world.path("copy").display());
+    let (code, _, said) = world.run(&["replicate", "--single-run", "--http-address=127.0.0.1:0", &to]);
+    assert!(code == 1 && said.contains(&ids[1]), "{said}");
+    for file in ["meta.json", "no-compact-mark.json"] {
+        assert!(world.path("copy").join(&ids[0]).join(file).exists(), "{file}");
+    }
 }

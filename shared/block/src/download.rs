@@ -66,6 +66,10 @@ pub async fn copy(from: &Bucket, to: &Bucket, block: &FetchedBlock) -> Result<()
         }
         writer.finish().await?;
     }
+    // A deletion mark is not copied, because the other bucket may lack the block that replaces this one.
+    for mark in block.objects.no_compact_mark.iter().chain(&block.objects.no_downsample_mark) {
+        to.put(&mark.key, from.get(&mark.key, PART).await?).await?;
+    }
     let meta = format!("{id}/meta.json");
     to.put(&meta, from.get(&meta, PART).await?).await?;
     to.block_uploaded();

@@ -4,7 +4,7 @@ use super::{create, fetch};
 use anyhow::bail;
 use axum::Router;
 use clap::Args;
-use farview_block::{BlockId, BlockMeta, FetchedBlock, copy};
+use farview_block::{BlockId, BlockMeta, FetchedBlock, copy, is_tombstone};
 use farview_bootstrap::{App, CancellationToken, HttpServer, Process, Servers, ServiceFlags};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
 use farview_model::time::unix_millis;
@@ -42,9 +42,9 @@ struct ReplicateFlags {
     /// Minimum compaction level of the blocks to copy.
     #[arg(long = "compaction-min", default_value_t = 1)]
     min_level: u32,
-    /// Maximum compaction level of the blocks to copy.
-    #[arg(long = "compaction-max", default_value_t = 4)]
-    max_level: u32,
+    /// Maximum compaction level of the blocks to copy. By default there is no maximum.
+    #[arg(long = "compaction-max")]
+    max_level: Option<u32>,
     /// Compaction level of the blocks to copy, instead of --compaction-min and --compaction-max. Repeatable.
     #[arg(long = "compaction", value_name = "LEVEL")]
     levels: Vec<u32>,
@@ -108,12 +108,10 @@ impl ReplicateFlags {
         }
         let label = |name: &str| thanos.as_ref().and_then(|thanos| thanos.labels.get(name)).map_or("", String::as_str);
         let has_level = match self.levels.as_slice() {
-            [] => (self.min_level..=self.max_level).contains(&compaction.level),
+            [] => (self.min_level..=self.max_level.unwrap_or(u32::MAX)).contains(&compaction.level),
             levels => levels.contains(&compaction.level),
         };
-        // Blocks without this section are not from Thanos or Farview.
-        thanos.is_some()
-            && has_level
+        has_level
             && self.resolutions.iter().any(|resolution| resolution.as_millis() == block.meta.resolution())
             && self.matchers.iter().all(|matcher| matcher.matches(label(matcher.name())))
             && block.meta.range().overlaps(range)
@@ -146,12 +144,13 @@ impl App for Replicate {
 
     async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {
         let Self { servers, flags, from, to, metrics } = self;
+        let once = flags.once || !flags.ids.is_empty();
         let copy = async {
             loop {
                 let start = Instant::now();
                 let result = run(&flags, &from, &to, &metrics).await;
                 metrics.ran(result.is_ok(), start.elapsed());
-                if flags.once || !flags.ids.is_empty() {
+                if once {
                     return result;
                 }
                 if let Err(error) = result {
@@ -164,7 +163,7 @@ impl App for Replicate {
         let work = async {
             tokio::select! {
                 result = copy => result,
-                () = stop.cancelled() => Ok(()),
+                () = stop.cancelled() => if once { bail!("stopped before all blocks were copied") } else { Ok(()) },
             }
         };
         servers.run_while(work, &stop, shutdown).await
@@ -176,15 +175,21 @@ async fn run(flags: &ReplicateFlags, from: &Bucket, to: &Bucket, metrics: &Metri
     let now = unix_millis(SystemTime::now());
     let range = TimeRange::new(flags.min_time.millis(now), flags.max_time.millis(now));
     let (found, existing) = (fetch(from).await?, farview_block::list(to).await?);
-    let mut blocks: Vec<&FetchedBlock> = found.blocks.values().filter(|block| flags.selects(block, range)).collect();
+    let all = found.blocks.values().filter(|block| !is_tombstone(&block.meta));
+    let (mut blocks, others): (Vec<&FetchedBlock>, Vec<_>) = all.partition(|block| flags.selects(block, range));
+    if flags.once && !others.is_empty() {
+        tracing::info!(selected = blocks.len(), left_out = others.len(), "the flags do not select all blocks");
+    }
     blocks.sort_by_key(|block| (block.meta.min_time, block.meta.ulid));
     if let Some(id) = flags.ids.iter().find(|id| !found.blocks.contains_key(id)) {
         bail!("there is no block {id}");
     }
-    let mut failed = 0;
+    let is_copied = |id: &BlockId| existing.blocks.get(id).is_some_and(|objects| objects.meta.is_some());
+    let unreadable = found.corrupt.keys().chain(found.failed.keys());
+    let mut failed = unreadable.filter(|id| flags.ids.is_empty() && !is_copied(id)).count();
     for block in blocks {
         let id = block.meta.ulid;
-        if existing.blocks.get(&id).is_some_and(|objects| objects.meta.is_some()) {
+        if is_copied(&id) {
             metrics.existing.inc();
             continue;
         }
