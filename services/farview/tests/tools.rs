@@ -383,3 +383,30 @@ fn a_copy_has_all_blocks_or_ends_with_an_error() {
         assert!(world.path("copy").join(&ids[0]).join(file).exists(), "{file}");
     }
 }
+
+#[test]
+fn rewritten_blocks_keep_their_sources_and_their_other_resolutions_are_named() {
+    let world = World::new();
+    let (raw, coarse) = (&world.upload()[0], "01ARZ3NDEKTSV4RRFFQ69G5FAV");
+    copy(&world.path("bucket").join(raw), &world.path("bucket").join(coarse));
+    world.change_meta(coarse, |meta| {
+        meta["ulid"] = coarse.into();
+        meta["thanos"]["downsample"]["resolution"] = 300_000.into();
+    });
+    let tmp = format!("--tmp.dir={}", world.path("tmp").display());
+    let delete = |id: &str, pod: &str| {
+        let series = format!("--rewrite.to-delete-config=[{{matchers: '{{pod=\"{pod}\"}}'}}]");
+        world.run(&["rewrite", "--id", id, &tmp, &series, "--no-dry-run", "--delete-blocks"])
+    };
+    for (old, named) in [(raw.as_str(), 1), (coarse, 0)] {
+        let (code, out, said) = delete(old, "a");
+        assert_eq!((code, out.matches("still has").count()), (0, named), "{out}{said}");
+        assert_eq!(out.matches(&format!("--id={coarse}")).count(), named, "{out}");
+        let new = &out.split_once("written as ").unwrap().1[..26];
+        assert!(new < old, "readers prefer the lower ID");
+        assert_eq!(world.meta(new)["compaction"]["sources"], serde_json::json!([raw]));
+    }
+    assert!(delete(raw, "a").1.contains("already written as"));
+    assert!(delete(raw, "b").2.contains("has been replaced by"));
+    assert_eq!(world.found(&["ls", "--exclude-delete"]).lines().count(), 3);
+}

@@ -1,10 +1,11 @@
 //! `rewrite`: deletes or relabels series of blocks.
 
-use super::{BucketFlags, fetch, time};
+use super::{BucketFlags, fetch, span, time};
 use anyhow::{Context, ensure};
 use clap::Args;
 use farview_block::{
-    BlockId, BlockMeta, BlockObjects, DeletionMark, FetchedBlock, MarkFile, Source, Stats, describe, download, upload,
+    BlockId, BlockMeta, BlockObjects, DeletionMark, Fetched, FetchedBlock, MarkFile, Source, Stats, describe, download,
+    upload,
 };
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, PairSpec, PathOrContent};
@@ -41,7 +42,7 @@ pub(crate) struct Rewrite {
     /// Upload the list of changes as change.log in the new block.
     #[arg(long = "rewrite.add-change-log", default_value_t = true)]
     add_change_log: bool,
-    /// Mark the old blocks for deletion.
+    /// Replace the old blocks, and mark them for deletion. Without this flag, queries see both the old and the new blocks.
     #[arg(long = "delete-blocks")]
     delete_blocks: bool,
     /// Accept blocks without external labels, which only Prometheus can use.
@@ -119,26 +120,75 @@ impl Tool for Rewrite {
         let bucket = self.bucket.open()?;
         let fetched = fetch(&bucket).await?;
         std::fs::create_dir_all(&self.tmp_dir).with_context(|| self.tmp_dir.display().to_string())?;
-        for id in &self.ids {
+        let mut changed = Vec::new();
+        for id in self.ids.iter().collect::<BTreeSet<_>>() {
             let block = fetched.blocks.get(id).with_context(|| format!("{id}: there is no such block"))?;
             ensure!(
                 self.prom_blocks || block.meta.thanos.as_ref().is_some_and(|thanos| !thanos.labels.is_empty()),
                 "{id} has no external labels; --prom-blocks accepts that"
             );
-            self.rewrite(&bucket, block, &changes, out).await.with_context(|| id.to_string())?;
+            // A second result of this block would compete with the first one, and could undo its changes.
+            if let Some(other) = relatives(&fetched, &block.meta).find(|other| replaces(other, block)) {
+                ensure!(changes.were_applied_to(other), "{id} has been replaced by {0}; use --id={0}", other.ulid);
+                writeln!(out, "{id}: already written as {}", other.ulid)?;
+                changed.push(block);
+            } else if self.rewrite(&bucket, block, &changes, out).await.with_context(|| id.to_string())? {
+                changed.push(block);
+            }
         }
+        // A compactor may have made new blocks from the old ones meanwhile.
+        self.name_unchanged(&fetch(&bucket).await?, &changed, &changes, out)?;
         Ok(true)
     }
 }
 
+/// Returns the other blocks that have data of a block and are not marked for deletion.
+fn relatives<'a>(fetched: &'a Fetched, meta: &'a BlockMeta) -> impl Iterator<Item = &'a BlockMeta> {
+    let sources: BTreeSet<&BlockId> = meta.compaction.sources.iter().chain([&meta.ulid]).collect();
+    let live = fetched.blocks.values().filter(|block| block.deletion.is_none()).map(|block| block.meta.as_ref());
+    live.filter(move |other| other.ulid != meta.ulid && other.compaction.sources.iter().any(|id| sources.contains(id)))
+}
+
+/// Returns whether a relative of a block has taken its place.
+fn replaces(relative: &BlockMeta, block: &FetchedBlock) -> bool {
+    block.deletion.is_some() && relative.resolution() == block.meta.resolution()
+}
+
 impl Rewrite {
+    /// Names the blocks that have the data of the `changed` blocks without the changes.
+    fn name_unchanged(
+        &self,
+        fetched: &Fetched,
+        changed: &[&FetchedBlock],
+        changes: &Changes,
+        out: &mut dyn Write,
+    ) -> std::io::Result<()> {
+        let mut named: BTreeSet<BlockId> = self.ids.iter().copied().collect();
+        let has_intervals = changes.deletions.iter().any(|(_, ranges)| !ranges.contains(&TimeRange::ALL));
+        for other in changed.iter().flat_map(|block| relatives(fetched, &block.meta)) {
+            let (id, resolution) = (other.ulid, other.resolution());
+            if changes.were_applied_to(other) || !named.insert(id) {
+                continue;
+            }
+            let advice = match has_intervals && resolution > 0 {
+                true => {
+                    "if all its raw data still exist, mark it for deletion, and a compactor creates it again".to_owned()
+                }
+                false => format!("rewrite it too, with --id={id}"),
+            };
+            writeln!(out, "{id}: still has the unchanged series, with the resolution {}; {advice}", span(resolution))?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the block has series to change.
     async fn rewrite(
         &self,
         bucket: &Bucket,
         block: &FetchedBlock,
         changes: &Arc<Changes>,
         out: &mut dyn Write,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<bool> {
         let id = block.meta.ulid;
         let (from, into) = (tempfile::tempdir_in(&self.tmp_dir)?, tempfile::tempdir_in(&self.tmp_dir)?);
         download(bucket, block, from.path()).await?;
@@ -148,14 +198,21 @@ impl Rewrite {
         if self.dry_run {
             out.write_all(log.as_bytes())?;
             writeln!(out, "{id}: {} changes; --no-dry-run makes them", log.lines().count())?;
-            return Ok(());
+            return Ok(!log.is_empty());
         }
         if log.is_empty() {
             writeln!(out, "{id}: nothing to change")?;
-            return Ok(());
+            return Ok(false);
         }
         match new {
-            Some(new) => {
+            Some(mut new) => {
+                if self.delete_blocks {
+                    // The sources connect a block with its other resolutions. Of blocks with equal sources, readers and compactors keep the one
+                    // with the lowest ID.
+                    let sources = &block.meta.compaction.sources;
+                    new.compaction.sources = if sources.is_empty() { vec![id] } else { sources.clone() };
+                    new.ulid = BlockId::generate_at((id.time() - 1).max(0));
+                }
                 upload(bucket, into.path(), &new, FILES_AT_ONCE, &BlockObjects::default()).await?;
                 if self.add_change_log {
                     bucket.put(&format!("{}/change.log", new.ulid), log.into()).await?;
@@ -169,8 +226,10 @@ impl Rewrite {
             let mark = DeletionMark { id, version: 1, details, deletion_time: bucket.now() / 1_000 };
             bucket.put(&format!("{id}/{}", DeletionMark::NAME), serde_json::to_vec(&mark)?.into()).await?;
             writeln!(out, "{id}: marked for deletion")?;
+        } else {
+            writeln!(out, "{id}: still has the unchanged series, because --delete-blocks is not set")?;
         }
-        Ok(())
+        Ok(true)
     }
 }
 
@@ -204,6 +263,14 @@ impl Changes {
         let all: Vec<Deletion> = deletions.parse()?.unwrap_or_default();
         let deletions = all.into_iter().map(read).collect::<anyhow::Result<_>>()?;
         Ok(Self { deletions, relabelling: relabelling.parse()?.unwrap_or_default(), given })
+    }
+
+    /// Returns whether a block is the result of these changes.
+    fn were_applied_to(&self, meta: &BlockMeta) -> bool {
+        let rewrites = meta.thanos.as_ref().and_then(|thanos| thanos.rest.get("rewrites")?.as_array());
+        let [deletions, relabelling] = &self.given;
+        let mut rewrites = rewrites.into_iter().flatten();
+        rewrites.any(|done| done["deletions_applied"] == *deletions && done["relabels_applied"] == *relabelling)
     }
 
     /// Returns the time ranges to delete from a series.
