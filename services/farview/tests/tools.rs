@@ -410,3 +410,17 @@ fn rewritten_blocks_keep_their_sources_and_their_other_resolutions_are_named() {
     assert!(delete(raw, "b").2.contains("has been replaced by"));
     assert_eq!(world.found(&["ls", "--exclude-delete"]).lines().count(), 3);
 }
+
+#[test]
+fn tools_leave_tombstones_alone() {
+    let world = World::new();
+    let id = &world.upload()[0];
+    world.change_meta(id, |meta| {
+        meta["maxTime"] = meta["minTime"].clone();
+        meta["compaction"]["sources"] = serde_json::json!([]);
+        meta["thanos"]["extensions"] = serde_json::json!({"farview": {"aborted": "taken over"}});
+    });
+    assert_eq!(world.found(&["verify"]), "1 blocks checked, 0 faults found\n");
+    world.found(&["mark", "--marker=deletion-mark.json", "--details=aborted", "--id", id]);
+    assert_eq!(world.found(&["cleanup", "--delete-delay=0s"]), "0 of 2 blocks deleted\n");
+}

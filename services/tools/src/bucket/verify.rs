@@ -104,7 +104,9 @@ impl Tool for Verify {
         let mut blocks: Vec<&FetchedBlock> = fetched
             .blocks
             .iter()
-            .filter(|(id, block)| is_selected(id) && block.deletion.is_none())
+            .filter(|(id, block)| {
+                is_selected(id) && block.deletion.is_none() && !farview_block::is_tombstone(&block.meta)
+            })
             .map(|(_, block)| block)
             .collect();
         let checked = blocks.len();
