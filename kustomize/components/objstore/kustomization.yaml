@@ -24,3 +24,5 @@ patches:
       - {op: test, path: /spec/template/spec/containers/1/name, value: prometheus}
       - {op: add, path: /spec/template/spec/containers/1/args/-, value: --storage.tsdb.min-block-duration=2h}
       - {op: add, path: /spec/template/spec/containers/1/args/-, value: --storage.tsdb.max-block-duration=2h}
+      # Prometheus would merge late samples into finished blocks, which would then be uploaded a second time.
+      - {op: add, path: /spec/template/spec/containers/1/args/-, value: --no-storage.tsdb.allow-overlapping-compaction}
