@@ -184,6 +184,12 @@ impl Pod {
     }
 }
 
+/// Returns the time for which the `preStop` hook of a container sleeps.
+pub fn stop_delay(container: &Value) -> Duration {
+    let seconds = container["lifecycle"]["preStop"]["exec"]["command"][1].as_str();
+    Duration::from_secs(seconds.and_then(|text| text.parse().ok()).unwrap_or_default())
+}
+
 /// Returns the fields of an object that are strings.
 fn strings(object: &Value) -> BTreeMap<String, String> {
     let members = object.as_object().into_iter().flatten();

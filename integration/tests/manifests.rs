@@ -1,7 +1,7 @@
 //! Tests properties of the rendered overlays that only matter in a real cluster: scheduling, access control and rollouts.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-use farview_integration::kubernetes::{Manifests, Pod, copy_overlays};
+use farview_integration::kubernetes::{Manifests, Pod, copy_overlays, stop_delay};
 
 /// Renders an overlay after replacing texts in its files.
 fn render(overlay: &str, changes: &[(&str, &str)]) -> Manifests {
@@ -22,4 +22,14 @@ fn pod(manifests: &Manifests, name: &str) -> Pod {
 fn prometheus_does_not_merge_blocks_that_are_uploaded() {
     let pod = pod(&render("east", &[]), "prometheus-0");
     assert!(pod.containers()[1]["args"].to_string().contains("--no-storage.tsdb.allow-overlapping-compaction"));
+}
+
+#[test]
+fn prometheus_outlasts_its_sidecar_and_scrapes_for_minutes_before_its_replica_stops() {
+    let manifests = render("east", &[]);
+    let pod = pod(&manifests, "prometheus-0");
+    let arguments = pod.arguments(&pod.containers()[0], &manifests);
+    let drain = arguments.iter().find_map(|flag| flag.strip_prefix("--farview.drain-delay=")?.strip_suffix('s'));
+    assert!(stop_delay(&pod.containers()[1]).as_secs() > drain.unwrap().parse().unwrap());
+    assert!(pod.min_ready.as_secs() >= 120);
 }

@@ -222,9 +222,13 @@ impl Clusters {
             cluster.containers.keys().filter(|name| name.starts_with(&format!("{pod}/"))).cloned().collect();
         self.publish();
         let cluster = self.cluster(overlay)?;
-        for name in &names {
-            let container = cluster.containers.get_mut(name).context("no such container")?;
-            container.signal("TERM").await?;
+        let mut containers = cluster.pods[at].pod.containers().to_vec();
+        containers.sort_by_key(super::stop_delay);
+        let start = tokio::time::Instant::now();
+        for container in containers {
+            tokio::time::sleep_until(start + super::stop_delay(&container) / FASTER).await;
+            let name = format!("{pod}/{}", container["name"].as_str().unwrap_or_default());
+            cluster.containers.get_mut(&name).context("no such container")?.signal("TERM").await?;
         }
         for name in &names {
             cluster.containers.get_mut(name).context("no such container")?.ended().await?;

@@ -7,8 +7,8 @@ metadata:
 spec:
   serviceName: prometheus
   replicas: 2
-  # Clients look up the addresses by DNS. They must find the new pod before the next one is replaced.
-  minReadySeconds: 30
+  # The new pod must have scraped for a while before the next one is replaced, so that the replicas do not lack samples of the same minutes.
+  minReadySeconds: 120
   # After an outage all replicas start at the same time. Updates still replace one pod after the other.
   podManagementPolicy: Parallel
   selector:

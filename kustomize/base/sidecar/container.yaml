@@ -48,3 +48,8 @@ spec:
             - {name: config, mountPath: /etc/prometheus/config, readOnly: true}
             - {name: scrape, mountPath: /etc/prometheus/scrape, readOnly: true}
             - {name: rules, mountPath: /etc/prometheus/rules, readOnly: true}
+        - name: prometheus
+          # Prometheus scrapes and answers until the sidecar has drained. The action sleep would need Kubernetes 1.30.
+          lifecycle:
+            preStop:
+              exec: {command: [sleep, "35"]}

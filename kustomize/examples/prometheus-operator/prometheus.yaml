@@ -4,6 +4,8 @@ metadata:
   name: main
 spec:
   replicas: 2
+  # During an update, the replicas must not lack samples of the same minutes.
+  minReadySeconds: 120
   externalLabels:
     cluster: east
   # The replica label. Queries remove it (--query.replica-label).
