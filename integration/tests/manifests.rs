@@ -33,3 +33,13 @@ fn prometheus_outlasts_its_sidecar_and_scrapes_for_minutes_before_its_replica_st
     assert!(stop_delay(&pod.containers()[1]).as_secs() > drain.unwrap().parse().unwrap());
     assert!(pod.min_ready.as_secs() >= 120);
 }
+
+#[test]
+fn pods_fit_on_two_nodes_with_two_cpus() {
+    // An update adds a query service before it removes one.
+    let mut pods = render("east", &[]).pods();
+    pods.retain(|pod| pod.name.ends_with("-0") || pod.name == "query-1");
+    let requests = pods.iter().flat_map(Pod::containers).map(|container| &container["resources"]["requests"]["cpu"]);
+    let total: u32 = requests.map(|cpu| cpu.as_str().unwrap().strip_suffix('m').unwrap().parse::<u32>().unwrap()).sum();
+    assert!(total <= 1_500, "{total}m");
+}

@@ -61,7 +61,7 @@ spec:
             periodSeconds: 5
             failureThreshold: 20
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
+            requests: {cpu: 250m, memory: 512Mi}
             limits: {memory: 4Gi}
           securityContext:
             runAsNonRoot: true

@@ -84,7 +84,7 @@ spec:
             periodSeconds: 5
             failureThreshold: 20
           resources:
-            requests: {cpu: 500m, memory: 512Mi}
+            requests: {cpu: 200m, memory: 512Mi}
             limits: {memory: 2560Mi}
           securityContext:
             runAsNonRoot: true

@@ -11,6 +11,6 @@ spec:
     - type: Resource
       resource:
         name: cpu
-        target: {type: Utilization, averageUtilization: 70}
+        target: {type: AverageValue, averageValue: 350m}
   behavior:
     scaleDown: {stabilizationWindowSeconds: 600}
