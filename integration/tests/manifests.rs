@@ -43,3 +43,15 @@ fn pods_fit_on_two_nodes_with_two_cpus() {
     let total: u32 = requests.map(|cpu| cpu.as_str().unwrap().strip_suffix('m').unwrap().parse::<u32>().unwrap()).sum();
     assert!(total <= 1_500, "{total}m");
 }
+
+#[test]
+fn each_namespace_has_its_own_access_rights() {
+    for overlay in ["east", "west", "../examples/prometheus-operator"] {
+        let manifests = render(overlay, &[("namespace: monitoring", "namespace: team-a")]);
+        let [role, binding] = ["ClusterRole", "ClusterRoleBinding"].map(|kind| manifests.kind(kind).next().unwrap());
+        assert_eq!(binding["subjects"][0]["namespace"], "team-a");
+        for object in [&role["metadata"], &binding["metadata"], &binding["roleRef"]] {
+            assert_eq!(object["name"], "farview-prometheus-team-a");
+        }
+    }
+}

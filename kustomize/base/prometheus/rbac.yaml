@@ -28,4 +28,3 @@ roleRef:
 subjects:
   - kind: ServiceAccount
     name: prometheus
-    namespace: monitoring

@@ -10,6 +10,7 @@ resources:
 components:
   - ../../components/objstore-s3
   - ../../components/monitors
+transformers: [../../base/installation]
 images:
   - {name: farview, newName: registry.example.com/farview, newTag: 0.1.0}
 configurations: [images.yaml]

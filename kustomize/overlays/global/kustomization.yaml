@@ -6,6 +6,7 @@ namespace: monitoring-global
 resources:
   - ../../base/query
   - cluster.yaml
+transformers: [../../base/installation]
 images:
   - {name: farview, newName: registry.example.com/farview, newTag: 0.1.0}
 patches:

@@ -6,6 +6,7 @@ resources:
   # Compacts the bucket. Stop Thanos' compactor first.
   - ../../base/compact
   - cluster.yaml
+transformers: [../../base/installation]
 images:
   - {name: farview, newName: registry.example.com/farview, newTag: 0.1.0}
 components:
