@@ -55,3 +55,17 @@ fn each_namespace_has_its_own_access_rights() {
         }
     }
 }
+
+#[test]
+fn each_setting_of_a_cluster_rolls_out_to_all_pods() {
+    for overlay in ["east", "global"] {
+        let before = render(overlay, &[]);
+        for (name, value) in before.config_map("cluster-env") {
+            let after = render(overlay, &[(&format!("{name}: {value}"), &format!("{name}: other"))]);
+            let workloads = before.objects.iter().zip(&after.objects).filter(|(old, _)| old["apiVersion"] == "apps/v1");
+            let changed: Vec<bool> =
+                workloads.map(|(old, new)| old["spec"]["template"] != new["spec"]["template"]).collect();
+            assert!(!changed.is_empty() && !changed.contains(&false), "{overlay}, {name}: {changed:?}");
+        }
+    }
+}
