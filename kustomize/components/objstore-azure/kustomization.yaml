@@ -5,6 +5,14 @@ components:
   - ../objstore
 patches:
   # Azure's webhook provides tokens only to pods with this label.
-  - target: {kind: StatefulSet, name: prometheus|store}
+  - target: {kind: StatefulSet, name: prometheus|store|compact}
     patch: |-
       - {op: add, path: /spec/template/metadata/labels/azure.workload.identity~1use, value: "true"}
+  - target: {kind: Prometheus}
+    patch: |-
+      apiVersion: monitoring.coreos.com/v1
+      kind: Prometheus
+      metadata: {name: any}
+      spec:
+        podMetadata:
+          labels: {azure.workload.identity/use: "true"}
