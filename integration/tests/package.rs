@@ -111,6 +111,7 @@ fn systemd_units_and_sample_settings_refer_to_existing_flags() {
         assert_eq!(settings(&unit, "ExecStart"), [format!("/usr/bin/farview {service}")]);
         assert_eq!(settings(&unit, "Documentation"), [format!("man:farview-{service}(1)")]);
         assert_eq!([settings(&unit, "StartLimitIntervalSec"), settings(&unit, "RestartSec")], [["0"], ["5s"]]);
+        assert_eq!(settings(&unit, "User") == ["prometheus"], service != "query", "one user reads bucket.yml");
         let page = std::fs::read_to_string(manual.path().join(format!("farview-{service}.1"))).unwrap();
         assert!(page.contains("http\\-address"), "{page}");
         units.push(unit);
