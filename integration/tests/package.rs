@@ -125,6 +125,19 @@ fn systemd_units_and_sample_settings_refer_to_existing_flags() {
     }
 }
 
+#[test]
+fn failing_services_do_not_break_the_scripts_of_the_package() {
+    // Both programs print their arguments and fail.
+    let programs =
+        "fail() { echo \"$@\"; return 1; }\nalias systemctl='fail systemctl' deb-systemd-invoke='fail invoke'\n";
+    for (script, action, expected) in [("postinst", "configure", "try-restart"), ("prerm", "remove", "stop")] {
+        let text = std::fs::read_to_string(repository().join("packaging/debian").join(script)).unwrap();
+        let text = programs.to_owned() + &text.replace("/run/systemd/system", "/");
+        let said = run(Command::new("/bin/sh").env("PATH", "/nonexistent").args(["-c", &text, script, action]));
+        assert!(said.contains(&format!("invoke {expected} farview.service")), "{said}");
+    }
+}
+
 /// Creates a checkout with the given compiled crates. Their libraries have different contents, as after separate builds.
 fn checkout(dir: &Path, name: &str, crates: &[&str]) -> PathBuf {
     let root = dir.join(name);
