@@ -4,7 +4,6 @@ use anyhow::Context;
 use bytes::Bytes;
 use farview_block::{BlockError, BlockId, Fetched, MetaFetcher};
 use farview_objstore::{Bucket, BucketError, Object};
-use futures::future::join_all;
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -13,8 +12,6 @@ pub(crate) const FOLDER: &str = "farview/compact";
 
 /// Maximum size of a claim or a mark, bytes.
 const MAX_SMALL_OBJECT: u64 = 1 << 20;
-/// Number of simultaneous requests to create the same object, exactly one of which must succeed.
-const PROBES: usize = 32;
 
 /// Operations on the bucket, its clock, and new block IDs.
 pub(crate) trait Storage: Send + Sync + 'static {
@@ -105,21 +102,8 @@ impl Storage for BucketStorage {
     }
 }
 
-/// Returns whether the bucket creates an object at most once when several clients try at the same time. Some servers check and write in two steps, or
-/// ignore the condition.
+/// Returns whether the bucket creates an object at most once when several clients try at the same time.
 pub(crate) async fn has_atomic_create(bucket: &Bucket) -> anyhow::Result<bool> {
     let key = format!("{}/probe-{}", FOLDER, BlockId::generate());
-    let create = |number: usize| bucket.create(&key, Bytes::from(format!("{number:04}\n")));
-    let mut results = join_all((0..PROBES).map(create)).await;
-    results.push(create(PROBES).await);
-    bucket.delete(&key).await.context("test the conditional writes of the bucket")?;
-    let winners = results.iter().filter(|result| matches!(result, Ok(true))).count();
-    let is_unsupported = |error: &BucketError| error.to_string().to_lowercase().contains("implement");
-    match results.into_iter().find_map(Result::err) {
-        // If no request succeeded, the result is unknown, unless the error says that the server does not implement conditions.
-        Some(error) if winners == 0 && !is_unsupported(&error) => {
-            Err(error).context("test the conditional writes of the bucket")
-        }
-        _ => Ok(winners == 1),
-    }
+    bucket.has_atomic_create(&key).await.context("test the conditional writes of the bucket")
 }

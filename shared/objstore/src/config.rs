@@ -153,6 +153,11 @@ impl BucketConfig {
         Self { backend, prefix: String::new(), hedging: Hedging::default() }
     }
 
+    /// Returns whether the bucket is a local folder.
+    pub fn is_folder(&self) -> bool {
+        matches!(self.backend, Backend::Filesystem(_))
+    }
+
     fn bucket_key(&self) -> &'static str {
         if matches!(self.backend, Backend::Azure(_)) { "container" } else { "bucket" }
     }

@@ -17,6 +17,8 @@ pub enum Purpose {
     Upload,
     /// Merging and downsampling blocks.
     Compaction,
+    /// The journal of receivers.
+    Journal,
     /// Commands for users, such as `farview tools`.
     Tools,
 }
@@ -31,6 +33,7 @@ impl Purpose {
             Self::Chunks => "chunks",
             Self::Upload => "upload",
             Self::Compaction => "compaction",
+            Self::Journal => "journal",
             Self::Tools => "tools",
         }
     }

@@ -3,6 +3,7 @@
 use super::Bucket;
 use crate::BucketError;
 use bytes::Bytes;
+use futures::future::join_all;
 use object_store::{PutMode, PutOptions};
 use std::time::Duration;
 
@@ -10,6 +11,8 @@ use std::time::Duration;
 const ATTEMPTS: u32 = 6;
 /// Delay after the first conflict. It doubles with each further conflict.
 const FIRST_WAIT: Duration = Duration::from_millis(50);
+/// Number of simultaneous requests to create the same object, exactly one of which must succeed.
+const PROBES: usize = 32;
 
 impl Bucket {
     /// Creates an object if it does not exist. Returns whether the object has the content `bytes` afterwards. If several callers create the
@@ -36,6 +39,25 @@ impl Bucket {
             }
         }
         unreachable!("the last attempt returns")
+    }
+
+    /// Returns whether the bucket creates an object at most once when several clients try at the same time. Some servers check and write in
+    /// two steps, or ignore the condition. The test creates and deletes `key`, which must be new.
+    ///
+    /// # Errors
+    /// [`BucketError`] if the result is unknown.
+    pub async fn has_atomic_create(&self, key: &str) -> Result<bool, BucketError> {
+        let create = |number: usize| self.create(key, Bytes::from(format!("{number:04}\n")));
+        let mut results = join_all((0..PROBES).map(create)).await;
+        results.push(create(PROBES).await);
+        self.delete(key).await?;
+        let winners = results.iter().filter(|result| matches!(result, Ok(true))).count();
+        let is_unsupported = |error: &BucketError| error.to_string().to_lowercase().contains("implement");
+        match results.into_iter().find_map(Result::err) {
+            // If no request succeeded, the result is unknown, unless the error says that the server does not implement conditions.
+            Some(error) if winners == 0 && !is_unsupported(&error) => Err(error),
+            _ => Ok(winners == 1),
+        }
     }
 
     /// Sends one request. After the inner error, the object may or may not exist.
