@@ -150,7 +150,7 @@ impl GrpcFlags {
 }
 
 /// Parses a minimum TLS version. 1.0 and 1.1 are raised to 1.2.
-fn tls_version() -> impl TypedValueParser<Value = TlsVersion> {
+pub fn tls_version() -> impl TypedValueParser<Value = TlsVersion> {
     PossibleValuesParser::new(["1.0", "1.1", "1.2", "1.3"]).map(|version| match version.as_str() {
         "1.3" => TlsVersion::V1_3,
         _ => TlsVersion::V1_2,

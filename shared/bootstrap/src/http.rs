@@ -16,9 +16,11 @@ use axum::extract::DefaultBodyLimit;
 use axum::http::{Response, StatusCode};
 use axum::middleware::from_fn_with_state;
 use axum::response::IntoResponse;
+use farview_config::tls::{Reloading, TlsServerFiles};
 use farview_telemetry::admin_router;
 use hyper_util::rt::{TokioExecutor, TokioTimer};
 use hyper_util::server::conn::auto;
+use rustls::ServerConfig;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tower_http::catch_panic::CatchPanicLayer;
@@ -42,6 +44,10 @@ const MAX_STREAMS: u32 = 256;
 #[derive(Debug, Clone)]
 pub struct WholeQuery(pub String);
 
+/// The certificate with which the client of a request has authenticated, in DER.
+#[derive(Debug, Clone)]
+pub struct ClientCertificate(pub Arc<[u8]>);
+
 /// An HTTP server whose listener is bound, but which is not serving yet.
 pub struct HttpServer {
     address: SocketAddr,
@@ -54,6 +60,8 @@ struct Own {
     router: Router,
     flags: HttpFlags,
     web: Option<Arc<WebConfig>>,
+    tls: Option<Arc<Reloading<ServerConfig>>>,
+    max_age: Duration,
 }
 
 impl std::fmt::Debug for HttpServer {
@@ -87,7 +95,29 @@ impl HttpServer {
             None => router,
         };
         let address = listener.address;
-        Ok(Self { address, own: Some(Own { listener, router, flags: flags.clone(), web }) })
+        Ok(Self {
+            address,
+            own: Some(Own { listener, router, flags: flags.clone(), web, tls: None, max_age: Duration::MAX }),
+        })
+    }
+
+    /// Binds a further listener of a service, which serves only `router`. `name` is used in messages and metrics. Clients have to
+    /// open a new connection after `max_age`, so that a load balancer can send them to another server.
+    pub async fn bind_additional(
+        name: &'static str,
+        flags: HttpFlags,
+        tls: Option<TlsServerFiles>,
+        max_age: Duration,
+        router: Router,
+        process: &Process,
+    ) -> anyhow::Result<Self> {
+        let tls = tls.map(TlsServerFiles::watch).transpose()?;
+        if let Some(tls) = &tls {
+            process.tls_metrics.add(name, tls.state());
+        }
+        let listener = Listener::bind(name, &flags.address).await?;
+        let router = router.layer(DefaultBodyLimit::disable()).layer(CatchPanicLayer::custom(panicked));
+        Ok(Self { address: listener.address, own: Some(Own { listener, router, flags, web: None, tls, max_age }) })
     }
 
     /// Returns the address of the listener. If the configured port is 0, it contains the port chosen by the system.
@@ -102,13 +132,22 @@ impl HttpServer {
 
     /// Serves until `stop` is cancelled, then waits for requests to finish. Closes the remaining connections when `cut` is cancelled.
     pub(crate) async fn serve(self, stop: CancellationToken, cut: CancellationToken) -> anyhow::Result<()> {
-        let Some(Own { listener, router, flags, web }) = self.own else {
+        let Some(Own { listener, router, flags, web, tls, max_age }) = self.own else {
             stop.cancelled().await;
             return Ok(());
         };
         let open = Connections::new(flags.max_connections);
         let connections = TaskTracker::new();
-        let shared = Arc::new(connection::Shared { router, builder: builder(), flags, web, stop: stop.clone(), cut });
+        let shared = Arc::new(connection::Shared {
+            router,
+            builder: builder(),
+            flags,
+            web,
+            tls,
+            max_age,
+            stop: stop.clone(),
+            cut,
+        });
         loop {
             let accepted = async {
                 let accepted = listener.accept().await;

@@ -32,10 +32,12 @@ mod run;
 mod servers;
 mod tasks;
 
-pub use flags::{Compression, GrpcClientFlags, GrpcFlags, HttpFlags, ListenAddress, ServiceFlags, ShutdownFlags};
+pub use flags::{
+    Compression, GrpcClientFlags, GrpcFlags, HttpFlags, ListenAddress, ServiceFlags, ShutdownFlags, tls_version,
+};
 pub use grpc::{GrpcServer, GrpcServerBuilder};
 pub use host::host_name;
-pub use http::{HttpServer, WholeQuery};
+pub use http::{ClientCertificate, HttpServer, WholeQuery};
 pub use memory::fit_memory;
 pub use parts::{Part, Parts};
 pub use process::Process;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, try_join_all};
 use tokio_util::sync::CancellationToken;
 
 use crate::flags::ServiceFlags;
@@ -18,6 +18,7 @@ const TASKS_TIMEOUT: Duration = Duration::from_secs(120);
 pub struct Servers {
     process: Process,
     http: HttpServer,
+    additional: Vec<HttpServer>,
     grpc: Option<GrpcServer>,
     drain_delay: Duration,
     http_grace: Duration,
@@ -30,11 +31,19 @@ impl Servers {
         Self {
             process,
             http,
+            additional: Vec::new(),
             grpc,
             drain_delay: flags.shutdown.drain_delay.get(),
             http_grace: flags.http.grace_period.get(),
             grpc_grace: flags.grpc.grace_period.get(),
         }
+    }
+
+    /// Adds a server that starts and stops together with the HTTP server.
+    #[must_use]
+    pub fn with(mut self, server: HttpServer) -> Self {
+        self.additional.push(server);
+        self
     }
 
     /// Returns the address of the HTTP server.
@@ -57,7 +66,7 @@ impl Servers {
     }
 
     async fn serve(self, shutdown: CancellationToken) -> anyhow::Result<()> {
-        let Self { mut process, http, grpc, drain_delay, http_grace, grpc_grace } = self;
+        let Self { mut process, http, additional, grpc, drain_delay, http_grace, grpc_grace } = self;
         let component = process.component;
         let http_address = http.is_own().then(|| http.address().to_string());
         tracing::info!(
@@ -70,7 +79,9 @@ impl Servers {
         // Ensures that the servers stop listening however this function ends.
         let _stop_on_drop = stop.clone().drop_guard();
         let (http_cut, grpc_cut) = (CancellationToken::new(), CancellationToken::new());
-        let http = http.serve(stop.clone(), http_cut.clone());
+        let http = try_join_all(
+            additional.into_iter().chain([http]).map(|server| server.serve(stop.clone(), http_cut.clone())),
+        );
         let grpc_stop = (stop.clone(), grpc_cut.clone());
         let grpc = async move {
             match grpc {

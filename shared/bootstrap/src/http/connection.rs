@@ -13,21 +13,23 @@ use axum::body::Body;
 use axum::extract::ConnectInfo;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
+use farview_config::tls::Reloading;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
+use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
 
-use super::WholeQuery;
 use super::body::{BoundedBody, LargeBody, Reading, WatchedBody};
 use super::request_line::{MAX_URL, RequestLine, Rest};
 use super::web_config::WebConfig;
+use super::{ClientCertificate, WholeQuery};
 use crate::connections::{InFlight, Slot, Usage};
 use crate::flags::HttpFlags;
 use crate::listener::handshake;
@@ -41,14 +43,18 @@ pub(super) struct Shared {
     pub(super) builder: auto::Builder<TokioExecutor>,
     pub(super) flags: HttpFlags,
     pub(super) web: Option<Arc<WebConfig>>,
+    /// TLS settings of a server without a web configuration.
+    pub(super) tls: Option<Arc<Reloading<ServerConfig>>>,
+    /// Time after which a connection is closed as soon as its requests are answered.
+    pub(super) max_age: Duration,
     pub(super) stop: CancellationToken,
     pub(super) cut: CancellationToken,
 }
 
 /// Serves a connection until it ends, after a TLS handshake if TLS is enabled.
 pub(super) async fn serve(shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr, slot: &Slot) {
-    let Some(tls) = shared.web.as_ref().and_then(|web| web.tls()) else {
-        return serve_http(shared, stream, peer, slot).await;
+    let Some(tls) = shared.web.as_ref().and_then(|web| web.tls()).or_else(|| shared.tls.clone()) else {
+        return serve_http(shared, stream, peer, None, slot).await;
     };
     let stream = tokio::select! {
         shaken = handshake(&tls, stream) => match shaken {
@@ -58,11 +64,18 @@ pub(super) async fn serve(shared: &Arc<Shared>, stream: TcpStream, peer: SocketA
         () = shared.stop.cancelled() => return,
         () = slot.usage.must_close() => return,
     };
-    serve_http(shared, stream, peer, slot).await;
+    let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+    let certificate = chain.first().map(|certificate| ClientCertificate(certificate[..].into()));
+    serve_http(shared, stream, peer, certificate, slot).await;
 }
 
-async fn serve_http<S>(shared: &Arc<Shared>, stream: S, peer: SocketAddr, slot: &Slot)
-where
+async fn serve_http<S>(
+    shared: &Arc<Shared>,
+    stream: S,
+    peer: SocketAddr,
+    certificate: Option<ClientCertificate>,
+    slot: &Slot,
+) where
     S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
 {
     let activity = Arc::new(Activity::new(&slot.usage));
@@ -70,12 +83,16 @@ where
     let max_connections = slot.is_spare.then(|| slot.max_connections());
     let service = service_fn({
         let (shared, activity) = (Arc::clone(shared), Arc::clone(&activity));
-        move |request| {
+        move |mut request: hyper::Request<Incoming>| {
+            if let Some(certificate) = &certificate {
+                request.extensions_mut().insert(certificate.clone());
+            }
             handle(Arc::clone(&shared), Arc::clone(&activity), activity.begin(), request, (peer, max_connections))
         }
     });
     let mut connection = pin!(shared.builder.serve_connection_with_upgrades(TokioIo::new(io), service));
     let mut stopping = false;
+    let mut end = pin!(tokio::time::timeout(shared.max_age, shared.stop.cancelled()));
     let mut watchdog = pin!(activity.watch(&shared.flags));
     loop {
         tokio::select! {
@@ -89,7 +106,7 @@ where
             () = slot.usage.must_close() => {
                 return tracing::debug!(%peer, "connection limit reached, closing an idle HTTP connection");
             }
-            () = shared.stop.cancelled(), if !stopping => {
+            _ = end.as_mut(), if !stopping => {
                 stopping = true;
                 connection.as_mut().graceful_shutdown();
             }
