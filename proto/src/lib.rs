@@ -31,5 +31,10 @@ pub mod prometheus {
     include!("generated/prometheus.rs");
 }
 
+/// Package `farview`: calls between the members of a journal.
+pub mod farview {
+    include!("generated/farview.rs");
+}
+
 /// The descriptors of all files, for gRPC server reflection and metrics.
 pub const FILE_DESCRIPTOR_SET: &[u8] = include_bytes!("generated/descriptor.bin");

@@ -2,11 +2,11 @@
 
 use crate::block_set::BlockSet;
 use crate::select::Limits;
-use crate::shards::Shards;
 use crate::status::Status;
 use arc_swap::ArcSwap;
 use farview_model::{ErrorKind, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
+use farview_shards::Shards;
 use farview_storeapi::{Component, EndpointInfo, StoreError, StoreInfo, TsdbInfo};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;

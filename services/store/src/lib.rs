@@ -5,7 +5,7 @@
 //! - [`select`] answers requests. [`read`] resolves matchers to posting lists, series and chunks; chunk bytes are sent without decoding.
 //! - [`cache`] holds data read from the bucket, used by [`index_cache`] for index entries and by [`pieces`] for ranges of files.
 //! - [`info`] announces what the store serves, and [`pages`] shows it in a browser.
-//! - [`shards`] divides the blocks among several stores, which [`siblings`] watches.
+//! - [`siblings`] divides the blocks among several stores.
 
 mod app;
 mod block;
@@ -23,7 +23,6 @@ mod pieces;
 mod ranges;
 mod read;
 mod select;
-mod shards;
 mod siblings;
 mod status;
 mod successors;

@@ -2,21 +2,12 @@
 
 use crate::config::{Config, ShardMode};
 use crate::metrics::ShardMetrics;
-use crate::shards::{Member, Shards};
 use anyhow::Context;
 use farview_bootstrap::{CancellationToken, Process, host_name};
 use farview_channels::{ClientTls, ServicePeers};
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
-use farview_model::Slots;
-use std::collections::BTreeMap;
+use farview_shards::{Division, Member, Members, Shards};
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::time::Instant;
-
-/// Maximum time to wait for the other stores at startup. Without knowing them, this store would load all blocks.
-const STARTUP_WAIT: Duration = Duration::from_secs(15);
-/// Maximum interval between two checks, because hold and drain times end without any other event.
-const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Sets up the division of blocks among stores, if it is enabled: this store's shards, and the task that watches the other stores. `bucket`
 /// is the name of the bucket.
@@ -67,8 +58,8 @@ pub(crate) fn watch(
     let dns = process.registry.register(|registry| DnsMetrics::register(registry, &["farview_store_siblings"]));
     let shards = Shards::new(member);
     let peers = ServicePeers::follow(services, lookup, tls, dns);
-    let siblings = Siblings { peers, shards: shards.clone(), instance_id: instance_id.to_owned(), metrics };
-    Ok(Some((shards, siblings)))
+    let members = Members::new(Some(peers), shards.clone(), instance_id.to_owned(), "--farview.store-name");
+    Ok(Some((shards, Siblings { members, metrics })))
 }
 
 /// Returns the domain of this host according to `/etc/hosts`. For a pod of a StatefulSet, it is the name of the headless service.
@@ -80,51 +71,20 @@ fn own_domain(hosts: &str, host: &str) -> Option<String> {
 
 /// Watches the other stores.
 pub(crate) struct Siblings {
-    peers: ServicePeers,
-    shards: Shards,
-    instance_id: String,
+    members: Members,
     metrics: ShardMetrics,
 }
 
 impl Siblings {
     /// Runs until `stop` is cancelled.
     pub(crate) async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
-        let mut changes = self.peers.changes();
-        let patience = Instant::now() + STARTUP_WAIT;
-        loop {
-            if self.peers.peers().is_tried() || Instant::now() >= patience {
-                self.shards.update(self.live(), &self.metrics);
-            }
-            tokio::select! {
-                () = stop.cancelled() => return Ok(()),
-                () = tokio::time::sleep(CHECK_INTERVAL) => {}
-                _ = changes.changed() => {}
-            }
-        }
-    }
-
-    /// Returns the announced slots of the other stores in the group that respond, by store name.
-    fn live(&self) -> BTreeMap<String, Slots> {
-        let own = self.shards.info();
-        let mut live = BTreeMap::new();
-        for peer in self.peers.peers().peers() {
-            let Some(answered) = peer.live() else { continue };
-            let info = &answered.identity;
-            let Some(shards) = &info.shards else { continue };
-            if info.instance_id == self.instance_id || shards.group != own.group {
-                continue;
-            }
-            if shards.member == own.member {
-                tracing::error!(
-                    address = %peer.address(),
-                    "another store is also named {}, so both serve the same slots; set a unique --farview.store-name for each",
-                    own.member
-                );
-                continue;
-            }
-            live.insert(shards.member.clone(), shards.slots);
-        }
-        live
+        let report = |division: Division| {
+            self.metrics.shard_members.set(division.members as i64);
+            self.metrics.shard_slots_held.set(i64::from(division.held.len()));
+            self.metrics.shard_slots_announced.set(i64::from(division.announced.len()));
+        };
+        self.members.run(stop, report).await;
+        Ok(())
     }
 }
 

@@ -10,12 +10,16 @@ use clap::{Arg, ArgAction, Command};
 use crate::text::trimmed;
 use crate::{ByteSize, Error, PromDuration, Secret, TimeOrDuration};
 
-/// Flags of Thanos whose name is also the prefix of other flags, with the key used instead of their name.
+/// Flags whose name is also the prefix of other flags, with the key used instead of their name.
 ///
 /// A node in a tree of keys cannot be both a value and a section: the one that is set later would silently replace the
 /// other. All other flags use their name as the key. [`Schema::check`] detects flags that are missing here.
-const LEAF_KEYS: &[(&str, &str)] =
-    &[("endpoint", "endpoint.addresses"), ("endpoint-group", "endpoint-group.addresses"), ("query", "query.addresses")];
+const LEAF_KEYS: &[(&str, &str)] = &[
+    ("endpoint", "endpoint.addresses"),
+    ("endpoint-group", "endpoint-group.addresses"),
+    ("query", "query.addresses"),
+    ("receive", "receive.enabled"),
+];
 
 /// The way in which a flag takes values.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -1,11 +1,5 @@
-//! Divides the blocks among the stores behind a headless service: determines the owners of each slot, and hands slots over to new owners.
-//!
-//! Each store finds the others by DNS, queries their Info API, and computes the owners of every slot itself. A new owner announces a slot
-//! when it has loaded its blocks. The old owner gives a slot up only when all new owners announce it, and keeps serving it for a while,
-//! because queries learn of the change with a delay. The stores need no consensus: with different views of the membership, a slot is served
-//! by more stores than necessary, never by fewer.
+//! Determines the owners of each slot, and hands slots over to new owners.
 
-use crate::metrics::ShardMetrics;
 use farview_model::Slots;
 use farview_storeapi::ShardsInfo;
 use parking_lot::Mutex;
@@ -15,21 +9,32 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-/// The identity of a store among those that divide the blocks.
+/// The identity of a member among those that divide the data.
 #[derive(Debug, Clone)]
-pub(crate) struct Member {
-    /// Equal for all stores that divide the same blocks.
-    pub(crate) group: String,
+pub struct Member {
+    /// Equal for all members that divide the same data.
+    pub group: String,
     /// Unique name, unchanged after a restart.
-    pub(crate) name: String,
-    /// `--store.replicas`
-    pub(crate) replicas: usize,
-    /// Time to wait for a store that has disappeared before the others take over its slots. Slots that were handed over are served for half
+    pub name: String,
+    /// Number of owners of each slot.
+    pub replicas: usize,
+    /// Time to wait for a member that has disappeared before the others take over its slots. Slots that were handed over are served for half
     /// of this time, because queries poll the Info API only every few seconds.
-    pub(crate) hold: Duration,
+    pub hold: Duration,
 }
 
-/// The last known state of another store.
+/// The share of a member.
+#[derive(Debug, Clone, Copy)]
+pub struct Division {
+    /// Number of members, including this one.
+    pub members: usize,
+    /// Slots whose data the member has loaded or should load.
+    pub held: Slots,
+    /// Slots that the member announces to queries.
+    pub announced: Slots,
+}
+
+/// The last known state of another member.
 #[derive(Debug, Clone, PartialEq)]
 struct Other {
     announced: Slots,
@@ -37,14 +42,14 @@ struct Other {
     live: bool,
 }
 
-/// Decides which slots this store holds and announces. Does no I/O: its input is what the other stores announce.
+/// Decides which slots this member holds and announces. Does no I/O: its input is what the other members announce.
 #[derive(Debug)]
 struct SlotAssignment {
     member: Member,
     others: BTreeMap<String, Other>,
-    /// Slots whose blocks this store has loaded or should load.
+    /// Slots whose data this member has loaded or should load.
     held: Slots,
-    /// Slots whose blocks are loaded.
+    /// Slots whose data are loaded.
     loaded: Slots,
     announced: Slots,
     /// Slots that were handed over, with the time until which they are still served.
@@ -63,7 +68,7 @@ impl SlotAssignment {
         }
     }
 
-    /// Updates the state of the other stores, given the announced slots of those that respond.
+    /// Updates the state of the other members, given the announced slots of those that respond.
     fn update_others(&mut self, live: BTreeMap<String, Slots>, now: Instant) {
         self.others.values_mut().for_each(|other| other.live = false);
         for (name, announced) in live {
@@ -78,7 +83,7 @@ impl SlotAssignment {
         Slots::owned_by(name, members, self.member.replicas)
     }
 
-    /// Acquires the slots that this store owns, and releases those that others have taken over.
+    /// Acquires the slots that this member owns, and releases those that others have taken over.
     fn reassign(&mut self, now: Instant) {
         let own = self.owned_by(&self.member.name);
         self.held = self.held.union(own);
@@ -89,7 +94,7 @@ impl SlotAssignment {
             // A slot is taken over when each of its owners responds and announces it.
             taken = taken.difference(theirs.difference(if other.live { other.announced } else { Slots::NONE }));
         }
-        // If a new owner disappears again, this store keeps the slot.
+        // If a new owner disappears again, this member keeps the slot.
         self.draining.retain(|slot, _| taken.contains(*slot));
         for slot in taken.intersection(self.loaded).iter() {
             self.draining.entry(slot).or_insert(now + self.member.hold / 2);
@@ -103,57 +108,58 @@ impl SlotAssignment {
     }
 }
 
-/// The slots of this store, shared by all tasks.
+/// The slots of this member, shared by all tasks.
 #[derive(Clone)]
-pub(crate) struct Shards(Arc<Inner>);
+pub struct Shards(Arc<Inner>);
 
 struct Inner {
     assignment: Mutex<SlotAssignment>,
-    /// Slots whose blocks to load; `None` until the other stores have been contacted.
+    /// Slots whose data to load; `None` until the other members have been contacted.
     held: watch::Sender<Option<Slots>>,
 }
 
 impl Shards {
-    pub(crate) fn new(member: Member) -> Self {
+    /// Creates the state of a member that holds no slots yet.
+    pub fn new(member: Member) -> Self {
         let held = watch::Sender::new(None);
         Self(Arc::new(Inner { assignment: Mutex::new(SlotAssignment::new(member)), held }))
     }
 
-    /// Returns a receiver for the slots whose blocks to load; `None` until they are known.
-    pub(crate) fn held(&self) -> watch::Receiver<Option<Slots>> {
+    /// Returns a receiver for the slots whose data to load; `None` until they are known.
+    pub fn held(&self) -> watch::Receiver<Option<Slots>> {
         self.0.held.subscribe()
     }
 
-    /// Reports that all blocks of these slots are loaded.
-    pub(crate) fn has_loaded(&self, slots: Slots) {
+    /// Reports that all data of these slots are loaded.
+    pub fn has_loaded(&self, slots: Slots) {
         let mut assignment = self.0.assignment.lock();
         assignment.loaded = slots.intersection(assignment.held);
         assignment.reassign(Instant::now());
     }
 
-    /// Returns the shard information to announce, without the identities of the blocks.
-    pub(crate) fn info(&self) -> ShardsInfo {
+    /// Returns the shard information to announce, without the identities of the data.
+    pub fn info(&self) -> ShardsInfo {
         let assignment = self.0.assignment.lock();
         let Member { group, name, .. } = assignment.member.clone();
         ShardsInfo { group, member: name, slots: assignment.announced, identities: Vec::new() }
     }
 
-    pub(crate) fn update(&self, live: BTreeMap<String, Slots>, metrics: &ShardMetrics) {
+    /// Divides the slots again, given the slots that the other members announce.
+    pub fn update(&self, live: BTreeMap<String, Slots>) -> Division {
         let mut assignment = self.0.assignment.lock();
         let now = Instant::now();
         assignment.update_others(live, now);
         let (held, members) = (assignment.held, assignment.others.len() + 1);
         assignment.reassign(now);
-        metrics.shard_members.set(members as i64);
-        metrics.shard_slots_held.set(i64::from(assignment.held.len()));
-        metrics.shard_slots_announced.set(i64::from(assignment.announced.len()));
+        let division = Division { members, held: assignment.held, announced: assignment.announced };
         let (before, held) = (held, assignment.held);
         drop(assignment);
         if before != held {
             let (took, left) = (held.difference(before).len(), before.difference(held).len());
-            tracing::info!(members, held = held.len(), took, left, "the slots of this store changed");
+            tracing::info!(members, held = held.len(), took, left, "the slots of this member changed");
         }
         self.0.held.send_if_modified(|known| known.replace(held) != Some(held));
+        division
     }
 }
 

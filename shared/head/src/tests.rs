@@ -1,0 +1,154 @@
+use crate::record::{RecordWriter, copy_slots, key};
+use crate::{Head, point};
+use farview_model::metadata::Exemplar;
+use farview_model::{FloatHistogram, Labels, Matcher, STALE_NAN_BITS, Samples, Slots, Span, TimeRange};
+use farview_series::ChunkData;
+use proptest::collection::vec;
+use proptest::prelude::*;
+use std::collections::BTreeMap;
+
+fn tenant() -> Labels {
+    Labels::from_pairs([("tenant_id", "a")])
+}
+
+fn series(number: u32) -> Labels {
+    Labels::from_pairs([
+        ("__name__", "m".to_owned()),
+        ("n", number.to_string()),
+        ("odd", "y".repeat(number as usize % 2)),
+    ])
+}
+
+fn record(number: u32, time: i64, value: f64, is_histogram: bool) -> Vec<u8> {
+    let (mut out, mut points) = (RecordWriter::new(&tenant()), Vec::new());
+    let (positive_spans, positive_buckets) = (vec![Span { offset: 1, length: 1 }], vec![value]);
+    let histogram = FloatHistogram { count: value, sum: 1.5, positive_spans, positive_buckets, ..Default::default() };
+    match is_histogram {
+        true => point::put_histogram(&mut points, time, 0, &histogram),
+        false => point::put_sample(&mut points, time, 0, value),
+    }
+    out.series(&key(&series(number)), &points);
+    out.finish()
+}
+
+/// Returns time, kind and value of all samples in the order of the chunks.
+fn read(head: &Head, range: TimeRange) -> Vec<(i64, (bool, f64))> {
+    let mut all = Vec::new();
+    for stream in head.streams() {
+        for chunk in stream.select(&[], range, Slots::ALL).iter().flat_map(|one| stream.chunks(one, range).unwrap()) {
+            let (ChunkData::Raw(raw), mut out) = (chunk.data, Samples::default()) else { panic!("not raw") };
+            raw.decode(range, &mut out).unwrap();
+            all.extend(out.timestamps.iter().zip(&out.values).map(|(time, value)| (*time, (false, *value))));
+            all.extend(
+                out.histogram_timestamps.iter().zip(&out.histograms).map(|(time, one)| (*time, (true, one.count))),
+            );
+        }
+    }
+    all
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(48))]
+
+    #[test]
+    fn the_content_is_a_set_in_any_order_and_after_a_copy(
+        samples in vec((1..3u64, 0..500i64, prop::bool::weighted(0.03), 1..4u8), 0..600),
+        from in 0..300i64,
+    ) {
+        let (head, copy, mut expected) = (Head::new(0), Head::new(0), BTreeMap::new());
+        for (cut, time, is_histogram, value) in samples {
+            head.add(cut, &record(0, time, value.into(), is_histogram), Slots::ALL).unwrap();
+            let kept = expected.entry(time).or_insert((is_histogram, value));
+            *kept = (is_histogram, value).max(*kept);
+        }
+        for cut in [1, 2, 1] {
+            Slots::ALL.iter().for_each(|slot| copy.add(cut, &head.export(cut, slot), Slots::ALL).unwrap());
+        }
+        for range in [TimeRange::ALL, TimeRange::new(from, from + 150)] {
+            let expected = expected.range(range.mint..=range.maxt);
+            let expected: Vec<_> = expected.map(|(time, (kind, value))| (*time, (*kind, f64::from(*value)))).collect();
+            prop_assert_eq!(&read(&head, range), &expected);
+            prop_assert_eq!(&read(&copy, range), &expected);
+        }
+    }
+}
+
+proptest! {
+    #[test]
+    fn damaged_records_cause_no_panic_and_no_leak(changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4)) {
+        let mut data: Vec<u8> = (0..10).flat_map(|time| record(1, time, 2.0, time % 2 == 0)).collect();
+        changes.into_iter().for_each(|(at, byte)| *at.get_mut(&mut data) = byte);
+        let head = Head::new(1);
+        let _ = head.add(1, &data, Slots::ALL);
+        for stream in head.streams() {
+            stream.select(&[], TimeRange::ALL, Slots::ALL).iter().for_each(|one| drop(stream.chunks(one, TimeRange::ALL)));
+        }
+        head.retain(|_, _| false);
+        prop_assert!(head.streams().is_empty());
+    }
+}
+
+#[test]
+fn a_number_wins_over_nan_and_a_stale_marker() {
+    let mut values = [f64::from_bits(STALE_NAN_BITS), f64::NAN, -5.0];
+    for _ in 0..3 {
+        values.rotate_left(1);
+        let head = Head::new(0);
+        values.iter().for_each(|value| head.add(1, &record(0, 7, *value, false), Slots::ALL).unwrap());
+        assert_eq!(read(&head, TimeRange::ALL), [(7, (false, -5.0))]);
+    }
+}
+
+#[test]
+fn matchers_select_series_also_after_others_were_removed() {
+    let head = Head::new(0);
+    (0..40)
+        .for_each(|number| head.add(u64::from(number / 20), &record(39 - number, 1, 1.0, false), Slots::ALL).unwrap());
+    head.retain(|cut, _| cut == 1);
+    for (matchers, count) in [
+        ("__name__=m", 20),
+        ("n=~1|2|30", 2),
+        ("n=~1.+ odd=y", 5),
+        ("odd!=y", 10),
+        ("odd!=\"\"", 10),
+        ("x=y", 0),
+        ("n!~1|2|", 18),
+    ] {
+        let parsed: Vec<Matcher> = matchers.split(' ').map(|text| text.parse().unwrap()).collect();
+        assert_eq!(head.streams()[0].select(&parsed, TimeRange::ALL, Slots::ALL).len(), count, "{matchers}");
+    }
+}
+
+#[test]
+fn each_series_is_in_one_slot() {
+    let data: Vec<u8> = (0..200).flat_map(|number| record(number, 1, 1.0, false)).collect();
+    let low: Slots = (0..64).collect();
+    let counts = [low, Slots::ALL.difference(low)].map(|slots| {
+        let (head, mut share) = (Head::new(0), Vec::new());
+        copy_slots(&data, slots, &mut share).unwrap();
+        head.add(1, &share, Slots::ALL).unwrap();
+        head.streams()[0].usage().series
+    });
+    assert!(counts[0] + counts[1] == 200 && counts.iter().all(|count| *count > 70), "{counts:?}");
+}
+
+#[test]
+fn the_newest_exemplars_are_kept_once() {
+    let (head, mut out) = (Head::new(2), RecordWriter::new(&tenant()));
+    let exemplar = |timestamp| Exemplar { labels: Labels::from_pairs([("trace_id", "1")]), value: 0.5, timestamp };
+    [3, 1, 3, 2].into_iter().for_each(|time| out.exemplar(&key(&series(1)), &exemplar(time)));
+    head.add(1, &out.finish(), Slots::ALL).unwrap();
+    assert_eq!(head.streams()[0].exemplars(TimeRange::ALL).unwrap(), [2, 3].map(|time| (series(1), exemplar(time))));
+}
+
+#[test]
+fn two_hours_of_a_counter_are_compressed() {
+    let head = Head::new(0);
+    for step in 0..480 {
+        head.add(1, &record(0, 1_767_225_600_000 + step * 15_000, (step / 10) as f64, false), Slots::ALL).unwrap();
+    }
+    let stream = &head.streams()[0];
+    let series = stream.select(&[], TimeRange::ALL, Slots::ALL);
+    assert_eq!(stream.chunks(&series[0], TimeRange::ALL).unwrap().len(), 4);
+    assert!(stream.usage().bytes < 1000, "{:?}", stream.usage());
+}

@@ -1,0 +1,226 @@
+//! Writes a cut as one block for each stream.
+//!
+//! A block has a new ID and one source, which depends only on the journal, the cut and the stream. If two members write the same block,
+//! readers therefore use one of them, and compactors delete the other.
+
+use crate::error::{JournalError, Result};
+use crate::{Cut, JournalMetrics, compute};
+use async_trait::async_trait;
+use bytes::Bytes;
+use farview_block::{BlockId, BlockMeta, BlockObjects, Source, Stats, describe, upload};
+use farview_head::record::{self, Kind, records};
+use farview_localblock::{BlockSummary, LocalBlockWriter};
+use farview_mapped::Mapped;
+use farview_model::time::rfc3339;
+use farview_model::{Labels, TimeRange};
+use farview_objstore::{Bucket, Purpose};
+use parking_lot::Mutex;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap, HashSet};
+use std::io::Write;
+use std::path::{Path, PathBuf};
+use xxhash_rust::xxh3::xxh3_128;
+
+/// Records of a slot up to this size, in bytes, stay in memory until the blocks are written.
+const MAX_HELD_BYTES: usize = 64 << 10;
+/// Number of files of a block to upload at a time.
+const CONCURRENT_UPLOADS: usize = 2;
+
+/// The destination of cuts. The simulation has another implementation.
+#[async_trait]
+pub trait Blocks: Send + Sync {
+    /// Moves the records of a slot out of the memory. A cut can be much larger than the share of one member.
+    async fn hold(&self, records: Bytes) -> Result<Bytes>;
+    /// Writes the blocks of a cut from the exported records of all slots. Returns the number of samples when all blocks are complete.
+    async fn write(&self, journal: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<u64>;
+}
+
+/// Writes blocks to a real bucket.
+#[derive(Debug)]
+pub struct BucketBlocks {
+    /// Whether blocks keep start timestamps, in chunks that Thanos cannot read.
+    pub start_timestamps: bool,
+    /// Whether `meta.json` has the SHA-256 of each file.
+    pub hash: bool,
+    bucket: Bucket,
+    scratch: PathBuf,
+    component: &'static str,
+    metrics: JournalMetrics,
+    /// The number of samples in the uploaded blocks of incomplete cuts, by cut and source. A second attempt skips these blocks.
+    uploaded: Mutex<BTreeMap<(u64, BlockId), u64>>,
+}
+
+fn failed(error: impl std::fmt::Display) -> JournalError {
+    JournalError::Block(error.to_string())
+}
+
+impl BucketBlocks {
+    /// Creates the destination. Blocks are built in the folder `scratch`, which is emptied. `component` is their `thanos.source`.
+    ///
+    /// # Errors
+    /// The I/O error if the folder cannot be created.
+    pub fn new(
+        bucket: &Bucket,
+        scratch: PathBuf,
+        component: &'static str,
+        metrics: JournalMetrics,
+    ) -> std::io::Result<Self> {
+        if scratch.exists() {
+            std::fs::remove_dir_all(&scratch)?;
+        }
+        std::fs::create_dir_all(&scratch)?;
+        let bucket = bucket.purpose(Purpose::Upload);
+        Ok(Self {
+            start_timestamps: false,
+            hash: false,
+            bucket,
+            scratch,
+            component,
+            metrics,
+            uploaded: Mutex::default(),
+        })
+    }
+
+    async fn write_block(&self, cut: &Cut, external: &Labels, source: BlockId, slots: Vec<Bytes>) -> Result<u64> {
+        let folder = tempfile::tempdir_in(&self.scratch).map_err(failed)?;
+        let (path, start_timestamps, hash) = (folder.path().to_owned(), self.start_timestamps, self.hash);
+        let build = move || {
+            Ok::<_, JournalError>((
+                write_files(&path, &slots, start_timestamps)?,
+                describe(&path, hash).map_err(failed)?,
+            ))
+        };
+        let (summary, files) = compute(build).await?;
+        let stats = Stats {
+            num_samples: summary.samples,
+            num_series: summary.series,
+            num_chunks: summary.chunks,
+            ..Stats::default()
+        };
+        // As in Prometheus, a block ends with its window, unless it is written before.
+        let range = if cut.closed > Some(cut.range().maxt) {
+            TimeRange { mint: summary.range.mint, ..cut.range() }
+        } else {
+            summary.range
+        };
+        let (now, component) = (self.bucket.now(), Source(self.component.to_owned()));
+        let mut meta = BlockMeta::new(BlockId::generate_at(now), range, stats, external, component, Vec::new());
+        if let Some(thanos) = &mut meta.thanos {
+            thanos.set_files(files);
+            thanos.upload_time = Some(rfc3339(now));
+        }
+        meta.compaction.sources = vec![source];
+        if cut.is_late {
+            meta.compaction.rest.insert("hints".to_owned(), serde_json::json!(["from-out-of-order"]));
+        }
+        upload(&self.bucket, folder.path(), &meta, CONCURRENT_UPLOADS, &BlockObjects::default())
+            .await
+            .map_err(failed)?;
+        self.metrics.uploads.inc();
+        Ok(summary.samples)
+    }
+}
+
+#[async_trait]
+impl Blocks for BucketBlocks {
+    async fn hold(&self, records: Bytes) -> Result<Bytes> {
+        if records.len() <= MAX_HELD_BYTES {
+            return Ok(records);
+        }
+        let scratch = self.scratch.clone();
+        let map = move || {
+            // The file is removed at once, and stays readable while it is mapped.
+            let mut file = tempfile::NamedTempFile::new_in(scratch)?;
+            file.write_all(&records)?;
+            Mapped::open(file.path())
+        };
+        Ok(compute(map).await.map_err(failed)?.bytes())
+    }
+
+    async fn write(&self, journal: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<u64> {
+        for (external, slots) in compute(move || by_stream(&slots)).await? {
+            let source = source(journal, cut, &external);
+            if !self.uploaded.lock().contains_key(&(cut.number, source)) {
+                let written = self.write_block(cut, &external, source, slots).await;
+                self.metrics.upload_failures.inc_by(written.is_err().into());
+                self.uploaded.lock().insert((cut.number, source), written?);
+            }
+        }
+        Ok(self
+            .uploaded
+            .lock()
+            .extract_if(.., |(number, _), _| *number == cut.number)
+            .map(|(_, samples)| samples)
+            .sum())
+    }
+}
+
+/// Returns the source of a block. The result must be the same in all versions.
+fn source(journal: &str, cut: &Cut, external: &Labels) -> BlockId {
+    let identity = [journal.as_bytes(), &cut.number.to_le_bytes(), &record::key(external)].concat();
+    BlockId::from_parts(cut.window, xxh3_128(&identity))
+}
+
+/// Returns the records of the series of each stream, as one sorted list for each slot.
+fn by_stream(slots: &[Bytes]) -> Result<BTreeMap<Labels, Vec<Bytes>>> {
+    let mut streams: BTreeMap<Labels, Vec<Bytes>> = BTreeMap::new();
+    for data in slots {
+        // A record ends with its value.
+        let end = |value: &[u8]| value.as_ptr_range().end.addr() - data.as_ptr().addr();
+        let all = records(data).collect::<Result<Vec<_>, _>>()?;
+        for group in all.chunk_by(|_, next| next.kind != Kind::Stream) {
+            if let Some(last) = group.iter().rfind(|record| record.kind == Kind::Series) {
+                streams
+                    .entry(record::labels(group[0].key)?)
+                    .or_default()
+                    .push(data.slice(end(group[0].value)..end(last.value)));
+            }
+        }
+    }
+    Ok(streams)
+}
+
+/// Merges sorted lists of series, and writes them as the index and the chunks of a block.
+fn write_files(folder: &Path, slots: &[Bytes], start_timestamps: bool) -> Result<BlockSummary> {
+    let mut symbols = HashSet::new();
+    for series in slots.iter().flat_map(|data| records(data)) {
+        for pair in record::pairs(series?.key) {
+            symbols.extend(<[&str; 2]>::from(pair?));
+        }
+    }
+    let mut symbols = Vec::from_iter(symbols);
+    symbols.sort_unstable();
+    let mut writer = LocalBlockWriter::create(folder, symbols).map_err(failed)?;
+    let mut lists: Vec<_> = slots.iter().map(|data| records(data)).collect();
+    let mut next_of = |list: usize| {
+        let Some(series) = lists[list].next().transpose()? else { return Ok(None) };
+        record::labels(series.key).map(|labels| Some(Reverse((labels, list, series.value))))
+    };
+    let mut first = BinaryHeap::new();
+    for list in 0..slots.len() {
+        first.extend(next_of(list)?);
+    }
+    while let Some(Reverse((labels, list, points))) = first.pop() {
+        let mut chunks = Vec::new();
+        for chunk in farview_head::chunks(points, TimeRange::ALL)? {
+            chunks.extend(if start_timestamps { vec![chunk] } else { chunk.without_starts().map_err(failed)? });
+        }
+        writer.add_series(&labels, &chunks).map_err(failed)?;
+        first.extend(next_of(list)?);
+    }
+    writer.finish().map_err(failed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_source_of_a_block_is_the_same_in_all_versions() {
+        let cut = Cut { number: 2, window: 1_767_225_600_000, ..Cut::default() };
+        assert_eq!(
+            source("j", &cut, &Labels::from_pairs([("tenant_id", "a")])).to_string(),
+            "01KDVDNA00NYC1J7XCJNRTR7XD"
+        );
+    }
+}

@@ -1,0 +1,120 @@
+//! Client and server of the gRPC service `farview.Journal`.
+
+use crate::error::{JournalError, Result};
+use crate::{Export, Journal, Peers, Recent};
+use async_trait::async_trait;
+use farview_channels::Channel;
+use farview_model::{Slots, SlotsError};
+use farview_proto::farview::journal_client::JournalClient;
+use farview_proto::farview::{
+    CurrentSlotsRequest, CurrentSlotsResponse, ExportRequest, ExportResponse, FollowRequest, FollowResponse,
+    journal_server,
+};
+use farview_shards::Members;
+use farview_storeapi::StoreError;
+use std::sync::Arc;
+use std::time::Duration;
+use tonic::{Request, Response, Status};
+
+/// Timeout for the calls for which a round or a query waits.
+const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
+const MAX_RESPONSE_BYTES: usize = 2 << 30;
+
+/// Calls the other members over gRPC.
+pub struct GrpcPeers {
+    /// The members.
+    pub members: Arc<Members>,
+    /// The ID of the journal.
+    pub journal: String,
+}
+
+impl GrpcPeers {
+    fn client(&self, member: &str) -> Result<JournalClient<Channel>> {
+        let sibling = self.members.siblings().into_iter().find(|sibling| sibling.name == member);
+        let channel = sibling.ok_or_else(|| failed(member, "it does not respond"))?.channel;
+        Ok(JournalClient::new(channel).max_decoding_message_size(MAX_RESPONSE_BYTES))
+    }
+}
+
+fn failed(member: &str, reason: impl std::fmt::Display) -> JournalError {
+    JournalError::Unavailable(format!("member {member}: {reason}"))
+}
+
+async fn answer<T>(
+    member: &str,
+    timeout: Duration,
+    call: impl Future<Output = Result<Response<T>, Status>>,
+) -> Result<T> {
+    let response = tokio::time::timeout(timeout, call)
+        .await
+        .map_err(|_| failed(member, format!("no answer within {timeout:?}")))?;
+    response.map(Response::into_inner).map_err(|status| failed(member, StoreError::from(status)))
+}
+
+#[async_trait]
+impl Peers for GrpcPeers {
+    fn members(&self) -> Vec<(String, Slots)> {
+        self.members.siblings().into_iter().map(|sibling| (sibling.name, sibling.slots)).collect()
+    }
+
+    async fn follow(&self, member: &str, log: u64, next: u64, slots: Slots) -> Result<Recent> {
+        let request = FollowRequest { journal: self.journal.clone(), log, next, slots: slots.to_string() };
+        let FollowResponse { records, next } =
+            answer(member, SHORT_TIMEOUT, self.client(member)?.follow(request)).await?;
+        Ok(Recent { records, next })
+    }
+
+    async fn export(&self, member: &str, cut: u64, slot: u8, complete: bool) -> Result<Export> {
+        let request = ExportRequest { journal: self.journal.clone(), cut, slot: slot.into(), complete };
+        let ExportResponse { records, next } =
+            answer(member, EXPORT_TIMEOUT, self.client(member)?.export(request)).await?;
+        Ok(Export { records, next: next.into_iter().collect() })
+    }
+
+    async fn current_slots(&self, member: &str) -> Result<Slots> {
+        let request = CurrentSlotsRequest { journal: self.journal.clone() };
+        let response = answer(member, SHORT_TIMEOUT, self.client(member)?.current_slots(request)).await?;
+        response.slots.parse().map_err(|error: SlotsError| failed(member, error))
+    }
+}
+
+/// Answers the calls of the other members.
+pub struct JournalService(pub Arc<Journal>);
+
+impl JournalService {
+    fn journal(&self, id: &str) -> Result<&Journal, Status> {
+        let is_own = id == self.0.catalog.id();
+        is_own.then_some(&*self.0).ok_or_else(|| Status::failed_precondition("this member belongs to another journal"))
+    }
+}
+
+/// Refusals are a part of the protocol. With the code `Unavailable`, they would count against the health of this member.
+fn refusal(error: JournalError) -> Status {
+    Status::failed_precondition(error.to_string())
+}
+
+#[async_trait]
+impl journal_server::Journal for JournalService {
+    async fn follow(&self, request: Request<FollowRequest>) -> Result<Response<FollowResponse>, Status> {
+        let FollowRequest { journal, log, next, slots } = request.into_inner();
+        let slots = slots.parse().map_err(|error: SlotsError| Status::invalid_argument(error.to_string()))?;
+        let Recent { records, next } = self.journal(&journal)?.tails.since(log, next, slots).map_err(refusal)?;
+        Ok(Response::new(FollowResponse { records, next }))
+    }
+
+    async fn export(&self, request: Request<ExportRequest>) -> Result<Response<ExportResponse>, Status> {
+        let ExportRequest { journal, cut, slot, complete } = request.into_inner();
+        let slot = u8::try_from(slot).map_err(|_| Status::invalid_argument(format!("there is no slot {slot}")))?;
+        let Export { records, next } = self.journal(&journal)?.export(cut, slot, complete).await.map_err(refusal)?;
+        Ok(Response::new(ExportResponse { records, next: next.into_iter().collect() }))
+    }
+
+    async fn current_slots(
+        &self,
+        request: Request<CurrentSlotsRequest>,
+    ) -> Result<Response<CurrentSlotsResponse>, Status> {
+        let slots = self.journal(&request.get_ref().journal)?.current_slots().to_string();
+        Ok(Response::new(CurrentSlotsResponse { slots }))
+    }
+}

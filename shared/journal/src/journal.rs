@@ -1,0 +1,90 @@
+//! A member of a journal.
+
+use crate::owner::Progress;
+use crate::writer::{Inbox, Tails};
+use crate::{Blocks, Catalog, JournalMetrics, Peers, Storage, Timing};
+use farview_head::Head;
+use farview_model::Slots;
+use std::sync::Arc;
+use tokio::sync::{Mutex, watch};
+
+/// The parts from which a member is built.
+pub struct Parts {
+    /// The unique name of the member.
+    pub name: String,
+    /// The catalog of its journal.
+    pub catalog: Catalog,
+    /// The other members.
+    pub peers: Arc<dyn Peers>,
+    /// The destination of cuts.
+    pub blocks: Arc<dyn Blocks>,
+    /// The memory for the series of its slots.
+    pub head: Head,
+    /// The intervals and delays.
+    pub timing: Timing,
+    /// Its metrics.
+    pub metrics: JournalMetrics,
+}
+
+/// A member of a journal. It works only while [`Journal::run`] runs.
+pub struct Journal {
+    pub(crate) name: String,
+    pub(crate) storage: Arc<dyn Storage>,
+    pub(crate) catalog: Catalog,
+    pub(crate) peers: Arc<dyn Peers>,
+    pub(crate) blocks: Arc<dyn Blocks>,
+    pub(crate) head: Arc<Head>,
+    pub(crate) timing: Timing,
+    pub(crate) metrics: JournalMetrics,
+    pub(crate) inbox: Inbox,
+    pub(crate) tails: Tails,
+    pub(crate) progress: watch::Sender<Arc<Progress>>,
+    /// Held while the blocks of a cut are written.
+    pub(crate) cutting: Mutex<()>,
+}
+
+impl Journal {
+    /// Creates a member that holds no slots yet.
+    pub fn new(Parts { name, catalog, peers, blocks, head, timing, metrics }: Parts) -> Self {
+        Self {
+            name,
+            storage: Arc::clone(&catalog.storage),
+            catalog,
+            peers,
+            blocks,
+            head: Arc::new(head),
+            timing,
+            metrics,
+            inbox: Inbox::default(),
+            tails: Tails::default(),
+            progress: watch::Sender::default(),
+            cutting: Mutex::default(),
+        }
+    }
+
+    /// Writes segments, holds the series of the slots in `held`, and turns cuts into blocks. Calls `loaded` with the slots that it can
+    /// serve. It does not return, and can be dropped at any point.
+    pub async fn run(&self, held: watch::Receiver<Option<Slots>>, loaded: impl Fn(Slots)) {
+        tokio::join!(biased; self.write_segments(), self.own(held, loaded), self.keep_up());
+    }
+
+    /// Returns the time by the clock of the bucket, in ms since the epoch.
+    pub fn now(&self) -> i64 {
+        self.storage.now()
+    }
+
+    /// Returns the series in memory.
+    pub fn head(&self) -> &Head {
+        &self.head
+    }
+
+    /// Returns the slots whose series are in memory.
+    pub fn slots(&self) -> Slots {
+        self.progress.borrow().reader.slots
+    }
+
+    /// Returns the estimated memory of the series after the last round, in bytes.
+    pub fn memory(&self) -> u64 {
+        self.metrics.memory.get() as u64
+    }
+}

@@ -1,0 +1,56 @@
+//! A journal of recent samples in a bucket. Any number of members write it, serve it from memory and turn it into blocks, without a
+//! leader, a quorum or a disk that has to survive.
+//!
+//! A member collects requests, creates them as the next numbered [segment](segment) of one of its logs, and only then acknowledges them
+//! ([`writer`]). The [catalog](catalog) lists the logs, also in numbered objects. An object is created only if its number is free, so the
+//! first free number is the end, and a [reader](reader) knows whether it has everything. Each member holds the series of its slots in
+//! memory ([`owner`]) and answers queries for them ([`store`]).
+//!
+//! A log has samples of one window of two hours. After the window, its logs are closed and get end markers, and later samples go to new
+//! logs. The logs that are closed together are a cut. It becomes [blocks](blocks), and is deleted some hours later ([`upkeep`]).
+//!
+//! `simulation.rs` tests this protocol with crashes, suspended members, and lost and late requests.
+
+mod blocks;
+mod catalog;
+mod error;
+mod grpc;
+mod journal;
+mod metrics;
+mod owner;
+mod peers;
+mod reader;
+mod segment;
+#[cfg(test)]
+mod simulation;
+mod storage;
+mod store;
+mod timing;
+mod upkeep;
+mod writer;
+
+pub use blocks::{Blocks, BucketBlocks};
+pub use catalog::{Catalog, Cut};
+pub use error::JournalError;
+pub use grpc::{GrpcPeers, JournalService};
+pub use journal::{Journal, Parts};
+pub use metrics::JournalMetrics;
+pub use peers::{Export, Peers, Recent};
+pub use segment::{Batch, MAX_BATCH_BYTES};
+pub use storage::{BucketStorage, Storage};
+pub use store::JournalStore;
+pub use timing::{Timing, WINDOW, window_of};
+
+/// Runs work that needs much CPU time outside of the threads that serve connections.
+async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    // With other threads, a seed would not determine the course of the simulation.
+    if cfg!(test) {
+        return work();
+    }
+    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}

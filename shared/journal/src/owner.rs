@@ -1,0 +1,232 @@
+//! Keeps the series of a member's slots in memory: follows the journal, loads new slots and releases old ones.
+
+use crate::catalog::Cut;
+use crate::error::{JournalError, Result};
+use crate::reader::{Position, Reader};
+use crate::timing::elapsed;
+use crate::{Export, Journal, compute};
+use farview_model::{Labels, Slots};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// Maximum number of rounds in which new slots catch up before they are served.
+const CATCH_UP_ROUNDS: usize = 5;
+
+/// The state of the memory after the last round.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Progress {
+    pub(crate) reader: Reader,
+    /// The error of the last round.
+    pub(crate) error: Option<JournalError>,
+    /// The slots of which the memory may have series, including those that are being loaded or released.
+    touched: Slots,
+    /// How often each slot was released.
+    releases: BTreeMap<u8, u64>,
+}
+
+impl Journal {
+    pub(crate) fn progress(&self) -> Arc<Progress> {
+        Arc::clone(&self.progress.borrow())
+    }
+
+    /// Returns the time for which acknowledged samples may be missing from the memory.
+    pub(crate) fn lag(&self, reader: &Reader) -> Duration {
+        reader
+            .complete_until
+            .map_or(Duration::MAX, |until| until.local.elapsed().max(elapsed(until.bucket, self.now())))
+    }
+
+    /// Returns whether the lag is the usual one.
+    pub(crate) fn is_current(&self, reader: &Reader) -> bool {
+        self.lag(reader) <= 2 * self.timing.round
+    }
+
+    pub(crate) fn current_slots(&self) -> Slots {
+        let reader = &self.progress().reader;
+        let is_whole = reader.positions.values().all(|position| position.damaged.is_empty());
+        if is_whole && self.is_current(reader) { reader.slots } else { Slots::NONE }
+    }
+
+    /// Estimates the number of series of a stream in all slots from the share of this member. It is too low while slots are loaded.
+    pub fn estimate_series(&self, external: &Labels) -> u64 {
+        let own = self.head.stream(external).map_or(0, |stream| stream.usage().series as u64);
+        own * u64::from(Slots::COUNT) / u64::from(self.progress().touched.len().max(1))
+    }
+
+    /// Fails unless this member has held `slots` all the time since `before`.
+    pub(crate) fn check_held(&self, before: &Progress, slots: Slots) -> Result<()> {
+        let now = self.progress();
+        let is_held =
+            |slot| before.reader.slots.contains(slot) && before.releases.get(&slot) == now.releases.get(&slot);
+        match slots.iter().find(|slot| !is_held(*slot)) {
+            Some(slot) => {
+                Err(JournalError::Unavailable(format!("{} does not hold the series of slot {slot}", self.name)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Returns the data of a cut and slot, see [`Peers::export`](crate::Peers::export).
+    pub(crate) async fn export(&self, number: u64, slot: u8, complete: bool) -> Result<Export> {
+        // The positions are taken first, so that the records have at least the segments before them.
+        let (progress, state) = (self.progress(), self.catalog.state());
+        let reader = &progress.reader;
+        let is_whole =
+            |cut: &Cut| reader.has_ended(cut) && reader.damaged(cut).iter().all(|one| cut.skipped.contains(one));
+        let cut = state.cuts.get(&number).filter(|cut| reader.slots.contains(slot) && (!complete || is_whole(cut)));
+        let unread = || JournalError::Unavailable(format!("{} has not read all segments of cut {number}", self.name));
+        let positions = cut.ok_or_else(unread)?.logs.keys().filter_map(|log| reader.positions.get_key_value(log));
+        // A reader that starts at the beginning of a log also notices deleted segments.
+        let next = positions
+            .filter(|(_, position)| position.damaged.is_empty())
+            .map(|(log, position)| (*log, position.next))
+            .collect();
+        let head = Arc::clone(&self.head);
+        let records = compute(move || head.export(number, slot)).await.into();
+        self.check_held(&progress, Slots::from_iter([slot]))?;
+        Ok(Export { records, next })
+    }
+
+    /// Gets the data of a cut and slot from any owner. Owners that fail are removed from `others`, so that they cause only one delay.
+    pub(crate) async fn fetch(
+        &self,
+        others: &mut Vec<(String, Slots)>,
+        cut: u64,
+        slot: u8,
+        complete: bool,
+    ) -> Result<Export> {
+        let mut result = match self.slots().contains(slot) {
+            true => self.export(cut, slot, complete).await,
+            false => Err(JournalError::Unavailable(format!("no owner of slot {slot} has cut {cut}"))),
+        };
+        while result.is_err()
+            && let Some(at) = others.iter().position(|(_, slots)| slots.contains(slot))
+        {
+            result = self.peers.export(&others[at].0, cut, slot, complete).await;
+            if result.is_err() {
+                others.remove(at);
+            }
+        }
+        result
+    }
+
+    pub(crate) async fn own(&self, mut held: watch::Receiver<Option<Slots>>, loaded: impl Fn(Slots)) {
+        let reader = Mutex::new(Reader::default());
+        let adjust = async {
+            loop {
+                let wanted = *held.borrow_and_update();
+                if let Some(wanted) = wanted {
+                    let touched = wanted.union(self.slots());
+                    self.progress.send_modify(|progress| Arc::make_mut(progress).touched = touched);
+                    self.release(&reader, self.slots().difference(wanted)).await;
+                    self.acquire(&reader, wanted.difference(self.slots())).await;
+                    loaded(wanted);
+                }
+                if let Ok(Err(_)) = timeout(self.timing.round, held.changed()).await {
+                    return;
+                }
+            }
+        };
+        tokio::join!(biased; self.follow(&reader), adjust);
+    }
+
+    async fn follow(&self, reader: &Mutex<Reader>) {
+        let mut logs = BTreeSet::new();
+        loop {
+            let next_round = Instant::now() + self.timing.round;
+            let mut reader = reader.lock().await;
+            logs.extend(reader.positions.keys().copied());
+            let known = self.catalog.state().next;
+            let error = self.round(&mut reader).await.err();
+            match (&self.progress().error, &error) {
+                (None, Some(error)) => tracing::warn!(%error, "cannot read the journal, retrying"),
+                (Some(_), None) => tracing::info!("the journal can be read again"),
+                _ => {}
+            }
+            let is_complete = error.is_none() && !reader.slots.is_empty();
+            self.publish(&reader, |progress| progress.error = error);
+            if is_complete && logs.iter().any(|log| !reader.positions.contains_key(log)) {
+                // A cut has the number of its first log. Slots that are being loaded may have newer cuts than this round.
+                logs = reader.positions.keys().copied().collect();
+                let (head, logs) = (Arc::clone(&self.head), logs.clone());
+                compute(move || head.retain(|cut, _| cut >= known || logs.contains(&cut))).await;
+            }
+            drop(reader);
+            sleep_until(next_round).await;
+        }
+    }
+
+    fn publish(&self, reader: &Reader, change: impl FnOnce(&mut Progress)) {
+        self.progress.send_modify(|progress| {
+            let progress = Arc::make_mut(progress);
+            progress.reader = reader.clone();
+            change(progress);
+        });
+        let (metrics, streams) = (&self.metrics, self.head.streams());
+        metrics.series.set(streams.iter().map(|stream| stream.usage().series as i64).sum());
+        metrics.memory.set(streams.iter().map(|stream| stream.usage().bytes as i64).sum());
+        metrics.damaged.set(reader.positions.values().map(|position| position.damaged.len() as i64).sum());
+        metrics.complete_until.set(reader.complete_until.map_or(0, |until| until.bucket / 1000));
+        metrics.members.set(self.peers.members().len() as i64 + 1);
+        metrics.slots.set(reader.slots.len().into());
+    }
+
+    async fn release(&self, reader: &Mutex<Reader>, slots: Slots) {
+        if slots.is_empty() {
+            return;
+        }
+        let mut reader = reader.lock().await;
+        reader.slots = reader.slots.difference(slots);
+        self.publish(&reader, |progress| {
+            slots.iter().for_each(|slot| *progress.releases.entry(slot).or_default() += 1)
+        });
+        drop(reader);
+        let head = Arc::clone(&self.head);
+        compute(move || head.retain(|_, slot| !slots.contains(slot))).await;
+    }
+
+    /// Loads slots with a reader of their own, so that the other slots stay current meanwhile.
+    async fn acquire(&self, reader: &Mutex<Reader>, slots: Slots) {
+        if slots.is_empty() {
+            return;
+        }
+        let (started, state) = (Instant::now(), self.catalog.state());
+        let mut loader = Reader { slots, ..Reader::default() };
+        for cut in self.served(&state) {
+            match self.copy(cut, slots).await {
+                Ok(next) => loader.positions.extend(next.into_iter().map(|(log, next)| (log, Position::at(next)))),
+                Err(reason) => {
+                    tracing::info!(cut = cut.number, logs = cut.logs.len(), %reason, "reading a cut from the bucket")
+                }
+            }
+        }
+        for _ in 0..CATCH_UP_ROUNDS {
+            while let Err(error) = self.round(&mut loader).await {
+                tracing::warn!(%error, "cannot load the series of new slots, retrying");
+                sleep(self.timing.round).await;
+            }
+            if self.is_current(&loader) {
+                break;
+            }
+        }
+        let mut reader = reader.lock().await;
+        reader.join(loader);
+        self.publish(&reader, |_| {});
+        tracing::info!(slots = slots.len(), duration = ?started.elapsed(), "loaded the series of new slots");
+    }
+
+    /// Copies a cut from the other owners of `slots`. Returns the first segment of each log that one of the slots may lack.
+    async fn copy(&self, cut: &Cut, slots: Slots) -> Result<BTreeMap<u64, u64>> {
+        let mut next: BTreeMap<u64, u64> = cut.logs.keys().map(|log| (*log, u64::MAX)).collect();
+        let mut others = self.peers.members();
+        for slot in slots.iter() {
+            let export = self.fetch(&mut others, cut.number, slot, false).await?;
+            self.add(cut.number, export.records, slots).await?;
+            next.iter_mut().for_each(|(log, next)| *next = export.next.get(log).map_or(1, |theirs| *theirs.min(next)));
+        }
+        Ok(next)
+    }
+}

@@ -1,0 +1,144 @@
+//! The objects of a log: segments, and the end marker as the last one. They are stored, so their format must stay readable.
+//!
+//! | bytes | content; integers are little endian |
+//! |---|---|
+//! | 4 | `FVJ1` |
+//! | 4 | CRC32C of all following bytes |
+//! | 1 | 1 for a segment, 2 for an end marker, which ends here |
+//! | 16 | random ID, by which a writer recognises its segment after a lost response |
+//! | 8 | number of samples |
+//! | 8, 8 | time of the first and of the last sample, in ms |
+//! | 4 | size of the records |
+//! | rest | one zstd frame with [records](farview_head::record) |
+
+use bytes::{Buf, BufMut, Bytes};
+use farview_model::TimeRange;
+
+const MAGIC: &[u8; 4] = b"FVJ1";
+const RECORDS: u8 = 1;
+const END: u8 = 2;
+/// Size of the ID, the number of samples and their times, in bytes.
+const DESCRIPTION: usize = 40;
+const ZSTD_LEVEL: i32 = 1;
+
+/// Maximum size of the records of a [`Batch`], in bytes.
+pub const MAX_BATCH_BYTES: usize = 256 << 20;
+/// Maximum size of a segment, compressed or not, in bytes.
+pub(crate) const MAX_SEGMENT_BYTES: usize = 2 * MAX_BATCH_BYTES;
+
+/// Records with samples of one window.
+#[derive(Debug, Clone)]
+pub struct Batch {
+    /// The records, which start with that of a stream.
+    pub records: Vec<u8>,
+    /// Number of samples.
+    pub samples: u64,
+    /// Time range of the samples.
+    pub range: TimeRange,
+}
+
+impl Default for Batch {
+    fn default() -> Self {
+        Self { records: Vec::new(), samples: 0, range: TimeRange::EMPTY }
+    }
+}
+
+impl Batch {
+    /// Adds the records of another batch.
+    pub fn append(&mut self, other: Self) {
+        match self.records.is_empty() {
+            true => self.records = other.records,
+            false => self.records.extend_from_slice(&other.records),
+        }
+        self.samples += other.samples;
+        self.range = self.range.union(other.range);
+    }
+}
+
+#[derive(Debug, PartialEq)]
+pub(crate) enum Segment {
+    Records(Vec<u8>),
+    End,
+}
+
+fn with_checksum(content: &[u8]) -> Bytes {
+    [&MAGIC[..], &crc_fast::crc32_iscsi(content).to_le_bytes(), content].concat().into()
+}
+
+pub(crate) fn end_marker() -> Bytes {
+    with_checksum(&[END])
+}
+
+pub(crate) fn encode(batch: &Batch) -> std::io::Result<Bytes> {
+    let mut content = vec![RECORDS];
+    content.put_u128_le(rand::random());
+    content.put_u64_le(batch.samples);
+    content.put_i64_le(batch.range.mint);
+    content.put_i64_le(batch.range.maxt);
+    content.put_u32_le(batch.records.len() as u32);
+    content.extend(zstd::bulk::compress(&batch.records, ZSTD_LEVEL)?);
+    Ok(with_checksum(&content))
+}
+
+pub(crate) fn decode(object: &[u8]) -> Result<Segment, &'static str> {
+    let mut rest = object.strip_prefix(MAGIC).ok_or("it does not start with FVJ1")?;
+    if rest.try_get_u32_le().ok() != Some(crc_fast::crc32_iscsi(rest)) {
+        return Err("its checksum is wrong");
+    }
+    match rest {
+        [END] => Ok(Segment::End),
+        [RECORDS, rest @ ..] => {
+            let mut rest = rest.get(DESCRIPTION..).unwrap_or_default();
+            let size = rest.try_get_u32_le().map_err(|_| "its header is incomplete")? as usize;
+            let records = zstd::bulk::decompress(rest, size.min(MAX_SEGMENT_BYTES)).ok();
+            records.filter(|records| records.len() == size).map(Segment::Records).ok_or("it cannot be decompressed")
+        }
+        _ => Err("its kind is unknown"),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_head::point;
+    use farview_head::record::{RecordWriter, key};
+    use farview_model::metadata::Exemplar;
+    use farview_model::{FloatHistogram, Labels, Span};
+    use proptest::prelude::*;
+
+    /// Returns a record of each kind.
+    fn batch() -> Batch {
+        let (mut out, mut points) = (RecordWriter::new(&Labels::from_pairs([("tenant_id", "a")])), Vec::new());
+        let (positive_spans, positive_buckets) = (vec![Span { offset: -1, length: 2 }], vec![1.0, 2.0]);
+        let histogram =
+            FloatHistogram { schema: 3, count: 3.0, sum: 2.5, positive_spans, positive_buckets, ..Default::default() };
+        point::put_sample(&mut points, 1000, 500, 1.5);
+        point::put_histogram(&mut points, 2000, 0, &histogram);
+        let series = key(&Labels::from_pairs([("__name__", "m"), ("long", &"ü".repeat(100))]));
+        out.series(&series, &points);
+        out.exemplar(
+            &series,
+            &Exemplar { labels: Labels::from_pairs([("trace_id", "7")]), value: 2.0, timestamp: 900 },
+        );
+        out.metadata("m", "counter", "Help.", "bytes");
+        Batch { records: out.finish(), samples: 2, range: TimeRange::new(1000, 2000) }
+    }
+
+    #[test]
+    fn objects_of_the_first_version_stay_readable() {
+        assert_eq!(decode(&std::fs::read("testdata/segment").unwrap()), Ok(Segment::Records(batch().records)));
+        assert_eq!(decode(&std::fs::read("testdata/end").unwrap()), Ok(Segment::End));
+    }
+
+    proptest! {
+        #[test]
+        fn damage_is_detected(at in any::<prop::sample::Index>(), change in 1..=255u8) {
+            let mut object = encode(&batch()).unwrap().to_vec();
+            prop_assert!(decode(&object[..at.index(object.len())]).is_err());
+            *at.get_mut(&mut object) ^= change;
+            prop_assert!(decode(&object).is_err());
+            // With a matching checksum, the damage reaches the rest of the decoder, which must not panic.
+            let _ = decode(&with_checksum(&object[8..]));
+        }
+    }
+}

@@ -1,0 +1,100 @@
+//! The operations on the bucket that the protocol needs. The simulation has another implementation.
+
+use crate::error::{JournalError, Result};
+use crate::segment::MAX_SEGMENT_BYTES;
+use async_trait::async_trait;
+use bytes::Bytes;
+use farview_objstore::{Bucket, BucketError, Purpose};
+use std::time::Duration;
+
+/// Timeout for a request with one object, including its retries.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+
+pub(crate) const CATALOG: &str = "catalog";
+
+pub(crate) fn log_folder(log: u64) -> String {
+    key("logs", log)
+}
+
+pub(crate) fn key(folder: &str, number: u64) -> String {
+    format!("{folder}/{number:010}")
+}
+
+/// The objects of a journal, and the clock of their bucket. Keys are relative to the folder of the journal.
+#[async_trait]
+pub trait Storage: Send + Sync {
+    /// Returns the time in ms since the epoch.
+    fn now(&self) -> i64;
+    /// Reads an object. Returns `None` if it does not exist.
+    async fn get(&self, key: &str) -> Result<Option<Bytes>>;
+    /// Creates an object unless it exists. Returns whether it has this content afterwards. After an error, it may still be created.
+    async fn create(&self, key: &str, bytes: Bytes) -> Result<bool>;
+    /// Returns the numbers of the objects in a folder in ascending order, each with the time of its creation in ms.
+    async fn list(&self, folder: &str) -> Result<Vec<(u64, i64)>>;
+    /// Deletes an object if it exists.
+    async fn delete(&self, key: &str) -> Result<()>;
+}
+
+/// A journal in a real bucket.
+#[derive(Debug)]
+pub struct BucketStorage {
+    bucket: Bucket,
+    folder: String,
+}
+
+impl BucketStorage {
+    /// Opens the folder of the journal `name`.
+    ///
+    /// # Errors
+    /// [`JournalError`] if the bucket cannot be written, or may create an object twice.
+    pub async fn open(bucket: &Bucket, name: &str) -> Result<Self> {
+        let this = Self { bucket: bucket.purpose(Purpose::Journal), folder: format!("farview/journal/{name}") };
+        if !this.bucket.has_atomic_create(&this.key(&format!("probe-{:032x}", rand::random::<u128>()))).await? {
+            return Err(JournalError::Unavailable(format!(
+                "bucket {} does not support conditional writes, without which samples could be lost; keep the journal in \
+                 another bucket or in a folder with --farview.journal-objstore.config",
+                bucket.name()
+            )));
+        }
+        Ok(this)
+    }
+
+    fn key(&self, key: &str) -> String {
+        format!("{}/{key}", self.folder)
+    }
+
+    async fn in_time<T>(&self, request: impl Future<Output = Result<T, BucketError>>) -> Result<T> {
+        let late = |_| format!("bucket {} did not complete a request within {REQUEST_TIMEOUT:?}", self.bucket.name());
+        Ok(tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(late).map_err(JournalError::Unavailable)??)
+    }
+}
+
+#[async_trait]
+impl Storage for BucketStorage {
+    fn now(&self) -> i64 {
+        self.bucket.now()
+    }
+
+    async fn get(&self, key: &str) -> Result<Option<Bytes>> {
+        match self.in_time(self.bucket.get(&self.key(key), MAX_SEGMENT_BYTES as u64)).await {
+            Err(JournalError::Bucket(error)) if error.is_not_found() => Ok(None),
+            result => result.map(Some),
+        }
+    }
+
+    async fn create(&self, key: &str, bytes: Bytes) -> Result<bool> {
+        self.in_time(self.bucket.create(&self.key(key), bytes)).await
+    }
+
+    async fn list(&self, folder: &str) -> Result<Vec<(u64, i64)>> {
+        let objects = self.bucket.list(&self.key(folder)).await?;
+        Ok(objects
+            .iter()
+            .filter_map(|object| Some((object.key.rsplit('/').next()?.parse().ok()?, object.modified)))
+            .collect())
+    }
+
+    async fn delete(&self, key: &str) -> Result<()> {
+        self.in_time(self.bucket.delete(&self.key(key))).await
+    }
+}

@@ -1,0 +1,263 @@
+//! Serves the series in memory over StoreAPI, and reports the samples that an answer may lack.
+
+use crate::owner::Progress;
+use crate::storage::{key, log_folder};
+use crate::{Journal, JournalError, compute};
+use async_trait::async_trait;
+use farview_head::{SeriesRef, Stream};
+use farview_model::time::rfc3339_seconds;
+use farview_model::{ExternalLabels, Labels, Matcher, Slots, TimeRange, Warnings};
+use farview_series::{ChunkSeries, Source};
+use farview_storeapi::{
+    AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, PartialResponse, SelectRequest, SelectStream, Stop, Store,
+    StoreError,
+};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Semaphore;
+
+/// The lag above which an answer has a warning.
+const MAX_LAG: Duration = Duration::from_secs(10);
+/// Maximum time that a request waits for a late round.
+const ROUND_WAIT: Duration = Duration::from_secs(2);
+/// Maximum number of requests that search for series at a time. The remaining threads are free for new samples.
+const CONCURRENT_SEARCHES: usize = 4;
+const SERIES_PER_FRAME: usize = 512;
+
+/// The StoreAPI of a member.
+pub struct JournalStore {
+    journal: Arc<Journal>,
+    limits: AnswerLimits,
+    searches: Arc<Semaphore>,
+}
+
+/// The data from which a request is answered.
+struct Scope {
+    progress: Arc<Progress>,
+    slots: Slots,
+    missing: Vec<String>,
+}
+
+/// A series of an answer.
+struct Found {
+    /// With the external labels and without the replica labels.
+    labels: Labels,
+    replica: Labels,
+    stream: Arc<Stream>,
+    series: SeriesRef,
+}
+
+fn unavailable(text: String) -> StoreError {
+    JournalError::Unavailable(text).into()
+}
+
+impl Journal {
+    /// Returns the start of the oldest window in memory, in ms.
+    pub fn oldest_window(&self) -> Option<i64> {
+        self.served(&self.catalog.state()).iter().map(|cut| cut.window).min()
+    }
+
+    /// Describes the samples that this member should have and may lack.
+    pub fn problems(&self) -> Vec<String> {
+        self.missing(&self.progress(), TimeRange::ALL)
+    }
+
+    fn missing(&self, Progress { reader, error, .. }: &Progress, range: TimeRange) -> Vec<String> {
+        let mut missing = Vec::new();
+        if let Some(until) = reader.complete_until.filter(|_| self.lag(reader) > MAX_LAG) {
+            let reason =
+                error.as_ref().map_or_else(|| "the bucket or this member is slow".to_owned(), ToString::to_string);
+            missing.push(format!(
+                "samples that were sent after {} may be missing: {reason}",
+                rfc3339_seconds(until.bucket)
+            ));
+        }
+        for cut in self.catalog.state().cuts.values().filter(|cut| cut.range().overlaps(range)) {
+            if let Some((log, number)) = reader.damaged(cut).first() {
+                let (from, key) = (rfc3339_seconds(cut.window), key(&log_folder(*log), *number));
+                missing.push(format!(
+                    "samples of the two hours from {from} are missing: the object {key} of the journal is damaged"
+                ));
+            }
+        }
+        missing
+    }
+}
+
+impl JournalStore {
+    /// Creates the StoreAPI of a member.
+    pub fn new(journal: Arc<Journal>, limits: AnswerLimits) -> Self {
+        Self { journal, limits, searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)) }
+    }
+
+    async fn scope(&self, requested: Option<Slots>, range: TimeRange) -> Result<Scope, StoreError> {
+        let journal = &self.journal;
+        let is_settled = |progress: &Arc<Progress>| progress.error.is_some() || journal.is_current(&progress.reader);
+        let _ = tokio::time::timeout(ROUND_WAIT, journal.progress.subscribe().wait_for(is_settled)).await;
+        let progress = journal.progress();
+        let slots = requested.unwrap_or(progress.reader.slots);
+        journal.check_held(&progress, slots)?;
+        let mut missing = journal.missing(&progress, range);
+        if requested.is_none() {
+            // The client does not know of slots, and cannot notice that some have no owner.
+            let owned = journal.peers.members().iter().fold(slots, |all, (_, theirs)| all.union(*theirs));
+            if owned != Slots::ALL {
+                let count = Slots::ALL.difference(owned).len();
+                missing.push(format!(
+                    "{count} of {} parts of the recent series are not loaded by any member",
+                    Slots::COUNT
+                ));
+            }
+        } else if let Some(problem) = missing.first() {
+            // After an error, the query service asks the other owner.
+            for (name, theirs) in journal.peers.members() {
+                if theirs.contains_all(slots)
+                    && journal.peers.current_slots(&name).await.is_ok_and(|current| current.contains_all(slots))
+                {
+                    return Err(unavailable(problem.clone()));
+                }
+            }
+        }
+        Ok(Scope { progress, slots, missing })
+    }
+
+    /// Passes the matching series of each stream to `collect`, in another thread.
+    async fn search<T: Send + 'static>(
+        &self,
+        (matchers, range, slots): (Vec<Matcher>, TimeRange, Slots),
+        collect: impl FnOnce(Vec<(Arc<Stream>, Vec<SeriesRef>)>) -> T + Send + 'static,
+    ) -> T {
+        let turn = Arc::clone(&self.searches).acquire_owned().await;
+        let streams = self.journal.head.streams();
+        let search = move || {
+            let _turn = turn;
+            let select = |stream: Arc<Stream>| {
+                let series =
+                    stream.select(&ExternalLabels::new(stream.external().clone()).strip(&matchers)?, range, slots);
+                (!series.is_empty()).then_some((stream, series))
+            };
+            collect(streams.into_iter().filter_map(select).collect())
+        };
+        compute(search).await
+    }
+
+    /// Returns the values of `label`, or the label names.
+    async fn labels(&self, request: LabelsRequest, label: Option<String>) -> Result<LabelsAnswer, StoreError> {
+        let LabelsRequest { matchers, range, without_replica_labels: replica_labels, limit, .. } = request;
+        let Scope { progress, slots, missing } = self.scope(request.slots, range).await?;
+        let mut warnings = Warnings::default();
+        for text in missing {
+            match request.partial_response {
+                PartialResponse::Abort => return Err(unavailable(text)),
+                PartialResponse::Warn => warnings.add(text),
+            }
+        }
+        let values = self.search((matchers, range, slots), move |streams| {
+            let is_kept = |name: &str| !replica_labels.iter().any(|replica| replica == name);
+            let mut found = BTreeSet::new();
+            for (stream, series) in &streams {
+                let sets = series.iter().map(|series| &series.labels).chain([stream.external()]);
+                match &label {
+                    None => {
+                        found.extend(sets.flat_map(Labels::iter).map(|(name, _)| name).filter(|name| is_kept(name)))
+                    }
+                    Some(name) if is_kept(name) => {
+                        found.extend(sets.filter_map(|own| stream.external().get(name).or(own.get(name))))
+                    }
+                    Some(_) => {}
+                }
+            }
+            found.into_iter().take(if limit == 0 { usize::MAX } else { limit }).map(str::to_owned).collect()
+        });
+        let values = values.await;
+        self.journal.check_held(&progress, slots)?;
+        Ok(LabelsAnswer { values, warnings })
+    }
+}
+
+#[async_trait]
+impl Store for JournalStore {
+    async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
+        let scope = self.scope(request.slots, request.range).await?;
+        let (selection, copy) = ((request.matchers.clone(), request.range, scope.slots), request.clone());
+        let found = self.search(selection, move |streams| in_order(streams, &copy)).await;
+        let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
+        tokio::spawn(async move {
+            if let Err(Stop::Failed(error)) = send(&journal, &request, scope, found, &mut answer).await {
+                answer.fail(error).await;
+            }
+        });
+        Ok(frames)
+    }
+
+    async fn label_names(&self, request: LabelsRequest) -> Result<LabelsAnswer, StoreError> {
+        self.labels(request, None).await
+    }
+
+    async fn label_values(&self, request: LabelsRequest) -> Result<LabelsAnswer, StoreError> {
+        let label = request.label.clone();
+        self.labels(request, Some(label)).await
+    }
+}
+
+fn in_order(streams: Vec<(Arc<Stream>, Vec<SeriesRef>)>, request: &SelectRequest) -> Vec<Found> {
+    let is_replica = |name: &str| request.without_replica_labels.iter().any(|label| label == name);
+    let mut found = Vec::new();
+    for (stream, series) in streams {
+        for series in series {
+            let all = series.labels.with(stream.external());
+            let labels = all.without(is_replica);
+            if request.shard.as_ref().is_none_or(|shard| shard.matches(&labels)) {
+                found.push(Found { labels, replica: all.only(is_replica), stream: Arc::clone(&stream), series });
+            }
+        }
+    }
+    found.sort_unstable_by(|a, b| (&a.labels, &a.replica).cmp(&(&b.labels, &b.replica)));
+    found
+}
+
+async fn send(
+    journal: &Journal,
+    request: &SelectRequest,
+    scope: Scope,
+    found: Vec<Found>,
+    answer: &mut AnswerWriter,
+) -> Result<(), Stop> {
+    for text in scope.missing {
+        answer.missing(unavailable(text)).await?;
+    }
+    let clash = found.windows(2).find(|pair| pair[0].labels == pair[1].labels && pair[0].replica == pair[1].replica);
+    let text = |pair: &[Found]| {
+        format!("several series became {}, because external labels replace their own labels", pair[0].labels)
+    };
+    if let Some(remark) = clash.and_then(|pair| request.remark(text(pair))) {
+        answer.frame(remark).await?;
+    }
+    let mut groups = found.chunk_by(|a, b| a.labels == b.labels).peekable();
+    loop {
+        let frame = groups.by_ref().take(SERIES_PER_FRAME).map(|group| join(group, request));
+        let mut frame = frame.collect::<Result<Vec<_>, _>>().map_err(StoreError::from)?;
+        frame.retain(|series| request.skip_chunks || !series.chunks.is_empty());
+        journal.check_held(&scope.progress, scope.slots).map_err(StoreError::from)?;
+        answer.series(frame).await?;
+        if groups.peek().is_none() {
+            return Ok(());
+        }
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Reads series that differ only in their replica labels.
+fn join(group: &[Found], request: &SelectRequest) -> Result<ChunkSeries, JournalError> {
+    let mut chunks = Vec::new();
+    for one in group.iter().filter(|_| !request.skip_chunks) {
+        let source = Arc::new(Source { replica: one.replica.clone(), resolution: 0, endpoint: String::new() });
+        for mut chunk in one.stream.chunks(&one.series, request.range)? {
+            chunk.source = Some(Arc::clone(&source));
+            chunks.push(chunk);
+        }
+    }
+    chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+    Ok(ChunkSeries { labels: group[0].labels.clone(), chunks })
+}

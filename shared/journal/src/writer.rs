@@ -1,0 +1,262 @@
+//! Collects requests and writes them as segments.
+
+use crate::error::{JournalError, Result};
+use crate::segment::{self, Batch, MAX_BATCH_BYTES};
+use crate::storage::{key, log_folder};
+use crate::timing::elapsed;
+use crate::{Journal, Recent, compute};
+use bytes::Bytes;
+use farview_head::record::copy_slots;
+use farview_model::Slots;
+use futures::StreamExt;
+use futures::future::join_all;
+use futures::stream::FuturesUnordered;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
+
+/// Size of waiting records at which a segment is written without delay, in bytes.
+const FULL_BYTES: usize = 8 << 20;
+/// Maximum number of logs of a window to which this member writes at a time.
+const MAX_LOGS: usize = 4;
+/// Time after which further requests do not wait for a running one, and go to another log.
+const SLOW: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
+/// A log that was not written for this time is given up, long before an end marker in it is deleted.
+const MAX_IDLE: Duration = Duration::from_hours(24);
+/// Time and size in bytes up to which written segments are kept for the owners. Owners that are further behind read the bucket.
+const TAIL_AGE: Duration = Duration::from_secs(4);
+const TAIL_BYTES: usize = 64 << 20;
+
+struct Request {
+    batch: Batch,
+    written: oneshot::Sender<()>,
+}
+
+/// The requests that wait for a segment.
+#[derive(Default)]
+pub(crate) struct Inbox {
+    /// Each with its window.
+    requests: Mutex<Vec<(i64, Request)>>,
+    arrived: Notify,
+    /// The last error, until a segment is written.
+    error: Mutex<Option<JournalError>>,
+}
+
+/// A log of this member.
+struct Log {
+    number: u64,
+    next: u64,
+    /// Time of the last segment, in ms.
+    used: i64,
+}
+
+/// The requests and logs of one window.
+#[derive(Default)]
+struct Queue {
+    waiting: VecDeque<Request>,
+    idle: Vec<Log>,
+    running: usize,
+    started: Option<Instant>,
+}
+
+impl Queue {
+    /// Returns the time for the next segment.
+    fn due(&self, interval: Duration, now: Instant) -> Option<Instant> {
+        let is_full = self.waiting.iter().map(|request| request.batch.records.len()).sum::<usize>() >= FULL_BYTES;
+        let due = match self.started {
+            Some(started) if !is_full => started + if self.running == 0 { interval } else { interval.max(SLOW) },
+            _ => now,
+        };
+        (!self.waiting.is_empty() && self.running < MAX_LOGS).then_some(due)
+    }
+
+    fn start_segment(&mut self, now: Instant) -> (Batch, Vec<oneshot::Sender<()>>) {
+        let (mut batch, mut senders) = (Batch::default(), Vec::new());
+        while batch.records.len() < FULL_BYTES
+            && let Some(request) = self.waiting.pop_front()
+        {
+            batch.append(request.batch);
+            senders.push(request.written);
+        }
+        (self.running, self.started) = (self.running + 1, Some(now));
+        (batch, senders)
+    }
+}
+
+/// The newest segments of the logs that this member writes.
+#[derive(Default)]
+pub(crate) struct Tails(Mutex<BTreeMap<u64, Tail>>);
+
+#[derive(Default)]
+struct Tail {
+    /// The records of the segments before `next`.
+    segments: VecDeque<(Instant, Bytes)>,
+    next: u64,
+}
+
+impl Tails {
+    /// Returns the records of `slots` in all acknowledged segments of a log from `next` on.
+    pub(crate) fn since(&self, log: u64, next: u64, slots: Slots) -> Result<Recent> {
+        let segments = self.0.lock().get(&log).and_then(|tail| {
+            let skipped = tail.segments.len().checked_sub(tail.next.saturating_sub(next) as usize)?;
+            Some(tail.segments.range(skipped..).map(|(_, records)| records.clone()).collect::<Vec<_>>())
+        });
+        let segments = segments
+            .ok_or_else(|| JournalError::Unavailable(format!("segment {next} of log {log} is not in memory")))?;
+        let mut records = Vec::new();
+        segments.iter().try_for_each(|segment| copy_slots(segment, slots, &mut records))?;
+        Ok(Recent { records: records.into(), next: next + segments.len() as u64 })
+    }
+
+    fn push(&self, log: &Log, records: Bytes) {
+        let mut tails = self.0.lock();
+        let tail = tails.entry(log.number).or_default();
+        tail.segments.push_back((Instant::now(), records));
+        tail.next = log.next;
+    }
+
+    fn forget(&self, log: &Log) {
+        self.0.lock().remove(&log.number);
+    }
+
+    fn trim(&self) {
+        let mut bytes = 0;
+        for tail in self.0.lock().values_mut() {
+            let fits = |(written, records): &&(Instant, Bytes)| {
+                bytes += records.len();
+                written.elapsed() < TAIL_AGE && bytes <= TAIL_BYTES
+            };
+            let dropped = tail.segments.len() - tail.segments.iter().rev().take_while(fits).count();
+            tail.segments.drain(..dropped);
+        }
+    }
+}
+
+impl Journal {
+    /// Writes samples of the window that starts at `window`, and returns when they are durable. The caller limits the size of all batches
+    /// that wait.
+    ///
+    /// # Errors
+    /// [`JournalError`] if they were not written in time. They may still be written, and writing them again does no harm.
+    pub async fn write(&self, window: i64, batch: Batch) -> Result<()> {
+        if batch.records.len() > MAX_BATCH_BYTES {
+            return Err(JournalError::Unavailable(format!("the samples take more than {MAX_BATCH_BYTES} bytes")));
+        }
+        let (written, receiver) = oneshot::channel();
+        self.inbox.requests.lock().push((window, Request { batch, written }));
+        self.inbox.arrived.notify_one();
+        let limit = self.timing.write_timeout;
+        if let Ok(Ok(())) = timeout(limit, receiver).await {
+            return Ok(());
+        }
+        let reason = self
+            .inbox
+            .error
+            .lock()
+            .as_ref()
+            .map_or_else(|| "the bucket is slow or unavailable".to_owned(), ToString::to_string);
+        Err(JournalError::Unavailable(format!(
+            "the samples were not stored within {limit:?} (--farview.journal-timeout): {reason}"
+        )))
+    }
+
+    /// Ends the logs of this member, so that the others need not wait for it.
+    pub async fn end_logs(&self) {
+        let tails = std::mem::take(&mut *self.tails.0.lock());
+        let keys: Vec<String> = tails.iter().map(|(log, tail)| key(&log_folder(*log), tail.next)).collect();
+        // After an error, another member ends the log.
+        join_all(keys.iter().map(|key| self.storage.create(key, segment::end_marker()))).await;
+    }
+
+    pub(crate) async fn write_segments(&self) {
+        let mut queues: BTreeMap<i64, Queue> = BTreeMap::new();
+        let mut running = FuturesUnordered::new();
+        loop {
+            for (window, request) in self.inbox.requests.lock().drain(..) {
+                queues.entry(window).or_default().waiting.push_back(request);
+            }
+            let (state, now) = (self.catalog.state(), Instant::now());
+            for (&window, queue) in &mut queues {
+                let is_open = |log: &Log| state.open_cut(window).is_some_and(|cut| cut.logs.contains_key(&log.number));
+                let unusable =
+                    queue.idle.extract_if(.., |log| !is_open(log) || elapsed(log.used, self.now()) > MAX_IDLE);
+                unusable.for_each(|log| self.tails.forget(&log));
+                queue.waiting.retain(|request| !request.written.is_closed());
+                while queue.due(self.timing.interval, now).is_some_and(|due| due <= now) {
+                    let (log, (batch, senders)) = (queue.idle.pop(), queue.start_segment(now));
+                    running.push(async move { (window, self.write_segment(window, log, batch, senders).await) });
+                }
+            }
+            queues.retain(|_, queue| queue.running + queue.idle.len() + queue.waiting.len() > 0);
+            self.tails.trim();
+            let due = queues.values().filter_map(|queue| queue.due(self.timing.interval, now)).min();
+            tokio::select! {
+                biased;
+                Some((window, log)) = running.next() => {
+                    let queue = queues.entry(window).or_default();
+                    queue.running -= 1;
+                    queue.idle.extend(log);
+                }
+                () = self.inbox.arrived.notified() => {}
+                () = sleep_until(due.unwrap_or(now + TAIL_AGE)) => {}
+            }
+        }
+    }
+
+    /// Writes a segment and answers its requests. Returns the log if it can take another one.
+    async fn write_segment(
+        &self,
+        window: i64,
+        mut log: Option<Log>,
+        batch: Batch,
+        senders: Vec<oneshot::Sender<()>>,
+    ) -> Option<Log> {
+        let (object, batch) = compute(move || (segment::encode(&batch), batch)).await;
+        let attempts = async {
+            let object = object.inspect_err(|error| tracing::error!(%error, "cannot compress a segment")).ok()?;
+            while let Err(error) = self.create_segment(window, &mut log, &object).await {
+                if self.inbox.error.lock().replace(error.clone()).is_none() {
+                    tracing::warn!(%error, "cannot write to the journal, retrying");
+                }
+                sleep(RETRY_DELAY).await;
+            }
+            Some(object.len())
+        };
+        let Ok(Some(size)) = timeout(self.timing.write_timeout, attempts).await else {
+            // The segment may still be created, so the next free number of the log is unknown.
+            log.inspect(|log| self.tails.forget(log));
+            self.metrics.write_failures.inc();
+            return None;
+        };
+        let log = log?;
+        // Owners rely on the tail to have all acknowledged segments.
+        self.tails.push(&log, batch.records.into());
+        *self.inbox.error.lock() = None;
+        self.metrics.segments.inc();
+        self.metrics.segment_bytes.inc_by(size as u64);
+        self.metrics.samples.inc_by(batch.samples);
+        for sender in senders {
+            let _ = sender.send(());
+        }
+        Some(log)
+    }
+
+    async fn create_segment(&self, window: i64, current: &mut Option<Log>, object: &Bytes) -> Result<()> {
+        loop {
+            if let Some(log) = current {
+                if self.storage.create(&key(&log_folder(log.number), log.next), object.clone()).await? {
+                    (log.next, log.used) = (log.next + 1, self.now());
+                    return Ok(());
+                }
+                // The log has an end marker.
+                self.tails.forget(log);
+                *current = None;
+            }
+            let number = self.catalog.append(|state| Some(state.new_log(window, &self.name))).await?;
+            *current = number.map(|number| Log { number, next: 1, used: self.now() });
+        }
+    }
+}

@@ -1,0 +1,81 @@
+//! Watches the other members behind a headless service.
+
+use crate::{Division, Shards};
+use farview_channels::{Channel, ServicePeers};
+use farview_model::Slots;
+use std::collections::BTreeMap;
+use std::time::Duration;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+/// Maximum time to wait for the other members at startup. Without knowing them, this member would load all slots.
+const STARTUP_WAIT: Duration = Duration::from_secs(15);
+/// Maximum interval between two checks, because hold and drain times end without any other event.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Another member of the group that responds.
+pub struct Sibling {
+    /// Its name in the group.
+    pub name: String,
+    /// Its gRPC address.
+    pub address: String,
+    /// The slots that it announces.
+    pub slots: Slots,
+    /// The connection to it.
+    pub channel: Channel,
+}
+
+/// The members of a group, as one of them sees them.
+pub struct Members {
+    peers: Option<ServicePeers>,
+    shards: Shards,
+    instance_id: String,
+    name_flag: &'static str,
+}
+
+impl Members {
+    /// Creates the view of the process with `instance_id`, which is alone if there are no `peers`. `name_flag` sets the name of a member.
+    pub fn new(peers: Option<ServicePeers>, shards: Shards, instance_id: String, name_flag: &'static str) -> Self {
+        Self { peers, shards, instance_id, name_flag }
+    }
+
+    /// Keeps the slots of this member up to date until `stop` is cancelled. Calls `report` after each check.
+    pub async fn run(&self, stop: CancellationToken, report: impl Fn(Division)) {
+        let mut changes = self.peers.as_ref().map(ServicePeers::changes);
+        let patience = Instant::now() + STARTUP_WAIT;
+        loop {
+            if self.peers.as_ref().is_none_or(|peers| peers.peers().is_tried()) || Instant::now() >= patience {
+                report(self.shards.update(self.announced()));
+            }
+            tokio::select! {
+                () = stop.cancelled() => return,
+                () = tokio::time::sleep(CHECK_INTERVAL) => {}
+                Some(()) = async { changes.as_mut()?.changed().await.ok() } => {}
+            }
+        }
+    }
+
+    /// Returns the other members of the group that respond.
+    pub fn siblings(&self) -> Vec<Sibling> {
+        let Some(peers) = self.peers.as_ref().map(ServicePeers::peers) else { return Vec::new() };
+        let group = self.shards.info().group;
+        let siblings = peers.peers().iter().filter_map(|peer| {
+            let live = peer.live().filter(|live| live.identity.instance_id != self.instance_id)?;
+            let shards = live.identity.shards.as_ref().filter(|shards| shards.group == group)?;
+            let (name, address) = (shards.member.clone(), peer.address().to_string());
+            Some(Sibling { name, address, slots: shards.slots, channel: live.channel.clone() })
+        });
+        siblings.collect()
+    }
+
+    /// Returns the slots that the other members announce, by name.
+    fn announced(&self) -> BTreeMap<String, Slots> {
+        let own = self.shards.info().member;
+        let (namesakes, others): (Vec<_>, Vec<_>) = self.siblings().into_iter().partition(|other| other.name == own);
+        for Sibling { address, .. } in namesakes {
+            let flag = self.name_flag;
+            tracing::error!(%address, "another member is also named {own}, so both serve the same slots; set a unique {flag} for each");
+        }
+        others.into_iter().map(|other| (other.name, other.slots)).collect()
+    }
+}
