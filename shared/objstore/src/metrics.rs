@@ -61,7 +61,7 @@ impl BucketMetrics {
         thanos.register("operation_duration_seconds", "Duration of operations", this.duration.clone());
         thanos.register(
             "last_successful_upload_time",
-            "Time of the last successful upload, in seconds since the epoch",
+            "Time of the last successful upload of a block, in seconds since the epoch",
             this.last_upload.clone(),
         );
         let own = registry.sub_registry_with_prefix("farview_bucket");
@@ -79,8 +79,9 @@ impl BucketMetrics {
         self.failures.get_or_create(&labels).inc_by(u64::from(!ok));
         self.duration.get_or_create(&labels).observe(took.as_secs_f64());
         self.requests.get_or_create(&ForPurpose { purpose }).inc();
-        if ok && operation == "upload" {
-            self.uploaded(bucket, SystemTime::now());
+        if operation == "upload" {
+            // Only blocks set the time. Until then it is zero, so that alerts notice a writer that never completes a block.
+            drop(self.last_upload.get_or_create(&OfBucket { bucket: bucket.to_owned() }));
         }
     }
 
@@ -106,5 +107,25 @@ impl BucketMetrics {
     pub fn spent(&self, purpose: crate::Purpose) -> (u64, u64) {
         let labels = ForPurpose { purpose: purpose.name() };
         (self.requests.get_or_create(&labels).get(), self.fetched.get_or_create(&labels).get())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Bucket;
+    use object_store::memory::InMemory;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn only_blocks_set_the_time_of_the_last_upload() {
+        let metrics = BucketMetrics::register(&mut Registry::default());
+        let bucket = Bucket::over("b", Arc::new(InMemory::new()), metrics.clone());
+        let time = || metrics.last_upload.get(&OfBucket { bucket: "b".to_owned() }).unwrap().get();
+        bucket.create("claim", "1".into()).await.unwrap();
+        bucket.put("mark", "1".into()).await.unwrap();
+        assert!(time() < 1.0);
+        bucket.block_uploaded();
+        assert!(time() > 1.0);
     }
 }
