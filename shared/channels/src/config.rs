@@ -19,6 +19,8 @@ pub struct ChannelConfig {
     pub ping_interval: Duration,
     /// Maximum time to wait for the answer to a ping. Default 5 s.
     pub ping_timeout: Duration,
+    /// Maximum time without any bytes from a server while calls wait for it, despite a health check. Zero is no limit. Default 3 s.
+    pub silence_timeout: Duration,
     /// Maximum number of connections that are opened concurrently. Default 64.
     pub concurrent_dials: usize,
     /// Whether to compress requests with Snappy. Servers then also compress their responses. Default false.
@@ -34,6 +36,7 @@ impl Default for ChannelConfig {
             max_message: 64 << 20,
             ping_interval: Duration::from_secs(10),
             ping_timeout: Duration::from_secs(5),
+            silence_timeout: Duration::from_secs(3),
             concurrent_dials: 64,
             snappy: false,
         }

@@ -7,12 +7,14 @@ use farview_discovery::Address;
 use farview_model::error::with_causes;
 use http::uri::{Authority, PathAndQuery, Scheme};
 use http::{HeaderValue, Request, Uri};
+use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
 use hyper::client::conn::http2;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
+use crate::silence::{OpenCall, Watchdog};
 use crate::status::TransportError;
 use crate::{Event, Failure};
 
@@ -86,6 +88,8 @@ pub(crate) struct Connection {
     sender: http2::SendRequest<Body>,
     closed: CancellationToken,
     reports: OnceLock<mpsc::Sender<Report>>,
+    /// Number of open calls.
+    calls: watch::Sender<usize>,
 }
 
 impl Connection {
@@ -94,6 +98,7 @@ impl Connection {
         config: ConnectionConfig,
         sender: http2::SendRequest<Body>,
         driver: http2::Connection<T, Body, hyper_util::rt::TokioExecutor>,
+        watchdog: Watchdog,
     ) -> Self
     where
         T: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
@@ -110,7 +115,15 @@ impl Connection {
         let authority = address.to_string().parse().unwrap_or_else(|_| Authority::from_static("endpoint"));
         let scheme = if config.tls { Scheme::HTTPS } else { Scheme::HTTP };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        Self { id, address, scheme, authority, config, sender, closed, reports: OnceLock::new() }
+        let calls = watch::Sender::new(0);
+        let (checker, uri) = (sender.clone(), format!("{scheme}://{authority}/grpc.health.v1.Health/Check"));
+        tokio::spawn(watchdog.run(calls.subscribe(), move || check_health(checker.clone(), uri.clone())));
+        Self { id, address, scheme, authority, config, sender, closed, reports: OnceLock::new(), calls }
+    }
+
+    /// Marks the beginning of a call. The server must show signs of life until the result is dropped.
+    pub(crate) fn open_call(&self) -> OpenCall {
+        OpenCall::new(&self.calls)
     }
 
     pub(crate) fn id(&self) -> u64 {
@@ -156,7 +169,7 @@ impl Connection {
         *request.uri_mut() = uri.build().map_err(internal)?;
         let agent = HeaderValue::from_static(concat!("farview/", env!("CARGO_PKG_VERSION")));
         request.headers_mut().entry(http::header::USER_AGENT).or_insert(agent);
-        let mut sender = self.sender.clone();
+        let (mut sender, _call) = (self.sender.clone(), self.open_call());
         match sender.try_send_request(request).await {
             Ok(response) => Ok(response),
             Err(mut error) => {
@@ -179,5 +192,15 @@ impl Connection {
 
     fn status(&self, error: &hyper::Error, unsent: bool) -> tonic::Status {
         TransportError { whom: self.address.to_string(), problem: with_causes(error), unsent }.into_status()
+    }
+}
+
+/// Sends a health check with an empty message and waits for any answer.
+async fn check_health(mut sender: http2::SendRequest<Body>, uri: String) {
+    let request = Request::post(uri).header("content-type", "application/grpc").header("te", "trailers");
+    if let Ok(request) = request.body(Body::new(Full::new(bytes::Bytes::from_static(&[0; 5]))))
+        && let Ok(mut response) = sender.send_request(request).await
+    {
+        while let Some(Ok(_)) = response.frame().await {}
     }
 }

@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use crate::connection::{Connection, ConnectionConfig};
+use crate::silence::Watchdog;
 use crate::tls::{ClientTls, TlsError};
 use crate::{ChannelConfig, Failure};
 
@@ -112,6 +113,8 @@ impl Dialer {
                 tls.connect(&address.host(), tcp).await.map_err(|e: TlsError| DialError::Tls(with_causes(&e)))?,
             ),
         };
+        let (reader, writer) = tokio::io::split(io);
+        let (watchdog, reader) = Watchdog::new(reader, self.config.silence_timeout);
         let (sender, driver) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .initial_stream_window_size(self.config.stream_window)
@@ -120,7 +123,7 @@ impl Dialer {
             .keep_alive_interval(self.config.ping_interval)
             .keep_alive_timeout(self.config.ping_timeout)
             .keep_alive_while_idle(false)
-            .handshake(TokioIo::new(io))
+            .handshake(TokioIo::new(tokio::io::join(reader, writer)))
             .await
             .map_err(|e| DialError::Http(with_causes(&e)))?;
         let config = ConnectionConfig {
@@ -128,7 +131,7 @@ impl Dialer {
             snappy: snappy.unwrap_or(self.config.snappy),
             max_message: self.config.max_message,
         };
-        Ok(Connection::new(address.clone(), config, sender, driver))
+        Ok(Connection::new(address.clone(), config, sender, driver, watchdog))
     }
 
     /// Connects to an address. If it is a host name, its IP addresses are tried in turn: they count as a single endpoint.

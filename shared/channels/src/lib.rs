@@ -26,6 +26,7 @@ mod peer;
 mod peer_set;
 mod probe;
 mod service_peers;
+mod silence;
 mod state;
 mod status;
 mod tls;

@@ -242,7 +242,8 @@ async fn pings_are_sent_only_while_streams_are_open_and_never_faster_than_the_in
     let server = Server::start("a").await;
     let proxy = Proxy::start(server.addr).await;
     let interval = Duration::from_millis(300);
-    let channel = ChannelConfig { ping_interval: interval, ..ChannelConfig::default() };
+    let channel =
+        ChannelConfig { ping_interval: interval, silence_timeout: Duration::ZERO, ..ChannelConfig::default() };
     let config = PeerConfig { probe_interval: Duration::from_secs(3600), ..quick() };
     let set = Feed::new(&[proxy.addr.into()]).follow(dialer(channel, None), config);
     until_healthy(&set, 1).await;
@@ -373,4 +374,19 @@ async fn calls_rejected_by_a_closing_connection_are_repeated_on_the_next() {
     for caller in callers.collect::<Vec<_>>() {
         caller.await.unwrap();
     }
+}
+
+#[tokio::test]
+async fn a_call_may_take_long_but_ends_when_its_server_is_silent() {
+    let server = Server::start("a").await;
+    server.behaviour.delay_ms.store(4_000, Ordering::Relaxed);
+    let proxy = Proxy::start(server.addr).await;
+    let config = PeerConfig { probe_interval: Duration::from_secs(3600), ..quick() };
+    let set = Feed::new(&[proxy.addr.into()]).follow(dialer(ChannelConfig::default(), None), config);
+    until_healthy(&set, 1).await;
+    ask(only(&set).channel()).await.unwrap();
+    proxy.freeze(true);
+    let status = ask(only(&set).channel()).await.unwrap_err();
+    assert!(status.message().contains("no answer for 3s"), "{status:?}");
+    until(&set, "not in use", |peers| peers.peers()[0].live().is_none()).await;
 }
