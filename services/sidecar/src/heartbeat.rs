@@ -1,6 +1,7 @@
 //! Polls Prometheus and keeps the [`CurrentSnapshot`] current: availability, external labels, oldest sample and label names.
 
 use crate::metrics::Metrics;
+use crate::restart::Restart;
 use crate::state::CurrentSnapshot;
 use farview_bootstrap::CancellationToken;
 use farview_model::time::unix_millis;
@@ -43,6 +44,7 @@ impl Heartbeat {
         let mut down_since: Option<Instant> = Some(Instant::now());
         let mut error_logged = false;
         let mut configured: Option<Instant> = None;
+        let mut restart = None;
         loop {
             let mut is_unreachable = false;
             let stale = configured.is_none_or(|at| at.elapsed() >= self.config_interval);
@@ -55,11 +57,13 @@ impl Heartbeat {
                     if stale || failures > 0 {
                         configured = Some(Instant::now());
                     }
+                    restart = self.follow_restart(restart, down_since.is_some()).await;
                     (failures, down_since, error_logged) = (0, None, false);
                     self.metrics.prometheus_up.set(1);
                     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
                     self.metrics.last_heartbeat.set(now.as_secs_f64());
-                    self.state.update(|snapshot| snapshot.down = None);
+                    let due = restart.as_ref().map(|restart| restart.due);
+                    self.state.update(|snapshot| (snapshot.down, snapshot.scrape_due) = (None, due));
                     self.latch.open();
                 }
                 Err(error) => {
@@ -90,6 +94,16 @@ impl Heartbeat {
                 () = self.state.refresh_requested() => configured = None,
             }
         }
+    }
+
+    /// Returns the restart after which Prometheus has not scraped yet. `is_back` tells that it has just become available.
+    async fn follow_restart(&self, known: Option<Restart>, is_back: bool) -> Option<Restart> {
+        let (prometheus, timeout) = (&self.prometheus, self.config_timeout.min(READY_TIMEOUT));
+        let unknown = |error: &anyhow::Error| tracing::warn!(%error, "cannot determine whether Prometheus has scraped");
+        let restart =
+            if is_back { Restart::find(prometheus, timeout).await.inspect_err(unknown).ok()? } else { known }?;
+        let is_over = restart.is_over(prometheus, timeout).await.inspect_err(unknown).ok()?;
+        (!is_over).then_some(restart)
     }
 
     async fn check_ready(&self) -> Result<(), StoreError> {

@@ -48,7 +48,10 @@ impl Info for SidecarInfo {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             notices: {
                 let notices = snapshot.upload_blocker.iter().chain(&snapshot.duplicate_notice).cloned();
-                notices.chain(snapshot.renamed_in(TimeRange::ALL)).collect()
+                notices
+                    .chain(snapshot.renamed_in(TimeRange::ALL))
+                    .chain(snapshot.unscraped_in(TimeRange::ALL))
+                    .collect()
             },
             ..EndpointInfo::default()
         };

@@ -16,6 +16,7 @@ mod info;
 mod metrics;
 mod proxy;
 mod reloader;
+mod restart;
 mod siblings;
 mod state;
 mod store;

@@ -2,11 +2,11 @@
 
 use arc_swap::ArcSwap;
 use farview_block::Renamed;
-use farview_model::time::rfc3339;
+use farview_model::time::{rfc3339, unix_millis};
 use farview_model::{Labels, TimeRange};
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 use tokio::sync::watch;
 
 /// Maximum time for which a request waits for refreshed labels.
@@ -33,6 +33,8 @@ pub(crate) struct Snapshot {
     pub(crate) renamed: Vec<Renamed>,
     /// Message about other sidecars that announce the same labels, if there are any.
     pub(crate) duplicate_notice: Option<String>,
+    /// Time of the first missed scrape in ms, while Prometheus has not scraped after a restart.
+    pub(crate) scrape_due: Option<i64>,
     /// Incremented when the external labels change.
     pub(crate) generation: u64,
 }
@@ -97,6 +99,16 @@ impl Snapshot {
             let (own, from, to) = (&self.external, rfc3339(range.mint), rfc3339(range.maxt));
             format!("blocks of this Prometheus from {from} to {to} have the external labels {labels} in the bucket, but {own} here: queries that sum over both count them twice")
         })
+    }
+
+    /// Returns a message if `range` lacks samples because Prometheus has not scraped since its restart. Query services
+    /// recognise the words "has not scraped all targets yet".
+    pub(crate) fn unscraped_in(&self, range: TimeRange) -> Option<String> {
+        let due = self.scrape_due.filter(|due| *due < range.maxt.min(unix_millis(SystemTime::now())))?;
+        let (labels, due) = (&self.external, rfc3339(due));
+        Some(format!(
+            "Prometheus {labels} has restarted and has not scraped all targets yet: samples after {due} are missing"
+        ))
     }
 
     /// Returns the time range to announce. It has no end, because new samples keep arriving.

@@ -339,7 +339,8 @@ impl Relay {
         let renamed = self.state.get();
         let renamed =
             renamed.renamed_in(self.request.range).filter(|_| self.answer.sent().series > 0 || !ordered.is_empty());
-        let messages: Vec<String> = self.relabel.clashes().chain(renamed).collect();
+        let unscraped = self.state.get().unscraped_in(self.request.range);
+        let messages: Vec<String> = self.relabel.clashes().chain(renamed).chain(unscraped).collect();
         for frame in messages.into_iter().filter_map(|text| self.request.remark(text)) {
             self.answer.frame(frame).await?;
         }

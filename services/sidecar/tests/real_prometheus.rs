@@ -6,10 +6,11 @@ mod stage;
 use farview_localblock::LocalBlockWriter;
 use farview_model::{ErrorKind, FloatHistogram, Labels, MatchOp, Matcher, Samples, Span, TimeRange};
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};
-use farview_storeapi::{LabelsRequest, SelectRequest};
+use farview_storeapi::{CallOptions, Frame, LabelsRequest, SelectRequest, StoreClient};
 use farview_testkit::ports;
 use farview_testkit::prometheus::{Prometheus, ScrapeTarget, Version};
 use farview_testkit::until;
+use futures::StreamExt;
 use stage::{InterruptingProxy, Stage, add_start_timestamps, proxy_with_changed_chunks, set_unknown_encoding, values};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -418,6 +419,41 @@ async fn prometheus_started_later_is_found() {
     let _prometheus = Prometheus::builder().port(port).external_label("cluster", "a").start().await.unwrap();
     stage.ready().await;
     assert_eq!(stage.select(&request).await.unwrap(), []);
+}
+
+#[tokio::test]
+async fn prometheus_that_is_back_is_named_until_it_has_scraped() {
+    let test = async |version| {
+        let folder = tempfile::tempdir().unwrap();
+        let file = folder.path().join("targets.json");
+        let config = format!(
+            "global: {{scrape_interval: 200ms, external_labels: {{cluster: a}}}}\n\
+             scrape_configs: [{{job_name: j, file_sd_configs: [{{files: [{file:?}], refresh_interval: 1s}}]}}]"
+        );
+        let mut prometheus = Prometheus::builder().version(version).config(&config).start().await.unwrap();
+        let stage = Stage::start(&prometheus.url(), &[]).await;
+        let is_named = async |range| {
+            let request = SelectRequest::new(range, vec![Matcher::equal("job", "none")]);
+            let mut frames = StoreClient::new(stage.channel()).select(&request, &CallOptions::default()).await.unwrap();
+            let frame = frames.next().await.map(|frame| frame.unwrap().frame);
+            matches!(frame, Some(Frame::Warning(text)) if text.contains("has not scraped all targets yet"))
+        };
+        assert!(!is_named(TimeRange::ALL).await, "a new Prometheus has missed nothing");
+        let targets = format!(r#"[{{"targets": ["{}"]}}]"#, prometheus.addr());
+        std::fs::write(&file, &targets).unwrap();
+        prometheus.wait_for("count_over_time(up[1m]) > 2", 1).await.unwrap();
+        prometheus.kill().await.unwrap();
+        until("the sidecar has noticed it", async || !stage.readiness().0).await;
+        std::fs::remove_file(&file).unwrap();
+        prometheus.restart().await.unwrap();
+        stage.ready().await;
+        until("the response names it", async || is_named(TimeRange::ALL).await).await;
+        assert!(stage.info().await.notices.concat().contains("has not scraped"));
+        assert!(!is_named(TimeRange::new(0, 1_000)).await, "old data are complete");
+        std::fs::write(&file, &targets).unwrap();
+        until("it has scraped", async || !is_named(TimeRange::ALL).await).await;
+    };
+    futures::future::join_all(Version::available().into_iter().map(test)).await;
 }
 
 #[tokio::test]

@@ -17,6 +17,9 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 use tokio::sync::mpsc;
 
+/// Words in the remark and the notice of a sidecar whose Prometheus has just restarted.
+const UNSCRAPED: &str = "has not scraped all targets yet";
+
 /// The frames of an endpoint's answer.
 type FrameStream = Pin<Box<dyn Stream<Item = Result<DecodedFrame, StoreError>> + Send>>;
 
@@ -203,6 +206,10 @@ impl EndpointTask {
                 }
                 // The request is one of several to the same endpoint. Another one may match.
                 Frame::Warning(text) if !self.part.matchers.is_empty() && text.contains(NOTHING_MATCHED) => {}
+                Frame::Warning(text) if text.contains(UNSCRAPED) && self.replica_has_scraped(call.endpoint) => {
+                    let (Notice::Warning(text) | Notice::Info(text)) = Notice::parse(&text);
+                    self.run.add_endpoint_warning(&call.endpoint.address, &Notice::Info(text).to_string())?;
+                }
                 Frame::Warning(text) => {
                     if matches!(Notice::parse(&text), Notice::Warning(_)) {
                         self.run.add_gap(&call.endpoint.address, call.endpoint.announced_range(), self.request.range);
@@ -221,6 +228,17 @@ impl EndpointTask {
             let _ = self.sender.send(Message::Series(series, stripped_held)).await;
         }
         Ok(())
+    }
+
+    /// Reports whether a replica has the samples that the Prometheus of `endpoint` has missed during its restart.
+    fn replica_has_scraped(&self, endpoint: &Endpoint) -> bool {
+        let (endpoints, criteria) = (&self.fanout.endpoints, super::criteria(&self.run, &self.request));
+        let mut others: Vec<_> =
+            endpoints.matching(&criteria).chosen.iter().filter_map(Endpoint::announcement).collect();
+        others.retain(|(address, info)| {
+            *address != endpoint.address && !info.notices.iter().any(|notice| notice.contains(UNSCRAPED))
+        });
+        endpoints.replaceable(&others, &criteria).contains(&endpoint.address)
     }
 
     fn record_frame(&self, call: &EndpointCall<'_>, frame: &DecodedFrame) -> Result<(), StoreError> {
