@@ -31,7 +31,7 @@ fn alert(alert: &Alert) -> Json {
 }
 
 fn rule(rule: &Rule, with_alerts: bool) -> Json {
-    match &rule.kind {
+    let mut json = match &rule.kind {
         RuleKind::Alerting(alerting) => json!({
             "type": "alerting",
             "state": alerting.state.name(),
@@ -43,7 +43,6 @@ fn rule(rule: &Rule, with_alerts: bool) -> Json {
             "annotations": alerting.annotations,
             "alerts": alerting.alerts.iter().filter(|_| with_alerts).map(alert).collect::<Vec<_>>(),
             "health": rule.health,
-            "lastError": rule.last_error,
             "evaluationTime": rule.evaluation_time,
             "lastEvaluation": rfc3339(rule.last_evaluation),
         }),
@@ -53,11 +52,14 @@ fn rule(rule: &Rule, with_alerts: bool) -> Json {
             "query": rule.query,
             "labels": response::labels(&rule.labels),
             "health": rule.health,
-            "lastError": rule.last_error,
             "evaluationTime": rule.evaluation_time,
             "lastEvaluation": rfc3339(rule.last_evaluation),
         }),
+    };
+    if !rule.last_error.is_empty() {
+        json["lastError"] = json!(rule.last_error);
     }
+    json
 }
 
 /// Pagination of rule groups: at most `group_limit` groups, starting with the one that `group_next_token` identifies.

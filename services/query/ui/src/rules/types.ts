@@ -15,7 +15,7 @@ interface Common {
   query: string;
   labels: Labels;
   health: string;
-  lastError: string;
+  lastError?: string;
   evaluationTime: number;
   lastEvaluation: string;
 }
