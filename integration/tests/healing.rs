@@ -17,7 +17,7 @@ use std::time::{Duration, Instant, SystemTime};
 /// Time limits for recoveries that are expected within one second (`SOON`) and within five seconds (`LATER`).
 const SOON: Duration = Duration::from_secs(10);
 const LATER: Duration = Duration::from_secs(20);
-/// Default of `--query.first-frame-timeout`: the time that a query waits for a frozen endpoint without a replica.
+/// Default of `--query.first-frame-timeout`: the longest time that a query waits for an endpoint.
 const FROZEN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Sends an instant query for time `t`, in ms.
@@ -134,13 +134,26 @@ async fn system_recovers_soon_after_each_fault() {
         within(LATER, "the replica continues", async || ask(&world.global, live, now(), false).await, both).await;
     }
 
+    // Freeze endpoints without a replica. The first query learns it from the silence, long before any other timeout.
+    for frozen in [&world.clusters[1].sidecars[0], &world.clusters[1].query] {
+        frozen.signal("STOP").await.unwrap();
+        let began = Instant::now();
+        let answer = ask(&world.global, live, now(), false).await;
+        println!("an endpoint without a replica is frozen: response after {:.1?}", began.elapsed());
+        frozen.signal("CONT").await.unwrap();
+        assert!(answer.warnings().concat().contains("--farview.silence-timeout"), "{answer:?}");
+        within(LATER, "the endpoint continues", async || ask(&world.global, live, now(), false).await, both).await;
+    }
+
     // The only Prometheus of a cluster is unavailable for a while.
     world.clusters[1].prometheus[0].kill().await.unwrap();
     let asking = async |world: &World| ask(&world.global, live, now(), false).await;
     within(LATER, "the only Prometheus is killed", async || asking(&world).await, |answer| !answer.is_complete()).await;
     tokio::time::sleep(Duration::from_secs(5)).await;
     world.clusters[1].prometheus[0].restart().await.unwrap();
-    within(SOON, "the only Prometheus is restarted", async || asking(&world).await, Answer::is_complete).await;
+    within(SOON, "the only Prometheus is restarted", async || asking(&world).await, |answer| clusters(answer) == 2)
+        .await;
+    within(LATER, "it has scraped again", async || asking(&world).await, Answer::is_complete).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -131,6 +131,7 @@ async fn ui_answers_queries_and_shows_missing_data() {
         .await
         .unwrap();
     browser.test("replica", &url).await;
+    browser.test("gone", &world.clusters[0].query.url()).await;
 
     world.clusters[1].prometheus[0].kill().await.unwrap();
     let east = |answer: &Answer| {

@@ -12,7 +12,8 @@ use farview_telemetry::{BuildInfo, HttpMetrics, Readiness, RootRegistry};
 use std::sync::Arc;
 use std::time::Duration;
 
-mod about;
+pub(crate) mod about;
+mod absent;
 pub(crate) mod error;
 mod federated;
 pub(crate) mod labels;
@@ -114,12 +115,13 @@ pub(crate) fn router(api: Arc<Api>, metrics: &HttpMetrics) -> Router {
         .route("/metadata", counted("metadata", get(federated::metadata)))
         .route("/stores", counted("stores", get(stores::stores)))
         .route("/endpoints", counted("endpoints", get(stores::endpoints)))
+        .route("/endpoints/gone", counted("endpoints_gone", post(absent::gone)))
         .route("/features", counted("features", get(about::features)))
         .route("/openapi.yaml", counted("openapi", get(about::openapi)))
         .route("/notifications", counted("notifications", get(notifications::notifications)))
         .route("/notifications/live", counted("notifications_live", get(notifications::live_notifications)))
         .route("/status/config", counted("status_config", get(status::config)))
-        .route("/status/buildinfo", counted("status_build", get(status::build_info)))
+        .route("/status/buildinfo", counted("status_build", get(about::build_info)))
         .route("/status/runtimeinfo", counted("status_runtime", get(status::runtime_info)))
         .route("/status/flags", counted("status_flags", get(status::flags)))
         .route("/status/self_metrics", counted("status_self_metrics", get(status::self_metrics)))

@@ -8,7 +8,9 @@ use crate::fanout::Fanout;
 use crate::federate::Federate;
 use crate::grpc::Grpc;
 use crate::metrics::Metrics;
+use crate::siblings::Siblings;
 use axum::Router;
+use axum::routing::get;
 use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers};
 use farview_telemetry::{GrpcMetrics, Latch};
 use farview_webui::Pages;
@@ -31,6 +33,7 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<Router> {
     let mut routes = Router::new()
         .merge(farview_webui::router(Pages::Query))
+        .route("/version", get(api::about::version).with_state(Arc::clone(&api)))
         .nest("/api/v1", api::router(api, &process.http_metrics))
         // Better compression would save a tenth of the size, but make large answers four times as slow.
         .layer(CompressionLayer::new().gzip(true).quality(CompressionLevel::Fastest));
@@ -57,6 +60,7 @@ impl farview_bootstrap::App for App {
         let max_message_bytes = config.limits.max_message_bytes.as_usize();
         let federate = Arc::new(Federate { fanout, max_message_bytes });
         let grpc = Grpc::new(&config, Arc::clone(&engine), Arc::clone(&endpoints), Arc::clone(&federate));
+        Siblings::start(&config, &process, Arc::clone(&endpoints), grpc.instance_id.clone())?;
         let grpc = crate::grpc::server(Arc::new(grpc)).bind(&service.grpc, &process).await?;
         let api = Arc::new(Api {
             engine,

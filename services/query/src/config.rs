@@ -116,6 +116,14 @@ pub(crate) struct EndpointFlags {
     /// immediately, as Thanos does, unless they are strict.
     #[arg(long = "farview.expect-for", default_value = "15m")]
     pub(crate) expect_for: PromDuration,
+    /// gRPC address or DNS name of the query services with the same endpoints as this one. They tell each other which
+    /// data are expected, and which endpoints are gone for good. Repeatable.
+    #[arg(long = "farview.query-service", value_name = "ADDRESS")]
+    pub(crate) query_services: Vec<String>,
+    /// Time after which requests stop waiting for an endpoint that sends nothing and does not answer a health check.
+    /// 0s disables this limit.
+    #[arg(long = "farview.silence-timeout", default_value = "3s")]
+    pub(crate) silence_timeout: PromDuration,
     /// Accepted for compatibility with Thanos: use --farview.expect-for.
     #[arg(long = "store.unhealthy-timeout", default_value = "5m", hide = true)]
     unhealthy_timeout: PromDuration,

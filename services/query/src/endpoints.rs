@@ -12,7 +12,7 @@ mod unique_series;
 pub(crate) use crate::ledger::{Api, EndpointCriteria};
 
 use crate::config::Config;
-use crate::ledger::{Ledger, Member, Missing, Name};
+use crate::ledger::{Expectations, Ledger, Member, Missing, Name};
 use anyhow::Context;
 use changes::Changes;
 use configured::{ConfiguredEndpoints, FlagTls};
@@ -25,7 +25,7 @@ use farview_discovery::{
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_storeapi::{EndpointInfo, MissingData};
 use farview_telemetry::GrpcMetrics;
-use parking_lot::{RwLock, RwLockWriteGuard};
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use selector::Selector;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -144,7 +144,9 @@ impl Endpoints {
         let metrics = process.registry.register(|registry| DnsMetrics::register(registry, &prefixes));
         let max_message_bytes = config.limits.max_message_bytes.as_usize();
         let snappy = config.client.compression == Compression::Snappy;
-        let channel = ChannelConfig { max_message: max_message_bytes, snappy, ..ChannelConfig::default() };
+        let silence_timeout = flags.silence_timeout.into();
+        let channel =
+            ChannelConfig { max_message: max_message_bytes, snappy, silence_timeout, ..ChannelConfig::default() };
         let vitals = Vitals::default();
         let interval = Duration::from(flags.dns_interval);
         let discovery = DiscoveryConfig::every(interval);
@@ -198,6 +200,17 @@ impl Endpoints {
         let mut ledger = self.ledger.write();
         ledger.observe(&names(&self.configured, &self.peers.peers()), SystemTime::now());
         ledger
+    }
+
+    /// Returns the ledger.
+    pub(crate) fn ledger(&self) -> RwLockReadGuard<'_, Ledger> {
+        self.ledger.read()
+    }
+
+    /// Adopts the expectations of another query service.
+    pub(crate) fn learn(&self, sibling: &Expectations) {
+        let mut ledger = if sibling.has_records() { self.current_ledger() } else { self.ledger.write() };
+        ledger.learn(sibling, SystemTime::now());
     }
 
     /// Returns all endpoints.

@@ -261,7 +261,9 @@ impl Fanout {
             .filter_map(Endpoint::announcement)
             .collect();
         let is_away = matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout);
-        if is_away && self.endpoints.replaceable(&others, criteria).contains(&endpoint.address) {
+        let has_sibling =
+            || endpoint.announcement().is_some_and(|own| self.endpoints.ledger().has_sibling(&own, &others));
+        if is_away && (has_sibling() || self.endpoints.replaceable(&others, criteria).contains(&endpoint.address)) {
             run.add_covered_failure(endpoint, &error);
             return Ok(());
         }

@@ -8,6 +8,7 @@ use crate::endpoints::Endpoints;
 use crate::engine::QueryEngine;
 use crate::federate::{DEFAULT_TSDB_ENTRIES, Federate};
 use crate::run::{QueryRun, Tenancy};
+use crate::siblings::LedgerServer;
 use async_trait::async_trait;
 use farview_bootstrap::{GrpcServer, GrpcServerBuilder};
 use farview_model::metadata::{ExemplarSeries, MetricMetadata, TsdbStatus};
@@ -45,6 +46,7 @@ pub(crate) struct Grpc {
 pub(crate) fn server(grpc: Arc<Grpc>) -> GrpcServerBuilder {
     let (services, federated) = (Services(Arc::clone(&grpc)), FederatedServer::new(grpc.clone()));
     GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
+        .add_service(LedgerServer(Arc::clone(&grpc.endpoints)))
         .add_service(StoreServer::new(grpc))
         .add_service(InfoServer::new(services.clone()))
         .add_service(thanos::query_server::QueryServer::new(services))
@@ -78,7 +80,8 @@ impl Grpc {
 
     fn run(&self, partial: PartialResponse, tenant: &str) -> Result<Arc<QueryRun>, StoreError> {
         let tenant = self.tenancy.tenant(tenant)?;
-        Ok(QueryRun::new(partial, Vec::new(), Vec::new(), tenant, self.timeout, self.engine.budget()))
+        // Requests for series name their replica labels. All other APIs use those of the flag.
+        Ok(QueryRun::new(partial, self.replica_labels.clone(), Vec::new(), tenant, self.timeout, self.engine.budget()))
     }
 }
 

@@ -25,6 +25,7 @@ mod query;
 mod replicas;
 mod run;
 mod running;
+mod siblings;
 mod sources;
 mod stragglers;
 

@@ -1,6 +1,6 @@
 //! Gives up an endpoint that does not answer although its replica has answered.
 //!
-//! A frozen process accepts calls but never answers. HTTP/2 pings detect this after some seconds. If a replica has
+//! A frozen process accepts calls but never answers. Its connection detects this after some seconds. If a replica has
 //! answered, an endpoint is given up earlier: when it takes much longer than the replica and than it usually does. For
 //! some seconds, or until it answers again, the following requests wait for it only as long as for the replica. The
 //! answer has an info about it. An endpoint without a replica is given up only at the regular timeouts.
@@ -27,6 +27,9 @@ const WEIGHT: f64 = 0.25;
 /// Time after giving up an endpoint during which other requests do not wait for it longer than for its replica.
 const GIVEN_UP_FOR: Duration = Duration::from_secs(5);
 
+/// Maximum number of addresses with a response time. Every rollout brings new ones.
+const MAX_ADDRESSES: usize = 50_000;
+
 /// Response times of endpoints, by address.
 #[derive(Debug, Default)]
 pub(crate) struct ResponseTimes(Mutex<HashMap<String, ResponseTime>>);
@@ -49,6 +52,9 @@ impl ResponseTimes {
     /// Records the response time of an endpoint.
     pub(crate) fn record(&self, address: &str, took: Duration) {
         let mut all = self.0.lock();
+        if all.len() >= MAX_ADDRESSES {
+            all.clear();
+        }
         match all.get_mut(address) {
             Some(known) => {
                 let usual = known.usual.mul_f64(1.0 - WEIGHT) + took.mul_f64(WEIGHT);

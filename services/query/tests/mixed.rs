@@ -391,3 +391,25 @@ async fn a_lookback_delta_of_zero_selects_the_default() {
     let answer = query.instant("up", "&lookback_delta=0").await;
     assert_eq!(answer.values("cluster").len(), 1, "{answer:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_above_gets_rules_and_exemplars_without_replica_labels() {
+    let pair = [sidecar(&[("replica", "a")]).await.1, sidecar(&[("replica", "b")]).await.1];
+    let lower = query_over(&pair, &["--query.replica-label=replica"]).await;
+    let upper = query_over(&[lower.grpc], &[]).await;
+    for (path, once) in [("alerts", "alertname"), ("rules", "alertname"), ("query_exemplars?query=m", "seriesLabels")] {
+        let text = upper.get(&format!("/api/v1/{path}")).await.text;
+        assert!(text.matches(once).count() == 1 && !text.contains("replica"), "{text}");
+        assert!(!text.contains("lastError"), "a rule without an error has no such key: {text}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_version_and_the_default_step_are_as_clients_expect() {
+    let query = query(&[], &[]).await;
+    let version = query.get("/version").await.json();
+    assert!(version["version"].is_string());
+    assert_eq!(version, query.get("/api/v1/status/buildinfo").await.json()["data"]);
+    let answer = query.get("/api/v1/query_range?query=1&start=0&end=2500").await.json();
+    assert_eq!(answer["data"]["result"][0]["values"].as_array().unwrap().len(), 251);
+}

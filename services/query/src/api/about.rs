@@ -1,10 +1,11 @@
-//! Information about the service: `/features` and `/openapi.yaml`.
+//! Information about the service: its version, `/features` and `/openapi.yaml`.
 
 use super::{Api, response};
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use farview_promql::functions::{FUNCTIONS, Gate};
+use farview_telemetry::BuildInfo;
 use serde_json::{Map, json};
 use std::sync::Arc;
 
@@ -44,4 +45,28 @@ pub(super) async fn features(State(api): State<Arc<Api>>) -> Response {
 /// `/openapi.yaml`
 pub(super) async fn openapi() -> Response {
     ([(header::CONTENT_TYPE, "application/yaml")], include_str!("openapi.yaml")).into_response()
+}
+
+/// `/status/buildinfo`. The answer must not have the field `features`, because Grafana would then treat this service as
+/// Mimir.
+pub(super) async fn build_info(State(api): State<Arc<Api>>) -> Response {
+    response::local(&build(&api))
+}
+
+/// `/version`: the same without the envelope of the API, as in Prometheus.
+pub(crate) async fn version(State(api): State<Arc<Api>>) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], build(&api).to_string()).into_response()
+}
+
+fn build(api: &Api) -> serde_json::Value {
+    let BuildInfo { version, revision, branch, build_date, rust_version } = api.build;
+    json!({
+        "version": version,
+        "revision": revision,
+        "branch": branch,
+        "buildUser": "",
+        "buildDate": build_date,
+        "goVersion": "",
+        "rustVersion": rust_version,
+    })
 }

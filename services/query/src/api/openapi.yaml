@@ -339,6 +339,14 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/success"}
         default: {$ref: "#/components/responses/error"}
+  /endpoints/gone:
+    parameters:
+      - {name: address, in: query, required: true, schema: {type: string}, description: "An address from the list absent of /endpoints"}
+    post:
+      summary: Declare an endpoint gone for good. Its data are no longer expected
+      responses:
+        "200": {$ref: "#/components/responses/success"}
+        default: {$ref: "#/components/responses/error"}
   /features:
     get:
       summary: Enabled features

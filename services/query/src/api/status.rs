@@ -10,24 +10,9 @@ use axum::response::Response;
 use farview_model::ErrorKind;
 use farview_model::metadata::Count;
 use farview_promql::parse;
-use farview_telemetry::{BuildInfo, Exposition};
+use farview_telemetry::Exposition;
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
-
-/// `/status/buildinfo`. The answer must not have the field `features`, because Grafana would then treat this service as
-/// Mimir.
-pub(super) async fn build_info(State(api): State<Arc<Api>>) -> Response {
-    let BuildInfo { version, revision, branch, build_date, rust_version } = api.build;
-    response::local(&json!({
-        "version": version,
-        "revision": revision,
-        "branch": branch,
-        "buildUser": "",
-        "buildDate": build_date,
-        "goVersion": "",
-        "rustVersion": rust_version,
-    }))
-}
 
 /// `/status/runtimeinfo`
 pub(super) async fn runtime_info(State(api): State<Arc<Api>>) -> Response {

@@ -15,7 +15,7 @@ use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-fn rfc3339(t: SystemTime) -> String {
+pub(super) fn rfc3339(t: SystemTime) -> String {
     Timestamp::try_from(t).map(|t| t.to_string()).unwrap_or_default()
 }
 
@@ -120,10 +120,11 @@ pub(super) async fn endpoints(State(api): State<Arc<Api>>, params: Params) -> Re
         .map(|(flag, status)| json!({ "flag": flag, "loaded": status.loaded.map(rfc3339), "error": status.error }));
     let now = SystemTime::now();
     let missing = api.endpoints.matching(&EndpointCriteria::ALL).missing.into_iter();
-    let missing = missing.filter(|missing| tenant.may_see(&missing.labels)).map(|missing| missing.text(now));
+    let missing: Vec<_> = missing.filter(|missing| tenant.may_see(&missing.labels)).collect();
     // `json!` would copy all of these values.
-    let data: [(_, Vec<Json>); 5] = [
-        ("missing", missing.map(Json::from).collect()),
+    let data: [(_, Vec<Json>); 6] = [
+        ("missing", missing.iter().map(|missing| missing.text(now).into()).collect()),
+        ("absent", super::absent::list(&api, &missing)),
         ("files", files.collect()),
         ("endpoints", endpoints.collect()),
         ("names", names.collect()),

@@ -69,7 +69,10 @@ impl Ledger {
         let replicas = LazyCell::new(|| live.by_labels(criteria.replica_labels));
         // `live` may be newer than the last observation, or only a part of the available endpoints.
         let changed = self.present.values().filter(|(record, known)| {
-            live.at(&record.address).is_none_or(|info| !Arc::ptr_eq(info, known) && info.label_sets != known.label_sets)
+            // A process knows which data it has given up.
+            let is_same = |info: &EndpointInfo| !info.instance_id.is_empty() && info.instance_id == known.instance_id;
+            live.at(&record.address)
+                .is_none_or(|info| !Arc::ptr_eq(info, known) && !is_same(info) && info.label_sets != known.label_sets)
         });
         let records = changed.map(|(record, _)| record).chain(&self.absent).filter(|record| {
             self.is_expected(record, now)
@@ -118,6 +121,16 @@ impl Ledger {
         }
         missing.sort_by(|a, b| a.address.cmp(&b.address));
         missing
+    }
+
+    /// Reports whether a query service has a sibling among `others`: one behind the same name with all its label sets.
+    pub(crate) fn has_sibling(&self, (address, info): &Announcement, others: &[Announcement]) -> bool {
+        let Some(own) = self.records().find(|record| record.address == *address) else { return false };
+        let mut others = others.iter().filter_map(|(address, _)| self.present.get(address));
+        let sets = || info.label_sets.iter().filter(|labels| !labels.is_empty());
+        own.is_query()
+            && sets().next().is_some()
+            && others.any(|(other, _)| other.is_sibling(own) && sets().all(|labels| other.data.contains_key(labels)))
     }
 
     /// Returns the requested parts of a record's time range that `holders` do not cover.

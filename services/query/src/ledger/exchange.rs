@@ -47,6 +47,12 @@ pub struct Expectations {
     listed: BTreeMap<String, Option<Duration>>,
 }
 
+impl Expectations {
+    pub(crate) fn has_records(&self) -> bool {
+        !self.records.is_empty()
+    }
+}
+
 /// The wire format of a [`Record`].
 #[derive(Debug, Clone, Serialize, Deserialize)]
 struct SharedRecord {

@@ -30,15 +30,7 @@ export function EndpointRow({ endpoint, axis }: { endpoint: Endpoint; axis: Axis
         </div>
       </div>
       <Coverage axis={axis} inUse={inUse} minTime={endpoint.minTime} maxTime={endpoint.maxTime} />
-      <div>
-        <LabelSets sets={labelSets.slice(0, VISIBLE_SETS)} />
-        {labelSets.length > VISIBLE_SETS && (
-          <details>
-            <summary class="dim small">{labelSets.length - VISIBLE_SETS} more label sets</summary>
-            <LabelSets sets={labelSets.slice(VISIBLE_SETS)} />
-          </details>
-        )}
-      </div>
+      <SomeLabelSets labelSets={labelSets} />
       {(notices.length > 0 || (lastError && !inUse)) && (
         <div class={`warn ${classes.trouble}`}>
           <MessageList texts={[...(lastError && !inUse ? [lastError.text] : []), ...notices]} />
@@ -52,6 +44,19 @@ export function EndpointRow({ endpoint, axis }: { endpoint: Endpoint; axis: Axis
     </div>
   );
 }
+
+/** The first label sets, and the others on request. */
+export const SomeLabelSets = ({ labelSets }: { labelSets: Labels[] }) => (
+  <div>
+    <LabelSets sets={labelSets.slice(0, VISIBLE_SETS)} />
+    {labelSets.length > VISIBLE_SETS && (
+      <details>
+        <summary class="dim small">{labelSets.length - VISIBLE_SETS} more label sets</summary>
+        <LabelSets sets={labelSets.slice(VISIBLE_SETS)} />
+      </details>
+    )}
+  </div>
+);
 
 const LabelSets = ({ sets }: { sets: Labels[] }) =>
   sets.map((labels) => (

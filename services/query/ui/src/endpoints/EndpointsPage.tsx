@@ -12,6 +12,7 @@ import { Page } from "../common/Page";
 import { Rows } from "../common/Rows";
 import { Search } from "../common/Search";
 import { brief } from "../common/time";
+import { Absent, type AbsentEndpoint } from "./Absent";
 import { Changes } from "./Changes";
 import { EndpointRow } from "./EndpointRow";
 import classes from "./Endpoints.module.css";
@@ -21,7 +22,12 @@ import { type Group, groupsOf } from "./groups";
 const INTERVAL = 5_000;
 
 export default function EndpointsPage() {
-  const state = useApi<Endpoints>("endpoints", {}, INTERVAL);
+  const state = useApi<Endpoints & { absent: AbsentEndpoint[] }>("endpoints", {}, INTERVAL);
+  const notifications = useApi("notifications");
+  const refresh = () => {
+    state.refresh();
+    notifications.refresh();
+  };
   const [search] = useParam("search");
   const [show, setShow] = useParam("show", "all");
   const tools = (
@@ -48,6 +54,7 @@ export default function EndpointsPage() {
         return (
           <>
             <Summary endpoints={data.endpoints} />
+            {data.absent.length > 0 && <Absent absent={data.absent} now={now} refresh={refresh} />}
             {data.files
               .filter((file) => file.error)
               .map((file) => (

@@ -1,0 +1,47 @@
+//! Endpoints whose data are missing, and `/endpoints/gone`, which declares one of them gone for good.
+
+use super::error::ApiError;
+use super::params::Params;
+use super::{Api, response};
+use crate::ledger::{Missing, Refusal};
+use axum::extract::State;
+use axum::response::Response;
+use farview_model::ErrorKind;
+use serde_json::{Value as Json, json};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::SystemTime;
+
+/// Returns an entry for each address in `missing`.
+pub(super) fn list(api: &Api, missing: &[Missing]) -> Vec<Json> {
+    let mut by_address: BTreeMap<&str, Vec<&Missing>> = BTreeMap::new();
+    missing.iter().for_each(|one| by_address.entry(&one.address).or_default().push(one));
+    let entries = by_address.into_iter().map(|(address, all)| {
+        let sets = all.iter().filter(|one| !one.labels.is_empty()).map(|one| response::labels(&one.labels));
+        json!({
+            "address": address,
+            "component": all[0].component,
+            "labelSets": sets.collect::<Vec<_>>(),
+            "since": super::stores::rfc3339(all[0].since),
+            "problem": all[0].problem,
+            "canBeDeclaredGone": api.endpoints.ledger().refusal(address).is_none(),
+        })
+    });
+    entries.collect()
+}
+
+/// `/endpoints/gone`
+pub(super) async fn gone(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
+    let address = params.get("address").ok_or_else(|| ApiError::parameter("address", "it is missing"))?.trim();
+    let tenant = params.tenant(&api.settings)?;
+    if tenant.enforced.is_some() && tenant.id != api.settings.tenancy.default_tenant {
+        let text = "this request affects the answers of all tenants: send it without a tenant";
+        return Err(ApiError::new(ErrorKind::Invalid, text));
+    }
+    api.endpoints.current_ledger().forget(address, SystemTime::now()).map_err(|refusal| match refusal {
+        Refusal::NotMissing(_) => ApiError::new(ErrorKind::NotFound, refusal.to_string()),
+        Refusal::Configured(_) => ApiError::parameter("address", refusal),
+    })?;
+    tracing::info!(address, by = params.asker(), "endpoint declared gone for good");
+    Ok(response::local(&json!({ "gone": address })))
+}

@@ -1,0 +1,177 @@
+//! Asks the other query services of `--farview.query-service` for their expectations.
+//!
+//! A service that starts cannot know the members that left a name earlier, so it asks each sibling once for its records.
+//! Afterwards it only polls for endpoints that were declared gone for good. The call changes nothing in the sibling.
+
+use crate::config::Config;
+use crate::endpoints::Endpoints;
+use crate::endpoints::configured::FlagTls;
+use crate::ledger::Expectations;
+use anyhow::Context as _;
+use farview_bootstrap::{CancellationToken, Process};
+use farview_channels::{Channel, ClientTls, Peer, ServicePeers};
+use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
+use farview_telemetry::Latch;
+use futures::future::{BoxFuture, Ready, join_all, ready};
+use std::collections::HashSet;
+use std::convert::Infallible;
+use std::sync::Arc;
+use std::task::{Context, Poll};
+use std::time::{Duration, Instant};
+use tonic::body::Body;
+use tonic::server::{NamedService, UnaryService};
+use tonic::{Code, Request, Response, Status};
+use tonic_prost::ProstCodec;
+
+/// The gRPC method. Its request is a `google.protobuf.BoolValue` that asks for the records. Its response is a
+/// `google.protobuf.StringValue` with [`Expectations`] as JSON.
+const METHOD: &str = "/farview.Ledger/Expectations";
+/// Maximum interval between requests to a sibling.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// Timeout of a request to a sibling.
+const TIMEOUT: Duration = Duration::from_secs(30);
+/// Time for which a starting service looks for siblings before it reports ready. The first one of a name has none.
+const SEARCH_TIME: Duration = Duration::from_secs(3);
+
+/// The client for the siblings.
+pub(crate) struct Siblings {
+    peers: ServicePeers,
+    endpoints: Arc<Endpoints>,
+    instance_id: String,
+    max_message_bytes: usize,
+    latch: Latch,
+}
+
+impl Siblings {
+    /// Starts to ask the siblings, if there is a name for them. `instance_id` identifies this service among them.
+    ///
+    /// # Errors
+    /// If a flag is invalid.
+    pub(crate) fn start(
+        config: &Config,
+        process: &Process,
+        endpoints: Arc<Endpoints>,
+        instance_id: String,
+    ) -> anyhow::Result<()> {
+        let flags = &config.endpoint;
+        let names: Result<Vec<Target>, _> = flags.query_services.iter().map(|text| text.parse()).collect();
+        let names = names.context("--farview.query-service")?;
+        if names.is_empty() {
+            return Ok(());
+        }
+        // Siblings have the same server settings. Their certificates are verified if those of the endpoints are.
+        let server = &config.as_ref().grpc;
+        let tls = match FlagTls::new(&config.client)?.default {
+            Some(client) if server.tls_cert.is_some() => Some(client),
+            _ => ClientTls::among_members(server.tls_cert.as_ref(), server.tls_key.as_ref())?,
+        };
+        let lookup =
+            HickoryLookup::new(HickoryConfig { name_servers: flags.dns_servers.clone(), ..Default::default() });
+        let dns = process.registry.register(|registry| DnsMetrics::register(registry, &["farview_query_siblings"]));
+        let peers = ServicePeers::follow(names, Arc::new(lookup.context("DNS")?), tls, dns);
+        let latch = process.readiness.latch("expectations of the other query services");
+        let max_message_bytes = config.limits.max_message_bytes.as_usize();
+        let this = Self { peers, endpoints, instance_id, max_message_bytes, latch };
+        process.tasks.spawn("siblings", async move |stop: CancellationToken| {
+            stop.run_until_cancelled(this.run()).await;
+            Ok(())
+        });
+        Ok(())
+    }
+
+    async fn run(self) {
+        let (began, mut changes) = (Instant::now(), self.peers.changes());
+        // The instances whose records are known.
+        let mut known: HashSet<String> = HashSet::new();
+        loop {
+            // Records are only conclusive if this service has resolved its own names.
+            let is_late = began.elapsed() >= SEARCH_TIME;
+            let peers = self.peers.peers();
+            let is_tried = peers.is_tried();
+            if is_late || self.endpoints.is_tried() {
+                let others = peers.peers().iter().filter_map(Peer::live);
+                let calls = others.filter(|live| live.identity.instance_id != self.instance_id).map(|live| {
+                    let (this, id) = (&self, live.identity.instance_id.clone());
+                    let is_known = known.contains(&id);
+                    async move { (this.learn(live.channel, !is_known).await || is_known).then_some(id) }
+                });
+                known = join_all(calls).await.into_iter().flatten().collect();
+                if is_late || is_tried {
+                    self.latch.open();
+                }
+            }
+            let pause = if is_late { POLL_INTERVAL } else { SEARCH_TIME / 10 };
+            if let Ok(Err(_)) = tokio::time::timeout(pause, changes.changed()).await {
+                return;
+            }
+        }
+    }
+
+    /// Adds the expectations of a sibling to the ledger. Returns whether it has answered.
+    async fn learn(&self, channel: Channel, with_records: bool) -> bool {
+        let sibling = channel.address().clone();
+        match self.ask(channel, with_records).await {
+            Ok(expectations) => self.endpoints.learn(&expectations),
+            Err(error) => {
+                tracing::warn!(%sibling, %error, "cannot get the expectations of another query service");
+                return false;
+            }
+        }
+        true
+    }
+
+    async fn ask(&self, channel: Channel, with_records: bool) -> anyhow::Result<Expectations> {
+        let mut client = tonic::client::Grpc::new(channel).max_decoding_message_size(self.max_message_bytes);
+        let path = http::uri::PathAndQuery::from_static(METHOD);
+        let call = client.unary(Request::new(with_records), path, ProstCodec::<bool, String>::default());
+        match tokio::time::timeout(TIMEOUT, call).await? {
+            // Thanos has no ledger.
+            Err(status) if status.code() == Code::Unimplemented => Ok(Expectations::default()),
+            answer => Ok(serde_json::from_str(answer?.get_ref())?),
+        }
+    }
+}
+
+/// The gRPC service that answers siblings.
+#[derive(Clone)]
+pub(crate) struct LedgerServer(pub(crate) Arc<Endpoints>);
+
+impl NamedService for LedgerServer {
+    const NAME: &'static str = "farview.Ledger";
+}
+
+impl tonic::codegen::Service<http::Request<Body>> for LedgerServer {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
+        let method = Share(Arc::clone(&self.0));
+        Box::pin(async move {
+            if request.uri().path() != METHOD {
+                return Ok(Status::unimplemented(format!("the only method is {METHOD}")).into_http());
+            }
+            Ok(tonic::server::Grpc::new(ProstCodec::<String, bool>::default()).unary(method, request).await)
+        })
+    }
+}
+
+struct Share(Arc<Endpoints>);
+
+impl UnaryService<bool> for Share {
+    type Response = String;
+    type Future = Ready<Result<Response<String>, Status>>;
+
+    fn call(&mut self, request: Request<bool>) -> Self::Future {
+        let expectations = self.0.ledger().share(request.into_inner(), std::time::SystemTime::now());
+        ready(
+            serde_json::to_string(&expectations)
+                .map(Response::new)
+                .map_err(|error| Status::internal(error.to_string())),
+        )
+    }
+}

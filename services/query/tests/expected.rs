@@ -1,0 +1,162 @@
+//! Tests that configured endpoints are expected, and that restarts do not fail strict requests.
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+#[allow(dead_code, reason = "shared with the other tests")]
+mod stage;
+
+use farview_model::ErrorKind;
+use farview_storeapi::{EndpointInfo, Frame, StoreError};
+use farview_testkit::dns::DnsServer;
+use futures::StreamExt;
+use stage::{Answer, Query, RunningStore, answers, eventually, info, query, series, store, streams};
+use std::sync::atomic::Ordering;
+
+const MEMBERS: &str = "_grpc._tcp.members.test";
+const QUERIES: &str = "_grpc._tcp.queries.test";
+const STRICT: &str = "&partial_response=false";
+
+fn up(cluster: &str) -> Frame {
+    Frame::Series(vec![series(&[("__name__", "up"), ("cluster", cluster)], 1.0)])
+}
+
+async fn sidecar(cluster: &str, replica: &str) -> RunningStore {
+    store(info(&[("cluster", cluster), ("replica", replica)]), answers(vec![up(cluster)])).await
+}
+
+fn publish(dns: &DnsServer, members: &[&RunningStore]) {
+    dns.set_a("host.test", ["127.0.0.1".parse().unwrap()]);
+    dns.set_srv(MEMBERS, members.iter().map(|member| ("host.test", member.address.port())));
+}
+
+/// Starts a query service over the name [`MEMBERS`].
+async fn start(dns: &DnsServer, more: &[&str]) -> Query {
+    let flags = format!(
+        "--farview.dns-server={} --endpoint=dnssrv+{MEMBERS} --store.sd-dns-interval=100ms --farview.probe-interval=200ms \
+         --farview.expect-for=1ms --query.replica-label=replica",
+        dns.addr()
+    );
+    query(&[], &flags.split(' ').chain(more.iter().copied()).collect::<Vec<_>>()).await
+}
+
+async fn ready(query: Query) -> Query {
+    eventually("the service is ready", async || query.get("/-/ready").await.status == 200).await;
+    query
+}
+
+async fn above(lower: &Query) -> Query {
+    let endpoint = format!("--endpoint={}", lower.grpc);
+    ready(query(&[], &[&endpoint, "--query.replica-label=replica", "--farview.probe-interval=200ms"]).await).await
+}
+
+async fn declare_gone(query: &Query, address: impl std::fmt::Display, header: &str) -> Answer {
+    query
+        .send(&format!("POST /api/v1/endpoints/gone?address={address} HTTP/1.0\r\nContent-Length: 0\r\n{header}\r\n"))
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_name_without_addresses_is_reported_from_the_first_request() {
+    let (dns, east, west) = (DnsServer::start().await.unwrap(), sidecar("east", "a").await, sidecar("west", "a").await);
+    let query = start(&dns, &[&format!("--endpoint={}", east.address)]).await;
+    assert!(query.instant("up", "").await.warnings().contains(MEMBERS));
+    assert_eq!(query.instant("up", STRICT).await.status, 503);
+    publish(&dns, &[&west]);
+    let query = ready(query).await;
+    assert!(query.instant("up", STRICT).await.is_complete());
+
+    let address = west.address;
+    drop(west);
+    eventually("the loss is known", async || query.instant("up", "").await.warnings().contains("is missing for")).await;
+    let refused = declare_gone(&query, address, "").await;
+    assert!(refused.status == 400 && refused.text.contains("remove it from the flags"), "{refused:?}");
+    assert_eq!(query.instant("up", STRICT).await.status, 503);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn siblings_learn_of_a_lost_member_and_that_it_is_gone_for_good() {
+    let (dns, east, west) = (DnsServer::start().await.unwrap(), sidecar("east", "a").await, sidecar("west", "a").await);
+    publish(&dns, &[&east, &west]);
+    let siblings = format!("--farview.query-service=dnssrv+{QUERIES}");
+    let first = ready(start(&dns, &[&siblings]).await).await;
+    publish(&dns, &[&east]);
+    eventually("the loss is known", async || first.instant("up", STRICT).await.status == 503).await;
+
+    dns.set_srv(QUERIES, [("host.test", first.grpc.port())]);
+    let second = ready(start(&dns, &[&siblings]).await).await;
+    let answer = second.instant("up", "").await;
+    assert!(answer.warnings().contains(&format!("sidecar {}", west.address)), "{answer:?}");
+    let absent = &second.get("/api/v1/endpoints").await.json()["data"]["absent"][0];
+    assert!(absent["labelSets"][0]["cluster"] == "west" && absent["canBeDeclaredGone"] == true, "{absent}");
+    let global = above(&second).await;
+    assert_eq!(global.instant("up{cluster='west'}", STRICT).await.status, 503);
+
+    assert_eq!(declare_gone(&first, east.address, "").await.status, 404);
+    assert_eq!(declare_gone(&first, "", "").await.status, 400);
+    assert_eq!(declare_gone(&first, west.address, "").await.status, 200);
+    eventually("the labels are withdrawn", async || !global.get("/api/v1/stores").await.text.contains("west")).await;
+    for query in [&first, &second, &global] {
+        let answer = query.instant("up", STRICT).await;
+        assert!(answer.is_complete(), "{answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_tenant_cannot_declare_endpoints_gone() {
+    let query = query(&[], &["--query.enforce-tenancy"]).await;
+    assert!(declare_gone(&query, "a:1", "THANOS-TENANT: one\r\n").await.text.contains("all tenants"));
+    assert_eq!(declare_gone(&query, "a:1", "").await.status, 404);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn strict_requests_succeed_while_a_new_pod_replays_its_log() {
+    let dns = DnsServer::start().await.unwrap();
+    let (old, new, other) = (sidecar("east", "a").await, sidecar("east", "a").await, sidecar("east", "b").await);
+    new.fake.fails_probes.store(true, Ordering::SeqCst);
+    publish(&dns, &[&old, &other]);
+    let lower = ready(start(&dns, &[]).await).await;
+    let global = above(&lower).await;
+    let ask = async |query: &Query| {
+        for path in ["labels?", "label/job/values?", "series?match[]=up", "rules?"] {
+            let answer = query.get(&format!("/api/v1/{path}{STRICT}")).await;
+            assert_eq!(answer.status, 200, "{path}: {answer:?}");
+        }
+        let answer = query.instant("up", STRICT).await;
+        assert!(answer.values("cluster").len() == 1 && answer.warnings().is_empty(), "{answer:?}");
+        answer
+    };
+    drop(old);
+    publish(&dns, &[&new, &other]);
+    for query in [&lower, &global] {
+        eventually("the new pod is named", async || ask(query).await.text.contains("is new and has not answered"))
+            .await;
+    }
+    // A query service is replaced at the same time.
+    ask(&ready(start(&dns, &[&format!("--farview.query-service={}", lower.grpc)]).await).await).await;
+    new.fake.fails_probes.store(false, Ordering::SeqCst);
+    eventually("the answer is complete", async || ask(&global).await.is_complete()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_service_may_fail_during_a_request_if_its_sibling_answers() {
+    let lower = |cluster| EndpointInfo { component: "query".to_owned(), ..info(&[("cluster", cluster)]) };
+    let fails = || streams(|| futures::stream::iter([Err(StoreError::new(ErrorKind::Unavailable, "killed"))]).boxed());
+    let works = || answers(vec![up("east")]);
+    for (cluster, script, status) in [("east", works(), 200), ("west", works(), 503), ("east", fails(), 503)] {
+        let (failing, other) = (store(lower("east"), fails()).await, store(lower(cluster), script).await);
+        let dns = DnsServer::start().await.unwrap();
+        publish(&dns, &[&failing, &other]);
+        let answer = ready(start(&dns, &[]).await).await.instant("up", STRICT).await;
+        assert_eq!(answer.status, status, "{answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prometheus_that_has_not_scraped_is_only_an_info_if_it_has_a_replica() {
+    let remark = Frame::Warning("Prometheus has restarted and has not scraped all targets yet".to_owned());
+    let back = store(info(&[("cluster", "east"), ("replica", "a")]), answers(vec![up("east"), remark])).await;
+    let other = sidecar("east", "b").await;
+    for (stores, kind) in [(&[&back][..], "warnings"), (&[&back, &other], "infos")] {
+        let answer = ready(query(stores, &["--query.replica-label=replica"]).await).await.instant("up", "").await;
+        assert!(answer.json()[kind].to_string().contains("has not scraped"), "{answer:?}");
+    }
+}
