@@ -3,6 +3,7 @@
 mod auth;
 mod body;
 mod connection;
+mod draining;
 mod request_line;
 mod web_config;
 
@@ -14,7 +15,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{Response, StatusCode};
-use axum::middleware::from_fn_with_state;
+use axum::middleware::{from_fn_with_state, map_response_with_state};
 use axum::response::IntoResponse;
 use farview_config::tls::{Reloading, TlsServerFiles};
 use farview_telemetry::admin_router;
@@ -87,6 +88,7 @@ impl HttpServer {
         let admin = admin_router(&process.registry, &process.readiness, &process.http_metrics);
         let router = router
             .merge(admin)
+            .layer(map_response_with_state(process.readiness.clone(), draining::close))
             // The limit of `--http.max-body-size` applies instead of axum's default limit of 2 MB.
             .layer(DefaultBodyLimit::disable())
             .layer(CatchPanicLayer::custom(panicked));

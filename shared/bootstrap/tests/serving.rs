@@ -200,6 +200,8 @@ async fn while_draining_requests_are_served_and_readiness_fails() {
     assert!(fetch(running.http, "/-/ready").await.contains("shutting down"));
     until("health stops serving", async || health(running.grpc).await == ServingStatus::NotServing).await;
     assert!(fetch(running.http, "/slow").await.ends_with("slow"));
+    let kept = talk(running.http, "GET /-/healthy HTTP/1.1\r\nHost: x\r\n\r\n").await;
+    assert!(kept.contains("connection: close"), "clients must not send another request on this connection: {kept}");
     running.served.abort();
 }
 
