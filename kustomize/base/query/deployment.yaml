@@ -41,6 +41,8 @@ spec:
             - --grpc-address=:10901
             - --http-address=:10902
             - --query.replica-label=prometheus_replica
+            # A new pod asks the others which data they expect.
+            - --farview.query-service=dns+query-grpc.$(NAMESPACE).svc.$(CLUSTER_DOMAIN).:10901
             - --query.max-query-bytes=1GiB
             - --query.max-total-bytes=3GiB
             - --farview.drain-delay=30s
