@@ -40,6 +40,14 @@ impl Data {
         Self::new(farview_integration::blocks::folder_bucket(&root.join("bucket")), root)
     }
 
+    async fn s3(root: &Path) -> (S3Server, Self) {
+        std::fs::create_dir(root.join("blocks")).unwrap();
+        let server = S3Server::start(root).await.unwrap();
+        server.create_atomically();
+        let data = Self::new(server.yaml("blocks"), root);
+        (server, data)
+    }
+
     /// Uploads blocks of two hours, each at the time of its number.
     async fn upload(&self, labels: &[(&str, &str)], replica: usize, numbers: impl IntoIterator<Item = i64>) {
         for number in numbers {
@@ -178,10 +186,7 @@ async fn a_full_disk_delays_the_work_and_loses_nothing() {
 #[tokio::test(flavor = "multi_thread")]
 async fn blocks_are_merged_in_a_slow_bucket_with_errors() {
     let dir = tempfile::tempdir().unwrap();
-    std::fs::create_dir(dir.path().join("blocks")).unwrap();
-    let server = S3Server::start(dir.path()).await.unwrap();
-    server.create_atomically();
-    let data = Data::new(server.yaml("blocks"), dir.path());
+    let (server, data) = Data::s3(dir.path()).await;
     data.upload(&[("cluster", "a")], 0, 0..5).await;
     let (requests, refused) = (AtomicUsize::new(0), Arc::new(AtomicUsize::new(0)));
     let count = Arc::clone(&refused);
@@ -210,6 +215,39 @@ async fn a_bucket_that_thanos_has_compacted_is_left_as_it_is() {
     let fetched = data.fetch().await;
     assert!(fetched.blocks.values().all(|block| block.objects.deletion_mark.is_none()), "{log}");
     assert_eq!(fetched.blocks.into_keys().collect::<Vec<_>>(), before, "{log}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_compactor_waits_for_a_bucket_that_refuses_deletions() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, data) = Data::s3(dir.path()).await;
+    data.upload(&[("cluster", "a")], 0, 0..5).await;
+    server.inject(|method, path| (method == "DELETE" || path.contains("?delete")).then_some(Fault::Refuse(403, None)));
+    let mut compactor = data.start(dir.path(), "compact", "compact", &["--wait", "--consistency-delay=0s"]);
+    compactor.ready().await.unwrap();
+    until_logged(&compactor, "waits until it can write and delete").await;
+    server.heal();
+    until_logged(&compactor, "created a block").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_compactor_works_on_a_bucket_that_refuses_conditions_without_a_reason() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, data) = Data::s3(dir.path()).await;
+    data.upload(&[("cluster", "a")], 0, 0..5).await;
+    // Only the conditional writes of the probe have such a key.
+    server.inject(|method, path| (method == "PUT" && path.contains("/probe-")).then_some(Fault::Refuse(400, None)));
+    let log = compact(&data, dir.path(), &["--farview.claim-timeout=3s"]).await;
+    assert!(log.contains("only this compactor can work"), "{log}");
+    assert_eq!(data.lengths(0).await, [(8, 4), (2, 1)], "{log}");
+}
+
+async fn until_logged(process: &Farview, text: &str) {
+    let deadline = Instant::now() + Duration::from_secs(120);
+    while !process.log().contains(text) {
+        assert!(Instant::now() < deadline, "{text:?} is missing in {}", process.log());
+        tokio::time::sleep(QUERY_PAUSE).await;
+    }
 }
 
 fn copy(from: &Path, to: &Path) {

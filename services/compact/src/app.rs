@@ -7,7 +7,7 @@ use crate::metrics::Metrics;
 use crate::plan::{Kind, Rules, ranges};
 use crate::schedule::{Compactor, Pace, Parts, Round};
 use crate::status::Status;
-use crate::storage::{BucketStorage, has_atomic_create};
+use crate::storage::BucketStorage;
 use crate::web;
 use crate::worker::BlockWorker;
 use anyhow::{Context, bail};
@@ -41,8 +41,6 @@ pub struct App {
     pub servers: Servers,
     compactor: Arc<Compactor<BucketStorage, BlockWorker>>,
     mode: Mode,
-    /// Whether several compactors can work on the bucket.
-    is_atomic: bool,
 }
 
 fn join_members(config: &Config, process: &Process, host: &str) -> anyhow::Result<Members> {
@@ -105,16 +103,13 @@ impl farview_bootstrap::App for App {
         let folder = config.bucket.data_dir.clone();
         std::fs::create_dir_all(&folder).with_context(|| format!("--data-dir={}", folder.display()))?;
         let host = host_name()?;
-        let mode = mode(&config);
-        // A dry run writes nothing.
-        let is_atomic = matches!(mode, Mode::DryRun) || has_atomic_create(&bucket).await?;
         let fetcher = MetaFetcher::new(
             bucket.purpose(Purpose::Sync),
             // A store in the same process has a cache of its own.
             Some(folder.join("compact-meta-syncer")),
             config.bucket.meta_concurrency,
         );
-        let storage = BucketStorage::new(bucket.clone(), fetcher, is_atomic);
+        let storage = BucketStorage::new(bucket.clone(), fetcher);
         let jobs = (config.schedule.compactions.max(1) + config.schedule.downsamplings.max(1)) as u64;
         let memory = fit_memory("--farview.compact-memory", config.compaction.memory.get() * jobs, 70) / jobs;
         let options = Options { overlap: config.compaction.dedup.into(), memory, spill: folder, part_size: PART_SIZE };
@@ -140,16 +135,16 @@ impl farview_bootstrap::App for App {
         let routes = web::routes(&config.web, Arc::clone(&compactor))?;
         let service = config.as_ref();
         let http = HttpServer::bind(&service.http, routes, &process).await?;
-        Ok(Self { servers: Servers::new(process, service, http, None), compactor, mode, is_atomic })
+        Ok(Self { servers: Servers::new(process, service, http, None), compactor, mode: mode(&config) })
     }
 
     async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {
-        let Self { servers, compactor, mode, is_atomic } = self;
+        let Self { servers, compactor, mode } = self;
         if let Mode::DryRun = mode {
             let report = compactor.report().await?;
             return Ok(std::io::stdout().write_all(report.as_bytes())?);
         }
-        let work = lock::exclusively(&compactor, is_atomic, work(&compactor, &mode));
+        let work = lock::exclusively(&compactor, matches!(mode, Mode::Wait { .. }), || work(&compactor, &mode));
         servers.run_while(work, &compactor.stop, shutdown).await
     }
 }

@@ -11,13 +11,41 @@ use std::time::Duration;
 /// Maximum time for other compactors to write the lock of a bucket.
 const SETTLING: Duration = Duration::from_secs(5);
 
-/// Runs `work`. If the bucket has no atomic conditional writes, `work` runs only while no other compactor works on the bucket.
-pub(crate) async fn exclusively(
+/// Maximum time between two attempts to start working on a bucket.
+const RETRY: Duration = Duration::from_secs(60);
+
+/// Runs `work`. If the bucket has no atomic conditional writes, `work` runs only while no other compactor works on the bucket. With `waits`, errors
+/// lead to another attempt, because other services may run in the same process.
+pub(crate) async fn exclusively<F: Future<Output = anyhow::Result<()>>>(
     compactor: &Compactor<BucketStorage, BlockWorker>,
-    is_atomic: bool,
+    waits: bool,
+    work: impl Fn() -> F,
+) -> anyhow::Result<()> {
+    let mut pause = Duration::from_secs(1);
+    loop {
+        pause = RETRY.min(2 * pause);
+        let error = match attempt(compactor, work()).await {
+            Err(error) if waits => format!("{error:#}"),
+            result => return result,
+        };
+        if !compactor.stop.is_cancelled() {
+            let text = "the compactor waits until it can write and delete objects in the bucket";
+            tracing::warn!(error, "{text}");
+            compactor.metrics.retries.inc();
+            compactor.status.note(|notes| notes.paused = Some(format!("{text}: {error}")));
+        }
+        if compactor.stop.run_until_cancelled(compactor.storage.sleep(pause)).await.is_none() {
+            return Ok(());
+        }
+    }
+}
+
+async fn attempt(
+    compactor: &Compactor<BucketStorage, BlockWorker>,
     work: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
-    if is_atomic {
+    let Some(is_atomic) = compactor.stop.run_until_cancelled(compactor.storage.probe()).await else { return Ok(()) };
+    if is_atomic? {
         return work.await;
     }
     let lock = Lock { compactor };

@@ -4,6 +4,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use farview_block::{BlockError, BlockId, Fetched, MetaFetcher};
 use farview_objstore::{Bucket, BucketError, Object};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::Mutex;
 
@@ -12,6 +13,8 @@ pub(crate) const FOLDER: &str = "farview/compact";
 
 /// Maximum size of a claim or a mark, bytes.
 const MAX_SMALL_OBJECT: u64 = 1 << 20;
+/// Number of failed tests after which the bucket counts as one without conditional writes.
+const PROBES: usize = 3;
 
 /// Operations on the bucket, its clock, and new block IDs.
 pub(crate) trait Storage: Send + Sync + 'static {
@@ -39,13 +42,24 @@ pub(crate) trait Storage: Send + Sync + 'static {
 pub(crate) struct BucketStorage {
     bucket: Bucket,
     fetcher: Mutex<MetaFetcher>,
-    /// Whether the bucket creates an object at most once.
-    is_atomic: bool,
+    /// Whether the bucket is known to create an object at most once.
+    is_atomic: AtomicBool,
 }
 
 impl BucketStorage {
-    pub(crate) fn new(bucket: Bucket, fetcher: MetaFetcher, is_atomic: bool) -> Self {
-        Self { bucket, fetcher: Mutex::new(fetcher), is_atomic }
+    pub(crate) fn new(bucket: Bucket, fetcher: MetaFetcher) -> Self {
+        Self { bucket, fetcher: Mutex::new(fetcher), is_atomic: AtomicBool::new(false) }
+    }
+
+    /// Tests the conditional writes of the bucket, and uses them from then on if they are atomic.
+    pub(crate) async fn probe(&self) -> anyhow::Result<bool> {
+        let is_atomic = has_atomic_create(&self.bucket).await.context("test the conditional writes of the bucket")?;
+        self.set_atomic(is_atomic);
+        Ok(is_atomic)
+    }
+
+    pub(crate) fn set_atomic(&self, is_atomic: bool) {
+        self.is_atomic.store(is_atomic, Ordering::Relaxed);
     }
 }
 
@@ -78,7 +92,7 @@ impl Storage for BucketStorage {
     }
 
     async fn create(&self, key: &str, bytes: Bytes) -> Result<bool, BucketError> {
-        if self.is_atomic {
+        if self.is_atomic.load(Ordering::Relaxed) {
             return self.bucket.create(key, bytes).await;
         }
         // Only one compactor works on such a bucket.
@@ -102,8 +116,23 @@ impl Storage for BucketStorage {
     }
 }
 
-/// Returns whether the bucket creates an object at most once when several clients try at the same time.
-pub(crate) async fn has_atomic_create(bucket: &Bucket) -> anyhow::Result<bool> {
-    let key = format!("{}/probe-{}", FOLDER, BlockId::generate());
-    bucket.has_atomic_create(&key).await.context("test the conditional writes of the bucket")
+/// Returns whether the bucket creates an object at most once when several clients try at the same time. Fails if objects cannot be written or deleted:
+/// a compactor that cannot delete would only add copies of the data.
+async fn has_atomic_create(bucket: &Bucket) -> Result<bool, BucketError> {
+    // This key is always the same, so that failed deletions leave only one object.
+    let plain = format!("{FOLDER}/probe");
+    let write_plainly = || async {
+        bucket.put(&plain, Bytes::from_static(b"probe\n")).await?;
+        bucket.delete(&plain).await
+    };
+    write_plainly().await?;
+    for _ in 0..PROBES {
+        match bucket.has_atomic_create(&format!("{plain}-{}", BlockId::generate_at(bucket.now()))).await {
+            Ok(is_atomic) => return Ok(is_atomic),
+            Err(error) => tracing::warn!(%error, "a conditional write has failed"),
+        }
+        // Servers refuse conditions with many different errors. If plain writes succeed in between, the condition is the cause.
+        write_plainly().await?;
+    }
+    Ok(false)
 }

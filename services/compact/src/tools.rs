@@ -40,13 +40,11 @@ struct Settings {
     downsamplings: usize,
     /// Number of `meta.json` files that are read at the same time.
     reads: usize,
-    /// Whether the bucket has atomic conditional writes.
-    is_atomic: bool,
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { rules: Rules::default(), options: Options::default(), downsamplings: 1, reads: 32, is_atomic: false }
+        Self { rules: Rules::default(), options: Options::default(), downsamplings: 1, reads: 32 }
     }
 }
 
@@ -58,10 +56,10 @@ fn compactor(
     metrics: Metrics,
     stop: CancellationToken,
 ) -> anyhow::Result<Compactor<BucketStorage, BlockWorker>> {
-    let Settings { rules, options, downsamplings, reads, is_atomic } = settings;
+    let Settings { rules, options, downsamplings, reads } = settings;
     let fetcher = MetaFetcher::new(bucket.purpose(Purpose::Sync), None, reads);
     Ok(Compactor::new(Parts {
-        storage: BucketStorage::new(bucket.clone(), fetcher, is_atomic),
+        storage: BucketStorage::new(bucket.clone(), fetcher),
         worker: BlockWorker { bucket, options },
         owner: format!("{}, process {}", host_name()?, std::process::id()),
         rules,

@@ -6,7 +6,7 @@ use crate::lock::exclusively;
 use crate::metrics::Metrics;
 use crate::plan::Kind;
 use crate::schedule::Compactor;
-use crate::storage::{BucketStorage, has_atomic_create};
+use crate::storage::BucketStorage;
 use crate::worker::BlockWorker;
 use anyhow::{Context, bail};
 use axum::Router;
@@ -68,7 +68,6 @@ impl Flags for Config {
 pub(crate) struct Downsample {
     servers: Servers,
     compactor: Compactor<BucketStorage, BlockWorker>,
-    is_atomic: bool,
     interval: Duration,
 }
 
@@ -80,23 +79,21 @@ impl App for Downsample {
         let flags = config.downsampling;
         std::fs::create_dir_all(&flags.data_dir).with_context(|| format!("--data-dir={}", flags.data_dir.display()))?;
         let bucket = config.source.open(process.registry.register(BucketMetrics::register))?.purpose(Purpose::Tools);
-        let is_atomic = has_atomic_create(&bucket).await?;
         let settings = Settings {
             options: Options { spill: flags.data_dir, ..Options::default() },
             downsamplings: flags.concurrency,
-            is_atomic,
             ..Settings::default()
         };
         let (metrics, stop) = (process.registry.register(Metrics::register), process.tasks.token());
         let compactor = compactor(&config.source, bucket, settings, metrics, stop)?;
         let http = HttpServer::bind(&config.service.http, Router::new(), &process).await?;
         let servers = Servers::new(process, &config.service, http, None);
-        Ok(Self { servers, compactor, is_atomic, interval: flags.wait_interval.into() })
+        Ok(Self { servers, compactor, interval: flags.wait_interval.into() })
     }
 
     async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {
-        let Self { servers, compactor, is_atomic, interval } = self;
-        let work = async {
+        let Self { servers, compactor, interval } = self;
+        let work = || async {
             if !interval.is_zero() {
                 compactor.repeat(interval, || compactor.create(Kind::Downsample)).await;
                 return Ok(());
@@ -112,6 +109,6 @@ impl App for Downsample {
                 }
             }
         };
-        servers.run_while(exclusively(&compactor, is_atomic, work), &compactor.stop, shutdown).await
+        servers.run_while(exclusively(&compactor, !interval.is_zero(), work), &compactor.stop, shutdown).await
     }
 }
