@@ -15,7 +15,7 @@ use farview_block::MetaFetcher;
 use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers, fit_memory, host_name};
 use farview_compaction::Options;
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup};
-use farview_objstore::{BucketMetrics, Purpose};
+use farview_objstore::{Bucket, BucketMetrics, Purpose};
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -82,6 +82,55 @@ fn mode(config: &Config) -> Mode {
     }
 }
 
+/// Builds a compactor without sending a request to the bucket.
+pub(crate) fn compactor(
+    config: &Config,
+    process: &Process,
+    bucket: Bucket,
+    members: Members,
+) -> anyhow::Result<Compactor<BucketStorage, BlockWorker>> {
+    let bucket = bucket.purpose(Purpose::Compaction);
+    let rules = rules(config)?;
+    let delay = config.deletion.delete_delay;
+    if delay.as_millis() < 24 * crate::group::HOUR {
+        tracing::warn!(
+            "--delete-delay={delay} is shorter than the 24h for which stores use marked blocks by default: queries can miss data until all stores \
+                 have found the new blocks"
+        );
+    }
+    let folder = config.bucket.data_dir.clone();
+    std::fs::create_dir_all(&folder).with_context(|| format!("--data-dir={}", folder.display()))?;
+    let host = host_name()?;
+    let fetcher = MetaFetcher::new(
+        bucket.purpose(Purpose::Sync),
+        // A store in the same process has a cache of its own.
+        Some(folder.join("compact-meta-syncer")),
+        config.bucket.meta_concurrency,
+    );
+    let storage = BucketStorage::new(bucket.clone(), fetcher);
+    let jobs = (config.schedule.compactions.max(1) + config.schedule.downsamplings.max(1)) as u64;
+    let memory = fit_memory("--farview.compact-memory", config.compaction.memory.get() * jobs, 70) / jobs;
+    let options = Options { overlap: config.compaction.dedup.into(), memory, spill: folder, part_size: PART_SIZE };
+    Ok(Compactor::new(Parts {
+        storage,
+        worker: BlockWorker { bucket, options },
+        owner: config.sharing.name.clone().unwrap_or(host),
+        rules,
+        selection: config.bucket.source.selection()?,
+        pace: Pace {
+            patience: config.sharing.claim_timeout.into(),
+            delete_delay: delay.as_millis(),
+            compactions: config.schedule.compactions,
+            downsamplings: config.schedule.downsamplings,
+            yields: config.sharing.yields,
+        },
+        members,
+        metrics: process.registry.register(Metrics::register),
+        status: Status::default(),
+        stop: process.tasks.token(),
+    }))
+}
+
 #[async_trait::async_trait]
 impl farview_bootstrap::App for App {
     type Config = Config;
@@ -91,47 +140,8 @@ impl farview_bootstrap::App for App {
 
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
         let bucket = config.bucket.source.open(process.registry.register(BucketMetrics::register))?;
-        let bucket = bucket.purpose(Purpose::Compaction);
-        let rules = rules(&config)?;
-        let delay = config.deletion.delete_delay;
-        if delay.as_millis() < 24 * crate::group::HOUR {
-            tracing::warn!(
-                "--delete-delay={delay} is shorter than the 24h for which stores use marked blocks by default: queries can miss data until all stores \
-                 have found the new blocks"
-            );
-        }
-        let folder = config.bucket.data_dir.clone();
-        std::fs::create_dir_all(&folder).with_context(|| format!("--data-dir={}", folder.display()))?;
-        let host = host_name()?;
-        let fetcher = MetaFetcher::new(
-            bucket.purpose(Purpose::Sync),
-            // A store in the same process has a cache of its own.
-            Some(folder.join("compact-meta-syncer")),
-            config.bucket.meta_concurrency,
-        );
-        let storage = BucketStorage::new(bucket.clone(), fetcher);
-        let jobs = (config.schedule.compactions.max(1) + config.schedule.downsamplings.max(1)) as u64;
-        let memory = fit_memory("--farview.compact-memory", config.compaction.memory.get() * jobs, 70) / jobs;
-        let options = Options { overlap: config.compaction.dedup.into(), memory, spill: folder, part_size: PART_SIZE };
-        let compactor = Compactor::new(Parts {
-            storage,
-            worker: BlockWorker { bucket, options },
-            owner: config.sharing.name.clone().unwrap_or_else(|| host.clone()),
-            rules,
-            selection: config.bucket.source.selection()?,
-            pace: Pace {
-                patience: config.sharing.claim_timeout.into(),
-                delete_delay: delay.as_millis(),
-                compactions: config.schedule.compactions,
-                downsamplings: config.schedule.downsamplings,
-                yields: config.sharing.yields,
-            },
-            members: join_members(&config, &process, &host)?,
-            metrics: process.registry.register(Metrics::register),
-            status: Status::default(),
-            stop: process.tasks.token(),
-        });
-        let compactor = Arc::new(compactor);
+        let members = join_members(&config, &process, &host_name()?)?;
+        let compactor = Arc::new(compactor(&config, &process, bucket, members)?);
         let routes = web::routes(&config.web, Arc::clone(&compactor))?;
         let service = config.as_ref();
         let http = HttpServer::bind(&service.http, routes, &process).await?;

@@ -27,6 +27,7 @@ mod schedule;
 #[cfg(test)]
 mod simulation;
 mod status;
+mod stepped;
 mod storage;
 #[cfg(test)]
 mod testing;
@@ -39,4 +40,5 @@ mod worker;
 
 pub use app::App;
 pub use config::Config;
+pub use stepped::SteppedCompactor;
 pub use tools::bucket_tools;
