@@ -24,6 +24,9 @@ pub(crate) struct GroupKey {
     pub(crate) resolution: i64,
 }
 
+/// The groups of a bucket.
+pub(crate) type Groups = BTreeMap<GroupKey, Group>;
+
 /// The part of a stream that one compactor works on at a time: the blocks with the same labels and resolution that begin in the same window.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Unit {
@@ -96,10 +99,7 @@ impl Group {
 }
 
 /// Puts the live blocks into groups. Labels in `replica_labels` do not separate groups.
-pub(crate) fn groups<'a>(
-    blocks: impl IntoIterator<Item = &'a FetchedBlock>,
-    replica_labels: &[String],
-) -> BTreeMap<GroupKey, Group> {
+pub(crate) fn groups<'a>(blocks: impl IntoIterator<Item = &'a FetchedBlock>, replica_labels: &[String]) -> Groups {
     let mut groups: BTreeMap<GroupKey, Vec<FetchedBlock>> = BTreeMap::new();
     for block in blocks.into_iter().filter(|block| is_live(block)) {
         let labels = without(labels(&block.meta), replica_labels);
@@ -119,6 +119,11 @@ pub(crate) fn sources(meta: &BlockMeta) -> &[BlockId] {
         [] => std::slice::from_ref(&meta.ulid),
         sources => sources,
     }
+}
+
+/// Returns the end of the aligned range with the length `size` in which a block begins, ms.
+pub(crate) fn range_end(meta: &BlockMeta, size: i64) -> i64 {
+    (meta.min_time.div_euclid(size) + 1).saturating_mul(size)
 }
 
 /// Returns the external labels.

@@ -1,7 +1,7 @@
 //! Compacts, downsamples and deletes the blocks in a bucket. Any number of compactors can share one bucket.
 //!
 //! - [`view`]: the state of the bucket, from one listing of the claims and one of the blocks.
-//! - [`group`], [`plan`], [`retention`]: plan what to compact, downsample and delete, without I/O.
+//! - [`group`], [`plan`], [`downsampling`], [`expiry`]: plan what to compact, downsample and delete, without I/O.
 //! - [`claim`], [`work`]: the protocol that keeps every sample in exactly one block. It decides which compactor works on a unit, and which result is
 //!   valid.
 //! - [`tidy`]: marks and deletes blocks and leftovers.
@@ -14,6 +14,7 @@
 mod app;
 mod claim;
 mod config;
+mod downsampling;
 mod expiry;
 mod group;
 mod lock;

@@ -1,15 +1,16 @@
-//! Plans compaction and downsampling from the list of blocks, without I/O.
+//! Plans compaction from the list of blocks, without I/O.
 
-use crate::group::{DAY, Group, GroupKey, HOUR, LabelMap, Unit, WINDOW, labels, show, sources, without};
+use crate::group::{DAY, GroupKey, Groups, HOUR, LabelMap, Unit, WINDOW, labels, range_end, show, sources};
 use crate::retention::Retention;
 use farview_block::{BlockId, BlockMeta, FetchedBlock};
-use farview_compaction::downsampling_step;
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of blocks that are merged into one.
 pub(crate) const MAX_INPUTS: usize = 64;
+/// Time after the end of a range from which retention no longer waits for more blocks in it, ms.
+pub(crate) const SILENCE: i64 = 2 * DAY;
 
 /// The settings of the planner.
 #[derive(Debug, Clone)]
@@ -26,7 +27,7 @@ pub(crate) struct Rules {
     pub(crate) max_index: u64,
     pub(crate) downsampling: bool,
     pub(crate) retention: Retention,
-    /// Disables the check of [`fit`], so that the simulation can show that this check is necessary.
+    /// Disables the check for shared sources before downsampling, so that the simulation can show that this check is necessary.
     #[cfg(test)]
     pub(crate) ignores_fit: bool,
     /// Replaces the planner for compaction in the simulation.
@@ -95,10 +96,6 @@ impl Plan {
     pub(crate) fn ids(&self) -> Vec<BlockId> {
         self.inputs.iter().map(|block| block.meta.ulid).collect()
     }
-
-    pub(crate) fn has(&self, id: BlockId) -> bool {
-        self.inputs.iter().any(|block| block.meta.ulid == id)
-    }
 }
 
 /// A reason why a unit is not compacted, which an operator has to resolve.
@@ -125,6 +122,8 @@ pub(crate) struct Compactions {
     pub(crate) obstacles: Vec<Obstacle>,
     /// Blocks to exclude from compaction with a mark.
     pub(crate) oversized: Vec<Oversized>,
+    /// Blocks that are not expected to be merged, or not before their retention ends.
+    pub(crate) finished: BTreeSet<BlockId>,
 }
 
 /// Returns the lengths of the ranges up to a compaction level, ms.
@@ -132,48 +131,65 @@ pub(crate) fn ranges(max_level: usize) -> Vec<i64> {
     [2 * HOUR, 8 * HOUR, 2 * DAY, 14 * DAY].into_iter().take(max_level.clamp(1, 4)).collect()
 }
 
-/// Returns the compactions that are due in a group. Blocks in `aside` are treated as if they had a no-compact mark.
-pub(crate) fn compactions(
-    key: &GroupKey,
-    group: &Group,
-    rules: &Rules,
-    aside: &BTreeSet<BlockId>,
-    now: i64,
-) -> Compactions {
-    #[cfg(test)]
-    if let Some(choice) = &rules.choice {
-        return Compactions { plans: choice.plans(key, group, aside), ..Compactions::default() };
+/// The state of a bucket from which work is planned.
+#[derive(Clone, Copy)]
+pub(crate) struct Planner<'a> {
+    pub(crate) groups: &'a Groups,
+    pub(crate) rules: &'a Rules,
+    /// Blocks that are neither merged nor downsampled, because this has failed.
+    pub(crate) aside: &'a BTreeSet<BlockId>,
+    /// Time of the bucket, ms.
+    pub(crate) now: i64,
+}
+
+impl Planner<'_> {
+    pub(crate) fn is_mergeable(&self, block: &FetchedBlock) -> bool {
+        block.objects.no_compact_mark.is_none() && !self.aside.contains(&block.meta.ulid)
     }
-    // Replicas are merged before downsampling. Downsampled blocks of different replicas stay apart.
-    let mut streams: BTreeMap<&LabelMap, Vec<&FetchedBlock>> = BTreeMap::new();
-    for block in &group.blocks {
-        let labels = if key.resolution == 0 { &key.labels } else { labels(&block.meta) };
-        streams.entry(labels).or_default().push(block);
+
+    pub(crate) fn is_fresh(&self, block: &FetchedBlock) -> bool {
+        block.is_fresh(self.now, self.rules.consistency_delay)
     }
-    let mut found = Compactions::default();
-    for (labels, blocks) in streams {
-        let mut newest: BTreeMap<&LabelMap, i64> = BTreeMap::new();
-        for block in &blocks {
-            let start = newest.entry(crate::group::labels(&block.meta)).or_insert(i64::MIN);
-            *start = block.meta.min_time.max(*start);
+
+    /// Returns the compactions that are due in a group.
+    pub(crate) fn compactions(&self, key: &GroupKey) -> Compactions {
+        let Some(group) = self.groups.get(key) else { return Compactions::default() };
+        #[cfg(test)]
+        if let Some(choice) = &self.rules.choice {
+            return Compactions { plans: choice.plans(key, group, self.aside), ..Compactions::default() };
         }
-        let stream = Stream { labels, resolution: key.resolution, blocks, newest, rules, aside, now };
-        stream.plan(&mut found);
+        // Replicas are merged before downsampling. Downsampled blocks of different replicas stay apart.
+        let mut streams: BTreeMap<&LabelMap, Vec<&FetchedBlock>> = BTreeMap::new();
+        for block in &group.blocks {
+            let labels = if key.resolution == 0 { &key.labels } else { labels(&block.meta) };
+            streams.entry(labels).or_default().push(block);
+        }
+        let mut found = Compactions::default();
+        let awaited = &self.awaited_windows(key);
+        for (labels, blocks) in streams {
+            let mut newest: BTreeMap<&LabelMap, i64> = BTreeMap::new();
+            for block in &blocks {
+                let start = newest.entry(crate::group::labels(&block.meta)).or_insert(i64::MIN);
+                *start = block.meta.min_time.max(*start);
+            }
+            let stream = Stream { labels, key, blocks, newest, awaited, planner: *self };
+            stream.plan(&mut found);
+        }
+        found
     }
-    found
 }
 
 /// Blocks that may be merged with each other, and the data for planning this.
 struct Stream<'a> {
     /// Labels of the results.
     labels: &'a LabelMap,
-    resolution: i64,
+    key: &'a GroupKey,
     blocks: Vec<&'a FetchedBlock>,
     /// Start time of the newest block of each replica, ms.
     newest: BTreeMap<&'a LabelMap, i64>,
-    rules: &'a Rules,
-    aside: &'a BTreeSet<BlockId>,
-    now: i64,
+    /// Windows to which downsampling is going to add blocks.
+    awaited: &'a BTreeSet<i64>,
+    planner: Planner<'a>,
 }
 
 impl Stream<'_> {
@@ -181,18 +197,49 @@ impl Stream<'_> {
         let Some(newest) = self.blocks.iter().map(|block| block.meta.min_time).max() else { return };
         let first = found.plans.len();
         let mut taken = BTreeSet::new();
-        let mergeable = self.blocks.iter().copied().filter(|block| self.is_mergeable(block) && !self.is_fresh(block));
+        let mergeable = self
+            .blocks
+            .iter()
+            .copied()
+            .filter(|block| self.planner.is_mergeable(block) && !self.planner.is_fresh(block));
         for cluster in clusters(mergeable).into_iter().filter(|cluster| cluster.len() > 1) {
             self.plan_overlap(&cluster, newest, &mut taken, found);
         }
         let urgent = found.plans.len();
-        for size in self.rules.ranges.iter().skip(1).rev() {
+        for size in self.planner.rules.ranges.iter().skip(1).rev() {
             self.plan_ranges(*size, newest, &mut taken, found);
         }
         found.plans[first..urgent].sort_by_key(|plan| Reverse(plan.range().0));
         found.plans[urgent..].sort_by_key(|plan| Reverse(plan.range().0));
         let blocked: BTreeSet<&Unit> = found.obstacles.iter().map(|obstacle| &obstacle.unit).collect();
         found.plans.retain(|plan| !plan.units().iter().any(|unit| blocked.contains(unit)));
+        let planned = found.plans[first..].iter().flat_map(Plan::units).map(|unit| unit.window);
+        let unfinished: BTreeSet<i64> = planned.chain(blocked.iter().map(|unit| unit.window)).collect();
+        let finished = self.finished(newest).filter(|meta| !unfinished.contains(&meta.min_time.div_euclid(WINDOW)));
+        found.finished.extend(finished.map(|meta| meta.ulid));
+    }
+
+    /// Returns the blocks of closed windows. Expired raw blocks do not wait for their window, only for the range that is usually downsampled.
+    fn finished(&self, newest: i64) -> impl Iterator<Item = &BlockMeta> {
+        let closed = move |size: i64| {
+            let ranges = self.blocks.chunk_by(move |a, b| range_end(&a.meta, size) == range_end(&b.meta, size));
+            ranges.filter(move |members| self.is_closed(members, range_end(&members[0].meta, size), newest)).flatten()
+        };
+        let expired = closed(2 * DAY).filter(|block| self.key.resolution == 0 && self.planner.is_expired(block, 0));
+        closed(WINDOW).chain(expired).map(|block| &*block.meta)
+    }
+
+    /// Returns whether no more blocks are expected in the range with these members, which ends at `end`.
+    fn is_closed(&self, members: &[&FetchedBlock], end: i64, newest: i64) -> bool {
+        let planner = &self.planner;
+        // A stream that has ended never gets a newer block.
+        let has_ended = || {
+            planner.now > end.saturating_add(SILENCE) && members.iter().any(|block| planner.is_urgent(self.key, block))
+        };
+        (newest >= end || has_ended())
+            && self.is_settled(members, end)
+            && !members.iter().any(|block| planner.is_mergeable(block) && planner.is_fresh(block))
+            && !self.awaited.contains(&end.saturating_sub(1).div_euclid(WINDOW))
     }
 
     /// Plans the compaction of overlapping blocks. Plans by range are not sufficient for them, because such blocks may not lie within any range.
@@ -204,13 +251,13 @@ impl Stream<'_> {
         found: &mut Compactions,
     ) {
         let ids = cluster.iter().map(|block| block.meta.ulid);
-        if self.resolution > 0 {
+        if self.key.resolution > 0 {
             // Chunks of downsampled blocks cannot be joined.
             taken.extend(ids);
             return;
         }
         let has_newest = cluster.iter().any(|block| block.meta.min_time == newest);
-        if !self.rules.replica_labels.is_empty() {
+        if !self.planner.rules.replica_labels.is_empty() {
             // Blocks of different replicas always overlap. They are merged by range, when all replicas have uploaded their blocks.
             let end = cluster.iter().map(|block| block.meta.max_time).max().unwrap_or_default();
             let is_torn = overlaps(cluster).any(|(a, b)| share_sources(&a.meta, &b.meta));
@@ -225,7 +272,7 @@ impl Stream<'_> {
         let strangers = overlaps(cluster).find(|(a, b)| !are_related(&a.meta, &b.meta));
         match strangers {
             None => self.add(cluster, taken, found),
-            Some(_) if self.rules.vertical => {
+            Some(_) if self.planner.rules.vertical => {
                 if !has_newest {
                     self.add(cluster, taken, found);
                 }
@@ -237,7 +284,7 @@ impl Stream<'_> {
                 let window = |block: &FetchedBlock| block.meta.min_time.div_euclid(WINDOW);
                 let windows: BTreeSet<i64> = cluster.iter().map(|block| window(block)).collect();
                 found.obstacles.extend(windows.into_iter().map(|window| Obstacle {
-                    unit: Unit { labels: self.labels.clone(), resolution: self.resolution, window },
+                    unit: Unit { labels: self.labels.clone(), resolution: self.key.resolution, window },
                     block: second,
                     reason: format!(
                         "blocks {first} and {second} overlap and both have the labels {labels}: probably two Prometheus servers have the \
@@ -254,7 +301,7 @@ impl Stream<'_> {
 
     /// Plans the compaction of ranges with the length `size` that will receive no more blocks.
     fn plan_ranges(&self, size: i64, newest: i64, taken: &mut BTreeSet<BlockId>, found: &mut Compactions) {
-        let is_shortest = self.rules.ranges.get(1) == Some(&size);
+        let is_shortest = self.planner.rules.ranges.get(1) == Some(&size);
         let mut ranges: BTreeMap<i64, Vec<&FetchedBlock>> = BTreeMap::new();
         for block in &self.blocks {
             let range = block.meta.min_time.div_euclid(size);
@@ -264,12 +311,11 @@ impl Stream<'_> {
         }
         for (range, members) in ranges {
             let end = (range + 1).saturating_mul(size);
-            let is_waiting = |block: &&FetchedBlock| self.is_mergeable(block) && self.is_fresh(block);
-            if newest < end || !self.is_settled(&members, end) || members.iter().any(is_waiting) {
+            if !self.is_closed(&members, end, newest) {
                 continue;
             }
             // The result of two blocks would overlap a block between them.
-            let runs = members.split(|block| !self.is_mergeable(block) || taken.contains(&block.meta.ulid));
+            let runs = members.split(|block| !self.planner.is_mergeable(block) || taken.contains(&block.meta.ulid));
             let runs: Vec<&[&FetchedBlock]> = runs.collect();
             for run in runs {
                 // A backlog is merged in shorter ranges first.
@@ -282,10 +328,13 @@ impl Stream<'_> {
 
     fn add(&self, inputs: &[&FetchedBlock], taken: &mut BTreeSet<BlockId>, found: &mut Compactions) {
         let inputs = &inputs[..inputs.len().min(MAX_INPUTS)];
+        if self.planner.prevents_downsampling(self.key, inputs) {
+            return;
+        }
         taken.extend(inputs.iter().map(|block| block.meta.ulid));
         let index = |block: &FetchedBlock| block.objects.files.get("index").copied().unwrap_or_default();
         let total: u64 = inputs.iter().map(|block| index(block)).sum();
-        if total > self.rules.max_index / 100 * 85 {
+        if total > self.planner.rules.max_index / 100 * 85 {
             let largest = inputs.iter().max_by_key(|block| index(block));
             found.oversized.extend(largest.map(|block| Oversized {
                 block: block.meta.ulid,
@@ -296,7 +345,7 @@ impl Stream<'_> {
         found.plans.push(Plan {
             kind: Kind::Compact,
             labels: self.labels.clone(),
-            resolution: self.resolution,
+            resolution: self.key.resolution,
             inputs: inputs.iter().map(|block| (*block).clone()).collect(),
         });
     }
@@ -304,19 +353,14 @@ impl Stream<'_> {
     /// Returns whether every replica with a block among `members` also has a block that starts at `end` or later. A day after `end`, this is not
     /// required.
     fn is_settled(&self, members: &[&FetchedBlock], end: i64) -> bool {
-        if self.resolution > 0 || self.rules.replica_labels.is_empty() || self.now > end.saturating_add(DAY) {
+        if self.key.resolution > 0
+            || self.planner.rules.replica_labels.is_empty()
+            || self.planner.now > end.saturating_add(DAY)
+        {
             return true;
         }
         let replicas = members.iter().map(|block| labels(&block.meta)).filter(|labels| *labels != self.labels);
         replicas.into_iter().all(|replica| self.newest.get(replica).is_some_and(|start| *start >= end))
-    }
-
-    fn is_mergeable(&self, block: &FetchedBlock) -> bool {
-        block.objects.no_compact_mark.is_none() && !self.aside.contains(&block.meta.ulid)
-    }
-
-    fn is_fresh(&self, block: &FetchedBlock) -> bool {
-        block.is_fresh(self.now, self.rules.consistency_delay)
     }
 }
 
@@ -354,83 +398,6 @@ fn are_related(a: &BlockMeta, b: &BlockMeta) -> bool {
 pub(crate) fn is_out_of_order(meta: &BlockMeta) -> bool {
     let hints = meta.compaction.rest.get("hints").and_then(|hints| hints.as_array());
     hints.is_some_and(|hints| hints.iter().any(|hint| hint == "from-out-of-order"))
-}
-
-/// The relation of a block's downsampled version to the other blocks of that resolution.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fit {
-    /// Blocks of that resolution already contain all of its data.
-    Covered,
-    /// It can be created.
-    Fits,
-    /// It would share only a part of its sources with another block, and readers would see data twice.
-    Partial,
-}
-
-pub(crate) fn fit(meta: &BlockMeta, target: Option<&Group>) -> Fit {
-    let blocks = target.map(|group| group.blocks.as_slice()).unwrap_or_default();
-    let wanted: BTreeSet<BlockId> = sources(meta).iter().copied().collect();
-    let mut covered = BTreeSet::new();
-    let mut is_partial = false;
-    for block in blocks {
-        let common: Vec<BlockId> = sources(&block.meta).iter().copied().filter(|id| wanted.contains(id)).collect();
-        is_partial |= !common.is_empty() && common.len() < sources(&block.meta).len();
-        covered.extend(common);
-    }
-    match (covered.len() == wanted.len(), is_partial) {
-        (true, _) => Fit::Covered,
-        (false, true) => Fit::Partial,
-        (false, false) => Fit::Fits,
-    }
-}
-
-/// Returns the downsampling that is due in a group, the newest data first. `target` is the group of the next resolution.
-pub(crate) fn downsamplings(
-    key: &GroupKey,
-    group: &Group,
-    target: Option<&Group>,
-    rules: &Rules,
-    aside: &BTreeSet<BlockId>,
-    now: i64,
-) -> Vec<Plan> {
-    let Some((resolution, shortest)) = downsampling_step(key.resolution).filter(|_| rules.downsampling) else {
-        return Vec::new();
-    };
-    let is_allowed = |block: &FetchedBlock| {
-        let (meta, objects) = (&block.meta, &block.objects);
-        meta.duration() >= shortest
-            && objects.no_downsample_mark.is_none()
-            && !aside.contains(&meta.ulid)
-            && !block.is_fresh(now, rules.consistency_delay)
-            && !rules.retention.is_expired(labels(meta), resolution, meta.max_time, now)
-    };
-    let fits = |meta: &BlockMeta| {
-        let fit = fit(meta, target);
-        #[cfg(test)]
-        let fit = if rules.ignores_fit && fit == Fit::Partial { Fit::Fits } else { fit };
-        fit == Fit::Fits
-    };
-    // Blocks of replicas that are going to be merged are downsampled after that.
-    let will_be_merged = |block: &FetchedBlock| {
-        let is_mergeable =
-            |block: &FetchedBlock| block.objects.no_compact_mark.is_none() && !aside.contains(&block.meta.ulid);
-        let range = block.meta.range();
-        let other = |other: &FetchedBlock| {
-            other.meta.ulid != block.meta.ulid && other.meta.range().overlaps(range) && is_mergeable(other)
-        };
-        key.resolution == 0
-            && without(labels(&block.meta), &rules.replica_labels) != *labels(&block.meta)
-            && is_mergeable(block)
-            && group.blocks.iter().any(other)
-    };
-    let chosen = group.blocks.iter().rev().filter(|block| is_allowed(block) && fits(&block.meta));
-    let plan = |block: &FetchedBlock| Plan {
-        kind: Kind::Downsample,
-        labels: labels(&block.meta).clone(),
-        resolution,
-        inputs: vec![block.clone()],
-    };
-    chosen.filter(|block| !will_be_merged(block)).map(plan).collect()
 }
 
 #[cfg(test)]

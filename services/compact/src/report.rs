@@ -1,6 +1,5 @@
 //! `--dry-run`: lists the work without doing it.
 
-use crate::expiry::{expiry, waiting_reason};
 use crate::group::show;
 use crate::plan::{Kind, Plan};
 use crate::schedule::Compactor;
@@ -32,7 +31,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
             }
             obstacles.extend(work.obstacles);
         }
-        let expiry = expiry(&view.groups, &self.rules, &view.aside_ids(), view.time);
+        let expiry = view.planner(&self.rules).expiry();
         for block in &expiry.expired {
             let labels = show(crate::group::labels(&block.meta));
             writeln!(out, "mark {} {labels}: past its retention ({})", block.meta.ulid, bytes(block.objects.size()))?;
@@ -52,8 +51,8 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
             }
             total[2] += if matches!(chore, Chore::Mark { .. }) { 0 } else { size };
         }
-        for block in &expiry.waiting {
-            writeln!(out, "keep {}", waiting_reason(block))?;
+        for waiting in &expiry.waiting {
+            writeln!(out, "keep {}", waiting.text)?;
         }
         for obstacle in obstacles {
             writeln!(out, "blocked {}: {}\n  {}", show(&obstacle.unit.labels), obstacle.reason, obstacle.command)?;

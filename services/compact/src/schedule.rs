@@ -1,11 +1,11 @@
 //! Rounds of compaction, downsampling, retention and cleanup. Each has its own loop, so that none has to wait for another.
 
 use crate::claim::{self, Cache};
-use crate::expiry::{EXPIRED, expiry, waiting_reason};
-use crate::group::{Group, GroupKey};
+use crate::expiry::EXPIRED;
+use crate::group::{GroupKey, Groups};
 use crate::members::Members;
 use crate::metrics::{MarkReason, Metrics};
-use crate::plan::{Kind, Obstacle, Oversized, Plan, Rules, compactions, downsamplings};
+use crate::plan::{Kind, Obstacle, Oversized, Plan, Planner, Rules};
 use crate::status::Status;
 use crate::storage::Storage;
 use crate::tidy::{Chore, Tidied, chores, tidy};
@@ -14,7 +14,6 @@ use crate::work::{Desk, Outcome, Worker, seats, take_over};
 use anyhow::bail;
 use farview_block::{BlockId, NoCompactMark};
 use farview_bootstrap::CancellationToken;
-use farview_compaction::downsampling_step;
 use farview_model::Slots;
 use futures::{StreamExt, stream};
 use std::collections::BTreeSet;
@@ -210,20 +209,17 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
 
     /// Returns the blocks to create, the most urgent first, and the problems that prevent further ones.
     pub(crate) fn work_of(&self, view: &View, kind: Kind) -> Work {
-        let aside = view.aside_ids();
+        let planner = view.planner(&self.rules);
         let mut work = Work::default();
-        for (key, group) in &view.groups {
+        for key in view.groups.keys() {
             let plans = match kind {
                 Kind::Compact => {
-                    let found = compactions(key, group, &self.rules, &aside, view.time);
+                    let found = planner.compactions(key);
                     work.obstacles.extend(found.obstacles);
                     work.oversized.extend(found.oversized);
                     found.plans
                 }
-                Kind::Downsample => {
-                    let target = target_key(key).and_then(|key| view.groups.get(&key));
-                    downsamplings(key, group, target, &self.rules, &aside, view.time)
-                }
+                Kind::Downsample => planner.downsamplings(key),
             };
             work.plans.extend(plans.into_iter().map(|plan| (key.clone(), plan)));
         }
@@ -348,9 +344,8 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
             Err((_, Vacancy::Free { .. })) => return round,
         };
         let units: BTreeSet<String> = seats.keys().cloned().collect();
-        let mut group = view.groups.get(&key).cloned().unwrap_or_default();
-        let target = target_key(&key);
-        let mut coarse = target.and_then(|key| view.groups.get(&key)).cloned().unwrap_or_default();
+        let own = view.groups.iter().filter(|(other, _)| other.labels == key.labels);
+        let mut groups: Groups = own.map(|(key, group)| (key.clone(), group.clone())).collect();
         let mut next = Some(plan);
         while let Some(plan) = next {
             let outcome = self.run(&plan, &mut seats).await;
@@ -358,10 +353,8 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
             match outcome {
                 Outcome::Done(block) => {
                     round.done += 1;
-                    match plan.kind {
-                        Kind::Compact => group = group.with(*block, &plan.inputs),
-                        Kind::Downsample => coarse = coarse.with(*block, &[]),
-                    }
+                    let group = groups.entry(GroupKey { resolution: plan.resolution, ..key.clone() }).or_default();
+                    *group = group.with(*block, &plan.inputs);
                 }
                 Outcome::Lost | Outcome::Void => return Round { again: 1, ..round },
                 Outcome::Failed(_) => return Round { failed: 1, ..round },
@@ -369,27 +362,14 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
             if self.stop.is_cancelled() || self.is_stale(view) {
                 return round;
             }
-            next = self.next(&key, &group, &coarse, plan.kind, view, &units);
+            let planner = Planner { groups: &groups, ..view.planner(&self.rules) };
+            let plans = match plan.kind {
+                Kind::Compact => planner.compactions(&key).plans,
+                Kind::Downsample => planner.downsamplings(&key),
+            };
+            next = plans.into_iter().find(|plan| plan.units().iter().all(|unit| units.contains(&unit.name())));
         }
         round
-    }
-
-    /// Returns the next plan for the same units. `group` and `coarse` contain the results of the previous plan.
-    fn next(
-        &self,
-        key: &GroupKey,
-        group: &Group,
-        coarse: &Group,
-        kind: Kind,
-        view: &View,
-        units: &BTreeSet<String>,
-    ) -> Option<Plan> {
-        let aside = view.aside_ids();
-        let plans = match kind {
-            Kind::Compact => compactions(key, group, &self.rules, &aside, view.time).plans,
-            Kind::Downsample => downsamplings(key, group, Some(coarse), &self.rules, &aside, view.time),
-        };
-        plans.into_iter().find(|plan| plan.units().iter().all(|unit| units.contains(&unit.name())))
     }
 
     async fn run(&self, plan: &Plan, seats: &mut crate::work::Seats) -> Outcome {
@@ -442,11 +422,11 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         if self.is_paused(&view) {
             return Ok(Round::default());
         }
-        let found = expiry(&view.groups, &self.rules, &view.aside_ids(), view.time);
+        let found = view.planner(&self.rules).expiry();
         self.metrics.todo_deletion_blocks.set(found.expired.len() as i64);
         self.metrics.retention_waiting.set(found.waiting.len() as i64);
-        for block in &found.waiting {
-            tracing::warn!("{}", waiting_reason(block));
+        for waiting in found.waiting.iter().filter(|waiting| waiting.is_overdue) {
+            tracing::warn!("{}", waiting.text);
         }
         let mut round = Round::default();
         for block in &found.expired {
@@ -603,9 +583,4 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
             }
         }
     }
-}
-
-fn target_key(key: &GroupKey) -> Option<GroupKey> {
-    let (resolution, _) = downsampling_step(key.resolution)?;
-    Some(GroupKey { labels: key.labels.clone(), resolution })
 }

@@ -1,8 +1,10 @@
 //! Blocks and rules for tests.
 
-use crate::group::LabelMap;
-use crate::plan::Rules;
+use crate::group::{Groups, LabelMap};
+use crate::plan::{Plan, Planner, Rules};
 use farview_block::{BlockId, BlockMeta, BlockObjects, Compaction, FetchedBlock, Source, Stats, ThanosMeta};
+use farview_compaction::Written;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 pub(crate) fn id(number: u32) -> BlockId {
@@ -53,4 +55,16 @@ pub(crate) fn change(mut block: FetchedBlock, change: impl FnOnce(&mut BlockMeta
 /// Returns the default rules.
 pub(crate) fn rules() -> Rules {
     Rules::default()
+}
+
+/// Returns a planner for a bucket in which no block is set aside.
+pub(crate) fn planner<'a>(groups: &'a Groups, rules: &'a Rules, now: i64) -> Planner<'a> {
+    static NONE: BTreeSet<BlockId> = BTreeSet::new();
+    Planner { groups, rules, aside: &NONE, now }
+}
+
+/// Returns the block that a plan creates.
+pub(crate) fn result(plan: &Plan, number: u32) -> FetchedBlock {
+    let written = Written { stats: Stats::default(), range: None, files: Vec::new(), index_stats: Default::default() };
+    change(block(number, 0, 0, &[]), |meta| *meta = crate::work::describe(plan, id(number), written, 0))
 }

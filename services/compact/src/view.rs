@@ -1,8 +1,8 @@
 //! A snapshot of the bucket: its blocks and the claims on them.
 
 use crate::claim::{self, Aside, Cache, Claim, Claims, Listed};
-use crate::group::{Group, GroupKey, extension, groups, labels, without};
-use crate::plan::Rules;
+use crate::group::{Groups, extension, groups, labels, without};
+use crate::plan::{Planner, Rules};
 use crate::storage::Storage;
 use farview_block::filter::{self, Blocks, ExcludedBlocks};
 use farview_block::{BlockError, BlockId, Fetched};
@@ -33,9 +33,11 @@ pub(crate) struct View {
     pub(crate) fetched: Fetched,
     /// Blocks that this compactor does not touch.
     pub(crate) excluded: ExcludedBlocks,
-    pub(crate) groups: BTreeMap<GroupKey, Group>,
+    pub(crate) groups: Groups,
     /// Blocks that could not be compacted.
     pub(crate) aside: BTreeMap<BlockId, Aside>,
+    /// Blocks that are neither merged nor downsampled.
+    unusable: BTreeSet<BlockId>,
 }
 
 impl View {
@@ -54,12 +56,12 @@ impl View {
         let groups = groups(own, &rules.replica_labels);
         let mut aside = claim::asides(&claims, time);
         aside.retain(|id, _| fetched.blocks.get(id).is_some_and(crate::group::is_live));
-        Ok(Self { time, claims, fetched, excluded, groups, aside })
+        let unusable = aside.keys().copied().collect();
+        Ok(Self { time, claims, fetched, excluded, groups, aside, unusable })
     }
 
-    /// Returns the IDs of the blocks that are set aside.
-    pub(crate) fn aside_ids(&self) -> BTreeSet<BlockId> {
-        self.aside.keys().copied().collect()
+    pub(crate) fn planner<'a>(&'a self, rules: &'a Rules) -> Planner<'a> {
+        Planner { groups: &self.groups, rules, aside: &self.unusable, now: self.time }
     }
 
     /// Returns the start of the time range of a claim's result, ms. If none of its inputs is known, returns the time in the ID of the result.

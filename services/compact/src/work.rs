@@ -319,7 +319,7 @@ fn sizes(listed: &[Object], id: BlockId) -> BTreeMap<String, u64> {
 }
 
 /// Returns the `meta.json` for the result of a plan.
-fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> BlockMeta {
+pub(crate) fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> BlockMeta {
     let uploaded = jiff::Timestamp::from_millisecond(now).unwrap_or_default().to_string();
     let mut meta = match (plan.kind, plan.inputs.first()) {
         (Kind::Downsample, Some(input)) => describe_downsampled(&input.meta, id, plan.resolution, &written, uploaded),

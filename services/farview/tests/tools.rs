@@ -282,6 +282,9 @@ fn blocks_are_copied_and_expired_ones_marked() {
     }
 
     let retention = ["retention", "--retention.resolution-raw=30d", "--consistency-delay=0s"];
+    let out = world.found(&retention);
+    assert!(out.contains("is kept until it is downsampled") && out.ends_with("0 of 2 blocks marked\n"), "{out}");
+    let retention = [&retention[..], &["--downsampling.disable"]].concat();
     let out = world.found(&[&retention[..], &["--dry-run"]].concat());
     assert!(out.ends_with("2 of 2 blocks would be marked\n"), "{out}");
     assert_eq!(world.found(&["ls", "--exclude-delete"]), names);

@@ -1,11 +1,11 @@
 use super::*;
-use crate::group::{FIVE_MINUTES, HOUR, groups};
-use crate::testing::{block, change, coarse, id, labelled, rules};
+use crate::group::{FIVE_MINUTES, Group, HOUR, groups};
+use crate::testing::{block, change, coarse, id, labelled, planner, rules};
 
 /// Returns the inputs of all plans by number.
 fn plans(blocks: &[FetchedBlock], rules: &Rules, now: i64) -> Vec<Vec<BlockId>> {
     let groups = groups(blocks, &rules.replica_labels);
-    let found = groups.iter().flat_map(|(key, group)| compactions(key, group, rules, &BTreeSet::new(), now).plans);
+    let found = groups.keys().flat_map(|key| planner(&groups, rules, now).compactions(key).plans);
     found.map(|plan| plan.ids()).collect()
 }
 
@@ -69,8 +69,8 @@ fn overlapping_blocks_of_strangers_block_their_unit_only() {
     blocks.push(block(100, 0, 2 * HOUR, &[100]));
     blocks.extend(hours(200..206));
     let groups = groups(&blocks, &[]);
-    let (key, group) = groups.iter().next().unwrap();
-    let found = compactions(key, group, &rules, &BTreeSet::new(), 40 * DAY);
+    let key = groups.keys().next().unwrap();
+    let found = planner(&groups, &rules, 40 * DAY).compactions(key);
     let [obstacle] = found.obstacles.as_slice() else { panic!("{:?}", found.obstacles) };
     assert!(obstacle.reason.contains(&id(0).to_string()) && obstacle.reason.contains(&id(100).to_string()));
     assert_eq!(found.plans.iter().map(Plan::ids).collect::<Vec<_>>(), [ids([200, 201, 202, 203])]);
@@ -107,8 +107,8 @@ fn replicas_are_merged_when_all_have_newer_blocks() {
     assert!(plans(&late, &rules, 10 * HOUR).is_empty(), "replica b may still upload blocks");
     assert_eq!(plans(&late, &rules, 33 * HOUR).len(), 1, "a replica is waited for during a day");
     let groups = groups(&all, &rules.replica_labels);
-    let (key, group) = groups.iter().next().unwrap();
-    let found = compactions(key, group, &rules, &BTreeSet::new(), DAY);
+    let key = groups.keys().next().unwrap();
+    let found = planner(&groups, &rules, DAY).compactions(key);
     assert_eq!(found.plans[0].labels, [("cluster".to_owned(), "east".to_owned())].into());
     assert_eq!(crate::work::replicas(&found.plans[0]), [0, 1, 0, 1, 0, 1, 0, 1]);
 }
@@ -118,19 +118,15 @@ fn a_block_with_a_large_index_is_excluded() {
     let mut blocks = hours(0..5);
     std::sync::Arc::make_mut(&mut blocks[2].objects).files.insert("index".to_owned(), 900);
     let groups = groups(&blocks, &[]);
-    let (key, group) = groups.iter().next().unwrap();
-    let found = compactions(key, group, &Rules { max_index: 1_000, ..rules() }, &BTreeSet::new(), DAY);
+    let key = groups.keys().next().unwrap();
+    let found = planner(&groups, &Rules { max_index: 1_000, ..rules() }, DAY).compactions(key);
     assert!(found.plans.is_empty());
     assert_eq!(found.oversized.iter().map(|o| o.block).collect::<Vec<_>>(), [id(2)]);
 }
 
 fn coarser(blocks: &[FetchedBlock]) -> Vec<(i64, Vec<BlockId>)> {
     let groups = groups(blocks, &[]);
-    let plans = groups.iter().flat_map(|(key, group)| {
-        let target =
-            groups.get(&GroupKey { resolution: downsampling_step(key.resolution).map_or(-1, |s| s.0), ..key.clone() });
-        downsamplings(key, group, target, &rules(), &BTreeSet::new(), 90 * DAY)
-    });
+    let plans = groups.keys().flat_map(|key| planner(&groups, &rules(), 90 * DAY).downsamplings(key));
     plans.map(|plan| (plan.resolution, plan.ids())).collect()
 }
 

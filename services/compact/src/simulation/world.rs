@@ -8,10 +8,10 @@ use crate::claim::FOLDER;
 use crate::group::{DAY, HOUR, groups, is_tombstone};
 use crate::members::Members;
 use crate::metrics::Metrics;
-use crate::plan::{Kind, Plan, Rules, compactions, ranges};
+use crate::plan::{Kind, Plan, Rules, ranges};
 use crate::schedule::{Compactor, Pace, Parts, Round};
 use crate::status::Status;
-use crate::testing::{id, labelled, rules};
+use crate::testing::{id, labelled, planner, rules};
 use crate::view::Selection;
 use bytes::Bytes;
 use farview_block::{BlockId, BlockObjects, FetchedBlock, MarkFile, NoCompactMark};
@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use prometheus_client::registry::Registry;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
@@ -449,10 +449,11 @@ impl World {
             })
             .collect();
         let rules = simulated_rules(self.without, None);
-        for (key, group) in groups(&blocks, &[]) {
+        let groups = groups(&blocks, &[]);
+        for (key, group) in &groups {
             let plan = match self.choice {
-                Some(_) => Choice::rest(&group),
-                None => compactions(&key, &group, &rules, &BTreeSet::new(), shared.now).plans.first().map(Plan::ids),
+                Some(_) => Choice::rest(group),
+                None => planner(&groups, &rules, shared.now).compactions(key).plans.first().map(Plan::ids),
             };
             if let Some(ids) = plan {
                 return Err(format!("the blocks {ids:?} are never merged"));

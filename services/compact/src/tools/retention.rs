@@ -3,7 +3,7 @@
 use super::{Settings, compactor};
 use crate::claim;
 use crate::config::{RetentionFlags, SourceFlags};
-use crate::expiry::{EXPIRED, expiry};
+use crate::expiry::EXPIRED;
 use crate::group::{labels, show};
 use crate::metrics::Metrics;
 use crate::plan::Rules;
@@ -40,6 +40,9 @@ struct MarkingFlags {
     /// Accepted for compatibility: this tool only marks blocks. A compactor or 'farview tools bucket cleanup' deletes them.
     #[arg(long = "delete-delay", default_value = "48h")]
     _delete_delay: PromDuration,
+    /// Also mark blocks that have not been downsampled. Their data are lost in all resolutions.
+    #[arg(long = "downsampling.disable")]
+    no_downsampling: bool,
     /// Only print what would be marked.
     #[arg(long = "dry-run")]
     dry_run: bool,
@@ -65,19 +68,22 @@ impl Tool for Retention {
         let mut registry = Registry::default();
         let bucket = self.source.open(BucketMetrics::register(&mut registry))?.purpose(Purpose::Tools);
         let settings = Settings {
-            rules: Rules { retention: self.retention.read(false)?, ..Rules::default() },
+            rules: Rules {
+                retention: self.retention.read(false)?,
+                downsampling: !self.marking.no_downsampling,
+                ..Rules::default()
+            },
             reads: self.marking.concurrency,
             ..Settings::default()
         };
         let metrics = Metrics::register(&mut registry);
         let compactor = compactor(&self.source, bucket, settings, metrics, CancellationToken::new())?;
         let view = compactor.view().await?;
-        let found = expiry(&view.groups, &compactor.rules, &view.aside_ids(), view.time);
+        let found = view.planner(&compactor.rules).expiry();
         let delay = self.marking.consistency_delay.as_millis();
         let (is_done, dry) = (!self.marking.dry_run, if self.marking.dry_run { "would be " } else { "" });
         let mut count = 0;
-        let waiting = found.waiting.iter().map(|block| (block, ", although it has not been downsampled"));
-        for (block, note) in found.expired.iter().map(|block| (block, "")).chain(waiting) {
+        for block in &found.expired {
             if block.is_fresh(view.time, delay) {
                 continue;
             }
@@ -86,7 +92,16 @@ impl Tool for Retention {
                 claim::mark_deleted(&compactor.storage, id, EXPIRED.to_owned()).await?;
             }
             count += 1;
-            writeln!(out, "{id} {}: {dry}marked for deletion{note}", show(labels(&block.meta)))?;
+            writeln!(out, "{id} {}: {dry}marked for deletion", show(labels(&block.meta)))?;
+        }
+        for waiting in &found.waiting {
+            writeln!(out, "{}", waiting.text)?;
+        }
+        if !found.waiting.is_empty() {
+            writeln!(
+                out,
+                "'farview compact' with the same retention downsamples blocks; --downsampling.disable marks them without that"
+            )?;
         }
         writeln!(out, "{count} of {} blocks {dry}marked", view.fetched.blocks.len())?;
         Ok(true)
