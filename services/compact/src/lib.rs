@@ -20,6 +20,7 @@ mod group;
 mod lock;
 mod members;
 mod metrics;
+mod overlap;
 mod overview;
 mod plan;
 mod report;

@@ -1,6 +1,7 @@
 //! Plans compaction from the list of blocks, without I/O.
 
-use crate::group::{DAY, GroupKey, Groups, HOUR, LabelMap, Unit, WINDOW, labels, range_end, show, sources};
+use crate::group::{DAY, GroupKey, Groups, HOUR, LabelMap, Unit, WINDOW, labels, range_end, show};
+use crate::overlap::{are_strangers, clusters, overlaps, share_sources};
 use crate::retention::Retention;
 use farview_block::{BlockId, BlockMeta, FetchedBlock};
 use serde::{Deserialize, Serialize};
@@ -269,7 +270,7 @@ impl Stream<'_> {
             }
             return;
         }
-        let strangers = overlaps(cluster).find(|(a, b)| !are_related(&a.meta, &b.meta));
+        let strangers = overlaps(cluster).find(|(a, b)| are_strangers(a, b));
         match strangers {
             None => self.add(cluster, taken, found),
             Some(_) if self.planner.rules.vertical => {
@@ -288,12 +289,9 @@ impl Stream<'_> {
                     block: second,
                     reason: format!(
                         "blocks {first} and {second} overlap and both have the labels {labels}: probably two Prometheus servers have the \
-                         same external labels"
+                         same external labels. Give each server its own labels, and merge the existing blocks"
                     ),
-                    command: format!(
-                        "farview tools bucket mark --marker=no-compact-mark.json --id={second} --details=overlap; or merge them with \
-                         farview compact --compact.enable-vertical-compaction"
-                    ),
+                    command: "farview compact --compact.enable-vertical-compaction".to_owned(),
                 }));
             }
         }
@@ -362,42 +360,6 @@ impl Stream<'_> {
         let replicas = members.iter().map(|block| labels(&block.meta)).filter(|labels| *labels != self.labels);
         replicas.into_iter().all(|replica| self.newest.get(replica).is_some_and(|start| *start >= end))
     }
-}
-
-/// Divides blocks into clusters, so that blocks of different clusters do not overlap. `blocks` must be sorted by start time.
-fn clusters<'a>(blocks: impl Iterator<Item = &'a FetchedBlock>) -> Vec<Vec<&'a FetchedBlock>> {
-    let (mut clusters, mut end) = (Vec::<Vec<&FetchedBlock>>::new(), i64::MIN);
-    for block in blocks {
-        match clusters.last_mut() {
-            Some(cluster) if block.meta.min_time < end => cluster.push(block),
-            _ => clusters.push(vec![block]),
-        }
-        end = end.max(block.meta.max_time);
-    }
-    clusters
-}
-
-/// Returns the pairs of blocks that overlap. The blocks are sorted by start time.
-fn overlaps<'a>(cluster: &'a [&'a FetchedBlock]) -> impl Iterator<Item = (&'a FetchedBlock, &'a FetchedBlock)> {
-    cluster.iter().enumerate().flat_map(move |(at, first)| {
-        let later = cluster[at + 1..].iter().take_while(|later| later.meta.min_time < first.meta.max_time);
-        later.map(|later| (*first, *later))
-    })
-}
-
-fn share_sources(a: &BlockMeta, b: &BlockMeta) -> bool {
-    sources(a).iter().any(|source| sources(b).contains(source))
-}
-
-/// Returns whether an overlap of two blocks of one Prometheus server is expected.
-fn are_related(a: &BlockMeta, b: &BlockMeta) -> bool {
-    is_out_of_order(a) || is_out_of_order(b) || share_sources(a, b)
-}
-
-/// Returns whether Prometheus wrote the block from samples that arrived late.
-pub(crate) fn is_out_of_order(meta: &BlockMeta) -> bool {
-    let hints = meta.compaction.rest.get("hints").and_then(|hints| hints.as_array());
-    hints.is_some_and(|hints| hints.iter().any(|hint| hint == "from-out-of-order"))
 }
 
 #[cfg(test)]

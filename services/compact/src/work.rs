@@ -11,7 +11,8 @@
 
 use crate::claim::{self, Aside, Claim};
 use crate::group::{labels, sources};
-use crate::plan::{Kind, Plan, is_out_of_order};
+use crate::overlap::{common_hints, regular_ranges};
+use crate::plan::{Kind, Plan};
 use crate::storage::Storage;
 use crate::view::{TAKEN_OVER, Vacancy, View};
 use bytes::Bytes;
@@ -327,7 +328,9 @@ pub(crate) fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> 
     };
     // Compactors recognise their results by this extension.
     let thanos = meta.thanos.get_or_insert_default();
-    thanos.rest.insert("extensions".to_owned(), json!({"farview": {"result": id}}));
+    thanos
+        .rest
+        .insert("extensions".to_owned(), json!({"farview": {"result": id, "regular": regular_ranges(&plan.inputs)}}));
     meta
 }
 
@@ -341,8 +344,9 @@ fn describe_compacted(plan: &Plan, id: BlockId, written: Written, uploaded: Stri
         parents: metas().map(parent).collect(),
         ..Compaction::default()
     };
-    if metas().all(|meta| is_out_of_order(meta)) {
-        compaction.rest.insert("hints".to_owned(), json!(["from-out-of-order"]));
+    let hints = common_hints(&plan.inputs);
+    if !hints.is_empty() {
+        compaction.rest.insert("hints".to_owned(), json!(hints));
     }
     let mut thanos = ThanosMeta {
         version: 1,

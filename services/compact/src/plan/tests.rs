@@ -1,6 +1,6 @@
 use super::*;
 use crate::group::{FIVE_MINUTES, Group, HOUR, groups};
-use crate::testing::{block, change, coarse, id, labelled, planner, rules};
+use crate::testing::{block, change, coarse, id, labelled, planner, result, rules};
 
 /// Returns the inputs of all plans by number.
 fn plans(blocks: &[FetchedBlock], rules: &Rules, now: i64) -> Vec<Vec<BlockId>> {
@@ -153,4 +153,29 @@ fn a_block_whose_sources_are_in_another_one_is_replaced() {
     let kept: Vec<_> = group.blocks.iter().map(|block| block.meta.ulid).collect();
     let replaced: Vec<_> = group.replaced.iter().map(|(block, by)| (block.meta.ulid, *by)).collect();
     assert_eq!((kept, replaced), (ids([2, 4]), vec![(id(3), id(2)), (id(1), id(2))]));
+}
+
+fn merged(inputs: Vec<FetchedBlock>, number: u32) -> FetchedBlock {
+    result(&Plan { kind: Kind::Compact, labels: labels(&inputs[0].meta).clone(), resolution: 0, inputs }, number)
+}
+
+#[test]
+fn additional_blocks_of_a_server_are_merged_with_its_regular_ones() {
+    let other = block(100, 0, 2 * HOUR, &[100]);
+    let hinted = ["from-stale-series", "from-selected-series"].map(|hint| {
+        change(other.clone(), |meta| drop(meta.compaction.rest.insert("hints".to_owned(), serde_json::json!([hint]))))
+    });
+    let flushed = block(100, 0, HOUR + 1, &[100]);
+    let merged_by_prometheus = change(block(100, 0, 2 * HOUR, &[98, 99]), |meta| meta.compaction.level = 2);
+    for additional in hinted.into_iter().chain([flushed, merged_by_prometheus]) {
+        assert_eq!(plans(&[hours(0..3), vec![additional]].concat(), &rules(), DAY), [ids([0, 100])]);
+    }
+}
+
+#[test]
+fn a_late_block_is_merged_only_into_a_hole() {
+    let large = merged(vec![merged(hours([0, 1, 3]), 50), merged(hours(4..8), 51)], 52);
+    let with = |start| plans(&[large.clone(), block(100, start, start + 2 * HOUR, &[100])], &rules(), DAY);
+    assert_eq!(with(4 * HOUR), [ids([52, 100])]);
+    assert!(with(2 * HOUR).is_empty(), "this is the block of another server");
 }
