@@ -1,6 +1,7 @@
 //! Plans downsampling, and compares the sources of blocks with those of coarser ones.
 
 use crate::group::{FIVE_MINUTES, GroupKey, HOUR, WINDOW, labels, sources};
+use crate::overlap::end_of;
 use crate::plan::{Kind, Plan, Planner};
 use farview_block::{BlockId, FetchedBlock};
 use farview_compaction::downsampling_step;
@@ -106,7 +107,9 @@ impl<'a> Planner<'a> {
         // Overlapping blocks can be merged only while they are raw.
         let will_be_merged = |block: &FetchedBlock| {
             let overlaps = |other: &FetchedBlock| {
-                other.meta.ulid != block.meta.ulid && other.meta.range().overlaps(block.meta.range())
+                other.meta.ulid != block.meta.ulid
+                    && other.meta.min_time < end_of(&block.meta)
+                    && block.meta.min_time < end_of(&other.meta)
             };
             key.resolution == 0
                 && self.is_mergeable(block)

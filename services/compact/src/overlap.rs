@@ -8,6 +8,11 @@ const MINUTE: i64 = 60_000;
 /// Hints of the blocks that Prometheus writes in addition to the regular block of the same time.
 const HINTS: [&str; 3] = ["from-out-of-order", "from-stale-series", "from-selected-series"];
 
+/// Returns the end of a block for comparisons with borders and other blocks, ms. Some tools write blocks that end a millisecond after a border.
+pub(crate) fn end_of(meta: &BlockMeta) -> i64 {
+    meta.max_time - i64::from(meta.duration() > 1 && meta.max_time.rem_euclid(1_000) == 1)
+}
+
 /// Divides blocks into clusters, so that blocks of different clusters do not overlap. `blocks` must be sorted by start time.
 pub(crate) fn clusters<'a>(blocks: impl Iterator<Item = &'a FetchedBlock>) -> Vec<Vec<&'a FetchedBlock>> {
     let (mut clusters, mut end) = (Vec::<Vec<&FetchedBlock>>::new(), i64::MIN);
@@ -16,7 +21,7 @@ pub(crate) fn clusters<'a>(blocks: impl Iterator<Item = &'a FetchedBlock>) -> Ve
             Some(cluster) if block.meta.min_time < end => cluster.push(block),
             _ => clusters.push(vec![block]),
         }
-        end = end.max(block.meta.max_time);
+        end = end.max(end_of(&block.meta));
     }
     clusters
 }
@@ -26,7 +31,7 @@ pub(crate) fn overlaps<'a>(
     cluster: &'a [&'a FetchedBlock],
 ) -> impl Iterator<Item = (&'a FetchedBlock, &'a FetchedBlock)> {
     cluster.iter().enumerate().flat_map(move |(at, first)| {
-        let later = cluster[at + 1..].iter().take_while(|later| later.meta.min_time < first.meta.max_time);
+        let later = cluster[at + 1..].iter().take_while(|later| later.meta.min_time < end_of(&first.meta));
         later.map(|later| (*first, *later))
     })
 }
@@ -64,7 +69,7 @@ fn regular(block: &FetchedBlock) -> Vec<(i64, i64)> {
     if is_flush || HINTS.iter().any(|hint| has_hint(meta, hint)) {
         return Vec::new();
     }
-    vec![(meta.min_time, meta.max_time)]
+    vec![(meta.min_time, end_of(meta))]
 }
 
 /// Returns the ranges of [`regular`] for the result of merging blocks. A block starts with its first sample, so short gaps are closed.

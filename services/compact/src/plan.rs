@@ -1,7 +1,7 @@
 //! Plans compaction from the list of blocks, without I/O.
 
 use crate::group::{DAY, GroupKey, Groups, HOUR, LabelMap, Unit, WINDOW, labels, range_end, show};
-use crate::overlap::{are_strangers, clusters, overlaps, share_sources};
+use crate::overlap::{are_strangers, clusters, end_of, overlaps, share_sources};
 use crate::retention::Retention;
 use farview_block::{BlockId, BlockMeta, FetchedBlock};
 use serde::{Deserialize, Serialize};
@@ -262,9 +262,7 @@ impl Stream<'_> {
             // Blocks of different replicas always overlap. They are merged by range, when all replicas have uploaded their blocks.
             let end = cluster.iter().map(|block| block.meta.max_time).max().unwrap_or_default();
             let is_torn = overlaps(cluster).any(|(a, b)| share_sources(&a.meta, &b.meta));
-            let crosses = |block: &&FetchedBlock| {
-                block.meta.min_time.div_euclid(WINDOW) != block.meta.range().maxt.div_euclid(WINDOW)
-            };
+            let crosses = |block: &&FetchedBlock| end_of(&block.meta) > range_end(&block.meta, WINDOW);
             if is_torn || !has_newest && cluster.iter().any(crosses) && self.is_settled(cluster, end) {
                 self.add(cluster, taken, found);
             }
@@ -303,7 +301,7 @@ impl Stream<'_> {
         let mut ranges: BTreeMap<i64, Vec<&FetchedBlock>> = BTreeMap::new();
         for block in &self.blocks {
             let range = block.meta.min_time.div_euclid(size);
-            if block.meta.max_time <= (range + 1).saturating_mul(size) {
+            if end_of(&block.meta) <= (range + 1).saturating_mul(size) {
                 ranges.entry(range).or_default().push(block);
             }
         }

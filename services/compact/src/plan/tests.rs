@@ -179,3 +179,11 @@ fn a_late_block_is_merged_only_into_a_hole() {
     assert_eq!(with(4 * HOUR), [ids([52, 100])]);
     assert!(with(2 * HOUR).is_empty(), "this is the block of another server");
 }
+
+#[test]
+fn blocks_that_end_a_millisecond_late_are_merged_in_the_usual_ranges() {
+    let late = |block| change(block, |meta| meta.max_time += 1);
+    let blocks: Vec<_> = hours(0..9).into_iter().map(late).collect();
+    assert_eq!(plans(&blocks, &rules(), DAY), [ids([4, 5, 6, 7]), ids([0, 1, 2, 3])]);
+    assert_eq!(coarser(&[block(1, 0, 2 * DAY, &[1]), block(2, 2 * DAY, 4 * DAY, &[2])].map(late)).len(), 2);
+}
