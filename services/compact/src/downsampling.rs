@@ -86,7 +86,10 @@ impl<'a> Planner<'a> {
 
     /// Returns whether the block has to be downsampled, and can be.
     fn is_pending(&self, key: &GroupKey, block: &FetchedBlock) -> bool {
-        !self.aside.contains(&block.meta.ulid) && self.is_needed(key, block, |_| true) && self.fits(key, block)
+        !self.aside.contains(&block.meta.ulid)
+            && !self.is_future(block)
+            && self.is_needed(key, block, |_| true)
+            && self.fits(key, block)
     }
 
     /// Returns the windows of a group to which downsampling is going to add blocks. If their blocks were merged first, the new ones might not fit.

@@ -66,7 +66,10 @@ fn regular(block: &FetchedBlock) -> Vec<(i64, i64)> {
     // A flush ends with its last sample. After a restart, the server writes the same samples again.
     let is_imported = meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == Source::BUCKET_UPLOAD);
     let is_flush = !is_imported && meta.max_time % MINUTE != 0;
-    if is_flush || HINTS.iter().any(|hint| has_hint(meta, hint)) {
+    // A server whose clock was ahead reaches the same time again.
+    let is_early =
+        block.objects.meta.as_ref().is_some_and(|object| object.modified.saturating_add(MINUTE) < meta.max_time);
+    if is_flush || is_early || HINTS.iter().any(|hint| has_hint(meta, hint)) {
         return Vec::new();
     }
     vec![(meta.min_time, end_of(meta))]

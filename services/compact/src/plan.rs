@@ -145,7 +145,13 @@ pub(crate) struct Planner<'a> {
 
 impl Planner<'_> {
     pub(crate) fn is_mergeable(&self, block: &FetchedBlock) -> bool {
-        block.objects.no_compact_mark.is_none() && !self.aside.contains(&block.meta.ulid)
+        block.objects.no_compact_mark.is_none() && !self.aside.contains(&block.meta.ulid) && !self.is_future(block)
+    }
+
+    /// Returns whether a block ends in the future. It would close all ranges before it, which would then be merged again with each new block.
+    pub(crate) fn is_future(&self, block: &FetchedBlock) -> bool {
+        // A block of late samples ends at the next border of two hours.
+        block.meta.min_time > self.now || block.meta.max_time > self.now.saturating_add(2 * HOUR)
     }
 
     pub(crate) fn is_fresh(&self, block: &FetchedBlock) -> bool {
@@ -161,7 +167,7 @@ impl Planner<'_> {
         }
         // Replicas are merged before downsampling. Downsampled blocks of different replicas stay apart.
         let mut streams: BTreeMap<&LabelMap, Vec<&FetchedBlock>> = BTreeMap::new();
-        for block in &group.blocks {
+        for block in group.blocks.iter().filter(|block| !self.is_future(block)) {
             let labels = if key.resolution == 0 { &key.labels } else { labels(&block.meta) };
             streams.entry(labels).or_default().push(block);
         }

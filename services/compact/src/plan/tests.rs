@@ -187,3 +187,15 @@ fn blocks_that_end_a_millisecond_late_are_merged_in_the_usual_ranges() {
     assert_eq!(plans(&blocks, &rules(), DAY), [ids([4, 5, 6, 7]), ids([0, 1, 2, 3])]);
     assert_eq!(coarser(&[block(1, 0, 2 * DAY, &[1]), block(2, 2 * DAY, 4 * DAY, &[2])].map(late)).len(), 2);
 }
+
+#[test]
+fn a_block_from_the_future_waits_for_its_time() {
+    for start in [HOUR, 400 * DAY] {
+        let blocks = [hours(0..7), vec![block(100, start, 401 * DAY, &[100])]].concat();
+        assert_eq!(plans(&blocks, &rules(), 15 * HOUR), [ids([0, 1, 2, 3])]);
+    }
+    let mut early = block(100, 2 * HOUR, 4 * HOUR, &[100]);
+    let uploaded = farview_objstore::Object { key: String::new(), size: 1, modified: HOUR, tag: None };
+    std::sync::Arc::make_mut(&mut early.objects).meta = Some(uploaded);
+    assert_eq!(plans(&[hours(0..3), vec![early]].concat(), &rules(), DAY), [ids([1, 100])]);
+}
