@@ -1,5 +1,6 @@
 //! Groups, windows and units: which blocks belong together.
 
+pub(crate) use farview_block::is_tombstone;
 use farview_block::{BlockId, BlockMeta, FetchedBlock};
 use farview_model::{Labels, Slots};
 use serde_json::Value;
@@ -141,11 +142,6 @@ pub(crate) fn without(labels: &LabelMap, replica_labels: &[String]) -> LabelMap 
 /// Returns a value that Farview has added to the `meta.json` of a block.
 pub(crate) fn extension<'a>(meta: &'a BlockMeta, key: &str) -> Option<&'a Value> {
     meta.thanos.as_ref()?.rest.get("extensions")?.get("farview")?.get(key)
-}
-
-/// Returns whether this `meta.json` is a tombstone, which only states that a result was abandoned.
-pub(crate) fn is_tombstone(meta: &BlockMeta) -> bool {
-    extension(meta, "aborted").is_some()
 }
 
 /// Returns whether all files that `meta.json` lists are in the bucket and have the listed sizes.

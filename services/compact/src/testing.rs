@@ -68,3 +68,7 @@ pub(crate) fn result(plan: &Plan, number: u32) -> FetchedBlock {
     let written = Written { stats: Stats::default(), range: None, files: Vec::new(), index_stats: Default::default() };
     change(block(number, 0, 0, &[]), |meta| *meta = crate::work::describe(plan, id(number), written, 0))
 }
+
+pub(crate) fn extended(block: FetchedBlock, extensions: serde_json::Value) -> FetchedBlock {
+    change(block, |meta| drop(meta.thanos.as_mut().unwrap().rest.insert("extensions".to_owned(), extensions)))
+}

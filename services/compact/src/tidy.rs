@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Time without a write after which an upload counts as failed, ms.
 const LONGEST_UPLOAD: i64 = 2 * DAY;
 /// Time for which tombstones and unused claims are kept, ms. A compactor that is suspended for longer could create a result twice.
-const KEEP_CLAIMS: i64 = 30 * DAY;
+const KEEP_CLAIMS: i64 = farview_block::TOMBSTONE_LIFETIME;
 
 /// A cleanup task.
 #[derive(Debug, Clone, PartialEq)]
@@ -225,4 +225,18 @@ async fn delete_files<S: Storage>(storage: &S, id: BlockId) -> Result<(), Bucket
         }
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{block, extended, id, rules};
+
+    #[test]
+    fn a_block_with_the_extension_of_a_tombstone_keeps_its_files() {
+        let block = extended(block(1, 0, DAY, &[1]), serde_json::json!({"farview": {"aborted": "copied by Thanos"}}));
+        let mut view = View::default();
+        view.fetched.blocks.insert(id(1), block);
+        assert_eq!(chores(&view, &rules(), 0).chores, []);
+    }
 }

@@ -1,7 +1,7 @@
 //! A snapshot of the bucket: its blocks and the claims on them.
 
 use crate::claim::{self, Aside, Cache, Claim, Claims, Listed};
-use crate::group::{Groups, extension, groups, labels, without};
+use crate::group::{Groups, extension, groups, is_tombstone, labels, without};
 use crate::plan::{Planner, Rules};
 use crate::storage::Storage;
 use farview_block::filter::{self, Blocks, ExcludedBlocks};
@@ -102,8 +102,7 @@ impl View {
             let meta = &block.meta;
             let written = block.objects.meta.as_ref().map_or(0, |object| object.modified);
             let is_result = meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == "compactor");
-            let is_own = extension(meta, "result").is_some_and(|id| *id == meta.ulid.to_string())
-                || extension(meta, "aborted").is_some();
+            let is_own = extension(meta, "result").is_some_and(|id| *id == meta.ulid.to_string()) || is_tombstone(meta);
             is_result && !is_own && written > start
         };
         self.fetched.blocks.values().filter(is_foreign).map(|block| block.meta.ulid).collect()
