@@ -326,12 +326,21 @@ pub(crate) fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> 
         (Kind::Downsample, Some(input)) => describe_downsampled(&input.meta, id, plan.resolution, &written, uploaded),
         _ => describe_compacted(plan, id, written, uploaded),
     };
+    let mut extensions = common_extensions(&plan.inputs);
     // Compactors recognise their results by this extension.
-    let thanos = meta.thanos.get_or_insert_default();
-    thanos
-        .rest
-        .insert("extensions".to_owned(), json!({"farview": {"result": id, "regular": regular_ranges(&plan.inputs)}}));
+    extensions.insert("farview".to_owned(), json!({"result": id, "regular": regular_ranges(&plan.inputs)}));
+    meta.thanos.get_or_insert_default().rest.insert("extensions".to_owned(), extensions.into());
     meta
+}
+
+/// Returns the extensions in `meta.json` that have the same value in all blocks.
+fn common_extensions(blocks: &[FetchedBlock]) -> serde_json::Map<String, serde_json::Value> {
+    let mut all = blocks.iter().map(|block| block.meta.thanos.as_ref()?.rest.get("extensions")?.as_object());
+    let mut common = all.next().flatten().cloned().unwrap_or_default();
+    for other in all {
+        common.retain(|key, value| other.and_then(|other| other.get(key)) == Some(value));
+    }
+    common
 }
 
 fn describe_compacted(plan: &Plan, id: BlockId, written: Written, uploaded: String) -> BlockMeta {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::group::{FIVE_MINUTES, Group, HOUR, groups};
-use crate::testing::{block, change, coarse, id, labelled, planner, result, rules};
+use crate::testing::{block, change, coarse, extended, id, labelled, planner, result, rules};
 
 /// Returns the inputs of all plans by number.
 fn plans(blocks: &[FetchedBlock], rules: &Rules, now: i64) -> Vec<Vec<BlockId>> {
@@ -198,4 +198,13 @@ fn a_block_from_the_future_waits_for_its_time() {
     let uploaded = farview_objstore::Object { key: String::new(), size: 1, modified: HOUR, tag: None };
     std::sync::Arc::make_mut(&mut early.objects).meta = Some(uploaded);
     assert_eq!(plans(&[hours(0..3), vec![early]].concat(), &rules(), DAY), [ids([1, 100])]);
+}
+
+#[test]
+fn extensions_that_all_inputs_have_are_kept() {
+    let input = |n: u32| extended(block(n, 0, HOUR, &[n]), serde_json::json!({"tenant": "a", "part": n}));
+    let extensions = |inputs| merged(inputs, 9).meta.thanos.as_ref().unwrap().rest["extensions"].clone();
+    let both = extensions(vec![input(1), input(2)]);
+    assert!(both["tenant"] == "a" && both["part"].is_null(), "{both}");
+    assert!(extensions(vec![input(1), block(2, 0, HOUR, &[2])])["tenant"].is_null());
 }
