@@ -60,7 +60,7 @@ fn rules(config: &Config) -> anyhow::Result<Rules> {
     let (compaction, downsampling) = (&config.compaction, !config.deletion.no_downsampling);
     Ok(Rules {
         ranges: ranges(compaction.max_level),
-        replica_labels: compaction.replica_labels.clone(),
+        replica_labels: compaction.replica_labels(),
         vertical: compaction.vertical,
         consistency_delay: config.bucket.consistency_delay.as_millis(),
         max_index: compaction.max_index.get(),

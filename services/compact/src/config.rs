@@ -138,9 +138,9 @@ pub(crate) struct ScheduleFlags {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Compaction")]
 pub(crate) struct CompactionFlags {
-    /// Label by which replicas differ. Blocks of different replicas are merged, and the label is removed. This cannot be undone. Repeatable.
-    #[arg(long = "deduplication.replica-label", value_name = "LABEL")]
-    pub(crate) replica_labels: Vec<String>,
+    /// Label by which replicas differ. Blocks of different replicas are merged, and the label is removed. This cannot be undone. Repeatable, or separated by commas.
+    #[arg(long = "deduplication.replica-label", value_delimiter = ',', value_name = "LABEL")]
+    replica_labels: Vec<String>,
     /// Algorithm for merging the samples of replicas.
     #[arg(long = "deduplication.func", value_name = "FUNCTION", value_enum, default_value = "fill")]
     pub(crate) dedup: Dedup,
@@ -156,6 +156,13 @@ pub(crate) struct CompactionFlags {
     /// Maximum compaction level: 1 for ranges of 2 hours, 2 for 8 hours, 3 for 2 days, 4 for 14 days.
     #[arg(long = "debug.max-compaction-level", default_value_t = 4, hide = true)]
     pub(crate) max_level: usize,
+}
+
+impl CompactionFlags {
+    /// Returns the replica labels, without spaces and empty names.
+    pub(crate) fn replica_labels(&self) -> Vec<String> {
+        self.replica_labels.iter().map(|name| name.trim().to_owned()).filter(|name| !name.is_empty()).collect()
+    }
 }
 
 /// `--deduplication.func`
@@ -356,6 +363,13 @@ mod tests {
         assert!(error(&["--retention.resolution-5m=9d"]).contains("at least 10d"));
         load(&["--retention.resolution-raw=1d", "--downsampling.disable"]).unwrap();
         assert!(error(&["--wait", "--dry-run"]).contains("--dry-run"));
+    }
+
+    #[test]
+    fn replica_labels_can_be_a_list() {
+        let config =
+            load(&["--deduplication.replica-label=replica, dc,", "--deduplication.replica-label=pod"]).unwrap();
+        assert_eq!(config.compaction.replica_labels(), ["replica", "dc", "pod"]);
     }
 
     #[test]
