@@ -250,6 +250,14 @@ async fn until_logged(process: &Farview, text: &str) {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_api_is_served_under_the_route_prefix() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut compactor = Data::folder(dir.path()).start(dir.path(), "compact", "compact", &["--wait", "--web.route-prefix=/below"]);
+    compactor.ready().await.unwrap();
+    assert_eq!(compactor.get("/below/api/v1/blocks", &[]).await.unwrap().status, 200);
+}
+
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {

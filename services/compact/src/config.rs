@@ -267,6 +267,9 @@ pub(crate) struct PageFlags {
     /// Do not send CORS headers.
     #[arg(long = "web.disable-cors")]
     pub(crate) disable_cors: bool,
+    /// Path prefix of the pages and the API.
+    #[arg(long = "web.route-prefix", default_value = "")]
+    pub(crate) route_prefix: String,
     /// Path prefix under which the pages are served in addition to the root, for a reverse proxy that keeps the prefix.
     #[arg(long = "web.external-prefix", default_value = "")]
     pub(crate) external_prefix: String,

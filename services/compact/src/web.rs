@@ -46,18 +46,18 @@ pub(crate) fn routes<S: Storage, W: Worker>(
         return Ok(Router::new());
     }
     let (label, refresh) = (flags.label.clone(), flags.viewer_interval.into());
-    serve(&flags.pages, Api { compactor, label, is_writable: !flags.disable_admin, refresh }, "")
+    serve(&flags.pages, Api { compactor, label, is_writable: !flags.disable_admin, refresh })
 }
 
-/// Returns the routes of the web UI and of `api`, under the path prefix `route`.
+/// Returns the routes of the web UI and of `api`.
 ///
 /// # Errors
 /// If a path prefix is invalid.
-pub(crate) fn serve<S: Storage, W: Worker>(flags: &PageFlags, api: Api<S, W>, route: &str) -> anyhow::Result<Router> {
+pub(crate) fn serve<S: Storage, W: Worker>(flags: &PageFlags, api: Api<S, W>) -> anyhow::Result<Router> {
     let routes = farview_webui::router(Pages::Blocks).nest("/api/v1", router(api));
     let routes = routes.layer(CompressionLayer::new().gzip(true).quality(CompressionLevel::Fastest));
     let routes = if flags.disable_cors { routes } else { routes.layer(CorsLayer::permissive()) };
-    farview_webui::mount(Pages::Blocks, routes, route, &flags.external_prefix)
+    farview_webui::mount(Pages::Blocks, routes, &flags.route_prefix, &flags.external_prefix)
 }
 
 /// Returns the routes below `/api/v1`.

@@ -39,9 +39,6 @@ struct WebFlags {
     /// External label by which the page groups the blocks.
     #[arg(long = "label", default_value = "")]
     label: String,
-    /// Path prefix of the pages and the API.
-    #[arg(long = "web.route-prefix", default_value = "")]
-    route_prefix: String,
     /// Disable marking blocks over the API.
     #[arg(long = "disable-admin-operations")]
     disable_admin: bool,
@@ -87,7 +84,7 @@ impl App for Web {
             is_writable: !flags.disable_admin,
             refresh,
         };
-        let routes = web::serve(&config.pages, api, &flags.route_prefix)?;
+        let routes = web::serve(&config.pages, api)?;
         let http = HttpServer::bind(&config.service.http, routes, &process).await?;
         tracing::info!("the page is at http://localhost:{}", http.address().port());
         Ok(Self { servers: Servers::new(process, &config.service, http, None), compactor, refresh, timeout })
