@@ -35,6 +35,10 @@ pub(crate) trait Storage: Send + Sync + 'static {
     fn delete(&self, key: &str) -> impl Future<Output = Result<(), BucketError>> + Send;
     /// Deletes the parts of an unfinished upload.
     fn abort_upload(&self, key: &str, id: &str) -> impl Future<Output = Result<(), BucketError>> + Send;
+    /// Deletes an empty folder, if the bucket keeps folders as objects.
+    fn delete_empty_folder(&self, _folder: &str) -> impl Future<Output = Result<(), BucketError>> + Send {
+        async { Ok(()) }
+    }
 }
 
 /// A real bucket.
@@ -109,6 +113,10 @@ impl Storage for BucketStorage {
 
     async fn delete(&self, key: &str) -> Result<(), BucketError> {
         self.bucket.delete(key).await
+    }
+
+    async fn delete_empty_folder(&self, folder: &str) -> Result<(), BucketError> {
+        self.bucket.delete_empty_folder(folder).await
     }
 
     async fn abort_upload(&self, key: &str, id: &str) -> Result<(), BucketError> {

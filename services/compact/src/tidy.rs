@@ -168,6 +168,7 @@ pub(crate) async fn tidy<S: Storage>(
                 return Ok(Tidied::Kept);
             }
             delete_files(storage, *block).await?;
+            storage.delete_empty_folder(&block.to_string()).await?;
             Ok(Tidied::Deleted)
         }
         Chore::MarkTombstone { block } => claim::mark_tombstone(storage, *block).await.map(|()| Tidied::Other),
@@ -214,7 +215,7 @@ async fn delete_block<S: Storage>(storage: &S, id: BlockId) -> Result<(), Bucket
     for key in farview_block::deletion_order(storage.list(&id.to_string()).await?) {
         storage.delete(&key).await?;
     }
-    Ok(())
+    storage.delete_empty_folder(&id.to_string()).await
 }
 
 /// Deletes the files of a block, except for `meta.json` and the deletion mark.

@@ -109,7 +109,10 @@ async fn sizes(bucket: &Bucket, input: &Input) -> Result<Vec<u64>, BucketError> 
     if !known.iter().any(|(path, _)| path == "index") {
         let folder = input.meta.ulid.to_string();
         let objects = bucket.list(&folder).await?;
-        known = objects.into_iter().map(|object| (object.key[folder.len() + 1..].to_owned(), object.size)).collect();
+        known = objects
+            .into_iter()
+            .filter_map(|object| Some((object.key.get(folder.len() + 1..)?.to_owned(), object.size)))
+            .collect();
     }
     let size = |file: u32| known.iter().find(|(path, _)| *path == Files::name(file)).map(|(_, size)| *size);
     // A block without an index was deleted.
