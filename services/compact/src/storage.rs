@@ -35,6 +35,8 @@ pub(crate) trait Storage: Send + Sync + 'static {
     fn delete(&self, key: &str) -> impl Future<Output = Result<(), BucketError>> + Send;
     /// Deletes the parts of an unfinished upload.
     fn abort_upload(&self, key: &str, id: &str) -> impl Future<Output = Result<(), BucketError>> + Send;
+    /// Records in the metrics of the bucket that a result has become valid.
+    fn block_uploaded(&self) {}
     /// Deletes an empty folder, if the bucket keeps folders as objects.
     fn delete_empty_folder(&self, _folder: &str) -> impl Future<Output = Result<(), BucketError>> + Send {
         async { Ok(()) }
@@ -117,6 +119,10 @@ impl Storage for BucketStorage {
 
     async fn delete_empty_folder(&self, folder: &str) -> Result<(), BucketError> {
         self.bucket.delete_empty_folder(folder).await
+    }
+
+    fn block_uploaded(&self) {
+        self.bucket.block_uploaded();
     }
 
     async fn abort_upload(&self, key: &str, id: &str) -> Result<(), BucketError> {

@@ -255,6 +255,7 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
         if !self.storage.create(&key, json).await? {
             return Ok(None);
         }
+        self.storage.block_uploaded();
         let object = Object { key, size, modified: now, tag: None };
         let objects = BlockObjects { meta: Some(object), files, modified: now, ..BlockObjects::default() };
         Ok(Some(FetchedBlock { meta: Arc::new(meta), objects: Arc::new(objects), deletion: None }))
