@@ -258,6 +258,17 @@ async fn the_api_is_served_under_the_route_prefix() {
     assert_eq!(compactor.get("/below/api/v1/blocks", &[]).await.unwrap().status, 200);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn too_little_memory_is_not_blamed_on_a_block() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = Data::folder(dir.path());
+    data.upload(&[("cluster", "a")], 0, 0..5).await;
+    let log = compact(&data, dir.path(), &["--farview.compact-memory=1MiB"]).await;
+    assert!(log.contains("--farview.compact-memory=256MiB") && !log.contains("no-compact"), "{log}");
+    let log = compact(&data, dir.path(), &["--farview.compact-memory=256MiB"]).await;
+    assert_eq!(data.lengths(0).await, [(8, 4), (2, 1)], "{log}");
+}
+
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {

@@ -58,7 +58,10 @@ fn join_members(config: &Config, process: &Process, host: &str) -> anyhow::Resul
 
 fn rules(config: &Config) -> anyhow::Result<Rules> {
     let (compaction, downsampling) = (&config.compaction, !config.deletion.no_downsampling);
+    let jobs = (config.schedule.compactions.max(1) + config.schedule.downsamplings.max(1)) as u64;
+    let memory = fit_memory("--farview.compact-memory", config.compaction.memory.get() * jobs, 70) / jobs;
     Ok(Rules {
+        memory,
         ranges: ranges(compaction.max_level),
         replica_labels: compaction.replica_labels(),
         vertical: compaction.vertical,
@@ -108,8 +111,7 @@ pub(crate) fn compactor(
         config.bucket.meta_concurrency,
     );
     let storage = BucketStorage::new(bucket.clone(), fetcher);
-    let jobs = (config.schedule.compactions.max(1) + config.schedule.downsamplings.max(1)) as u64;
-    let memory = fit_memory("--farview.compact-memory", config.compaction.memory.get() * jobs, 70) / jobs;
+    let memory = rules.memory;
     let options = Options { overlap: config.compaction.dedup.into(), memory, spill: folder, part_size: PART_SIZE };
     Ok(Compactor::new(Parts {
         storage,

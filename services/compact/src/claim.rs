@@ -52,6 +52,9 @@ pub(crate) struct Aside {
     pub(crate) command: String,
     /// Seconds since the epoch.
     pub(crate) since: i64,
+    /// The memory limit that was too low, bytes. A compactor with a higher one tries again at once.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) memory: Option<u64>,
 }
 
 impl Aside {

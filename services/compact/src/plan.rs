@@ -26,6 +26,8 @@ pub(crate) struct Rules {
     pub(crate) consistency_delay: i64,
     /// Maximum size of an index, bytes.
     pub(crate) max_index: u64,
+    /// Maximum memory of a job, bytes.
+    pub(crate) memory: u64,
     pub(crate) downsampling: bool,
     pub(crate) retention: Retention,
     /// Disables the check for shared sources before downsampling, so that the simulation can show that this check is necessary.
@@ -44,6 +46,7 @@ impl Default for Rules {
             vertical: false,
             consistency_delay: 0,
             max_index: 64 << 30,
+            memory: 0,
             downsampling: true,
             retention: Retention::default(),
             #[cfg(test)]

@@ -56,6 +56,7 @@ impl View {
         let groups = groups(own, &rules.replica_labels);
         let mut aside = claim::asides(&claims, time);
         aside.retain(|id, _| fetched.blocks.get(id).is_some_and(crate::group::is_live));
+        aside.retain(|_, aside| aside.memory.is_none_or(|limit| rules.memory <= limit));
         let unusable = aside.keys().copied().collect();
         Ok(Self { time, claims, fetched, excluded, groups, aside, unusable })
     }

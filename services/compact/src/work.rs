@@ -21,7 +21,6 @@ use farview_block::{
 };
 use farview_bootstrap::CancellationToken;
 use farview_compaction::{Progress, Written, describe_downsampled};
-use farview_model::ErrorKind;
 use farview_objstore::{BucketError, Object};
 use futures::future::{Either, select};
 use serde_json::json;
@@ -44,22 +43,42 @@ pub(crate) trait Worker: Send + Sync + 'static {
 /// The reason why a block could not be created.
 #[derive(Debug, Clone)]
 pub(crate) struct Failure {
-    /// The input that is at fault.
-    pub(crate) block: Option<BlockId>,
-    pub(crate) kind: ErrorKind,
+    pub(crate) cause: Cause,
     pub(crate) reason: String,
 }
 
+/// The cause of a failure, which determines the advice to the operator.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Cause {
+    /// The next attempt may succeed.
+    Temporary,
+    /// An input cannot be merged. The text is for its no-compact mark.
+    Input(BlockId, &'static str),
+    /// The result would exceed a limit of the index format.
+    IndexSize,
+    /// This memory limit is too low, bytes.
+    Memory(u64),
+    Unknown,
+}
+
 impl Failure {
-    /// Returns whether the same plan will fail again until an operator acts.
-    fn is_permanent(&self) -> bool {
-        !matches!(self.kind, ErrorKind::Unavailable | ErrorKind::NotFound | ErrorKind::Timeout | ErrorKind::Cancelled)
+    /// Returns the block to set aside if the same plan will fail again. If no input is at fault, this is the `largest` one.
+    fn aside(&self, largest: BlockId, now: i64) -> Option<Aside> {
+        let (block, command) = match self.cause {
+            Cause::Temporary => return None,
+            Cause::Input(block, details) => (block, mark_command(block, details)),
+            Cause::IndexSize => (largest, mark_command(largest, "index-size")),
+            Cause::Memory(_) => (largest, "farview compact --farview.compact-memory=256MiB".to_owned()),
+            Cause::Unknown => (largest, "farview tools bucket verify".to_owned()),
+        };
+        let memory = if let Cause::Memory(limit) = self.cause { Some(limit) } else { None };
+        Some(Aside { block, reason: self.reason.clone(), command, since: now.div_euclid(1_000), memory })
     }
 }
 
 impl From<BucketError> for Failure {
     fn from(error: BucketError) -> Self {
-        Self { block: None, kind: error.kind(), reason: error.to_string() }
+        Self { cause: Cause::Temporary, reason: error.to_string() }
     }
 }
 
@@ -230,7 +249,7 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
             Either::Left((written, _)) => written,
             Either::Right((Either::Left(_), _)) => return Ok(None),
             Either::Right((Either::Right(_), _)) => {
-                Err(Failure { block: None, kind: ErrorKind::Cancelled, reason: "shutting down".to_owned() })
+                Err(Failure { cause: Cause::Temporary, reason: "shutting down".to_owned() })
             }
         };
         result.map(Some)
@@ -244,7 +263,7 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
             if files.get(&file.rel_path) != Some(&file.size_bytes) {
                 let reason =
                     format!("{id}/{} does not have the {} bytes that were written", file.rel_path, file.size_bytes);
-                return Err(Failure { block: None, kind: ErrorKind::Unavailable, reason });
+                return Err(Failure { cause: Cause::Temporary, reason });
             }
         }
         let now = self.storage.now();
@@ -272,16 +291,10 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
 
     /// Ends a failed job and notes the input that is at fault.
     async fn fail(&self, mut held: Held, failure: Failure) -> Outcome {
-        if failure.is_permanent()
-            && let Some(block) = failure.block.or(held.largest)
-        {
+        if let Some(aside) = held.largest.and_then(|largest| failure.aside(largest, self.storage.now())) {
+            let block = aside.block;
             held.claim.aside.retain(|aside| aside.block != block);
-            held.claim.aside.push(Aside {
-                block,
-                reason: failure.reason.clone(),
-                command: repair_command(block),
-                since: self.storage.now().div_euclid(1_000),
-            });
+            held.claim.aside.push(aside);
             if let Err(error) = held.write(self.storage, &held.claim).await {
                 tracing::warn!(%error, %block, "cannot note in the claim that the block failed; it will be tried again");
             }
@@ -304,8 +317,8 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
 }
 
 /// Returns the command by which an operator excludes a block from compaction.
-pub(crate) fn repair_command(block: BlockId) -> String {
-    format!("farview tools bucket mark --marker=no-compact-mark.json --id={block} --details=corrupt")
+pub(crate) fn mark_command(block: BlockId, details: &str) -> String {
+    format!("farview tools bucket mark --marker=no-compact-mark.json --id={block} --details={details}")
 }
 
 /// Returns the text of the mark of a block whose data is in another one.

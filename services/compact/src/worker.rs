@@ -1,7 +1,7 @@
 //! Creates blocks with the compaction library.
 
 use crate::plan::{Kind, Plan};
-use crate::work::{Failure, Worker, replicas};
+use crate::work::{Cause, Failure, Worker, replicas};
 use farview_block::BlockId;
 use farview_compaction::{CompactionError, Input, Options, Progress, Written, downsample, merge};
 use farview_model::ErrorKind;
@@ -28,15 +28,31 @@ impl Worker for BlockWorker {
                 merge(&self.bucket, inputs, id, &self.options, progress).await
             }
         };
-        written.map_err(|error| Failure { block: error.block(), kind: kind(&error), reason: error.to_string() })
+        written.map_err(|error| failure(&error))
     }
 }
 
-/// Returns the kind of an error, which determines whether the job is retried.
-fn kind(error: &CompactionError) -> ErrorKind {
-    match error {
-        // A full disk is not the fault of a block.
-        CompactionError::Spill { .. } => ErrorKind::Unavailable,
-        error => error.kind(),
-    }
+fn failure(error: &CompactionError) -> Failure {
+    let cause = match error {
+        CompactionError::Corrupt { block, .. } => Cause::Input(*block, "corrupt"),
+        CompactionError::Unsupported { block, .. } => Cause::Input(*block, "unsupported"),
+        CompactionError::Overlap { first, .. } => Cause::Input(*first, "overlap"),
+        CompactionError::Read { block, source } if source.kind() == ErrorKind::LimitExceeded => {
+            Cause::Input(*block, "unsupported")
+        }
+        CompactionError::TooLarge { .. } => Cause::IndexSize,
+        CompactionError::Memory { limit, .. } => Cause::Memory(*limit),
+        CompactionError::Invalid(_) | CompactionError::Internal(_) => Cause::Unknown,
+        // A response that was cut off or a full disk is not the fault of a block.
+        CompactionError::Read { .. }
+        | CompactionError::Write(_)
+        | CompactionError::Spill { .. }
+        | CompactionError::Stopped => Cause::Temporary,
+    };
+    let flag = if matches!(cause, Cause::Memory(_)) {
+        "; raise --farview.compact-memory, or the memory limit of the process"
+    } else {
+        ""
+    };
+    Failure { cause, reason: format!("{error}{flag}") }
 }

@@ -55,7 +55,15 @@ pub enum CompactionError {
         /// The error of the operating system.
         source: io::Error,
     },
-    /// The job exceeds a limit.
+    /// The memory limit is too low for the buffers of the job.
+    #[error("the job needs {needed} bytes of memory, more than the limit of {limit}")]
+    Memory {
+        /// Required memory in bytes.
+        needed: u64,
+        /// Maximum memory in bytes.
+        limit: u64,
+    },
+    /// The result exceeds a limit of the format.
     #[error("{what} would need {needed} bytes, more than the limit of {limit}")]
     TooLarge {
         /// The limited resource.
@@ -93,7 +101,7 @@ impl CompactionError {
             Self::Unsupported { .. } | Self::Overlap { .. } | Self::Invalid(_) => ErrorKind::Invalid,
             Self::Read { source, .. } | Self::Write(source) => source.kind(),
             Self::Spill { .. } => ErrorKind::Unavailable,
-            Self::TooLarge { .. } => ErrorKind::LimitExceeded,
+            Self::Memory { .. } | Self::TooLarge { .. } => ErrorKind::LimitExceeded,
             Self::Stopped => ErrorKind::Cancelled,
             Self::Internal(_) => ErrorKind::Internal,
         }

@@ -23,7 +23,7 @@ pub struct Estimate {
 }
 
 /// Estimates memory, reads and writes of a plan before it starts. A job that exceeds its memory limit fails with
-/// [`CompactionError::TooLarge`] before it reads series or writes anything.
+/// [`CompactionError::Memory`] before it reads series or writes anything.
 pub fn estimate(inputs: &[Input], options: &Options) -> Estimate {
     let files = inputs.iter().flat_map(|input| &input.meta.thanos).flat_map(|thanos| &thanos.files);
     let all: u64 = files.clone().map(|file| file.size_bytes).sum();
@@ -67,7 +67,7 @@ impl Budget {
         let (count, used) = (sections.len().max(1) as u64, fixed(options) + symbols);
         let needed = used + 5 * count * SMALLEST_WINDOW / 2;
         if needed > options.memory {
-            return Err(CompactionError::TooLarge { what: "the memory of the job", needed, limit: options.memory });
+            return Err(CompactionError::Memory { needed, limit: options.memory });
         }
         let window = ((options.memory - used) * 2 / 5 / count).clamp(SMALLEST_WINDOW, largest_window(count, options));
         Ok(Self { window, postings: options.memory / 16 })

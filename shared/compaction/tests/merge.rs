@@ -183,7 +183,7 @@ async fn posting_lists_beyond_the_memory_go_to_the_disk() {
     assert_eq!(std::fs::read_dir(&small.spill).unwrap().count(), 0, "nothing is left behind");
     let options = Options { memory: 10 << 20, ..small };
     let error = merged(folder.path(), vec![input(&meta, 0)], &options).await.unwrap_err();
-    assert!(matches!(error, CompactionError::TooLarge { limit: 10_485_760, .. }), "{error}");
+    assert!(matches!(error, CompactionError::Memory { limit: 10_485_760, .. }), "{error}");
 }
 
 #[tokio::test]
