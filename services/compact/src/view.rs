@@ -34,7 +34,7 @@ pub(crate) struct View {
     /// Blocks that this compactor does not touch.
     pub(crate) excluded: ExcludedBlocks,
     pub(crate) groups: Groups,
-    /// Blocks that could not be compacted.
+    /// Blocks that could not be compacted, and that an operator has to look at.
     pub(crate) aside: BTreeMap<BlockId, Aside>,
     /// Blocks that are neither merged nor downsampled.
     unusable: BTreeSet<BlockId>,
@@ -58,6 +58,10 @@ impl View {
         aside.retain(|id, _| fetched.blocks.get(id).is_some_and(crate::group::is_live));
         aside.retain(|_, aside| aside.memory.is_none_or(|limit| rules.memory <= limit));
         let unusable = aside.keys().copied().collect();
+        // With the mark, an operator has accepted that the block is damaged.
+        let is_marked =
+            |id: &BlockId| fetched.blocks.get(id).is_some_and(|block| block.objects.no_compact_mark.is_some());
+        aside.retain(|id, aside| aside.memory.is_some() || !is_marked(id));
         Ok(Self { time, claims, fetched, excluded, groups, aside, unusable })
     }
 
@@ -86,7 +90,7 @@ impl View {
         if described.is_some() || self.fetched.corrupt.contains_key(&result) {
             let aborted = described.and_then(|block| extension(&block.meta, "aborted")?.as_str());
             let attempt = if aborted.is_some_and(|why| why.starts_with(TAKEN_OVER)) { claim.attempt } else { 0 };
-            let aside = claim.aside.iter().filter(|aside| self.aside.contains_key(&aside.block)).cloned().collect();
+            let aside = claim.aside.iter().filter(|aside| self.unusable.contains(&aside.block)).cloned().collect();
             return Vacancy::Free { number: head.number, attempt, aside };
         }
         // Each attempt may take twice as long as the one before.
