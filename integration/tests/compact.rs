@@ -269,6 +269,32 @@ async fn too_little_memory_is_not_blamed_on_a_block() {
     assert_eq!(data.lengths(0).await, [(8, 4), (2, 1)], "{log}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn the_logged_command_resolves_a_damaged_block() {
+    for (file, is_missing) in [("index", true), ("chunks/000001", true), ("chunks/000001", false)] {
+        let dir = tempfile::tempdir().unwrap();
+        let data = Data::folder(dir.path());
+        data.upload(&[("cluster", "a")], 0, [0]).await;
+        let bad = data.fetch().await.blocks.into_keys().next().unwrap();
+        data.upload(&[("cluster", "a")], 0, [1, 2, 168]).await;
+        let path = dir.path().join(format!("bucket/{bad}/{file}"));
+        match is_missing {
+            true => std::fs::remove_file(path).unwrap(),
+            false => std::fs::write(&path, vec![1; std::fs::read(&path).unwrap().len()]).unwrap(),
+        }
+        let log = compact(&data, dir.path(), &[]).await;
+        assert!(log.contains(&format!("block {bad} is corrupt: {file}")) && !log.contains("everything is done"), "{log}");
+        let command = log.split("command=\"farview ").nth(1).and_then(|rest| rest.split('"').next()).unwrap();
+        let mut tool = std::process::Command::new(farview_integration::binary().unwrap());
+        let output = tool.args(command.split(' ')).arg(format!("--objstore.config={}", data.yaml)).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+        let log = compact(&data, dir.path(), &["--retention.resolution-raw=2d"]).await;
+        assert!(log.contains("everything is done"), "{log}");
+        assert_eq!(data.lengths(HOUR).await, [(4, 2), (2, 1)], "{log}");
+        assert_eq!(data.lengths(0).await, [(2, 1)], "only the damaged block is kept: {log}");
+    }
+}
+
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {

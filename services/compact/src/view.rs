@@ -1,11 +1,12 @@
 //! A snapshot of the bucket: its blocks and the claims on them.
 
 use crate::claim::{self, Aside, Cache, Claim, Claims, Listed};
-use crate::group::{Groups, extension, groups, is_tombstone, labels, without};
+use crate::group::{Groups, extension, groups, is_tombstone, labels, missing_file, without};
 use crate::plan::{Planner, Rules};
 use crate::storage::Storage;
+use crate::work::mark_command;
 use farview_block::filter::{self, Blocks, ExcludedBlocks};
-use farview_block::{BlockError, BlockId, Fetched};
+use farview_block::{BlockError, BlockId, Fetched, FetchedBlock};
 use farview_config::TimeOrDuration;
 use farview_model::{RelabelConfig, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -57,6 +58,9 @@ impl View {
         let mut aside = claim::asides(&claims, time);
         aside.retain(|id, _| fetched.blocks.get(id).is_some_and(crate::group::is_live));
         aside.retain(|_, aside| aside.memory.is_none_or(|limit| rules.memory <= limit));
+        aside.extend(
+            groups.values().flat_map(|group| &group.blocks).filter_map(incomplete).map(|found| (found.block, found)),
+        );
         let unusable = aside.keys().copied().collect();
         // With the mark, an operator has accepted that the block is damaged.
         let is_marked =
@@ -103,7 +107,7 @@ impl View {
 
     /// Returns the blocks that compactors other than Farview's have created since `start`, ms.
     pub(crate) fn foreign(&self, start: i64) -> Vec<BlockId> {
-        let is_foreign = |block: &&farview_block::FetchedBlock| {
+        let is_foreign = |block: &&FetchedBlock| {
             let meta = &block.meta;
             let written = block.objects.meta.as_ref().map_or(0, |object| object.modified);
             let is_result = meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == "compactor");
@@ -112,6 +116,20 @@ impl View {
         };
         self.fetched.blocks.values().filter(is_foreign).map(|block| block.meta.ulid).collect()
     }
+}
+
+/// Sets a block aside whose files are missing. A job could not tell this from a deletion, and would try again forever.
+fn incomplete(block: &FetchedBlock) -> Option<Aside> {
+    let (id, file) = (block.meta.ulid, missing_file(block)?);
+    let fault =
+        if block.objects.files.contains_key(file) { "does not have the size in meta.json" } else { "is missing" };
+    Some(Aside {
+        block: id,
+        reason: format!("block {id} is corrupt: {file} {fault}"),
+        command: mark_command(id, "corrupt"),
+        since: block.objects.modified.div_euclid(1_000),
+        memory: None,
+    })
 }
 
 /// Whether a unit can be worked on.
