@@ -7,7 +7,7 @@
 //!
 //! Scheduling, volumes and access control of a real cluster are not simulated.
 
-mod balancer;
+pub mod balancer;
 pub mod dashboards;
 pub mod mesh;
 pub mod pods;
@@ -112,7 +112,10 @@ impl Manifests {
         let mut pods = Vec::new();
         for workload in self.kind("StatefulSet").chain(self.kind("Deployment")) {
             let name = workload["metadata"]["name"].as_str().unwrap_or_default();
-            for ordinal in 0..workload["spec"]["replicas"].as_u64().unwrap_or(1) {
+            let scaler =
+                self.kind("HorizontalPodAutoscaler").find(|scaler| scaler["spec"]["scaleTargetRef"]["name"] == name);
+            let replicas = scaler.map_or(&workload["spec"]["replicas"], |scaler| &scaler["spec"]["minReplicas"]);
+            for ordinal in 0..replicas.as_u64().unwrap_or(1) {
                 pods.push(Pod {
                     name: format!("{name}-{ordinal}"),
                     namespace: workload["metadata"]["namespace"].as_str().unwrap_or("default").to_owned(),

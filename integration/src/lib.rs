@@ -12,6 +12,7 @@ pub mod measure;
 pub mod oracle;
 pub mod process;
 pub mod proof;
+pub mod receivers;
 pub mod services;
 pub mod victoria;
 pub mod world;

@@ -8,14 +8,19 @@ use tokio::task::{JoinHandle, JoinSet};
 
 /// Forwards each connection to one of the ready pods, in turn. A connection stays with its pod until one side closes it.
 #[derive(Debug)]
-pub(super) struct Balancer {
-    pub(super) address: SocketAddr,
+pub struct Balancer {
+    /// The address for clients.
+    pub address: SocketAddr,
     pods: watch::Sender<Vec<SocketAddr>>,
     task: JoinHandle<()>,
 }
 
 impl Balancer {
-    pub(super) async fn start(address: SocketAddr) -> anyhow::Result<Self> {
+    /// Starts a load balancer without pods.
+    ///
+    /// # Errors
+    /// If the address cannot be bound.
+    pub async fn start(address: SocketAddr) -> anyhow::Result<Self> {
         let listener =
             TcpListener::bind(address).await.with_context(|| format!("cannot start a load balancer at {address}"))?;
         let (pods, ready) = watch::channel(Vec::new());
@@ -40,7 +45,7 @@ impl Balancer {
     }
 
     /// Sets the pods that are ready.
-    pub(super) fn set_pods(&self, pods: Vec<SocketAddr>) {
+    pub fn set_pods(&self, pods: Vec<SocketAddr>) {
         self.pods.send_replace(pods);
     }
 }

@@ -1,4 +1,4 @@
-//! `farview all`: runs the sidecar, the store, the compactor and the query service for one Prometheus in one process.
+//! `farview all`: runs the sidecar for one Prometheus, the receiver, the store, the compactor and the query service in one process.
 //!
 //! It accepts the flags of all of these services. A flag that several services have is passed to each of them.
 
@@ -13,45 +13,90 @@ struct Service {
     flags: fn(Command) -> Command,
     /// Parses its flags.
     part: fn(Vec<String>) -> Result<Part, Error>,
-    /// Whether the service runs only if an object store is configured.
-    needs_bucket: bool,
-    /// Returns whether the flags turn the service on.
-    is_on: fn(&OwnFlags) -> bool,
-    /// Additional arguments.
-    arguments: &'static [&'static str],
+    /// Returns whether the service runs.
+    is_on: fn(&Setup) -> bool,
+    /// Returns arguments that replace those with the same names.
+    arguments: fn(&Setup) -> Vec<(&'static str, String)>,
+    /// Whether the descriptions of other services apply to the flags that it shares with them.
+    is_described_last: bool,
 }
 
 impl Service {
-    fn of<A: farview_bootstrap::App + 'static>() -> Self {
+    fn of<A: farview_bootstrap::App + 'static>(is_on: fn(&Setup) -> bool) -> Self {
         let part = |argv: Vec<String>| parse::<A::Config>(argv).map(Part::new::<A>);
-        Self { flags: A::Config::augment_args, part, needs_bucket: false, is_on: |_| true, arguments: &[] }
+        Self { flags: A::Config::augment_args, part, is_on, arguments: |_| Vec::new(), is_described_last: false }
+    }
+}
+
+/// The flags that determine which services run.
+struct Setup {
+    own: OwnFlags,
+    has_prometheus: bool,
+    /// Whether an object store is configured.
+    has_bucket: bool,
+    data_dir: String,
+}
+
+impl Setup {
+    fn read(own: OwnFlags, matches: &ArgMatches) -> Result<Self, Error> {
+        let is_set = |flag: &str| !values(matches, flag).concat().is_empty();
+        let (has_prometheus, has_bucket) = (!own.receive || is_set("prometheus.url"), BUCKET.into_iter().any(is_set));
+        let problem = match (has_prometheus, is_set("tsdb.path")) {
+            (true, false) if has_bucket => {
+                "--objstore.config needs --tsdb.path, the data directory of Prometheus, to upload its blocks"
+            }
+            (false, true) => {
+                "--tsdb.path is the data directory of Prometheus and needs --prometheus.url; --data-dir has the received samples"
+            }
+            _ if !own.receive && is_set("remote-write.address") => "--remote-write.address needs --receive",
+            _ => {
+                let data_dir = values(matches, "data-dir").pop().unwrap_or_else(|| DATA_DIR.to_owned());
+                return Ok(Self { own, has_prometheus, has_bucket, data_dir });
+            }
+        };
+        Err(Error::Usage(problem.to_owned()))
     }
 
-    fn with_bucket(self) -> Self {
-        Self { needs_bucket: true, ..self }
+    fn has_blocks(&self) -> bool {
+        self.has_bucket || self.own.receive
+    }
+
+    /// Returns `arguments`, with a folder as the bucket if no object store is configured.
+    fn with_bucket(&self, arguments: &[(&'static str, &str)]) -> Vec<(&'static str, String)> {
+        let folder =
+            serde_json::json!({"type": "FILESYSTEM", "config": {"directory": format!("{}/bucket", self.data_dir)}});
+        let bucket = (!self.has_bucket).then(|| (BUCKET[0], folder.to_string()));
+        arguments.iter().map(|(name, value)| (*name, (*value).to_owned())).chain(bucket).collect()
     }
 }
 
 /// Returns the services in the order in which they start. The last one is public: its pages are served at the root.
 fn services() -> Vec<Service> {
     vec![
-        Service::of::<farview_sidecar::App>(),
-        Service::of::<farview_store::App>().with_bucket(),
+        Service::of::<farview_sidecar::App>(|setup| setup.has_prometheus),
+        // It creates the folder of the bucket, which the store needs.
         Service {
-            is_on: |flags| flags.compaction,
-            arguments: &["--wait", "--farview.yield"],
-            ..Service::of::<farview_compact::App>().with_bucket()
+            arguments: |setup| setup.with_bucket(&[("tsdb.path", &setup.data_dir)]),
+            is_described_last: true,
+            ..Service::of::<farview_receive::App>(|setup| setup.own.receive)
         },
-        Service::of::<farview_query::App>(),
+        Service { arguments: |setup| setup.with_bucket(&[]), ..Service::of::<farview_store::App>(Setup::has_blocks) },
+        Service {
+            arguments: |setup| setup.with_bucket(&[("wait", "true"), ("farview.yield", "true")]),
+            ..Service::of::<farview_compact::App>(|setup| setup.has_blocks() && setup.own.compaction)
+        },
+        Service::of::<farview_query::App>(|_| true),
     ]
 }
+
+const DATA_DIR: &str = "./farview-data";
 
 /// Defaults that differ from those of the individual services.
 const DEFAULTS: &[(&str, &str)] = &[
     // External labels are not needed to distinguish a single Prometheus.
     ("farview.require-external-labels", "false"),
     // The store's directory must differ from that of Prometheus, which has the same default.
-    ("data-dir", "./farview-data"),
+    ("data-dir", DATA_DIR),
 ];
 
 /// The flags that configure the object store.
@@ -79,6 +124,10 @@ struct OwnFlags {
     /// Compact, downsample and delete the blocks in the bucket. This pauses while another compactor than Farview's works on the bucket.
     #[arg(long = "farview.compaction", default_value_t = true)]
     compaction: bool,
+    /// Accept remote write and OTLP. Without an object store, the samples are stored in the subfolder "bucket" of --data-dir. The sidecar then
+    /// runs only if --prometheus.url is set.
+    #[arg(long = "receive", help_heading = "Remote write")]
+    receive: bool,
 }
 
 impl Flags for ProcessFlags {
@@ -88,7 +137,7 @@ impl Flags for ProcessFlags {
 
 impl Flags for Config {
     const SERVICE: &'static str = "all";
-    const ABOUT: &'static str = "Runs a sidecar, a query service and, if an object store is configured, a store and a compactor in one process, for one Prometheus server.";
+    const ABOUT: &'static str = "Runs a sidecar, a query service and, if an object store is configured, a store and a compactor in one process, for one Prometheus server. With --receive, it also accepts remote write.";
     const REMOVED: &'static [(&'static str, &'static str)] = &[
         ("selector.relabel-config", SELECTOR),
         ("selector.relabel-config-file", SELECTOR),
@@ -98,6 +147,7 @@ impl Flags for Config {
         ("farview.store-service", SHARDS),
         ("farview.store-name", SHARDS),
         ("farview.sidecar-service", "other sidecars cannot reach the one of 'farview all'; run 'farview sidecar'"),
+        ("farview.receive-service", "other receivers cannot reach the one of 'farview all'; run 'farview receive'"),
         ("wait", COMPACT),
         ("dry-run", COMPACT),
         ("farview.yield", COMPACT),
@@ -128,7 +178,9 @@ fn names(flags: fn(Command) -> Command) -> Vec<String> {
 impl Args for Config {
     fn augment_args(command: Command) -> Command {
         let mut command = OwnFlags::augment_args(command);
-        for service in services() {
+        let mut services = services();
+        services.sort_by_key(|service| service.is_described_last);
+        for service in services {
             for arg in (service.flags)(Command::new("all")).get_arguments() {
                 let Some(name) = arg.get_long().map(str::to_owned) else { continue };
                 let is_known = command.get_arguments().any(|known| known.get_long() == Some(name.as_str()));
@@ -156,22 +208,18 @@ impl FromArgMatches for Config {
         let own = OwnFlags::from_arg_matches(matches)?;
         let read = || {
             let service = parse::<ProcessFlags>(arguments_for(matches, &names(ProcessFlags::augment_args)))?.service;
-            let has_bucket = BUCKET.iter().any(|flag| !values(matches, flag).concat().is_empty());
-            if has_bucket && values(matches, "tsdb.path").is_empty() {
-                let text =
-                    "--objstore.config needs --tsdb.path, the data directory of Prometheus, to upload its blocks";
-                return Err(Error::Usage(text.to_owned()));
-            }
-            let runs = |service: &Service| (has_bucket || !service.needs_bucket) && (service.is_on)(&own);
-            let services: Vec<Service> = services().into_iter().filter(runs).collect();
+            let setup = Setup::read(own, matches)?;
+            let services: Vec<Service> = services().into_iter().filter(|service| (service.is_on)(&setup)).collect();
             let public = services.len() - 1;
             // Flags for listeners and pages apply only to the public service.
             let outer = names(ProcessFlags::augment_args);
             let is_outer = |name: &String| name.starts_with("web.") || outer.contains(name);
             let parts = services.iter().enumerate().map(|(at, service)| {
-                let names: Vec<String> =
-                    names(service.flags).into_iter().filter(|name| at == public || !is_outer(name)).collect();
-                let own = service.arguments.iter().map(|argument| (*argument).to_owned());
+                let (mut names, own) = (names(service.flags), (service.arguments)(&setup));
+                names.retain(|name| {
+                    (at == public || !is_outer(name)) && own.iter().all(|(replaced, _)| replaced != name)
+                });
+                let own = own.iter().map(|(name, value)| format!("--{name}={value}"));
                 (service.part)(arguments_for(matches, &names).into_iter().chain(own).collect())
             });
             Ok(Self { service, parts: parts.collect::<Result<_, _>>()? })
@@ -245,6 +293,14 @@ mod tests {
         assert_eq!(services_of(&[bucket, "--tsdb.path=/prometheus"]), 4);
         assert_eq!(services_of(&[bucket, "--tsdb.path=/prometheus", "--no-farview.compaction"]), 3);
         assert!(refused(&[bucket]).contains("needs --tsdb.path"));
+    }
+
+    #[test]
+    fn receiver_runs_beside_or_instead_of_the_sidecar() {
+        assert_eq!(services_of(&["--receive", "--enable-feature=promql-experimental-functions"]), 4);
+        assert_eq!(services_of(&["--receive", "--prometheus.url=http://localhost:9090"]), 5);
+        assert!(refused(&["--receive", "--tsdb.path=/data"]).contains("--data-dir"));
+        assert!(refused(&["--remote-write.address=:1"]).contains("needs --receive"));
     }
 
     #[test]

@@ -14,7 +14,6 @@ use crate::{BUILD, docs, promql};
 /// Thanos' subcommands that Farview does not have, each with an explanation.
 const UNSUPPORTED: &[(&str, &str)] = &[
     ("rule", "the ruler is not supported by this version; let Prometheus evaluate rules"),
-    ("receive", "the receiver is not supported by this version; use the sidecar"),
     ("query-frontend", "the query frontend is not supported by this version; send requests to query directly"),
 ];
 

@@ -37,6 +37,7 @@ pub(crate) fn services() -> Vec<Service> {
         Service::of::<farview_store::App>(),
         Service::of::<farview_query::App>(),
         Service::of::<farview_compact::App>(),
+        Service::of::<farview_receive::App>(),
     ]
 }
 

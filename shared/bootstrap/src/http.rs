@@ -118,7 +118,10 @@ impl HttpServer {
             process.tls_metrics.add(name, tls.state());
         }
         let listener = Listener::bind(name, &flags.address).await?;
-        let router = router.layer(DefaultBodyLimit::disable()).layer(CatchPanicLayer::custom(panicked));
+        let router = router
+            .layer(map_response_with_state(process.readiness.clone(), draining::close))
+            .layer(DefaultBodyLimit::disable())
+            .layer(CatchPanicLayer::custom(panicked));
         Ok(Self { address: listener.address, own: Some(Own { listener, router, flags, web: None, tls, max_age }) })
     }
 

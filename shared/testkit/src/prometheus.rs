@@ -73,6 +73,8 @@ pub struct Builder {
     external_labels: Vec<(String, String)>,
     jobs: Vec<(String, Vec<SocketAddr>)>,
     scrape_configs: String,
+    remote_write: Vec<String>,
+    is_agent: bool,
     interval: Option<Duration>,
     rules: Option<String>,
     rule_file: Option<PathBuf>,
@@ -106,6 +108,19 @@ impl Builder {
     /// Adds elements of `scrape_configs`, given as YAML without indentation.
     pub fn scrape_configs(mut self, yaml: &str) -> Self {
         self.scrape_configs += yaml;
+        self
+    }
+
+    /// Sends all samples to a URL without delay. `settings` are further keys of the entry in `remote_write`, separated by commas.
+    pub fn remote_write(mut self, url: &str, settings: &str) -> Self {
+        let queue = "queue_config: {batch_send_deadline: 500ms, max_backoff: 500ms, max_shards: 1}";
+        self.remote_write.push(format!("{{url: {url:?}, {queue}, {settings}}}"));
+        self
+    }
+
+    /// Runs Prometheus as an agent, which only scrapes and sends.
+    pub fn agent(mut self) -> Self {
+        self.is_agent = true;
         self
     }
 
@@ -205,6 +220,7 @@ impl Builder {
         let own = self.rules.as_ref().map(|_| dir.join("rules.yml"));
         let rule_files: Vec<_> = own.iter().chain(&self.rule_file).map(|path| format!("{path:?}")).collect();
         yaml += &format!("rule_files: [{}]\n", rule_files.join(", "));
+        yaml += &format!("remote_write: [{}]\n", self.remote_write.join(", "));
         yaml += "scrape_configs:\n";
         for (job, targets) in &self.jobs {
             let targets: Vec<String> = targets.iter().map(|target| format!("{:?}", target.to_string())).collect();
@@ -333,11 +349,16 @@ impl Prometheus {
             }
             binary = link;
         }
+        let (storage, mode) = match (self.builder.is_agent, self.builder.version) {
+            (false, _) => ("tsdb", "--storage.tsdb.retention.time=100y"),
+            (true, Version::Two) => ("agent", "--enable-feature=agent"),
+            (true, Version::Three) => ("agent", "--agent"),
+        };
         let child = Command::new(binary)
             .arg(format!("--config.file={}", path("prometheus.yml").display()))
-            .arg(format!("--storage.tsdb.path={}", path("data").display()))
+            .arg(format!("--storage.{storage}.path={}", path("data").display()))
             .arg(format!("--web.listen-address={}", self.addr()))
-            .args(["--web.enable-lifecycle", "--storage.tsdb.retention.time=100y"])
+            .args(["--web.enable-lifecycle", mode])
             .args(&self.builder.args)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

@@ -1,0 +1,367 @@
+//! Tests receivers with real senders, a query service, stores and compactors. `FARVIEW_RECEIVE_ROUNDS` sets the number of faults.
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+use farview_integration::blocks::folder_bucket;
+use farview_integration::process::{Answer, http};
+use farview_integration::receivers::Receivers;
+use farview_integration::{Farview, binary, services};
+use farview_localblock::BlockMeta;
+use farview_model::time::unix_millis;
+use farview_testkit::dns::DnsServer;
+use farview_testkit::poll;
+use farview_testkit::ports::free;
+use farview_testkit::prometheus::{Prometheus, ScrapeTarget, Version};
+use farview_testkit::s3::{Fault, S3Server};
+use serde_json::{Value, json};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+/// Number of series that [`push`] sends.
+const SERIES: usize = 40;
+/// An answer without a warning has all samples that were acknowledged this long ago, in ms.
+const MAX_LAG: i64 = 10_000;
+const COUNT: &str = "sum(count_over_time(pushed[1d]))";
+
+fn now() -> i64 {
+    unix_millis(SystemTime::now())
+}
+
+async fn start(dir: &Path, service: &str, args: &[String]) -> Farview {
+    let mut farview =
+        Farview::start(&binary().unwrap(), dir, service, service, (free().unwrap(), free().unwrap()), args).unwrap();
+    farview.ready().await.unwrap();
+    farview
+}
+
+/// Starts `farview all --receive`. Returns it with the base URL for senders.
+async fn start_all(dir: &Path, args: &[&str]) -> (Farview, String) {
+    let address = free().unwrap();
+    let own = [format!("--data-dir={}", dir.display()), format!("--remote-write.address={address}")];
+    let args: Vec<String> = args
+        .iter()
+        .chain(&["--receive", "--tsdb.max-exemplars=1000"])
+        .map(|arg| (*arg).to_owned())
+        .chain(own)
+        .collect();
+    (start(dir, "all", &args).await, format!("http://{address}"))
+}
+
+async fn try_push(url: &str, time: i64, timeout: Duration) -> reqwest::Result<reqwest::Response> {
+    let point = |n: usize| {
+        let attributes = json!([{"key": "n", "value": {"intValue": n}}]);
+        json!({"startTimeUnixNano": 1_000_000, "timeUnixNano": time * 1_000_000, "asInt": n, "attributes": attributes})
+    };
+    let metric = json!({"name": "pushed", "gauge": {"dataPoints": Vec::from_iter((0..SERIES).map(point))}});
+    let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]});
+    http().post(format!("{url}/api/v1/otlp")).json(&body).timeout(timeout).send().await
+}
+
+/// Sends one sample of each series until it is acknowledged.
+async fn push(url: &str, time: i64) {
+    let send = async || {
+        let response = try_push(url, time, Duration::from_secs(3)).await;
+        response.and_then(reqwest::Response::error_for_status).map_err(|error| error.to_string())
+    };
+    poll("the samples are acknowledged", send).await.unwrap();
+}
+
+fn count(answer: &Answer) -> usize {
+    answer.vector().first().map_or(0, |(_, value)| value.parse().unwrap())
+}
+
+async fn wait_for_pushes(query: &Farview, pushes: usize) {
+    query
+        .until(COUNT, &[], "all samples", |answer| answer.is_complete() && count(answer) == pushes * SERIES)
+        .await
+        .unwrap();
+}
+
+async fn flush(url: &str) {
+    let response = http().post(format!("{url}/-/flush")).send().await.unwrap();
+    assert!(response.status().is_success(), "{:?}", response.text().await);
+}
+
+/// Returns the blocks that are not marked for deletion.
+fn blocks(bucket: &Path) -> Vec<PathBuf> {
+    let folders = std::fs::read_dir(bucket).unwrap().map(|entry| entry.unwrap().path());
+    folders.filter(|folder| folder.join("meta.json").exists() && !folder.join("deletion-mark.json").exists()).collect()
+}
+
+/// Returns the series of a result as sorted texts, without the labels that only one side has.
+fn rows(data: &Value) -> Vec<String> {
+    let row = |series: &Value| {
+        let mut series = series.clone();
+        let labels = if series["metric"].is_object() { "metric" } else { "seriesLabels" };
+        series[labels].as_object_mut().unwrap().retain(|name, _| name != "tenant_id");
+        series.sort_all_objects();
+        // Times are the same numbers with and without a fraction.
+        series.to_string().replace(".0,", ",")
+    };
+    let mut rows: Vec<String> = data.get("result").unwrap_or(data).as_array().into_iter().flatten().map(row).collect();
+    rows.sort();
+    rows
+}
+
+/// Waits until two APIs return the same series, and returns their number.
+async fn agree(own: &str, reference: &str, path: &str, params: &[(&str, &str)]) -> usize {
+    let compare = async || {
+        tokio::time::sleep(Duration::from_millis(200)).await;
+        let (own, reference) =
+            (Answer::get(own, path, params).await.unwrap(), Answer::get(reference, path, params).await.unwrap());
+        let (found, expected) = (rows(&own.json["data"]), rows(&reference.json["data"]));
+        if found == expected && !found.is_empty() {
+            return Ok(found.len());
+        }
+        let only = |a: &[String], b: &[String]| {
+            a.iter().filter(|row| !b.contains(row)).take(8).fold(String::new(), |all, row| all + "\n" + row)
+        };
+        Err(format!(
+            "{params:?} {:?}\nfound:{}\nexpected:{}",
+            own.warnings(),
+            only(&found, &expected),
+            only(&expected, &found)
+        ))
+    };
+    poll("the results are equal", compare).await.unwrap()
+}
+
+fn protocol(version: Version) -> &'static str {
+    match version {
+        Version::Two => "send_native_histograms: true, metadata_config: {send_interval: 1s}",
+        Version::Three => "send_native_histograms: true, protobuf_message: io.prometheus.write.v2.Request",
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn samples_exemplars_and_metadata_of_prometheus_arrive_unchanged() {
+    for version in Version::available() {
+        let dir = tempfile::tempdir().unwrap();
+        let (all, url) = start_all(dir.path(), &[]).await;
+        let (own, target) = (free().unwrap(), ScrapeTarget::openmetrics(|t| services::metrics(0..1, t)).await.unwrap());
+        let native = format!(
+            "- {{job_name: own, static_configs: [{{targets: ['{own}']}}], \
+             metric_relabel_configs: [{{action: keep, source_labels: [__name__], regex: prometheus_http_request.*}}]}}\n"
+        );
+        let prometheus = Prometheus::builder()
+            .version(version)
+            .port(own.port())
+            .interval(Duration::from_millis(500))
+            .arg("--enable-feature=native-histograms,exemplar-storage,metadata-wal-records")
+            .job("mesh", [target.addr()])
+            .scrape_configs(if version == Version::Three { &native } else { "" })
+            .remote_write(&format!("{url}/api/v1/receive"), &format!("send_exemplars: true, {}", protocol(version)));
+        let prometheus = prometheus.start().await.unwrap();
+        all.until("min(sum_over_time(up[1h]))", &[], "ten scrapes", |answer| count(answer) >= 10).await.unwrap();
+        let time = (now() / 1000).to_string();
+        assert!(
+            agree(&all.url(), &prometheus.url(), "/api/v1/query", &[("query", "{job!=''}[1h]"), ("time", &time)]).await
+                > 10
+        );
+        agree(
+            &all.url(),
+            &prometheus.url(),
+            "/api/v1/query_exemplars",
+            &[("query", "{job='mesh'}"), ("start", "0"), ("end", &time)],
+        )
+        .await;
+        let metadata = all.get("/api/v1/metadata", &[]).await.unwrap().json;
+        assert_eq!(
+            metadata["data"]["mesh_request_duration_seconds"][0]["type"], "histogram",
+            "{version:?}: {metadata}"
+        );
+        if version == Version::Three {
+            assert!(
+                count(&all.query("sum(histogram_count(prometheus_http_request_duration_seconds))", &[]).await.unwrap())
+                    > 0
+            );
+        }
+    }
+}
+
+/// `metrics.pb` has the content of `metrics.json`, encoded by the Python package opentelemetry-proto.
+#[tokio::test(flavor = "multi_thread")]
+async fn otlp_metrics_become_series_with_the_names_of_prometheus() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, url) = start_all(
+        dir.path(),
+        &["--tsdb.out-of-order.time-window=100y", "--receive.otlp-promote-resource-attributes=k8s.pod.name"],
+    )
+    .await;
+    let read = |name: &str| std::fs::read(Path::new("tests/otlp").join(name)).unwrap();
+    for (tenant, media_type) in [("pb", "application/x-protobuf"), ("json", "application/json")] {
+        let request = http().post(format!("{url}/v1/metrics")).body(read(&format!("metrics.{tenant}")));
+        let response = request.header("Content-Type", media_type).header("THANOS-TENANT", tenant).send().await.unwrap();
+        assert_eq!(response.text().await.unwrap(), if tenant == "pb" { "" } else { "{}" });
+        let common = format!("{{job='shop/cart', instance='cart-1', k8s_pod_name='p', tenant_id='{tenant}'}}");
+        let time = [("time", "1767225660")];
+        all.until(&format!("count({common})"), &time, "all series", |answer| count(answer) == 35).await.unwrap();
+        for line in String::from_utf8(read("expected.txt")).unwrap().lines() {
+            let (query, value) = line.rsplit_once(' ').unwrap();
+            let answer = all.query(&format!("{query} and {common}"), &time).await.unwrap();
+            assert_eq!(
+                answer.vector().iter().map(|(_, value)| value).collect::<Vec<_>>(),
+                [value],
+                "{tenant}: {query}: {answer:?}"
+            );
+        }
+        let query = format!("http_duration_seconds_bucket{{tenant_id='{tenant}'}}");
+        let exemplars = all.get("/api/v1/query_exemplars", &[("query", &query)]).await.unwrap().json;
+        assert_eq!(exemplars["data"][0]["seriesLabels"]["le"], "0.5", "{exemplars}");
+        assert_eq!(exemplars["data"][0]["exemplars"][0]["labels"]["trace_id"], "5b8efff798038103d269b633813fc60c");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_samples_form_a_block_that_the_compactor_merges() {
+    let dir = tempfile::tempdir().unwrap();
+    let (mut all, url) = start_all(dir.path(), &["--no-farview.compaction"]).await;
+    let (bucket, window) = (dir.path().join("bucket"), (now() / 7_200_000 - 8) * 7_200_000);
+    for times in [[45, 15, 15, 60], [30, 45, 0, 30]] {
+        for seconds in times {
+            push(&url, window + seconds * 1000).await;
+        }
+        all.kill().await.unwrap();
+        all.restart().unwrap();
+        all.ready().await.unwrap();
+        flush(&format!("{}/receive", all.url())).await;
+    }
+    // The store has the first block, and the receiver has its samples too.
+    wait_for_pushes(&all, 5).await;
+    assert_eq!(blocks(&bucket).len(), 2);
+    let args = [
+        format!("--objstore.config={}", folder_bucket(&bucket)),
+        format!("--data-dir={}/compact", dir.path().display()),
+        "--consistency-delay=0s".to_owned(),
+    ];
+    let mut compactor =
+        Farview::start(&binary().unwrap(), dir.path(), "compact", "compact", (free().unwrap(), free().unwrap()), &args)
+            .unwrap();
+    compactor.ended().await.unwrap();
+    let samples: Vec<u64> =
+        blocks(&bucket).iter().map(|block| BlockMeta::read(block).unwrap().stats.num_samples).collect();
+    assert_eq!(samples, [5 * SERIES as u64], "{}", compactor.log());
+}
+
+/// Kills and suspends members while Prometheus servers and agents send the same samples to them and to another Prometheus.
+async fn survive_faults(dir: &Path, bucket: &str, are_agents: bool) {
+    let dns = DnsServer::start().await.unwrap();
+    let args = ["--farview.receive-hold=4s", "--farview.sender-connection-age=1s"];
+    let mut receivers = Receivers::start(&binary().unwrap(), dir, &dns, bucket, &args).await.unwrap();
+    let args = [
+        receivers.endpoint.clone(),
+        format!("--farview.dns-server={}", dns.addr()),
+        "--farview.probe-interval=500ms".to_owned(),
+    ];
+    let query = start(dir, "query", &args).await;
+    let reference = Prometheus::builder().arg("--web.enable-remote-write-receiver").start().await.unwrap();
+    let (target, mut senders) = (ScrapeTarget::start(10).await.unwrap(), Vec::new());
+    for version in Version::available() {
+        let sender = Prometheus::builder()
+            .version(version)
+            .job(&format!("{version:?}"), [target.addr()])
+            .remote_write(&receivers.write_url(), &format!("remote_timeout: 3s, {}", protocol(version)))
+            .remote_write(&format!("{}/api/v1/write", reference.url()), "");
+        senders.push(if are_agents { sender.agent() } else { sender }.start().await.unwrap());
+    }
+    receivers.settled().await.unwrap();
+    query.until("count(up)", &[], "all senders", |answer| count(answer) == senders.len()).await.unwrap();
+
+    let (url, started, mut acknowledged) = (receivers.url.clone(), now(), Vec::new());
+    let mut push_and_check = async || {
+        for _ in 0..3 {
+            // Each sample is older than the ones before it.
+            push(&url, started - 1000 * (acknowledged.len() as i64 + 1)).await;
+            acknowledged.push(now());
+        }
+        let (certain, all) =
+            (acknowledged.partition_point(|time| *time < now() - MAX_LAG) * SERIES, acknowledged.len() * SERIES);
+        let has_all = |answer: &Answer| {
+            assert!(
+                count(answer) <= all && (count(answer) >= certain || !answer.is_complete()),
+                "{certain}..{all}: {answer:?}"
+            );
+            answer.is_complete() && count(answer) == all
+        };
+        query.until(COUNT, &[], "all samples", has_all).await.unwrap();
+    };
+    for round in 0..std::env::var("FARVIEW_RECEIVE_ROUNDS").map_or(4, |rounds| rounds.parse().unwrap()) {
+        let member = &mut receivers.members[round % 3];
+        match round % 4 {
+            0 => {
+                member.signal("STOP").await.unwrap();
+                push_and_check().await;
+                member.signal("CONT").await.unwrap();
+            }
+            2 => {
+                for member in &mut receivers.members {
+                    member.kill().await.unwrap();
+                    member.restart().unwrap();
+                }
+            }
+            _ => {
+                member.kill().await.unwrap();
+                push_and_check().await;
+                member.restart().unwrap();
+            }
+        }
+        push_and_check().await;
+    }
+    // The others take over the series of a member that stays away, and hand them back.
+    receivers.members[0].kill().await.unwrap();
+    receivers.settled().await.unwrap();
+    receivers.members[0].restart().unwrap();
+    let time = (now() / 1000).to_string();
+    receivers.settled().await.unwrap();
+    push_and_check().await;
+
+    // Each sender has delivered all samples until that time when it has delivered a later one.
+    let later = format!("count(timestamp(up) > {time} + 1)");
+    query.until(&later, &[], "later samples", |answer| count(answer) == senders.len()).await.unwrap();
+    let scraped = [("query", "{job!=''}[1d]"), ("time", time.as_str())];
+    assert!(agree(&query.url(), &reference.url(), "/api/v1/query", &scraped).await >= 20 * senders.len());
+    flush(&receivers.members[1].url()).await;
+    let reader = blocks(&dir.join("bucket")).iter().fold(Prometheus::builder(), |reader, block| reader.blocks(block));
+    let reader = reader.start().await.unwrap();
+    agree(&reader.url(), &reference.url(), "/api/v1/query", &scraped).await;
+    agree(&reader.url(), &query.url(), "/api/v1/query", &[("query", "pushed[1d]")]).await;
+}
+
+async fn s3(dir: &Path) -> S3Server {
+    std::fs::create_dir(dir.join("bucket")).unwrap();
+    let server = S3Server::start(dir).await.unwrap();
+    server.create_atomically();
+    server
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_sample_is_lost_while_receivers_are_killed_with_a_folder() {
+    let dir = tempfile::tempdir().unwrap();
+    survive_faults(dir.path(), &folder_bucket(&dir.path().join("bucket")), true).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_sample_is_lost_while_receivers_are_killed_with_s3() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = s3(dir.path()).await;
+    survive_faults(dir.path(), &server.yaml("bucket"), false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn senders_and_queries_are_told_that_the_bucket_is_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = s3(dir.path()).await;
+    let bucket = format!("--objstore.config={}", server.yaml("bucket"));
+    let (all, url) = start_all(dir.path(), &[&bucket, "--farview.journal-timeout=2s", "--no-farview.compaction"]).await;
+    let time = now() - 60_000;
+    push(&url, time).await;
+    wait_for_pushes(&all, 1).await;
+    server.inject(|_, _| Some(Fault::Refuse(500, None)));
+    let refused = try_push(&url, time + 1000, Duration::from_secs(60)).await.unwrap();
+    assert!(refused.status() == 503 && refused.headers().contains_key("retry-after"), "{refused:?}");
+    let warns = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("samples that were sent after"));
+    let answer = all.until(COUNT, &[], "a warning", warns).await.unwrap();
+    assert!(count(&answer) == SERIES && !answer.is_complete(), "{answer:?}");
+    server.heal();
+    push(&url, time + 1000).await;
+    wait_for_pushes(&all, 2).await;
+}

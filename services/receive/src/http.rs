@@ -1,0 +1,162 @@
+//! The HTTP routes for senders: headers, compression and responses.
+
+use crate::config::{CertificateField, OtlpFlags};
+use crate::intake::{Intake, Memory, Outcome};
+use crate::otlp;
+use crate::receiver::{Receiver, check_limit};
+use crate::refusal::Refusal;
+use crate::remote_write::{self, Version};
+use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderName, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use bytes::Bytes;
+use farview_bootstrap::ClientCertificate;
+use farview_telemetry::HttpMetrics;
+use futures::StreamExt;
+use std::io::Read;
+use std::sync::Arc;
+
+const PROTOBUF: &str = "application/x-protobuf";
+const JSON: &str = "application/json";
+/// Number of bytes to decompress before more memory is reserved.
+const STEP: u64 = 256 << 10;
+
+pub(crate) fn routes(receiver: Arc<Receiver>, flags: OtlpFlags, metrics: &HttpMetrics) -> Router {
+    let write = metrics.instrument("receive", post(write));
+    let export = metrics.instrument("otlp", post(move |receiver, request| export(receiver, flags, request)));
+    let unknown = "unknown path: send remote write to /api/v1/receive and OTLP metrics to /api/v1/otlp\n";
+    Router::new()
+        .route("/api/v1/receive", write.clone())
+        .route("/api/v1/otlp", export.clone())
+        // The paths of Prometheus, and the one that OTLP exporters append to an endpoint.
+        .route("/api/v1/write", write)
+        .route("/api/v1/otlp/v1/metrics", export.clone())
+        .route("/v1/metrics", export)
+        .fallback((StatusCode::NOT_FOUND, unknown))
+        .with_state(receiver)
+}
+
+/// Returns a header in lower case, without spaces and quotes.
+fn normalised(request: &Request, name: HeaderName) -> Option<String> {
+    Some(String::from_utf8_lossy(request.headers().get(name)?.as_bytes()).to_lowercase().replace([' ', '"'], ""))
+}
+
+fn unsupported(header: &str, found: &str, expected: &str) -> Refusal {
+    Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, format!("unsupported {header} {found:?}, expected {expected}"))
+}
+
+async fn write(State(receiver): State<Arc<Receiver>>, request: Request) -> Result<Response, Refusal> {
+    // Thanos accepts any media type, and some senders rely on that.
+    let content_type = normalised(&request, header::CONTENT_TYPE).unwrap_or_default();
+    let version = match content_type.split(';').find_map(|parameter| parameter.strip_prefix("proto=")) {
+        None | Some("prometheus.writerequest") => Version::V1,
+        Some("io.prometheus.write.v2.request") => Version::V2,
+        Some(_) => {
+            return Err(unsupported(
+                "Content-Type",
+                &content_type,
+                "proto=prometheus.WriteRequest or proto=io.prometheus.write.v2.Request",
+            ));
+        }
+    };
+    let outcome =
+        accept(&receiver, request, "snappy", move |body, intake| remote_write::decode(version, body, intake)).await?;
+    let written = [
+        ("X-Prometheus-Remote-Write-Samples-Written", outcome.floats),
+        ("X-Prometheus-Remote-Write-Histograms-Written", outcome.histograms),
+        ("X-Prometheus-Remote-Write-Exemplars-Written", outcome.exemplars),
+    ];
+    Ok(((version == Version::V2).then_some(written), outcome.refusal().map_or(Ok(()), Err)).into_response())
+}
+
+async fn export(
+    State(receiver): State<Arc<Receiver>>,
+    flags: OtlpFlags,
+    request: Request,
+) -> Result<Response, Refusal> {
+    let content_type = normalised(&request, header::CONTENT_TYPE).unwrap_or_default();
+    let (format, media_type) = match content_type.split(';').next() {
+        Some(PROTOBUF) => (otlp::Format::Protobuf, PROTOBUF),
+        Some(JSON) => (otlp::Format::Json, JSON),
+        _ => return Err(unsupported("Content-Type", &content_type, &format!("{PROTOBUF} or {JSON}"))),
+    };
+    let outcome =
+        accept(&receiver, request, "identity", move |body, intake| otlp::decode(format, body, &flags, intake)).await?;
+    Ok(([(header::CONTENT_TYPE, media_type)], otlp::response(format, &outcome)).into_response())
+}
+
+/// Reads, decompresses and stores a request.
+async fn accept(
+    receiver: &Receiver,
+    request: Request,
+    default_encoding: &str,
+    decode: impl FnOnce(&Bytes, &mut Intake) -> Result<(), Refusal> + Send + 'static,
+) -> Result<Outcome, Refusal> {
+    let tenants = &receiver.rules.tenants;
+    let tenant = match tenants.flags.certificate_field {
+        Some(field) => tenants.or_default(&certified_tenant(&request, field)?)?,
+        None => {
+            let name = request.headers().get(&tenants.flags.header).map_or(&[][..], |value| value.as_bytes());
+            tenants
+                .or_default(std::str::from_utf8(name).map_err(|_| Refusal::invalid("the tenant is not valid UTF-8"))?)?
+        }
+    };
+    let encoding = normalised(&request, header::CONTENT_ENCODING).unwrap_or_else(|| default_encoding.to_owned());
+    let (mut memory, mut body, mut pieces) =
+        (Memory::new(&receiver.rules)?, Vec::new(), request.into_body().into_data_stream());
+    while let Some(piece) = pieces.next().await {
+        let piece = piece.map_err(|error| match error.to_string() {
+            text if text.contains("--http.max-body-size") => Refusal::too_large(text),
+            // The sender must repeat a request that was interrupted.
+            text => Refusal::unavailable(format!("cannot read the request: {text}")),
+        })?;
+        memory.add(piece.len())?;
+        body.extend_from_slice(&piece);
+    }
+    let (name, limit) = (tenant.clone(), tenants.limits(&tenant).bytes);
+    let decode = move |intake: &mut Intake| {
+        let body = decompress(&encoding, body, &mut intake.memory)?;
+        check_limit(&name, "size_bytes_limit", limit, body.len() as u64)?;
+        decode(&body.into(), intake)
+    };
+    receiver.store(tenant, memory, decode).await
+}
+
+fn certified_tenant(request: &Request, field: CertificateField) -> Result<String, Refusal> {
+    let read = |certificate: &ClientCertificate| {
+        let (_, certificate) = x509_parser::parse_x509_certificate(&certificate.0).ok()?;
+        let subject = certificate.subject();
+        let value = match field {
+            CertificateField::Organization => subject.iter_organization().next(),
+            CertificateField::OrganizationalUnit => subject.iter_organizational_unit().next(),
+            CertificateField::CommonName => subject.iter_common_name().next(),
+        };
+        value?.as_str().ok().filter(|name| !name.is_empty()).map(str::to_owned)
+    };
+    let missing = || format!("the certificate of the sender has no {field:?} (--receive.tenant-certificate-field)");
+    request.extensions().get().and_then(read).ok_or_else(|| Refusal::invalid(missing()))
+}
+
+fn decompress(encoding: &str, body: Vec<u8>, memory: &mut Memory) -> Result<Vec<u8>, Refusal> {
+    let malformed =
+        |error: std::io::Error| Refusal::invalid(format!("the body is not compressed with {encoding}: {error}"));
+    let mut reader: Box<dyn Read> = match encoding {
+        "" | "identity" => return Ok(body),
+        "snappy" => {
+            memory.add(snap::raw::decompress_len(&body).map_err(|error| malformed(error.into()))?)?;
+            return snap::raw::Decoder::new().decompress_vec(&body).map_err(|error| malformed(error.into()));
+        }
+        "gzip" => Box::new(flate2::read::MultiGzDecoder::new(std::io::Cursor::new(body))),
+        "zstd" => Box::new(zstd::Decoder::new(std::io::Cursor::new(body)).map_err(malformed)?),
+        _ => return Err(unsupported("Content-Encoding", encoding, "snappy, gzip or zstd")),
+    };
+    let mut out = Vec::new();
+    loop {
+        match reader.by_ref().take(STEP).read_to_end(&mut out).map_err(malformed)? {
+            0 => return Ok(out),
+            read => memory.add(read)?,
+        }
+    }
+}

@@ -1,0 +1,48 @@
+//! The Info API: announces what the receiver serves.
+
+use crate::receiver::Receiver;
+use farview_journal::window_of;
+use farview_model::{Labels, TimeRange};
+use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
+use farview_shards::Shards;
+use farview_storeapi::{EndpointInfo, StoreInfo, TsdbInfo};
+use std::sync::Arc;
+use tonic::{Request, Response, Status, async_trait};
+
+/// The type of the component, and the source of its blocks.
+pub(crate) const COMPONENT: &str = "receive";
+
+pub(crate) struct ReceiverInfo {
+    pub(crate) receiver: Arc<Receiver>,
+    pub(crate) shards: Shards,
+    pub(crate) instance_id: String,
+}
+
+#[async_trait]
+impl Info for ReceiverInfo {
+    async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
+        let Receiver { journal, rules, .. } = &*self.receiver;
+        let mut shards = self.shards.info();
+        // All owners of a slot have the same data.
+        shards.identities = vec![1; shards.slots.len() as usize];
+        // Query services use this answer for some seconds. It must therefore cover the samples that may arrive meanwhile: late ones, and
+        // those of new tenants, which match the common labels.
+        let oldest = window_of(journal.now().saturating_sub(rules.max_age));
+        let range = TimeRange::new(journal.oldest_window().unwrap_or(oldest).min(oldest), i64::MAX);
+        let streams: Vec<Labels> = journal.head().streams().iter().map(|stream| stream.external().clone()).collect();
+        let tsdbs = streams.iter().map(|labels| TsdbInfo { labels: labels.clone(), range }).collect();
+        let info = EndpointInfo {
+            label_sets: [rules.tenants.flags.common_labels()].into_iter().chain(streams).collect(),
+            component: COMPONENT.to_owned(),
+            store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs }),
+            metric_metadata: true,
+            exemplars: rules.keeps_exemplars.then_some(range),
+            instance_id: self.instance_id.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            notices: journal.problems(),
+            shards: Some(shards),
+            ..EndpointInfo::default()
+        };
+        Ok(Response::new(info.to_proto()))
+    }
+}

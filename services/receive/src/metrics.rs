@@ -1,0 +1,88 @@
+//! The metrics of a receiver. The journal has its own.
+
+use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram};
+use prometheus_client::registry::Registry;
+
+type By<const N: usize, M> = Family<[(&'static str, String); N], M>;
+
+#[derive(Debug, Clone)]
+pub(crate) struct Metrics {
+    pub(crate) series: By<2, Histogram>,
+    pub(crate) samples: By<2, Histogram>,
+    pub(crate) pending: Gauge,
+    pub(crate) rejected: By<1, Counter>,
+    pub(crate) limited: By<1, Counter>,
+    pub(crate) series_limit: By<1, Gauge>,
+    pub(crate) hashrings: Reloads,
+    pub(crate) limits: Reloads,
+}
+
+/// The reloads of a file.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Reloads {
+    pub(crate) attempts: Counter,
+    pub(crate) errors: Counter,
+    pub(crate) is_successful: Gauge,
+}
+
+impl Metrics {
+    pub(crate) fn register(registry: &mut Registry) -> Self {
+        let sizes: fn() -> Histogram = || Histogram::new([10.0, 50.0, 100.0, 500.0, 1000.0, 5000.0, 10000.0]);
+        let this = Self {
+            series: Family::new_with_constructor(sizes),
+            samples: Family::new_with_constructor(sizes),
+            pending: Gauge::default(),
+            rejected: Family::default(),
+            limited: Family::default(),
+            series_limit: Family::default(),
+            hashrings: Reloads::default(),
+            limits: Reloads::default(),
+        };
+        for code in ["400", "409"] {
+            drop(this.rejected.get_or_create(&[("code", code.to_owned())]));
+        }
+        let own = registry.sub_registry_with_prefix("farview_receive");
+        own.register(
+            "rejected_samples",
+            "Number of samples that were invalid (400), or too old or too new (409)",
+            this.rejected.clone(),
+        );
+        own.register(
+            "limits_last_reload_successful",
+            "Whether the file with the limits is valid",
+            this.limits.is_successful.clone(),
+        );
+        let thanos = registry.sub_registry_with_prefix("thanos_receive");
+        thanos.register("write_timeseries", "Number of series in a request", this.series.clone());
+        thanos.register("write_samples", "Number of samples in a request", this.samples.clone());
+        thanos.register(
+            "pending_write_requests",
+            "Number of requests that are decoded or wait for the journal",
+            this.pending.clone(),
+        );
+        thanos.register(
+            "head_series_limited_requests",
+            "Number of requests that were refused because of head_series_limit",
+            this.limited.clone(),
+        );
+        thanos.register(
+            "head_series_limit",
+            "Maximum number of series of a tenant; the default has no tenant",
+            this.series_limit.clone(),
+        );
+        thanos.register(
+            "config_last_reload_successful",
+            "Whether the file with the hashrings is valid",
+            this.hashrings.is_successful.clone(),
+        );
+        for (name, help, counter) in [
+            ("hashrings_file_refreshes", "Number of reads of the file with the hashrings", &this.hashrings.attempts),
+            ("hashrings_file_errors", "Number of failed reads of the file with the hashrings", &this.hashrings.errors),
+            ("limits_config_reload", "Number of reads of the file with the limits", &this.limits.attempts),
+            ("limits_config_reload_err", "Number of failed reads of the file with the limits", &this.limits.errors),
+        ] {
+            thanos.register(name, help, counter.clone());
+        }
+        this
+    }
+}

@@ -1,0 +1,108 @@
+//! Converts the names and attributes of OpenTelemetry to those of Prometheus, as its strategy `UnderscoreEscapingWithSuffixes` does.
+
+use super::messages::{AnyValue, KeyValue};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use farview_model::number::{push_json, push_plain};
+use serde_json::Value;
+use std::collections::BTreeMap;
+
+pub(super) type LabelMap = BTreeMap<String, String>;
+
+#[rustfmt::skip]
+const UNITS: &[(&str, &str)] = &[
+    ("d", "days"), ("h", "hours"), ("min", "minutes"), ("s", "seconds"), ("ms", "milliseconds"), ("us", "microseconds"),
+    ("ns", "nanoseconds"), ("By", "bytes"), ("KiBy", "kibibytes"), ("MiBy", "mebibytes"), ("GiBy", "gibibytes"),
+    ("TiBy", "tibibytes"), ("KBy", "kilobytes"), ("MBy", "megabytes"), ("GBy", "gigabytes"), ("TBy", "terabytes"),
+    ("m", "meters"), ("V", "volts"), ("A", "amperes"), ("J", "joules"), ("W", "watts"), ("g", "grams"),
+    ("Cel", "celsius"), ("Hz", "hertz"), ("1", ""), ("%", "percent"),
+];
+const PER_UNITS: &[(&str, &str)] =
+    &[("s", "second"), ("m", "minute"), ("h", "hour"), ("d", "day"), ("w", "week"), ("mo", "month"), ("y", "year")];
+
+fn words(text: &str) -> Vec<&str> {
+    text.split(|c: char| !c.is_ascii_alphanumeric() && c != ':').filter(|word| !word.is_empty()).collect()
+}
+
+/// Returns the suffixes for a unit: `bytes` and `per_second` for `By/s`.
+pub(super) fn unit_suffixes(unit: &str) -> Vec<String> {
+    let name = |unit: &str, known: &[(&str, &str)]| {
+        let unit = Some(unit.trim()).filter(|unit| !unit.contains(['{', '}']))?;
+        let long = known.iter().find(|(short, _)| *short == unit).map_or(unit, |(_, long)| long);
+        Some(words(long).join("_")).filter(|name| !name.is_empty())
+    };
+    let (main, per) = unit.split_once('/').unwrap_or((unit, ""));
+    name(main, UNITS).into_iter().chain(name(per, PER_UNITS).map(|per| format!("per_{per}"))).collect()
+}
+
+/// Returns the name of a metric, or `None` if nothing of it is left. `last` is the word with which it must end.
+pub(super) fn metric_name(name: &str, unit: &str, last: Option<&str>) -> Option<String> {
+    let mut words = Some(words(name)).filter(|words| !words.is_empty())?;
+    let mut suffixes = unit_suffixes(unit);
+    suffixes.retain(|suffix| !words.contains(&suffix.as_str()));
+    words.extend(suffixes.iter().map(String::as_str));
+    words.retain(|word| Some(*word) != last);
+    words.extend(last);
+    let name = words.join("_");
+    Some(if name.starts_with(|c: char| c.is_ascii_digit()) { format!("_{name}") } else { name })
+}
+
+fn label_name(key: &str) -> String {
+    let name = key.replace(|c: char| !c.is_ascii_alphanumeric(), "_");
+    match name.as_bytes() {
+        [b'0'..=b'9', ..] => format!("key_{name}"),
+        [b'_', b'_', ..] => name,
+        [b'_', ..] => format!("key{name}"),
+        _ => name,
+    }
+}
+
+/// Converts attributes to labels. The values of attributes that get the same name are joined.
+pub(super) fn labels<'a>(attributes: impl IntoIterator<Item = &'a KeyValue>) -> LabelMap {
+    let mut attributes = Vec::from_iter(attributes);
+    attributes.sort_by_key(|attribute| &attribute.key);
+    let mut labels = LabelMap::new();
+    for attribute in attributes {
+        let value = labels.entry(label_name(&attribute.key)).or_default();
+        value.extend([if value.is_empty() { "" } else { ";" }, &text(attribute)]);
+    }
+    labels
+}
+
+/// Returns the value of an attribute as text.
+pub(super) fn text(attribute: &KeyValue) -> String {
+    let mut text = String::new();
+    match &attribute.value {
+        Some(AnyValue { double_value: Some(number), .. }) => push_json(&mut text, *number),
+        value => match value.as_ref().map_or(Value::Null, json) {
+            Value::Null => {}
+            Value::String(string) => text = string,
+            other => text = other.to_string(),
+        },
+    }
+    text
+}
+
+fn json(value: &AnyValue) -> Value {
+    match value {
+        AnyValue { string_value: Some(text), .. } => text.as_str().into(),
+        AnyValue { bool_value: Some(value), .. } => (*value).into(),
+        AnyValue { int_value: Some(number), .. } => (*number).into(),
+        AnyValue { double_value: Some(number), .. } => plain(*number).parse().unwrap_or_default(),
+        AnyValue { bytes_value: Some(bytes), .. } => BASE64_STANDARD.encode(bytes).into(),
+        AnyValue { array_value: Some(array), .. } => array.values.iter().map(json).collect(),
+        AnyValue { kvlist_value: Some(list), .. } => {
+            let entries =
+                list.values.iter().map(|entry| (entry.key.as_str(), entry.value.as_ref().map_or(Value::Null, json)));
+            entries.collect::<BTreeMap<_, _>>().into_iter().collect()
+        }
+        _ => Value::Null,
+    }
+}
+
+/// Formats the value of the label `le` or `quantile`.
+pub(super) fn plain(number: f64) -> String {
+    let mut text = String::new();
+    push_plain(&mut text, number);
+    text
+}

@@ -1,0 +1,254 @@
+//! The external labels and limits of tenants, from the hashrings and the limits file of Thanos.
+
+use crate::config::TenantFlags;
+use crate::metrics::{Metrics, Reloads};
+use crate::refusal::Refusal;
+use arc_swap::ArcSwap;
+use farview_config::{PairSpec, PathOrContent};
+use farview_model::{Labels, LabelsBuilder};
+use regex::RegexSet;
+use serde::Deserialize;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
+const MAX_NAME_BYTES: usize = 255;
+
+/// Checks the name of a tenant. Thanos uses it as the name of a folder, so other names would prevent a move back.
+pub(crate) fn check_name(tenant: &str) -> Result<(), String> {
+    let is_invalid = tenant.len() > MAX_NAME_BYTES
+        || ["", ".", ".."].contains(&tenant)
+        || tenant.contains(|c: char| c.is_control() || ['/', '\\', '"'].contains(&c));
+    if is_invalid {
+        return Err(format!(
+            "invalid tenant {:?}: a name has 1 to {MAX_NAME_BYTES} bytes without slashes, double quotes and control characters, and is not . or ..",
+            &tenant[..tenant.floor_char_boundary(MAX_NAME_BYTES)]
+        ));
+    }
+    Ok(())
+}
+
+/// The fields of a hashring that have an effect.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct HashringFields {
+    tenants: Vec<String>,
+    tenant_matcher_type: String,
+    external_labels: BTreeMap<String, String>,
+}
+
+#[derive(Deserialize)]
+#[serde(try_from = "HashringFields")]
+struct Hashring {
+    /// Empty for all tenants.
+    tenants: RegexSet,
+    labels: Labels,
+}
+
+impl TryFrom<HashringFields> for Hashring {
+    type Error = String;
+
+    fn try_from(fields: HashringFields) -> Result<Self, String> {
+        let pattern = match fields.tenant_matcher_type.as_str() {
+            "" | "exact" => regex::escape,
+            "glob" => glob_pattern,
+            other => return Err(format!("unknown tenant_matcher_type {other:?}, expected exact or glob")),
+        };
+        let tenants = RegexSet::new(fields.tenants.iter().map(|tenant| format!("^{}$", pattern(tenant))));
+        let tenants = tenants.map_err(|error| format!("invalid pattern in tenants: {error}"))?;
+        Ok(Self { tenants, labels: Labels::from_pairs(fields.external_labels) })
+    }
+}
+
+/// Converts a pattern with `*`, `?`, `[a-z]` and `\` to a regular expression.
+fn glob_pattern(glob: &str) -> String {
+    let (mut pattern, mut in_class, mut rest) = (String::new(), false, glob.chars());
+    while let Some(c) = rest.next() {
+        match (c, in_class) {
+            ('*', false) => pattern.push_str(".*"),
+            ('?', false) => pattern.push('.'),
+            ('[', false) | (']' | '^' | '-', true) => {
+                in_class = c != ']';
+                pattern.push(c);
+            }
+            ('\\', _) => pattern.push_str(&regex::escape(&String::from_iter(rest.next()))),
+            _ => pattern.push_str(&regex::escape(&c.to_string())),
+        }
+    }
+    pattern
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct LimitsFile {
+    write: WriteLimits,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct WriteLimits {
+    global: GlobalLimits,
+    default: TenantLimits,
+    tenants: BTreeMap<String, TenantLimits>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+#[allow(dead_code, reason = "the members count the series themselves, and need no meta monitoring")]
+struct GlobalLimits {
+    max_concurrency: usize,
+    meta_monitoring_url: IgnoredAny,
+    meta_monitoring_limit_query: IgnoredAny,
+    meta_monitoring_http_client: IgnoredAny,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct TenantLimits {
+    request: RequestLimits,
+    head_series_limit: Option<u64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct RequestLimits {
+    size_bytes_limit: Option<u64>,
+    series_limit: Option<u64>,
+    samples_limit: Option<u64>,
+}
+
+/// The limits of a tenant; `u64::MAX` for none.
+pub(crate) struct Limits {
+    pub(crate) bytes: u64,
+    pub(crate) series: u64,
+    pub(crate) samples: u64,
+    pub(crate) head_series: u64,
+}
+
+/// The last valid content of a file.
+struct Watched<T> {
+    content: ArcSwap<T>,
+    text: ArcSwap<String>,
+    metrics: Reloads,
+}
+
+impl<T: Default + DeserializeOwned> Watched<T> {
+    fn new(flag: &PathOrContent<impl PairSpec>, metrics: &Reloads) -> Result<Self, farview_config::Error> {
+        let this = Self { content: ArcSwap::default(), text: ArcSwap::default(), metrics: metrics.clone() };
+        this.read(flag)?;
+        metrics.is_successful.set(1);
+        Ok(this)
+    }
+
+    /// Returns whether the content has changed. An empty file is ignored, because it is probably being written.
+    fn read(&self, flag: &PathOrContent<impl PairSpec>) -> Result<bool, farview_config::Error> {
+        let Some(text) = flag.read()?.filter(|text| text.expose() != self.text.load().as_str()) else {
+            return Ok(false);
+        };
+        let Some(content) = flag.parse()? else { return Ok(false) };
+        self.content.store(Arc::new(content));
+        self.text.store(Arc::new(text.expose().to_owned()));
+        Ok(true)
+    }
+
+    fn reload(&self, flag: &PathOrContent<impl PairSpec>) -> bool {
+        let result = self.read(flag);
+        self.metrics.attempts.inc_by(flag.path().is_some().into());
+        self.metrics.errors.inc_by(result.is_err().into());
+        let was_successful = self.metrics.is_successful.set(result.is_ok().into()) == 1;
+        match &result {
+            Ok(true) => tracing::info!(file = flag.origin(), "reloaded"),
+            Err(error) if was_successful => {
+                tracing::error!(%error, "cannot reload a file, keeping its previous content")
+            }
+            _ => {}
+        }
+        result.unwrap_or(false)
+    }
+}
+
+/// The settings of all tenants.
+pub(crate) struct Tenants {
+    pub(crate) flags: TenantFlags,
+    hashrings: Watched<Vec<Hashring>>,
+    limits: Watched<LimitsFile>,
+    metrics: Metrics,
+}
+
+impl Tenants {
+    pub(crate) fn new(flags: TenantFlags, metrics: Metrics) -> Result<Self, farview_config::Error> {
+        let (hashrings, limits) =
+            (Watched::new(&flags.hashrings, &metrics.hashrings)?, Watched::new(&flags.limits, &metrics.limits)?);
+        if flags.hashrings.is_set() {
+            tracing::info!(
+                "endpoints and algorithms of hashrings have no effect; members find each other with --farview.receive-service"
+            );
+        }
+        let this = Self { flags, hashrings, limits, metrics };
+        this.export_limits();
+        Ok(this)
+    }
+
+    /// Reloads the files until it is dropped.
+    pub(crate) async fn watch(&self) {
+        loop {
+            tokio::time::sleep(RELOAD_INTERVAL).await;
+            self.hashrings.reload(&self.flags.hashrings);
+            if self.limits.reload(&self.flags.limits) {
+                self.export_limits();
+            }
+        }
+    }
+
+    fn export_limits(&self) {
+        self.metrics.series_limit.clear();
+        let file = self.limits.content.load();
+        for tenant in file.write.tenants.keys().map(String::as_str).filter(|name| check_name(name).is_ok()).chain([""])
+        {
+            let limit = i64::try_from(self.limits(tenant).head_series).unwrap_or(0);
+            self.metrics.series_limit.get_or_create(&[("tenant", tenant.to_owned())]).set(limit);
+        }
+    }
+
+    /// Returns the tenant of a request that names `tenant`, which may be empty.
+    pub(crate) fn or_default(&self, tenant: &str) -> Result<String, Refusal> {
+        let tenant = if tenant.is_empty() { &self.flags.default_tenant } else { tenant };
+        check_name(tenant).map(|()| tenant.to_owned()).map_err(Refusal::invalid)
+    }
+
+    pub(crate) fn external_labels(&self, tenant: &str) -> Result<Labels, Refusal> {
+        let hashrings = self.hashrings.content.load();
+        let own = match hashrings.iter().find(|ring| ring.tenants.is_empty() || ring.tenants.is_match(tenant)) {
+            Some(ring) => ring.labels.clone(),
+            None if hashrings.is_empty() => Labels::empty(),
+            // The sender keeps its samples until the tenant has been added.
+            None => {
+                return Err(Refusal::unavailable(format!(
+                    "no hashring matches the tenant {tenant:?}; add it to --receive.hashrings-file"
+                )));
+            }
+        };
+        Ok(LabelsBuilder::new(&own.with(&self.flags.common_labels())).set(&self.flags.label_name, tenant).build())
+    }
+
+    pub(crate) fn limits(&self, tenant: &str) -> Limits {
+        let file = self.limits.content.load();
+        let limit = |field: fn(&TenantLimits) -> Option<u64>| {
+            let own = file.write.tenants.get(tenant).and_then(field);
+            own.or(field(&file.write.default)).filter(|limit| *limit > 0).unwrap_or(u64::MAX)
+        };
+        Limits {
+            bytes: limit(|limits| limits.request.size_bytes_limit),
+            series: limit(|limits| limits.request.series_limit),
+            samples: limit(|limits| limits.request.samples_limit),
+            head_series: limit(|limits| limits.head_series_limit),
+        }
+    }
+
+    /// Returns `write.global.max_concurrency`, if it is set.
+    pub(crate) fn max_concurrency(&self) -> Option<usize> {
+        Some(self.limits.content.load().write.global.max_concurrency).filter(|limit| *limit > 0)
+    }
+}
