@@ -385,7 +385,7 @@ impl<P: Probe> PeerTask<P> {
         let now = Instant::now();
         self.machine.on(event, now);
         self.replacing = match event {
-            // A connection that ended immediately after it was opened is not replaced without delay, so the endpoint
+            // Connections that keep ending immediately after they were opened are replaced with a delay, so the endpoint
             // counts as unavailable until then.
             Event::ConnectionLost => before.is_usable() && self.machine.next().is_some_and(|(at, _)| at <= now),
             Event::Connected | Event::CallSucceeded | Event::CallFailed(_) | Event::Serves => self.replacing,

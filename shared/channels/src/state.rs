@@ -132,6 +132,8 @@ pub struct Machine {
     refusals: u32,
     last_call_failure: Option<Instant>,
     connected_at: Option<Instant>,
+    /// The last time at which a connection ended immediately after one was opened.
+    short_lived_at: Option<Instant>,
     healthy_since: Option<Instant>,
     last_backoff: Option<Duration>,
     rng: SmallRng,
@@ -149,6 +151,7 @@ impl Machine {
             refusals: 0,
             last_call_failure: None,
             connected_at: None,
+            short_lived_at: None,
             healthy_since: None,
             last_backoff: None,
             rng: SmallRng::seed_from_u64(seed),
@@ -258,15 +261,17 @@ impl Machine {
     }
 
     /// Handles the end of the current connection. This is not a failure of the endpoint, because servers close
-    /// connections when they reach a certain age. However, if a connection ends immediately after it was opened, the
-    /// next attempt is delayed to avoid a busy loop.
+    /// connections when they reach a certain age. A pod behind a load balancer may also end at any moment. However, if
+    /// connections repeatedly end immediately after they were opened, the next attempt is delayed to avoid a busy loop.
     fn lost(&mut self, now: Instant) {
         let short = self.connected_at.take().is_some_and(|at| now.duration_since(at) < self.config.retry_interval);
         if !self.state.is_usable() {
             return;
         }
         self.state = PeerState::Connecting;
-        let at = if short { now + self.config.retry_interval } else { now };
+        let is_repeated =
+            short && self.short_lived_at.replace(now).is_some_and(|at| now - at < self.config.backoff_last);
+        let at = if is_repeated { now + self.config.retry_interval } else { now };
         self.next = Some((at, Action::Dial));
     }
 

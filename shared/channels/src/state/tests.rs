@@ -265,6 +265,17 @@ fn a_connection_closed_by_the_server_is_replaced_immediately() {
 }
 
 #[test]
+fn a_pod_that_ends_while_a_new_connection_is_probed_causes_no_pause() {
+    let mut simulation = Simulation::healthy();
+    simulation.step();
+    simulation.on(Event::ProbeFailed(Failure::Answered));
+    assert_eq!(simulation.step(), Action::Dial);
+    simulation.on(Event::Connected);
+    simulation.on(Event::ConnectionLost);
+    assert_eq!(simulation.machine.next(), Some((simulation.now, Action::Dial)));
+}
+
+#[test]
 fn short_lived_connections_do_not_cause_a_busy_loop() {
     let mut simulation = Simulation::healthy();
     for _ in 0..10 {
