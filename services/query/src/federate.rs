@@ -280,18 +280,18 @@ impl Federate {
 
 /// Returns the query for the exemplars of an endpoint: its matching selectors as one expression, or `None` if it cannot
 /// have such series. Prometheus does not know its external labels in exemplar queries, so they are matched here and
-/// their matchers are removed. A query service matches them itself.
+/// their matchers are removed. Query services and receivers match them themselves.
 fn exemplar_query(endpoint: &Endpoint, selectors: &[Vec<Matcher>]) -> Option<String> {
     let none = [Labels::empty()];
     let info = endpoint.info.as_ref()?;
     let sets = if info.label_sets.is_empty() { &none[..] } else { &info.label_sets };
-    let is_query = info.component == Component::QUERY;
+    let matches_itself = [Component::QUERY, "receive"].contains(&info.component.as_str());
     let mut parts = BTreeSet::new();
     for (set, selector) in sets.iter().flat_map(|set| selectors.iter().map(move |selector| (set, selector))) {
         let mut matchers: Vec<Matcher> = selector.iter().chain(&endpoint.extra_matchers).cloned().collect();
         let queried = matchers.clone();
         if take_matchers(set, &mut matchers) {
-            let matchers = if is_query { queried } else { matchers };
+            let matchers = if matches_itself { queried } else { matchers };
             let texts: Vec<String> = matchers.iter().map(ToString::to_string).collect();
             parts.insert(format!("{{{}}}", texts.join(",")));
         }
