@@ -377,11 +377,12 @@ const HISTORY: &str = "sum(mesh_requests_total)";
 async fn ask(url: String, history: Arc<History>, stop: Arc<AtomicBool>) -> (usize, usize) {
     let (mut whole, mut flagged) = (0, 0);
     let time = history.time.to_string();
-    let path = "/api/v1/query";
+    let (path, strict) = ("/api/v1/query", ("partial_response", "false"));
     let mut pace = tokio::time::interval(Duration::from_millis(100));
     while !stop.load(Ordering::Relaxed) {
         pace.tick().await;
-        let now = Answer::get(&url, path, &[("query", "count by (cluster) (up)")]).await.unwrap();
+        let now = Answer::get(&url, path, &[("query", "count by (cluster) (up)"), strict]).await.unwrap();
+        assert_eq!(now.status, 200, "{now:?}");
         let counts: BTreeMap<String, String> = counts(&now).into_iter().collect();
         for (cluster, least) in COUNTS {
             // During an update, another replica has the data. A restarted pod is a new target, while the series of the old one only end
@@ -392,7 +393,7 @@ async fn ask(url: String, history: Arc<History>, stop: Arc<AtomicBool>) -> (usiz
                 "silently incomplete: {now:?}"
             );
         }
-        let then = Answer::get(&url, path, &[("query", HISTORY), ("time", &time)]).await.unwrap();
+        let then = Answer::get(&url, path, &[("query", HISTORY), ("time", &time), strict]).await.unwrap();
         assert_eq!(history.found(&then), history.sum, "silently incomplete: {then:?}");
         for answer in [now, then] {
             // While one replica of a pair is missing, data that only this replica had may be missing as well.
