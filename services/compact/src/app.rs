@@ -20,8 +20,9 @@ use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Size of the parts in which files are uploaded, bytes.
-const PART_SIZE: u64 = 16 << 20;
+/// Limits for the size of the parts in which files are uploaded, bytes. An index can have 64 GiB, and an upload 10,000 parts.
+const SMALLEST_PART: u64 = 7 << 20;
+const LARGEST_PART: u64 = 16 << 20;
 /// Time between two searches for expired blocks.
 const RETENTION_INTERVAL: Duration = Duration::from_secs(300);
 
@@ -112,7 +113,12 @@ pub(crate) fn compactor(
     );
     let storage = BucketStorage::new(bucket.clone(), fetcher);
     let memory = rules.memory;
-    let options = Options { overlap: config.compaction.dedup.into(), memory, spill: folder, part_size: PART_SIZE };
+    let options = Options {
+        overlap: config.compaction.dedup.into(),
+        memory,
+        spill: folder,
+        part_size: (memory / 16).clamp(SMALLEST_PART, LARGEST_PART),
+    };
     Ok(Compactor::new(Parts {
         storage,
         worker: BlockWorker { bucket, options },

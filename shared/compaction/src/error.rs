@@ -120,11 +120,11 @@ impl From<IndexWriteError> for CompactionError {
 }
 
 impl From<io::Error> for CompactionError {
-    /// The files of the result are written to channels, which fail only if the receiver is gone.
+    /// The files of the result are written to channels, which fail only if the receiver is gone. Errors of temporary files are unwrapped.
     fn from(error: io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::BrokenPipe => Self::Stopped,
-            _ => Self::Internal(error.to_string()),
+            _ => error.downcast().unwrap_or_else(|error| Self::Internal(error.to_string())),
         }
     }
 }

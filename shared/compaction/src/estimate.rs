@@ -1,15 +1,16 @@
 //! Memory, reads and writes of a job.
 
 use crate::{CompactionError, Input, Options};
-use farview_tsdb::index::Toc;
 
 /// Limits for the size of the windows in which chunks are read, in bytes.
-const SMALLEST_WINDOW: u64 = 256 << 10;
+const SMALLEST_WINDOW: u64 = 64 << 10;
 const LARGEST_WINDOW: u64 = 8 << 20;
 /// Number of parts in memory: one that is being filled and three that are being uploaded.
 const PARTS: u64 = 4;
 /// Size of the data that waits for the uploads, in bytes.
 const PIECES: u64 = 10 << 20;
+/// Minimum memory for symbols and the tables of the index, in bytes.
+const SMALLEST_TABLES: u64 = 1 << 20;
 
 /// Estimated cost of a job, based on `meta.json` of its inputs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,27 +23,18 @@ pub struct Estimate {
     pub written: u64,
 }
 
-/// Estimates memory, reads and writes of a plan before it starts. A job that exceeds its memory limit fails with
-/// [`CompactionError::Memory`] before it reads series or writes anything.
+/// Estimates memory, reads and writes of a plan before it starts.
 pub fn estimate(inputs: &[Input], options: &Options) -> Estimate {
     let files = inputs.iter().flat_map(|input| &input.meta.thanos).flat_map(|thanos| &thanos.files);
-    let all: u64 = files.clone().map(|file| file.size_bytes).sum();
-    let indexes = || files.clone().filter(|file| file.rel_path == "index").map(|file| file.size_bytes);
-    // Symbols are usually about a tenth of an index.
-    let symbols = symbols_memory(indexes().max().unwrap_or(0) / 10, indexes().sum::<u64>() / 10);
+    let all: u64 = files.map(|file| file.size_bytes).sum();
     let count = inputs.len() as u64;
-    let memory = fixed(options) + symbols + 5 * count * largest_window(count, options) / 2;
+    let memory =
+        (fixed(options) + options.memory / 4 + 5 * count * largest_window(count, options) / 2).min(options.memory);
     Estimate { memory, read: all, written: all }
 }
 
 fn fixed(options: &Options) -> u64 {
     PARTS * options.part_size + PIECES + options.memory / 16
-}
-
-/// Returns the memory for symbols in bytes, given the size of the largest symbol table and the total size of all tables. It covers the merged table,
-/// which exists twice for a short time, the tables that are being read, and four bytes for each symbol of each input.
-fn symbols_memory(largest: u64, all: u64) -> u64 {
-    4 * largest + all / 4
 }
 
 fn largest_window(inputs: u64, options: &Options) -> u64 {
@@ -57,19 +49,21 @@ pub(crate) struct Budget {
     pub(crate) window: u64,
     /// Maximum size of the postings lists in memory, in bytes.
     pub(crate) postings: u64,
+    /// Memory for each of the four buffers of the index writer, in bytes.
+    pub(crate) spool: usize,
+    /// Memory for the positions of the symbols of each input, in bytes.
+    pub(crate) numbers: usize,
 }
 
 impl Budget {
-    /// Divides the memory limit for inputs with these indexes.
-    pub(crate) fn new<'a>(indexes: impl Iterator<Item = &'a Toc>, options: &Options) -> Result<Self, CompactionError> {
-        let sections: Vec<u64> = indexes.map(|toc| toc.series - toc.symbols).collect();
-        let symbols = symbols_memory(sections.iter().copied().max().unwrap_or(0), sections.iter().sum());
-        let (count, used) = (sections.len().max(1) as u64, fixed(options) + symbols);
-        let needed = used + 5 * count * SMALLEST_WINDOW / 2;
-        if needed > options.memory {
-            return Err(CompactionError::Memory { needed, limit: options.memory });
-        }
-        let window = ((options.memory - used) * 2 / 5 / count).clamp(SMALLEST_WINDOW, largest_window(count, options));
-        Ok(Self { window, postings: options.memory / 16 })
+    /// Divides the memory limit for a number of inputs. Their size does not matter.
+    pub(crate) fn new(inputs: usize, options: &Options) -> Result<Self, CompactionError> {
+        let (count, limit) = (inputs.max(1) as u64, options.memory);
+        let needed = fixed(options) + SMALLEST_TABLES + 5 * count * SMALLEST_WINDOW / 2;
+        let spare = limit.checked_sub(needed).ok_or(CompactionError::Memory { needed, limit })?;
+        let tables = SMALLEST_TABLES + (spare / 2).min(limit / 4);
+        let window =
+            ((limit - fixed(options) - tables) * 2 / 5 / count).clamp(SMALLEST_WINDOW, largest_window(count, options));
+        Ok(Self { window, postings: limit / 16, spool: (tables / 8) as usize, numbers: (tables / 2 / count) as usize })
     }
 }

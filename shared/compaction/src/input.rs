@@ -1,16 +1,14 @@
 //! Reads an input block, one series after the other.
 
+use crate::spool::Numbers;
 use crate::window::{FileReader, Files};
 use crate::{CompactionError, Input, Progress};
-use bytes::Bytes;
 use farview_block::BlockId;
 use farview_model::TimeRange;
 use farview_objstore::{Bucket, BucketError};
 use farview_series::{AggrChunk, ChunkData};
 use farview_tsdb::aggr::AGGR_ENCODING;
-use farview_tsdb::index::{
-    ChunkMeta, INDEX_HEAD_LEN, IndexVersion, SeriesEntry, SeriesRef, Symbols, TOC_LEN, Toc, series,
-};
+use farview_tsdb::index::{ChunkMeta, SeriesEntry, SeriesRef, TOC_LEN, Toc, series};
 use farview_tsdb::segment::{self, SEGMENT_HEAD_LEN, SegmentChunk};
 use farview_tsdb::{ChunkError, FormatError, Tombstones};
 use std::sync::Arc;
@@ -22,8 +20,8 @@ const MAX_TOMBSTONES: u64 = 64 << 20;
 /// An input block whose table of contents and tombstones have been read.
 #[derive(Debug)]
 pub(crate) struct Opened {
-    pub(crate) files: Files,
-    pub(crate) toc: Toc,
+    files: Files,
+    toc: Toc,
     replica: usize,
     tombstones: Tombstones,
 }
@@ -55,33 +53,14 @@ impl Opened {
         Ok(Self { files, toc, replica: input.replica, tombstones })
     }
 
-    /// Reads the index up to the end of the symbols.
-    pub(crate) async fn read_symbols(&self) -> Result<Bytes, CompactionError> {
-        self.files.read(0, 0..self.toc.series).await
-    }
-
-    /// Decodes the data that [`Opened::read_symbols`] returned.
-    pub(crate) fn decode_symbols(&self, head: &Bytes) -> Result<Symbols, CompactionError> {
-        let corrupt = |error: FormatError| self.files.corrupt(0, error);
-        if IndexVersion::decode(&head[..INDEX_HEAD_LEN.min(head.len())]).map_err(corrupt)? == IndexVersion::V1 {
-            return Err(CompactionError::Unsupported {
-                block: self.files.block,
-                reason: "its index has version 1, which Prometheus wrote before 2.2; such blocks can only be read"
-                    .to_owned(),
-            });
-        }
-        let at = self.toc.symbols as usize;
-        Symbols::decode(head.slice(at..), IndexVersion::V2).map_err(|error| corrupt(error.at_base(self.toc.symbols)))
-    }
-
-    /// Starts reading series and chunks. Chunks are read in windows of `window` bytes.
+    /// Starts reading symbols, series and chunks. Chunks are read in windows of `window` bytes.
     pub(crate) fn start(&self, window: u64, tasks: &mut JoinSet<()>) -> BlockReader {
         // Without series, the next section starts at the same offset.
         let next =
             [self.toc.label_indices, self.toc.postings].into_iter().filter(|next| *next >= self.toc.series).min();
         let series = self.toc.series..next.unwrap_or(self.toc.series);
-        let ranges = vec![(0, series.clone())];
-        let index = FileReader::new(self.files.clone(), ranges, (window / 4).max(64 << 10), tasks);
+        let ranges = vec![(0, 0..series.end)];
+        let index = FileReader::new(self.files.clone(), ranges, window / 4, tasks);
         let segments = (1..self.files.sizes.len()).map(|file| (file as u32, 0..self.files.sizes[file])).collect();
         BlockReader {
             block: self.files.block,
@@ -90,7 +69,8 @@ impl Opened {
             at: series.start,
             end: series.end,
             chunks: FileReader::new(self.files.clone(), segments, window, tasks),
-            symbols: Vec::new(),
+            symbols_at: self.toc.symbols,
+            symbols: Numbers::Memory(Vec::new()),
             tombstones: self.tombstones.clone(),
             entry: SeriesEntry::default(),
             reference: SeriesRef(0),
@@ -154,13 +134,15 @@ impl Piece {
 pub(crate) struct BlockReader {
     pub(crate) block: BlockId,
     pub(crate) replica: usize,
-    index: FileReader,
+    pub(crate) index: FileReader,
+    /// Offset of the symbols.
+    pub(crate) symbols_at: u64,
     /// Offsets of the next series and of the end of the series section.
     at: u64,
     end: u64,
     chunks: FileReader,
     /// Maps the symbols of the block to those of the result.
-    pub(crate) symbols: Vec<u32>,
+    pub(crate) symbols: Numbers,
     tombstones: Tombstones,
     entry: SeriesEntry,
     reference: SeriesRef,
@@ -193,8 +175,8 @@ impl BlockReader {
         std::mem::swap(&mut self.last, &mut self.labels);
         self.labels.clear();
         for (name, value) in &self.entry.labels {
-            match (self.symbols.get(*name as usize), self.symbols.get(*value as usize)) {
-                (Some(name), Some(value)) => self.labels.push((*name, *value)),
+            match (self.symbols.get(*name)?, self.symbols.get(*value)?) {
+                (Some(name), Some(value)) => self.labels.push((name, value)),
                 _ => return Err(files.corrupt(0, format!("the series at byte {} has an unknown symbol", self.at))),
             }
         }

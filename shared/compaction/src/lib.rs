@@ -14,6 +14,7 @@ mod join;
 mod merge;
 mod options;
 mod output;
+mod spool;
 mod steps;
 mod symbols;
 mod window;

@@ -36,7 +36,7 @@ pub struct Options {
     pub overlap: Overlap,
     /// Maximum memory of the job in bytes.
     pub memory: u64,
-    /// Folder for temporary files, which are needed if the postings lists do not fit into memory.
+    /// Folder for temporary files, which are needed if the symbols or the postings lists do not fit into memory.
     pub spill: PathBuf,
     /// Size of the parts of an upload in bytes.
     pub part_size: u64,

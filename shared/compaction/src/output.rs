@@ -1,13 +1,15 @@
 //! Writes a block and uploads its files at the same time.
 
+use crate::estimate::Budget;
 use crate::input::Piece;
+use crate::spool::{Spool, temporary_file};
 use crate::{CompactionError, Progress, Written};
 use bytes::Bytes;
 use farview_block::{BlockFile, BlockId, IndexStats, Stats};
 use farview_model::TimeRange;
 use farview_objstore::{Bucket, BucketError, ObjectWriter};
 use farview_tsdb::Encoding;
-use farview_tsdb::index::{ChunkMeta, IndexWriter, SeriesRef, series::SERIES_ALIGN};
+use farview_tsdb::index::{ChunkMeta, IndexWriter, SeriesRef, SymbolTable, series::SERIES_ALIGN};
 use farview_tsdb::segment::{self, MAX_SEGMENT_LEN, SegmentChunk, SegmentSink, SegmentWriter};
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Seek, Write};
@@ -127,7 +129,7 @@ impl SegmentSink for Pipe {
 /// Writes a block, one series after the other.
 #[derive(Debug)]
 pub(crate) struct BlockWriter {
-    index: IndexWriter<Pipe>,
+    index: IndexWriter<Pipe, Spool>,
     segments: SegmentWriter<Pipe>,
     spill: Spill,
     samples: Counts,
@@ -170,18 +172,18 @@ impl Unstarted {
         (Self { index, segments }, [index_upload, segments_upload])
     }
 
-    /// Writes the symbols. Postings lists of more than `limit` bytes are moved to temporary files in `folder`.
-    pub(crate) fn start<'a>(
+    /// Writes the symbols. Data that exceed the budget are moved to temporary files in `folder`.
+    pub(crate) fn start(
         self,
-        symbols: impl Iterator<Item = &'a str>,
+        symbols: SymbolTable<Spool>,
         folder: &Path,
-        limit: u64,
+        budget: Budget,
     ) -> Result<BlockWriter, CompactionError> {
         self.index.send(Message::Begin("index".to_owned()))?;
         Ok(BlockWriter {
-            index: IndexWriter::new(self.index, symbols)?,
+            index: IndexWriter::with_scratch(self.index, symbols, || Spool::new(folder, budget.spool))?,
             segments: SegmentWriter::new(self.segments, MAX_SEGMENT_LEN),
-            spill: Spill { folder: folder.to_owned(), limit, runs: Vec::new() },
+            spill: Spill { folder: folder.to_owned(), limit: budget.postings, runs: Vec::new() },
             samples: Counts::default(),
             series: 0,
             chunks: 0,
@@ -268,11 +270,10 @@ impl Counts {
 }
 
 impl Spill {
-    /// Writes to a new temporary file, which has no name and is deleted with the process.
+    /// Writes to a new temporary file.
     fn write(&mut self, run: impl FnOnce(&mut BufWriter<File>) -> io::Result<()>) -> Result<(), CompactionError> {
         let write = || -> io::Result<File> {
-            std::fs::create_dir_all(&self.folder)?;
-            let mut file = BufWriter::new(tempfile::tempfile_in(&self.folder)?);
+            let mut file = BufWriter::new(temporary_file(&self.folder)?);
             run(&mut file)?;
             let mut file = file.into_inner().map_err(io::IntoInnerError::into_error)?;
             file.rewind()?;

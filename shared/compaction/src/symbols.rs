@@ -1,101 +1,98 @@
-//! Merges the symbols of several indexes.
+//! Merges the symbols of several indexes while they are read.
 
-use farview_tsdb::index::Symbols;
+use crate::CompactionError;
+use crate::estimate::Budget;
+use crate::input::BlockReader;
+use crate::spool::{Numbers, Spool};
+use crate::window::FileReader;
+use bytes::{Buf, Bytes};
+use crc_fast::{CrcAlgorithm, Digest};
+use farview_tsdb::index::{INDEX_HEAD_LEN, IndexVersion, SymbolTable, Symbols};
+use std::path::Path;
 
-/// A growing set of strings. Strings are numbered in the order in which they are added; [`Union::renumber`] converts these numbers to sorted positions.
-#[derive(Debug, Default)]
-pub(crate) struct Union {
-    text: String,
-    /// End offset of each string.
-    ends: Vec<usize>,
-    /// The numbers in the order of the strings.
-    sorted: Vec<u32>,
+/// Returns the symbols of all inputs, and gives each input the positions of its symbols among them. Temporary files are in `folder`.
+pub(crate) fn merge(
+    inputs: &mut [BlockReader],
+    folder: &Path,
+    budget: Budget,
+) -> Result<SymbolTable<Spool>, CompactionError> {
+    let mut readers = Vec::with_capacity(inputs.len());
+    for input in inputs {
+        let mut reader = SymbolReader::new(&mut input.index, input.symbols_at)?;
+        input.symbols = Numbers::new(reader.left as usize, folder, budget.numbers);
+        reader.advance()?;
+        readers.push((reader, &mut input.symbols));
+    }
+    let mut table = SymbolTable::new(|| Spool::new(folder, budget.spool));
+    while let Some((least, first)) = readers
+        .iter()
+        .filter_map(|(reader, _)| Some((reader.symbol.as_ref()?, reader)))
+        .min_by_key(|(symbol, _)| *symbol)
+    {
+        let position = table.push(str::from_utf8(least).map_err(|_| first.corrupt("a symbol is not UTF-8"))?)?;
+        let least = Some(least.clone());
+        for (reader, numbers) in readers.iter_mut().filter(|(reader, _)| reader.symbol == least) {
+            numbers.push(position)?;
+            reader.advance()?;
+        }
+    }
+    Ok(table)
 }
 
-impl Union {
-    fn get(&self, number: u32) -> &str {
-        let number = number as usize;
-        let start = number.checked_sub(1).map_or(0, |before| self.ends[before]);
-        &self.text[start..self.ends[number]]
+/// Reads the symbols of an index one by one.
+struct SymbolReader<'a> {
+    index: &'a mut FileReader,
+    /// The current symbol; `None` before the first and after the last one.
+    symbol: Option<Bytes>,
+    /// Number of symbols after the current one.
+    left: u32,
+    /// Offsets of the next symbol and of the checksum.
+    at: u64,
+    end: u64,
+    checksum: Digest,
+}
+
+impl<'a> SymbolReader<'a> {
+    /// Reads the head of the index, and that of the symbols at offset `at`.
+    fn new(index: &'a mut FileReader, at: u64) -> Result<Self, CompactionError> {
+        let head = index.item(0, 0, |_| Ok(INDEX_HEAD_LEN))?;
+        if IndexVersion::decode(&head).map_err(|error| index.files.corrupt(0, error))? == IndexVersion::V1 {
+            let reason = "its index has version 1, which Prometheus wrote before 2.2; such blocks can only be read";
+            return Err(CompactionError::Unsupported { block: index.files.block, reason: reason.to_owned() });
+        }
+        let mut head = index.item(0, at, |_| Ok(8))?;
+        let end = at + 4 + u64::from(head.get_u32());
+        let mut checksum = Digest::new(CrcAlgorithm::Crc32Iscsi);
+        checksum.update(&head);
+        Ok(Self { index, symbol: None, left: head.get_u32(), at: at + 8, end, checksum })
     }
 
-    fn push(&mut self, text: &str) -> u32 {
-        self.text.push_str(text);
-        self.ends.push(self.text.len());
-        self.ends.len() as u32 - 1
-    }
-
-    /// Adds the symbols of an index and returns their numbers. Fails with the first symbol that is out of order.
-    pub(crate) fn add(&mut self, symbols: &Symbols) -> Result<Vec<u32>, String> {
-        let own = std::mem::take(&mut self.sorted);
-        let mut numbers = Vec::with_capacity(symbols.len());
-        let mut merged = Vec::with_capacity(own.len().max(symbols.len()));
-        let (mut at, mut last) = (0, None);
-        for symbol in symbols.iter() {
-            if last.is_some_and(|last| last >= symbol) {
-                return Err(symbol.to_owned());
-            }
-            last = Some(symbol);
-            while own.get(at).is_some_and(|number| self.get(*number) < symbol) {
-                merged.push(own[at]);
-                at += 1;
-            }
-            let number = match own.get(at) {
-                Some(number) if self.get(*number) == symbol => {
-                    at += 1;
-                    *number
-                }
-                _ => self.push(symbol),
+    /// Reads the next symbol, or verifies the checksum after the last one.
+    fn advance(&mut self) -> Result<(), CompactionError> {
+        let last = self.symbol.take();
+        if self.left == 0 || self.at >= self.end {
+            let stored = self.index.item(0, self.at, |_| Ok(4))?.get_u32();
+            let is_right = self.left == 0 && self.at == self.end && u64::from(stored) == self.checksum.finalize();
+            return if is_right {
+                Ok(())
+            } else {
+                Err(self.corrupt("the symbols do not match their length or checksum"))
             };
-            merged.push(number);
-            numbers.push(number);
         }
-        merged.extend_from_slice(&own[at..]);
-        self.sorted = merged;
-        Ok(numbers)
-    }
-
-    /// Converts numbers from [`Union::add`] to positions in the sorted set.
-    pub(crate) fn renumber<'a>(&self, lists: impl Iterator<Item = &'a mut Vec<u32>>) {
-        let mut places = vec![0; self.ends.len()];
-        for (place, number) in self.sorted.iter().enumerate() {
-            places[*number as usize] = place as u32;
+        let mut symbol = self
+            .index
+            .item(0, self.at, |head| Symbols::measure(head).map(|(prefix, len)| len.saturating_add(prefix)))?;
+        self.checksum.update(&symbol);
+        (self.at, self.left) = (self.at + symbol.len() as u64, self.left - 1);
+        symbol.advance(Symbols::measure(&symbol).map_or(0, |(prefix, _)| prefix));
+        if last.is_some_and(|last| last >= symbol) {
+            return Err(self.corrupt("a symbol is not in order"));
         }
-        lists.flatten().for_each(|number| *number = places[*number as usize]);
+        self.symbol = Some(symbol);
+        Ok(())
     }
 
-    /// Iterates over the strings in ascending order.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &str> {
-        self.sorted.iter().map(|number| self.get(*number))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use farview_tsdb::index::{IndexVersion, IndexWriter, Toc};
-    use proptest::prelude::*;
-    use std::collections::BTreeSet;
-
-    fn symbols(texts: &BTreeSet<String>) -> Symbols {
-        let (index, _) = IndexWriter::new(Vec::new(), texts).unwrap().finish().unwrap();
-        let toc = Toc::decode(&index).unwrap();
-        let section = index[toc.symbols as usize..toc.series as usize].to_vec();
-        Symbols::decode(section.into(), IndexVersion::V2).unwrap()
-    }
-
-    proptest! {
-        #[test]
-        fn numbers_are_places_in_the_sorted_union(sets in prop::collection::vec(prop::collection::btree_set("[a-cé]{0,3}", 0..20), 0..6)) {
-            let mut union = Union::default();
-            let mut lists: Vec<Vec<u32>> = sets.iter().map(|set| union.add(&symbols(set)).unwrap()).collect();
-            union.renumber(lists.iter_mut());
-            let all: Vec<&str> = union.iter().collect();
-            let expected: BTreeSet<&str> = sets.iter().flatten().map(String::as_str).collect();
-            prop_assert!(all.iter().eq(&expected));
-            for (set, list) in sets.iter().zip(lists) {
-                prop_assert!(set.iter().eq(list.iter().map(|number| all[*number as usize])));
-            }
-        }
+    fn corrupt(&self, reason: &str) -> CompactionError {
+        self.index.files.corrupt(0, format!("before byte {}: {reason}", self.at))
     }
 }

@@ -187,6 +187,40 @@ async fn posting_lists_beyond_the_memory_go_to_the_disk() {
 }
 
 #[tokio::test]
+async fn symbols_that_exceed_the_memory_limit_are_merged() {
+    let folder = tempfile::tempdir().unwrap();
+    let one =
+        |i: usize| (Labels::from_pairs([("id", format!("{i:x<2000}"))]), AggrChunk::pack(&truth(0, 0..2)).unwrap());
+    let metas = [0..5_000, 3_000..8_000].map(|range| common::write(folder.path(), &range.map(one).collect()));
+    let options =
+        Options { memory: 14 << 20, part_size: 256 << 10, spill: folder.path().join("spill"), ..Options::default() };
+    let (id, inputs) = (BlockId::generate(), metas.iter().map(|meta| input(meta, 0)).collect());
+    merge(&common::bucket(folder.path()), inputs, id, &options, Arc::default()).await.unwrap();
+    let whole = common::write(folder.path(), &(0..8_000).map(one).collect());
+    let index = |id: BlockId| std::fs::read(folder.path().join(format!("{id}/index"))).unwrap();
+    assert!(index(id) == index(whole.ulid));
+}
+
+#[tokio::test]
+async fn every_damaged_byte_of_the_symbols_is_found() {
+    let folder = tempfile::tempdir().unwrap();
+    let metas = two_blocks(folder.path(), 3);
+    let path = folder.path().join(format!("{}/index", metas[1].ulid));
+    let index = std::fs::read(&path).unwrap();
+    for at in 0..farview_tsdb::index::Toc::decode(&index).unwrap().series as usize {
+        for bit in [1, 0x80] {
+            let mut damaged = index.clone();
+            damaged[at] ^= bit;
+            std::fs::write(&path, damaged).unwrap();
+            let error = merged(folder.path(), metas.iter().map(|meta| input(meta, 0)).collect(), &Options::default())
+                .await
+                .unwrap_err();
+            assert!(matches!(error, CompactionError::Corrupt { block, .. } if block == metas[1].ulid), "{at}: {error}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn a_merge_that_is_dropped_leaves_no_index() {
     let folder = tempfile::tempdir().unwrap();
     let metas = two_blocks(folder.path(), 300);

@@ -24,7 +24,7 @@ pub use postings_offsets::{PostingsEntry, PostingsOffsets};
 pub use series::{ChunkMeta, ChunkRef, SeriesEntry, SeriesRef};
 pub use symbols::{LabelReader, Symbols};
 pub use toc::{TOC_LEN, Toc};
-pub use writer::{IndexSummary, IndexWriteError, IndexWriter};
+pub use writer::{IndexSummary, IndexWriteError, IndexWriter, Scratch, SymbolTable};
 
 use crate::format::{Cursor, FormatError, FormatFault, Section};
 

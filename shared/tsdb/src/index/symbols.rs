@@ -56,6 +56,16 @@ impl Symbols {
         Ok(Self { section, version, count, samples })
     }
 
+    /// Returns the length of the prefix and of the text of the symbol that begins with `head`, for reading symbols one by one.
+    ///
+    /// # Errors
+    /// [`FormatError`] if the prefix is truncated or invalid.
+    pub fn measure(head: &[u8]) -> Result<(usize, usize), FormatError> {
+        let mut cursor = Cursor::new(Section::Symbols, head, 0);
+        let len = usize::try_from(cursor.uvarint()?).unwrap_or(usize::MAX);
+        Ok((cursor.at(), len))
+    }
+
     /// Returns the symbol with a reference. In version 2 this is the position in the list, starting at 0, in version 1 the offset in the
     /// index.
     ///

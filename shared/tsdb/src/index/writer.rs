@@ -2,15 +2,19 @@
 //! obsolete label indices. Newer versions leave them out.
 
 mod runs;
+mod scratch;
 mod texts;
 
 use super::{ChunkMeta, INDEX_MAGIC, IndexVersion, SeriesRef, Toc, series::SERIES_ALIGN};
 use crate::format::{crc32c, put_uvarint};
 use farview_model::Labels;
 use runs::Run;
+pub use scratch::Scratch;
+use scratch::pieces;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
-use texts::Texts;
+pub use texts::SymbolTable;
 
 /// Alignment of posting lists, in bytes.
 const POSTINGS_ALIGN: u64 = 4;
@@ -43,14 +47,16 @@ pub enum IndexWriteError {
 ///
 /// # Memory
 /// The symbols, and four bytes for each label of each series, from which the posting lists are created at the end. [`IndexWriter::spill`] moves the
-/// lists to a file.
+/// lists to a file, and [`IndexWriter::with_scratch`] everything else that grows.
 #[derive(Debug)]
-pub struct IndexWriter<W> {
-    out: W,
-    at: u64,
+pub struct IndexWriter<W, B = Vec<u8>> {
+    out: Output<W>,
     toc: Toc,
-    symbols: Texts,
-    all: Vec<SeriesRef>,
+    symbols: SymbolTable<B>,
+    /// References to all series, four bytes each.
+    all: B,
+    /// Entries of the postings offset table.
+    table: B,
     /// Series by the positions of name and value in `symbols`, which have the same order as the strings.
     postings: BTreeMap<(u32, u32), Vec<SeriesRef>>,
     /// Number of references in `postings`.
@@ -80,15 +86,27 @@ impl<W: Write> IndexWriter<W> {
     /// # Errors
     /// [`IndexWriteError`] if the symbols are not in ascending order, there are too many, or the output fails.
     pub fn new<S: AsRef<str>>(out: W, symbols: impl IntoIterator<Item = S>) -> Result<Self, IndexWriteError> {
-        let mut texts = Texts::new(symbols)?;
-        let content = std::mem::take(&mut texts.content);
+        let mut table = SymbolTable::new(Vec::new);
+        for symbol in symbols {
+            table.push(symbol.as_ref())?;
+        }
+        Self::with_scratch(out, table, Vec::new)
+    }
+}
+
+impl<W: Write, B: Scratch> IndexWriter<W, B> {
+    /// Starts an index like [`IndexWriter::new`], with two more buffers from `scratch`.
+    ///
+    /// # Errors
+    /// [`IndexWriteError`] if there are too many symbols, or a buffer or the output fails.
+    pub fn with_scratch(out: W, symbols: SymbolTable<B>, scratch: impl Fn() -> B) -> Result<Self, IndexWriteError> {
         let toc = Toc { symbols: 0, series: 0, label_indices: 0, postings: 0, label_index_table: 0, postings_table: 0 };
         let mut writer = Self {
-            out,
-            at: 0,
+            out: Output { sink: out, at: 0 },
             toc,
-            symbols: Texts::default(),
-            all: vec![],
+            symbols,
+            all: scratch(),
+            table: scratch(),
             postings: BTreeMap::new(),
             references: 0,
             label_indices: false,
@@ -97,12 +115,12 @@ impl<W: Write> IndexWriter<W> {
             content: vec![],
             entry: vec![],
         };
-        writer.put(&INDEX_MAGIC.to_be_bytes())?;
-        writer.put(&[IndexVersion::V2 as u8])?;
-        writer.toc.symbols = writer.at;
-        writer.put_framed(&content, "the symbols")?;
-        writer.symbols = Texts { content, ..texts };
-        writer.toc.series = writer.at;
+        writer.out.put(&INDEX_MAGIC.to_be_bytes())?;
+        writer.out.put(&[IndexVersion::V2 as u8])?;
+        writer.toc.symbols = writer.out.at;
+        let content = &writer.symbols.content;
+        writer.out.put_counted(writer.symbols.len() as usize, content.size(), pieces(content), "the symbols")?;
+        writer.toc.series = writer.out.at;
         Ok(writer)
     }
 
@@ -118,11 +136,9 @@ impl<W: Write> IndexWriter<W> {
     /// # Errors
     /// [`IndexWriteError`] if labels or chunks are not in order, a symbol is missing, or the output fails.
     pub fn add_series(&mut self, labels: &Labels, chunks: &[ChunkMeta]) -> Result<SeriesRef, IndexWriteError> {
-        let symbol =
-            |text: &str| self.symbols.find(text).ok_or_else(|| IndexWriteError::UnknownSymbol(text.to_owned()));
         let mut pairs = Vec::with_capacity(16);
         for (name, value) in labels.iter() {
-            pairs.push((symbol(name)?, symbol(value)?));
+            pairs.push((self.symbols.find(name)?, self.symbols.find(value)?));
         }
         self.add_numbered(&pairs, chunks)
     }
@@ -137,19 +153,17 @@ impl<W: Write> IndexWriter<W> {
             return Err(IndexWriteError::UnknownSymbol(format!("symbol {}", name.max(value))));
         }
         // Positions have the same order as the symbols.
-        if !self.all.is_empty() && self.last_series[..] >= *labels {
+        if self.all.size() > 0 && self.last_series[..] >= *labels {
             return Err(IndexWriteError::Series(self.labels(labels)));
         }
         self.last_chunk =
             check_order(chunks, self.last_chunk).ok_or_else(|| IndexWriteError::Chunks(self.labels(labels)))?;
-        self.pad(SERIES_ALIGN)?;
+        self.out.pad(SERIES_ALIGN)?;
         let too_large = || IndexWriteError::TooLarge("the series");
-        let reference = SeriesRef(u32::try_from(self.at / SERIES_ALIGN).map_err(|_| too_large())?);
+        let reference = SeriesRef(u32::try_from(self.out.at / SERIES_ALIGN).map_err(|_| too_large())?);
         self.encode(labels, chunks);
-        let entry = std::mem::take(&mut self.entry);
-        self.put(&entry)?;
-        self.entry = entry;
-        self.all.push(reference);
+        self.out.put(&self.entry)?;
+        self.all.add(&reference.0.to_be_bytes())?;
         for label in labels {
             self.postings.entry(*label).or_default().push(reference);
         }
@@ -160,7 +174,7 @@ impl<W: Write> IndexWriter<W> {
     }
 
     fn labels(&self, labels: &[(u32, u32)]) -> Labels {
-        let text = |number: u32| String::from_utf8_lossy(self.symbols.text(number));
+        let text = |number: u32| self.symbols.text(number);
         Labels::from_pairs(labels.iter().map(|(name, value)| (text(*name), text(*value))))
     }
 
@@ -234,38 +248,35 @@ impl<W: Write> IndexWriter<W> {
     /// The errors of [`IndexWriter::finish`], and [`IndexWriteError::Io`] if a run cannot be read.
     pub fn finish_with<R: Read>(mut self, runs: Vec<R>) -> Result<(W, IndexSummary), IndexWriteError> {
         let mut runs = runs.into_iter().map(Run::new).collect::<io::Result<Vec<_>>>()?;
-        self.toc.label_indices = self.at;
+        self.toc.label_indices = self.out.at;
         let label_indices = if self.label_indices { Some(self.put_label_indices()?) } else { None };
-        self.toc.postings = self.at;
-        let mut table = vec![0; 4];
-        let all = std::mem::take(&mut self.all);
-        self.put_list(&all)?;
-        put_entry(&mut table, (&[0], &[0]), self.at - list_len(&all));
+        self.toc.postings = self.out.at;
+        let series = self.all.size() / 4;
+        let offset = self.out.put_list(series, pieces(&self.all))?;
+        self.table.add(table_entry(&mut self.entry, (&[0], &[0]), offset))?;
         let mut postings = std::mem::take(&mut self.postings).into_iter().peekable();
-        let (mut count, mut refs) = (1u64, Vec::new());
+        let (mut count, mut name) = (1, (None, Cow::default()));
         let next = |runs: &[Run<R>], last: Option<(u32, u32)>| runs.iter().filter_map(Run::next).chain(last).min();
         while let Some(label) = next(&runs, postings.peek().map(|(label, _)| *label)) {
-            refs.clear();
-            runs.iter_mut().try_for_each(|run| run.take(label, &mut refs))?;
-            if let Some((_, last)) = postings.next_if(|(last, _)| *last == label) {
-                refs.extend_from_slice(&last);
+            let last = postings.next_if(|(last, _)| *last == label).map(|(_, refs)| refs).unwrap_or_default();
+            let len = last.len() + runs.iter().map(|run| run.count(label)).sum::<usize>();
+            let last = last.iter().flat_map(|reference| reference.0.to_be_bytes()).collect();
+            let offset = self.out.put_list(len, runs.iter_mut().filter_map(|run| run.take(label)).chain([Ok(last)]))?;
+            if name.0 != Some(label.0) {
+                name = (Some(label.0), self.symbols.encoded(label.0)?);
             }
-            self.put_list(&refs)?;
-            let texts = (self.symbols.encoded(label.0), self.symbols.encoded(label.1));
-            put_entry(&mut table, texts, self.at - list_len(&refs));
+            self.table.add(table_entry(&mut self.entry, (&name.1, &self.symbols.encoded(label.1)?), offset))?;
             count += 1;
         }
-        self.toc.label_index_table = self.at;
+        self.toc.label_index_table = self.out.at;
         if let Some(table) = label_indices {
-            self.put_framed(&table, "the table of label indices")?;
+            self.out.put_framed(&table, "the table of label indices")?;
         }
-        self.toc.postings_table = self.at;
-        let count = u32::try_from(count).map_err(|_| IndexWriteError::TooLarge("the postings offset table"))?;
-        table[..4].copy_from_slice(&count.to_be_bytes());
-        self.put_framed(&table, "the postings offset table")?;
-        self.put(&self.toc.encode())?;
-        self.out.flush()?;
-        Ok((self.out, IndexSummary { len: self.at, toc: self.toc, series: all.len() as u64 }))
+        self.toc.postings_table = self.out.at;
+        self.out.put_counted(count, self.table.size(), pieces(&self.table), "the postings offset table")?;
+        self.out.put(&self.toc.encode())?;
+        self.out.sink.flush()?;
+        Ok((self.out.sink, IndexSummary { len: self.out.at, toc: self.toc, series: series as u64 }))
     }
 
     /// Writes the label indices, which contain the values of each name, and returns their table.
@@ -276,27 +287,58 @@ impl<W: Write> IndexWriter<W> {
         }
         let mut table = (names.len() as u32).to_be_bytes().to_vec();
         for (name, values) in names {
-            self.pad(POSTINGS_ALIGN)?;
+            self.out.pad(POSTINGS_ALIGN)?;
             table.push(1);
-            table.extend_from_slice(self.symbols.encoded(name));
-            put_uvarint(&mut table, self.at);
+            table.extend_from_slice(&self.symbols.encoded(name)?);
+            put_uvarint(&mut table, self.out.at);
             let numbers = [1, values.len() as u32].into_iter().chain(values);
             let content: Vec<u8> = numbers.flat_map(u32::to_be_bytes).collect();
-            self.put_framed(&content, "a label index")?;
+            self.out.put_framed(&content, "a label index")?;
         }
         Ok(table)
     }
+}
 
-    fn put_list(&mut self, refs: &[SeriesRef]) -> Result<(), IndexWriteError> {
+/// The output of an index, and the number of bytes written to it.
+#[derive(Debug)]
+struct Output<W> {
+    sink: W,
+    at: u64,
+}
+
+impl<W: Write> Output<W> {
+    /// Writes a posting list with `count` references, and returns its offset.
+    fn put_list(
+        &mut self,
+        count: usize,
+        pieces: impl Iterator<Item = io::Result<impl AsRef<[u8]>>>,
+    ) -> Result<u64, IndexWriteError> {
         self.pad(POSTINGS_ALIGN)?;
-        let mut content = std::mem::take(&mut self.content);
-        content.clear();
-        let count = u32::try_from(refs.len()).map_err(|_| IndexWriteError::TooLarge("a posting list"))?;
-        content.extend_from_slice(&count.to_be_bytes());
-        content.extend(refs.iter().flat_map(|reference| reference.0.to_be_bytes()));
-        self.put_framed(&content, "a posting list")?;
-        self.content = content;
-        Ok(())
+        let offset = self.at;
+        self.put_counted(count, 4 * count, pieces, "a posting list").map(|()| offset)
+    }
+
+    /// Writes length, number of items, items and checksum. `pieces` contain `count` items, and `size` bytes together.
+    fn put_counted(
+        &mut self,
+        count: usize,
+        size: usize,
+        pieces: impl Iterator<Item = io::Result<impl AsRef<[u8]>>>,
+        what: &'static str,
+    ) -> Result<(), IndexWriteError> {
+        let number =
+            |number: usize| u32::try_from(number).map(u32::to_be_bytes).map_err(|_| IndexWriteError::TooLarge(what));
+        self.put(&number(4 + size)?)?;
+        let mut checksum = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+        let mut put = |bytes: &[u8]| {
+            checksum.update(bytes);
+            self.put(bytes)
+        };
+        put(&number(count)?)?;
+        for piece in pieces {
+            put(piece?.as_ref())?;
+        }
+        self.put(&(checksum.finalize() as u32).to_be_bytes())
     }
 
     /// Writes length, content and checksum.
@@ -314,7 +356,7 @@ impl<W: Write> IndexWriter<W> {
 
     fn put(&mut self, bytes: &[u8]) -> Result<(), IndexWriteError> {
         self.at += bytes.len() as u64;
-        Ok(self.out.write_all(bytes)?)
+        Ok(self.sink.write_all(bytes)?)
     }
 }
 
@@ -331,14 +373,12 @@ fn check_order(chunks: &[ChunkMeta], last: u64) -> Option<u64> {
     Some(before.1)
 }
 
-fn list_len(refs: &[SeriesRef]) -> u64 {
-    12 + 4 * refs.len() as u64
-}
-
-/// Appends an entry of the postings offset table. Name and value have a length prefix.
-fn put_entry(table: &mut Vec<u8>, (name, value): (&[u8], &[u8]), offset: u64) {
-    table.push(2);
-    table.extend_from_slice(name);
-    table.extend_from_slice(value);
-    put_uvarint(table, offset);
+/// Encodes an entry of the postings offset table into `entry`. Name and value have a length prefix.
+fn table_entry<'a>(entry: &'a mut Vec<u8>, (name, value): (&[u8], &[u8]), offset: u64) -> &'a [u8] {
+    entry.clear();
+    entry.push(2);
+    entry.extend_from_slice(name);
+    entry.extend_from_slice(value);
+    put_uvarint(entry, offset);
+    entry
 }

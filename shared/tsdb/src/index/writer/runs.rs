@@ -28,12 +28,11 @@ pub(super) struct Run<R> {
     input: R,
     /// Label and length of the next list, or `None` at the end.
     next: Option<(Label, u32)>,
-    bytes: Vec<u8>,
 }
 
 impl<R: Read> Run<R> {
     pub(super) fn new(input: R) -> io::Result<Self> {
-        let mut run = Self { input, next: None, bytes: Vec::new() };
+        let mut run = Self { input, next: None };
         run.advance()?;
         Ok(run)
     }
@@ -64,13 +63,17 @@ impl<R: Read> Run<R> {
         Ok(())
     }
 
-    /// Appends the next list to `refs` if it belongs to `label`.
-    pub(super) fn take(&mut self, label: Label, refs: &mut Vec<SeriesRef>) -> io::Result<()> {
-        let Some((_, count)) = self.next.filter(|(next, _)| *next == label) else { return Ok(()) };
-        self.bytes.resize(4 * count as usize, 0);
-        self.input.read_exact(&mut self.bytes)?;
-        let (numbers, _) = self.bytes.as_chunks::<4>();
-        refs.extend(numbers.iter().map(|four| SeriesRef(u32::from_be_bytes(*four))));
-        self.advance()
+    /// Returns the length of the next list if it belongs to `label`, and 0 otherwise.
+    pub(super) fn count(&self, label: Label) -> usize {
+        self.next.filter(|(next, _)| *next == label).map_or(0, |(_, count)| count as usize)
+    }
+
+    /// Reads the references of the next list if it belongs to `label`.
+    pub(super) fn take(&mut self, label: Label) -> Option<io::Result<Vec<u8>>> {
+        (self.next() == Some(label)).then(|| {
+            let mut bytes = vec![0; 4 * self.count(label)];
+            self.input.read_exact(&mut bytes)?;
+            self.advance().map(|()| bytes)
+        })
     }
 }

@@ -1,63 +1,77 @@
 //! The symbol table of an index that is being written.
 
-use super::IndexWriteError;
+use super::{IndexWriteError, Scratch};
 use crate::format::put_uvarint;
+use std::borrow::Cow;
+use std::io;
 
-/// Symbols in the format of the index, each with a length prefix.
-#[derive(Debug, Default)]
-pub(super) struct Texts {
-    /// The content of the section: the number of symbols, then the symbols.
-    pub(super) content: Vec<u8>,
-    /// Start offset of each symbol, and the end of the last one.
-    pub(super) starts: Vec<u32>,
+/// The symbols for [`IndexWriter::with_scratch`](super::IndexWriter::with_scratch).
+#[derive(Debug)]
+pub struct SymbolTable<B> {
+    /// The symbols in the format of the index, each with a length prefix.
+    pub(super) content: B,
+    /// Start and end offset of each symbol, four bytes each.
+    places: B,
+    /// The last symbol with its length prefix.
+    last: Vec<u8>,
 }
 
-impl Texts {
-    /// Creates the table from symbols in ascending order.
-    pub(super) fn new<S: AsRef<str>>(symbols: impl IntoIterator<Item = S>) -> Result<Self, IndexWriteError> {
-        let mut texts = Self { content: vec![0; 4], starts: vec![4] };
-        for symbol in symbols {
-            let symbol = symbol.as_ref();
-            if texts.len() > 0 && texts.text(texts.len() - 1) >= symbol.as_bytes() {
-                return Err(IndexWriteError::Symbols(symbol.to_owned()));
-            }
-            put_uvarint(&mut texts.content, symbol.len() as u64);
-            texts.content.extend_from_slice(symbol.as_bytes());
-            let end = u32::try_from(texts.content.len()).map_err(|_| IndexWriteError::TooLarge("the symbols"))?;
-            texts.starts.push(end);
+impl<B: Scratch> SymbolTable<B> {
+    /// Creates an empty table in two buffers from `scratch`.
+    pub fn new(scratch: impl Fn() -> B) -> Self {
+        Self { content: scratch(), places: scratch(), last: Vec::new() }
+    }
+
+    /// Adds a symbol and returns its position.
+    ///
+    /// # Errors
+    /// [`IndexWriteError`] if the symbols are not in ascending order, there are too many, or a buffer fails.
+    pub fn push(&mut self, symbol: &str) -> Result<u32, IndexWriteError> {
+        if self.len() > 0 && without_prefix(&self.last) >= symbol.as_bytes() {
+            return Err(IndexWriteError::Symbols(symbol.to_owned()));
         }
-        let count = texts.len();
-        texts.content[..4].copy_from_slice(&count.to_be_bytes());
-        Ok(texts)
+        self.last.clear();
+        put_uvarint(&mut self.last, symbol.len() as u64);
+        self.last.extend_from_slice(symbol.as_bytes());
+        for offset in [self.content.size(), self.content.size() + self.last.len()] {
+            let offset = u32::try_from(offset).map_err(|_| IndexWriteError::TooLarge("the symbols"))?;
+            self.places.add(&offset.to_le_bytes())?;
+        }
+        self.content.add(&self.last)?;
+        Ok(self.len() - 1)
     }
 
     pub(super) fn len(&self) -> u32 {
-        self.starts.len().saturating_sub(1) as u32
+        (self.places.size() / 8) as u32
     }
 
     /// Returns a symbol with its length prefix.
-    pub(super) fn encoded(&self, number: u32) -> &[u8] {
-        let number = number as usize;
-        &self.content[self.starts[number] as usize..self.starts[number + 1] as usize]
+    pub(super) fn encoded(&self, number: u32) -> io::Result<Cow<'_, [u8]>> {
+        let place = self.places.bytes_at(8 * number as usize, 8)?;
+        let [start, end] = [0, 1].map(|at| u32::from_le_bytes(place.as_chunks().0[at]) as usize);
+        self.content.bytes_at(start, end - start)
     }
 
-    pub(super) fn text(&self, number: u32) -> &[u8] {
-        let encoded = self.encoded(number);
-        let len = encoded.iter().position(|byte| *byte < 0x80).map_or(encoded.len(), |last| last + 1);
-        &encoded[len..]
+    /// Returns a symbol for an error message.
+    pub(super) fn text(&self, number: u32) -> String {
+        String::from_utf8_lossy(without_prefix(&self.encoded(number).unwrap_or_default())).into_owned()
     }
 
     /// Returns the position of a symbol.
-    pub(super) fn find(&self, text: &str) -> Option<u32> {
+    pub(super) fn find(&self, text: &str) -> Result<u32, IndexWriteError> {
         let (mut from, mut to) = (0, self.len());
         while from < to {
             let middle = from + (to - from) / 2;
-            match self.text(middle).cmp(text.as_bytes()) {
+            match without_prefix(&self.encoded(middle)?).cmp(text.as_bytes()) {
                 std::cmp::Ordering::Less => from = middle + 1,
                 std::cmp::Ordering::Greater => to = middle,
-                std::cmp::Ordering::Equal => return Some(middle),
+                std::cmp::Ordering::Equal => return Ok(middle),
             }
         }
-        None
+        Err(IndexWriteError::UnknownSymbol(text.to_owned()))
     }
+}
+
+fn without_prefix(encoded: &[u8]) -> &[u8] {
+    &encoded[encoded.iter().position(|byte| *byte < 0x80).map_or(encoded.len(), |last| last + 1)..]
 }
