@@ -295,6 +295,24 @@ async fn the_logged_command_resolves_a_damaged_block() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn old_unfinished_files_of_blocks_are_deleted_from_a_folder() {
+    let dir = tempfile::tempdir().unwrap();
+    let data = Data::folder(dir.path());
+    let id = || farview_block::BlockId::generate().to_string();
+    let folders = [(id(), 49), (id(), 47), ("other".to_owned(), 49)].map(|(name, hours)| {
+        let folder = dir.path().join("bucket").join(name);
+        std::fs::create_dir_all(folder.join("chunks")).unwrap();
+        for name in ["index#1", "chunks/000001#2"] {
+            let written = std::time::SystemTime::now() - Duration::from_secs(hours * 3_600);
+            std::fs::File::create(folder.join(name)).unwrap().set_modified(written).unwrap();
+        }
+        folder
+    });
+    let log = compact(&data, dir.path(), &[]).await;
+    assert_eq!(folders.map(|folder| folder.exists()), [false, true, true], "{log}");
+}
+
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir_all(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {

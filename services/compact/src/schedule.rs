@@ -8,7 +8,7 @@ use crate::metrics::{MarkReason, Metrics};
 use crate::plan::{Kind, Obstacle, Oversized, Plan, Planner, Rules};
 use crate::status::Status;
 use crate::storage::Storage;
-use crate::tidy::{Chore, Tidied, chores, tidy};
+use crate::tidy::{Chore, Tidied, chores, delete_unfinished, tidy};
 use crate::view::{Selection, Vacancy, View};
 use crate::work::{Desk, Outcome, Worker, seats, take_over};
 use anyhow::bail;
@@ -483,6 +483,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         while let Some((chore, result)) = done.next().await {
             round = round.plus(self.count(chore, result, &mut kept));
         }
+        delete_unfinished(&self.storage, view).await;
         if !chores.is_empty() {
             self.has_changed();
         }

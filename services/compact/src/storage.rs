@@ -37,6 +37,13 @@ pub(crate) trait Storage: Send + Sync + 'static {
     fn abort_upload(&self, key: &str, id: &str) -> impl Future<Output = Result<(), BucketError>> + Send;
     /// Records in the metrics of the bucket that a result has become valid.
     fn block_uploaded(&self) {}
+    /// See [`Bucket::delete_unfinished`].
+    fn delete_unfinished(
+        &self,
+        _before: impl Fn(&str) -> Option<i64> + Send + 'static,
+    ) -> impl Future<Output = Result<usize, BucketError>> + Send {
+        async { Ok(0) }
+    }
     /// Deletes an empty folder, if the bucket keeps folders as objects.
     fn delete_empty_folder(&self, _folder: &str) -> impl Future<Output = Result<(), BucketError>> + Send {
         async { Ok(()) }
@@ -123,6 +130,13 @@ impl Storage for BucketStorage {
 
     fn block_uploaded(&self) {
         self.bucket.block_uploaded();
+    }
+
+    async fn delete_unfinished(
+        &self,
+        before: impl Fn(&str) -> Option<i64> + Send + 'static,
+    ) -> Result<usize, BucketError> {
+        self.bucket.delete_unfinished(before).await
     }
 
     async fn abort_upload(&self, key: &str, id: &str) -> Result<(), BucketError> {

@@ -210,6 +210,24 @@ async fn may_delete<S: Storage>(
     Ok(is_expired || others.any(|other| holds(&other)))
 }
 
+/// Deletes the half-written files of killed processes, which listings of a local folder do not show. Beside a marked tombstone, their age does not
+/// matter.
+pub(crate) async fn delete_unfinished<S: Storage>(storage: &S, view: &View) {
+    let marked =
+        view.fetched.blocks.values().filter(|block| is_tombstone(&block.meta) && block.objects.deletion_mark.is_some());
+    let (tombstones, now): (BTreeSet<BlockId>, _) = (marked.map(|block| block.meta.ulid).collect(), view.time);
+    let before = move |folder: &str| match folder.parse() {
+        Ok(id) if tombstones.contains(&id) => Some(now),
+        Ok(_) => Some(now - LONGEST_UPLOAD),
+        Err(_) => (claim::FOLDER.split('/').next() == Some(folder)).then_some(now - LONGEST_UPLOAD),
+    };
+    match storage.delete_unfinished(before).await {
+        Ok(0) => {}
+        Ok(files) => tracing::info!(files, "deleted files of interrupted uploads"),
+        Err(error) => tracing::warn!(%error, "cannot delete the files of interrupted uploads"),
+    }
+}
+
 /// Deletes all objects of a block.
 async fn delete_block<S: Storage>(storage: &S, id: BlockId) -> Result<(), BucketError> {
     for key in farview_block::deletion_order(storage.list(&id.to_string()).await?) {

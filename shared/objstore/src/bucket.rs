@@ -2,6 +2,7 @@
 
 mod create;
 mod list;
+mod unfinished;
 mod writer;
 
 pub use writer::ObjectWriter;

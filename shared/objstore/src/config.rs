@@ -207,7 +207,7 @@ impl BucketConfig {
     pub fn open(&self, metrics: BucketMetrics) -> Result<Bucket, Error> {
         let clock = Clock::default();
         let (store, part_size): (Client, u64) = match &self.backend {
-            Backend::Filesystem(folder) => (folder.open()?.into(), FOLDER_PART),
+            Backend::Filesystem(folder) => (Client::in_folder(folder.open()?, folder.directory.clone()), FOLDER_PART),
             Backend::S3(s3) => (s3.open(&clock)?, s3.parts()),
             Backend::Gcs(gcs) => (gcs.open(&clock)?, gcs.chunk_size_bytes.max(16 << 20)),
             Backend::Azure(azure) => (azure.open(&clock)?, 64 << 20),

@@ -7,6 +7,7 @@ use object_store::{MultipartId, MultipartUpload, ObjectStore, ObjectStoreExt, Pu
 use parking_lot::Mutex;
 use std::fmt;
 use std::ops::Deref;
+use std::path::PathBuf;
 use std::sync::Arc;
 
 /// The size of parts for a bucket that takes each object in one request.
@@ -17,13 +18,19 @@ pub(crate) struct Client {
     objects: Arc<dyn ObjectStore>,
     /// The same client, if it can upload single parts.
     pub(crate) uploads: Option<Arc<dyn MultipartStore>>,
+    /// The path of a bucket that is a local folder.
+    pub(crate) folder: Option<PathBuf>,
 }
 
 impl Client {
+    pub(crate) fn in_folder(objects: Arc<dyn ObjectStore>, folder: PathBuf) -> Self {
+        Self { objects, uploads: None, folder: Some(folder) }
+    }
+
     pub(crate) fn with_uploads(store: impl ObjectStore + MultipartStore) -> Self {
         let store = Arc::new(store);
         let objects = Arc::clone(&store);
-        Self { objects, uploads: Some(store) }
+        Self { objects, uploads: Some(store), folder: None }
     }
 
     /// Starts an upload in parts. Returns its ID too, if the bucket keeps the parts until the upload is aborted.
@@ -49,7 +56,7 @@ impl Deref for Client {
 
 impl From<Arc<dyn ObjectStore>> for Client {
     fn from(objects: Arc<dyn ObjectStore>) -> Self {
-        Self { objects, uploads: None }
+        Self { objects, uploads: None, folder: None }
     }
 }
 
