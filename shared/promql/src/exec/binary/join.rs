@@ -26,8 +26,9 @@ pub(super) fn build<'a>(
 ) -> Op<'a> {
     // With group_right, the right operand is the "many" side.
     let swapped = matching.cardinality == Cardinality::OneToMany;
-    let (left, right) = ((lhs, matching.fill_left), (rhs, matching.fill_right));
-    let ((many, fill_many), (one, fill_one)) = if swapped { (right, left) } else { (left, right) };
+    let (many, one) = if swapped { (rhs, lhs) } else { (lhs, rhs) };
+    // Prometheus swaps the operands, but not their fill values.
+    let (fill_many, fill_one) = (matching.fill_left, matching.fill_right);
     let keeps_name = keeps_name(binary);
     let delayed_name_removal = run.options().delayed_name_removal;
     Box::new(Join {
