@@ -30,7 +30,9 @@ pub fn tree(expr: &Expr) -> Value {
                 "timestamp": timestamp(subquery.at),
                 "type": "subquery",
             });
-            add_exprs(&mut out, Some(&subquery.range), subquery.offset.as_ref(), subquery.step.as_ref());
+            out["offsetExpr"] = expression(subquery.offset.as_ref());
+            out["rangeExpr"] = expression(Some(&subquery.range));
+            out["stepExpr"] = expression(subquery.step.as_ref());
             out
         }
         Node::Binary(binary) => json!({
@@ -80,7 +82,9 @@ fn selector_json(selector: &VectorSelector, range: Option<&Duration>) -> Value {
         "offset": selector.offset.as_ref().map_or(0, millis),
     });
     let rest = [
+        ("offsetExpr", Some(expression(selector.offset.as_ref()))),
         ("range", range.map(|range| json!(millis(range)))),
+        ("rangeExpr", range.map(|range| expression(Some(range)))),
         ("smoothed", Some(json!(selector.extension == Extension::Smoothed))),
         ("startOrEnd", Some(start_or_end(selector.at))),
         ("timestamp", Some(timestamp(selector.at))),
@@ -91,16 +95,14 @@ fn selector_json(selector: &VectorSelector, range: Option<&Duration>) -> Value {
             out[key] = value;
         }
     }
-    add_exprs(&mut out, range, selector.offset.as_ref(), None);
     out
 }
 
-/// Adds the trees of duration expressions.
-fn add_exprs(out: &mut Value, range: Option<&Duration>, offset: Option<&Duration>, step: Option<&Duration>) {
-    for (key, duration) in [("rangeExpr", range), ("offsetExpr", offset), ("stepExpr", step)] {
-        if let Some(Duration::Expr(expr)) = duration {
-            out[key] = duration_tree(expr);
-        }
+/// Returns the tree of a duration if it is an expression, otherwise null.
+fn expression(duration: Option<&Duration>) -> Value {
+    match duration {
+        Some(Duration::Expr(expr)) => duration_tree(expr),
+        _ => Value::Null,
     }
 }
 

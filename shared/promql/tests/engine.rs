@@ -533,3 +533,14 @@ fn topk_selects_equal_samples_in_label_order() {
         assert_eq!(taken, ["{__name__=\"m\", a=\"1\"}", "{__name__=\"m\", a=\"2\"}"], "{query}");
     }
 }
+
+#[test]
+fn syntax_trees_have_null_for_durations_that_are_no_expressions() {
+    let tree = |query: &str| farview_promql::json::tree(&engine(1).parse(query).unwrap());
+    for (query, keys) in [("m", 1), ("m offset 1m", 1), ("m[5m]", 2), ("m[5m:]", 3)] {
+        for (i, key) in ["offsetExpr", "rangeExpr", "stepExpr"].into_iter().enumerate() {
+            assert_eq!(tree(query).get(key), (i < keys).then_some(&serde_json::Value::Null), "{query} {key}");
+        }
+    }
+    assert_eq!(tree("m[5m * 2]")["rangeExpr"]["op"], "*");
+}
