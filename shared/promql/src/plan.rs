@@ -196,6 +196,10 @@ fn is_invariant_call(call: &Call) -> bool {
 /// Returns the position of an argument for annotations. Prometheus ignores the parentheses around an argument, except
 /// if the argument is evaluated once for all steps and the call at each step.
 pub(crate) fn argument_span(call: &Call, argument: &Expr) -> Span {
+    if matches!(argument.unwrapped().node, Node::Subquery(_)) && (!is_invariant(argument) || is_invariant_call(call)) {
+        // Prometheus replaces a subquery by a selector without a position.
+        return Span { start: 0, ..argument.span };
+    }
     if is_invariant(argument) && !is_invariant_call(call) { argument.span } else { argument.unwrapped().span }
 }
 

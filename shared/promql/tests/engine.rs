@@ -544,3 +544,15 @@ fn syntax_trees_have_null_for_durations_that_are_no_expressions() {
     }
     assert_eq!(tree("m[5m * 2]")["rangeExpr"]["op"], "*");
 }
+
+#[test]
+fn annotations_about_a_subquery_point_to_the_start_of_the_query() {
+    let storage = storage(&[("__name__=m", &[1.0, 2.0, 3.0, 4.0, 5.0, 6.0])]);
+    for (query, position) in
+        [("increase(m[5m:] offset 33s)", "(1:1)"), ("1 + rate((m[5m:]))", "(1:1)"), ("increase(m[5m])", "(1:10)")]
+    {
+        let answer = engine(1).instant(&QueryContext::default(), &storage, query, 5 * MINUTE).unwrap();
+        let infos = answer.annotations.texts(Severity::Info, query);
+        assert!(infos.len() == 1 && infos[0].ends_with(position), "{query}: {infos:?}");
+    }
+}
