@@ -27,7 +27,8 @@ pub struct Stats {
     pub total_samples: u64,
     /// The same per step, with the time of the step in ms; empty unless [`EngineOptions::per_step_stats`] is set.
     pub samples_per_step: Vec<(i64, u64)>,
-    /// Number of samples read from the source. Each sample counts once.
+    /// Number of samples that the selectors used: one per step for an instant selector, and each sample in the windows of a range
+    /// selector once.
     pub samples_read: u64,
     /// The same per step, with the time of the step in ms. A sample counts at the first step that uses it. Empty unless
     /// [`EngineOptions::per_step_stats`] is set.

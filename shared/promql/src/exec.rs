@@ -158,9 +158,8 @@ fn raw(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, Error> {
                 for source in batch {
                     let mut samples = Samples::default();
                     source.samples.read(range, &mut samples)?;
-                    run.counters.samples_read.fetch_add(samples.len() as u64, Ordering::Relaxed);
-                    run.tally.read(run.tally.scope(), windows, &samples);
                     range_fn::drop_stale(&mut samples);
+                    scan::count_read(run, run.tally.scope(), windows, &samples, None);
                     range_fn::samples_per_step(windows, &samples, &mut |_, seen| {
                         run.tally.add(run.tally.scope(), seen, |each| each(0, seen));
                     });

@@ -1,7 +1,5 @@
 //! Counts the samples that a query processes, in total and per step, in the same way as Prometheus.
 
-use crate::grid::Windows;
-use farview_model::Samples;
 use parking_lot::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -100,29 +98,16 @@ impl Tally {
         }
     }
 
-    /// Counts samples read from the source. Each sample is attributed to the first step whose window ends at or after
-    /// it.
-    pub(crate) fn read(&self, scope: Scope, windows: Windows, samples: &Samples) {
+    /// Attributes samples that were read from the source to the steps. `each` is used as in [`Tally::add`].
+    pub(crate) fn read(&self, scope: Scope, samples: u64, each: impl FnOnce(&mut dyn FnMut(usize, u64))) {
         let Some(last) = self.read.len().checked_sub(1) else { return };
-        let count = |step: usize, samples: u64| self.read[step].fetch_add(samples, Ordering::Relaxed);
+        let mut count = |step: usize, samples: u64| {
+            self.read[step.min(last)].fetch_add(samples, Ordering::Relaxed);
+        };
         match scope.steps {
-            Steps::Every => {
-                count(0, samples.len() as u64);
-            }
-            Steps::Last => {
-                count(last, samples.len() as u64);
-            }
-            Steps::Own => {
-                for times in [&samples.timestamps, &samples.histogram_timestamps] {
-                    let mut k = 0;
-                    for t in times {
-                        while k < last && windows.end(k) < *t {
-                            k += 1;
-                        }
-                        count(k, 1);
-                    }
-                }
-            }
+            Steps::Every => count(0, samples),
+            Steps::Last => count(last, samples),
+            Steps::Own => each(&mut count),
         }
     }
 

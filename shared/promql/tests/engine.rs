@@ -386,10 +386,13 @@ fn stats_attribute_samples_to_the_step_that_read_them() {
     let storage = storage(&[("__name__=m", &[1.0, 2.0, 3.0, 4.0, 5.0, 6.0])]);
     let engine = Engine::new(EngineOptions { per_step_stats: true, ..EngineOptions::default() }).unwrap();
     for (query, read) in [
-        ("m", [3, 1, 1]),
+        ("m", [1, 1, 1]),
+        ("m offset 1m", [1, 1, 1]),
+        ("sum_over_time(m[10s])", [1, 1, 1]),
+        ("sum_over_time(m[10s] offset 30s)", [0, 0, 0]),
         ("sum_over_time(m[3m])", [3, 1, 1]),
-        ("m @ 60", [2, 0, 0]),
-        ("sum_over_time(m[1m:30s])", [0, 0, 5]),
+        ("m @ 60", [1, 0, 0]),
+        ("sum_over_time(m[1m:30s])", [0, 0, 6]),
     ] {
         let answer = engine.range(&QueryContext::default(), &storage, query, 2 * MINUTE, 4 * MINUTE, MINUTE).unwrap();
         let steps: Vec<u64> = answer.stats.samples_read_per_step.iter().map(|(_, samples)| *samples).collect();

@@ -285,6 +285,17 @@ pub(crate) fn samples_per_step(windows: Windows, samples: &Samples, each: &mut d
     });
 }
 
+/// Calls `each` with the step and the number of samples of its window that no earlier window contains.
+pub(crate) fn new_samples_per_step(windows: Windows, samples: &Samples, mut each: impl FnMut(usize, u64)) {
+    for times in [&samples.timestamps, &samples.histogram_timestamps].into_iter().filter(|times| !times.is_empty()) {
+        let mut done = 0;
+        each_float_window(windows, times, |k, lo, hi| {
+            each(k, (hi - lo.max(done)) as u64);
+            done = hi;
+        });
+    }
+}
+
 /// Evaluates a function over the windows of one series. Stale markers must have been removed.
 pub(crate) fn evaluate(task: &Task, samples: &Samples, scratch: &mut Vec<f64>, out: &mut Column) -> Findings {
     let mut findings = Findings::default();

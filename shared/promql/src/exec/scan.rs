@@ -36,15 +36,6 @@ enum Kernel {
     Range(RangeWork),
 }
 
-impl Kernel {
-    fn windows(&self) -> Windows {
-        match self {
-            Self::Instant(_, windows, _) => *windows,
-            Self::Range(work) => work.task.windows,
-        }
-    }
-}
-
 /// A range function with the positions of its arguments. The worker threads share it.
 pub(super) struct RangeWork {
     pub(super) task: Task,
@@ -280,8 +271,6 @@ impl Leaf {
         samples.clear();
         series.samples.read(self.range, samples)?;
         drop(series.samples);
-        run.counters.samples_read.fetch_add(samples.len() as u64, Ordering::Relaxed);
-        run.tally.read(self.scope, self.kernel.windows(), samples);
         if self.statistics {
             note_resets(&mut samples.histograms);
         }
@@ -301,6 +290,20 @@ impl Leaf {
             }
         };
         self.reader.add(seen);
+        match &self.kernel {
+            Kernel::Instant(..) => {
+                let read = column.present.count() as u64;
+                run.counters.samples_read.fetch_add(read, Ordering::Relaxed);
+                run.tally.read(self.scope, read, |each| column.present.iter().for_each(|k| each(k, 1)));
+            }
+            Kernel::Range(work) => {
+                let Task { windows, extension, function, .. } = work.task;
+                let is_plain =
+                    samples.histograms.is_empty() && extension == Extension::None && function.anchored().is_none();
+                let is_disjoint = windows.range < windows.grid.step && windows.at.is_none();
+                count_read(run, self.scope, windows, samples, (is_plain && is_disjoint).then_some(seen));
+            }
+        }
         run.tally.add(self.scope, seen, |each| match &self.kernel {
             Kernel::Instant(..) => column.present.iter().for_each(|k| {
                 each(k, column.histogram(k).map_or(1, |histogram| histogram.sample_count() as u64));
@@ -317,6 +320,24 @@ impl Leaf {
         self.names.apply(&mut column);
         Ok(Some(column))
     }
+}
+
+/// Counts the samples in the windows of a range selector as read, each of them once. `known` is their number, if the caller has it.
+pub(super) fn count_read(run: &Run<'_>, scope: Scope, windows: Windows, samples: &Samples, known: Option<u64>) {
+    let mut read = 0;
+    if let Some(known) = known {
+        read = known;
+    } else if windows.range < windows.grid.step {
+        range_fn::new_samples_per_step(windows, samples, |_, new| read += new);
+    } else {
+        // The windows have no gaps between them.
+        let TimeRange { mint, maxt } = windows.bounds();
+        for times in [&samples.timestamps, &samples.histogram_timestamps] {
+            read += times.partition_point(|t| *t <= maxt).saturating_sub(times.partition_point(|t| *t < mint)) as u64;
+        }
+    }
+    run.counters.samples_read.fetch_add(read, Ordering::Relaxed);
+    run.tally.read(scope, read, |each| range_fn::new_samples_per_step(windows, samples, each));
 }
 
 /// Sets the counter reset hint of histograms that have none. Prometheus does this if only counts and sums are used, and
