@@ -1,11 +1,14 @@
 //! Downsampling of native histograms. The number of samples is a float; sum and counter are histograms with float counts. There is no minimum
 //! or maximum.
+//!
+//! Thanos passes counters of histograms to PromQL as they are stored, and PromQL looks for resets only between chunks. A chunk therefore ends
+//! at each reset, so that its totals are raw values and never decrease.
 
 use super::{Windows, batches, chunk, parts, read, window_end};
 use crate::chunk_series::Aggregated;
 use crate::{AggrChunk, ChunkData, CounterTotal};
 use farview_model::histogram::PlainSum;
-use farview_model::{CounterResetHint, FloatHistogram, HistogramError, Span, TimeRange};
+use farview_model::{CounterResetHint, FloatHistogram, HistogramError, Samples, Span, TimeRange};
 use farview_tsdb::{Chunk, ChunkError, EncodeError};
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -32,7 +35,7 @@ pub(super) fn raw(
     let (times, histograms): (Vec<i64>, Vec<Arc<FloatHistogram>>) =
         good.map(|(t, histogram)| (*t, Arc::clone(histogram))).unzip();
     let mut rest = &times[..];
-    for run in histograms.chunk_by(|a, b| is_alike(a, b)) {
+    for run in histograms.chunk_by(|a, b| is_alike(a, b) && !is_reset(a, b)) {
         let (times, later) = rest.split_at(run.len());
         rest = later;
         for batch in batches(times, resolution) {
@@ -52,15 +55,23 @@ pub(super) fn raw(
     Ok(())
 }
 
-/// Combines aggregates of histograms into one chunk, or into several if their bucket layouts are incompatible.
+/// Combines aggregates of histograms into one chunk, or into several at resets and incompatible bucket layouts.
 pub(super) fn aggregates(chunks: &[AggrChunk], resolution: i64, out: &mut Vec<AggrChunk>) -> Result<(), ChunkError> {
-    let first = |chunk: &AggrChunk| {
-        let sums = read(parts(std::slice::from_ref(chunk)).map(|parts| parts.sum.as_ref()))?;
-        Ok::<_, ChunkError>(sums.histograms.first().cloned())
+    let decode = |chunk: &AggrChunk| {
+        let mut own = parts(std::slice::from_ref(chunk));
+        let sums = read(own.clone().map(|parts| parts.sum.as_ref()))?;
+        let mut counter = Samples::default();
+        if let Some(part) = own.find_map(|parts| parts.counter.as_ref()) {
+            part.decode_counter(TimeRange::ALL, &mut counter)?;
+        }
+        Ok::<_, ChunkError>((sums.histograms.first().cloned(), counter))
     };
-    let firsts = chunks.iter().map(first).collect::<Result<Vec<_>, _>>()?;
+    let decoded = chunks.iter().map(decode).collect::<Result<Vec<_>, _>>()?;
     let mut begin = 0;
-    for run in firsts.chunk_by(|a, b| a.as_ref().zip(b.as_ref()).is_none_or(|(a, b)| is_alike(a, b))) {
+    for run in decoded.chunk_by(|(a, before), (b, after)| {
+        a.as_ref().zip(b.as_ref()).is_none_or(|(a, b)| is_alike(a, b))
+            && before.histograms.last().zip(after.histograms.first()).is_none_or(|(a, b)| !is_reset(a, b))
+    }) {
         let parts = parts(&chunks[begin..begin + run.len()]);
         begin += run.len();
         let counts = read(parts.clone().map(|parts| parts.count.as_ref()))?;
@@ -70,18 +81,16 @@ pub(super) fn aggregates(chunks: &[AggrChunk], resolution: i64, out: &mut Vec<Ag
         }
         let counts = Windows::new(&counts.timestamps, &counts.values, resolution);
         let windows: Vec<_> = windows(&histograms.histogram_timestamps, resolution).collect();
-        let mut counters = Vec::new();
-        for part in parts.filter_map(|parts| parts.counter.as_ref()) {
-            let mut samples = farview_model::Samples::default();
-            part.decode_counter(TimeRange::ALL, &mut samples)?;
-            counters.extend(samples.histogram_timestamps.into_iter().zip(samples.histograms));
-        }
+        let mut counters = run
+            .iter()
+            .flat_map(|(_, counter)| counter.histogram_timestamps.iter().copied().zip(&counter.histograms))
+            .peekable();
         let parts = Aggregated {
             count: Some(Chunk::encode_xor(&counts.times, &counts.sum)),
             sum: Some(sums(&histograms.histograms, &windows)?),
-            counter: match counters.is_empty() {
+            counter: match counters.peek().is_none() {
                 true => None,
-                false => Some(counter(counters.iter().map(|(t, histogram)| (*t, histogram)), resolution)?),
+                false => Some(counter(counters, resolution)?),
             },
             ..Aggregated::default()
         };
@@ -96,6 +105,11 @@ fn is_alike(a: &FloatHistogram, b: &FloatHistogram) -> bool {
     a.uses_custom_buckets() == b.uses_custom_buckets()
         && a.custom_bounds() == b.custom_bounds()
         && is_gauge(a) == is_gauge(b)
+}
+
+/// Returns whether a counter was reset between two histograms.
+fn is_reset(before: &FloatHistogram, after: &FloatHistogram) -> bool {
+    after.counter_reset_hint != CounterResetHint::Gauge && after.detect_reset(before)
 }
 
 /// Returns timestamp and samples of each window of a chunk.
@@ -120,7 +134,7 @@ fn sums(histograms: &[Arc<FloatHistogram>], windows: &[(i64, Range<usize>)]) -> 
     encode(&times, sums)
 }
 
-/// Encodes the counter like that of floats: the first value, the total of each window, and the last value with the timestamp of the last window.
+/// Encodes the counter: the first value and the total of each window. If the totals include a reset, the last value follows as for floats.
 fn counter<'a>(
     samples: impl Iterator<Item = (i64, &'a Arc<FloatHistogram>)>,
     resolution: i64,
@@ -136,12 +150,14 @@ fn counter<'a>(
         return Err(ChunkError::Malformed { offset: 0, reason: "a counter of histograms has no samples" });
     };
     let (mut ends, mut histograms) = (vec![times[0]], vec![FloatHistogram::clone(first)]);
-    for (end, range) in windows(&times, resolution) {
+    for (end, range) in windows(&times, resolution).filter(|(end, _)| *end > times[0]) {
         ends.push(end);
         histograms.push(FloatHistogram::clone(&totals[range.end - 1]));
     }
-    ends.push(ends[ends.len() - 1]);
-    histograms.push(FloatHistogram::clone(&last));
+    if totals[totals.len() - 1].count != last.count {
+        ends.push(ends[ends.len() - 1]);
+        histograms.push(FloatHistogram::clone(&last));
+    }
     let is_gauge = last.counter_reset_hint == CounterResetHint::Gauge;
     for histogram in &mut histograms {
         histogram.counter_reset_hint = if is_gauge { CounterResetHint::Gauge } else { CounterResetHint::Unknown };
