@@ -253,7 +253,8 @@ async fn until_logged(process: &Farview, text: &str) {
 #[tokio::test(flavor = "multi_thread")]
 async fn the_api_is_served_under_the_route_prefix() {
     let dir = tempfile::tempdir().unwrap();
-    let mut compactor = Data::folder(dir.path()).start(dir.path(), "compact", "compact", &["--wait", "--web.route-prefix=/below"]);
+    let mut compactor =
+        Data::folder(dir.path()).start(dir.path(), "compact", "compact", &["--wait", "--web.route-prefix=/below"]);
     compactor.ready().await.unwrap();
     assert_eq!(compactor.get("/below/api/v1/blocks", &[]).await.unwrap().status, 200);
 }
@@ -283,7 +284,10 @@ async fn the_logged_command_resolves_a_damaged_block() {
             false => std::fs::write(&path, vec![1; std::fs::read(&path).unwrap().len()]).unwrap(),
         }
         let log = compact(&data, dir.path(), &[]).await;
-        assert!(log.contains(&format!("block {bad} is corrupt: {file}")) && !log.contains("everything is done"), "{log}");
+        assert!(
+            log.contains(&format!("block {bad} is corrupt: {file}")) && !log.contains("everything is done"),
+            "{log}"
+        );
         let command = log.split("command=\"farview ").nth(1).and_then(|rest| rest.split('"').next()).unwrap();
         let mut tool = std::process::Command::new(farview_integration::binary().unwrap());
         let output = tool.args(command.split(' ')).arg(format!("--objstore.config={}", data.yaml)).output().unwrap();

@@ -4,6 +4,7 @@
 use crate::distribute::Distribution;
 use crate::fanout::{BatchReceiver, Fanout};
 use crate::run::{QueryRun, source_error};
+use farview_model::downsampled::{needs_two_samples, whole_windows};
 use farview_model::{ErrorKind, Reservation, Samples, TimeRange};
 use farview_promql::distribute::{Distributable, Distributed};
 use farview_promql::{Queryable, SampleSource, Select, SeriesStream, SourceError, SourceSeries};
@@ -29,27 +30,14 @@ pub(crate) struct FanoutQueryable {
     pub(crate) span: Span,
 }
 
-/// Functions that need at least two samples in their range.
-const NEED_TWO: [&str; 9] = [
-    "rate",
-    "irate",
-    "increase",
-    "delta",
-    "idelta",
-    "deriv",
-    "predict_linear",
-    "holt_winters",
-    "double_exponential_smoothing",
-];
-
 impl FanoutQueryable {
     fn request(&self, select: &Select) -> SelectRequest {
         let mut max_resolution = self.max_resolution;
-        if NEED_TWO.contains(&select.func.as_str()) && select.window > 0 {
+        if needs_two_samples(&select.func) && select.window > 0 {
             max_resolution = max_resolution.min(select.window / 2);
         }
         let reading = Reading::of(&select.func);
-        let range = if max_resolution > 0 { reading.chunk_range(select.range) } else { select.range };
+        let range = whole_windows(select.range, max_resolution);
         let grouping = (!select.grouping.is_empty() || select.by).then(|| (select.by, select.grouping.clone()));
         SelectRequest {
             max_resolution,

@@ -1,9 +1,10 @@
 //! Lets the PromQL engine query blocks in local folders.
 
 use farview_localblock::{LocalBlock, LocalBlockError, LocalSeries, ReadAhead};
+use farview_model::downsampled::whole_windows;
 use farview_model::{Labels, Samples, TimeRange, Warnings};
 use farview_promql::{Queryable, SampleSource, Select, SeriesStream, SourceError, SourceSeries};
-use farview_series::{AggrChunk, DedupFunc, Reading, SeriesReader, Source};
+use farview_series::{AggrChunk, DedupFunc, SeriesReader, Source};
 use farview_tsdb::ChunkError;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
@@ -73,11 +74,9 @@ impl LocalBlocks {
     /// Returns the matching series of all blocks, sorted by labels.
     fn matching(&self, select: &Select) -> Result<Vec<Found>, LocalBlockError> {
         let mut found: Vec<Found> = Vec::new();
+        let coarsest = self.blocks.iter().map(|block| block.meta().resolution()).max();
+        let range = whole_windows(select.range, coarsest.unwrap_or(0));
         for (number, block) in self.blocks.iter().enumerate() {
-            let range = match block.meta().resolution() {
-                0 => select.range,
-                _ => Reading::of(&select.func).chunk_range(select.range),
-            };
             if !block.meta().range().overlaps(range) {
                 continue;
             }

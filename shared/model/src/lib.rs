@@ -9,6 +9,7 @@
 
 pub mod budget;
 pub mod classic;
+pub mod downsampled;
 pub mod error;
 pub mod escape;
 pub mod external;

@@ -1,5 +1,6 @@
 //! The samples of one series, stored as columns.
 
+use crate::downsampled::Window;
 use crate::{FloatHistogram, Labels};
 use std::sync::Arc;
 
@@ -41,8 +42,9 @@ pub struct Samples {
     pub histograms: Vec<Arc<FloatHistogram>>,
     /// Start timestamps of the histograms in ms, or 0 if unknown. Empty if no histogram has one, otherwise as many as `histograms`.
     pub histogram_start_timestamps: Vec<i64>,
-    /// Whether the samples were read from data of different resolutions, so that their distances may differ between the first and the last ones.
-    pub has_mixed_resolutions: bool,
+    /// The windows of downsampled data in the time that was read, sorted by time. The last one can end after that time, and then has
+    /// no sample. Samples without a window are raw.
+    pub windows: Vec<Window>,
 }
 
 impl Samples {
@@ -54,7 +56,7 @@ impl Samples {
         self.histogram_timestamps.clear();
         self.histograms.clear();
         self.histogram_start_timestamps.clear();
-        self.has_mixed_resolutions = false;
+        self.windows.clear();
     }
 
     /// Returns the number of floats and histograms together.

@@ -33,6 +33,7 @@ mod labels;
 mod measured;
 mod names;
 mod range_fn;
+mod resolution;
 mod scalar;
 mod scan;
 mod subquery;
@@ -310,8 +311,12 @@ fn build_node<'a>(run: &Run<'_>, expr: &'a Expr, grid: Grid, enclosing: &Enclosi
         Node::Paren(inner) => build(run, inner, grid, enclosing),
         Node::Vector(selector) => scan::instant(run, selector, expr.span, grid, enclosing, Instant::Newest),
         Node::Unary(unary) => {
-            let op = build(run, &unary.expr, grid, enclosing)?;
-            Ok(if unary.op == UnaryOp::Plus { op } else { labels::negate(op, plan::is_nameless(&unary.expr)) })
+            if unary.op == UnaryOp::Plus {
+                return build(run, &unary.expr, grid, enclosing);
+            }
+            // The maximum of negated values is not the negated maximum of a downsampled window.
+            let op = build(run, &unary.expr, grid, &Enclosing::default())?;
+            Ok(labels::negate(op, plan::is_nameless(&unary.expr)))
         }
         Node::Binary(binary) => binary::build(run, expr.span, binary, grid),
         Node::Aggregate(aggregate) => aggregate::build(run, expr, aggregate, grid),
@@ -409,7 +414,10 @@ fn range_call<'a>(run: &Run<'_>, call: &'a Call, function: RangeFn, grid: Grid) 
         }
         Node::Subquery(inner) => {
             let (windows, inner_grid) = plan::subquery_grid(run, inner, grid)?;
-            let mut op = run.tally.uncounted(|| build(run, &inner.expr, inner_grid, &Enclosing::named(name)))?;
+            // These functions add up the steps of the subquery, not the raw samples in downsampled windows.
+            let adds_steps = matches!(function, RangeFn::Sum | RangeFn::Count | RangeFn::Avg);
+            let enclosing = Enclosing::named(if adds_steps { "" } else { name });
+            let mut op = run.tally.uncounted(|| build(run, &inner.expr, inner_grid, &enclosing))?;
             if may_come_in_parts(&inner.expr) {
                 op = labels::joined(op);
             }

@@ -131,7 +131,8 @@ impl SampleSource for Held {
         append_starts(&from.histogram_start_timestamps, &histograms, before, &mut out.histogram_start_timestamps);
         out.histogram_timestamps.extend_from_slice(&from.histogram_timestamps[histograms.clone()]);
         out.histograms.extend_from_slice(&from.histograms[histograms]);
-        out.has_mixed_resolutions |= from.has_mixed_resolutions;
+        out.windows
+            .extend(from.windows.iter().filter(|window| window.t >= range.mint && window.span.mint <= range.maxt));
         Ok(())
     }
 

@@ -1,6 +1,7 @@
 //! Tests of the engine that Prometheus' scripts do not cover: order of results, limits, statistics, and regressions.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
+use farview_model::downsampled::Window;
 use farview_model::{Budget, ErrorKind, FloatHistogram, Labels, Samples, TimeRange};
 use farview_promql::annotations::Severity;
 use farview_promql::engine::{Answer, Engine, EngineOptions, Error, QueryContext, Series, Value};
@@ -76,7 +77,11 @@ fn many() -> MemoryStorage {
 
 #[test]
 fn rate_covers_the_window_if_it_begins_in_downsampled_data() {
-    let mut samples = Samples { has_mixed_resolutions: true, ..Samples::default() };
+    let window = |hour: i64| {
+        let span = TimeRange::new(hour * 60 * MINUTE, (hour * 60 + 59) * MINUTE);
+        Window { span, t: span.maxt, count: 60.0, resolution: 60 * MINUTE, is_uncertain: false }
+    };
+    let mut samples = Samples { windows: (0..12).map(window).collect(), ..Samples::default() };
     // The counter grows by one in each minute. It has one sample per hour for half a day, then one per minute.
     for minute in (59..720).step_by(60).chain(720..=1_470) {
         samples.push(minute * MINUTE, (1_000_000 + minute) as f64);

@@ -273,6 +273,20 @@ impl Aggregated {
     pub fn iter(&self) -> impl Iterator<Item = &Chunk> {
         [&self.count, &self.sum, &self.min, &self.max, &self.counter].into_iter().flatten()
     }
+
+    /// Returns the time of the first raw sample, in ms, if the counter has it. `mint` is the timestamp of the first window.
+    pub(crate) fn start(&self, mint: i64) -> Option<i64> {
+        let mut first = Samples::default();
+        self.counter.as_ref()?.decode_counter(TimeRange::new(i64::MIN, mint), &mut first).ok()?;
+        // Thanos' counters of histograms begin with the first window.
+        first.timestamps.first().or(first.histogram_timestamps.first().filter(|t| **t < mint)).copied()
+    }
+
+    /// Reduces the counter to the timestamp of the first raw sample, which the other aggregates lack. A reader needs it to tell chunks
+    /// that meet in a window from chunks that overlap. `mint` is the timestamp of the first window.
+    pub fn reduce_counter_to_start(&mut self, mint: i64) {
+        self.counter = self.start(mint).map(|t| Chunk::encode_xor(&[t], &[f64::NAN]));
+    }
 }
 
 #[cfg(test)]

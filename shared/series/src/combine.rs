@@ -2,8 +2,9 @@
 //!
 //! The sources have a fixed order ([`order`]). The first one is used as it is, its gaps are filled from the second, and
 //! so on ([`fill`]). Values are not changed, with one exception: a counter does not decrease where the source changes
-//! ([`steps`]), and totals of downsampled data continue with the growth of the counter ([`totals`]). The result for a
-//! point in time therefore does not depend on the range or step of the query.
+//! ([`steps`]). The result for a point in time therefore does not depend on the range or step of the query.
+//!
+//! Downsampled data are combined with the result window by window ([`windows`]).
 
 mod columns;
 pub(crate) mod fill;
@@ -14,8 +15,8 @@ mod patch;
 mod schedule;
 mod steps;
 mod stored;
-mod totals;
 mod unknown;
+pub(crate) mod windows;
 
 use crate::{AggrChunk, ChunkData, Reading};
 use columns::Columns;
@@ -41,19 +42,16 @@ pub fn combine(sources: Vec<Samples>, range: TimeRange, counter: bool, out: &mut
     join(lanes, range, counter, out).expect("all samples are decoded");
 }
 
-/// Combines chunks that [`order::lists`] has grouped by source.
+/// Combines raw chunks that [`order::lists`] has grouped by source.
 pub(crate) fn combine_chunks(
     lists: &[List<'_>],
-    reading: Reading,
     counter: bool,
     range: TimeRange,
     out: &mut Samples,
 ) -> Result<(), ChunkError> {
     let default_interval = order::shortest_interval(lists);
-    let has_totals = lists.iter().flat_map(|list| &list.chunks).any(|chunk| reading.is_total(chunk));
     let mut lanes = Vec::with_capacity(lists.len());
     if let [first, ..] = lists
-        && !has_totals
         && out.is_empty()
         && let Some(ends) = read_floats(first, out)?
     {
@@ -71,17 +69,11 @@ pub(crate) fn combine_chunks(
     }
     let unknown = lists.iter().filter(|list| list.source.is_none()).count();
     for list in &lists[lanes.len()..] {
-        let mut lane = Lane::of_chunks(&list.chunks, reading, default_interval);
-        if reading.is_cumulative() {
-            lane.window = list.resolution;
-        }
-        if counter && list.source.is_none() && list.resolution == 0 {
+        let mut lane = Lane::of_chunks(&list.chunks, Reading::Average, default_interval);
+        if counter && list.source.is_none() {
             unknown::smooth(&mut lane, unknown > 1)?;
         }
         lanes.push(lane);
-    }
-    if has_totals {
-        return totals::combine(lanes, default_interval, range, out);
     }
     join(lanes, range, counter, out)
 }

@@ -2,7 +2,21 @@
 
 use farview_model::histogram::Combined;
 use farview_model::{CounterResetHint, FloatHistogram, HistogramError, Samples, TimeRange};
+use farview_tsdb::{Chunk, ChunkError};
 use std::sync::Arc;
+
+/// Appends the samples of a downsampled counter to `out`.
+pub(crate) fn decode_totals(counter: &Chunk, out: &mut Samples) -> Result<(), ChunkError> {
+    let begin = out.values.len();
+    counter.decode_counter(TimeRange::ALL, out)?;
+    // Some blocks have a total of 0 in the windows before the first number, which would look like a reset.
+    if let [first, rest @ ..] = &mut out.values[begin..]
+        && first.is_nan()
+    {
+        rest.iter_mut().take_while(|total| **total == 0.0).for_each(|total| *total = f64::NAN);
+    }
+    Ok(())
+}
 
 /// A value of a counter: a float or a native histogram.
 pub trait CounterValue: Clone {
@@ -98,11 +112,13 @@ pub struct CounterTotal<V = f64> {
     /// Difference between the total and the values that are read; `None` if there is none.
     offset: Option<V>,
     last: Option<(i64, V)>,
+    /// Whether a chunk ended with NaN instead of its last raw value. A lower value after it does not prove a reset.
+    lacks_raw_value: bool,
 }
 
 impl<V> Default for CounterTotal<V> {
     fn default() -> Self {
-        Self { offset: None, last: None }
+        Self { offset: None, last: None, lacks_raw_value: false }
     }
 }
 
@@ -111,6 +127,7 @@ impl<V: CounterValue> CounterTotal<V> {
     /// total continues.
     pub fn add(&mut self, t: i64, value: V) -> Option<V> {
         if value.is_missing() {
+            self.lacks_raw_value |= self.last.as_ref().is_some_and(|(last_t, _)| t == *last_t);
             return None;
         }
         match &self.last {
@@ -122,9 +139,13 @@ impl<V: CounterValue> CounterTotal<V> {
                 self.last = Some((t, value));
                 return None;
             }
-            Some((_, last)) if value.is_reset(last) => self.offset = Some(self.total(last)),
+            Some((_, last)) if value.is_reset(last) => {
+                let total = self.total(last);
+                self.offset = Some(if self.lacks_raw_value { total.minus(&value) } else { total });
+            }
             _ => {}
         }
+        self.lacks_raw_value = false;
         let total = self.total(&value);
         self.last = Some((t, value));
         Some(total)

@@ -8,6 +8,7 @@
 mod histograms;
 
 use crate::chunk_series::Aggregated;
+use crate::counter::decode_totals;
 use crate::{AggrChunk, ChunkData};
 use farview_model::{Samples, TimeRange, is_stale_nan};
 use farview_tsdb::{Chunk, ChunkError};
@@ -181,7 +182,7 @@ impl Windows {
             out.sum.push(window.sum);
             out.min.push(window.min);
             out.max.push(window.max);
-            out.counter.push(counter.total);
+            out.counter.push(if counter.last.is_some() { counter.total } else { f64::NAN });
             begin += count;
         }
         out
@@ -194,23 +195,28 @@ impl Windows {
     }
 }
 
-/// Encodes the counter: the first raw value, the totals, and the last raw value with the timestamp of the last window.
-fn counter_chunk(first: (i64, f64), windows: &Windows, last: f64) -> Chunk {
+/// Encodes the counter: the first number, the totals, and the last number with the timestamp of the last window. `start` is the time of the
+/// first raw sample, which is earlier than the first number if it is NaN.
+fn counter_chunk(start: i64, first: (i64, f64), windows: &Windows, last: f64) -> Chunk {
     let end = windows.times.last().copied().unwrap_or(first.0);
-    let times: Vec<i64> = [first.0].into_iter().chain(windows.times.iter().copied()).chain([end]).collect();
-    let values: Vec<f64> = [first.1].into_iter().chain(windows.counter.iter().copied()).chain([last]).collect();
+    let totals = windows.times.iter().copied().zip(windows.counter.iter().copied()).filter(|(t, _)| *t >= first.0);
+    // The second NaN keeps readers from taking a first number of 0 for the total of a window without numbers.
+    let before = (start < first.0).then_some([(start, f64::NAN), (first.0 - 1, f64::NAN)]).into_iter().flatten();
+    let (times, values): (Vec<i64>, Vec<f64>) = before.chain([first]).chain(totals).chain([(end, last)]).unzip();
     Chunk::encode_xor(&times, &values)
 }
 
 fn float_chunk(times: &[i64], values: &[f64], resolution: i64) -> AggrChunk {
     let windows = Windows::new(times, values, resolution);
+    let first = values.iter().position(|value| !value.is_nan()).unwrap_or(0);
+    let last = values.iter().rposition(|value| !value.is_nan()).unwrap_or(0);
     let encode = |values: &[f64]| Some(Chunk::encode_xor(&windows.times, values));
     let parts = Aggregated {
         count: encode(&windows.count),
         sum: encode(&windows.sum),
         min: encode(&windows.min),
         max: encode(&windows.max),
-        counter: Some(counter_chunk((times[0], values[0]), &windows, values[values.len() - 1])),
+        counter: Some(counter_chunk(times[0], (times[first], values[first]), &windows, values[last])),
     };
     chunk(&windows.times, parts)
 }
@@ -253,15 +259,18 @@ fn parts(chunks: &[AggrChunk]) -> impl Iterator<Item = &Aggregated> + Clone {
 struct Total {
     total: f64,
     last: Option<(i64, f64)>,
+    lacks_raw_value: bool,
 }
 
 impl Total {
     fn add(&mut self, t: i64, value: f64) -> Option<f64> {
         if value.is_nan() {
+            self.lacks_raw_value |= self.last.is_some_and(|(last_t, _)| t == last_t);
             return None;
         }
         match self.last {
             None => self.total = value,
+            Some((last_t, last)) if t > last_t && value < last && self.lacks_raw_value => {}
             Some((last_t, last)) if t > last_t => self.total += if value >= last { value - last } else { value },
             Some((last_t, _)) => {
                 if t == last_t {
@@ -271,6 +280,7 @@ impl Total {
             }
         }
         self.last = Some((t, value));
+        self.lacks_raw_value = false;
         Some(self.total)
     }
 }
@@ -296,9 +306,11 @@ fn aggregates(chunks: &[AggrChunk], resolution: i64) -> Result<Option<AggrChunk>
         counter: None,
     };
     let (mut total, mut totals, mut samples) = (Total::default(), Samples::default(), Samples::default());
+    let mut start = i64::MAX;
     for counter in parts.filter_map(|parts| parts.counter.as_ref()) {
         samples.clear();
-        counter.decode_counter(TimeRange::ALL, &mut samples)?;
+        decode_totals(counter, &mut samples)?;
+        start = samples.timestamps.first().map_or(start, |t| start.min(*t));
         for (t, value) in samples.timestamps.iter().zip(&samples.values) {
             if let Some(total) = total.add(*t, *value) {
                 totals.push(*t, total);
@@ -309,7 +321,10 @@ fn aggregates(chunks: &[AggrChunk], resolution: i64) -> Result<Option<AggrChunk>
         let windows = Windows::new(&totals.timestamps, &totals.values, resolution);
         let times = &windows.times;
         range = TimeRange::new(range.mint.min(times[0]), range.maxt.max(times[times.len() - 1]));
-        out.counter = Some(counter_chunk((*t, *value), &windows, last.1));
+        let last = if total.lacks_raw_value { f64::NAN } else { last.1 };
+        out.counter = Some(counter_chunk(start, (*t, *value), &windows, last));
+    } else if start < i64::MAX {
+        out.counter = Some(Chunk::encode_xor(&[start], &[f64::NAN]));
     }
     let (mint, maxt) = (range.mint, range.maxt);
     Ok((!range.is_empty()).then(|| AggrChunk { mint, maxt, data: ChunkData::Aggregated(Box::new(out)), source: None }))

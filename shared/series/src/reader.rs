@@ -2,10 +2,12 @@
 
 use crate::combine::combine_chunks;
 use crate::combine::order::lists;
+use crate::combine::windows::Sources;
 use crate::counter::CounterTotal;
 use crate::dedup::float_pair::{self, Replica};
 use crate::dedup::{DedupFunc, dedup};
 use crate::{AggrChunk, ChunkData, Reading, Source};
+use farview_model::downsampled::whole_windows;
 use farview_model::{Samples, TimeRange};
 use farview_tsdb::ChunkError;
 
@@ -36,11 +38,28 @@ impl SeriesReader {
     /// # Errors
     /// [`ChunkError`] if a chunk cannot be decoded.
     pub fn read(&self, chunks: &[AggrChunk], range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
-        let wanted = chunks.iter().filter(|chunk| self.reading.range(chunk).overlaps(range));
-        self.read_wanted(wanted.clone(), range, out)?;
-        let mut resolutions = wanted.map(AggrChunk::resolution);
-        let first = resolutions.next();
-        out.has_mixed_resolutions |= resolutions.any(|resolution| Some(resolution) != first);
+        let is_raw = |chunk: &&AggrChunk| matches!(chunk.data, ChunkData::Raw(_));
+        let within = |range: TimeRange| chunks.iter().filter(move |chunk| self.reading.range(chunk).overlaps(range));
+        if chunks.iter().all(|chunk| is_raw(&chunk)) {
+            return self.read_wanted(within(range), range, out);
+        }
+        let whole = whole_windows(range, i64::MAX);
+        let mut sources = Sources::new(within(whole), self.reading)?;
+        // Thanos' algorithms treat windows like samples. They skip some, which is wrong for functions that add them up.
+        if self.dedup != DedupFunc::Fill && !self.reading.is_cumulative() && sources.has_downsampled_replicas() {
+            self.read_wanted(within(range), range, out)?;
+            sources.describe(range, out);
+            return Ok(());
+        }
+        let mut raw = Samples::default();
+        // The windows next to the range show whether raw samples are late or copies.
+        let around =
+            whole_windows(TimeRange::new(whole.mint.saturating_sub(1), whole.maxt.saturating_add(1)), i64::MAX);
+        self.read_wanted(within(whole).filter(is_raw), around, &mut raw)?;
+        sources.add_raw(raw);
+        if !sources.combine(range, out) {
+            self.read_wanted(within(range).filter(is_raw), range, out)?;
+        }
         Ok(())
     }
 
@@ -56,7 +75,7 @@ impl SeriesReader {
             return self.read_disjoint(wanted, range, out);
         }
         if fills {
-            return combine_chunks(&lists(wanted), self.reading, self.counter, range, out);
+            return combine_chunks(&lists(wanted), self.counter, range, out);
         }
         let lists = self.pseudo_replicas(wanted);
         if let [a, b] = &lists[..]

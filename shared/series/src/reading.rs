@@ -5,6 +5,8 @@
 //! lookback delta, and an instant query between them would find nothing. These timestamps are corrected when a chunk is
 //! read. Only the counter needs no correction, because each counter chunk begins with the first raw sample.
 
+use crate::chunk_series::Aggregated;
+use crate::counter::decode_totals;
 use crate::{AggrChunk, ChunkData};
 use farview_model::{Aggregate, FloatHistogram, Resolution, Samples, TimeRange};
 use farview_tsdb::{Chunk, ChunkError};
@@ -25,65 +27,67 @@ pub enum Reading {
     Counter,
     /// The sum divided by the number of samples.
     Average,
+    /// Like [`Reading::Average`], for a function that weights each window by its number of samples.
+    WeightedAverage,
+    /// Like [`Reading::Counter`], but resets between raw samples stay visible.
+    Resets,
 }
 
 impl Reading {
-    /// Returns the aggregate for the function that encloses a selector, with the same rules as Thanos
-    /// (`pkg/query/querier.go`). Plain `sum` uses the average on purpose: it adds series, not samples.
+    /// Returns the aggregate for the function that encloses a selector. Plain `sum` uses the average on purpose: it adds series, not
+    /// samples.
     pub fn of(func: &str) -> Self {
         match func {
-            "min" => Self::Min,
-            "max" => Self::Max,
-            "count" => Self::Count,
-            "increase" | "rate" | "irate" | "resets" | "xincrease" | "xrate" => Self::Counter,
-            _ if func.starts_with("min_") => Self::Min,
-            _ if func.starts_with("max_") => Self::Max,
-            _ if func.starts_with("count_") => Self::Count,
-            _ if func.starts_with("sum_") => Self::Sum,
+            "min" | "min_over_time" | "ts_of_min_over_time" => Self::Min,
+            "max" | "max_over_time" | "ts_of_max_over_time" => Self::Max,
+            "count" | "count_over_time" | "present_over_time" | "absent_over_time" => Self::Count,
+            "increase" | "rate" | "irate" | "xincrease" | "xrate" => Self::Counter,
+            "resets" => Self::Resets,
+            "sum_over_time" => Self::Sum,
+            "avg_over_time" => Self::WeightedAverage,
             _ => Self::Average,
         }
     }
 
-    /// Returns the aggregates that a store must return.
+    /// Returns the aggregates that a store must return. The count shows which source has all samples of a window, and the sum
+    /// tells late samples from copies.
     pub fn aggregates(self) -> &'static [Aggregate] {
         use Aggregate as A;
         match self {
-            Self::Min => &[A::Min],
-            Self::Max => &[A::Max],
-            Self::Count => &[A::Count],
-            Self::Sum => &[A::Sum],
-            Self::Counter => &[A::Counter],
-            Self::Average => &[A::Count, A::Sum],
+            Self::Min => &[A::Count, A::Min],
+            Self::Max => &[A::Count, A::Max],
+            Self::Counter | Self::Resets => &[A::Count, A::Counter],
+            Self::Count | Self::Sum | Self::Average | Self::WeightedAverage => &[A::Count, A::Sum],
         }
     }
 
     /// Returns whether each sample accumulates the samples of its window, so that overlapping windows would count them
     /// twice.
     pub(crate) fn is_cumulative(self) -> bool {
-        matches!(self, Self::Count | Self::Sum)
+        matches!(self, Self::Count | Self::Sum | Self::WeightedAverage)
+    }
+
+    /// Returns whether the aggregate is the counter.
+    pub(crate) fn is_counter(self) -> bool {
+        matches!(self, Self::Counter | Self::Resets)
     }
 
     /// Returns whether the samples of `chunk` are totals, which must be continued from chunk to chunk.
     pub(crate) fn is_total(self, chunk: &AggrChunk) -> bool {
-        self == Self::Counter && matches!(&chunk.data, ChunkData::Aggregated(parts) if parts.counter.is_some())
+        self.is_counter() && matches!(&chunk.data, ChunkData::Aggregated(parts) if parts.counter.is_some())
     }
 
     /// Returns the time range that the samples of `chunk` cover.
     pub(crate) fn range(self, chunk: &AggrChunk) -> TimeRange {
         match chunk.data {
-            ChunkData::Aggregated(_) if self != Self::Counter => {
+            ChunkData::Aggregated(_) if !self.is_counter() => {
                 TimeRange::new(window_end(chunk.mint), window_end(chunk.maxt))
             }
             _ => chunk.range(),
         }
     }
 
-    /// Returns the time range of the chunks that can have samples in `range`, if downsampled chunks are among them.
-    pub fn chunk_range(self, range: TimeRange) -> TimeRange {
-        if self == Self::Counter { range } else { TimeRange::new(window_start(range.mint), range.maxt) }
-    }
-
-    /// Appends the samples of `chunk` that lie in `range` to `out`.
+    /// Appends the samples of `chunk` that lie in `range` to `out`. Counters of downsampled data are appended completely.
     pub(crate) fn read(self, chunk: &AggrChunk, range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
         let parts = match &chunk.data {
             ChunkData::Raw(raw) => return raw.decode(range, out),
@@ -91,28 +95,37 @@ impl Reading {
         };
         // The windows that end in `range`.
         let end = window_start(range.maxt.saturating_add(1)).saturating_sub(1);
-        let windows = TimeRange::new(window_start(range.mint), end);
-        let read = |chunk: &Option<Chunk>, out: &mut Samples| {
-            chunk.as_ref().map_or(Ok(()), |chunk| chunk.decode(windows, out))
-        };
         let (floats, histograms) = (out.timestamps.len(), out.histogram_timestamps.len());
+        self.read_stored(parts, TimeRange::new(window_start(range.mint), end), out)?;
+        if !self.is_counter() {
+            move_to_window_ends(&mut out.timestamps[floats..]);
+            move_to_window_ends(&mut out.histogram_timestamps[histograms..]);
+        }
+        Ok(())
+    }
+
+    /// Like [`Reading::read`], but the windows keep their stored timestamps.
+    pub(crate) fn read_stored(self, parts: &Aggregated, range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
+        let read =
+            |chunk: &Option<Chunk>, out: &mut Samples| chunk.as_ref().map_or(Ok(()), |chunk| chunk.decode(range, out));
         match self {
-            Self::Min => read(&parts.min, out)?,
-            Self::Max => read(&parts.max, out)?,
+            Self::Min | Self::Max => {
+                // Thanos leaves these initial values in a window that has only NaN.
+                let (chunk, initial) = if self == Self::Min { (&parts.min, f64::MAX) } else { (&parts.max, f64::MIN) };
+                let begin = out.values.len();
+                read(chunk, out)?;
+                out.values[begin..].iter_mut().filter(|value| **value == initial).for_each(|value| *value = f64::NAN);
+            }
             Self::Count => read(&parts.count, out)?,
             Self::Sum => read(&parts.sum, out)?,
-            Self::Counter => {
-                return parts.counter.as_ref().map_or(Ok(()), |counter| counter.decode_counter(range, out));
-            }
-            Self::Average => {
+            Self::Counter | Self::Resets => parts.counter.iter().try_for_each(|counter| decode_totals(counter, out))?,
+            Self::Average | Self::WeightedAverage => {
                 let (mut sums, mut counts) = (Samples::default(), Samples::default());
                 read(&parts.sum, &mut sums)?;
                 read(&parts.count, &mut counts)?;
                 average(&sums, &counts, out);
             }
         }
-        move_to_window_ends(&mut out.timestamps[floats..]);
-        move_to_window_ends(&mut out.histogram_timestamps[histograms..]);
         Ok(())
     }
 }
@@ -126,7 +139,7 @@ fn window_start(t: i64) -> i64 {
 }
 
 /// Returns the last millisecond of the window that contains `t`.
-fn window_end(t: i64) -> i64 {
+pub(crate) fn window_end(t: i64) -> i64 {
     window_start(t).saturating_add(WINDOW - 1)
 }
 

@@ -2,8 +2,10 @@
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_model::{CounterResetHint, FloatHistogram, STALE_NAN_BITS, Samples, Span, TimeRange};
+use farview_series::chunk_series::Aggregated;
 use farview_series::downsample::{downsample_aggregates, downsample_raw};
-use farview_series::{AggrChunk, DedupFunc, SeriesReader};
+use farview_series::{AggrChunk, ChunkData, DedupFunc, SeriesReader};
+use farview_tsdb::Chunk;
 use proptest::prelude::*;
 use std::sync::Arc;
 
@@ -60,7 +62,7 @@ fn windows_without_a_number_have_no_least_and_no_greatest() {
 }
 
 #[test]
-fn samples_of_different_resolutions_are_marked() {
+fn only_downsampled_samples_have_windows() {
     let series = |from: i64| {
         let mut samples = Samples::default();
         (from..from + 400).for_each(|i| samples.push(i * 15_000, i as f64));
@@ -69,8 +71,8 @@ fn samples_of_different_resolutions_are_marked() {
     let downsampled = downsample_raw(&series(0), FIVE_MINUTES).unwrap();
     let raw = AggrChunk::pack(&series(400)).unwrap();
     for func in ["", "rate"] {
-        assert!(read_as(func, &[&downsampled[..], &raw].concat()).has_mixed_resolutions);
-        assert!(!read_as(func, &downsampled).has_mixed_resolutions && !read_as(func, &raw).has_mixed_resolutions);
+        assert_eq!(read_as(func, &[&downsampled[..], &raw].concat()).windows.len(), 20);
+        assert_eq!(read_as(func, &raw).windows, []);
     }
 }
 
@@ -114,5 +116,46 @@ fn histograms_keep_their_growth_whatever_their_buckets_are() {
             let counts = read_as("increase", &chunks).histograms;
             assert!(!counts.is_empty());
         }
+    }
+}
+
+#[test]
+fn counters_of_histograms_are_raw_values_that_decrease_only_between_chunks() {
+    let mut raw = Samples::default();
+    (0..2_000).for_each(|i| raw.push_histogram(i * 60_000, histogram((i % 777) as f64, None, 3)));
+    let fine = downsample_raw(&raw, FIVE_MINUTES).unwrap();
+    let coarse = downsample_aggregates(&fine, FIVE_MINUTES, HOUR).unwrap();
+    for chunks in [fine, coarse] {
+        // Thanos' query service passes the samples to PromQL like this.
+        let mut all = Samples::default();
+        for chunk in &chunks {
+            let ChunkData::Aggregated(parts) = &chunk.data else { panic!("the chunk is raw") };
+            parts.counter.as_ref().unwrap().decode(TimeRange::ALL, &mut all).unwrap();
+        }
+        let growth = |samples: &Samples| -> f64 {
+            let pairs = samples.histograms.windows(2);
+            pairs.map(|pair| pair[1].count - if pair[1].detect_reset(&pair[0]) { 0.0 } else { pair[0].count }).sum()
+        };
+        assert!(all.histogram_timestamps.is_sorted_by(|a, b| a < b));
+        assert_eq!([growth(&all), growth(&read_as("rate", &chunks))], [growth(&raw); 2]);
+    }
+}
+
+#[test]
+fn nan_at_the_ends_of_a_stored_counter_is_no_reset() {
+    let chunk = |number: i64, totals: [f64; 4]| {
+        let times = [7_000, 299_999, 590_000, 590_000].map(|t| t + number * 600_000);
+        let (count, counter) = (Chunk::encode_xor(&times[1..3], &[5.0; 2]), Chunk::encode_xor(&times, &totals));
+        let parts = Aggregated { count: Some(count), counter: Some(counter), ..Aggregated::default() };
+        AggrChunk { mint: times[1], maxt: times[2], data: ChunkData::Aggregated(Box::new(parts)), source: None }
+    };
+    // The first chunk contains a reset and ends with NaN. The third one begins with a window of NaN.
+    let fine = vec![
+        chunk(0, [900.0, 950.0, 1_000.0, f64::NAN]),
+        chunk(1, [70.0, 80.0, 90.0, 90.0]),
+        chunk(2, [f64::NAN, 0.0, 100.0, 100.0]),
+    ];
+    for chunks in [downsample_aggregates(&fine, FIVE_MINUTES, HOUR).unwrap(), fine] {
+        assert_eq!(read_as("rate", &chunks).values.last(), Some(&1_030.0));
     }
 }

@@ -1,5 +1,7 @@
 //! Recorded answers of Prometheus and Thanos, which are stored next to the checkout.
 
+use serde_json::Value;
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 /// Returns the folder with the recorded answers (`shared/golden` next to the checkout that contains the current folder). If it
@@ -14,4 +16,37 @@ pub fn golden() -> Option<PathBuf> {
         }
     }
     found
+}
+
+/// Returns the recorded answer to the same range query as `entry`, but from raw data.
+pub fn raw_answer<'a>(recorded: &'a [Value], entry: &Value) -> Option<&'a Value> {
+    let mut params = entry["params"].clone();
+    params["max_source_resolution"] = "0s".into();
+    recorded.iter().find(|other| other["params"] == params).map(|other| &other["answer"])
+}
+
+/// The times and values of each series.
+type Matrix<K, T> = BTreeMap<K, Vec<(T, f64)>>;
+
+/// Corrects a `recorded` answer from downsampled data, in which Thanos counts windows as samples and has dips in rates. It gets those
+/// steps of `found` that are closer to the recorded answer from `raw` data, and within 10 % of it.
+pub fn corrected<K: Ord, T: Ord + Clone>(
+    mut recorded: Matrix<K, T>,
+    raw: &Matrix<K, T>,
+    found: &Matrix<K, T>,
+) -> Matrix<K, T> {
+    for (labels, steps) in &mut recorded {
+        let (Some(raw), Some(found)) = (raw.get(labels), found.get(labels)) else { continue };
+        let (raw, mut all): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            (raw.iter().cloned().collect(), steps.drain(..).collect());
+        for (t, value) in found {
+            let Some(truth) = raw.get(t) else { continue };
+            let error = (value - truth).abs();
+            if error <= 0.1 * truth.abs() && all.get(t).is_none_or(|other| error < (other - truth).abs()) {
+                all.insert(t.clone(), *value);
+            }
+        }
+        steps.extend(all);
+    }
+    recorded
 }

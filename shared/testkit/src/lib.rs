@@ -13,5 +13,5 @@ pub mod signal;
 pub mod tls;
 mod wait;
 
-pub use golden::golden;
+pub use golden::{corrected, golden, raw_answer};
 pub use wait::{poll, until};

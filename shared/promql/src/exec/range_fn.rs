@@ -3,7 +3,7 @@
 //! The samples are decoded once, and indices move over them from step to step. State is reused for the next window
 //! where possible ([`float`]). Compensated sums are calculated again for each window, in order, because values cannot
 //! be removed from them exactly. [`histogram`] handles windows with histograms, and [`extended`] handles `anchored` and
-//! `smoothed`.
+//! `smoothed`. [`downsampled`] handles samples that represent many raw ones.
 
 use super::column::Column;
 use crate::annotations::{Annotations, Note, Operation};
@@ -12,6 +12,7 @@ pub(crate) use crate::grid::Windows;
 use farview_model::{Samples, is_stale_nan};
 use std::sync::Arc;
 
+mod downsampled;
 mod extended;
 mod float;
 mod histogram;
@@ -301,13 +302,15 @@ pub(crate) fn evaluate(task: &Task, samples: &Samples, scratch: &mut Vec<f64>, o
     let mut findings = Findings::default();
     if let Some(function) = task.function.anchored() {
         if samples.histograms.is_empty() {
-            findings.samples = x_functions::evaluate(task, &samples.timestamps, &samples.values, out);
+            findings.samples = x_functions::evaluate(task, samples, out);
         } else {
             let task = Task { function, extension: Extension::Anchored, ..task.clone() };
             extended::evaluate(&task, samples, out, &mut findings);
         }
     } else if task.extension != Extension::None {
         extended::evaluate(task, samples, out, &mut findings);
+    } else if !samples.windows.is_empty() && downsampled::is_weighted(task.function) {
+        downsampled::evaluate(task, samples, out, &mut findings);
     } else if samples.histograms.is_empty() {
         float::evaluate(task, samples, scratch, out, &mut findings);
     } else {
@@ -341,24 +344,9 @@ struct Extrapolation {
     last_t: i64,
     /// Number of samples in the window.
     count: usize,
-    /// The distances of the samples at both ends, in ms, if the samples have different resolutions. Otherwise, the mean distance is used.
-    distances: Option<[i64; 2]>,
     /// The start timestamp of the counter if it is in the window before the first sample. The counter was zero at that
     /// time.
     counter_start: Option<i64>,
-}
-
-/// Returns the distances of the samples at both ends of a window, in ms, if they differ because the samples have different resolutions.
-#[inline]
-fn distances(times: &[i64], has_mixed_resolutions: bool) -> Option<[i64; 2]> {
-    if !has_mixed_resolutions {
-        return None;
-    }
-    // The last window of a downsampled chunk can be shorter than the others, and the next one longer.
-    let longest = |times: &[i64]| times.windows(2).map(|pair| pair[1] - pair[0]).max();
-    let near = times.len().min(3);
-    let [start, end] = [longest(&times[..near])?, longest(&times[times.len() - near..])?];
-    (start > end.saturating_mul(2) || end > start.saturating_mul(2)).then_some([start, end])
 }
 
 /// The time that an extrapolated difference covers, in seconds.
@@ -390,15 +378,14 @@ impl Extrapolation {
         let mut to_end = seconds(self.end - self.last_t);
         let mut sampled = seconds(self.last_t - self.first_t);
         let average = if self.count > 1 { sampled / (self.count - 1) as f64 } else { 0.0 };
-        let [at_start, at_end] = self.distances.map_or([average; 2], |distances| distances.map(seconds));
         if let Some(counter_start) = self.counter_start {
             sampled = seconds(self.last_t - counter_start);
             to_start = 0.0;
-        } else if to_start >= at_start * 1.1 {
-            to_start = at_start / 2.0;
+        } else if to_start >= average * 1.1 {
+            to_start = average / 2.0;
         }
-        if to_end >= at_end * 1.1 {
-            to_end = at_end / 2.0;
+        if to_end >= average * 1.1 {
+            to_end = average / 2.0;
         }
         Covered { sampled, to_start, to_end }
     }

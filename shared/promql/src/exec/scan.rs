@@ -2,6 +2,7 @@
 
 use super::names::Names;
 use super::range_fn::{self, RangeFn, Task, Windows};
+use super::resolution::ResolutionCheck;
 use super::scalar::Params;
 use super::{Column, Grid, Op, Operator, labels};
 use crate::annotations::Note;
@@ -141,6 +142,7 @@ pub(super) fn instant<'a>(
         scope: run.tally.scope(),
         reader: run.profile.reader(),
         statistics: run.statistics.contains(&span),
+        resolution: ResolutionCheck { func: enclosing.func.clone(), range: 0, span },
     };
     let scan = Scan { stream, params: Params::none(), leaf, hold: None };
     Ok(if names == Names::Keep { Box::new(scan) } else { unique(scan, &selector.matchers) })
@@ -171,6 +173,7 @@ pub(super) fn range<'a>(
         scope: run.tally.scope(),
         reader: run.profile.reader(),
         statistics: run.statistics.contains(&matrix.selector_span),
+        resolution: ResolutionCheck { func: select.func, range: windows.range, span: matrix.selector_span },
     };
     let scan = Scan { stream, params, leaf, hold: None };
     Ok(if names == Names::Keep { Box::new(scan) } else { unique(scan, &matrix.selector.matchers) })
@@ -216,6 +219,7 @@ struct Leaf {
     reader: Reader,
     /// Whether only counts and sums of histograms are needed.
     statistics: bool,
+    resolution: ResolutionCheck,
 }
 
 /// Buffers that a worker reuses for the next series.
@@ -271,6 +275,7 @@ impl Leaf {
         samples.clear();
         series.samples.read(self.range, samples)?;
         drop(series.samples);
+        self.resolution.annotate(&run.annotations, samples);
         if self.statistics {
             note_resets(&mut samples.histograms);
         }

@@ -19,9 +19,6 @@ pub(super) struct Run {
 struct Window {
     from: i64,
     to: i64,
-    /// The last sample of a preferred source before `from`. A downsampled window that begins earlier would count its
-    /// samples twice.
-    after: Option<i64>,
 }
 
 /// Chooses samples of several sources, the preferred source first.
@@ -37,7 +34,7 @@ pub(super) fn choose(lanes: &mut [Lane<'_>], range: TimeRange) -> Result<Vec<Run
         last.decode_partially = true;
     }
     let mut filling = Filling { lanes, range, runs: Vec::new() };
-    filling.fill(0, Window { from: range.mint, to: range.maxt, after: None })?;
+    filling.fill(0, Window { from: range.mint, to: range.maxt })?;
     Ok(filling.runs)
 }
 
@@ -46,19 +43,16 @@ impl Filling<'_, '_> {
     fn fill(&mut self, number: usize, window: Window) -> Result<(), ChunkError> {
         let is_last = number + 1 == self.lanes.len();
         let Some(lane) = self.lanes.get_mut(number) else { return Ok(()) };
-        let begin = window.after.map_or(i64::MIN, |after| after.saturating_add(lane.window));
-        let own = Window { from: window.from.max(begin), ..window };
-        if own.from > own.to {
-            // The following sources are coarser and have even longer windows.
+        if window.from > window.to {
             return Ok(());
         }
         if is_last {
-            for range in self.lanes[number].slices(own.from, own.to)? {
+            for range in self.lanes[number].slices(window.from, window.to)? {
                 self.append_run(number, range);
             }
             return Ok(());
         }
-        let mut last = lane.before(own.from)?;
+        let mut last = lane.before(window.from)?;
         loop {
             let lane = &mut self.lanes[number];
             let (markers, next) = lane.next(last)?;
@@ -72,8 +66,8 @@ impl Filling<'_, '_> {
             if is_gap {
                 self.fill_gap(number, (last, next), &markers, window)?;
             }
-            let Some(position) = next.filter(|_| end <= own.to) else { return Ok(()) };
-            let run = self.lanes[number].run(position, own.to)?;
+            let Some(position) = next.filter(|_| end <= window.to) else { return Ok(()) };
+            let run = self.lanes[number].run(position, window.to)?;
             last = Some(Position { at: run.end - 1, ..position });
             self.append_run(number, run);
         }
@@ -98,19 +92,18 @@ impl Filling<'_, '_> {
         let markers: Vec<(Position, i64)> = markers.iter().map(|position| (*position, time(*position))).collect();
         let mut from = window.from.max(last.map_or(self.range.mint, |last| last.saturating_add(near + 1)));
         let to = window.to.min(next.map_or(i64::MAX, |next| next.saturating_sub(near + 1)));
-        let after = last.or(window.after);
         for (position, t) in markers {
             if t < window.from || t > window.to {
                 continue;
             }
-            self.fill(number + 1, Window { from, to: to.min(t - 1), after })?;
+            self.fill(number + 1, Window { from, to: to.min(t - 1) })?;
             from = from.max(t);
             if !self.has_current_sample(number + 1, t)? {
                 self.append_run(number, position.at..position.at + 1);
                 from = from.max(t + 1);
             }
         }
-        self.fill(number + 1, Window { from, to, after })
+        self.fill(number + 1, Window { from, to })
     }
 
     /// Returns whether the sources from `number` on still have the target at `t`: their last sample is recent and not a
@@ -125,7 +118,7 @@ impl Filling<'_, '_> {
             longest = longest.max(lane.interval_at(t)?.unwrap_or_default());
         }
         let from = t.saturating_sub(longest.saturating_mul(2));
-        self.fill(number, Window { from, to: t, after: None })?;
+        self.fill(number, Window { from, to: t })?;
         let runs = std::mem::replace(&mut self.runs, saved_runs);
         let Some(run) = runs.last() else { return Ok(false) };
         let lane = &mut self.lanes[run.lane];

@@ -17,8 +17,6 @@ pub(crate) struct Lane<'a> {
     /// The decoded samples, by segment, in the order in which the segments were needed.
     pub(super) columns: Columns,
     reading: Reading,
-    /// Width of the window that a sample represents, in ms; 0 if it does not matter.
-    pub(super) window: i64,
     /// Assumed scrape interval if there are too few samples to determine it, in ms.
     default_interval: i64,
     /// Whether chunks are decoded only up to the time that is needed. Otherwise they are decoded completely, to
@@ -70,7 +68,7 @@ impl<'a> Lane<'a> {
                 None => segments.push(Segment { mint, maxt, chunks: smallvec![*chunk], read: None }),
             }
         }
-        Self { segments, columns: Columns::default(), reading, window: 0, default_interval, decode_partially: false }
+        Self { segments, columns: Columns::default(), reading, default_interval, decode_partially: false }
     }
 
     /// Creates a lane from decoded samples. `ends` are the indices at which chunks end.

@@ -146,7 +146,7 @@ impl SampleIndex {
             histogram_start_timestamps: starts(&samples.histogram_start_timestamps, &histogram),
             histogram_timestamps: samples.histogram_timestamps[histogram.clone()].to_vec(),
             histograms: samples.histograms[histogram].to_vec(),
-            has_mixed_resolutions: false,
+            windows: Vec::new(),
         }
     }
 }

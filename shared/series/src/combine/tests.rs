@@ -149,7 +149,7 @@ fn single_gaps_are_filled_like_others() {
         let wanted = || chunks.iter().filter(|chunk| chunk.range().overlaps(range));
         let lists = order::lists(wanted());
         let (mut out, mut general) = (Samples::default(), Samples::default());
-        combine_chunks(&lists, Reading::Average, counter, range, &mut out).unwrap();
+        combine_chunks(&lists, counter, range, &mut out).unwrap();
         let usual = order::shortest_interval(&lists);
         let lanes = lists.iter().map(|list| Lane::of_chunks(&list.chunks, Reading::Average, usual)).collect();
         join(lanes, range, counter, &mut general).unwrap();
@@ -263,10 +263,7 @@ fn samples_of_overlapping_windows_are_not_counted_twice() {
         chunks.extend(raw.chunks(120).map(|part| chunk(part, source("a", 0))));
         let sum = |func: &str| read(chunks.clone(), func).values.iter().sum::<f64>();
         let total: f64 = all.iter().map(|(_, value)| value).sum();
-        // Windows that overlap the raw data partly are left out.
-        let most = 2.0 * (width / 60_000) as f64 * 1.3e6;
-        let got = sum("sum_over_time");
-        assert!(got <= total && got > total - most, "{width}: {got} of {total}");
+        assert_eq!(sum("sum_over_time"), total, "{width}");
     }
 }
 

@@ -59,6 +59,6 @@ fn the_last_window_of_a_chunk_has_the_timestamp_of_its_end() {
             assert_eq!(times(func, dedup, TimeRange::new(540_000, 599_998)), [], "{func}");
         }
     }
-    let range = Reading::Average.chunk_range(TimeRange::new(599_999, 899_998));
+    let range = whole_windows(TimeRange::new(599_999, 899_998), 300_000);
     assert!(range.overlaps(chunks[0].range()), "the chunk must be requested");
 }

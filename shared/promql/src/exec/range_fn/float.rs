@@ -1,6 +1,6 @@
 //! Range functions for windows of floats.
 
-use super::{Covered, Extrapolation, Findings, RangeFn, Task, distances, each_float_window, has_new_start, overlaps};
+use super::{Covered, Extrapolation, Findings, RangeFn, Task, each_float_window, has_new_start, overlaps};
 use crate::exec::column::Column;
 use farview_model::Samples;
 use farview_model::sum::{Mean, Sum, kahan_add};
@@ -91,7 +91,7 @@ fn restarted(task: &Task, samples: &Samples, i: usize) -> bool {
 fn rates(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findings) -> u64 {
     let (times, values) = (&samples.timestamps[..], &samples.values[..]);
     let windows = task.windows;
-    let (counter, mixed) = (task.function.is_counter(), samples.has_mixed_resolutions);
+    let counter = task.function.is_counter();
     let starts = if task.start_timestamps && counter { &samples.start_timestamps[..] } else { &[] };
     // Count the decreases first. This can be vectorized, and there are usually none.
     let falls = values.windows(2).filter(|pair| pair[1] < pair[0]).count();
@@ -124,10 +124,9 @@ fn rates(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findin
         for i in resets[reset..].iter().take_while(|i| **i < hi) {
             result += values[*i - 1];
         }
-        let distances = distances(&times[lo..hi], mixed);
-        let ends = Extrapolation { end, range: windows.range, first_t, last_t, count: n, distances, counter_start };
+        let ends = Extrapolation { end, range: windows.range, first_t, last_t, count: n, counter_start };
         let lies = (end - first_t, end - last_t, n);
-        if (lies != last || mixed) && counter_start.is_none() {
+        if lies != last && counter_start.is_none() {
             (last, covered) = (lies, ends.covered());
             usual = covered.factor() / per_second;
         }

@@ -1,7 +1,7 @@
 //! Range functions for windows that may contain native histograms as well as floats.
 
 use super::float::{self, window_value};
-use super::{Extrapolation, Findings, RangeFn, Task, Window, distances, each_window, has_new_start, overlaps};
+use super::{Extrapolation, Findings, RangeFn, Task, Window, each_window, has_new_start, overlaps};
 use crate::exec::column::Column;
 use farview_model::histogram::{HistogramMean, HistogramSum};
 use farview_model::{CounterResetHint, FloatHistogram, HistogramError, Samples};
@@ -19,12 +19,24 @@ pub(super) fn evaluate(
         RangeFn::Changes | RangeFn::Resets => Events::count(task, samples),
         _ => Events::default(),
     };
+    each_value(task, samples, out, findings, |window, findings| {
+        evaluate_window(task, samples, window, &events, scratch, findings)
+    });
+}
+
+/// Sets each step to the value of its window, and counts the samples.
+pub(super) fn each_value(
+    task: &Task,
+    samples: &Samples,
+    out: &mut Column,
+    findings: &mut Findings,
+    mut value: impl FnMut(Window, &mut Findings) -> Option<Value>,
+) {
     each_window(task.windows, samples, |window| {
         let histograms = &samples.histograms[window.hlo..window.hhi];
         let weights = histograms.iter().map(|histogram| histogram.sample_count() as u64);
         findings.samples += (window.hi - window.lo) as u64 + weights.sum::<u64>();
-        let value = evaluate_window(task, samples, window, &events, scratch, findings);
-        match value {
+        match value(window, findings) {
             Some(Value::Float(value)) => out.set(window.k, value),
             Some(Value::Histogram(histogram)) => out.set_histogram(window.k, histogram),
             None => {}
@@ -32,7 +44,7 @@ pub(super) fn evaluate(
     });
 }
 
-enum Value {
+pub(super) enum Value {
     Float(f64),
     Histogram(Arc<FloatHistogram>),
 }
@@ -167,7 +179,7 @@ fn evaluate_window(
     }
 }
 
-fn sum(histograms: &[Arc<FloatHistogram>], findings: &mut Findings) -> Option<Arc<FloatHistogram>> {
+pub(super) fn sum(histograms: &[Arc<FloatHistogram>], findings: &mut Findings) -> Option<Arc<FloatHistogram>> {
     let (first, rest) = histograms.split_first()?;
     let mut sum = HistogramSum::new(first);
     let added = rest.iter().try_for_each(|histogram| sum.add(histogram));
@@ -203,7 +215,6 @@ fn float_rate(task: &Task, samples: &Samples, window: Window, findings: &mut Fin
         timestamps: samples.timestamps[lo..hi].to_vec(),
         values: samples.values[lo..hi].to_vec(),
         start_timestamps: starts.get(lo..hi).map_or_else(Vec::new, <[i64]>::to_vec),
-        has_mixed_resolutions: samples.has_mixed_resolutions,
         ..Samples::default()
     };
     let grid = crate::exec::Grid { start: task.windows.grid.at(window.k), step: 1, count: 1 };
@@ -231,8 +242,7 @@ fn rate(task: &Task, samples: &Samples, window: Window, findings: &mut Findings)
         findings.start_overlaps |= (lo + 1..hi).any(|i| overlaps((starts[i - 1], times[i - 1]), starts[i]));
     }
     let mut result = difference(task, samples, lo, hi, counter_start.is_some(), findings)?;
-    let (count, distances) = (hi - lo, distances(&times[lo..hi], samples.has_mixed_resolutions));
-    let ends = Extrapolation { end, range: task.windows.range, first_t, last_t, count, distances, counter_start };
+    let ends = Extrapolation { end, range: task.windows.range, first_t, last_t, count: hi - lo, counter_start };
     let first = samples.histograms[lo].count;
     let mut factor = ends.factor(counter.then_some((result.count, first)));
     if task.function == RangeFn::Rate {
@@ -244,7 +254,7 @@ fn rate(task: &Task, samples: &Samples, window: Window, findings: &mut Findings)
 
 /// Subtracts the first histogram of a window from the last one, and adds the histograms before each reset
 /// (`histogramRate` in Prometheus).
-fn difference(
+pub(super) fn difference(
     task: &Task,
     samples: &Samples,
     lo: usize,

@@ -3,12 +3,14 @@
 
 use super::{RangeFn, Task, TimeCursor};
 use crate::exec::column::Column;
+use farview_model::Samples;
 
 /// Maximum distance of that sample from the start of the window, in ms.
 pub(crate) const X_LOOKBACK: i64 = 3_600_000;
 
 /// Evaluates a function over the windows of a series of floats. Returns the number of samples in all windows.
-pub(super) fn evaluate(task: &Task, times: &[i64], values: &[f64], out: &mut Column) -> u64 {
+pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column) -> u64 {
+    let (times, values) = (&samples.timestamps[..], &samples.values[..]);
     let windows = task.windows;
     let (mut before, mut within, mut seen) = (TimeCursor::default(), TimeCursor::default(), 0);
     for k in 0..windows.grid.count {
@@ -23,18 +25,32 @@ pub(super) fn evaluate(task: &Task, times: &[i64], values: &[f64], out: &mut Col
         seen += (hi - first) as u64;
         // The first sample of the series is less than one window old.
         let new = task.lookback > 0 && end <= times[0].saturating_add(windows.range);
-        out.set(k, change(task.function, (start, end), &times[first..hi], &values[first..hi], new));
+        // Downsampled data have additional samples where a chunk ends, so their mean distance is less than their resolution.
+        let next = samples.windows.partition_point(|window| window.t < times[first]);
+        let covering = samples.windows[next..].iter().take_while(|window| window.span.mint <= end);
+        let resolution = covering.map(|window| window.resolution).max().unwrap_or(0);
+        out.set(k, change(task.function, (start, end), &times[first..hi], &values[first..hi], new, resolution as f64));
     }
     seen
 }
 
-fn change(function: RangeFn, (start, end): (i64, i64), times: &[i64], values: &[f64], new: bool) -> f64 {
+fn change(
+    function: RangeFn,
+    (start, end): (i64, i64),
+    times: &[i64],
+    values: &[f64],
+    new: bool,
+    resolution: f64,
+) -> f64 {
     let whole = function == RangeFn::XIncrease;
     if whole && new && values.windows(2).all(|pair| pair[0] == pair[1]) {
         return values[0];
     }
     let last = times.len() - 1;
-    let spacing = |from: usize| (times[last] - times[from]) as f64 / (last - from) as f64;
+    let spacing = |from: usize| {
+        let mean = (times[last] - times[from]) as f64 / (last - from) as f64;
+        if mean < resolution { resolution } else { mean }
+    };
     let (mut first, mut average) = (0, spacing(0));
     // A sample too far before the window is ignored. `xincrease` always counts the complete change.
     if !whole && (start - times[0]) as f64 > average {

@@ -1,0 +1,288 @@
+//! Compares every function over a range on downsampled data with its result on the raw samples.
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+mod stored;
+
+use farview_model::STALE_NAN_BITS;
+use proptest::prelude::*;
+use proptest::sample::select;
+use proptest::test_runner::RngSeed;
+use stored::{HOUR, MINUTE, Stored};
+
+const END: i64 = 30 * HOUR;
+/// Functions that are exact if their range consists of whole windows.
+const EXACT: [&str; 7] = ["count", "sum", "avg", "min", "max", "present", "absent"];
+
+/// Returns the scrapes of a counter that grows by one per second.
+fn steady(interval: i64, phase: i64) -> Vec<(i64, f64)> {
+    (phase % interval..END).step_by(interval as usize).map(|t| (t, (1_000_000 + t / 1_000) as f64)).collect()
+}
+
+#[derive(Debug, Clone, Copy, PartialEq)]
+enum Kind {
+    Gauge,
+    Counter,
+    Histogram,
+}
+
+#[derive(Debug, Clone, Copy)]
+enum Event {
+    Reset,
+    Nan,
+    Gap,
+    Stale,
+}
+
+/// A series and its blocks.
+#[derive(Debug, Clone)]
+struct World {
+    kind: Kind,
+    interval: i64,
+    /// Each with its time and its duration.
+    events: Vec<(Event, i64, i64)>,
+    blocks: Vec<(i64, i64)>,
+    /// The time from which a sidecar has the raw samples as well.
+    sidecar: i64,
+}
+
+impl World {
+    /// Counters grow by up to two per second.
+    fn points(&self) -> Vec<(i64, f64)> {
+        let (mut points, mut counter) = (Vec::new(), 1e6);
+        for (t, _) in steady(self.interval, 7_000) {
+            let noise = (t / 1_000).pow(2) % 1_009;
+            let event = self.events.iter().find(|(_, at, duration)| (*at..at + duration).contains(&t));
+            match event.map(|(event, at, _)| (event, t - at < self.interval)) {
+                Some((Event::Nan, _)) if self.kind != Kind::Histogram => points.push((t, f64::NAN)),
+                Some((Event::Stale, true)) => points.push((t, f64::from_bits(STALE_NAN_BITS))),
+                Some((Event::Stale | Event::Gap, _)) => {}
+                event => {
+                    counter = if matches!(event, Some((Event::Reset, true))) {
+                        0.0
+                    } else {
+                        counter + (noise % 3 * self.interval / 1_000) as f64
+                    };
+                    points.push((t, if self.kind == Kind::Gauge { (noise - 500) as f64 } else { counter }));
+                }
+            }
+        }
+        points
+    }
+
+    /// Returns the series as raw samples, and in its blocks.
+    fn stored(&self) -> (Stored, Stored) {
+        let (points, new) = (self.points(), || Stored::new(self.kind == Kind::Histogram));
+        let recent = &points[points.partition_point(|(t, _)| *t < self.sidecar)..];
+        (new().with("a", 0, &points), new().with_blocks("a", &self.blocks, &points).with("a", 0, recent))
+    }
+}
+
+fn blocks() -> impl Strategy<Value = Vec<(i64, i64)>> {
+    prop::collection::vec((20 * MINUTE..END, select(vec![0, 5 * MINUTE, HOUR])), 1..4)
+}
+
+fn coarsest(blocks: &[(i64, i64)]) -> i64 {
+    blocks.iter().map(|(_, resolution)| *resolution).max().unwrap()
+}
+
+fn world(kinds: &'static [Kind]) -> impl Strategy<Value = World> {
+    let event = (select(vec![Event::Reset, Event::Nan, Event::Gap, Event::Stale]), 0..END, 1..2 * HOUR);
+    let interval = select(vec![45_000, MINUTE, 5 * MINUTE, 7 * MINUTE, 90 * MINUTE]);
+    (select(kinds), interval, prop::collection::vec(event, 0..8), blocks(), 0..2 * END)
+        .prop_map(|(kind, interval, events, blocks, sidecar)| World { kind, interval, events, blocks, sidecar })
+}
+
+const ALL: &[Kind] = &[Kind::Gauge, Kind::Counter, Kind::Histogram];
+
+fn is_near(a: Option<f64>, b: Option<f64>, tolerance: f64) -> bool {
+    a.zip(b).map_or(a == b, |(a, b)| (a - b).abs() <= tolerance + b.abs() * 1e-9 || a.is_nan() && b.is_nan())
+}
+
+/// Fails unless both series give a similar result.
+fn compare(raw: &Stored, coarse: &Stored, query: &str, t: i64, tolerance: f64) -> Result<(), TestCaseError> {
+    let (found, expected) = (coarse.value(query, t), raw.value(query, t));
+    prop_assert!(is_near(found, expected, tolerance), "{query} at {t}: {found:?}, expected {expected:?} ± {tolerance}");
+    Ok(())
+}
+
+proptest! {
+    // A fixed seed, because the bounds are statistical. `PROPTEST_CASES` sets more cases.
+    #![proptest_config(ProptestConfig { cases: 96, rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
+
+    #[test]
+    fn aggregates_over_whole_hours_are_exact(world in world(ALL), end in 1..=30i64, hours in 1..30i64) {
+        let (raw, coarse) = world.stored();
+        for function in EXACT {
+            let (query, t) = (format!("{function}_over_time(x[{hours}h])"), end * HOUR - 1);
+            // The first samples of the sidecar can be exactly as many as their window lacks.
+            let is_estimate = || world.sidecar < t && coarse.ask(&query, t).infos.iter().any(|info| info.contains("estimate"));
+            compare(&raw, &coarse, &query, t, 1e-9).or_else(|error| if is_estimate() { Ok(()) } else { Err(error) })?;
+        }
+    }
+
+    #[test]
+    fn other_ranges_differ_by_a_window_at_each_end(world in world(ALL), t in 0..END, minutes in 120..900i64) {
+        let (raw, coarse) = world.stored();
+        let width = coarsest(&world.blocks);
+        let samples = (width / world.interval + 1) as f64;
+        compare(&raw, &coarse, &format!("count_over_time(x[{minutes}m]) or vector(0)"), t, samples)?;
+        let wide = minutes + width / MINUTE;
+        let extreme = |name| raw.value(&format!("{name}_over_time(x[{wide}m])"), t);
+        for function in ["avg", "min", "max", "first", "last"].into_iter().filter(|_| world.kind != Kind::Histogram) {
+            let found = coarse.value(&format!("{function}_over_time(x[{minutes}m])"), t).filter(|value| !value.is_nan());
+            prop_assert!(found.is_none() || extreme("min") <= found && found <= extreme("max"), "{function}: {found:?}");
+        }
+    }
+
+    #[test]
+    fn counters_keep_their_growth(world in world(&ALL[1..]), t in 0..END, minutes in 120..1_800i64) {
+        let (_, coarse) = world.stored();
+        // Downsampled counters skip NaN.
+        let numbers: Vec<_> = world.points().into_iter().filter(|(_, value)| !value.is_nan()).collect();
+        let raw = Stored::new(coarse.has_histograms).with("a", 0, &numbers);
+        let query = format!("increase(x[{minutes}m])");
+        let (found, expected) = (coarse.value(&query, t), raw.value(&query, t));
+        let tolerance = (4 * (coarsest(&world.blocks) + 2 * world.interval) / 1_000) as f64;
+        let has_raw_nan = coarse.value(&format!("sum_over_time(x[{minutes}m])"), t).is_some_and(f64::is_nan)
+            && is_near(found, world.stored().0.value(&query, t), 0.0);
+        prop_assert!(has_raw_nan || is_near(found.or(Some(0.0)), expected.or(Some(0.0)), tolerance), "{found:?} {expected:?}");
+    }
+
+    #[test]
+    fn steady_growth_has_no_dips(blocks in blocks(), has_histograms: bool, t in 5 * HOUR..28 * HOUR) {
+        let points = steady(MINUTE, 7_000);
+        let raw = Stored::new(has_histograms).with("a", 0, &points);
+        let coarse = Stored::new(has_histograms).with_blocks("a", &blocks, &points);
+        let window = (coarsest(&blocks) / 1_000) as f64 + 120.0;
+        for (query, tolerance) in [
+            ("rate(x[3h])", 0.02),
+            ("increase(x[3h])", 216.0),
+            ("delta(x[3h])", 216.0),
+            ("deriv(x[3h])", 0.02),
+            ("predict_linear(x[3h], 600)", 120.0),
+            ("xrate(x[3h])", if has_histograms { window / 10_800.0 } else { 0.02 }),
+            ("xincrease(x[3h])", window),
+            ("xdelta(x[3h])", 1.5 * window),
+            ("increase(x[3h] anchored)", window),
+            ("increase(x[3h] smoothed)", 216.0),
+            ("ts_of_first_over_time(x[3h])", window),
+            ("ts_of_last_over_time(x[3h])", window),
+            ("ts_of_min_over_time(x[3h])", window),
+            ("ts_of_max_over_time(x[3h])", window),
+            ("count_over_time(x[3h:10m])", 0.0),
+            ("sum_over_time(x[3h:10m]) / 18", 1.5 * window),
+        ] {
+            compare(&raw, &coarse, query, t, tolerance)?;
+        }
+    }
+
+    #[test]
+    fn functions_of_single_samples_are_exact_or_warn(world in world(ALL), t in 0..END) {
+        let (raw, coarse) = world.stored();
+        for query in [
+            "changes(x[3h])",
+            "resets(x[3h])",
+            "irate(x[3h])",
+            "idelta(x[3h])",
+            "stddev_over_time(x[3h])",
+            "stdvar_over_time(x[3h])",
+            "mad_over_time(x[3h])",
+            "quantile_over_time(0.9, x[3h])",
+            "double_exponential_smoothing(x[3h], 0.5, 0.5)",
+            "sum_over_time(x[4m])",
+        ] {
+            if coarse.ask(query, t).warnings.iter().any(|warning| warning.contains("is not accurate")) {
+                prop_assert!(t - 4 * HOUR < world.sidecar, "{query} did not use the raw samples");
+            } else {
+                compare(&raw, &coarse, query, t, 0.0)?;
+            }
+        }
+    }
+
+    #[test]
+    fn replicas_fill_gaps_and_count_once(
+        blocks in [blocks(), blocks()],
+        interval in select(vec![45_000, MINUTE, 2 * MINUTE, 20 * MINUTE]),
+        phase in 0..1_200i64,
+        (from, duration) in (0..END, 0..5 * HOUR),
+        end in 8..29i64,
+    ) {
+        let (mut a, b) = (steady(interval, 7_000), steady(interval, phase * 1_000));
+        a.retain(|(t, _)| !(from..from + duration).contains(t));
+        let raw = Stored::default().with("a", 0, &a).with("b", 0, &b);
+        let coarse = Stored::default().with_blocks("a", &blocks[0], &a).with_blocks("b", &blocks[1], &b);
+        // Each change of the replica can cost or add a sample.
+        let changes = 3 + blocks.iter().map(|own| 6 * HOUR / own.iter().min().unwrap().0).sum::<i64>();
+        let (t, scrape) = (end * HOUR - 1, (interval / 1_000) as f64);
+        compare(&raw, &coarse, "count_over_time(x[6h])", t, changes as f64)?;
+        compare(&raw, &coarse, "min_over_time(x[6h])", t, 2.0 * scrape)?;
+        compare(&raw, &coarse, "increase(x[6h])", t, changes as f64 * scrape)?;
+    }
+
+    #[test]
+    fn late_samples_count_once(
+        resolutions in (select(vec![5 * MINUTE, HOUR]), select(vec![0, 5 * MINUTE, HOUR])),
+        (from, count) in (100..1_400usize, 1..300usize),
+        is_repeated: bool,
+    ) {
+        let mut points = steady(MINUTE, 7_000);
+        let (raw, late) = (Stored::default().with("a", 0, &points), points[from..from + count].to_vec());
+        if !is_repeated {
+            points.drain(from..from + count);
+        }
+        let coarse = Stored::default().with("a", resolutions.0, &points).with("a", resolutions.1, &late);
+        for function in EXACT {
+            let query = format!("{function}_over_time(x[30h])");
+            compare(&raw, &coarse, &query, END - 1, 0.0)?;
+        }
+        compare(&raw, &coarse, "increase(x[30h])", END - 1, 180.0)?;
+    }
+}
+
+#[test]
+fn the_last_window_before_raw_data_is_kept_with_replicas() {
+    for (resolution, lacks_starts) in [(5 * MINUTE, false), (HOUR, false), (5 * MINUTE, true), (HOUR, true)] {
+        let (a, b, blocks) = (steady(MINUTE, 7_000), steady(MINUTE, 20_000), [(26 * HOUR, resolution), (END, 0)]);
+        let raw = Stored::default().with("a", 0, &a);
+        let coarse =
+            Stored { lacks_starts, ..Stored::default() }.with_blocks("a", &blocks, &a).with_blocks("b", &blocks, &b);
+        for (function, hours) in EXACT.into_iter().flat_map(|function| [(function, 3), (function, 28)]) {
+            compare(&raw, &coarse, &format!("{function}_over_time(x[{hours}h])"), 28 * HOUR, 0.0).unwrap();
+        }
+        assert!(coarse.value("x", 26 * HOUR).is_some());
+    }
+}
+
+#[test]
+fn a_rate_over_two_windows_is_steady_where_a_chunk_ends() {
+    let stored = Stored::default().with_blocks("a", &[(10 * HOUR, 5 * MINUTE)], &steady(MINUTE, 7_000));
+    for t in (10 * HOUR - 10 * MINUTE..10 * HOUR + 20 * MINUTE).step_by(20_000) {
+        let rate = stored.value("rate(x[10m])", t);
+        assert!(is_near(rate, Some(1.0), 1e-3), "{t}: {rate:?}");
+    }
+}
+
+#[test]
+fn a_short_series_is_not_extrapolated_by_a_window() {
+    let points = &steady(MINUTE, 7_000)[175..185];
+    let [raw, coarse] = [0, HOUR].map(|resolution| Stored::default().with("a", resolution, points));
+    compare(&raw, &coarse, "increase(x[3h])", 4 * HOUR, 0.0).unwrap();
+}
+
+#[test]
+fn resets_of_raw_samples_count_beside_downsampled_data() {
+    let points: Vec<_> = steady(MINUTE, 7_000).into_iter().map(|(t, _)| (t, (t % (20 * HOUR)) as f64)).collect();
+    let stored = Stored::default().with_blocks("a", &[(10 * HOUR, HOUR), (END, 0)], &points);
+    assert_eq!(stored.value("resets(x[30h])", END), Some(1.0));
+}
+
+#[test]
+fn answers_name_nan_and_late_samples_in_a_window() {
+    let mut points = steady(MINUTE, 7_000);
+    points[90].1 = f64::NAN;
+    let late: Vec<_> = points.drain(610..630).take(5).collect();
+    let stored = Stored::default().with("a", HOUR, &points).with("a", 0, &late);
+    assert!(stored.ask("x", 2 * HOUR).infos[0].contains("is NaN if one of its samples is"));
+    assert!(stored.ask("sum_over_time(x[2h])", 11 * HOUR).infos[0].contains("late samples"));
+    assert!(stored.ask("x + sum_over_time(x[2h])", 20 * HOUR).infos.is_empty());
+}

@@ -1,0 +1,69 @@
+//! The windows of downsampled data, and the functions that they are too coarse for.
+
+use crate::{Resolution, TimeRange};
+
+/// A window of downsampled data, or the part of it that is in one chunk. One sample represents all its raw samples.
+#[derive(Debug, Clone, Copy, PartialEq)]
+pub struct Window {
+    /// The time in which the raw samples were scraped, as far as it is known.
+    pub span: TimeRange,
+    /// Timestamp of the sample that represents the window, in ms.
+    pub t: i64,
+    /// Number of raw samples.
+    pub count: f64,
+    /// Resolution of the data, in ms.
+    pub resolution: i64,
+    /// Whether other data of the same replica overlap the window, and it is unknown which samples they have in common.
+    pub is_uncertain: bool,
+}
+
+/// Extends `range` to whole windows of the coarsest resolution up to `max_resolution` (ms). A reader needs all chunks in that time.
+pub fn whole_windows(range: TimeRange, max_resolution: i64) -> TimeRange {
+    let widths = [Resolution::OneHour.millis(), Resolution::FiveMinutes.millis()];
+    let Some(width) = widths.into_iter().find(|width| *width <= max_resolution) else { return range };
+    let mint = range.mint.saturating_sub(range.mint.rem_euclid(width));
+    TimeRange::new(mint, range.maxt.saturating_add(width - 1 - range.maxt.rem_euclid(width)))
+}
+
+/// Returns whether a PromQL function depends on single samples, which the aggregates of a window do not show.
+pub fn needs_raw_samples(func: &str) -> bool {
+    matches!(
+        func,
+        "changes"
+            | "resets"
+            | "irate"
+            | "idelta"
+            | "stddev_over_time"
+            | "stdvar_over_time"
+            | "quantile_over_time"
+            | "mad_over_time"
+            | "double_exponential_smoothing"
+            | "count_values"
+    )
+}
+
+/// Returns whether a PromQL function has no result unless its range contains two samples.
+pub fn needs_two_samples(func: &str) -> bool {
+    matches!(
+        func,
+        "rate"
+            | "irate"
+            | "increase"
+            | "delta"
+            | "idelta"
+            | "deriv"
+            | "predict_linear"
+            | "double_exponential_smoothing"
+    )
+}
+
+/// Returns the coarsest resolution from which a PromQL function can be calculated, in ms. `range` is the range of its selector in ms,
+/// or 0 for an instant selector.
+pub fn sufficient_resolution(func: &str, range: i64) -> i64 {
+    match range {
+        _ if needs_raw_samples(func) => 0,
+        ..=0 => i64::MAX,
+        _ if needs_two_samples(func) => range / 2,
+        _ => range,
+    }
+}

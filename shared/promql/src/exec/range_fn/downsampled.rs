@@ -1,0 +1,181 @@
+//! Range functions that depend on the number and the times of the raw samples that a downsampled sample represents.
+
+use super::histogram::{self, Value};
+use super::{Covered, Findings, RangeFn, Task};
+use crate::exec::column::Column;
+use farview_model::downsampled::Window;
+use farview_model::sum::Sum;
+use farview_model::{FloatHistogram, Samples, TimeRange};
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Returns whether this module evaluates a function. The others treat downsampled samples like raw ones.
+pub(super) fn is_weighted(function: RangeFn) -> bool {
+    use RangeFn::{Avg, Count, Delta, Deriv, Increase, PredictLinear, Rate};
+    matches!(function, Count | Avg | Rate | Increase | Delta | Deriv | PredictLinear)
+}
+
+/// The raw samples that one sample represents.
+#[derive(Debug, Clone, Copy)]
+struct Weight {
+    span: TimeRange,
+    count: f64,
+    /// Number of raw samples in the series up to the end of `span`.
+    total: f64,
+    /// The scrape interval in seconds, if `span` ends with its window and not at a raw sample.
+    interval: Option<f64>,
+}
+
+impl Weight {
+    /// Returns the time that an average belongs to, in seconds after `origin` (ms).
+    fn middle(&self, origin: i64) -> f64 {
+        (seconds(origin, self.span.mint) + seconds(origin, self.span.maxt)) / 2.0
+    }
+}
+
+fn seconds(from: i64, to: i64) -> f64 {
+    to.saturating_sub(from) as f64 / 1_000.0
+}
+
+fn weights(times: &[i64], windows: &[Window], is_counter: bool) -> Vec<Weight> {
+    let (mut windows, mut total, mut before) = (windows.iter().peekable(), 0.0, None);
+    let weight = |t: &i64| {
+        while windows.next_if(|window| window.t < *t).is_some() {}
+        let window = windows.next_if(|window| window.t == *t);
+        let (span, scrapes) = window.map_or((TimeRange::new(*t, *t), 1.0), |window| (window.span, window.count));
+        // The first raw value of a counter chunk is a sample of its own.
+        let count = scrapes - f64::from(before.replace(*t) == Some(span.mint) && is_counter);
+        total += count;
+        let is_closed = |window: &&Window| {
+            window.resolution > 0 && span.maxt.rem_euclid(window.resolution) == window.resolution - 1
+        };
+        Weight {
+            span,
+            count,
+            total,
+            interval: window.filter(is_closed).map(|window| seconds(0, window.resolution) / scrapes),
+        }
+    };
+    times.iter().map(weight).collect()
+}
+
+/// Returns the number of raw samples.
+fn count(weights: &[Weight]) -> f64 {
+    weights.first().zip(weights.last()).map_or(0.0, |(first, last)| last.total - first.total + first.count)
+}
+
+/// Evaluates a function for which [`is_weighted`] is true.
+pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findings) {
+    let floats = weights(&samples.timestamps, &samples.windows, task.function.is_counter());
+    let histograms = weights(&samples.histogram_timestamps, &samples.windows, task.function.is_counter());
+    // Counters are totals, unless Thanos' deduplication has mixed them with raw samples.
+    let falls = |i: &usize| task.function.is_counter() && samples.values[*i] < samples.values[*i - 1];
+    let resets: Vec<usize> = (1..floats.len()).filter(falls).collect();
+    histogram::each_value(task, samples, out, findings, |super::Window { k, lo, hi, hlo, hhi }, findings| {
+        let (weights, values) = (&floats[lo..hi], &samples.values[lo..hi]);
+        let is_mixed = lo < hi && hlo < hhi;
+        let value = match task.function {
+            RangeFn::Count => count(weights) + count(&histograms[hlo..hhi]),
+            RangeFn::Deriv | RangeFn::PredictLinear => {
+                findings.ignored_histograms |= is_mixed;
+                let (slope, intercept) = regression(weights, values, task.windows.grid.at(k))?;
+                if task.function == RangeFn::Deriv { slope } else { slope * task.param(0, k) + intercept }
+            }
+            _ if is_mixed => {
+                findings.mixed_types = true;
+                return None;
+            }
+            _ if lo == hi => {
+                return of_histograms(task, k, samples, hlo..hhi, &histograms[hlo..hhi], findings)
+                    .map(Value::Histogram);
+            }
+            RangeFn::Avg => mean(weights, |i| values[i]),
+            _ => {
+                let resets = resets[resets.partition_point(|i| *i <= lo)..].iter().take_while(|i| **i < hi);
+                let change = resets.fold(values[values.len() - 1] - values[0], |sum, i| sum + samples.values[*i - 1]);
+                change * factor(task, k, weights, &samples.windows, (change, values[0]))?
+            }
+        };
+        Some(Value::Float(value))
+    });
+}
+
+/// Returns the average or the extrapolated difference of the histograms `at`.
+fn of_histograms(
+    task: &Task,
+    k: usize,
+    samples: &Samples,
+    at: Range<usize>,
+    weights: &[Weight],
+    findings: &mut Findings,
+) -> Option<Arc<FloatHistogram>> {
+    let times = |histogram: &FloatHistogram, factor: f64| {
+        let mut product = histogram.clone();
+        product.multiply_by(factor);
+        Arc::new(product)
+    };
+    let all = &samples.histograms[at.clone()];
+    if task.function == RangeFn::Avg {
+        let shares = all.iter().zip(weights).map(|(histogram, weight)| times(histogram, weight.count / count(weights)));
+        return histogram::sum(&shares.collect::<Vec<_>>(), findings);
+    }
+    let change = histogram::difference(task, samples, at.start, at.end, false, findings)?;
+    Some(times(&change, factor(task, k, weights, &samples.windows, (change.count, all[0].count))?))
+}
+
+fn mean(weights: &[Weight], value: impl Fn(usize) -> f64) -> f64 {
+    let mut sum = Sum::default();
+    weights.iter().enumerate().for_each(|(i, weight)| sum.add(value(i) * weight.count));
+    sum.value() / count(weights)
+}
+
+/// Calculates a weighted linear regression. Returns the slope per second and the value at `origin` (ms).
+fn regression(weights: &[Weight], values: &[f64], origin: i64) -> Option<(f64, f64)> {
+    let [first, _, ..] = values else { return None };
+    let (x, y) = (mean(weights, |i| weights[i].middle(origin)), mean(weights, |i| values[i] - first));
+    let dx = |i: usize| weights[i].middle(origin) - x;
+    let slope = mean(weights, |i| dx(i) * (values[i] - first - y)) / mean(weights, |i| dx(i) * dx(i));
+    Some((slope, first + y - slope * x))
+}
+
+/// Returns the seconds between the scrapes of two totals. A total at the end of a window was scraped up to one interval earlier. This
+/// matters if the other total has the time of its scrape.
+fn between_scrapes(first: &Weight, last: &Weight) -> f64 {
+    let sampled = seconds(first.span.maxt, last.span.maxt);
+    let (interval, least) = match (first.interval, last.interval) {
+        (Some(interval), None) => (interval, sampled),
+        (None, Some(interval)) => (interval, sampled - interval),
+        _ => return sampled,
+    };
+    let regular = (last.total - first.total) * interval;
+    if regular > 0.0 && (least..=least + interval).contains(&regular) { regular } else { sampled }
+}
+
+/// Returns the factor that extrapolates the change from the first sample to the last one, or `None` for a single sample.
+///
+/// The series exists throughout its windows. Beyond them, the rule for raw samples applies, with their mean distance.
+fn factor(
+    task: &Task,
+    k: usize,
+    weights: &[Weight],
+    windows: &[Window],
+    (change, first_value): (f64, f64),
+) -> Option<f64> {
+    let [first, .., last] = weights else { return None };
+    let end = task.windows.end(k);
+    let start = end.saturating_sub(task.windows.range);
+    let sampled = seconds(first.span.maxt, last.span.maxt);
+    let interval = sampled / (last.total - first.total).max(1.0);
+    let beyond = |distance: f64| if distance < interval * 1.1 { distance } else { interval / 2.0 };
+    let to_start = seconds(first.span.mint, first.span.maxt) + beyond(seconds(start, first.span.mint));
+    let next = windows.get(windows.partition_point(|window| window.t <= end));
+    let to_end = seconds(last.span.maxt, end);
+    let to_end = if next.is_some_and(|next| next.span.mint <= end) { to_end } else { beyond(to_end) };
+    let covered = Covered { sampled, to_start, to_end };
+    let factor = match task.function {
+        RangeFn::Delta => (to_start + sampled + to_end) / (last.middle(end) - first.middle(end)),
+        _ => covered.not_below_zero(change, first_value).factor() * sampled / between_scrapes(first, last),
+    };
+    let factor = if task.function == RangeFn::Rate { factor / seconds(start, end) } else { factor };
+    factor.is_finite().then_some(factor)
+}

@@ -1,0 +1,44 @@
+//! Annotations for results that downsampled data cannot give.
+
+use crate::annotations::Annotations;
+use crate::ast::Span;
+use farview_model::Samples;
+use farview_model::downsampled::{needs_raw_samples, sufficient_resolution};
+
+/// A selector and the function that encloses it.
+pub(super) struct ResolutionCheck {
+    pub(super) func: String,
+    /// Range of the selector, in ms; 0 for an instant selector.
+    pub(super) range: i64,
+    pub(super) span: Span,
+}
+
+impl ResolutionCheck {
+    /// Adds the annotations for the samples of one series.
+    pub(super) fn annotate(&self, to: &Annotations, samples: &Samples) {
+        let Some(coarsest) = samples.windows.iter().map(|window| window.resolution).max() else { return };
+        let Self { func, range, span } = self;
+        if coarsest > sufficient_resolution(func, *range) {
+            let need = if needs_raw_samples(func) { "raw samples" } else { "a longer range or finer data" };
+            let minutes = coarsest / 60_000;
+            to.warn(
+                *span,
+                format!(
+                    "{func} needs {need}, and is not accurate where the data have a resolution of {minutes} minutes"
+                ),
+            );
+        }
+        let adds_samples = matches!(func.as_str(), "sum_over_time" | "count_over_time" | "avg_over_time");
+        if adds_samples && samples.windows.iter().any(|window| window.is_uncertain) {
+            to.info(*span, format!("{func} is an estimate where late samples overlap a window of downsampled data"));
+        }
+        // These functions treat NaN in the same way in all resolutions.
+        let is_exact = adds_samples || matches!(func.as_str(), "min" | "max" | "min_over_time" | "max_over_time");
+        let is_window = |t: &i64| samples.windows.binary_search_by_key(t, |window| window.t).is_ok();
+        if !is_exact && samples.timestamps.iter().zip(&samples.values).any(|(t, value)| value.is_nan() && is_window(t))
+        {
+            let text = "a window of downsampled data is NaN if one of its samples is; min_over_time and max_over_time show the others";
+            to.info(*span, text);
+        }
+    }
+}

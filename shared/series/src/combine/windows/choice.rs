@@ -1,0 +1,188 @@
+//! Chooses the pieces of each window: those with the most samples, and of equally many the finest ones and the preferred replica.
+
+use super::Sources;
+use super::piece::{FIVE_MINUTES, HOUR, Piece, RAW, window_at};
+use crate::Reading;
+use crate::combine::lane::{MIN_DISTANCES, is_gap};
+
+/// The pieces that represent a series.
+#[derive(Default)]
+pub(super) struct Choice {
+    /// Sorted by time.
+    pub(super) pieces: Vec<Piece>,
+    /// Track and timestamp of the windows that lack samples of other sources, sorted. Their counter can be much older than its timestamp.
+    pub(super) outdated: Vec<(usize, i64)>,
+}
+
+impl Choice {
+    pub(super) fn new(sources: &Sources<'_>) -> Self {
+        let mut choice = Self { pieces: sources.tracks[RAW].pieces.clone(), outdated: Vec::new() };
+        for resolution in [FIVE_MINUTES, HOUR] {
+            let mut coarse = Vec::new();
+            for track in (0..sources.tracks.len()).filter(|track| sources.tracks[*track].resolution == resolution) {
+                add_candidates(sources, track, &mut coarse);
+            }
+            // The sort is stable, so the pieces of a window stay in order of preference.
+            coarse.sort_by_key(|piece| piece.span.maxt.div_euclid(resolution));
+            let all_finer = std::mem::take(&mut choice.pieces);
+            let (mut finer, mut coarse) = (&all_finer[..], &coarse[..]);
+            while let Some(first) = coarse.first() {
+                let window = window_at(first.span.maxt, resolution);
+                choice.pieces.extend_from_slice(take(&mut finer, |t| t < window.mint));
+                let within = |t| t <= window.maxt;
+                choice.add_window(sources, take(&mut finer, within), take(&mut coarse, within), window.maxt);
+            }
+            choice.pieces.extend_from_slice(finer);
+        }
+        choice.outdated.sort_unstable();
+        choice
+    }
+
+    /// Chooses among the pieces of the window that ends at `end`. `coarse` is not empty.
+    fn add_window(&mut self, sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece], end: i64) {
+        let first = coarse[0];
+        // Usually, there is one source, or the replicas agree.
+        let agrees =
+            |piece: &Piece| (piece.span, piece.count) == (first.span, first.count) && piece.count >= piece.full;
+        if finer.is_empty() && coarse[1..].iter().all(agrees) {
+            return self.pieces.push(first);
+        }
+        let most = |pieces: &[Piece]| pieces.iter().map(|piece| piece.full).fold(0.0, f64::max);
+        let full = if most(coarse) > 0.0 { most(coarse) } else { most(finer) * (HOUR / FIVE_MINUTES) as f64 };
+        let is_one_replica = finer.iter().chain(coarse).all(|piece| sources.is_same_replica(first.track, piece.track));
+        let mut best = completed(finer, &[], coarse);
+        for seed in coarse.chunk_by(|a, b| a.track == b.track) {
+            let other = completed(seed, finer, coarse);
+            // Replicas scrape at different times, so one more sample does not show a gap.
+            let margin = if is_one_replica || count(&best) < full { 0.0 } else { 1.0 };
+            if count(&other) > count(&best) + margin {
+                best = other;
+            }
+        }
+        if sources.reading.is_counter() {
+            let is_outdated = |piece: &&Piece| {
+                let own: f64 = coarse.iter().filter(|other| other.track == piece.track).map(|other| other.count).sum();
+                piece.span.maxt == end && own < full.max(count(&best) - 1.0) && !best.contains(piece)
+            };
+            self.outdated.extend(coarse.iter().filter(is_outdated).map(|piece| (piece.track, end)));
+        } else if count(&best) < full {
+            add_late(sources, finer, coarse, full, &mut best);
+        }
+        best.sort_by_key(|piece| piece.span.maxt);
+        self.pieces.append(&mut best);
+    }
+}
+
+/// Removes and returns the first pieces whose timestamps satisfy a condition.
+fn take<'a>(pieces: &mut &'a [Piece], wanted: impl Fn(i64) -> bool) -> &'a [Piece] {
+    let (taken, rest) = pieces.split_at(pieces.iter().take_while(|piece| wanted(piece.span.maxt)).count());
+    *pieces = rest;
+    taken
+}
+
+fn count(pieces: &[Piece]) -> f64 {
+    pieces.iter().map(|piece| piece.count).sum()
+}
+
+/// Returns `seed` and all other pieces that can be added without an overlap.
+fn completed(seed: &[Piece], finer: &[Piece], coarse: &[Piece]) -> Vec<Piece> {
+    let is_free = |piece: &Piece, taken: &[Piece]| !taken.iter().any(|other| other.span.overlaps(piece.span));
+    let mut taken = seed.to_vec();
+    taken.extend(finer.iter().filter(|piece| is_free(piece, seed)));
+    for piece in coarse {
+        if is_free(piece, &taken) {
+            taken.push(*piece);
+        }
+    }
+    taken
+}
+
+/// Completes a window that lacks samples. Omitted pieces of the same replica have either late samples or copies, and the aggregates do not
+/// show which. They count as late if they have exactly the missing number of samples.
+fn add_late(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece], full: f64, best: &mut Vec<Piece>) {
+    best.sort_by_key(|piece| (piece.track, piece.at));
+    let is_omitted = |piece: &&Piece| {
+        piece.count > 0.0
+            && best.binary_search_by_key(&(piece.track, piece.at), |taken| (taken.track, taken.at)).is_err()
+    };
+    let chosen = count(best);
+    let (mut late, mut is_uncertain) = (Vec::new(), false);
+    for other in [finer].into_iter().chain(coarse.chunk_by(|a, b| a.track == b.track)) {
+        let omitted: Vec<Piece> = other.iter().filter(is_omitted).copied().collect();
+        let (Some(first), Some(last)) = (omitted.first(), omitted.last()) else { continue };
+        let beside: Vec<Piece> =
+            best.iter().filter(|taken| taken.span.overlaps(first.span.union(last.span))).copied().collect();
+        if is_copy(sources, other, best) || is_copy(sources, &omitted, &beside) {
+            continue;
+        }
+        if matches!(sources.reading, Reading::Min | Reading::Max) {
+            // Copies do not change an extreme.
+            late.extend(omitted);
+        } else if let Some(taken) = beside.iter().find(|taken| sources.is_same_replica(taken.track, first.track)) {
+            is_uncertain = true;
+            if sources.reading.is_cumulative()
+                && chosen + count(&omitted) == full
+                && !repeat_each_other(sources, [taken.track, first.track], &coarse[0], full)
+            {
+                late = omitted;
+            }
+        }
+    }
+    best.extend(late);
+    best.iter_mut().for_each(|piece| piece.is_uncertain |= is_uncertain);
+}
+
+/// Returns whether two tracks together have more samples than were scraped in the window before or after that of `piece`.
+fn repeat_each_other(sources: &Sources<'_>, tracks: [usize; 2], piece: &Piece, full: f64) -> bool {
+    let resolution = sources.tracks[piece.track].resolution;
+    [-resolution, resolution].into_iter().any(|distance| {
+        let window = window_at(piece.span.maxt.saturating_add(distance), resolution);
+        let [a, b] = tracks.map(|track| {
+            let pieces = &sources.tracks[track].pieces;
+            count(take(&mut &pieces[pieces.partition_point(|piece| piece.span.maxt < window.mint)..], |t| {
+                t <= window.maxt
+            }))
+        });
+        a + b > full + 1.0
+    })
+}
+
+/// Returns whether two sets of pieces have the same number of samples and the same aggregate.
+fn is_copy(sources: &Sources<'_>, a: &[Piece], b: &[Piece]) -> bool {
+    let aggregate = |pieces: &[Piece]| {
+        let pieces = pieces.iter().filter(|piece| piece.count > 0.0);
+        let value = |piece: &Piece| sources.tracks[piece.track].columns.value(piece.at);
+        match sources.reading {
+            Reading::Min => pieces.map(value).fold(f64::NAN, f64::min),
+            Reading::Max => pieces.map(value).fold(f64::NAN, f64::max),
+            Reading::Sum | Reading::Count => pieces.map(value).sum(),
+            Reading::WeightedAverage => pieces.map(|piece| value(piece) * piece.count).sum(),
+            _ => 0.0,
+        }
+    };
+    let (x, y) = (aggregate(a), aggregate(b));
+    // The order of the additions changes the last digits of a sum, and all of them if it is close to 0.
+    let differs = (x - y).abs() > 1e-9 * x.abs().max(1.0);
+    count(a) == count(b) && !differs
+}
+
+/// Appends the pieces of a track. If the scrape interval is longer than a window, replicas have their samples in different windows. These
+/// are only used where the preferred replicas have a gap.
+fn add_candidates(sources: &Sources<'_>, track: usize, out: &mut Vec<Piece>) {
+    let (pieces, resolution) = (&sources.tracks[track].pieces, sources.tracks[track].resolution);
+    let sparse = pieces.windows(2).filter(|pair| pair[0].count == 1.0 && pair[1].count == 1.0);
+    let mut distances: Vec<i64> = sparse.map(|pair| pair[1].span.maxt.saturating_sub(pair[0].span.maxt)).collect();
+    distances.sort_unstable();
+    let interval = distances
+        .get(distances.len() * 3 / 4)
+        .filter(|interval| distances.len() >= MIN_DISTANCES && **interval > resolution);
+    let Some(interval) = interval else { return out.extend_from_slice(pieces) };
+    let is_covered = |piece: &Piece, other: usize| {
+        let others = &sources.tracks[other].pieces;
+        let next = others.partition_point(|other| other.span.maxt < piece.span.maxt);
+        let around = next.checked_sub(1).and_then(|before| others.get(before..=next));
+        !sources.is_same_replica(track, other)
+            && around.is_some_and(|pair| !is_gap(pair[1].span.maxt.saturating_sub(pair[0].span.maxt), *interval))
+    };
+    out.extend(pieces.iter().filter(|piece| piece.count > 1.0 || !(0..track).any(|other| is_covered(piece, other))));
+}
