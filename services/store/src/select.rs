@@ -6,6 +6,7 @@
 mod read_ahead;
 mod reading;
 mod relay;
+mod resolutions;
 
 use crate::block::{Block, MAX_CONCURRENT_READS};
 use crate::block_set::BlockSet;
@@ -35,6 +36,7 @@ use prost_types::Any;
 use read_ahead::ReadAhead;
 use reading::{Request, read_block};
 use relay::{Input, Relay};
+use resolutions::Resolutions;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -155,7 +157,7 @@ impl BucketStore {
         &self,
         range: TimeRange,
         matchers: &[Matcher],
-        max_resolution: i64,
+        resolutions: Resolutions,
         slots: Option<Slots>,
         hints: Option<&Any>,
     ) -> Result<Plan, StoreError> {
@@ -167,7 +169,7 @@ impl BucketStore {
             let text = format!("this store no longer serves the slots {}", slots.difference(set.slots));
             return Err(StoreError::new(ErrorKind::Unavailable, text));
         }
-        let mut blocks = if range.is_empty() { Vec::new() } else { set.choose(range, matchers, max_resolution, slots) };
+        let mut blocks = if range.is_empty() { Vec::new() } else { resolutions.choose(&set, range, matchers, slots) };
         blocks.retain(|(block, _)| matches_block(block, &wanted));
         blocks.retain(|(block, _)| match block.quarantined() {
             Some(why) => {
@@ -179,7 +181,7 @@ impl BucketStore {
             }
             None => true,
         });
-        let coarser = set.coarser_only_range(range, matchers, max_resolution, slots).filter(|_| !range.is_empty());
+        let coarser = set.coarser_only_range(range, matchers, resolutions.max, slots).filter(|_| !range.is_empty());
         let coarser = coarser.map(|(range, resolution)| {
             let (resolution, from, until) =
                 (PromDuration::from_millis(resolution.unsigned_abs()), rfc3339(range.mint), rfc3339(range.maxt));
@@ -212,7 +214,7 @@ impl BucketStore {
     async fn read_labels(&self, question: Question<'_>, request: &LabelsRequest) -> Result<LabelsAnswer, StoreError> {
         // Use blocks of any resolution: they have the same labels, and the raw blocks may have been deleted.
         let hints = request.any_hints.as_ref();
-        let plan = self.plan(request.range, &request.matchers, i64::MAX, request.slots, hints)?;
+        let plan = self.plan(request.range, &request.matchers, Resolutions::ANY, request.slots, hints)?;
         let mut answer = LabelsAnswer::default();
         for why in plan.missing {
             missing(request.partial_response, &mut answer, StoreError::new(ErrorKind::Unavailable, why))?;
@@ -313,7 +315,7 @@ impl Drop for RequestPermit {
 impl Store for BucketStore {
     async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
         let hints = request.any_hints.as_ref();
-        let plan = self.plan(request.range, &request.matchers, request.max_resolution, request.slots, hints)?;
+        let plan = self.plan(request.range, &request.matchers, Resolutions::of(&request), request.slots, hints)?;
         let permit = self.acquire_permit().await?;
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         // Half of the memory is for lists of series, half for chunks.

@@ -11,6 +11,7 @@ use farview_model::{Aggregate, Budget, Reservation};
 use farview_objstore::Purpose;
 use farview_series::chunk_series::Aggregated;
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};
+use farview_storeapi::SelectRequest;
 use farview_tsdb::ChunkError;
 use farview_tsdb::segment::{self, SegmentChunk, StoredChunk};
 use futures::{StreamExt, TryStreamExt, stream};
@@ -84,11 +85,11 @@ struct Wanted {
 pub(crate) async fn read(
     block: &Block,
     series: Vec<Series>,
-    aggregates: &[Aggregate],
+    request: &SelectRequest,
     budget: &Arc<Budget>,
 ) -> Result<Batch, ReadError> {
-    let (chunks, totals) = match read_from(block, &series, aggregates, budget, Source::CacheFirst).await {
-        Err(ReadError::Corrupt { .. }) => read_from(block, &series, aggregates, budget, Source::Bucket).await?,
+    let (chunks, totals) = match read_from(block, &series, request, budget, Source::CacheFirst).await {
+        Err(ReadError::Corrupt { .. }) => read_from(block, &series, request, budget, Source::Bucket).await?,
         done => done?,
     };
     let series = series.into_iter().zip(chunks).map(|(one, chunks)| {
@@ -103,7 +104,7 @@ pub(crate) async fn read(
 async fn read_from(
     block: &Block,
     series: &[Series],
-    aggregates: &[Aggregate],
+    request: &SelectRequest,
     budget: &Arc<Budget>,
     source: Source,
 ) -> Result<(Vec<Vec<Option<AggrChunk>>>, Batch), ReadError> {
@@ -152,7 +153,7 @@ async fn read_from(
                 }
                 opened => opened.map_err(|error| ReadError::chunk(key(), wanted.range.start, error))?,
             };
-            chunks[wanted.series][wanted.chunk] = choose(opened, aggregates).map(|data| AggrChunk {
+            chunks[wanted.series][wanted.chunk] = choose(opened, place.meta.mint, request).map(|data| AggrChunk {
                 mint: place.meta.mint,
                 maxt: place.meta.maxt,
                 data,
@@ -201,18 +202,23 @@ async fn one(
 }
 
 /// Returns the requested part of a chunk: all of a raw chunk, or the requested aggregates.
-fn choose(stored: StoredChunk, wanted: &[Aggregate]) -> Option<ChunkData> {
+fn choose(stored: StoredChunk, mint: i64, request: &SelectRequest) -> Option<ChunkData> {
     match stored {
         StoredChunk::Raw(chunk) => Some(ChunkData::Raw(chunk)),
         StoredChunk::Aggregated([count, sum, min, max, counter]) => {
-            let has = |aggregate: Aggregate| wanted.contains(&aggregate);
-            let chosen = Aggregated {
+            let has = |aggregate: Aggregate| request.aggregates.contains(&aggregate);
+            // Only Farview's query services ask for sources.
+            let needs_start = request.sources && has(Aggregate::Count) && !has(Aggregate::Counter);
+            let mut chosen = Aggregated {
                 count: count.filter(|_| has(Aggregate::Count)),
                 sum: sum.filter(|_| has(Aggregate::Sum)),
                 min: min.filter(|_| has(Aggregate::Min)),
                 max: max.filter(|_| has(Aggregate::Max)),
-                counter: counter.filter(|_| has(Aggregate::Counter)),
+                counter: counter.filter(|_| has(Aggregate::Counter) || needs_start),
             };
+            if needs_start {
+                chosen.reduce_counter_to_start(mint);
+            }
             (chosen != Aggregated::default()).then(|| ChunkData::Aggregated(Box::new(chosen)))
         }
     }

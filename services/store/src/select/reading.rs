@@ -273,7 +273,7 @@ async fn fetch(block: &Block, request: &Request, series: Vec<Series>) -> Result<
         let series = series.into_iter().map(|one| ChunkSeries { labels: one.labels, chunks: Vec::new() }).collect();
         return Ok(Batch::of(series, request.budget.reserve(0)?));
     }
-    let batch = chunks::read(block, series, &request.select.aggregates, &request.budget).await?;
+    let batch = chunks::read(block, series, &request.select, &request.budget).await?;
     request.chunk_bytes.fetch_add(batch.fetched, Ordering::Relaxed);
     Ok(batch)
 }
