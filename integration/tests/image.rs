@@ -102,6 +102,7 @@ async fn image_runs_as_any_user_with_a_read_only_root() {
     let mut query = container.start("query", &[], &[&format!("--endpoint={}", sidecar.grpc), requests]);
     query.ready().await.unwrap();
     let up = |answer: &Answer| answer.is_complete() && answer.vector().iter().any(|(_, value)| value == "1");
+    query.until("up", &[], "the series of the sidecar", up).await.unwrap();
     query.until("sum by (cluster) (up)", &[], "the data of the sidecar", up).await.unwrap();
     let stores = query.get("/api/v1/stores", &[]).await.unwrap();
     let stores = stores.json["data"]["sidecar"].as_array().cloned().unwrap_or_default();

@@ -31,7 +31,7 @@ pub mod prometheus {
     include!("generated/prometheus.rs");
 }
 
-/// Package `farview`: calls between the members of a journal.
+/// Package `farview`: calls between the members of a journal, and to leaves.
 pub mod farview {
     include!("generated/farview.rs");
 }

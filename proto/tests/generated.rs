@@ -16,6 +16,7 @@ const ROOTS: &[&str] = &[
     "api/query/querypb/query.proto",
     "prompb/remote.proto",
     "farview/journal.proto",
+    "farview/leaf.proto",
 ];
 
 #[test]

@@ -130,7 +130,9 @@ impl Distributed for Asked {
             let shown = |severity| answer.annotations.shown(severity, &self.question.text);
             let notes = [Severity::Warning, Severity::Info].into_iter().flat_map(shown).collect();
             match answer.value {
-                Value::Vector(series) | Value::Matrix(series) => Some(PartAnswer { series, notes }),
+                Value::Vector(series) | Value::Matrix(series) => {
+                    Some(PartAnswer { series, notes, stats: answer.stats })
+                }
                 Value::Scalar(..) | Value::String(..) => None,
             }
         };

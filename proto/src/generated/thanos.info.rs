@@ -85,6 +85,9 @@ pub struct FarviewInfo {
     /// Set by query services.
     #[prost(message, repeated, tag = "6")]
     pub missing: ::prost::alloc::vec::Vec<FarviewMissingData>,
+    /// Set by endpoints that serve `farview.Leaf`.
+    #[prost(message, optional, tag = "7")]
+    pub leaf: ::core::option::Option<super::super::farview::LeafInfo>,
 }
 /// Data that a query service expects and that no endpoint announces at present.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -173,6 +173,9 @@ pub(crate) struct QueryFlags {
     /// By default, any external label does. Repeatable, or a comma-separated list.
     #[arg(long = "query.partition-label", value_delimiter = ',', value_name = "LABEL")]
     pub(crate) partition_labels: Vec<String>,
+    /// Let stores and sidecars evaluate aggregations over their own series where the answer is the same.
+    #[arg(long = "query.leaves", default_value_t = true)]
+    pub(crate) leaves: bool,
     /// Maximum age of the sample that an instant selector returns. 5m if not set.
     #[arg(long = "query.lookback-delta")]
     pub(crate) lookback_delta: Option<PromDuration>,

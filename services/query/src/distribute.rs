@@ -7,11 +7,14 @@
 
 use crate::endpoints::{Api, Endpoint};
 use crate::fanout::Fanout;
+use crate::leaves::Leaves;
 use crate::replicas::{self, Group};
-use crate::run::{QueryRun, source_error};
+use crate::run::QueryRun;
+use farview_leaf::series::source_error;
 use farview_model::{ErrorKind, Labels};
 use farview_promql::annotations::Severity;
 use farview_promql::distribute::{Distributable, Distributed, Grouping, PartAnswer, Variant};
+use farview_promql::divide::{Divisible, Division};
 use farview_promql::source::EmptySource;
 use farview_promql::{Queryable, Select, SeriesStream, SourceError};
 use farview_storeapi::query::{ExactTimes, QueryApiClient, QueryPart};
@@ -99,10 +102,7 @@ impl Distribution {
     fn are_disjoint(&self, a: &Partition, b: &Partition, groupings: &[Grouping]) -> bool {
         let proves = |name: &str| self.partition_labels.is_empty() || self.partition_labels.iter().any(|l| l == name);
         let counts = |name: &str| proves(name) && groupings.iter().all(|grouping| grouping.keeps(name));
-        let contradict = |a: &Labels, b: &Labels| {
-            a.iter().any(|(name, value)| counts(name) && b.get(name).is_some_and(|other| other != value))
-        };
-        a.sets.iter().all(|a| b.sets.iter().all(|b| contradict(a, b)))
+        a.sets.iter().all(|a| b.sets.iter().all(|b| contradict(a, b, counts)))
     }
 
     /// Starts the evaluation of an aggregation in the query services below, if the result is correct.
@@ -138,6 +138,11 @@ impl Distribution {
         tokio::spawn(remote_query.in_current_span());
         Ok(Some(Box::new(RemoteEvaluation { run: Arc::clone(run), variant, places, answers })))
     }
+}
+
+/// Reports whether two sets of external labels have different values for a label that `counts`.
+pub(crate) fn contradict(a: &Labels, b: &Labels, counts: impl Fn(&str) -> bool) -> bool {
+    a.iter().any(|(name, value)| counts(name) && b.get(name).is_some_and(|other| other != value))
 }
 
 fn places(parts: &[Partition]) -> Vec<String> {
@@ -295,18 +300,23 @@ impl Distributed for RemoteEvaluation {
 pub(crate) struct ExplainSource {
     pub(crate) distribution: Option<Distribution>,
     pub(crate) fanout: Arc<Fanout>,
+    pub(crate) leaves: Arc<Leaves>,
     pub(crate) run: Arc<QueryRun>,
 }
 
-/// An aggregation that would be evaluated in other query services.
-struct ExplainedDistribution {
-    variant: usize,
-    places: Vec<String>,
+/// An aggregation that would be evaluated in other services.
+pub(crate) struct ExplainedDistribution {
+    pub(crate) variant: usize,
+    pub(crate) places: Vec<String>,
 }
 
 impl Queryable for ExplainSource {
     fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError> {
         EmptySource.select(select)
+    }
+
+    fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {
+        Ok(self.leaves.explain(divisible))
     }
 
     fn distribute(&self, aggregation: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {

@@ -5,6 +5,7 @@ use crate::config::{Config, Dedup, Mode, QueryFlags};
 use crate::distribute::Distribution;
 use crate::fanout::Fanout;
 use crate::gate::{Gate, Refused};
+use crate::leaves::Leaves;
 use crate::metrics::Metrics;
 use crate::querier::FanoutQueryable;
 use crate::query::{Query, When};
@@ -27,6 +28,8 @@ pub(crate) struct QueryEngine {
     pub(crate) dedup: DedupFunc,
     /// Set with `--query.mode=distributed`.
     pub(crate) distribution: Option<Distribution>,
+    /// `--query.leaves`
+    pub(crate) uses_leaves: bool,
     pub(crate) gate: Arc<Gate>,
     pub(crate) process_budget: Arc<Budget>,
     pub(crate) query_bytes: u64,
@@ -50,12 +53,7 @@ pub(crate) struct ReservedAnswer {
 /// Returns the approximate memory of a value, in bytes.
 fn memory_size(value: &Value) -> u64 {
     let (Value::Vector(series) | Value::Matrix(series)) = value else { return 0 };
-    let histogram = size_of::<farview_model::FloatHistogram>() + 256;
-    let of = series.iter().map(|series| {
-        let samples = 16 * series.timestamps.capacity() + histogram * series.histograms.len();
-        size_of_val(series) + series.labels.size_bytes() + samples
-    });
-    of.sum::<usize>() as u64
+    series.iter().map(farview_leaf::series::memory_size).sum()
 }
 
 /// Interval for checking whether a query is waiting for endpoints. After waiting this long, the query lets another one
@@ -160,6 +158,7 @@ impl QueryEngine {
                 Dedup::Chain => DedupFunc::Chain,
             },
             distribution: (query.mode == Mode::Distributed).then_some(Distribution { partition_labels }),
+            uses_leaves: query.leaves,
             gate: Gate::new(query.max_concurrent, limits.max_queued, limits.max_queue_time.into()),
             process_budget: Budget::root("--query.max-total-bytes", limits.max_total_bytes.as_usize() as u64),
             query_bytes: limits.max_query_bytes.as_usize() as u64,
@@ -252,6 +251,7 @@ impl QueryEngine {
             dedup: self.dedup,
             // The query services below do not support shards and would evaluate all series.
             distribution: self.distribution.clone().filter(|_| query.shard.is_none()),
+            leaves: Leaves::new(self, run, query.max_resolution),
             shard: query.shard,
             max_resolution: query.max_resolution,
             runtime: tokio::runtime::Handle::current(),

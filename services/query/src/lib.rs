@@ -18,6 +18,7 @@ mod fanout;
 mod federate;
 mod gate;
 mod grpc;
+mod leaves;
 pub mod ledger;
 mod metrics;
 mod querier;

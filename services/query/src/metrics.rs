@@ -25,6 +25,8 @@ pub(crate) struct Metrics {
     missing: Gauge,
     connections: Family<Connections, Gauge>,
     limits_hit: Family<Limit, Counter>,
+    pub(crate) leaf_answers: Counter,
+    pub(crate) leaf_failures: Counter,
 }
 
 /// A limit, identified by its flag.
@@ -63,6 +65,8 @@ impl Metrics {
             missing: Gauge::default(),
             connections: Family::default(),
             limits_hit: Family::default(),
+            leaf_answers: Counter::default(),
+            leaf_failures: Counter::default(),
         };
         metrics.gate_max.set(max_concurrent as i64);
         let gate = "thanos_query_concurrent_gate_queries";
@@ -100,6 +104,16 @@ impl Metrics {
             "thanos_store_nodes_grpc_connections",
             "Number of connected endpoints, by external labels and component",
             metrics.connections.clone(),
+        );
+        registry.register(
+            "farview_query_leaf_answers",
+            "Total number of results that stores and sidecars evaluated as leaves",
+            metrics.leaf_answers.clone(),
+        );
+        registry.register(
+            "farview_query_leaf_failures",
+            "Total number of aggregations that were computed from series because a leaf refused or failed",
+            metrics.leaf_failures.clone(),
         );
         metrics
     }

@@ -3,13 +3,15 @@
 
 use crate::distribute::Distribution;
 use crate::fanout::{BatchReceiver, Fanout};
-use crate::run::{QueryRun, source_error};
-use farview_model::downsampled::{needs_two_samples, whole_windows};
-use farview_model::{ErrorKind, Reservation, Samples, TimeRange};
+use crate::leaves::Leaves;
+use crate::run::QueryRun;
+use farview_leaf::series::{select_request, source_error, source_series};
+use farview_model::Reservation;
 use farview_promql::distribute::{Distributable, Distributed};
-use farview_promql::{Queryable, SampleSource, Select, SeriesStream, SourceError, SourceSeries};
-use farview_series::{AggrChunk, ChunkSeries, DedupFunc, Reading, SeriesReader};
-use farview_storeapi::{QueryHints, SelectRequest, ShardInfo};
+use farview_promql::divide::{Divisible, Division};
+use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
+use farview_series::{ChunkSeries, DedupFunc, SeriesReader};
+use farview_storeapi::{SelectRequest, ShardInfo};
 use std::sync::Arc;
 use tokio::runtime::Handle;
 use tracing::Span;
@@ -21,6 +23,7 @@ pub(crate) struct FanoutQueryable {
     pub(crate) dedup: DedupFunc,
     /// Set if query services below this one may evaluate aggregations.
     pub(crate) distribution: Option<Distribution>,
+    pub(crate) leaves: Arc<Leaves>,
     /// Shard of the series to evaluate. `None` for all series.
     pub(crate) shard: Option<ShardInfo>,
     /// Maximum resolution of downsampled data, ms. 0 for raw data.
@@ -32,24 +35,11 @@ pub(crate) struct FanoutQueryable {
 
 impl FanoutQueryable {
     fn request(&self, select: &Select) -> SelectRequest {
-        let mut max_resolution = self.max_resolution;
-        if needs_two_samples(&select.func) && select.window > 0 {
-            max_resolution = max_resolution.min(select.window / 2);
-        }
-        let reading = Reading::of(&select.func);
-        let range = whole_windows(select.range, max_resolution);
-        let grouping = (!select.grouping.is_empty() || select.by).then(|| (select.by, select.grouping.clone()));
         SelectRequest {
-            max_resolution,
-            aggregates: reading.aggregates().to_vec(),
             partial_response: self.run.partial_response,
-            skip_chunks: select.labels_only,
             without_replica_labels: self.run.replica_labels.clone(),
-            sources: true,
-            limit: select.limit,
-            hints: Some(QueryHints { step: select.step, func: select.func.clone(), grouping, range: select.window }),
             tenant: self.run.tenant.id.clone(),
-            ..SelectRequest::new(range, select.matchers.clone())
+            ..select_request(select, self.max_resolution)
         }
     }
 }
@@ -74,6 +64,15 @@ impl Queryable for FanoutQueryable {
         let _within = (self.runtime.enter(), self.span.enter());
         distribution.distribute(&self.fanout, &self.run, aggregation, self.max_resolution).map_err(source_error)
     }
+
+    fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {
+        // Leaves do not support shards and would evaluate all series.
+        if self.shard.is_some() {
+            return Ok(Division::default());
+        }
+        let _within = (self.runtime.enter(), self.span.enter());
+        self.leaves.divide(divisible).map_err(source_error)
+    }
 }
 
 struct FanoutStream {
@@ -93,28 +92,7 @@ impl SeriesStream for FanoutStream {
         self.held = Some(batch.held);
         // Shards are filtered here, because some stores do not support them.
         let wanted = |series: &ChunkSeries| self.shard.as_ref().is_none_or(|shard| shard.matches(&series.labels));
-        let series = batch.series.into_iter().filter(wanted).map(|series| SourceSeries {
-            labels: series.labels,
-            samples: Box::new(Chunks { chunks: series.chunks, reader: self.reader }),
-        });
+        let series = batch.series.into_iter().filter(wanted).map(|series| source_series(series, self.reader));
         Ok(Some(series.collect()))
-    }
-}
-
-/// Chunks of a series from all endpoints that have it.
-struct Chunks {
-    chunks: Vec<AggrChunk>,
-    reader: SeriesReader,
-}
-
-impl SampleSource for Chunks {
-    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), SourceError> {
-        self.reader
-            .read(&self.chunks, range, out)
-            .map_err(|error| SourceError::new(ErrorKind::Corrupt, error.to_string()))
-    }
-
-    fn size_bytes(&self) -> usize {
-        self.chunks.iter().map(AggrChunk::data_len).sum()
     }
 }

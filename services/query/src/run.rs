@@ -6,7 +6,6 @@ use crate::ledger::Missing;
 use farview_config::PromDuration;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, TimeRange, Warnings};
-use farview_promql::SourceError;
 use farview_storeapi::status::MESSAGE_SIZE;
 use farview_storeapi::{MissingData, Notice, PartialResponse, StoreError};
 use parking_lot::Mutex;
@@ -447,11 +446,6 @@ impl QueryRun {
     pub(crate) fn missing_sources(&self) -> Vec<MissingSource> {
         self.report.lock().missing.clone()
     }
-}
-
-/// Converts an error for the engine.
-pub(crate) fn source_error(error: StoreError) -> SourceError {
-    SourceError { kind: error.kind, message: error.message, limit: error.limit }
 }
 
 /// Keeps a memory reservation until the iterator is dropped.

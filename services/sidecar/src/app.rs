@@ -1,6 +1,7 @@
 //! Builds the sidecar from its parts.
 
 use crate::config::Config;
+use crate::finished::{BlockWatch, Finished};
 use crate::heartbeat::Heartbeat;
 use crate::info::SidecarInfo;
 use crate::metrics::{Metrics, ReloaderMetrics};
@@ -11,11 +12,13 @@ use crate::state::CurrentSnapshot;
 use crate::store::{Limits, PrometheusStore};
 use crate::upload::{Upload, UploadChecks};
 use anyhow::Context;
+use arc_swap::ArcSwap;
 use axum::Router;
 use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers};
 use farview_channels::ClientTls;
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
+use farview_leaf::{LeafLimits, LeafService};
 use farview_model::Budget;
 use farview_objstore::{BucketConfig, BucketMetrics, Purpose};
 use farview_prometheus::{Auth, HttpClientConfig, Prometheus};
@@ -95,6 +98,20 @@ fn upload(config: &Config, process: &Process, heartbeat: &Heartbeat) -> anyhow::
     }))
 }
 
+/// Starts the task that lists the finished blocks of Prometheus.
+fn watch_blocks(config: &Config, process: &Process, prometheus: &Prometheus) -> Arc<ArcSwap<Finished>> {
+    let finished = Arc::default();
+    let watch = BlockWatch {
+        prometheus: prometheus.clone(),
+        folder: config.upload.tsdb_path.clone(),
+        finished: Arc::clone(&finished),
+        interval: config.prometheus.config_interval.into(),
+        timeout: config.prometheus.config_timeout.into(),
+    };
+    process.tasks.spawn("blocks", move |stop| watch.run(stop));
+    finished
+}
+
 #[async_trait::async_trait]
 impl farview_bootstrap::App for App {
     type Config = Config;
@@ -119,11 +136,19 @@ impl farview_bootstrap::App for App {
             metrics: metrics.clone(),
         });
         let instance_id = ulid::Ulid::generate().to_string();
-        let info = SidecarInfo { state: Arc::clone(&state), instance_id: instance_id.clone(), min_time };
+        let finished = (config.store.leaf_concurrency > 0).then(|| watch_blocks(&config, &process, &prometheus));
+        let info = SidecarInfo { state: Arc::clone(&state), instance_id: instance_id.clone(), min_time, finished };
         let proxy = Proxy { prometheus: prometheus.clone(), state: Arc::clone(&state), timeout };
         let proxy = FederatedServer::new(Arc::new(proxy));
         let service = config.as_ref();
+        let limits = LeafLimits {
+            concurrency: config.store.leaf_concurrency,
+            budget: Arc::clone(&store.budget),
+            request_bytes: store.limits.request_bytes,
+            timeout,
+        };
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
+            .add_service(LeafService::server(Arc::<PrometheusStore>::clone(&store), limits))
             .add_service(StoreServer::new(store))
             .add_service(InfoServer::new(info))
             .add_service(thanos::rules_server::RulesServer::new(proxy.clone()))

@@ -109,6 +109,10 @@ pub(crate) struct StoreFlags {
     /// Maximum memory that one request may use for sorting its series.
     #[arg(long = "store.limits.request-bytes", default_value = "256MiB")]
     pub(crate) request_bytes: ByteSize,
+    /// Maximum number of aggregations that are evaluated for query services at the same time. For further ones, the query
+    /// service reads the series. 0 disables the evaluation.
+    #[arg(long = "store.leaf.max-concurrency", default_value_t = 20)]
+    pub(crate) leaf_concurrency: usize,
     /// Maximum memory that all requests together may use for sorting their series.
     #[arg(long = "store.limits.total-bytes", default_value = "1GiB")]
     pub(crate) total_bytes: ByteSize,

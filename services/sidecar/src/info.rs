@@ -1,6 +1,8 @@
 //! The Info API: announces what the sidecar serves.
 
+use crate::finished::Finished;
 use crate::state::CurrentSnapshot;
+use arc_swap::ArcSwap;
 use farview_config::TimeOrDuration;
 use farview_model::TimeRange;
 use farview_model::time::unix_millis;
@@ -17,6 +19,8 @@ pub(crate) struct SidecarInfo {
     pub(crate) instance_id: String,
     /// Start of the time range to serve (`--min-time`).
     pub(crate) min_time: TimeOrDuration,
+    /// The blocks of Prometheus, if the sidecar is a leaf.
+    pub(crate) finished: Option<Arc<ArcSwap<Finished>>>,
 }
 
 #[async_trait]
@@ -53,6 +57,7 @@ impl Info for SidecarInfo {
                     .chain(snapshot.unscraped_in(TimeRange::ALL))
                     .collect()
             },
+            leaf: self.finished.as_ref().and_then(|finished| finished.load().holdings(&snapshot, range)),
             ..EndpointInfo::default()
         };
         Ok(Response::new(info.to_proto()))

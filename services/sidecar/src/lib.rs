@@ -11,6 +11,7 @@
 
 mod app;
 mod config;
+mod finished;
 mod heartbeat;
 mod info;
 mod metrics;

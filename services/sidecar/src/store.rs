@@ -4,13 +4,14 @@ use crate::metrics::Metrics;
 use crate::state::{CurrentSnapshot, Snapshot};
 use async_trait::async_trait;
 use farview_config::TimeOrDuration;
+use farview_leaf::LeafStore;
 use farview_model::labels::is_legacy_name;
 use farview_model::time::unix_millis;
-use farview_model::{Budget, ErrorKind, Labels, Matcher, TimeRange, Warnings};
+use farview_model::{Budget, ErrorKind, Labels, Matcher, Slots, TimeRange, Warnings};
 use farview_prometheus::{Prometheus, ReadRequest, ReadStream};
 use farview_series::{ChunkSeries, LabelRewriteError, LabelRewriter};
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, Frame, LabelsAnswer, LabelsRequest, SelectRequest, SelectStream, Stop, Store,
+    AnswerLimits, AnswerWriter, Frame, Holding, LabelsAnswer, LabelsRequest, SelectRequest, SelectStream, Stop, Store,
     StoreError,
 };
 use std::sync::Arc;
@@ -223,6 +224,13 @@ impl Store for PrometheusStore {
         let asked = self.prometheus.label_values(&request.label, &matchers, reduced.range, timeout);
         let (values, warnings) = asked.await?;
         Ok(answer(values, warnings, request.limit))
+    }
+}
+
+impl LeafStore for PrometheusStore {
+    fn has_blocks(&self, _: &Holding, _: Option<Slots>) -> bool {
+        // Only stores stand in for other endpoints.
+        false
     }
 }
 

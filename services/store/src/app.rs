@@ -12,6 +12,7 @@ use crate::{pages, siblings};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers, fit_memory};
+use farview_leaf::{LeafLimits, LeafService};
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics};
 use farview_proto::thanos::info::info_server::InfoServer;
 use farview_storeapi::StoreServer;
@@ -66,11 +67,20 @@ impl farview_bootstrap::App for App {
             status: Arc::clone(&status),
             limits: store.limits.clone(),
             instance_id,
+            is_leaf: config.limits.leaf_concurrency > 0,
             shards: shards.clone(),
         };
         let syncer = Syncer::new(&config, &process, access, &store, shards)?;
+        let limits = LeafLimits {
+            concurrency: config.limits.leaf_concurrency,
+            budget: Arc::clone(&store.budget),
+            request_bytes: store.limits.bytes,
+            timeout: store.limits.timeout,
+        };
+        let store = Arc::new(store);
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
-            .add_service(StoreServer::new(Arc::new(store)))
+            .add_service(LeafService::server(Arc::<BucketStore>::clone(&store), limits))
+            .add_service(StoreServer::new(store))
             .add_service(InfoServer::new(info))
             .bind(&service.grpc, &process)
             .await?;

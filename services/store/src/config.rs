@@ -197,6 +197,10 @@ pub(crate) struct LimitFlags {
     /// Maximum memory that one request may use.
     #[arg(long = "store.limits.request-bytes", default_value = "256MiB")]
     pub(crate) request_bytes: ByteSize,
+    /// Maximum number of aggregations that are evaluated for query services at the same time. For further ones, the query
+    /// service reads the series. 0 disables the evaluation.
+    #[arg(long = "store.leaf.max-concurrency", default_value_t = 20)]
+    pub(crate) leaf_concurrency: usize,
     /// Maximum memory that all requests together may use.
     #[arg(long = "chunk-pool-size", default_value = "2GB")]
     pub(crate) total_bytes: ByteSize,

@@ -1,6 +1,7 @@
 //! The Info API: announces what the store serves.
 
 use crate::block_set::BlockSet;
+use crate::leaf;
 use crate::select::Limits;
 use crate::status::Status;
 use arc_swap::ArcSwap;
@@ -19,6 +20,8 @@ pub(crate) struct BucketInfo {
     pub(crate) status: Arc<ArcSwap<Status>>,
     pub(crate) limits: Limits,
     pub(crate) instance_id: String,
+    /// Whether the store evaluates aggregations.
+    pub(crate) is_leaf: bool,
     /// Set if the blocks are divided among stores.
     pub(crate) shards: Option<Shards>,
 }
@@ -51,6 +54,9 @@ impl Info for BucketInfo {
         if let Some(shards) = &mut shards {
             shards.identities = set.identities(shards.slots, &limits);
         }
+        // With a notice, the store may lack blocks whose times it does not know.
+        let slots = shards.as_ref().map(|shards| shards.slots);
+        let leaf = (self.is_leaf && notices.is_empty()).then(|| leaf::holdings(&set, slots, served)).flatten();
         let info = EndpointInfo {
             label_sets: tsdbs.iter().map(|tsdb| tsdb.labels.clone()).collect(),
             component: Component::STORE.to_owned(),
@@ -61,6 +67,7 @@ impl Info for BucketInfo {
             data_identity: format!("blocks-{:016x}", hasher.finish()),
             notices,
             shards,
+            leaf,
             ..EndpointInfo::default()
         };
         Ok(Response::new(info.to_proto()))

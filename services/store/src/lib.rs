@@ -17,6 +17,7 @@ mod error;
 mod header;
 mod index_cache;
 mod info;
+mod leaf;
 mod metrics;
 mod pages;
 mod pieces;

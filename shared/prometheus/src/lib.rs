@@ -168,10 +168,6 @@ impl Prometheus {
     /// Reads the external labels from Prometheus' configuration.
     pub async fn external_labels(&self, timeout: Duration) -> Result<Labels, StoreError> {
         #[derive(Deserialize)]
-        struct Config {
-            yaml: String,
-        }
-        #[derive(Deserialize)]
         struct File {
             #[serde(default)]
             global: Global,
@@ -181,12 +177,41 @@ impl Prometheus {
             #[serde(default)]
             external_labels: BTreeMap<String, String>,
         }
-        let (config, _): (Config, _) = self.get("/api/v1/status/config", &[], timeout).await?;
-        let file: File = farview_config::yaml::from_str_verbatim(&config.yaml, "the configuration of Prometheus")
-            .map_err(|cause| {
-                error(ErrorKind::Unavailable, format!("the configuration of Prometheus at {}: {cause}", self.base))
-            })?;
+        let file: File = self.configuration(timeout).await?;
         Ok(Labels::from_pairs(file.global.external_labels))
+    }
+
+    /// Returns the maximum age of the late samples that Prometheus accepts, in ms; 0 if it accepts none.
+    pub async fn out_of_order_window(&self, timeout: Duration) -> Result<i64, StoreError> {
+        #[derive(Deserialize)]
+        struct File {
+            storage: Option<Storage>,
+        }
+        #[derive(Deserialize)]
+        struct Storage {
+            tsdb: Option<Tsdb>,
+        }
+        #[derive(Deserialize)]
+        struct Tsdb {
+            out_of_order_time_window: Option<farview_config::PromDuration>,
+        }
+        let file: File = self.configuration(timeout).await?;
+        Ok(file
+            .storage
+            .and_then(|storage| storage.tsdb?.out_of_order_time_window)
+            .map_or(0, |window| window.as_millis()))
+    }
+
+    /// Reads the loaded configuration file.
+    async fn configuration<T: serde::de::DeserializeOwned>(&self, timeout: Duration) -> Result<T, StoreError> {
+        #[derive(Deserialize)]
+        struct Config {
+            yaml: String,
+        }
+        let (config, _): (Config, _) = self.get("/api/v1/status/config", &[], timeout).await?;
+        farview_config::yaml::from_str_verbatim(&config.yaml, "the configuration of Prometheus").map_err(|cause| {
+            error(ErrorKind::Unavailable, format!("the configuration of Prometheus at {}: {cause}", self.base))
+        })
     }
 
     /// Returns the command-line flags of Prometheus.

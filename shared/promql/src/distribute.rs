@@ -1,5 +1,6 @@
 //! Distributed evaluation: a source can evaluate an aggregation where the data are stored.
 
+use crate::answer::Stats;
 use crate::ast::Aggregate;
 use crate::error::SourceError;
 use crate::select::Select;
@@ -66,6 +67,8 @@ pub struct PartAnswer {
     pub series: Vec<Series>,
     /// Annotations of the evaluation, as displayed to users.
     pub notes: Vec<String>,
+    /// Statistics of the evaluation, as far as they are known.
+    pub stats: Stats,
 }
 
 /// An aggregation that is being evaluated remotely.

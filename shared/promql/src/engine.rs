@@ -2,6 +2,7 @@
 
 pub use crate::answer::{Answer, Series, Stats, Timings, Value};
 use crate::ast::{Expr, ValueType};
+use crate::divide::Fragment;
 pub use crate::error::Error;
 use crate::exec;
 use crate::grid::Grid;
@@ -13,13 +14,14 @@ use crate::profile::Profile;
 use crate::run::{Clock, Run};
 use crate::source::Queryable;
 use crate::tally::Tally;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 /// Evaluates queries. All queries share one engine and its worker threads.
 #[derive(Debug)]
 pub struct Engine {
     options: EngineOptions,
-    pool: rayon::ThreadPool,
+    pool: Arc<rayon::ThreadPool>,
 }
 
 /// Stack size of the thread that evaluates a query. It is sufficient for the highest tree that the parser accepts.
@@ -36,7 +38,13 @@ impl Engine {
             .thread_name(|i| format!("promql-{i}"))
             .build()
             .map_err(std::io::Error::other)?;
-        Ok(Self { options, pool })
+        Ok(Self { options, pool: Arc::new(pool) })
+    }
+
+    /// Returns an engine with other options and the same worker threads.
+    #[must_use]
+    pub fn with_options(&self, options: EngineOptions) -> Self {
+        Self { options: EngineOptions { workers: self.options.workers, ..options }, pool: Arc::clone(&self.pool) }
     }
 
     /// Returns the options of the engine.
@@ -109,6 +117,22 @@ impl Engine {
         self.evaluate(cx, source, (expr, None), when)
     }
 
+    /// Evaluates some steps of an aggregation for another engine. Returns a matrix that is not sorted. Blocks the thread.
+    ///
+    /// # Errors
+    /// [`Error`] if the query fails.
+    pub fn fragment(&self, cx: &QueryContext, source: &dyn Queryable, fragment: &Fragment) -> Result<Answer, Error> {
+        let Fragment { start, end, step, grid, .. } = *fragment;
+        let expr = self.parse(&fragment.query)?;
+        let length = i64::try_from(grid.count).ok().and_then(|count| grid.step.checked_mul(count));
+        let has_steps = length.is_some_and(|length| length > 0 && grid.start.checked_add(length).is_some());
+        if !has_steps || expr.value_type() != ValueType::Vector {
+            return Err(Error::Invalid("expected an instant vector and at least one step".to_owned()));
+        }
+        let when = if step == 0 { When::instant(start) } else { When::range(&expr, start, end, step)? };
+        self.evaluate(cx, source, (&expr, None), When { fragment: Some(grid), ..when })
+    }
+
     /// Returns the operators of `query` without evaluating it. A `step` of 0 means an instant query at `start`.
     /// Selectors and distributed aggregations are opened at the `source`, but no series are read.
     ///
@@ -140,7 +164,7 @@ impl Engine {
         (expr, text): (&Expr, Option<&str>),
         when: When,
     ) -> Result<Answer, Error> {
-        let grid = when.grid;
+        let grid = when.fragment.unwrap_or(when.grid);
         if grid.count > self.options.max_samples {
             return Err(Error::TooManySamples);
         }
@@ -149,7 +173,8 @@ impl Engine {
             let statistics = plan::statistics_selectors(expr);
             let run = Run { text, statistics, ..self.run(cx, source, when, profile) };
             run.check()?;
-            let value = exec::evaluate(&run, expr, grid)?;
+            let evaluate = if when.fragment.is_some() { exec::evaluate_fragment } else { exec::evaluate };
+            let value = evaluate(&run, expr, grid)?;
             run.clock.ended(|timings| &mut timings.sorting);
             let stats = Stats {
                 total_samples: run.tally.total(),
@@ -165,7 +190,7 @@ impl Engine {
     }
 
     fn run<'r>(&'r self, query: &'r QueryContext, source: &'r dyn Queryable, when: When, profile: Profile) -> Run<'r> {
-        let When { grid: outer, end, instant } = when;
+        let When { grid: outer, end, instant, .. } = when;
         let lookback = query.lookback_delta.filter(|delta| *delta > 0).unwrap_or(self.options.lookback_delta);
         let (annotations, counters) = Default::default();
         let tally = Tally::new(if self.options.per_step_stats { outer.count } else { 0 });
@@ -206,15 +231,17 @@ struct When {
     /// The requested end, in ms.
     end: i64,
     instant: bool,
+    /// The steps to evaluate, if they are not those of the query.
+    fragment: Option<Grid>,
 }
 
 impl When {
     fn instant(t: i64) -> Self {
-        Self { grid: Grid::instant(t), end: t, instant: true }
+        Self { grid: Grid::instant(t), end: t, instant: true, fragment: None }
     }
 
     fn range(expr: &Expr, start: i64, end: i64, step: i64) -> Result<Self, Error> {
-        Ok(Self { grid: range_grid(expr, start, end, step)?, end, instant: false })
+        Ok(Self { grid: range_grid(expr, start, end, step)?, end, instant: false, fragment: None })
     }
 }
 
@@ -234,5 +261,5 @@ fn range_grid(expr: &Expr, start: i64, end: i64, step: i64) -> Result<Grid, Erro
     }
     let steps = end.checked_sub(start).and_then(|range| (range / step).checked_add(1));
     let count = steps.and_then(|steps| usize::try_from(steps).ok()).ok_or(Error::TooManySamples)?;
-    Ok(Grid { start, step, count })
+    Ok(Grid { start, step, count, margins: [0; 2] })
 }

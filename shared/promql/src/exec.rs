@@ -117,6 +117,12 @@ pub(crate) fn evaluate(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, 
     }
 }
 
+/// Evaluates a vector that is a part of another query. The series keep their order, because operators above may depend on it.
+pub(crate) fn evaluate_fragment(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, Error> {
+    let Collected { columns, hold: _hold } = collect(&mut build(run, expr, grid, &Enclosing::default())?, run)?;
+    Ok(Value::Matrix(columns.into_iter().map(|column| to_series(column, grid)).collect()))
+}
+
 /// Builds the operators of an expression without evaluating them.
 pub(crate) fn build_only(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<(), Error> {
     match (expr.value_type(), &expr.unwrapped().node) {

@@ -1,18 +1,37 @@
 //! The steps of an evaluation, and the window of samples that belongs to each step.
 
 use farview_model::TimeRange;
+use std::ops::Range;
 
 /// The steps of an evaluation, in ms: `start + k * step` for each `k` less than `count`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Grid {
-    pub(crate) start: i64,
-    pub(crate) step: i64,
-    pub(crate) count: usize,
+pub struct Grid {
+    /// Time of the first step.
+    pub start: i64,
+    /// Distance between two steps.
+    pub step: i64,
+    /// Number of steps.
+    pub count: usize,
+    /// The time that selectors read before the first window and after the last one, if this is a part of a longer grid.
+    pub margins: [i64; 2],
 }
 
 impl Grid {
+    /// Maximum margin, in ms. The combination of replicas looks this far for gaps and counter resets, so that a part of a grid needs
+    /// these samples to get the same values as the whole.
+    pub const MARGIN: i64 = 5 * 60_000;
+
     pub(crate) fn instant(t: i64) -> Self {
-        Self { start: t, step: 1, count: 1 }
+        Self { start: t, step: 1, count: 1, margins: [0; 2] }
+    }
+
+    /// Returns the grid of some of the steps.
+    #[must_use]
+    pub fn part(self, steps: &Range<usize>) -> Self {
+        let margin =
+            |steps: usize, own: i64| self.step.saturating_mul(steps as i64).saturating_add(own).min(Self::MARGIN);
+        let margins = [margin(steps.start, self.margins[0]), margin(self.count - steps.end, self.margins[1])];
+        Self { start: self.at(steps.start), step: self.step, count: steps.len(), margins }
     }
 
     pub(crate) fn at(self, k: usize) -> i64 {
@@ -34,6 +53,17 @@ impl Windows {
     #[inline(always)]
     pub(crate) fn end(self, k: usize) -> i64 {
         self.at.unwrap_or_else(|| self.grid.at(k)).saturating_sub(self.offset)
+    }
+
+    /// Returns the margins of the grid. A fixed window is the same in all parts of a grid, and has none.
+    pub(crate) fn margins(self) -> [i64; 2] {
+        if self.at.is_some() { [0; 2] } else { self.grid.margins }
+    }
+
+    /// Returns the time range that a selector reads for these windows.
+    pub(crate) fn bounds_with_margins(self) -> TimeRange {
+        let (TimeRange { mint, maxt }, [before, after]) = (self.bounds(), self.margins());
+        TimeRange::new(mint.saturating_sub(before), maxt.saturating_add(after))
     }
 
     /// Returns the time range that all windows cover together.

@@ -9,6 +9,7 @@ mod answer;
 pub mod answer_json;
 pub mod ast;
 pub mod distribute;
+pub mod divide;
 pub mod duration;
 pub mod engine;
 mod error;

@@ -84,7 +84,9 @@ pub(crate) fn subquery_grid(run: &Run<'_>, subquery: &Subquery, grid: Grid) -> R
     let first = from.div_euclid(wide) * wide + wide;
     let count = if to < first { 0 } else { (to - first) / wide + 1 };
     match (i64::try_from(first), usize::try_from(count)) {
-        (Ok(start), Ok(count)) if count <= run.options().max_samples => Ok((windows, Grid { start, step, count })),
+        (Ok(start), Ok(count)) if count <= run.options().max_samples => {
+            Ok((windows, Grid { start, step, count, margins: windows.margins() }))
+        }
         _ => Err(Error::TooManySamples),
     }
 }

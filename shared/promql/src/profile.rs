@@ -1,5 +1,6 @@
 //! The operator tree that `explain` and `analyze` return.
 
+use crate::divide::Placement;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -20,6 +21,7 @@ struct RecordedNode {
     name: String,
     parent: Option<usize>,
     cost: Arc<Cost>,
+    placements: Vec<Placement>,
 }
 
 #[derive(Debug, Default)]
@@ -54,6 +56,9 @@ pub struct OperatorNode {
     pub series: u64,
     /// Number of samples returned; for a selector, the number of samples processed.
     pub samples: u64,
+    /// The places where the steps of an aggregation are evaluated.
+    #[serde(skip)]
+    pub placements: Vec<Placement>,
     /// The operators that provide the input.
     pub children: Vec<OperatorNode>,
 }
@@ -70,10 +75,25 @@ impl Profile {
         let Some(recording) = &self.0 else { return Entered(None) };
         let mut recording = recording.lock();
         let parent = recording.current;
-        recording.nodes.push(RecordedNode { name: name(), parent, cost: Arc::default() });
+        recording.nodes.push(RecordedNode { name: name(), parent, cost: Arc::default(), placements: Vec::new() });
         let at = recording.nodes.len() - 1;
         recording.current = Some(at);
         Entered(Some((at, parent)))
+    }
+
+    pub(crate) fn is_recording(&self) -> bool {
+        self.0.is_some()
+    }
+
+    /// Records where the aggregation that is being built is evaluated. Below an aggregation that leaves evaluate completely, there
+    /// is nothing left to decide.
+    pub(crate) fn place(&self, placements: impl FnOnce() -> Vec<Placement>) {
+        let Some(recording) = &self.0 else { return };
+        let Recording { nodes, current: Some(current), .. } = &mut *recording.lock() else { return };
+        let mut above =
+            std::iter::successors(nodes[*current].parent, |at| nodes[*at].parent).map(|at| &nodes[at].placements);
+        let inherited = above.find(|all| !all.is_empty() && all.iter().all(|one| one.reason.is_none())).cloned();
+        nodes[*current].placements = inherited.unwrap_or_else(placements);
     }
 
     /// Returns the sample counter for the selector that is being built.
@@ -109,6 +129,7 @@ impl Recording {
                 0 => node.cost.samples.load(Ordering::Relaxed),
                 read => read,
             },
+            placements: node.placements.clone(),
             children: children.map(|i| self.subtree(i)).collect(),
         }
     }

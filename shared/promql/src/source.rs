@@ -1,6 +1,7 @@
 //! The interface through which the engine reads series and samples.
 
 use crate::distribute::{Distributable, Distributed};
+use crate::divide::{Divisible, Division};
 pub use crate::error::SourceError;
 pub use crate::select::Select;
 #[cfg(doc)]
@@ -22,6 +23,14 @@ pub trait Queryable: Send + Sync {
     /// [`SourceError`] as for [`Queryable::select`].
     fn distribute(&self, _: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
         Ok(None)
+    }
+
+    /// Divides the steps of an aggregation that is not distributed, and starts the evaluation of those that leaves can evaluate.
+    ///
+    /// # Errors
+    /// [`SourceError`] as for [`Queryable::select`].
+    fn divide(&self, _: &Divisible) -> Result<Division, SourceError> {
+        Ok(Division::default())
     }
 }
 

@@ -70,7 +70,8 @@ impl Tally {
         self.within(build, |scope| Scope { steps: last(scope.steps), ..scope })
     }
 
-    fn within<T>(&self, build: impl FnOnce() -> T, change: impl FnOnce(Scope) -> Scope) -> T {
+    /// Builds an expression in another scope.
+    pub(crate) fn within<T>(&self, build: impl FnOnce() -> T, change: impl FnOnce(Scope) -> Scope) -> T {
         let outer = self.scope();
         *self.scope.lock() = change(outer);
         let built = build();

@@ -119,7 +119,11 @@ fn warnings(texts: Vec<String>) -> Warnings {
     warnings
 }
 
-pub(crate) fn call<M>(
+/// Creates a call with the metadata for tenant and slots.
+///
+/// # Errors
+/// Fails if the tenant is not valid as metadata.
+pub fn call<M>(
     message: M,
     (tenant, slots): (&str, Option<Slots>),
     options: &CallOptions,

@@ -1,7 +1,9 @@
 //! The information that an endpoint returns over the Info API.
 
+use crate::Holding;
 use bytes::Bytes;
 use farview_model::{Labels, Slots, TimeRange};
+use farview_proto::farview::LeafInfo;
 use farview_proto::thanos::{self, info};
 use std::fmt;
 use tonic::Status;
@@ -55,6 +57,8 @@ pub struct EndpointInfo {
     pub shards: Option<ShardsInfo>,
     /// Data that a query service expects and that no endpoint announces at present.
     pub missing: Vec<MissingData>,
+    /// The data of an endpoint that evaluates aggregations as a leaf.
+    pub leaf: Option<Vec<Holding>>,
 }
 
 /// Data that are missing from answers.
@@ -154,6 +158,7 @@ impl EndpointInfo {
                 })
             }),
             missing: farview.missing.into_iter().map(MissingData::from_proto).collect(),
+            leaf: farview.leaf.map(|leaf| leaf.holdings.into_iter().map(Holding::from_proto).collect()),
         }
     }
 
@@ -214,6 +219,7 @@ impl EndpointInfo {
                     identities: shards.identities.clone(),
                 }),
                 missing: self.missing.iter().map(MissingData::to_proto).collect(),
+                leaf: self.leaf.as_ref().map(|all| LeafInfo { holdings: all.iter().map(Holding::to_proto).collect() }),
             }),
         }
     }

@@ -213,7 +213,11 @@ pub fn takes_infos(metadata: &MetadataMap) -> bool {
     metadata.get("user-agent").is_some_and(|agent| agent.as_encoded_bytes().starts_with(b"farview/"))
 }
 
-fn slots(metadata: &MetadataMap) -> Result<Option<Slots>, StoreError> {
+/// Returns the slots from the metadata of a call, if it has any.
+///
+/// # Errors
+/// Fails if they are invalid.
+pub fn slots(metadata: &MetadataMap) -> Result<Option<Slots>, StoreError> {
     let Some(value) = metadata.get(SLOTS_METADATA_KEY) else { return Ok(None) };
     let slots = value.to_str().unwrap_or_default().parse();
     slots.map(Some).map_err(|error: SlotsError| StoreError::new(ErrorKind::Invalid, error.to_string()))

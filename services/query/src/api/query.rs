@@ -6,6 +6,7 @@ use super::response::{self, Notes};
 use super::{Api, MAX_POINTS, Settings};
 use crate::distribute::ExplainSource;
 use crate::engine::ReservedAnswer;
+use crate::leaves::Leaves;
 use crate::query::{Query, When};
 use crate::run::with_reservation;
 use axum::extract::State;
@@ -38,6 +39,14 @@ fn max_resolution(params: &Params, default: i64, auto: Option<i64>) -> Result<i6
     }
 }
 
+/// Returns the maximum resolution of a query, ms. `step` is 0 for an instant query.
+fn resolution_for(api: &Api, params: &Params, step: i64) -> Result<i64, ApiError> {
+    match step {
+        0 => max_resolution(params, api.settings.instant_resolution, None),
+        _ => max_resolution(params, if api.settings.auto_downsampling { step / 5 } else { 0 }, Some(step)),
+    }
+}
+
 /// Reports whether the service chooses the resolution.
 fn is_resolution_open(params: &Params) -> bool {
     params.get("max_source_resolution").is_none_or(|resolution| resolution == "auto")
@@ -46,7 +55,7 @@ fn is_resolution_open(params: &Params) -> bool {
 /// `/query`
 pub(super) async fn instant(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let query = required(&params, "query")?;
-    let resolution = max_resolution(&params, api.settings.instant_resolution, None)?;
+    let resolution = resolution_for(&api, &params, 0)?;
     answer(&api, &params, query, When::Instant(time_of(&params)?), resolution).await
 }
 
@@ -54,8 +63,7 @@ pub(super) async fn instant(State(api): State<Arc<Api>>, params: Params) -> Resu
 pub(super) async fn range(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let query = required(&params, "query")?;
     let (start, end, step) = range_of(&api, &params)?;
-    let default = if api.settings.auto_downsampling { step / 5 } else { 0 };
-    let resolution = max_resolution(&params, default, Some(step))?;
+    let resolution = resolution_for(&api, &params, step)?;
     answer(&api, &params, query, When::Range { start, end, step }, resolution).await
 }
 
@@ -77,7 +85,8 @@ async fn explain(api: &Api, params: &Params, (start, end, step): (i64, i64, i64)
     let query = required(params, "query")?.to_owned();
     let run = params.run(&api.settings, api.engine.budget())?;
     let (distribution, fanout) = (api.engine.distribution.clone(), Arc::clone(&api.engine.fanout));
-    let plan = ExplainSource { distribution, fanout, run };
+    let leaves = Leaves::new(&api.engine, &run, resolution_for(api, params, step)?);
+    let plan = ExplainSource { distribution, fanout, leaves, run };
     let explained = tokio::task::spawn_blocking(move || engine.explain(&plan, &query, start, end, step)).await;
     let tree = explained.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
     Ok(response::local(&response::explanation(&tree)))

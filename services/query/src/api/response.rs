@@ -103,7 +103,12 @@ pub(crate) fn analysis(node: &OperatorNode) -> Json {
 
 /// Returns the operator tree.
 pub(crate) fn explanation(node: &OperatorNode) -> Json {
-    json!({ "name": node.name, "children": node.children.iter().map(explanation).collect::<Vec<_>>() })
+    let mut explained =
+        json!({ "name": node.name, "children": node.children.iter().map(explanation).collect::<Vec<_>>() });
+    if !node.placements.is_empty() {
+        explained["evaluation"] = json!(node.placements);
+    }
+    explained
 }
 
 /// Returns the statistics of all endpoints, with the field names of Thanos.

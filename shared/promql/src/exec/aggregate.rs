@@ -16,6 +16,7 @@ use hashbrown::HashMap;
 mod choose;
 mod distributed;
 mod fold;
+mod offer;
 mod parts;
 mod values;
 

@@ -127,7 +127,7 @@ pub(super) fn instant<'a>(
         (_, what) => what,
     };
     let windows = plan::lookback_windows(run, selector, grid)?;
-    let mut range = windows.bounds();
+    let mut range = windows.bounds_with_margins();
     if what == Instant::Smoothed {
         range.maxt = range.maxt.saturating_add(run.lookback);
     }
@@ -181,7 +181,7 @@ pub(super) fn range<'a>(
 
 /// Returns the time range that the windows need. Extended windows look beyond their boundaries.
 pub(super) fn extended_bounds(run: &Run<'_>, extension: Extension, windows: Windows) -> TimeRange {
-    let mut range = windows.bounds();
+    let mut range = windows.bounds_with_margins();
     if extension != Extension::None {
         range.mint = range.mint.saturating_sub(run.lookback);
     }

@@ -1,19 +1,25 @@
-//! Aggregations that are evaluated by a remote endpoint, so that only results are transferred.
+//! Aggregations that other endpoints evaluate for some or all steps, so that only results are transferred.
 //!
 //! [`parts`] combines results for different parts of the data. The source must guarantee that no series belongs to two
-//! parts. In all other cases, in particular after a warning, the aggregation is evaluated locally.
+//! parts. If any result cannot be used, in particular after a warning, all steps are evaluated locally.
 
 use super::build_here;
+use super::offer::{self, Offer};
 use super::parts::{self, Merge, Plan, Rewritten};
 use crate::annotations::Severity;
 use crate::answer::Series;
 use crate::ast::*;
-use crate::distribute::{Distributable, Distributed, PartAnswer};
+use crate::distribute::PartAnswer;
+use crate::divide::{Division, Placement, Segment};
 use crate::error::Error;
-use crate::exec::{Column, Grid, Op, Operator, Ready, scan};
-use crate::plan::{self, Enclosing};
+use crate::exec::{Column, Grid, Op, Operator, Ready, collect, same_labels};
+use crate::plan;
 use crate::run::{Hold, Run};
-use crate::source::Select;
+use crate::tally::Scope;
+use farview_model::Labels;
+use farview_model::time::rfc3339;
+use hashbrown::HashMap;
+use std::sync::atomic::Ordering;
 
 /// Offers an aggregation to the source. Returns `None` if it must be evaluated locally.
 pub(super) fn build<'a>(
@@ -22,83 +28,61 @@ pub(super) fn build<'a>(
     aggregate: &'a Aggregate,
     grid: Grid,
 ) -> Result<Option<Op<'a>>, Error> {
-    // The remote endpoint uses the steps of the whole query, so the aggregation must have the same steps.
-    let Some(text) = run.text.filter(|_| grid == run.outer && !run.options().delayed_name_removal) else {
-        return Ok(None);
+    let Some(text) = run.text.filter(|_| grid.count > 0) else { return Ok(None) };
+    let locally = |reason: &str| {
+        run.profile.place(|| vec![placement(grid, &Segment { steps: 0..grid.count, leaves: Err(reason.to_owned()) })]);
+        Ok(None)
     };
-    let mut selects = Vec::new();
-    if !collect_selects(run, expr, grid, &mut selects)? || selects.is_empty() {
-        return Ok(None);
-    }
-    let mut plans = parts::plans(text, expr, aggregate);
-    let aggregation = Distributable {
-        variants: plans.iter().map(Plan::variant).collect(),
-        start: grid.start,
-        end: run.end,
-        step: if run.instant { 0 } else { grid.step },
-        lookback: run.lookback,
-        selects,
+    let Offer { divisible, plans } = match offer::describe(run, text, (expr, aggregate), grid)? {
+        Ok(offer) => offer,
+        Err(reason) => return locally(reason),
     };
-    let Some(distributed) = run.source.distribute(&aggregation)? else { return Ok(None) };
-    for place in distributed.places() {
-        let entered = run.profile.enter(|| format!("[remote] {place}"));
-        run.profile.leave(entered, Box::new(Ready(None)));
-    }
-    let Plan { merge, text, .. } = plans.swap_remove(distributed.variant());
-    Ok(Some(Box::new(DistributedAggregate {
-        expr,
-        aggregate,
-        grid,
-        merge,
-        text,
-        distributed: Some(distributed),
-        op: None,
-        _hold: None,
-    })))
+    // A query service uses the steps of the whole query, so the aggregation must have the same steps.
+    let division = if grid == run.outer
+        && let Some(distributed) = run.source.distribute(&divisible.aggregation)?
+    {
+        for place in distributed.places() {
+            let entered = run.profile.enter(|| format!("[remote] {place}"));
+            run.profile.leave(entered, Box::new(Ready(None)));
+        }
+        Division { segments: vec![Segment { steps: 0..grid.count, leaves: Ok(distributed) }], max_series: 0 }
+    } else {
+        if let Some(reason) = obstacle_to_leaves(run, expr) {
+            return locally(reason);
+        }
+        let division = run.source.divide(&divisible)?;
+        run.profile.place(|| division.segments.iter().map(|segment| placement(grid, segment)).collect());
+        // An explanation has the operators below the aggregation, wherever they run.
+        if run.profile.is_recording() || division.segments.iter().all(|segment| segment.leaves.is_err()) {
+            return Ok(None);
+        }
+        division
+    };
+    let (scope, division) = (run.tally.scope(), Some(division));
+    Ok(Some(Box::new(DistributedAggregate { expr, aggregate, grid, plans, scope, division, op: None })))
 }
 
-/// Collects the requests of all selectors in an expression. Returns whether the expression has the same meaning on a
-/// remote endpoint.
-fn collect_selects(run: &Run<'_>, expr: &Expr, grid: Grid, to: &mut Vec<Select>) -> Result<bool, Error> {
-    let enclosing = Enclosing::default();
-    match &expr.node {
-        Node::Number(_) | Node::String(_) => Ok(true),
-        Node::Vector(selector) => {
-            let windows = plan::lookback_windows(run, selector, grid)?;
-            let range = scan::extended_bounds(run, selector.extension, windows);
-            to.push(plan::select(&selector.matchers, range, 0, grid, &enclosing));
-            Ok(true)
-        }
-        Node::Matrix(matrix) => {
-            let windows = plan::matrix_windows(run, matrix, grid)?;
-            let range = scan::extended_bounds(run, matrix.selector.extension, windows);
-            to.push(plan::select(&matrix.selector.matchers, range, windows.range, grid, &enclosing));
-            Ok(true)
-        }
-        Node::Subquery(subquery) => {
-            let (_, inner) = plan::subquery_grid(run, subquery, grid)?;
-            // The default step of a subquery depends on the configuration of the endpoint.
-            Ok(collect_selects(run, &subquery.expr, inner, to)? && subquery.step.is_some())
-        }
-        Node::Paren(inner) => collect_selects(run, inner, grid, to),
-        Node::Unary(unary) => collect_selects(run, &unary.expr, grid, to),
-        Node::Binary(binary) => {
-            Ok(collect_selects(run, &binary.lhs, grid, to)? && collect_selects(run, &binary.rhs, grid, to)?)
-        }
-        Node::Aggregate(aggregate) => {
-            let param = aggregate.param.as_ref().map_or(Ok(true), |param| collect_selects(run, param, grid, to))?;
-            Ok(collect_selects(run, &aggregate.expr, grid, to)? && param)
-        }
-        // The data that info() and the functions of Thanos select cannot be determined from the expression.
-        Node::Call(call) if call.func.name == "info" || call.func.name.starts_with('x') => Ok(false),
-        Node::Call(call) => {
-            for arg in &call.args {
-                if !collect_selects(run, arg, grid, to)? {
-                    return Ok(false);
-                }
-            }
-            Ok(true)
-        }
+/// Returns the reason why a leaf would not return everything that the query needs.
+fn obstacle_to_leaves(run: &Run<'_>, expr: &Expr) -> Option<&'static str> {
+    let inside = run.statistics.iter().filter(|span| expr.span.start <= span.start && span.end <= expr.span.end);
+    if run.query.analyze {
+        Some("the query is analyzed")
+    } else if run.options().per_step_stats {
+        Some("the feature promql-per-step-stats is enabled")
+    } else if !inside.eq(&plan::statistics_selectors(expr)) {
+        Some("an enclosing function changes how resets of native histograms are detected")
+    } else {
+        None
+    }
+}
+
+fn placement(grid: Grid, segment: &Segment) -> Placement {
+    Placement {
+        from: rfc3339(grid.at(segment.steps.start)),
+        to: rfc3339(grid.at(segment.steps.end - 1)),
+        steps: segment.steps.len(),
+        leaves: segment.leaves.as_ref().map(|leaves| leaves.places()).unwrap_or_default(),
+        reason: segment.leaves.as_ref().err().cloned(),
     }
 }
 
@@ -106,22 +90,18 @@ struct DistributedAggregate<'a> {
     expr: &'a Expr,
     aggregate: &'a Aggregate,
     grid: Grid,
-    merge: Merge,
-    /// The query that is evaluated remotely.
-    text: Rewritten,
-    distributed: Option<Box<dyn Distributed>>,
+    plans: Vec<Plan>,
+    scope: Scope,
+    division: Option<Division>,
     op: Option<Op<'a>>,
-    _hold: Option<Hold>,
 }
 
 impl Operator for DistributedAggregate<'_> {
     fn next(&mut self, run: &Run<'_>) -> Result<Option<Vec<Column>>, Error> {
-        if let Some(distributed) = self.distributed.take() {
-            let parts = distributed.answers()?.filter(|parts| self.note(run, parts));
-            let joined = parts.map_or(Ok(None), |parts| self.joined(run, parts))?;
-            self.op = Some(match joined {
-                Some(op) => op,
-                None => build_here(run, self.expr, self.aggregate, self.grid)?,
+        if let Some(division) = self.division.take() {
+            self.op = Some(match self.evaluate(run, division)? {
+                Some(columns) => Box::new(Ready(Some(columns))),
+                None => self.local(run, self.grid)?,
             });
         }
         match &mut self.op {
@@ -131,29 +111,129 @@ impl Operator for DistributedAggregate<'_> {
     }
 }
 
+/// Statistics and infos of the remote evaluations. They count only if all results are used.
+#[derive(Default)]
+struct Remarks {
+    infos: Vec<(Span, String)>,
+    total_samples: u64,
+    samples_read: u64,
+    peak_samples: u64,
+    series: u64,
+}
+
 impl<'a> DistributedAggregate<'a> {
-    fn joined(&mut self, run: &Run<'_>, parts: Vec<PartAnswer>) -> Result<Option<Op<'a>>, Error> {
-        let columns = parts.into_iter().flat_map(|part| part.series).map(|series| to_column(series, self.grid));
-        let mut columns: Vec<Column> = columns.collect();
-        let (bytes, samples) = columns
-            .iter()
-            .fold((0, 0), |(bytes, samples), column| (bytes + column.size_bytes(), samples + column.sample_count()));
-        self._hold = Some(run.hold(bytes, samples)?);
-        if self.merge != Merge::None {
-            columns.sort_by(|a, b| a.labels.cmp(&b.labels));
-        }
-        parts::join(run, (self.expr, self.aggregate), self.grid, self.merge, columns)
+    fn local(&self, run: &Run<'_>, grid: Grid) -> Result<Op<'a>, Error> {
+        run.tally.within(|| build_here(run, self.expr, self.aggregate, grid), |_| self.scope)
     }
 
-    /// Adds the annotations of the remote evaluations. Returns whether the results can be used. They cannot after a
-    /// warning, because a part may have omitted samples due to its other series. Annotations that contain details of
-    /// all series cannot be merged either.
-    fn note(&self, run: &Run<'_>, parts: &[PartAnswer]) -> bool {
-        let infos: Option<Vec<(Span, &str)>> =
-            parts.iter().flat_map(|part| &part.notes).map(|note| info(&self.text, note)).collect();
-        let Some(infos) = infos else { return false };
-        infos.into_iter().for_each(|(span, text)| run.annotations.info(span, text));
+    /// Returns the result for all steps, or `None` if they must be evaluated locally.
+    fn evaluate(&self, run: &Run<'_>, division: Division) -> Result<Option<Vec<Column>>, Error> {
+        let series_before = run.counters.series.load(Ordering::Relaxed);
+        let mut remarks = Remarks::default();
+        let mut result = Assembly { columns: Vec::new(), index: HashMap::new(), hold: run.hold(0, 0)? };
+        // No series are requested before all leaves have answered. A refusal thus leaves no warnings about parts of the time range,
+        // and no unread stream occupies a store while its leaf waits.
+        let mut local = Vec::new();
+        for Segment { steps, leaves } in division.segments {
+            let Ok(leaves) = leaves else {
+                local.push(steps);
+                continue;
+            };
+            let plan = &self.plans[leaves.variant()];
+            let Some(parts) = leaves.answers()?.filter(|parts| remarks.add(plan, parts)) else { return Ok(None) };
+            let Some(columns) = self.joined(run, plan.merge, self.grid.part(&steps), parts)? else { return Ok(None) };
+            result.add(run, columns, steps.start, self.grid.count)?;
+        }
+        let opened = local.iter().map(|steps| self.local(run, self.grid.part(steps)));
+        for (mut op, steps) in opened.collect::<Result<Vec<_>, _>>()?.into_iter().zip(&local) {
+            let columns = collect(&mut op, run)?.columns;
+            result.add(run, columns, steps.start, self.grid.count)?;
+        }
+        let series = remarks.series.saturating_add(run.counters.series.load(Ordering::Relaxed) - series_before);
+        if division.max_series > 0 && series > division.max_series {
+            return Ok(None);
+        }
+        remarks.apply(run, self.scope);
+        Ok(Some(result.columns))
+    }
+
+    /// Combines the results of the parts of a segment.
+    fn joined(
+        &self,
+        run: &Run<'_>,
+        merge: Merge,
+        grid: Grid,
+        parts: Vec<PartAnswer>,
+    ) -> Result<Option<Vec<Column>>, Error> {
+        let series: Vec<Series> = parts.into_iter().flat_map(|part| part.series).collect();
+        let _hold = run.hold(series.len() as u64 * Column::bytes_for(grid.count), 0)?;
+        let mut columns: Vec<Column> = series.into_iter().map(|series| to_column(series, grid)).collect();
+        if merge != Merge::None {
+            columns.sort_by(|a, b| a.labels.cmp(&b.labels));
+        }
+        let op = parts::join(run, (self.expr, self.aggregate), grid, merge, columns)?;
+        op.map(|mut op| Ok(collect(&mut op, run)?.columns)).transpose()
+    }
+}
+
+impl Remarks {
+    /// Adds the remarks of a segment. Returns whether its results can be used. They cannot after a warning, because a part may have
+    /// omitted samples due to its other series. Annotations that contain details of all series cannot be merged either.
+    fn add(&mut self, plan: &Plan, parts: &[PartAnswer]) -> bool {
+        // The query for a mean has each selector twice.
+        let copies = if plan.merge == Merge::Mean { 2 } else { 1 };
+        for PartAnswer { notes, stats, .. } in parts {
+            for note in notes {
+                let Some((span, text)) = info(&plan.text, note) else { return false };
+                self.infos.push((span, text.to_owned()));
+            }
+            self.total_samples += stats.total_samples / copies;
+            self.samples_read += stats.samples_read / copies;
+            self.series += stats.series / copies;
+            self.peak_samples = self.peak_samples.max(stats.peak_samples);
+        }
         true
+    }
+
+    fn apply(self, run: &Run<'_>, scope: Scope) {
+        self.infos.into_iter().for_each(|(span, text)| run.annotations.info(span, text));
+        run.tally.add(scope, self.total_samples, |_| {});
+        run.counters.samples_read.fetch_add(self.samples_read, Ordering::Relaxed);
+        run.counters.series.fetch_add(self.series, Ordering::Relaxed);
+        run.counters.peak.fetch_max(self.peak_samples, Ordering::Relaxed);
+    }
+}
+
+/// The result for all steps, which is put together from those of the segments.
+struct Assembly {
+    columns: Vec<Column>,
+    index: HashMap<Labels, usize>,
+    hold: Hold,
+}
+
+impl Assembly {
+    /// Adds the result of the segment that begins at step `first` of `count`.
+    fn add(&mut self, run: &Run<'_>, columns: Vec<Column>, first: usize, count: usize) -> Result<(), Error> {
+        for part in columns {
+            self.hold.grow(run, part.size_bytes(), part.sample_count())?;
+            if part.len() == count {
+                self.columns.push(part);
+                continue;
+            }
+            let at = *self.index.entry(part.labels.clone()).or_insert(self.columns.len());
+            if at == self.columns.len() {
+                self.hold.grow(run, Column::bytes_for(count - part.len()), 0)?;
+                self.columns.push(Column::new(part.labels.clone(), count));
+            }
+            let whole = &mut self.columns[at];
+            for (k, point) in part.present.iter().filter_map(|k| Some((first + k, part.point(k)?))) {
+                if whole.present.get(k) {
+                    return Err(same_labels());
+                }
+                whole.put(k, point);
+            }
+        }
+        Ok(())
     }
 }
 
@@ -163,7 +243,12 @@ fn info<'n>(query: &Rewritten, note: &'n str) -> Option<(Span, &'n str)> {
     let (line, column) = place.split_once(':')?;
     // This message describes the changes to all series, so messages of several parts cannot be merged.
     let merged = text.contains("needed to be fixed for monotonicity");
-    (!merged).then_some((query.origin(line.parse().ok()?, column.parse().ok()?)?, text))
+    let mut span = query.origin(line.parse().ok()?, column.parse().ok()?)?;
+    // An info about a subquery has no position, and is shown at the start of the whole query.
+    if place == "1:1" && !text.starts_with("ignored histogram in ") {
+        span.start = 0;
+    }
+    (!merged).then_some((span, text))
 }
 
 fn to_column(series: Series, grid: Grid) -> Column {
@@ -193,8 +278,8 @@ mod tests {
     fn only_infos_with_a_position_are_accepted() {
         let query = "1 +\n  sum(é)";
         let text = Rewritten::new(query, [(None, Span { start: 6, end: 13 })]);
-        let note = "PromQL info: metric \"a (b)\" (1:1)";
-        assert_eq!(info(&text, note), Some((Span { start: 6, end: 7 }, "metric \"a (b)\"")));
+        let note = "PromQL info: metric \"a (b)\" (1:5)";
+        assert_eq!(info(&text, note), Some((Span { start: 10, end: 11 }, "metric \"a (b)\"")));
         for other in ["PromQL warning: x (1:1)", "3 more info annotations omitted", "PromQL info: x"] {
             assert_eq!(info(&text, other), None, "{other}");
         }

@@ -217,7 +217,7 @@ fn float_rate(task: &Task, samples: &Samples, window: Window, findings: &mut Fin
         start_timestamps: starts.get(lo..hi).map_or_else(Vec::new, <[i64]>::to_vec),
         ..Samples::default()
     };
-    let grid = crate::exec::Grid { start: task.windows.grid.at(window.k), step: 1, count: 1 };
+    let grid = crate::exec::Grid::instant(task.windows.grid.at(window.k));
     let single = Task { windows: super::Windows { grid, ..task.windows }, ..task.clone() };
     let mut column = Column::new(farview_model::Labels::empty(), 1);
     let mut here = Findings::default();

@@ -1,0 +1,61 @@
+//! Connects the engine with StoreAPI. Query services and leaves share this code, so that they evaluate the same samples.
+
+use farview_model::downsampled::{needs_two_samples, whole_windows};
+use farview_model::{ErrorKind, FloatHistogram, Samples, Series, TimeRange};
+use farview_promql::{SampleSource, Select, SourceError, SourceSeries};
+use farview_series::{AggrChunk, ChunkSeries, Reading, SeriesReader};
+use farview_storeapi::{QueryHints, SelectRequest, StoreError};
+
+/// Returns the request for the series of a selector. `max_resolution` is that of the query, in ms.
+pub fn select_request(select: &Select, mut max_resolution: i64) -> SelectRequest {
+    if needs_two_samples(&select.func) && select.window > 0 {
+        max_resolution = max_resolution.min(select.window / 2);
+    }
+    let reading = Reading::of(&select.func);
+    let range = whole_windows(select.range, max_resolution);
+    let grouping = (!select.grouping.is_empty() || select.by).then(|| (select.by, select.grouping.clone()));
+    SelectRequest {
+        max_resolution,
+        aggregates: reading.aggregates().to_vec(),
+        skip_chunks: select.labels_only,
+        sources: true,
+        limit: select.limit,
+        hints: Some(QueryHints { step: select.step, func: select.func.clone(), grouping, range: select.window }),
+        ..SelectRequest::new(range, select.matchers.clone())
+    }
+}
+
+/// Converts an error for the engine.
+pub fn source_error(error: StoreError) -> SourceError {
+    SourceError { kind: error.kind, message: error.message, limit: error.limit }
+}
+
+/// Returns the approximate memory of a resulting series, in bytes.
+pub fn memory_size(series: &Series) -> u64 {
+    let histogram = size_of::<FloatHistogram>() + 256;
+    let samples = 16 * series.timestamps.capacity() + histogram * series.histograms.len();
+    (size_of_val(series) + series.labels.size_bytes() + samples) as u64
+}
+
+/// Converts a series for the engine. Its replicas are deduplicated when it is decoded.
+pub fn source_series(series: ChunkSeries, reader: SeriesReader) -> SourceSeries {
+    SourceSeries { labels: series.labels, samples: Box::new(Chunks { chunks: series.chunks, reader }) }
+}
+
+/// Chunks of a series from all endpoints that have it.
+struct Chunks {
+    chunks: Vec<AggrChunk>,
+    reader: SeriesReader,
+}
+
+impl SampleSource for Chunks {
+    fn read(&self, range: TimeRange, out: &mut Samples) -> Result<(), SourceError> {
+        self.reader
+            .read(&self.chunks, range, out)
+            .map_err(|error| SourceError::new(ErrorKind::Corrupt, error.to_string()))
+    }
+
+    fn size_bytes(&self) -> usize {
+        self.chunks.iter().map(AggrChunk::data_len).sum()
+    }
+}

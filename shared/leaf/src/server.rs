@@ -1,0 +1,195 @@
+//! The gRPC service of a leaf.
+
+use crate::LeafRequest;
+use crate::series::memory_size;
+use crate::source::{LeafSource, Progress};
+use farview_model::{Budget, ErrorKind, Slots};
+use farview_promql::annotations::Severity;
+use farview_promql::engine::{Answer, Engine, EngineOptions, QueryContext, Stats, Value};
+use farview_promql::parse;
+use farview_proto::farview::leaf_server::{Leaf, LeafServer};
+use farview_proto::farview::{EvaluateRequest, EvaluateResponse, EvaluateSummary};
+use farview_storeapi::query::series_to_proto;
+use farview_storeapi::{Holding, Store, StoreError};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
+use tonic::{Request, Response, Status};
+use tracing::Instrument;
+
+/// Interval of the messages that show progress.
+const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
+/// Approximate size of a message with series, in bytes.
+const MESSAGE_BYTES: u64 = 256 << 10;
+
+/// The data of a leaf.
+pub trait LeafStore: Store {
+    /// Reports whether the store returns all samples of these blocks of Prometheus when `slots` are requested.
+    fn has_blocks(&self, blocks: &Holding, slots: Option<Slots>) -> bool;
+}
+
+/// The limits of a leaf.
+#[derive(Debug, Clone)]
+pub struct LeafLimits {
+    /// Maximum number of concurrent evaluations (`--store.leaf.max-concurrency`).
+    pub concurrency: usize,
+    /// The memory of all requests.
+    pub budget: Arc<Budget>,
+    /// Maximum memory of an evaluation, in bytes (`--store.limits.request-bytes`).
+    pub request_bytes: u64,
+    /// Maximum duration of an evaluation, including the transfer of its result.
+    pub timeout: Duration,
+}
+
+/// Implements `farview.Leaf`.
+#[derive(Clone)]
+pub struct LeafService {
+    store: Arc<dyn LeafStore>,
+    limits: LeafLimits,
+    gate: Arc<Semaphore>,
+    /// The first request starts the workers.
+    engine: Arc<OnceCell<Engine>>,
+}
+
+type Sender = mpsc::Sender<Result<EvaluateResponse, Status>>;
+
+/// Ends the engine and the reads of an evaluation when it is dropped.
+#[derive(Default)]
+struct Cancellation {
+    engine: Arc<AtomicBool>,
+    reads: CancellationToken,
+}
+
+impl Drop for Cancellation {
+    fn drop(&mut self) {
+        self.engine.store(true, Ordering::Relaxed);
+        self.reads.cancel();
+    }
+}
+
+/// Returns the status for any failure. Its code does not count as a fault in alerts and proxies: the caller reads the series next,
+/// and that request shows a real fault.
+fn refusal(error: StoreError) -> Status {
+    Status::failed_precondition(error.message)
+}
+
+fn internal(error: impl ToString) -> StoreError {
+    StoreError::new(ErrorKind::Internal, error.to_string())
+}
+
+impl LeafService {
+    /// Creates the gRPC service for `store`.
+    pub fn server(store: Arc<dyn LeafStore>, limits: LeafLimits) -> LeafServer<Self> {
+        let gate = Arc::new(Semaphore::new(limits.concurrency.min(Semaphore::MAX_PERMITS)));
+        LeafServer::new(Self { store, limits, gate, engine: Arc::default() })
+    }
+
+    fn admit(&self, request: &LeafRequest) -> Result<OwnedSemaphorePermit, StoreError> {
+        if let Some(blocks) = request.required.iter().find(|blocks| !self.store.has_blocks(blocks, request.slots)) {
+            let text = format!("the leaf lacks blocks of the Prometheus with {}", blocks.labels);
+            return Err(StoreError::new(ErrorKind::NotFound, text));
+        }
+        Arc::clone(&self.gate).try_acquire_owned().map_err(|_| {
+            let text = format!("the leaf is busy (--store.leaf.max-concurrency={})", self.limits.concurrency);
+            StoreError::new(ErrorKind::LimitExceeded, text)
+        })
+    }
+
+    async fn engine_for(&self, request: &LeafRequest) -> Result<Engine, StoreError> {
+        let engine = self.engine.get_or_try_init(async || Engine::new(EngineOptions::default())).await;
+        Ok(engine.map_err(internal)?.with_options(EngineOptions {
+            lookback_delta: request.lookback,
+            max_samples: request.settings.max_samples,
+            start_timestamps: request.settings.start_timestamps,
+            type_and_unit_labels: request.settings.type_and_unit_labels,
+            // The caller has rejected the syntax that it does not allow.
+            parse: parse::Options::all(),
+            ..EngineOptions::default()
+        }))
+    }
+
+    async fn respond(&self, request: Arc<LeafRequest>, out: &Sender) -> Result<(), StoreError> {
+        let permit = self.admit(&request)?;
+        let engine = self.engine_for(&request).await?;
+        let budget = self.limits.budget.child("--store.limits.request-bytes", self.limits.request_bytes);
+        let budget = budget.child("--query.max-query-bytes", request.settings.max_bytes);
+        // The engine allocates a value for each step of a scalar without asking the budget.
+        let _steps = budget.reserve((request.fragment.grid.count as u64).min(u32::MAX.into()) * 8)?;
+        let (cancellation, progress) = (Cancellation::default(), Arc::new(Progress::default()));
+        let cancelled = Arc::clone(&cancellation.engine);
+        let context = QueryContext { cancelled, budget: Arc::clone(&budget), ..QueryContext::default() };
+        let source = LeafSource {
+            store: Arc::clone(&self.store) as Arc<dyn Store>,
+            request: Arc::clone(&request),
+            budget: Arc::clone(&budget),
+            progress: Arc::clone(&progress),
+            cancelled: cancellation.reads.clone(),
+            runtime: tokio::runtime::Handle::current(),
+            span: tracing::Span::current(),
+        };
+        let (sender, mut evaluated) = oneshot::channel();
+        let evaluate = move || {
+            let answer = engine.fragment(&context, &source, &source.request.fragment);
+            drop(permit);
+            let _ = sender.send(answer);
+        };
+        // The evaluation waits for reads of files, which need the few blocking threads of the runtime.
+        std::thread::Builder::new().name("leaf".to_owned()).spawn(evaluate).map_err(internal)?;
+        let answer = loop {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut evaluated).await {
+                Ok(answer) => break answer.map_err(internal)?,
+                Err(_) if progress.has_advanced() => _ = out.try_send(Ok(EvaluateResponse::default())),
+                Err(_) => {}
+            }
+        };
+        let answer = answer.map_err(|error| StoreError::new(error.kind(), error.to_string()))?;
+        send(answer, &request.fragment.query, progress.chunks(), &budget, out).await
+    }
+}
+
+async fn send(answer: Answer, query: &str, chunks: u64, budget: &Arc<Budget>, out: &Sender) -> Result<(), StoreError> {
+    let Value::Matrix(result) = answer.value else { return Err(internal("the result has no series")) };
+    let _held = budget.reserve(result.iter().map(memory_size).sum())?;
+    let (mut message, mut bytes) = (EvaluateResponse::default(), 0);
+    for series in result {
+        if bytes >= MESSAGE_BYTES {
+            out.send(Ok(std::mem::take(&mut message))).await.map_err(internal)?;
+            bytes = 0;
+        }
+        bytes += memory_size(&series);
+        message.series.push(series_to_proto(&series));
+    }
+    let notes = [Severity::Warning, Severity::Info].map(|severity| answer.annotations.texts(severity, query)).concat();
+    let Stats { total_samples, samples_read, peak_samples, series, .. } = answer.stats;
+    message.summary = Some(EvaluateSummary { notes, total_samples, samples_read, peak_samples, series, chunks });
+    out.send(Ok(message)).await.map_err(internal)
+}
+
+#[tonic::async_trait]
+impl Leaf for LeafService {
+    type EvaluateStream = ReceiverStream<Result<EvaluateResponse, Status>>;
+
+    async fn evaluate(&self, call: Request<EvaluateRequest>) -> Result<Response<Self::EvaluateStream>, Status> {
+        let request = Arc::new(LeafRequest::from_call(call)?);
+        let (service, (out, messages)) = (self.clone(), mpsc::channel(2));
+        let task = async move {
+            let timeout = service.limits.timeout;
+            let result = tokio::select! {
+                result = service.respond(request, &out) => result,
+                () = out.closed() => return,
+                () = tokio::time::sleep(timeout) => {
+                    Err(StoreError::new(ErrorKind::Timeout, format!("the evaluation took longer than {timeout:?}")))
+                }
+            };
+            // If the error cannot be sent, the caller notices that the summary is missing.
+            if let Err(error) = result {
+                let _ = out.try_send(Err(refusal(error)));
+            }
+        };
+        tokio::spawn(task.in_current_span());
+        Ok(Response::new(ReceiverStream::new(messages)))
+    }
+}

@@ -1,0 +1,187 @@
+//! Provides the series of a leaf to the engine. Chunks stay in the buffers into which the store has read them.
+
+use crate::LeafRequest;
+use crate::series::{select_request, source_error, source_series};
+use farview_model::{Budget, ErrorKind, Labels, Reservation};
+use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
+use farview_series::{AggrChunk, ChunkData, ChunkSeries, DedupFunc, Merge, SeriesReader};
+use farview_storeapi::{Frame, SelectRequest, Store, StoreError};
+use futures::StreamExt;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::AbortOnDropHandle;
+use tracing::{Instrument, Span};
+
+/// Maximum number of series in a batch for the engine.
+const BATCH: usize = 128;
+
+/// Distinguishes a long evaluation from one whose store does not answer.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    is_waiting: AtomicBool,
+    has_received: AtomicBool,
+    chunks: AtomicU64,
+}
+
+impl Progress {
+    /// Reports whether the engine computes, or has received series since the last call.
+    pub(crate) fn has_advanced(&self) -> bool {
+        self.has_received.swap(false, Ordering::Relaxed) || !self.is_waiting.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn chunks(&self) -> u64 {
+        self.chunks.load(Ordering::Relaxed)
+    }
+}
+
+#[derive(Clone)]
+pub(crate) struct LeafSource {
+    pub(crate) store: Arc<dyn Store>,
+    pub(crate) request: Arc<LeafRequest>,
+    pub(crate) budget: Arc<Budget>,
+    pub(crate) progress: Arc<Progress>,
+    pub(crate) cancelled: CancellationToken,
+    pub(crate) runtime: Handle,
+    pub(crate) span: Span,
+}
+
+/// A batch with its memory, or `None` at the end. A channel that closes without the end is an error.
+type Message = Result<Option<(Vec<ChunkSeries>, Reservation)>, StoreError>;
+
+fn cancelled() -> StoreError {
+    StoreError::new(ErrorKind::Cancelled, "the evaluation was cancelled")
+}
+
+impl Queryable for LeafSource {
+    fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError> {
+        let settings = &self.request.settings;
+        let mut request = SelectRequest {
+            without_replica_labels: settings.replica_labels.clone(),
+            tenant: settings.tenant.clone(),
+            slots: self.request.slots,
+            takes_infos: true,
+            ..select_request(select, settings.max_resolution)
+        };
+        request.matchers.extend(settings.matchers.iter().cloned());
+        let (source, (sender, batches)) = (self.clone(), mpsc::channel(1));
+        let task = async move {
+            if let Some(result) = source.cancelled.run_until_cancelled(source.read(request, &sender)).await {
+                let _ = sender.send(result.map(|()| None)).await;
+            }
+        };
+        Ok(Box::new(LeafStream {
+            batches: Some(batches),
+            reader: SeriesReader::new(&select.func, DedupFunc::Fill),
+            progress: Arc::clone(&self.progress),
+            held: None,
+            _task: AbortOnDropHandle::new(self.runtime.spawn(task.instrument(self.span.clone()))),
+        }))
+    }
+}
+
+impl LeafSource {
+    /// Sends the series of a selector.
+    async fn read(&self, request: SelectRequest, out: &mpsc::Sender<Message>) -> Result<(), StoreError> {
+        let mut frames = self.store.select(request).await?;
+        // The merge checks the order, and joins a series that comes in several frames.
+        let mut merge = Merge::new(1);
+        let (mut batch, mut count) = (Vec::new(), 0);
+        while !merge.is_done() {
+            match frames.next().await.transpose()? {
+                Some(Frame::Series(series)) => {
+                    merge.feed(0, series).map_err(|error| StoreError::new(error.kind(), error.to_string()))?;
+                }
+                // The query service reports the warning when it reads the series.
+                Some(Frame::Warning(text)) => return Err(StoreError::new(ErrorKind::Unavailable, text)),
+                Some(Frame::Hints(_)) => continue,
+                None => merge.finish(0),
+            }
+            self.progress.has_received.store(true, Ordering::Relaxed);
+            while let Some(series) = merge.pop() {
+                if self.is_own(&series.labels)? {
+                    self.check_divisible(&series)?;
+                    batch.push(series);
+                }
+                if batch.len() == BATCH {
+                    self.send(std::mem::take(&mut batch), &mut count, out).await?;
+                }
+            }
+        }
+        self.send(batch, &mut count, out).await
+    }
+
+    async fn send(
+        &self,
+        batch: Vec<ChunkSeries>,
+        count: &mut u64,
+        out: &mpsc::Sender<Message>,
+    ) -> Result<(), StoreError> {
+        *count += batch.len() as u64;
+        let max = self.request.settings.max_series;
+        if max > 0 && *count > max {
+            let text = format!("a selector has more than {max} series (--query.max-series)");
+            return Err(StoreError::new(ErrorKind::LimitExceeded, text));
+        }
+        self.progress.chunks.fetch_add(batch.iter().map(|one| one.chunks.len() as u64).sum(), Ordering::Relaxed);
+        let held = self.budget.reserve(batch.iter().map(|one| one.size_bytes() as u64).sum())?;
+        out.send(Ok(Some((batch, held)))).await.map_err(|_| cancelled())
+    }
+
+    /// Fails if the values of a series depend on steps that this leaf does not evaluate. After a change of the replica, native
+    /// histograms keep the lower of both resolutions until the end of the query.
+    fn check_divisible(&self, series: &ChunkSeries) -> Result<(), StoreError> {
+        let has_histograms = |chunk: &AggrChunk| matches!(&chunk.data, ChunkData::Raw(raw) if !raw.encoding.is_float());
+        if self.request.fragment.grid.margins != [0; 2]
+            && series.chunks.iter().any(has_histograms)
+            && series.chunks.windows(2).any(|pair| pair[0].source != pair[1].source)
+        {
+            return Err(StoreError::new(
+                ErrorKind::Execution,
+                "steps over native histograms of several replicas cannot be divided",
+            ));
+        }
+        Ok(())
+    }
+
+    /// Reports whether this leaf evaluates a series.
+    ///
+    /// # Errors
+    /// If the caller does not know its external labels. Another endpoint may have the same series.
+    fn is_own(&self, series: &Labels) -> Result<bool, StoreError> {
+        let has = |external: &Labels| external.iter().all(|(name, value)| series.get(name) == Some(value));
+        let is_own = self.request.own.iter().any(has);
+        if is_own || self.request.foreign.iter().any(has) {
+            return Ok(is_own);
+        }
+        Err(StoreError::new(ErrorKind::Unavailable, format!("the external labels of {series} were not expected")))
+    }
+}
+
+struct LeafStream {
+    /// `None` after the end.
+    batches: Option<mpsc::Receiver<Message>>,
+    reader: SeriesReader,
+    progress: Arc<Progress>,
+    /// Memory of the batch that the engine processes.
+    held: Option<Reservation>,
+    _task: AbortOnDropHandle<()>,
+}
+
+impl SeriesStream for LeafStream {
+    fn next(&mut self) -> Result<Option<Vec<SourceSeries>>, SourceError> {
+        self.held = None;
+        let Some(batches) = &mut self.batches else { return Ok(None) };
+        self.progress.is_waiting.store(true, Ordering::Relaxed);
+        let message = batches.blocking_recv();
+        self.progress.is_waiting.store(false, Ordering::Relaxed);
+        let Some((batch, held)) = message.unwrap_or_else(|| Err(cancelled())).map_err(source_error)? else {
+            self.batches = None;
+            return Ok(None);
+        };
+        self.held = Some(held);
+        Ok(Some(batch.into_iter().map(|series| source_series(series, self.reader)).collect()))
+    }
+}
