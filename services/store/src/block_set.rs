@@ -4,7 +4,7 @@ use crate::block::Block;
 use farview_block::BlockId;
 use farview_model::{Labels, Matcher, Slots, TimeRange};
 use farview_storeapi::TsdbInfo;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use xxhash_rust::xxh64::Xxh64;
 
@@ -23,6 +23,8 @@ struct Stream {
     labels: Labels,
     /// Blocks by resolution in ms, coarsest first, each sorted by time.
     levels: Vec<(i64, Vec<Arc<Block>>)>,
+    /// Each block with the finest resolution, in ms, up to which coarser blocks have all of its sources. `None` if they lack some.
+    downsampled: Vec<(Arc<Block>, Option<i64>)>,
 }
 
 impl BlockSet {
@@ -37,7 +39,7 @@ impl BlockSet {
             for (_, blocks) in &mut levels {
                 blocks.sort_by_key(|block| (block.range.mint, block.id));
             }
-            Stream { labels, levels }
+            Stream { labels, downsampled: downsampled(&levels), levels }
         });
         Self { streams: streams.collect(), blocks, slots }
     }
@@ -70,6 +72,16 @@ impl BlockSet {
                     cover(&levels.iter().collect::<Vec<_>>(), range, &mut blocks);
                 }
             }
+            // A downsampled block lacks the samples that were uploaded later for its time range.
+            let covering: HashSet<BlockId> = blocks.iter().map(|block| block.id).collect();
+            let late = stream.downsampled.iter().filter(|(block, downsampled)| {
+                block.range.overlaps(range)
+                    && block.resolution < max_resolution
+                    && downsampled.is_none_or(|resolution| resolution > max_resolution)
+                    && slots.is_none_or(|slots| slots.contains(block.slot))
+                    && !covering.contains(&block.id)
+            });
+            blocks.extend(late.map(|(block, _)| Arc::clone(block)));
             chosen.extend(blocks.into_iter().map(|block| (block, Arc::clone(&own))));
         }
         chosen
@@ -145,6 +157,23 @@ impl BlockSet {
         };
         slots.iter().map(identity).collect()
     }
+}
+
+/// Computes [`Stream::downsampled`] from the levels of a stream.
+fn downsampled(levels: &[(i64, Vec<Arc<Block>>)]) -> Vec<(Arc<Block>, Option<i64>)> {
+    // The finest resolution of each source in the levels so far.
+    let mut finest: HashMap<BlockId, i64> = HashMap::new();
+    let mut all = Vec::new();
+    for (resolution, blocks) in levels {
+        for block in blocks {
+            let mut sources = block.meta.compaction.sources.iter();
+            all.push((Arc::clone(block), sources.try_fold(0, |needed, source| Some(needed.max(*finest.get(source)?)))));
+        }
+        if *resolution > 0 {
+            finest.extend(blocks.iter().flat_map(|block| &block.meta.compaction.sources).map(|id| (*id, *resolution)));
+        }
+    }
+    all
 }
 
 /// Returns the range from the first to the last time in `range` that is not covered by `by`, which must be sorted by start time.
