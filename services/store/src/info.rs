@@ -43,7 +43,10 @@ impl Info for BucketInfo {
             .map(|tsdb| TsdbInfo { range: tsdb.range.intersect(served), ..tsdb })
             .filter(|tsdb| !tsdb.range.is_empty())
             .collect();
-        let range = tsdbs.iter().fold(TimeRange::EMPTY, |range, tsdb| range.union(tsdb.range));
+        // A store has to get the requests for which it may lack blocks, so that it can report them.
+        let unknown = status.unknown_until.map(|until| TimeRange::new(0, until).intersect(served));
+        let unknown = unknown.filter(|range| !range.is_empty()).unwrap_or(TimeRange::EMPTY);
+        let range = tsdbs.iter().fold(unknown, |range, tsdb| range.union(tsdb.range));
         let mut notices = status.notices();
         notices.extend(set.blocks.values().filter_map(|block| block.quarantined()));
         let mut hasher = DefaultHasher::new();

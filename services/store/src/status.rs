@@ -2,7 +2,13 @@
 
 use farview_block::BlockId;
 use farview_block::filter::Excluded;
+use farview_model::time::rfc3339;
 use std::collections::BTreeMap;
+
+/// Time without a successful listing after which answers report that blocks may be missing, in ms.
+const OUTDATED_AFTER: i64 = 30 * 60_000;
+/// Age up to which samples are still served by the sidecar or receiver that uploads them, in ms.
+const FRESH_FOR: i64 = 60 * 60_000;
 
 /// The result of the last sync.
 #[derive(Debug, Clone, Default)]
@@ -11,6 +17,8 @@ pub(crate) struct Status {
     pub(crate) listing_error: Option<String>,
     /// Time of the last successful sync, in ms; 0 if there was none.
     pub(crate) synced: i64,
+    /// Set if the last listing is outdated: unknown blocks may have samples up to this time, in ms.
+    pub(crate) unknown_until: Option<i64>,
     /// Blocks that cannot be served, with the reason as text.
     pub(crate) unreadable: Vec<(BlockId, String)>,
     /// Blocks that were filtered out.
@@ -20,6 +28,12 @@ pub(crate) struct Status {
 }
 
 impl Status {
+    /// Records that a listing has failed at the time `now`, in ms.
+    pub(crate) fn listing_failed(&mut self, error: String, now: i64) {
+        self.listing_error = Some(error);
+        self.unknown_until = (self.synced > 0 && now - self.synced > OUTDATED_AFTER).then_some(now - FRESH_FOR);
+    }
+
     /// Returns the messages for operators.
     pub(crate) fn notices(&self) -> Vec<String> {
         let trouble = self
@@ -33,6 +47,33 @@ impl Status {
     /// block are unknown, but its ULID contains the creation time, which is after all of its samples.
     pub(crate) fn missing_since(&self, mint: i64) -> Vec<String> {
         let may_hold = |id: &BlockId| id.time() >= mint;
-        self.unreadable.iter().filter(|(id, _)| may_hold(id)).map(|(_, why)| why.clone()).collect()
+        let unreadable = self.unreadable.iter().filter(|(id, _)| may_hold(id)).map(|(_, why)| why.clone());
+        let outdated = self.listing_error.as_ref().filter(|_| self.unknown_until.is_some_and(|until| mint <= until));
+        let outdated = outdated.map(|why| {
+            format!(
+                "blocks uploaded since {} are missing, because the bucket cannot be listed: {why}",
+                rfc3339(self.synced)
+            )
+        });
+        unreadable.chain(outdated).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_outdated_listing_is_reported_for_all_but_fresh_samples() {
+        let synced = 100 * FRESH_FOR;
+        let mut status = Status { synced, ..Status::default() };
+        status.listing_failed("timeout".to_owned(), synced + OUTDATED_AFTER);
+        assert!(status.missing_since(0).is_empty());
+        let now = synced + 24 * FRESH_FOR;
+        status.listing_failed("timeout".to_owned(), now);
+        let text =
+            "blocks uploaded since 1970-01-05T04:00:00Z are missing, because the bucket cannot be listed: timeout";
+        assert_eq!(status.missing_since(now - FRESH_FOR), [text]);
+        assert!(status.missing_since(now - 300_000).is_empty());
     }
 }

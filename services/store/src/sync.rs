@@ -165,7 +165,7 @@ impl Syncer {
     }
 
     /// Runs one sync and returns whether it succeeded.
-    async fn sync(&mut self) -> bool {
+    pub(crate) async fn sync(&mut self) -> bool {
         let start = Instant::now();
         self.metrics.syncs.inc();
         match self.fetch().await {
@@ -175,7 +175,7 @@ impl Syncer {
                     self.fetcher.tidy(&fetched);
                 }
                 self.fetched = fetched;
-                self.publish(Status { synced: unix_millis(SystemTime::now()), ..Status::default() });
+                self.publish(Status { synced: self.access.bucket.now(), ..Status::default() });
                 self.metrics.sync_duration.observe(start.elapsed().as_secs_f64());
                 self.readiness.note("bucket", None);
                 if self.latch.open() {
@@ -187,7 +187,7 @@ impl Syncer {
                 self.metrics.sync_failures.inc();
                 tracing::warn!(%error, "cannot list the bucket");
                 let mut status = Status::clone(&self.status.load());
-                status.listing_error = Some(error.to_string());
+                status.listing_failed(error.to_string(), self.access.bucket.now());
                 if status.synced == 0 {
                     self.latch.close(error.to_string());
                 } else {
