@@ -53,7 +53,7 @@ lint: deny ui-check
 
 # Test the Kubernetes manifests: render and validate them, and run the overlays without Kubernetes
 k8s-check: test-parts
-    cargo test --workspace --test kubernetes --test scrape_jobs --test mesh --test self_monitoring --test image
+    cargo test --workspace --test kubernetes --test manifests --test scrape_jobs --test mesh --test self_monitoring --test image
 
 # Build the container image in the OCI layout in target/image, without a container engine
 image: ui
@@ -85,6 +85,11 @@ static: ui
 fuzz-promql *args: tools
     cargo build --profile ci -p farview-integration --bin fuzz_promql
     target/ci/fuzz_promql {{ args }}
+
+# Operate simulated installations for a year each, and check every sample: `./justw years 1000`
+years runs="10" seed="1" days="365":
+    FARVIEW_YEARS_RUNS={{ runs }} FARVIEW_YEARS_SEED={{ seed }} FARVIEW_YEARS_DAYS={{ days }} \
+      cargo test --profile ci -p farview-integration --test years -- --nocapture
 
 # Fuzz targets that build much faster without the crates for network protocols and configuration.
 small_targets := "^(chunk|index|matcher|promql|render|segment|tombstones)"

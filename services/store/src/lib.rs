@@ -26,8 +26,10 @@ mod read;
 mod select;
 mod siblings;
 mod status;
+mod stepped;
 mod successors;
 mod sync;
 
 pub use app::App;
 pub use config::Config;
+pub use stepped::SteppedStore;
