@@ -65,7 +65,7 @@ impl Journal {
     /// Writes segments, holds the series of the slots in `held`, and turns cuts into blocks. Calls `loaded` with the slots that it can
     /// serve. It does not return, and can be dropped at any point.
     pub async fn run(&self, held: watch::Receiver<Option<Slots>>, loaded: impl Fn(Slots)) {
-        tokio::join!(biased; self.write_segments(), self.own(held, loaded), self.keep_up());
+        tokio::join!(biased; self.write_segments(), self.own(held, loaded), self.keep_up(), self.keep_snapshots());
     }
 
     /// Returns the time by the clock of the bucket, in ms since the epoch.

@@ -23,6 +23,7 @@ mod reader;
 mod segment;
 #[cfg(test)]
 mod simulation;
+mod snapshots;
 mod storage;
 mod store;
 mod timing;

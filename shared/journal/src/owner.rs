@@ -3,6 +3,7 @@
 use crate::catalog::Cut;
 use crate::error::{JournalError, Result};
 use crate::reader::{Position, Reader};
+use crate::storage::snapshot_folder;
 use crate::timing::elapsed;
 use crate::{Export, Journal, compute};
 use farview_model::{Labels, Slots};
@@ -79,7 +80,7 @@ impl Journal {
         let cut = state.cuts.get(&number).filter(|cut| reader.slots.contains(slot) && (!complete || is_whole(cut)));
         let unread = || JournalError::Unavailable(format!("{} has not read all segments of cut {number}", self.name));
         let positions = cut.ok_or_else(unread)?.logs.keys().filter_map(|log| reader.positions.get_key_value(log));
-        // A reader that starts at the beginning of a log also notices deleted segments.
+        // A reader that starts at the beginning of a log also notices its damaged segments.
         let next = positions
             .filter(|(_, position)| position.damaged.is_empty())
             .map(|(log, position)| (*log, position.next))
@@ -87,6 +88,10 @@ impl Journal {
         let head = Arc::clone(&self.head);
         let records = compute(move || head.export(number, slot)).await.into();
         self.check_held(&progress, Slots::from_iter([slot]))?;
+        // The cut may have left the memory meanwhile.
+        if !self.progress().reader.positions.contains_key(&number) {
+            return Err(unread());
+        }
         Ok(Export { records, next })
     }
 
@@ -218,12 +223,16 @@ impl Journal {
         tracing::info!(slots = slots.len(), duration = ?started.elapsed(), "loaded the series of new slots");
     }
 
-    /// Copies a cut from the other owners of `slots`. Returns the first segment of each log that one of the slots may lack.
+    /// Copies a cut from the other owners of `slots`, or else from snapshots. Returns the first segment of each log that one of the slots may lack.
     async fn copy(&self, cut: &Cut, slots: Slots) -> Result<BTreeMap<u64, u64>> {
         let mut next: BTreeMap<u64, u64> = cut.logs.keys().map(|log| (*log, u64::MAX)).collect();
         let mut others = self.peers.members();
+        let snapshots = self.storage.list(&snapshot_folder(cut.number)).await.unwrap_or_default();
         for slot in slots.iter() {
-            let export = self.fetch(&mut others, cut.number, slot, false).await?;
+            let export = match self.fetch(&mut others, cut.number, slot, false).await {
+                Ok(export) => export,
+                Err(_) => self.read_snapshot(cut.number, slot, &snapshots).await?,
+            };
             self.add(cut.number, export.records, slots).await?;
             next.iter_mut().for_each(|(log, next)| *next = export.next.get(log).map_or(1, |theirs| *theirs.min(next)));
         }

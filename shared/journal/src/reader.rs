@@ -176,13 +176,15 @@ impl LogReader<'_> {
         self.journal.add(self.cut.number, recent.records, self.slots).await?;
         self.position.advance(recent.next);
         self.position.answered = Instant::now();
+        // The segments from here on are new, and a listing would delay a round.
+        self.position.listed.get_or_insert(0);
         Ok(())
     }
 
     /// Reads segments until the end marker or the first free number.
     async fn read_bucket(&mut self) -> Result<()> {
         let storage = &self.journal.storage;
-        if self.position.next == 1 && self.position.listed.is_none() {
+        if self.position.listed.is_none() {
             self.position.listed =
                 Some(storage.list(&log_folder(self.log)).await?.last().map_or(0, |(number, _)| *number));
         }

@@ -10,13 +10,19 @@
 //! | 8, 8 | time of the first and of the last sample, in ms |
 //! | 4 | size of the records |
 //! | rest | one zstd frame with [records](farview_head::record) |
+//!
+//! A [snapshot](crate::snapshots) has the kind 3. Instead of ID, samples and times, it has the total number of slots and the number of logs
+//! in 4 bytes each, and for each log its number and its first missing segment in 8 bytes each.
 
+use crate::Export;
 use bytes::{Buf, BufMut, Bytes};
-use farview_model::TimeRange;
+use farview_model::{Slots, TimeRange};
 
 const MAGIC: &[u8; 4] = b"FVJ1";
 const RECORDS: u8 = 1;
 const END: u8 = 2;
+const SNAPSHOT: u8 = 3;
+const INCOMPLETE: &str = "its header is incomplete";
 /// Size of the ID, the number of samples and their times, in bytes.
 const DESCRIPTION: usize = 40;
 const ZSTD_LEVEL: i32 = 1;
@@ -75,26 +81,55 @@ pub(crate) fn encode(batch: &Batch) -> std::io::Result<Bytes> {
     content.put_u64_le(batch.samples);
     content.put_i64_le(batch.range.mint);
     content.put_i64_le(batch.range.maxt);
-    content.put_u32_le(batch.records.len() as u32);
-    content.extend(zstd::bulk::compress(&batch.records, ZSTD_LEVEL)?);
+    with_records(content, &batch.records)
+}
+
+pub(crate) fn encode_snapshot(export: &Export) -> std::io::Result<Bytes> {
+    let mut content = vec![SNAPSHOT];
+    content.put_u32_le(Slots::COUNT.into());
+    content.put_u32_le(export.next.len() as u32);
+    for (log, next) in &export.next {
+        content.put_u64_le(*log);
+        content.put_u64_le(*next);
+    }
+    with_records(content, &export.records)
+}
+
+fn with_records(mut content: Vec<u8>, records: &[u8]) -> std::io::Result<Bytes> {
+    content.put_u32_le(records.len() as u32);
+    content.extend(zstd::bulk::compress(records, ZSTD_LEVEL)?);
     Ok(with_checksum(&content))
 }
 
 pub(crate) fn decode(object: &[u8]) -> Result<Segment, &'static str> {
-    let mut rest = object.strip_prefix(MAGIC).ok_or("it does not start with FVJ1")?;
-    if rest.try_get_u32_le().ok() != Some(crc_fast::crc32_iscsi(rest)) {
-        return Err("its checksum is wrong");
-    }
-    match rest {
+    match checked(object)? {
         [END] => Ok(Segment::End),
-        [RECORDS, rest @ ..] => {
-            let mut rest = rest.get(DESCRIPTION..).unwrap_or_default();
-            let size = rest.try_get_u32_le().map_err(|_| "its header is incomplete")? as usize;
-            let records = zstd::bulk::decompress(rest, size.min(MAX_SEGMENT_BYTES)).ok();
-            records.filter(|records| records.len() == size).map(Segment::Records).ok_or("it cannot be decompressed")
-        }
+        [RECORDS, rest @ ..] => records(rest.get(DESCRIPTION..).ok_or(INCOMPLETE)?).map(Segment::Records),
         _ => Err("its kind is unknown"),
     }
+}
+
+pub(crate) fn decode_snapshot(object: &[u8]) -> Result<Export, &'static str> {
+    let mut rest = checked(object)?.strip_prefix(&[SNAPSHOT]).ok_or("it is not a snapshot")?;
+    if rest.try_get_u32_le().ok() != Some(Slots::COUNT.into()) {
+        return Err("it is for another number of slots");
+    }
+    let logs = rest.try_get_u32_le().map_err(|_| INCOMPLETE)?;
+    let next = (0..logs).map(|_| rest.try_get_u64_le().ok().zip(rest.try_get_u64_le().ok())).collect::<Option<_>>();
+    Ok(Export { next: next.ok_or(INCOMPLETE)?, records: records(rest)?.into() })
+}
+
+/// Returns the bytes after the checksum.
+fn checked(object: &[u8]) -> Result<&[u8], &'static str> {
+    let mut rest = object.strip_prefix(MAGIC).ok_or("it does not start with FVJ1")?;
+    let is_intact = rest.try_get_u32_le().ok() == Some(crc_fast::crc32_iscsi(rest));
+    is_intact.then_some(rest).ok_or("its checksum is wrong")
+}
+
+fn records(mut rest: &[u8]) -> Result<Vec<u8>, &'static str> {
+    let size = rest.try_get_u32_le().map_err(|_| INCOMPLETE)? as usize;
+    let records = zstd::bulk::decompress(rest, size.min(MAX_SEGMENT_BYTES)).ok();
+    records.filter(|records| records.len() == size).ok_or("it cannot be decompressed")
 }
 
 #[cfg(test)]
@@ -139,6 +174,11 @@ mod tests {
             prop_assert!(decode(&object).is_err());
             // With a matching checksum, the damage reaches the rest of the decoder, which must not panic.
             let _ = decode(&with_checksum(&object[8..]));
+            let export = Export { records: batch().records.into(), next: [(2, 7), (3, 1)].into() };
+            let mut snapshot = encode_snapshot(&export).unwrap().to_vec();
+            *at.get_mut(&mut snapshot) ^= change;
+            prop_assert!(decode_snapshot(&snapshot).is_err());
+            let _ = decode_snapshot(&with_checksum(&snapshot[8..]));
         }
     }
 }

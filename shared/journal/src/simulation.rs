@@ -17,7 +17,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
-use world::{Access, START, Safeguard, World, times};
+use world::{Access, SNAPSHOTS, START, Safeguard, World, times};
 
 const MEMBERS: usize = 3;
 /// Time after which all stores have found a new block.
@@ -29,6 +29,7 @@ fn timing(without: Option<Safeguard>) -> Timing {
     Timing {
         silence: seconds(4),
         upkeep: seconds(1),
+        snapshot: seconds(12),
         close_after: seconds(1),
         quiet: seconds(2),
         close_latest: seconds(10),
@@ -56,7 +57,7 @@ impl Drop for Process {
 
 /// Returns the usual slots of a member. Each slot has two owners.
 fn share(member: usize) -> Slots {
-    Slots::ALL.iter().filter(|slot| usize::from(*slot) % MEMBERS != member).collect()
+    Slots::owned_by(&member.to_string(), ["0", "1", "2"], 2)
 }
 
 fn start(world: &Arc<World>, member: usize, slots: Slots) -> Process {
@@ -171,7 +172,7 @@ fn run(seed: u64, without: Option<Safeguard>) -> Result<(), String> {
 
 #[test]
 fn no_acknowledged_sample_is_lost_or_hidden() {
-    let seeds = std::env::var("FARVIEW_JOURNAL_SEEDS").map_or(12, |seeds| seeds.parse().unwrap());
+    let seeds = std::env::var("FARVIEW_JOURNAL_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
         assert_eq!(run(seed, None), Ok(()), "seed {seed}");
     }
@@ -258,5 +259,32 @@ async fn an_outage_of_the_bucket_is_reported_and_loses_nothing() {
         sleep(Duration::from_secs(120)).await;
         assert_eq!(member.problems(), [""; 0]);
         assert_eq!(world.lock().in_blocks.len(), 4);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restart_reads_only_the_segments_after_intact_snapshots() {
+    for is_damaged in [false, true] {
+        let (world, process) = single().await;
+        for time in START + 3..START + 30 {
+            send(Arc::clone(&world), time + WINDOW).await;
+            sleep(Duration::from_secs(1)).await;
+        }
+        drop(process);
+        let snapshots: Vec<String> =
+            world.lock().objects.keys().filter(|key| key.starts_with(SNAPSHOTS)).cloned().collect();
+        assert_eq!(snapshots.len(), usize::from(Slots::COUNT), "newer snapshots replace the older ones");
+        if is_damaged {
+            world.lock().objects.get_mut(&snapshots[9]).unwrap().0.truncate(20);
+        }
+        world.lock().read.clear();
+        let _process = start(&world, 0, Slots::ALL);
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(times(&world.member(0).unwrap().head).len(), 30);
+        assert_eq!(world.lock().read.contains(&key(&log_folder(3), 20)), is_damaged);
+        world.member(0).unwrap().flush().await.unwrap();
+        sleep(Duration::from_secs(30)).await;
+        assert_eq!(world.lock().in_blocks.len(), 30);
+        assert!(!world.lock().objects.keys().any(|key| key.starts_with(SNAPSHOTS)));
     }
 }

@@ -16,6 +16,10 @@ pub(crate) fn log_folder(log: u64) -> String {
     key("logs", log)
 }
 
+pub(crate) fn snapshot_folder(cut: u64) -> String {
+    key("snapshots", cut)
+}
+
 pub(crate) fn key(folder: &str, number: u64) -> String {
     format!("{folder}/{number:010}")
 }

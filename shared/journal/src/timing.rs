@@ -23,6 +23,8 @@ pub struct Timing {
     pub silence: Duration,
     /// Interval at which members look for cuts to close, write and delete.
     pub upkeep: Duration,
+    /// Minimum time between two snapshots of a cut.
+    pub snapshot: Duration,
     /// Minimum time between the end of a window and the closing of its logs.
     pub close_after: Duration,
     /// Time without new segments after which the logs of a past window are closed.
@@ -49,6 +51,7 @@ impl Default for Timing {
             round: Duration::from_secs(1),
             silence: Duration::from_secs(30),
             upkeep: Duration::from_secs(10),
+            snapshot: Duration::from_mins(10),
             close_after: Duration::from_mins(15),
             quiet: Duration::from_mins(5),
             close_latest: Duration::from_mins(90),

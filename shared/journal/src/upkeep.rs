@@ -5,7 +5,7 @@
 use crate::Journal;
 use crate::catalog::{Cut, Event, State};
 use crate::error::Result;
-use crate::storage::{CATALOG, key, log_folder};
+use crate::storage::{CATALOG, key, log_folder, snapshot_folder};
 use crate::timing::elapsed;
 use farview_model::Slots;
 use farview_model::time::rfc3339;
@@ -146,15 +146,16 @@ impl Journal {
         Ok(())
     }
 
-    /// Deletes the segments of a cut, and then all objects that have expired.
+    /// Deletes the segments and snapshots of a cut, and then all objects that have expired.
     async fn delete(&self, cut: &Cut) -> Result<()> {
         for &log in cut.logs.keys() {
             let mut objects = self.storage.list(&log_folder(log)).await?;
             // The last object is the end marker.
             objects.pop();
             objects.retain(|(number, _)| !cut.skipped.contains(&(log, *number)));
-            self.delete_from_log(log, objects).await?;
+            self.delete_from(&log_folder(log), objects).await?;
         }
+        self.delete_snapshots(cut.number).await?;
         self.catalog.append(|state| state.cuts.get(&cut.number).map(|cut| Event::Deleted { cut: cut.number })).await?;
 
         // The first entry has the ID of the journal. After a long pause of all members, an old entry can belong to a log that has just
@@ -165,7 +166,9 @@ impl Journal {
             if unneeded.contains(&number) && has_expired(created) {
                 let objects = self.storage.list(&log_folder(number)).await?;
                 if objects.iter().all(|(_, created)| has_expired(*created)) {
-                    self.delete_from_log(number, objects).await?;
+                    self.delete_from(&log_folder(number), objects).await?;
+                    // A suspended member may have written one after the others were deleted.
+                    self.delete_snapshots(number).await?;
                     self.storage.delete(&key(CATALOG, number)).await?;
                 }
             }
@@ -173,8 +176,13 @@ impl Journal {
         Ok(())
     }
 
-    async fn delete_from_log(&self, log: u64, objects: Vec<(u64, i64)>) -> Result<()> {
-        let delete = |(number, _)| async move { self.storage.delete(&key(&log_folder(log), number)).await };
+    async fn delete_snapshots(&self, cut: u64) -> Result<()> {
+        let folder = snapshot_folder(cut);
+        self.delete_from(&folder, self.storage.list(&folder).await?).await
+    }
+
+    async fn delete_from(&self, folder: &str, objects: Vec<(u64, i64)>) -> Result<()> {
+        let delete = |(number, _)| async move { self.storage.delete(&key(folder, number)).await };
         stream::iter(objects).map(delete).buffer_unordered(CONCURRENT_DELETES).try_collect().await
     }
 }

@@ -20,6 +20,8 @@ use tokio::time::{Instant, sleep, sleep_until};
 /// The time at the start, 30 s before the end of a window.
 pub(super) const START: i64 = 1000 * WINDOW - 30_000;
 
+pub(super) const SNAPSHOTS: &str = "snapshots";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Safeguard {
     AnswerAfterCreate,
@@ -64,6 +66,8 @@ pub(super) struct State {
     pub(super) is_away: bool,
     /// Content and time of creation.
     pub(super) objects: BTreeMap<String, (Bytes, i64)>,
+    /// The keys that were requested.
+    pub(super) read: BTreeSet<String>,
     pub(super) members: BTreeMap<usize, Arc<Journal>>,
     /// Time and slot of each sample, and the time of its acknowledgement.
     pub(super) acknowledged: Vec<(i64, u8, Instant)>,
@@ -161,6 +165,19 @@ impl Access {
         if self.world.has_fault(100) { failure() } else { Ok(result) }
     }
 
+    /// Most requests for snapshots succeed at once. Otherwise, a member would hardly ever get those of all its slots.
+    async fn request_for<T: 'static>(
+        &self,
+        key: &str,
+        effect: impl FnOnce(&mut State, String) -> T + Send + 'static,
+    ) -> Result<T> {
+        let key = key.to_owned();
+        if key.starts_with(SNAPSHOTS) && !self.world.has_fault(30) {
+            return Ok(effect(&mut self.world.lock(), key));
+        }
+        self.request(move |state| effect(state, key)).await
+    }
+
     fn peer(&self, name: &str) -> Result<Arc<Journal>> {
         let member = name.parse().unwrap();
         self.world.member(member).filter(|_| self.world.wakes_at(member).is_none()).map_or_else(failure, Ok)
@@ -177,8 +194,8 @@ impl Storage for Access {
         if self.lacks(Safeguard::CatalogInEachRound) && key.starts_with(CATALOG) && self.world.has_fault(4) {
             return Ok(None);
         }
-        let key = key.to_owned();
-        self.request(move |state| state.objects.get(&key).map(|(bytes, _)| bytes.clone())).await
+        self.world.lock().read.insert(key.to_owned());
+        self.request_for(key, |state, key| state.objects.get(&key).map(|(bytes, _)| bytes.clone())).await
     }
 
     async fn create(&self, key: &str, bytes: Bytes) -> Result<bool> {
@@ -188,15 +205,15 @@ impl Storage for Access {
         }
         let overwrites =
             self.lacks(if is_entry { Safeguard::ConditionalEntries } else { Safeguard::ConditionalSegments });
-        let (key, now) = (key.to_owned(), self.now());
-        let create = move |state: &mut State| {
+        let now = self.now();
+        let create = move |state: &mut State, key: String| {
             if overwrites {
                 state.objects.remove(&key);
             }
             state.objects.entry(key).or_insert((bytes.clone(), now)).0 == bytes
         };
         let is_segment = !is_entry && !is_marker;
-        match self.request(create).await {
+        match self.request_for(key, create).await {
             Err(_) if is_segment && self.lacks(Safeguard::AnswerAfterCreate) => Ok(true),
             Ok(false) if is_segment && self.lacks(Safeguard::CompareExisting) => Ok(true),
             result => result,
@@ -213,9 +230,11 @@ impl Storage for Access {
     }
 
     async fn delete(&self, key: &str) -> Result<()> {
-        let whole_log = self.lacks(Safeguard::KeepMarkers) && !key.starts_with(CATALOG);
-        let prefix = if whole_log { key.rsplit_once('/').unwrap().0 } else { key }.to_owned();
-        self.request(move |state| state.objects.retain(|key, _| !key.starts_with(&prefix))).await
+        if self.lacks(Safeguard::KeepMarkers) && key.starts_with("logs") {
+            let log = key.rsplit_once('/').unwrap().0;
+            return self.request_for(log, |state, log| state.objects.retain(|key, _| !key.starts_with(&log))).await;
+        }
+        self.request_for(key, |state, key| drop(state.objects.remove(&key))).await
     }
 }
 
