@@ -216,7 +216,7 @@ async fn late_samples_form_a_block_that_the_compactor_merges() {
     let dir = tempfile::tempdir().unwrap();
     let (mut all, url) = start_all(dir.path(), &["--no-farview.compaction"]).await;
     let (bucket, window) = (dir.path().join("bucket"), (now() / 7_200_000 - 8) * 7_200_000);
-    for times in [[45, 15, 15, 60], [30, 45, 0, 30]] {
+    for times in [&[45, 15, 15, 60, 30, 75, 90, 105, 120][..], &[50, 45, 0]] {
         for seconds in times {
             push(&url, window + seconds * 1000).await;
         }
@@ -226,7 +226,7 @@ async fn late_samples_form_a_block_that_the_compactor_merges() {
         flush(&format!("{}/receive", all.url())).await;
     }
     // The store has the first block, and the receiver has its samples too.
-    wait_for_pushes(&all, 5).await;
+    wait_for_pushes(&all, 10).await;
     assert_eq!(blocks(&bucket).len(), 2);
     let args = [
         format!("--objstore.config={}", folder_bucket(&bucket)),
@@ -239,7 +239,7 @@ async fn late_samples_form_a_block_that_the_compactor_merges() {
     compactor.ended().await.unwrap();
     let samples: Vec<u64> =
         blocks(&bucket).iter().map(|block| BlockMeta::read(block).unwrap().stats.num_samples).collect();
-    assert_eq!(samples, [5 * SERIES as u64], "{}", compactor.log());
+    assert_eq!(samples, [10 * SERIES as u64], "{}", compactor.log());
 }
 
 /// Kills and suspends members while Prometheus servers and agents send the same samples to them and to another Prometheus.

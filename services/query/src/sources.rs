@@ -11,6 +11,9 @@ use std::sync::Arc;
 /// Maximum number of requests into which a request to an endpoint is split.
 const MAX_PARTS: usize = 8;
 
+/// The beginning of the name of a group of receivers, which is also the endpoint in the sources of their chunks.
+const JOURNAL: &str = "journal-";
+
 /// Warning of a Thanos query service if no store matches a request.
 pub(crate) const NOTHING_MATCHED: &str = "No StoreAPIs matched for this query";
 
@@ -128,6 +131,23 @@ impl<'a> SourceTagger<'a> {
         let source = Arc::new(source);
         self.known.push(Arc::clone(&source));
         source
+    }
+}
+
+/// Gives the raw chunks of a pushed series one source for each replica, so that all their samples are used. A receiver can have late samples
+/// between those of a block. As different sources, one of the two would only fill the gaps of the other.
+pub(crate) fn join_pushed(series: &mut ChunkSeries) {
+    let mut pushed: Vec<Arc<Source>> = Vec::new();
+    for source in series.chunks.iter().filter_map(|chunk| chunk.source.as_ref()) {
+        if source.endpoint.starts_with(JOURNAL) && pushed.iter().all(|known| known.replica != source.replica) {
+            pushed.push(Arc::clone(source));
+        }
+    }
+    for own in pushed {
+        let sources = series.chunks.iter_mut().filter_map(|chunk| chunk.source.as_mut());
+        sources
+            .filter(|source| source.resolution == 0 && source.replica == own.replica)
+            .for_each(|source| source.clone_from(&own));
     }
 }
 

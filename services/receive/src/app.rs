@@ -121,6 +121,7 @@ async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::
     let (id, port) = (catalog.id().to_owned(), config.as_ref().grpc.address.port());
     let name = config.members.name.clone().unwrap_or(format!("{}:{port}", host_name()?));
     tracing::info!(name, journal = id, "joining the journal");
+    // Query services recognise pushed series by this prefix.
     let group = format!("journal-{id}");
     let shards = Shards::new(Member { group, name: name.clone(), replicas: OWNERS, hold: config.members.hold.get() });
     let members =

@@ -3,6 +3,7 @@
 use super::{Batch, Fanout, Message, StreamError, cancelled, criteria};
 use crate::endpoints::Endpoint;
 use crate::run::QueryRun;
+use crate::sources::join_pushed;
 use crate::stragglers::{self, StragglerWatch};
 use farview_model::{ErrorKind, Labels, Reservation};
 use farview_series::{ChunkSeries, Merge};
@@ -65,7 +66,8 @@ impl MergeTask {
             for input in self.merge.needs().to_vec() {
                 self.feed(input).await?;
             }
-            while let Some(series) = self.merge.pop() {
+            while let Some(mut series) = self.merge.pop() {
+                join_pushed(&mut series);
                 batch.push(series);
                 if batch.len() == BATCH && !self.send(std::mem::replace(&mut batch, Vec::with_capacity(BATCH))).await? {
                     return Ok(());
