@@ -2,6 +2,7 @@
 
 use crate::history::{self, SERVICES};
 use crate::process::Farview;
+use crate::receivers::Receivers;
 use crate::services;
 use anyhow::Context;
 use farview_model::TimeRange;
@@ -32,6 +33,29 @@ pub struct Cluster {
     _targets: Vec<ScrapeTarget>,
 }
 
+/// The cluster `edge`, which has only an agent.
+pub struct Edge {
+    /// The agent, which scrapes itself and the receivers.
+    pub agent: Prometheus,
+    /// The receivers to which it pushes.
+    pub receivers: Receivers,
+}
+
+impl Edge {
+    async fn start(binary: &Path, dir: &Path, dns: &DnsServer, server: &S3Server) -> anyhow::Result<Self> {
+        let (receivers, own) = (Receivers::start(binary, dir, dns, &server.yaml(BUCKET), &[]).await?, ports::free()?);
+        let agent = Prometheus::builder()
+            .agent()
+            .port(own.port())
+            .external_label("cluster", "edge")
+            .job("prometheus", [own])
+            .job("receive", receivers.members.iter().map(|member| member.http))
+            .interval(Duration::from_secs(3))
+            .remote_write(&receivers.write_url(), "");
+        Ok(Self { agent: agent.start().await?, receivers })
+    }
+}
+
 /// Several clusters and a global query service.
 pub struct World {
     /// The DNS server.
@@ -40,6 +64,8 @@ pub struct World {
     pub clusters: Vec<Cluster>,
     /// The bucket and the stores, if there are historical data.
     pub archive: Option<Archive>,
+    /// The cluster that pushes, if there are receivers.
+    pub edge: Option<Edge>,
     /// The query service above the query services of all clusters and the stores.
     pub global: Farview,
     binary: PathBuf,
@@ -75,6 +101,8 @@ pub struct Plan {
     pub store_args: Vec<String>,
     /// Whether a compactor works on the bucket.
     pub has_compactor: bool,
+    /// Whether a further cluster pushes to receivers. They need the bucket.
+    pub has_receivers: bool,
     /// Additional arguments of every Prometheus server.
     pub prometheus_args: Vec<String>,
     /// Rules for every Prometheus server, as YAML.
@@ -98,6 +126,7 @@ impl Plan {
             history_days: 0,
             store_args: Vec::new(),
             has_compactor: false,
+            has_receivers: false,
             prometheus_args: Vec::new(),
             rules: None,
             interval: Duration::from_millis(200),
@@ -153,6 +182,9 @@ impl Archive {
         let root = dir.join("s3");
         std::fs::create_dir_all(root.join(BUCKET))?;
         let server = S3Server::start(&root).await?;
+        if plan.has_receivers {
+            server.create_atomically();
+        }
         let metrics = BucketMetrics::register(&mut Registry::default());
         let bucket = BucketConfig::parse(&server.yaml(BUCKET), "the archive")?.open(metrics)?;
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH)?.as_millis() as i64;
@@ -318,6 +350,11 @@ impl World {
         let mut args = vec!["--query.replica-label=replica".to_owned(), format!("--farview.dns-server={}", dns.addr())];
         args.extend(plan.clusters.iter().map(|(name, _)| format!("--endpoint=dns+query.{name}.test.:{query_port}")));
         args.extend(plan.query_args.iter().cloned());
+        let edge = match archive.as_ref().filter(|_| plan.has_receivers) {
+            Some(archive) => Some(Edge::start(binary, dir, &dns, &archive.server).await?),
+            None => None,
+        };
+        args.extend(edge.iter().map(|edge| edge.receivers.endpoint.clone()));
         if let Some(archive) = &mut archive {
             archive.serve(binary, dir, &dns, &plan).await?;
             args.push(format!("--endpoint=dns+stores.test.:{}", archive.store_port));
@@ -326,7 +363,7 @@ impl World {
         let grpc = ports::free()?;
         let global = Farview::start(binary, dir, "global-query", "query", (http, grpc), &args)?;
         let mut world =
-            Self { dns, clusters, archive, global, binary: binary.to_owned(), dir: dir.to_owned(), sidecar_port };
+            Self { dns, clusters, archive, edge, global, binary: binary.to_owned(), dir: dir.to_owned(), sidecar_port };
         world.ready().await?;
         Ok(world)
     }
@@ -346,6 +383,9 @@ impl World {
             for service in archive.stores.iter_mut().chain(&mut archive.compactor) {
                 service.ready().await?;
             }
+        }
+        for member in self.edge.iter_mut().flat_map(|edge| &mut edge.receivers.members) {
+            member.ready().await?;
         }
         self.global.ready().await
     }

@@ -143,7 +143,7 @@ fn overlays_and_components_render_valid_objects() {
 fn dashboards_match_the_schema_of_grafana() {
     let dashboards = files(&repository().join("kustomize/components/dashboards"));
     let dashboards = dashboards.iter().filter(|file| file.extension().is_some_and(|end| end == "json"));
-    assert_eq!(dashboards.clone().count(), 9);
+    assert_eq!(dashboards.clone().count(), 10);
     run(node("dashboards.mjs").args(dashboards));
 }
 
@@ -505,8 +505,9 @@ async fn overlays_give_a_global_view_that_reports_missing_data() {
         }
     });
     let global = clusters.container("global", "query-0/query").unwrap();
-    // These queries have no data, because nothing fails and no Prometheus runs long enough to finish a block.
-    let quiet = ["code=~\"5..\"", "grpc_code!~", "operation_failures", "last_successful_upload_time"];
+    // These queries have no data, because nothing fails, nothing is pushed, and no Prometheus runs long enough to finish a block.
+    let quiet =
+        ["code=~\"5..\"", "grpc_code!~", "operation_failures", "last_successful_upload_time", "farview-receive"];
     dashboards::check_queries(global, "farview-", &quiet).await.unwrap();
     asking.abort();
 

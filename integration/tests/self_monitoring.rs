@@ -11,7 +11,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// Metrics that the alerts published for Thanos' sidecar, store and query use: the service, and a series without which an alert could never
+/// Metrics that the alerts published for the services of Thanos use: the service, and a series without which an alert could never
 /// fire.
 const PUBLISHED: &[(&str, &str)] = &[
     ("query", r#"http_requests_total{handler="query", code="200"}"#),
@@ -45,6 +45,13 @@ const PUBLISHED: &[(&str, &str)] = &[
     ("store", "thanos_objstore_bucket_operation_duration_seconds_count"),
     ("store", "thanos_bucket_store_blocks_loaded"),
     ("store", "thanos_blocks_meta_synced"),
+    ("receive", r#"http_requests_total{handler="receive", code="200"}"#),
+    ("receive", r#"http_request_duration_seconds_bucket{handler="receive"}"#),
+    ("receive", "thanos_receive_config_last_reload_successful"),
+    ("receive", "thanos_receive_hashrings_file_errors_total"),
+    ("receive", "thanos_receive_hashrings_file_refreshes_total"),
+    ("receive", "thanos_receive_limits_config_reload_err_total"),
+    ("receive", "thanos_shipper_uploads_total"),
     ("compact", "thanos_compact_halted"),
     ("compact", "thanos_compact_iterations_total"),
     ("compact", "thanos_compact_group_compactions_total"),
@@ -145,7 +152,7 @@ fn page_of_metrics(services: &BTreeMap<&str, String>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_of_alerts_and_dashboards_are_exported() {
     let dir = tempfile::tempdir().unwrap();
-    let plan = Plan { history_days: 4, has_compactor: true, ..Plan::east_and_west() };
+    let plan = Plan { history_days: 4, has_compactor: true, has_receivers: true, ..Plan::east_and_west() };
     let world = World::start(&farview_integration::binary().unwrap(), dir.path(), plan).await.unwrap();
     farview_integration::proof::wait_for_uploads(&world).await.unwrap();
     let archive = world.archive.as_ref().unwrap();
@@ -161,7 +168,13 @@ async fn metrics_of_alerts_and_dashboards_are_exported() {
         // Exceed a limit, so that its metric is exported.
         assert_eq!(query.query(&"(".repeat(1_000), &[]).await.unwrap().status, 400);
     }
+    world.global.until("up{cluster='edge'}", &[], "pushed samples", counted).await.unwrap();
+    let mut receivers = String::new();
+    for member in &world.edge.as_ref().unwrap().receivers.members {
+        receivers += &scrape(&member.url()).await;
+    }
     let services = BTreeMap::from([
+        ("receive", receivers),
         ("query", scrape(&world.global.url()).await + &scrape(&world.clusters[0].query.url()).await),
         ("sidecar", scrape(&world.clusters[0].sidecars[0].url()).await),
         ("store", scrape(&archive.stores[0].url()).await + &scrape(&archive.stores[1].url()).await),

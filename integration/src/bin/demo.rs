@@ -1,15 +1,17 @@
-//! The demo: two clusters with three Prometheus servers, and a global view over them.
+//! The demo: two clusters with three Prometheus servers, a third cluster that pushes, and a global view over them.
 #![allow(clippy::print_stdout, reason = "the output is for users")]
 
-use anyhow::{Context, bail};
+use anyhow::{Context, bail, ensure};
 use clap::Parser;
+use farview_integration::process::Answer;
 use farview_integration::{World, proof, world::Plan};
+use farview_model::time::unix_millis;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime};
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Starts two clusters and shows the global view over them.
+/// Starts three clusters and shows the global view over them.
 #[derive(Parser)]
 struct Args {
     /// Check the results, also after failures, and exit.
@@ -21,7 +23,7 @@ struct Args {
     /// HTTP address of the global query service.
     #[arg(long, default_value = "127.0.0.1:10912")]
     http: SocketAddr,
-    /// Days of historical data to write into a bucket at the start; 0 for no bucket.
+    /// Days of historical data to write into a bucket at the start; 0 for no bucket and no cluster that pushes.
     #[arg(long, default_value_t = 90)]
     history_days: i64,
 }
@@ -48,12 +50,12 @@ async fn run(args: Args) -> anyhow::Result<()> {
         None => farview_integration::binary()?,
     };
     let dir = tempfile::Builder::new().prefix("farview-demo-").tempdir()?;
-    let mut plan = Plan::demo(args.history_days);
+    let mut plan = Plan { has_receivers: true, ..Plan::demo(args.history_days) };
     if args.history_days > 0 {
         println!("writing {} days of history into a bucket on an S3-compatible server", args.history_days);
     }
     println!(
-        "starting 3 Prometheus servers, 3 sidecars, 3 queries, 2 stores, a compactor and a DNS server; logs in {}",
+        "starting 3 Prometheus servers, 3 sidecars, an agent, 3 receivers, 3 queries, 2 stores, a compactor and a DNS server; logs in {}",
         dir.path().display()
     );
     plan.global_http = args.http;
@@ -64,14 +66,17 @@ async fn run(args: Args) -> anyhow::Result<()> {
     }
     let mut world = World::start(&binary, dir.path(), plan).await?;
 
+    let clusters = cluster_count(&world);
     let query = "count by (cluster) (up)";
-    println!("\nwaiting for a deduplicated answer over both clusters to: {query}");
-    let counts = eventually(&world, query, |answer| answer.len() == 2).await?;
+    println!("\nwaiting for a deduplicated answer over all clusters to: {query}");
+    let counts = eventually(&world, query, |answer| answer.len() == clusters).await?;
     show(&counts);
     println!("without deduplication:");
     show(
-        &eventually_with(&world, "count by (cluster, replica) (up)", &[("dedup", "false")], |answer| answer.len() == 3)
-            .await?,
+        &eventually_with(&world, "count by (cluster, replica) (up)", &[("dedup", "false")], |answer| {
+            answer.len() == clusters + 1
+        })
+        .await?,
     );
     if args.check {
         return check(&mut world).await;
@@ -95,11 +100,19 @@ async fn run(args: Args) -> anyhow::Result<()> {
     println!("  kill -9 {}", east.prometheus[0].pid().unwrap_or_default());
     println!("kill the only replica of the other cluster: a warning names what is missing:");
     println!("  kill -9 {}", world.clusters[1].prometheus[0].pid().unwrap_or_default());
+    if let Some(edge) = &world.edge {
+        println!("the cluster edge pushes to {}. Kill a receiver: nothing is missing:", edge.receivers.write_url());
+        println!("  kill -9 {}", edge.receivers.members[0].pid().unwrap_or_default());
+    }
     println!("\nPress Ctrl-C to stop.");
     std::future::pending().await
 }
 
-fn rows(answer: &farview_integration::process::Answer) -> Vec<String> {
+fn cluster_count(world: &World) -> usize {
+    world.clusters.len() + usize::from(world.edge.is_some())
+}
+
+fn rows(answer: &Answer) -> Vec<String> {
     answer.vector().into_iter().map(|(labels, value)| format!("{labels} {value}")).collect()
 }
 
@@ -149,7 +162,9 @@ async fn check(world: &mut World) -> anyhow::Result<()> {
         let [raw, five_minutes, one_hour] = proof::resolutions(world).await?;
         println!("they are also correct when downsampled: {raw} samples raw, {five_minutes} at 5m, {one_hour} at 1h");
     }
-    let before = eventually(world, "sum by (cluster) (up)", |answer| answer.len() == 2).await?;
+    check_receivers(world).await?;
+    let clusters = cluster_count(world);
+    let before = eventually(world, "sum by (cluster) (up)", |answer| answer.len() == clusters).await?;
     println!("\nkilling one Prometheus of the pair in east");
     world.clusters[0].prometheus[0].kill().await?;
     said(world, "east", |answer, text| {
@@ -171,19 +186,47 @@ async fn check(world: &mut World) -> anyhow::Result<()> {
     println!("starting both again");
     world.clusters[0].prometheus[0].restart().await?;
     world.clusters[1].prometheus[0].restart().await?;
-    let after = eventually(world, "sum by (cluster) (up)", |answer| answer.len() == 2).await?;
+    let after = eventually(world, "sum by (cluster) (up)", |answer| answer.len() == clusters).await?;
     println!("complete again: {} before, {} after", before.join(" "), after.join(" "));
     println!("demo: ok");
     Ok(())
 }
 
+/// Kills each receiver in turn, and checks that old samples stay visible and new ones arrive.
+async fn check_receivers(world: &mut World) -> anyhow::Result<()> {
+    let (Some(edge), global) = (&mut world.edge, &world.global) else { return Ok(()) };
+    let (receivers, query) =
+        (&mut edge.receivers, "sum(count_over_time(prometheus_target_interval_length_seconds{cluster='edge'}[1d]))");
+    let count = |answer: &Answer| answer.vector().first().and_then(|(_, value)| value.parse().ok()).unwrap_or(0u64);
+    // Waits for a scrape of the agent that starts after now, and returns the time until which all samples have therefore arrived.
+    let catch_up = async || {
+        let now = (unix_millis(SystemTime::now()) / 1000).to_string();
+        let later = format!("timestamp(up{{cluster='edge', job='prometheus'}}) > {now} + 3");
+        global
+            .until(&later, &[], "new samples", |answer| answer.is_complete() && !answer.vector().is_empty())
+            .await
+            .map(|_| now)
+    };
+    global.until(query, &[], "pushed samples", |answer| count(answer) > 0).await?;
+    for member in 0..receivers.members.len() {
+        receivers.settled().await?;
+        let time = catch_up().await?;
+        let at_that_time =
+            async || global.until(query, &[("time", &time)], "a complete answer", Answer::is_complete).await;
+        let before = count(&at_that_time().await?);
+        receivers.members[member].kill().await?;
+        catch_up().await?;
+        let after = count(&at_that_time().await?);
+        ensure!(after == before, "without receiver {member}, {query} is {after} instead of {before}");
+        println!("without receiver {member}, the cluster edge has the same old samples, and gets new ones");
+        receivers.members[member].restart()?;
+    }
+    Ok(())
+}
+
 /// Waits until the response reports that data of `cluster` are missing, and `wanted` accepts it. Fails at once if the cluster is missing
 /// from a response without any message.
-async fn said(
-    world: &World,
-    cluster: &str,
-    wanted: impl Fn(&farview_integration::process::Answer, &str) -> bool,
-) -> anyhow::Result<()> {
+async fn said(world: &World, cluster: &str, wanted: impl Fn(&Answer, &str) -> bool) -> anyhow::Result<()> {
     let deadline = Instant::now() + TIMEOUT;
     loop {
         let answer = world.global.query("sum by (cluster) (up)", &[]).await?;

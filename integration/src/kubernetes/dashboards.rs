@@ -57,14 +57,15 @@ impl Dashboard {
     }
 }
 
-/// Waits until every panel and variable of the four dashboards whose `uid` starts with `prefix` has data. Queries that contain one of the
-/// texts in `quiet` may have no data.
+/// Waits until every panel and variable of the dashboards whose `uid` starts with `prefix` has data. Queries that contain one of the
+/// texts in `quiet` may have no data, and so may dashboards whose `uid` is one of them.
 ///
 /// # Errors
 /// If a dashboard cannot be read or a query has no data.
 pub async fn check_queries(global: &Farview, prefix: &str, quiet: &[&str]) -> anyhow::Result<()> {
-    let all = Dashboard::all(prefix)?;
-    anyhow::ensure!(all.len() >= 4, "{} dashboards of {prefix}", all.len());
+    let mut all = Dashboard::all(prefix)?;
+    all.retain(|dashboard| !quiet.contains(&dashboard.uid.as_str()));
+    anyhow::ensure!(!all.is_empty(), "no dashboards of {prefix}");
     let mut empty = Vec::new();
     for Dashboard { uid, queries, variables } in all {
         for query in queries.iter().filter(|query| !quiet.iter().any(|part| query.contains(part))) {

@@ -12,6 +12,9 @@ configMapGenerator:
   - name: dashboard-farview-query
     files: [farview-query.json]
     options: {labels: {grafana_dashboard: "1"}, disableNameSuffixHash: true}
+  - name: dashboard-farview-receive
+    files: [farview-receive.json]
+    options: {labels: {grafana_dashboard: "1"}, disableNameSuffixHash: true}
   - name: dashboard-farview-sidecar
     files: [farview-sidecar.json]
     options: {labels: {grafana_dashboard: "1"}, disableNameSuffixHash: true}

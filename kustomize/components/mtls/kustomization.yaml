@@ -32,8 +32,8 @@ patches:
       - op: add
         path: /spec/template/spec/volumes/-
         value: {name: tls, secret: {secretName: farview-tls}}
-  # The stores exist if the component objstore comes before this one in the overlay.
-  - target: {kind: StatefulSet, name: store}
+  # Stores and receivers exist if their components come before this one in the overlay.
+  - target: {group: apps, name: store|receive}
     patch: |-
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --grpc-server-tls-cert=/etc/farview/tls/tls.crt}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --grpc-server-tls-key=/etc/farview/tls/tls.key}
@@ -44,7 +44,13 @@ patches:
       - op: add
         path: /spec/template/spec/volumes/-
         value: {name: tls, secret: {secretName: farview-tls}}
+  - target: {kind: Deployment, name: receive}
+    patch: |-
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --remote-write.server-tls-cert=/etc/farview/tls/tls.crt}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --remote-write.server-tls-key=/etc/farview/tls/tls.key}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --remote-write.server-tls-client-ca=/etc/farview/tls/ca.crt}
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --remote-write.client-server-name=farview}
   # With TLS, these ports do not use unencrypted HTTP/2 (h2c).
-  - target: {kind: Service, name: sidecar|query-grpc|query-global|store}
+  - target: {kind: Service, name: sidecar|query-grpc|query-global|store|receive}
     patch: |-
       - {op: remove, path: /spec/ports/0/appProtocol}

@@ -90,3 +90,30 @@ spec:
           namespaceSelector: {}
       ports:
         - {port: http, protocol: TCP}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: receive
+  labels: {app.kubernetes.io/part-of: farview}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: receive}
+  policyTypes: [Ingress]
+  # Senders may be anywhere. Members call each other for new samples.
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: query}
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: receive}
+      ports:
+        - {port: grpc, protocol: TCP}
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: prometheus}
+          namespaceSelector: {}
+      ports:
+        - {port: http, protocol: TCP}
+    - ports:
+        - {port: remote-write, protocol: TCP}

@@ -3,7 +3,7 @@
 apiVersion: kustomize.config.k8s.io/v1alpha1
 kind: Component
 patches:
-  - target: {kind: Service, name: sidecar|query|store|compact}
+  - target: {kind: Service, name: sidecar|query|store|compact|receive}
     patch: |-
       - op: add
         path: /metadata/annotations
