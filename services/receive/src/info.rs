@@ -30,7 +30,9 @@ impl Info for ReceiverInfo {
         let oldest = window_of(journal.now().saturating_sub(rules.max_age));
         let range = TimeRange::new(journal.oldest_window().unwrap_or(oldest).min(oldest), i64::MAX);
         let streams: Vec<Labels> = journal.head().streams().iter().map(|stream| stream.external().clone()).collect();
-        let tsdbs = streams.iter().map(|labels| TsdbInfo { labels: labels.clone(), range }).collect();
+        // If a store is missing, query services rely on the receivers for this range.
+        let held = TimeRange::new(journal.complete_from(), i64::MAX);
+        let tsdbs = streams.iter().map(|labels| TsdbInfo { labels: labels.clone(), range: held }).collect();
         let info = EndpointInfo {
             label_sets: [rules.tenants.flags.common_labels()].into_iter().chain(streams).collect(),
             component: COMPONENT.to_owned(),

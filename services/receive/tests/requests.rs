@@ -8,7 +8,7 @@ use farview_proto::prometheus_copy::{BucketSpan, Histogram, histogram::Count};
 use farview_proto::thanos::writeable_store_client::WriteableStoreClient;
 use farview_proto::thanos::{TimeSeriesTenantTuple, WriteRequest};
 use farview_receive::Config;
-use farview_storeapi::{CallOptions, LabelsRequest, StoreClient};
+use farview_storeapi::{CallOptions, EndpointInfo, LabelsRequest, StoreClient};
 use farview_testkit::tls::Authority;
 use farview_testkit::until;
 use proptest::prelude::*;
@@ -45,6 +45,12 @@ async fn late_repeated_and_unordered_samples_are_stored() {
     assert_eq!(client.label_names(&names, &options).await.unwrap().values, ["a", "tenant_id"]);
     let values = LabelsRequest::values("tenant_id", TimeRange::new(0, now - HOUR), Vec::new());
     assert_eq!(client.label_values(&values, &options).await.unwrap().values, ["default-tenant"]);
+    // Queries must ask the receiver for late samples, but must not take it for a replacement of a store.
+    let announced = EndpointInfo::request(stage.channel.clone(), None).await.unwrap().store.unwrap();
+    let held = announced.tsdbs[0].range;
+    assert!(
+        announced.range.contains(now - 23 * HOUR) && held.contains(now - HOUR / 2) && !held.contains(now - 4 * HOUR)
+    );
 }
 
 #[tokio::test]

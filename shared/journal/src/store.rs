@@ -2,7 +2,7 @@
 
 use crate::owner::Progress;
 use crate::storage::{key, log_folder};
-use crate::{Journal, JournalError, compute};
+use crate::{Cut, Journal, JournalError, compute, window_of};
 use async_trait::async_trait;
 use farview_head::{SeriesRef, Stream};
 use farview_model::time::rfc3339_seconds;
@@ -56,6 +56,15 @@ impl Journal {
     /// Returns the start of the oldest window in memory, in ms.
     pub fn oldest_window(&self) -> Option<i64> {
         self.served(&self.catalog.state()).iter().map(|cut| cut.window).min()
+    }
+
+    /// Returns the time from which the members have all samples in memory, in ms.
+    pub fn complete_from(&self) -> i64 {
+        let dropped_before = self.now() - self.timing.keep_samples.as_millis() as i64;
+        // A flush writes a cut before the end of its window.
+        let dropped_until =
+            |cut: &Cut| Some(cut.done.filter(|done| *done <= dropped_before)?.min(cut.range().maxt) + 1);
+        self.catalog.state().cuts.values().filter_map(dropped_until).fold(window_of(dropped_before), i64::max)
     }
 
     /// Describes the samples that this member should have and may lack.

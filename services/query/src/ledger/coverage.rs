@@ -49,7 +49,15 @@ impl<'a> Announcements<'a> {
     fn by_labels(&self, ignored: &[String]) -> HashMap<Labels, Vec<Holder<'a>>> {
         let mut holders: HashMap<Labels, Vec<Holder<'a>>> = HashMap::new();
         for endpoint in self.all.iter().filter(|(_, info)| self.api.offered_by(info)) {
-            for (labels, range) in ranges(&endpoint.1, &endpoint.1.label_sets) {
+            let info = &endpoint.1;
+            let held = match &info.store {
+                // Its label sets and its time range include data that it would accept, but does not have.
+                Some(store) if is_receiver(&info.component, &info.shards) => {
+                    store.tsdbs.iter().map(|tsdb| (&tsdb.labels, tsdb.range)).collect()
+                }
+                _ => ranges(info, &info.label_sets),
+            };
+            for (labels, range) in held {
                 holders.entry(without(labels, ignored)).or_default().push((endpoint, range));
             }
         }
@@ -85,7 +93,9 @@ impl Ledger {
         for record in records {
             for (labels, range) in record.data_at(now) {
                 // An endpoint without labels may hold any data. Its next announcement replaces that.
-                let is_outdated = labels.is_empty() && live.at(&record.address).is_some();
+                let is_outdated = labels.is_empty()
+                    && live.at(&record.address).is_some()
+                    && !is_receiver(&record.component, &record.shards);
                 if is_outdated || !range.overlaps(criteria.range) || !criteria.may_match(labels) {
                     continue;
                 }
@@ -163,12 +173,18 @@ impl Ledger {
     fn may_hold(&self, (address, info): &Announcement, record: &Record) -> bool {
         let both_divide = record.shards.is_some() && info.shards.is_some();
         !both_divide
+            && !is_receiver(&record.component, &record.shards)
             && (*address == record.address
                 || info.data_identity.is_empty()
                 || record.identities.is_empty()
                 || record.identities.contains_key(&info.data_identity)
                 || self.present.get(address).is_some_and(|(holder, _)| holder.is_twin(record)))
     }
+}
+
+/// Reports whether an endpoint is a member of a journal. Only other members have the same data. Receivers of Thanos have no slots.
+fn is_receiver<T>(component: &str, shards: &Option<T>) -> bool {
+    component == "receive" && shards.is_some()
 }
 
 /// Returns the parts of `needed` that no range covers.

@@ -2,7 +2,7 @@ use super::coverage::gaps;
 use super::*;
 use farview_model::time::unix_millis;
 use farview_model::{Matcher, Slots};
-use farview_storeapi::{ShardsInfo, StoreInfo};
+use farview_storeapi::{ShardsInfo, StoreInfo, TsdbInfo};
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
@@ -136,6 +136,25 @@ fn a_lost_cluster_is_missing_for_as_long_as_it_is_configured() {
     service.names.pop();
     assert_eq!(service.wait(1).named(), NOTHING);
     assert_eq!(service.ledger.size(), 1);
+}
+
+#[test]
+fn a_receiver_stands_in_only_for_the_samples_in_its_memory() {
+    let receiver = |instance: &str, slots| {
+        let mut info = info("receive", &["", "edge"], START - DAY, i64::MAX);
+        let held = TsdbInfo { labels: info.label_sets[1].clone(), range: TimeRange::new(START - 3 * HOUR, i64::MAX) };
+        info.store.as_mut().unwrap().tsdbs.push(held);
+        let shards = Some(ShardsInfo { group: "journal".to_owned(), slots, ..ShardsInfo::default() });
+        Member::up("r", Arc::new(EndpointInfo { shards, instance_id: instance.to_owned(), ..info }))
+    };
+    let mut service = Service::new();
+    service.set("receivers", [receiver("first", Slots::ALL)]).set("stores", [store("s", &["edge"], "1")]);
+    service.set("sidecars", [sidecar("p", "")]).set("receivers", [receiver("second", Slots::NONE)]);
+    assert_eq!(service.between(START - 9 * HOUR, START - 8 * HOUR), ["r"], "it may have late samples");
+    service.set("receivers", [receiver("second", Slots::ALL)]).set("stores", [down("s")]);
+    assert_eq!(service.between(START - 3 * HOUR, START), NOTHING);
+    assert_eq!(service.between(START - 9 * HOUR, START), ["s"]);
+    assert_eq!(service.set("sidecars", [down("p")]).recent(), ["p"]);
 }
 
 #[test]
