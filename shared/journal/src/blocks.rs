@@ -214,6 +214,41 @@ fn write_files(folder: &Path, slots: &[Bytes], start_timestamps: bool) -> Result
 #[cfg(test)]
 mod tests {
     use super::*;
+    use farview_head::record::RecordWriter;
+    use farview_head::{Head, point};
+    use farview_model::Slots;
+    use farview_objstore::{BucketConfig, BucketMetrics};
+
+    #[tokio::test]
+    async fn two_members_write_equal_blocks_for_each_stream() {
+        let (dir, head, mut points) = (tempfile::tempdir().unwrap(), Head::new(0), Vec::new());
+        point::put_sample(&mut points, 5, 0, 1.0);
+        for (tenant, series) in [("a", 300), ("b", 2), ("only metadata", 0)] {
+            let mut out = RecordWriter::new(&Labels::from_pairs([("tenant_id", tenant)]));
+            out.metadata("m", "gauge", "", "");
+            for number in 0..series {
+                let value = if number == 0 { "x".repeat(MAX_HELD_BYTES) } else { number.to_string() };
+                out.series(&record::key(&Labels::from_pairs([("n", value)])), &points);
+            }
+            head.add(0, &out.finish(), Slots::ALL).unwrap();
+        }
+        let (folder, scratch) = (dir.path().join("bucket"), dir.path().join("scratch"));
+        let bucket = BucketConfig::folder(&folder).create(BucketMetrics::register(&mut Default::default())).unwrap();
+        for _ in 0..2 {
+            let blocks = BucketBlocks::new(&bucket, scratch.clone(), "receive", JournalMetrics::default()).unwrap();
+            let mut slots = Vec::new();
+            for slot in Slots::ALL.iter() {
+                slots.push(blocks.hold(head.export(0, slot).into()).await.unwrap());
+            }
+            assert_eq!(blocks.write("j", &Cut::default(), slots).await.unwrap(), 302);
+            assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 0);
+        }
+        let metas = std::fs::read_dir(folder).unwrap().map(|block| BlockMeta::read(&block.unwrap().path()).unwrap());
+        let mut found: Vec<_> = metas.map(|meta| (meta.stats.num_series, meta.compaction.sources)).collect();
+        found.sort();
+        assert_eq!(found.iter().map(|(series, _)| *series).collect::<Vec<_>>(), [2, 2, 300, 300]);
+        assert!(found[0] == found[1] && found[2] == found[3] && found[0].1 != found[2].1, "{found:?}");
+    }
 
     #[test]
     fn the_source_of_a_block_is_the_same_in_all_versions() {
