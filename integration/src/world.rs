@@ -358,6 +358,7 @@ impl World {
         if let Some(archive) = &mut archive {
             archive.serve(binary, dir, &dns, &plan).await?;
             args.push(format!("--endpoint=dns+stores.test.:{}", archive.store_port));
+            args.extend(archive.compactor.iter().map(|compactor| format!("--web.blocks-url={}", compactor.url())));
         }
         let http = if plan.global_http.port() == 0 { ports::free_on(plan.global_http.ip())? } else { plan.global_http };
         let grpc = ports::free()?;

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 pub(crate) mod about;
 mod absent;
+mod cardinality;
 pub(crate) mod error;
 mod federated;
 pub(crate) mod labels;
@@ -25,6 +26,7 @@ mod response;
 mod search;
 mod status;
 mod stores;
+mod unused;
 
 /// Maximum number of points per series in a range query, as in Prometheus.
 pub(crate) const MAX_POINTS: i64 = 11_000;
@@ -127,6 +129,9 @@ pub(crate) fn router(api: Arc<Api>, metrics: &HttpMetrics) -> Router {
         .route("/status/self_metrics", counted("status_self_metrics", get(status::self_metrics)))
         .route("/status/active_queries", counted("status_active_queries", get(status::active_queries)))
         .route("/status/top_queries", counted("status_top_queries", get(status::top_queries)))
+        .route("/status/finished_queries", counted("status_finished_queries", get(status::finished_queries)))
+        .route("/status/cardinality", counted("status_cardinality", get(cardinality::cardinality)))
+        .route("/status/unused_metrics", counted("status_unused_metrics", get(unused::unused_metrics)))
         .route("/status/cancel_query", counted("status_cancel_query", post(status::cancel_query)))
         .route("/targets/relabel_steps", counted("relabel_steps", post(relabel::steps)))
         .route("/status/tsdb", counted("status_tsdb", get(status::tsdb)))

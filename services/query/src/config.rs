@@ -155,6 +155,10 @@ pub(crate) struct QueryFlags {
     /// logged at the next start.
     #[arg(long = "query.active-query-path", value_name = "DIR")]
     pub(crate) active_query_path: Option<PathBuf>,
+    /// Maximum number of metric names whose use is recorded, so that the web UI can mark unused metrics. Each is a series
+    /// of farview_query_metric_used. 0 disables the record.
+    #[arg(long = "query.max-used-metrics", default_value_t = 10_000)]
+    pub(crate) max_used_metrics: usize,
     /// Log queries that take longer than this, with their origin and cost. 0s disables the log.
     #[arg(long = "query.log-longer-than", default_value = "10s")]
     pub(crate) log_longer_than: PromDuration,
@@ -273,6 +277,9 @@ pub(crate) struct WebFlags {
     /// Accepted for compatibility with Thanos: all links of the UI are relative, so that a proxy may remove any prefix.
     #[arg(long = "web.prefix-header", default_value = "")]
     prefix_header: String,
+    /// URL at which browsers reach the Blocks page of a compactor. The web UI links to it.
+    #[arg(long = "web.blocks-url", value_name = "URL", default_value = "", value_parser = link)]
+    blocks_url: String,
     /// Disable CORS headers.
     #[arg(long = "web.disable-cors")]
     pub(crate) disable_cors: bool,
@@ -364,4 +371,10 @@ pub(crate) enum Mode {
     Local,
     /// Evaluate aggregations in the query services below this one.
     Distributed,
+}
+
+/// Accepts the target of a link in the web UI. A browser would take `host:port` for a scheme and a path.
+fn link(text: &str) -> Result<String, &'static str> {
+    let is_valid = text.is_empty() || ["http://", "https://", "/"].iter().any(|start| text.starts_with(start));
+    is_valid.then(|| text.to_owned()).ok_or("it must begin with http://, https:// or /")
 }

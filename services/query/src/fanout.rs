@@ -5,6 +5,7 @@
 //! with the size of the answer. A fault of an endpoint ends its stream but not the answer: if partial responses are
 //! allowed, the answer gets a warning, otherwise the query fails.
 
+mod gaps;
 mod labels;
 mod merge;
 mod stream;
@@ -16,9 +17,11 @@ use crate::replicas::{self, Group, REPLICA_QUERIED};
 use crate::run::QueryRun;
 use crate::sources::{Part, split_by_replica};
 use crate::stragglers::{ResponseTimes, StragglerWatch};
+use crate::usage::Usage;
 use anyhow::Context;
 use farview_channels::{Channel, Hedge, HedgeConfig, Live};
 use farview_model::labels::parse_pair;
+use farview_model::time::unix_millis;
 use farview_model::{BudgetExceeded, ErrorKind, Labels, Reservation};
 use farview_series::{ChunkSeries, Merge};
 use farview_storeapi::{EndpointInfo, PartialResponse, SelectRequest, StoreError};
@@ -74,6 +77,8 @@ pub(crate) struct Fanout {
     pub(crate) calls: GrpcMetrics,
     /// `--selector-label`
     pub(crate) selector_labels: Labels,
+    /// The metrics that requests have selected.
+    pub(crate) usage: Usage,
 }
 
 /// Parses the values of `--selector-label`, in the format `name="value"`.
@@ -130,6 +135,7 @@ impl Fanout {
             max_series: limits.max_series,
             calls,
             selector_labels: selector_labels(&config.endpoint.selector_labels)?,
+            usage: Usage::new(config.query.max_used_metrics, unix_millis(std::time::SystemTime::now())),
         })
     }
 
@@ -142,9 +148,13 @@ impl Fanout {
     ) -> Result<Matching, StoreError> {
         let matching = self.endpoints.matching(criteria);
         let now = std::time::SystemTime::now();
+        self.usage.record(run.tenant.scope(), criteria.matchers, unix_millis(now));
         let strict = run.partial_response == PartialResponse::Abort;
         for missing in &matching.missing {
-            let text = missing.text(now);
+            let mut text = missing.text(now);
+            if criteria.api == Api::Store && !missing.replica_answers {
+                text += &gaps::describe(&missing.gaps, criteria.range);
+            }
             // A strict query still succeeds if a replica answers. Otherwise, a restart of one Prometheus would fail
             // every rule.
             if strict && !missing.replica_answers {
@@ -267,7 +277,7 @@ impl Fanout {
             run.add_covered_failure(endpoint, &error);
             return Ok(());
         }
-        run.add_gap(&endpoint.address, endpoint.announced_range(), criteria.range);
+        self.add_failure_gaps(run, endpoint, criteria);
         run.add_failure(endpoint, error)
     }
 

@@ -29,6 +29,7 @@ mod running;
 mod siblings;
 mod sources;
 mod stragglers;
+mod usage;
 
 pub use app::App;
 pub use config::Config;

@@ -34,6 +34,11 @@ pub(crate) struct Tenant {
 }
 
 impl Tenant {
+    /// Returns the ID if tenants are kept apart, and otherwise an empty string.
+    pub(crate) fn scope(&self) -> &str {
+        if self.enforced.is_some() { &self.id } else { "" }
+    }
+
     /// Reports whether the tenant may see an object with the labels that `value_of` looks up.
     pub(crate) fn owns<'a>(&self, value_of: impl Fn(&str) -> Option<&'a str>) -> bool {
         self.enforced.as_ref().is_none_or(|matcher| matcher.matches(value_of(matcher.name()).unwrap_or_default()))

@@ -56,6 +56,12 @@ paths:
       - $ref: "#/components/parameters/shard"
       - $ref: "#/components/parameters/analyze"
       - $ref: "#/components/parameters/completeness"
+      - name: largest
+        in: query
+        description: >-
+          Return samples only for this many series, those with the largest maximum. data.others has {metric, count, sum, min, max, last} of
+          the others
+        schema: {type: integer, minimum: 0}
     get:
       summary: Evaluate a range query
       responses:
@@ -413,6 +419,33 @@ paths:
       - $ref: "#/components/parameters/limit"
     get:
       summary: Queries of the last hour with the longest total duration
+      responses:
+        "200": {$ref: "#/components/responses/success"}
+        default: {$ref: "#/components/responses/error"}
+  /status/finished_queries:
+    parameters:
+      - $ref: "#/components/parameters/limit"
+    get:
+      summary: The latest finished queries, with their origin, options and cost
+      responses:
+        "200": {$ref: "#/components/responses/success"}
+        default: {$ref: "#/components/responses/error"}
+  /status/cardinality:
+    parameters:
+      - {name: offset, in: query, schema: {type: string}, description: "Compare with the series this long before, and sort by the change"}
+      - $ref: "#/components/parameters/time"
+      - $ref: "#/components/parameters/match"
+      - $ref: "#/components/parameters/limit"
+      - $ref: "#/components/parameters/dedup"
+      - $ref: "#/components/parameters/partial"
+    get:
+      summary: Series of 15 minutes by metric and by label value, and values by label
+      responses:
+        "200": {$ref: "#/components/responses/success"}
+        default: {$ref: "#/components/responses/error"}
+  /status/unused_metrics:
+    get:
+      summary: Metrics that no rule reads and that no request has selected for data.seconds, which is at most 30 days
       responses:
         "200": {$ref: "#/components/responses/success"}
         default: {$ref: "#/components/responses/error"}

@@ -2,22 +2,24 @@
 
 use super::{Settings, error::ApiError};
 use crate::run::{QueryRun, Tenant};
-use axum::extract::{FromRequest, Request};
+use axum::extract::{ConnectInfo, FromRequest, Request};
 use axum::http::{HeaderMap, header};
 use farview_bootstrap::WholeQuery;
 use farview_model::{Budget, ErrorKind, Matcher};
 use farview_promql::{duration, parse};
 use farview_storeapi::PartialResponse;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 /// Request headers that identify the origin of a query, with their names in logs.
-const ORIGIN_HEADERS: [(&str, &str); 5] = [
+const ORIGIN_HEADERS: [(&str, &str); 6] = [
     ("x-dashboard-uid", "dashboard"),
     ("x-panel-id", "panel"),
     ("x-grafana-user", "user"),
     ("x-rule-uid", "rule"),
     ("fromalert", "alert"),
+    ("x-forwarded-for", "forwarded-for"),
 ];
 
 /// The parameters of a request in their original order, and its headers.
@@ -25,6 +27,8 @@ const ORIGIN_HEADERS: [(&str, &str); 5] = [
 pub(crate) struct Params {
     pairs: Vec<(String, String)>,
     pub(crate) headers: HeaderMap,
+    /// Address of the client.
+    peer: Option<IpAddr>,
 }
 
 impl<S: Send + Sync> FromRequest<S> for Params {
@@ -32,6 +36,7 @@ impl<S: Send + Sync> FromRequest<S> for Params {
 
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
         let headers = request.headers().clone();
+        let peer = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|peer| peer.ip().to_canonical());
         let mut pairs = Vec::new();
         let query = match request.extensions().get::<WholeQuery>() {
             Some(WholeQuery(query)) => query.clone(),
@@ -49,7 +54,7 @@ impl<S: Send + Sync> FromRequest<S> for Params {
             pairs.extend(decode(&body));
         }
         pairs.extend(decode(query.as_bytes()));
-        Ok(Self { pairs, headers })
+        Ok(Self { pairs, headers, peer })
     }
 }
 
@@ -106,6 +111,11 @@ impl Params {
         })
     }
 
+    /// Returns the maximum number of results, or `default` if it is missing or 0.
+    pub(crate) fn limit_or(&self, default: usize) -> Result<usize, ApiError> {
+        self.limit().map(|limit| if limit == 0 { default } else { limit })
+    }
+
     /// Returns the selectors of a parameter such as `match[]`, each as a list of matchers.
     pub(crate) fn selectors(&self, name: &str) -> Result<Vec<Vec<Matcher>>, ApiError> {
         self.all(name)
@@ -113,13 +123,22 @@ impl Params {
             .collect()
     }
 
-    /// Returns the origin of a query, which Grafana sends in headers.
+    /// Returns the matchers of a parameter with at most one selector.
+    pub(crate) fn one_selector(&self, name: &str) -> Result<Vec<Matcher>, ApiError> {
+        let mut all = self.selectors(name)?;
+        if all.len() > 1 {
+            return Err(ApiError::parameter(name, "only one selector is supported"));
+        }
+        Ok(all.pop().unwrap_or_default())
+    }
+
+    /// Returns the origin of a query: the headers of Grafana and of proxies, and the address of the client.
     pub(crate) fn asker(&self) -> String {
         let told = ORIGIN_HEADERS.iter().filter_map(|(header, name)| {
-            let value = self.headers.get(*header)?.to_str().ok()?;
+            let value = String::from_utf8_lossy(self.headers.get(*header)?.as_bytes());
             Some(format!("{name}={value}"))
         });
-        told.collect::<Vec<_>>().join(" ")
+        told.chain(self.peer.map(|peer| format!("address={peer}"))).collect::<Vec<_>>().join(" ")
     }
 
     /// Returns the tenant.

@@ -1,5 +1,7 @@
 //! `/query`, `/query_range`, `/format_query`, `/parse_query`.
 
+mod largest;
+
 use super::error::ApiError;
 use super::params::{Params, time};
 use super::response::{self, Notes};
@@ -126,6 +128,8 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
         return Err(ApiError::parameter("engine", format_args!("unknown engine {engine:?}: prometheus or thanos")));
     }
     let limit = params.limit()?;
+    let largest = params.get("largest").map(str::parse).transpose();
+    let largest = largest.map_err(|_| ApiError::parameter("largest", "it must be a number of series"))?;
     // As in Prometheus, 0 selects the default.
     let lookback_delta = params.duration("lookback_delta")?.filter(|delta| *delta > 0);
     let analyze = params.switch("analyze", false)?;
@@ -161,6 +165,10 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
         notes.warnings.push("results truncated due to limit".to_owned());
     }
     let mut end = String::new();
+    if let (Some(count), Value::Matrix(series)) = (largest, &mut answer.value) {
+        end.push_str(",\"others\":");
+        largest::keep(series, count, &mut end);
+    }
     if let Some(wanted) = params.get("stats") {
         end.push_str(&format!(",\"stats\":{}", stats(&answer.stats, wanted == "all")));
     }

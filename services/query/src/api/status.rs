@@ -69,8 +69,8 @@ fn families(text: &str) -> Json {
     Json::Array(families)
 }
 
-/// Default maximum number of queries in `/status/top_queries`.
-const DEFAULT_TOP_QUERIES: usize = 50;
+/// Default maximum number of queries in the lists of finished queries.
+const DEFAULT_QUERIES: usize = 50;
 
 /// Returns the tenant whose queries a request may see, or `None` for those of all tenants.
 fn visible(api: &Api, params: &Params) -> Result<Option<String>, ApiError> {
@@ -86,9 +86,14 @@ pub(super) async fn active_queries(State(api): State<Arc<Api>>, params: Params) 
 
 /// `/status/top_queries`
 pub(super) async fn top_queries(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let (tenant, limit) = (visible(&api, &params)?, params.limit()?);
-    let limit = if limit == 0 { DEFAULT_TOP_QUERIES } else { limit };
+    let (tenant, limit) = (visible(&api, &params)?, params.limit_or(DEFAULT_QUERIES)?);
     Ok(response::local(&json!(api.engine.running.expensive(tenant.as_deref(), limit))))
+}
+
+/// `/status/finished_queries`
+pub(super) async fn finished_queries(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
+    let (tenant, limit) = (visible(&api, &params)?, params.limit_or(DEFAULT_QUERIES)?);
+    Ok(response::local(&json!(api.engine.running.finished(tenant.as_deref(), limit))))
 }
 
 /// `/status/cancel_query`
@@ -106,11 +111,7 @@ pub(super) async fn tsdb(State(api): State<Arc<Api>>, params: Params) -> Result<
         0 => DEFAULT_TSDB_ENTRIES,
         limit => u32::try_from(limit).unwrap_or(u32::MAX),
     };
-    let matchers = match params.selectors("match[]")?.as_slice() {
-        [] => Vec::new(),
-        [matchers] => matchers.clone(),
-        _ => return Err(ApiError::parameter("match[]", "only one selector is supported")),
-    };
+    let matchers = params.one_selector("match[]")?;
     let run = params.run(&api.settings, api.engine.budget())?;
     let status = api.federate.tsdb_status(&run, limit, &matchers).await?;
     let head = status.head_stats.unwrap_or_default();

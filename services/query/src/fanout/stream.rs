@@ -212,7 +212,7 @@ impl EndpointTask {
                 }
                 Frame::Warning(text) => {
                     if matches!(Notice::parse(&text), Notice::Warning(_)) {
-                        self.run.add_gap(&call.endpoint.address, call.endpoint.announced_range(), self.request.range);
+                        self.fanout.add_warning_gaps(&self.run, call.endpoint, &text, &self.request);
                     }
                     self.run.add_endpoint_warning(&call.endpoint.address, &text)?;
                 }

@@ -1,0 +1,86 @@
+//! Narrows the times that an answer reports as missing to those for which no endpoint has the data.
+
+use super::Fanout;
+use crate::endpoints::Endpoint;
+use crate::ledger::{Api, EndpointCriteria, Missing};
+use crate::run::QueryRun;
+use farview_model::{Labels, TimeRange};
+use farview_storeapi::SelectRequest;
+use jiff::Timestamp;
+use std::time::SystemTime;
+
+const FROM: &str = "; missing from ";
+const UNTIL: &str = "; missing until ";
+
+/// Returns the end of a warning that names the missing part of a requested range, for users and query services above.
+pub(super) fn describe(gaps: &[TimeRange], requested: TimeRange) -> String {
+    let from = gaps.iter().map(|gap| gap.mint).min().filter(|from| *from > requested.mint.max(0));
+    let until = gaps.iter().map(|gap| gap.maxt).max().filter(|until| *until < requested.maxt);
+    let text = |(words, t): (&str, Option<i64>)| Some(format!("{words}{}", Timestamp::from_millisecond(t?).ok()?));
+    [(FROM, from), (UNTIL, until)].into_iter().filter_map(text).collect()
+}
+
+/// Returns the times that a warning names in the words of [`describe`], or all times.
+fn parse(warning: &str) -> TimeRange {
+    let time =
+        |words| Some(warning.rsplit_once(words)?.1.split(';').next()?.parse::<Timestamp>().ok()?.as_millisecond());
+    TimeRange::new(time(FROM).unwrap_or(i64::MIN), time(UNTIL).unwrap_or(i64::MAX))
+}
+
+impl Fanout {
+    /// Records the gaps of an endpoint that fails during a request.
+    pub(super) fn add_failure_gaps(&self, run: &QueryRun, endpoint: &Endpoint, criteria: &EndpointCriteria<'_>) {
+        let sidecar = endpoint.info.as_ref().filter(|info| info.component == "sidecar");
+        let labels = sidecar.and_then(|info| info.label_sets.first());
+        for gap in self.not_uploaded(endpoint.announced_range(), labels, criteria) {
+            run.add_gap(&endpoint.address, gap, criteria.range);
+        }
+    }
+
+    /// Records the gaps of an endpoint that sends a warning, which may be about a sidecar below it.
+    pub(super) fn add_warning_gaps(&self, run: &QueryRun, endpoint: &Endpoint, text: &str, request: &SelectRequest) {
+        let sidecar = Missing::parse(text, SystemTime::now()).filter(|missing| missing.component == "sidecar");
+        let range = endpoint.announced_range().intersect(parse(text));
+        let criteria = run.criteria(request.range, &request.matchers, Api::Store);
+        for gap in self.not_uploaded(range, sidecar.as_ref().map(|missing| &missing.labels), &criteria) {
+            run.add_gap(&endpoint.address, gap, request.range);
+        }
+    }
+
+    /// Returns the parts of a range for which no store has the blocks of a sidecar, which is given by its labels. A store
+    /// that fails has a gap of its own.
+    fn not_uploaded(
+        &self,
+        range: TimeRange,
+        sidecar: Option<&Labels>,
+        criteria: &EndpointCriteria<'_>,
+    ) -> Vec<TimeRange> {
+        let Some(labels) = sidecar else { return vec![range] };
+        let queried = self.endpoints.matching(criteria).chosen;
+        let stores =
+            queried.iter().filter_map(|endpoint| endpoint.info.as_ref()).filter(|info| info.component == "store");
+        let uploaded =
+            stores.flat_map(|info| &info.store).flat_map(|store| &store.tsdbs).filter(|tsdb| tsdb.labels == *labels);
+        uploaded.fold(vec![range], |gaps, tsdb| {
+            let before = tsdb.range.mint.checked_sub(1).map(|end| TimeRange::new(i64::MIN, end));
+            let after = tsdb.range.maxt.checked_add(1).map(|start| TimeRange::new(start, i64::MAX));
+            let parts =
+                gaps.into_iter().flat_map(|gap| before.into_iter().chain(after).map(move |side| gap.intersect(side)));
+            parts.filter(|part| !part.is_empty()).collect()
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_warning_names_only_the_ends_that_are_within_the_request() {
+        let range = TimeRange::new;
+        let sent = |gap| parse(&format!("refused{}", describe(&[gap], range(1_000, 9_000))));
+        assert_eq!(sent(range(2_001, 3_000)), range(2_001, 3_000));
+        assert_eq!(sent(range(2_001, 9_000)), range(2_001, i64::MAX));
+        assert_eq!(describe(&[TimeRange::ALL], range(1_000, 9_000)), "");
+    }
+}
