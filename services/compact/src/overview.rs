@@ -1,5 +1,7 @@
 //! The data of the Blocks page: the blocks of the bucket, the running jobs, and the problems that an operator has to solve.
 
+mod outlook;
+
 use crate::group::{LabelMap, is_tombstone, labels};
 use crate::status::{Job, Problem, Status};
 use crate::view::{Vacancy, View};
@@ -19,7 +21,10 @@ pub(crate) struct Overview {
     /// Whether blocks can be marked.
     writable: bool,
     streams: Vec<Stream>,
-    jobs: Vec<Job>,
+    pub(crate) jobs: Vec<Job>,
+    /// Only a compactor knows its next work.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next: Option<outlook::Outlook>,
     blocked: Vec<Problem>,
     unfinished: Vec<Unfinished>,
     unreadable: Vec<Unreadable>,

@@ -30,6 +30,8 @@ pub(crate) struct Api<S, W> {
     pub(crate) label: String,
     /// Whether blocks can be marked.
     pub(crate) is_writable: bool,
+    /// Whether this process compacts the bucket. A viewer does not know the flags of the compactor.
+    pub(crate) is_compacting: bool,
     /// Maximum age of the listing that is shown.
     pub(crate) refresh: Duration,
 }
@@ -46,7 +48,7 @@ pub(crate) fn routes<S: Storage, W: Worker>(
         return Ok(Router::new());
     }
     let (label, refresh) = (flags.label.clone(), flags.viewer_interval.into());
-    serve(&flags.pages, Api { compactor, label, is_writable: !flags.disable_admin, refresh })
+    serve(&flags.pages, Api { compactor, label, is_writable: !flags.disable_admin, is_compacting: true, refresh })
 }
 
 /// Returns the routes of the web UI and of `api`.
@@ -103,7 +105,9 @@ async fn overview<S: Storage, W: Worker>(State(api): State<Arc<Api<S, W>>>) -> R
     let notes = status.notes();
     let trouble = notes.trouble.map(|why| format!("The bucket cannot be listed: {why}"));
     let warnings: Vec<String> = trouble.into_iter().chain(notes.paused).chain(notes.kept).collect();
-    let data = Overview::new(status, owner, pace.patience.as_millis() as i64, &api.label, api.is_writable);
+    let mut data = Overview::new(status, owner, pace.patience.as_millis() as i64, &api.label, api.is_writable);
+    let view = status.view().filter(|_| api.is_compacting);
+    data.next = view.map(|view| api.compactor.outlook(&view, &data.jobs));
     #[derive(Serialize)]
     struct Answer {
         status: &'static str,

@@ -82,6 +82,7 @@ impl App for Web {
             compactor: Arc::clone(&compactor),
             label: flags.label.clone(),
             is_writable: !flags.disable_admin,
+            is_compacting: false,
             refresh,
         };
         let routes = web::serve(&config.pages, api)?;
