@@ -10,6 +10,7 @@ use farview_integration::process::{Answer, http};
 use farview_integration::world::{Plan, World};
 use farview_integration::{Farview, history, services};
 use farview_model::TimeRange;
+use farview_model::time::unix_millis;
 use farview_objstore::{BucketConfig, BucketMetrics};
 use farview_testkit::poll;
 use farview_testkit::ports::free;
@@ -18,6 +19,8 @@ use farview_testkit::s3::Fault;
 use prometheus_client::registry::Registry;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
@@ -29,7 +32,29 @@ const DAY: i64 = 86_400_000;
 /// Start of a range of two weeks, aligned in the same way as in the compactor, ms.
 const START: i64 = 1_480 * 14 * DAY;
 
-const RULES: &str = "- name: farview\n  interval: 1s\n  rules:\n  - {record: 'farview:up:count', expr: count(up)}\n";
+const RULES: &str = "- name: farview
+  interval: 1s
+  rules:
+  - {record: 'farview:up:count', expr: count(up)}
+  - record: shop:errors:ratio
+    expr: sum by (service) (rate(shop_errors_total[20s])) / sum by (service) (rate(shop_requests_total[20s]))
+  - {alert: ShopFails, expr: 'shop:errors:ratio > 0.05', labels: {severity: warning}}
+";
+
+/// Returns the metrics of six pods at time `t`, ms. The first always has the most errors, until `shop-4` begins to fail.
+fn shop(t: i64, fails_since: Option<i64>) -> String {
+    let failed = fails_since.map_or(0, |since| (t - since).max(0) / 20);
+    let mut lines = vec!["shop_forgotten 1".to_owned()];
+    for (name, values) in
+        [("errors", [t / 100, t / 500, t / 500, t / 500, t / 500 + failed, t / 500]), ("requests", [t / 10; 6])]
+    {
+        let sample =
+            |(i, value)| format!("shop_{name}_total{{service=\"shop\",pod=\"shop-{i}\",zone=\"{}\"}} {value}", i % 2);
+        lines.extend(values.into_iter().enumerate().map(sample));
+    }
+    lines.extend((0..210).map(|i| format!("shop_stock{{item=\"{i}\"}} {i}")));
+    lines.join("\n") + "\n# EOF\n"
+}
 
 fn tool(path: &str, script: &str) -> PathBuf {
     let path = repository().join(".tools").join(path);
@@ -90,9 +115,15 @@ impl Browser {
 #[tokio::test(flavor = "multi_thread")]
 async fn ui_answers_queries_and_shows_missing_data() {
     let (dir, hostile) = (tempfile::tempdir().unwrap(), ScrapeTarget::saying(HOSTILE).await.unwrap());
+    let fails_since = Arc::new(OnceLock::new());
+    let since = Arc::clone(&fails_since);
+    let pods = ScrapeTarget::openmetrics(move |t| shop(t, since.get().copied())).await.unwrap();
     let plan = Plan {
-        targets: vec![hostile.addr()],
-        query_args: vec!["--web.external-prefix=/global/view".to_owned()],
+        targets: vec![hostile.addr(), pods.addr()],
+        query_args: vec![
+            "--web.external-prefix=/global/view".to_owned(),
+            "--web.blocks-url=https://blocks.example/".to_owned(),
+        ],
         rules: Some(services::rules() + RULES),
         has_compactor: false,
         // At least the previous month.
@@ -111,7 +142,13 @@ async fn ui_answers_queries_and_shows_missing_data() {
     let mut browser = Browser::start();
     let url = format!("{}/global/view", world.global.url());
     browser.test("queries", &url).await;
+    fails_since.set(unix_millis(SystemTime::now())).unwrap();
+    browser.test("graphs", &url).await;
     browser.test("pages", &url).await;
+    // A graph of an hour has a point every 10 seconds.
+    let fired = "ALERTS{alertname='ShopFails'} offset 10s";
+    world.global.until(fired, &[], "the alert", |answer| answer.vector().len() == 2).await.unwrap();
+    browser.test("cause", &url).await;
 
     // Queries for old data wait for the bucket.
     let bucket = &world.archive.as_ref().unwrap().server;
@@ -140,6 +177,11 @@ async fn ui_answers_queries_and_shows_missing_data() {
     };
     world.global.until(count, &[], "east alone", east).await.unwrap();
     browser.test("missing", &url).await;
+
+    let (binary, addresses) = (farview_integration::binary().unwrap(), (free().unwrap(), free().unwrap()));
+    let mut alone = Farview::start(&binary, dir.path(), "alone", "query", addresses, &[]).unwrap();
+    alone.ready().await.unwrap();
+    browser.test("alone", &alone.url()).await;
     browser.finish().await;
 }
 

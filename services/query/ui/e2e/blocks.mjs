@@ -1,7 +1,7 @@
 // The Blocks page of a compactor. One of two streams has a corrupt block.
 
 import assert from "node:assert/strict";
-import { checkAccessibility, checkBothColorSchemes, waitForText } from "./browser.mjs";
+import { checkAccessibility, checkLooks, waitForText } from "./browser.mjs";
 
 export default (url) => ({
   async "the page shows all streams and what is blocked"(page) {
@@ -11,7 +11,9 @@ export default (url) => ({
     assert.deepEqual(await page.locator("nav a").allInnerTexts(), ["Blocks"]);
     assert.equal(await page.locator("[data-stream]").count(), 2);
     assert.equal(await page.locator("[data-state=blocked]").count(), 1);
-    await checkBothColorSchemes(page);
+    await waitForText(page, /[1-9][\d.]* [kM]B for each of the newest days/, "[data-bucket-growth]");
+    await waitForText(page, /To be deleted, from [^\t]+\s+[1-9]\d* blocks/, "[data-next]");
+    await checkLooks(page, "blocks");
   },
 
   async "streams are found by their labels"(page) {

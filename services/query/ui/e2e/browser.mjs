@@ -13,6 +13,8 @@ const ARGS = [
   "--no-first-run",
 ];
 
+const DESKTOP = { width: 1440, height: 900 };
+
 export const launch = (executablePath) => chromium.launch({ executablePath, args: ARGS });
 
 /**
@@ -21,7 +23,7 @@ export const launch = (executablePath) => chromium.launch({ executablePath, args
  */
 export async function runTests(browser, origin, tests) {
   const context = await browser.newContext({
-    viewport: { width: 1440, height: 900 },
+    viewport: DESKTOP,
     permissions: ["clipboard-read", "clipboard-write"],
     timezoneId: "UTC",
   });
@@ -59,13 +61,26 @@ export async function runTests(browser, origin, tests) {
 
 const AXE = readFileSync(createRequire(import.meta.url).resolve("axe-core/axe.min.js"), "utf8");
 
-/** Fails if axe-core reports a serious accessibility problem in the current state of the page, with light or dark colours. */
-export async function checkBothColorSchemes(page) {
+/**
+ * Fails if the page has a serious accessibility problem with light or dark colours, or is too wide for a phone. Saves a screenshot of each
+ * look in the folder `FARVIEW_SCREENSHOTS`, if that is set.
+ */
+export async function checkLooks(page, name) {
+  const folder = process.env.FARVIEW_SCREENSHOTS;
+  const save = (look) => folder && page.screenshot({ path: `${folder}/${name.replace(/\W+/g, "-")}.${look}.png` });
   for (const colorScheme of ["light", "dark"]) {
     await page.emulateMedia({ colorScheme });
     await checkAccessibility(page);
+    await save(colorScheme);
   }
   await page.emulateMedia({ colorScheme: null });
+  await page.setViewportSize({ width: 400, height: 900 });
+  try {
+    await page.waitForFunction(() => document.documentElement.scrollWidth <= innerWidth);
+  } finally {
+    await save("narrow");
+    await page.setViewportSize(DESKTOP);
+  }
 }
 
 /** Fails if axe-core reports a serious accessibility problem in the current state of the page. */

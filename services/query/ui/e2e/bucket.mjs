@@ -7,6 +7,7 @@ export default (url) => ({
   async "blocks can be seen, but not marked"(page) {
     await page.goto(`${url}/`);
     await waitForText(page, /blocks in 2 streams/);
+    assert.equal(await page.locator("[data-next]").count(), 0, "only a compactor knows its next work");
     await page.goto(`${url}/blocks?show=table`);
     await page.locator("[data-blocks] tbody tr").first().getByRole("button").click();
     await waitForText(page, /Compaction level[^]*meta\.json/, "dialog");

@@ -9,7 +9,7 @@ export default (url) => ({
     await page.goto(queryUrl(url, "count(mesh_errors_total offset 20d)"));
     await waitForText(page, /Running…/);
     await other.bringToFront();
-    const row = other.locator("[data-running] tr", { hasText: "mesh_errors_total" });
+    const row = other.locator("[data-queries=running] tr", { hasText: "mesh_errors_total" });
     await row.getByRole("button", { name: "Cancel" }).click();
     await status(page, "cancelled").waitFor();
     await other.close();

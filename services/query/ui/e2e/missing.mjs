@@ -1,7 +1,7 @@
 // The only Prometheus of a cluster is down.
 
 import assert from "node:assert/strict";
-import { checkAccessibility, status, waitForGraph, waitForText } from "./browser.mjs";
+import { checkAccessibility, checkLooks, queryUrl, status, waitForGraph, waitForText } from "./browser.mjs";
 
 const MISSING = /Cluster west missing since \d\d:\d\d/;
 
@@ -22,6 +22,7 @@ export default (url) => ({
     await waitForGraph(page);
     await page.locator("[data-gap]").first().waitFor();
 
+    await page.getByRole("button", { name: "Options" }).click();
     await page.getByRole("switch", { name: "Allow partial results" }).click();
     await status(page, "failed").waitFor();
     // The name comes with the next notifications.
@@ -38,5 +39,27 @@ export default (url) => ({
     await waitForText(page, MISSING, "header");
     await page.getByRole("button", { name: /^Notifications/ }).click();
     await waitForText(page, /Cluster west[^]*Check the sidecar at 127\.0\.12\.2/, "[data-notifications]");
+  },
+
+  async "missing data are not said to be absent"(page) {
+    for (const expr of ['farview_hostile{cluster="west"}', "only_in_the_west"]) {
+      await page.goto(queryUrl(url, expr));
+      await waitForText(page, /not known whether these series exist/, "[data-empty]");
+      assert.equal(await page.locator("[data-empty] button").count(), 0);
+    }
+    await page.goto(`${url}/targets?search=west`);
+    await waitForText(page, /The sources that responded have no matching targets/);
+  },
+
+  async "times that the bucket has are not hatched"(page) {
+    const { data } = await (await page.request.get(`${url}/api/v1/stores`)).json();
+    await page.goto(queryUrl(url, 'mesh_active_connections{cluster="west"}', { tab: "graph", range_input: "2d" }));
+    const left = await page
+      .locator("[data-gap]")
+      .first()
+      .evaluate((gap) => parseFloat(gap.style.left));
+    const uploaded = 100 * (1 - (Date.now() - data.store[0].maxTime) / 172_800_000);
+    assert.ok(Math.abs(left - uploaded) < 1, `hatched from ${left} %, uploaded until ${uploaded} %`);
+    await checkLooks(page, "missing");
   },
 });

@@ -1,7 +1,7 @@
 // All pages except the query page, with all sources up.
 
 import assert from "node:assert/strict";
-import { checkBothColorSchemes, waitForGraph, waitForText } from "./browser.mjs";
+import { checkLooks, waitForGraph, waitForText } from "./browser.mjs";
 
 const DAY = 86_400_000;
 
@@ -29,8 +29,9 @@ export default (url) => ({
       await page.goto(`${url}/${path}`);
       await waitForText(page, text);
       assert.equal(await page.getByRole("alert").count(), 0, path);
-      await checkBothColorSchemes(page);
+      await checkLooks(page, path);
     }
+    assert.equal(await page.getByRole("link", { name: "Blocks" }).getAttribute("href"), "https://blocks.example/");
     await page.getByRole("button", { name: "Notifications: All sources up" }).click();
     await waitForText(page, /No problems are known/, "[data-notifications]");
     await page.keyboard.press("Escape");
@@ -68,7 +69,7 @@ export default (url) => ({
       /^https:\/\/runbooks\.example/,
     );
     await card.getByRole("link", { name: "Graph" }).first().click();
-    await page.waitForFunction(() => /g0\.expr=up\+%3D%3D\+0.*end_input=/.test(window.location.search));
+    await page.waitForFunction(() => /g0\.expr=up&.*thresholds=0/.test(window.location.search));
   },
 
   async "three clicks show the service with the worst error ratio last month, and when"(page) {
@@ -79,14 +80,22 @@ export default (url) => ({
     const row = page.locator("[data-slos] tbody tr").first();
     await row.waitFor();
     const text = await row.innerText();
-    const [, percent, date] = /([\d.]+) % at (\S+)/.exec(text) ?? [];
+    const [, percent, date, hour] = /([\d.]+) % at (\S+) (\d\d:00)/.exec(text) ?? [];
     assert.match(text, /checkout[^]*east/);
     assert.ok(Number(percent) > 10, text);
-    assert.ok(badDays().includes(date), `${date} is none of ${badDays()}`);
+    assert.ok(
+      badDays().some((day) => day.endsWith(date)),
+      `${date} is none of ${badDays()}`,
+    );
+    assert.ok(await row.getByRole("img", { name: new RegExp(`${date}: .* over budget`) }).isVisible());
     // A link leads to the graph of this day.
     await row.getByRole("link").click();
     await waitForGraph(page);
-    await waitForText(page, new RegExp(`sloth_service="checkout"[^]*${date}`), "[data-legend]");
+    await waitForText(
+      page,
+      new RegExp(`${date}[^]*sloth_service="checkout"[^]*\\s${percent} %\\s+${hour}`),
+      "[data-legend]",
+    );
   },
 
   async "filter targets and test relabelling rules"(page) {
@@ -119,6 +128,56 @@ export default (url) => ({
     assert.deepEqual(await page.locator("[data-growth] tbody td:first-child").allInnerTexts(), ["west"]);
     await page.getByRole("link", { name: "mesh_request_duration_seconds_bucket" }).click();
     await waitForText(page, /service\s+4/, "[data-labels]");
+  },
+
+  async "rank metrics and labels by their change"(page) {
+    // The pods are new, and the services have been there for months.
+    await page.goto(`${url}/cardinality`);
+    await page.getByLabel("Selector").fill('{__name__=~"shop_errors_total|mesh_requests_total"}');
+    await page.keyboard.press("Enter");
+    await page.getByText("Change in a week").click();
+    await waitForText(
+      page,
+      /shop_errors_total\s+12\s+\+12\s+mesh_requests_total\s+8\s+0[^]*service=shop\s+12\s+\+12[^]*Values by label\s+pod\s+6\s+\+6/,
+    );
+    await checkLooks(page, "growth");
+    await page.goto(page.url().replace("cardinality", "explore"));
+    await waitForText(page, /\+12\s*shop_errors_total[^]*mesh_requests_total/);
+  },
+
+  async "find metrics that nothing uses"(page) {
+    // Looking at a metric on this page is no use. A rule reads the other metrics of the shop.
+    await page.goto(`${url}/explore?metric=shop_forgotten`);
+    await waitForText(page, /Series now/);
+    await page.goto(`${url}/explore?unused=1&search=shop_`);
+    await waitForText(page, /\b1 of [\d,]+ metrics\s+shop_forgotten/);
+    await page.request.get(`${url}/api/v1/query?query=shop_forgotten`);
+    await page.reload();
+    await waitForText(page, /\b0 of [\d,]+ metrics/);
+  },
+
+  async "a finished query has its sender, and opens with the same points and options"(page) {
+    const start = Math.floor(Date.now() / 1_000) - 700.25;
+    const params = {
+      query: "max(mesh_active_connections)",
+      start,
+      end: start + 630,
+      step: 7,
+      dedup: false,
+      lookback_delta: 90,
+    };
+    const headers = { "X-Dashboard-Uid": "mesh", "X-Panel-Id": "7", "X-Grafana-User": "Kim Lee" };
+    await page.request.get(`${url}/api/v1/query_range`, { params, headers });
+    await page.goto(`${url}/queries?show=latest`);
+    const row = page.locator("[data-queries=latest] tr", { hasText: params.query }).first();
+    assert.match(
+      await row.innerText(),
+      /dashboard mesh\s+panel 7\s+user Kim Lee\s+address 127[^]*10m30s, step 7s\s+[1-9][\d.]* \w?B/,
+    );
+    const [request] = await Promise.all([page.waitForRequest(/query_range/), row.getByRole("link").click()]);
+    for (const [name, value] of Object.entries(params))
+      assert.equal(new URL(request.url()).searchParams.get(name), String(value), name);
+    await page.getByRole("button", { name: "Options: no deduplication, raw data, lookback 1m30s" }).waitFor();
   },
 
   async "an unknown path links to the pages"(page, problems) {

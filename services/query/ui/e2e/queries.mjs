@@ -121,25 +121,29 @@ export default (url) => ({
     await page.getByRole("button", { name: "Actions" }).click();
     await page.getByRole("button", { name: "Add an expression" }).click();
     await page.locator("[data-editor=rich]").nth(1).waitFor();
-    await page.locator("[data-editor=rich] .cm-content").nth(1).click();
+    // The new editor has the focus.
     await page.keyboard.type("count(up)");
     await page.keyboard.press("Escape");
     await page.keyboard.press("Escape");
     await page.getByText("Run", { exact: true }).click();
-    await waitForText(page, /A mesh_active_connections\{[^]*B \{\}/, "[data-legend]");
+    await waitForText(page, /A mesh_active_connections\{[^]*B count\(up\)/, "[data-legend]");
     const compared = page.waitForRequest((request) => {
       const params = new URL(request.url()).searchParams;
       return request.url().includes("query_range") && Number(params.get("end")) < Date.now() / 1_000 - 604_000;
     });
+    await page.getByRole("button", { name: "Display" }).click();
     await page.getByRole("switch", { name: "Compare with last week" }).click();
     await compared;
     await status(page, "complete").waitFor();
+    await page.getByRole("switch", { name: "Show the difference" }).click();
+    await waitForText(page, /Difference to 1w earlier/);
+    assert.equal(await page.locator("[data-legend] tbody tr").count(), 8, "a line for each service");
   },
 
   async "the axis, the legend and the tenant can be changed"(page) {
     await page.goto(queryUrl(url, "mesh_active_connections", { tab: "graph" }));
     await waitForGraph(page);
-    await page.getByRole("button", { name: "Axis and legend" }).click();
+    await page.getByRole("button", { name: "Display" }).click();
     for (const [label, text] of [
       ["Y axis minimum", "-7"],
       ["Y axis maximum", "4321"],
@@ -155,7 +159,7 @@ export default (url) => ({
     await page.waitForFunction(() => /y_axis_min=-7&g0.y_axis_max=4321/.test(window.location.search));
     await page.keyboard.press("Escape");
     const forTenant = page.waitForRequest((request) => request.headers()["thanos-tenant"] === "team-a");
-    await page.getByRole("button", { name: /^Endpoints and tenant/ }).click();
+    await page.getByRole("button", { name: "Options" }).click();
     await page.getByLabel("Tenant", { exact: true }).fill("team-a");
     await page.keyboard.press("Enter");
     await forTenant;
@@ -165,6 +169,7 @@ export default (url) => ({
   async "histograms are heat maps, and exemplars link to traces"(page) {
     await page.goto(queryUrl(url, BUCKETS, { tab: "graph" }));
     await waitForGraph(page);
+    await page.getByRole("button", { name: "Display" }).click();
     await page.getByText("Heat map").click();
     await page.locator("[data-heatmap]").waitFor();
     await page.goto(queryUrl(url, "rate(prometheus_http_request_duration_seconds[1m])", { tab: "graph" }));
@@ -196,7 +201,7 @@ export default (url) => ({
     await page.goto(queryUrl(url, "mesh_requests_total"));
     await status(page, "complete").waitFor();
     await page.getByRole("button", { name: '"payment"' }).first().click();
-    await page.getByRole("button", { name: 'Only service="payment"' }).click();
+    await page.getByRole("button", { name: 'Only this value: service="payment"' }).click();
     await waitForText(page, /mesh_requests_total\{service="payment"\}/, "[data-editor]");
     await page.waitForFunction(() => !document.querySelector("[data-result]")?.innerText.includes("cart"));
     await page.goto(queryUrl(url, "mesh_requests_total"));
@@ -294,7 +299,7 @@ export default (url) => ({
     assert.equal(await page.locator("[data-result] :focus").count(), 0);
     assert.match(await rows.last().innerText(), /^\{series="s4999"\}\s+4999$/);
     await page.getByRole("button", { name: '"s4998"' }).press("Enter");
-    await page.getByRole("button", { name: 'Only series="s4998"' }).waitFor();
+    await page.getByRole("button", { name: 'Only this value: series="s4998"' }).waitFor();
     await page.keyboard.press("Escape");
   },
 });

@@ -15,4 +15,9 @@ export default (url) => ({
     await page.goto(`${url}/endpoints`);
     await waitForText(page, DOWN);
   },
+
+  async "series that only this replica has do not make its cluster missing"(page) {
+    await page.goto(queryUrl(url, "up"));
+    await waitForText(page, /Cluster east, replica a missing since/, "[data-status=missing]");
+  },
 });

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { nameOf, sourcesOf, splitMessages, summary, verdictOf } from "./sources";
+import { nameOf, sourcesOf, splitMessages, summary, verdictOf, withReplicas } from "./sources";
 
 const missing = (labels: Record<string, string>, replicaAnswers: boolean, since = 0) => ({
   component: "sidecar",
@@ -55,4 +55,17 @@ test("sources are named after their cluster, another label, or their address", (
   expect(name({ cluster: "west" })).toBe("Cluster west");
   expect(name({ replica: "a", region: "eu" })).toBe("Region eu");
   expect(name({ replica: "a" })).toBe("Endpoint a:1");
+});
+
+test("a cluster is called missing only if all of its replicas are", () => {
+  const [a, b] = ["a", "b"].map((replica) => missing({ cluster: "east", replica }, false)) as [
+    typeof east,
+    typeof east,
+  ];
+  const endpoints = [{ inUse: true, component: "query", labelSets: [a.labels, b.labels] }];
+  const text = (...down: (typeof east)[]) =>
+    summary({ state: "missing", missing: withReplicas(down, endpoints), messages: [] }, formatTime);
+  expect(text(a)).toBe("Cluster east, replica a missing since t0");
+  expect(text(a, b)).toBe("Cluster east missing since t0");
+  expect(text({ ...a, component: "store" })).toBe("Store of cluster east missing since t0");
 });

@@ -1,11 +1,12 @@
 /** Decides whether data are missing and names what is missing, for query results, pages and the header. */
 
+import { useEffect, useMemo, useState } from "preact/hooks";
 import type { ApiResponse } from "./client";
-import type { MissingData, Notification } from "./types";
+import type { Endpoint, Endpoints, Labels, MissingData, Notification } from "./types";
 import { type ApiState, useApi } from "./useApi";
 
-/** `replica`: a replica is down, but another one has its data. */
-export type State = "complete" | "replica" | "missing" | "unknown";
+/** `replica`: a replica is down, but another one has its data. `none`: the service has no endpoints. */
+export type State = "none" | "complete" | "replica" | "missing" | "unknown";
 
 export interface Verdict {
   state: State;
@@ -41,20 +42,50 @@ export function verdictOf(response: Messages, lacks: MissingData[] = []): Verdic
   return { state, missing: lacks.toSorted(byImportance), messages: [...missing, ...replicas] };
 }
 
+/** Whether a response may lack something that exists. A page must then not say that it does not exist. */
+export const lacksData = (response?: Messages): boolean => !response || verdictOf(response).state === "missing";
+
 const isReplica = (label: string): boolean => label.toLowerCase().includes("replica");
 
+/** Notes for each missing source whether another replica is up. Stores do not count: they announce replicas that are long gone. */
+export function withReplicas(
+  missing: MissingData[],
+  endpoints: Pick<Endpoint, "inUse" | "component" | "labelSets">[],
+  down = missing,
+): MissingData[] {
+  if (!missing.length) return missing;
+  const keyOf = (labels: Labels) => JSON.stringify(Object.entries(labels).sort());
+  const groupOf = (labels: Labels) =>
+    JSON.stringify(
+      Object.entries(labels)
+        .filter(([label]) => !isReplica(label))
+        .sort(),
+    );
+  const absent = new Set(down.map((one) => keyOf(one.labels)));
+  const announced = endpoints.filter((one) => one.inUse && one.component !== "store").flatMap((one) => one.labelSets);
+  const up = new Set(
+    announced.filter((labels) => Object.keys(labels).some(isReplica) && !absent.has(keyOf(labels))).map(groupOf),
+  );
+  return missing.map((one) => ({ ...one, hasReplica: up.has(groupOf(one.labels)) }));
+}
+
 /** Returns a short name for a source, such as `Cluster west`. */
-export function nameOf({ labels, endpoint }: Pick<MissingData, "labels" | "endpoint">, withReplica = false): string {
+export function nameOf(
+  { labels, endpoint, component, hasReplica }: Pick<MissingData, "labels" | "endpoint"> & Partial<MissingData>,
+  withReplica = false,
+): string {
   const all = Object.entries(labels);
   const [label, value] = all.find(([label]) => label === "cluster") ?? all.find(([label]) => !isReplica(label)) ?? [];
   const name = label ? `${label[0]?.toUpperCase()}${label.slice(1)} ${value}` : `Endpoint ${endpoint}`;
-  const replica = withReplica && all.find(([label]) => isReplica(label));
+  if (label && component === "store") return `Store of ${label} ${value}`;
+  const replica = (withReplica || hasReplica) && all.find(([label]) => isReplica(label));
   return replica ? `${name}, replica ${replica[1]}` : name;
 }
 
 /** Returns the verdict as one line, such as `Cluster west missing since 07:19`. */
 export function summary({ state, missing }: Verdict, formatTime: (millis: number) => string): string {
   if (state === "complete") return "Complete";
+  if (state === "none") return "No endpoints";
   if (state === "unknown") return "Completeness unknown";
   const isDown = state === "replica";
   const sources = missing.filter((one) => one.replicaAnswers === isDown);
@@ -114,4 +145,28 @@ export function sourcesOf({ response, error }: ApiState<Notification[]>): Source
   };
 }
 
-export const useSources = (): Sources => sourcesOf(useApi<Notification[]>("notifications", {}, INTERVAL));
+/** Returns the state of all sources, and a function that adds what is known about replicas to the missing data of a response. */
+export function useSources(): Sources & { describe: (missing: MissingData[]) => MissingData[] } {
+  const { verdict, notifications } = sourcesOf(useApi<Notification[]>("notifications", {}, INTERVAL));
+  // The list of endpoints can be long. It is refreshed rarely while all is well.
+  const [isWell, setWell] = useState(false);
+  const endpoints = useApi<Endpoints>("endpoints", {}, isWell ? 30 * INTERVAL : INTERVAL).response?.data.endpoints;
+  const state = verdict.state !== "complete" || endpoints?.length ? verdict.state : endpoints ? "none" : "unknown";
+  useEffect(() => setWell(state === "complete"), [state]);
+  const describe = (missing: MissingData[]) => withReplicas(missing, endpoints ?? [], [...missing, ...verdict.missing]);
+  return { verdict: { ...verdict, state, missing: describe(verdict.missing) }, notifications, describe };
+}
+
+/** Whether the series of some endpoint have an external label with this value. */
+export type IsExternal = (label: string, value: string) => boolean;
+
+/** Returns undefined while the endpoints are being loaded. The labels of a ruler are not on the series that its rules read. */
+export function useIsExternal(): IsExternal | undefined {
+  const { response, error } = useApi<Endpoints>("endpoints");
+  return useMemo(() => {
+    const sets =
+      response?.data.endpoints.filter((one) => one.component !== "rule").flatMap((one) => one.labelSets) ?? [];
+    const pairs = new Set(sets.flatMap((labels) => Object.entries(labels).map((pair) => JSON.stringify(pair))));
+    return (response ?? error) && ((label, value) => pairs.has(JSON.stringify([label, value])));
+  }, [response, error]);
+}

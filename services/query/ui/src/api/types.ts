@@ -50,6 +50,8 @@ export interface MissingData {
   problem: string;
   /** Whether a replica returns the same data. */
   replicaAnswers: boolean;
+  /** Whether another replica is up, even if it lacks some of the data. The UI derives this from the endpoints. */
+  hasReplica?: boolean;
 }
 
 /** Times at which the result may lack data of an endpoint, in ms. */
@@ -80,7 +82,20 @@ export interface Operator {
   children: Operator[];
 }
 
-export type QueryData = { completeness?: Completeness; analysis?: Operator; stats?: Stats } & (
+/** Statistics of a series whose samples are not in the response, because it is not among the largest. */
+export interface Summary {
+  metric: Labels;
+  count: number;
+  sum: string;
+  min: string;
+  max: Sample;
+  last: Sample;
+}
+
+export const seriesOf = (data?: QueryData): Series[] =>
+  data?.resultType === "matrix" || data?.resultType === "vector" ? data.result : [];
+
+export type QueryData = { others?: Summary[]; completeness?: Completeness; analysis?: Operator; stats?: Stats } & (
   { resultType: "matrix" | "vector"; result: Series[] } | { resultType: "scalar" | "string"; result: Sample }
 );
 

@@ -4,7 +4,8 @@ import { Problem } from "../common/Messages";
 import classes from "./App.module.css";
 import { Header } from "./Header";
 import { navigate, usePath } from "./location";
-import { PAGES, type Page, pageAt } from "./pages";
+import { NoEndpoints } from "./Notifications";
+import { isQuery, PAGES, type Page, pageAt } from "./pages";
 import { useTheme } from "./settings";
 import { ShortcutHelp, useShortcuts } from "./shortcuts";
 
@@ -23,7 +24,10 @@ export function App() {
   return (
     <>
       <Header currentPage={page} onHelp={() => setHelp(true)} />
-      <main class={classes.main}>{page ? <Content key={page.path} page={page} /> : <NotFound />}</main>
+      <main class={classes.main}>
+        {isQuery && <NoEndpoints />}
+        {page ? <Content key={page.path} page={page} /> : <NotFound />}
+      </main>
       {help && <ShortcutHelp onClose={() => setHelp(false)} />}
     </>
   );

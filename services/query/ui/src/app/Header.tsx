@@ -4,6 +4,7 @@ import { IconButton } from "../common/controls";
 import { Icon } from "../common/icons";
 import { Link } from "../common/Link";
 import classes from "./App.module.css";
+import { BlocksLink } from "./BlocksLink";
 import { Notifications } from "./Notifications";
 import { isQuery, type Page, PAGES } from "./pages";
 import { changeSettings, useSettings } from "./settings";
@@ -33,12 +34,17 @@ export function Header({ currentPage, onHelp }: { currentPage?: Page; onHelp: ()
           <img src={`${base}favicon.svg`} alt="" width={24} height={24} />
           <span class={classes.name}>Farview</span>
         </Link>
-        <nav class={classes.links} data-open={open || undefined} onClick={() => setOpen(false)}>
+        <nav
+          class={classes.links}
+          data-open={open || undefined}
+          onClick={(event) => event.target instanceof HTMLAnchorElement && setOpen(false)}
+        >
           {PAGES.map((page) => (
             <Link key={page.path} to={page.path} aria-current={page === currentPage ? "page" : undefined}>
               {page.title}
             </Link>
           ))}
+          {isQuery && <BlocksLink />}
         </nav>
         <div class={`row ${classes.tools}`} style={{ gap: "2px", flexWrap: "nowrap" }}>
           {isQuery && <Notifications />}

@@ -1,4 +1,5 @@
 import { explain, summary, useSources } from "../api/sources";
+import { Note } from "../common/controls";
 import { Icon } from "../common/icons";
 import { Link } from "../common/Link";
 import { Popover } from "../common/Popover";
@@ -26,7 +27,10 @@ export function Notifications() {
         label={`Notifications: ${text}`}
         content={
           <>
-            <Icon name={state === "missing" ? "warn" : state === "unknown" ? "help" : "check"} size={14} />
+            <Icon
+              name={state === "missing" || state === "none" ? "warn" : state === "unknown" ? "help" : "check"}
+              size={14}
+            />
             <span class={classes.summary}>{text}</span>
           </>
         }
@@ -42,7 +46,7 @@ export function Notifications() {
                 ))}
               </ul>
             ) : (
-              <p>No problems are known.</p>
+              <p>{state === "none" ? "This service has no data to query." : "No problems are known."}</p>
             )}
             <p onClick={close}>
               <Link to="endpoints">Show all endpoints</Link>
@@ -50,6 +54,23 @@ export function Notifications() {
           </div>
         )}
       </Popover>
+    </div>
+  );
+}
+
+/** Tells how to add the first endpoint. */
+export function NoEndpoints() {
+  if (useSources().verdict.state !== "none") return null;
+  return (
+    <div style={{ marginBottom: "14px" }}>
+      <Note tone="warn">
+        <b>This query service has no endpoints, and therefore no data.</b>
+        <p>
+          Start it with the gRPC address of a sidecar, a store or another query service:{" "}
+          <code>--endpoint=HOST:10901</code>. For all addresses of a DNS name, use{" "}
+          <code>--endpoint=dns+NAME:10901</code>.
+        </p>
+      </Note>
     </div>
   );
 }

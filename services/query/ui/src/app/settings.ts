@@ -1,6 +1,6 @@
 /** Settings that apply to all pages. They are saved in the browser. */
 
-import { useStore } from "../common/store";
+import { Store, useStore } from "../common/store";
 import { stored } from "../common/stored";
 
 export interface Settings {
@@ -30,10 +30,15 @@ export function useSettings(): Settings {
   return { ...DEFAULTS, ...useStore(settings) };
 }
 
+const darkScheme = matchMedia("(prefers-color-scheme: dark)");
+const prefersDark = new Store(darkScheme.matches);
+darkScheme.addEventListener("change", () => prefersDark.set(darkScheme.matches));
+
 /** Applies the theme to the document and returns the one in effect. */
 export function useTheme(): "light" | "dark" {
   const { theme } = useSettings();
+  const isDark = useStore(prefersDark);
   document.documentElement.style.colorScheme = theme === "auto" ? "light dark" : theme;
   if (theme !== "auto") return theme;
-  return matchMedia("(prefers-color-scheme: dark)").matches ? "dark" : "light";
+  return isDark ? "dark" : "light";
 }

@@ -16,6 +16,7 @@ import { BlockDialog } from "./BlockDialog";
 import classes from "./Blocks.module.css";
 import { BlockTable } from "./BlockTable";
 import { BlockedBlocks } from "./BlockedBlocks";
+import { BucketGrowth, NextSteps } from "./Forecast";
 import { Jobs } from "./Jobs";
 import { select, type State, stateOf, TONES } from "./states";
 import { Legend, StreamRow } from "./StreamRow";
@@ -77,7 +78,12 @@ function Overview({ overview, view, refresh }: { overview: BucketOverview; view:
       </p>
       <Messages tone="warn" texts={unreadable.map(({ id, reason }) => `Block ${id} cannot be used: ${reason}`)} />
       <BlockedBlocks blocked={blocked} />
-      <Jobs jobs={jobs} />
+      <div class="grid">
+        <BucketGrowth streams={streams} />
+        {overview.next && <NextSteps next={overview.next} />}
+      </div>
+      <Jobs title="In progress" jobs={jobs} />
+      <Jobs title="Next jobs" jobs={overview.next?.jobs ?? []} />
       <FilterButtons param="state" tones={TONES} count={(state) => counts[state]} />
       {!found.length && <p class="dim">{count ? "No block matches the filter." : "The bucket has no blocks."}</p>}
       {found.length > 0 && view === "table" && (

@@ -1,25 +1,25 @@
 import { useSettings } from "../app/settings";
 import { bytes } from "../common/format";
 import { Metric } from "../common/Metric";
-import { brief } from "../common/time";
+import { briefAll } from "../common/time";
 import { resolutionName } from "./states";
 import type { Job } from "./types";
 
-/** What all compactors of the bucket work on. */
-export function Jobs({ jobs }: { jobs: Job[] }) {
+/** Jobs that compactors work on, or that wait. */
+export function Jobs({ title, jobs }: { title: string; jobs: Job[] }) {
   const { zone } = useSettings();
   if (!jobs.length) return null;
   return (
     <section class="card">
-      <h2>In progress</h2>
-      <div class="scroll wide">
+      <h2>{title}</h2>
+      <div class="scroll wide" tabIndex={0}>
         <table data-jobs>
           <thead>
             <tr>
               <th>Job</th>
               <th>Stream</th>
               <th>Time range</th>
-              <th class="num">Read</th>
+              <th class="num">Input</th>
               <th>Compactor</th>
             </tr>
           </thead>
@@ -34,13 +34,11 @@ export function Jobs({ jobs }: { jobs: Job[] }) {
                 <td>
                   <Metric labels={job.labels} />
                 </td>
-                <td>
-                  {brief(job.minTime, zone)} to {brief(job.maxTime, zone)}
-                </td>
+                <td>{briefAll([job.minTime, job.maxTime], zone).join(" to ")}</td>
                 <td class="num">
                   {job.read === undefined ? bytes(job.bytes) : `${bytes(job.read)} of ${bytes(job.bytes)}`}
                 </td>
-                <td class="mono">{job.owner}</td>
+                <td class="mono">{job.owner || "–"}</td>
               </tr>
             ))}
           </tbody>

@@ -51,7 +51,28 @@ export interface Blocked {
   since?: number;
 }
 
+/** A number of blocks and their size. */
+export interface Amount {
+  blocks: number;
+  bytes: number;
+}
+
+/** The work that a compactor has not begun yet. */
+export interface Outlook {
+  /** The first of the jobs that are due. */
+  jobs: Job[];
+  /** The inputs of all jobs that are due. */
+  waiting: Amount;
+  /** Blocks that are marked for deletion, and when the first one is deleted. */
+  marked: Amount;
+  nextDeletion: number | null;
+  /** Blocks that reach the end of their retention within a week. */
+  expiring: Amount;
+}
+
 export interface BucketOverview {
+  /** Missing unless the service is a compactor. */
+  next?: Outlook;
   /** Time of the last listing. Missing before the first one. */
   refreshedAt?: number;
   /** External label by which the streams are sorted. */

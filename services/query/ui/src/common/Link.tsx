@@ -6,6 +6,7 @@ interface Props {
   to: string;
   class?: string;
   title?: string;
+  style?: Record<string, string>;
   "data-state"?: string;
   "aria-current"?: "page";
   children: ComponentChildren;
@@ -17,6 +18,7 @@ export function Link({ to, children, ...rest }: Props) {
     if (!isPlainClick(event)) return;
     event.preventDefault();
     navigate(to);
+    scrollTo(0, 0);
   };
   return (
     <a href={base + to} onClick={onClick} {...rest}>

@@ -1,6 +1,6 @@
 import type { ComponentChildren } from "preact";
 import type { Labels } from "../api/types";
-import { breakable } from "./BreakableText";
+import { breakable, labelValue } from "./BreakableText";
 import classes from "./Metric.module.css";
 import { labelName, literal, metricSelector } from "./promql";
 
@@ -27,7 +27,7 @@ export function Metric({ labels, without = [], pickable }: Props) {
         tabIndex={pickable ? 0 : undefined}
         data-label={pickable ? label : undefined}
       >
-        {breakable(text)}
+        {label === "__name__" ? breakable(text) : labelValue(text)}
       </span>,
     );
   const name = without.includes("__name__") ? undefined : labels.__name__;

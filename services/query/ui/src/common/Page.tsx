@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import { explain, splitMessages, summary, useSources } from "../api/sources";
+import { explain, lacksData, splitMessages, summary, useSources } from "../api/sources";
 import type { ApiState } from "../api/useApi";
 import { useSettings } from "../app/settings";
 import { Loading, Note } from "./controls";
@@ -44,8 +44,12 @@ export function Page<T>({ title, tools, state: { response, error, updatedAt = 0 
   );
 }
 
+/** Says that there are no items, such as `targets`. If data are missing, that is not known. */
+export const noneOf = (items: string, { response }: ApiState<unknown>): string =>
+  lacksData(response) ? `The sources that responded have no ${items}.` : `No ${items} were found.`;
+
 /** Says which sources are missing and what to check. The messages of the server are details. */
-function MissingData({ messages }: { messages: string[] }) {
+export function MissingData({ messages }: { messages: string[] }) {
   const { verdict } = useSources();
   const { zone } = useSettings();
   if (!verdict.missing.length) return <Messages tone="warn" texts={messages} />;

@@ -20,7 +20,7 @@ interface Props {
 const MARGIN = 8;
 
 /** Moves a popover horizontally, so that all of it is in the window. */
-function moveIntoWindow(panel: HTMLElement): void {
+export function moveIntoWindow(panel: HTMLElement): void {
   panel.style.translate = "";
   const { left, right } = panel.getBoundingClientRect();
   const width = document.documentElement.clientWidth;

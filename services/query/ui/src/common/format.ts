@@ -84,3 +84,14 @@ export function selector(labels: Labels): string {
     Object.entries(rest).map(([label, text]) => labelMatcher(label, text)),
   );
 }
+
+/** Longer label values are shortened, in characters. */
+const MAX_VALUE_LENGTH = 64;
+
+/** Removes the middle of a long text. Paths and IDs often differ only at their end. */
+export function shortened(text: string): string {
+  const characters = text.length > MAX_VALUE_LENGTH ? [...text] : [];
+  return characters.length > MAX_VALUE_LENGTH
+    ? `${characters.slice(0, 36).join("")}…${characters.slice(-20).join("")}`
+    : text;
+}

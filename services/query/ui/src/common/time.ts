@@ -47,6 +47,14 @@ export function brief(millis: number, zone: string, now = Date.now()): string {
   return text.slice(0, 10) === today.slice(0, 10) ? text.slice(11, 16) : text.slice(0, 16);
 }
 
+/** Formats ascending times. A date is written only where it changes, and a year only if it is not the current one. */
+export const briefAll = (times: number[], zone: string, now = Date.now()): string[] =>
+  times.map((millis, i) => {
+    const isThisYear = times.every((one) => time(one, zone).slice(0, 4) === time(now, zone).slice(0, 4));
+    const text = brief(millis, zone, times[i - 1] ?? now);
+    return isThisYear ? text.slice(-11) : text;
+  });
+
 /** Converts a local time, given as if it were UTC, to Unix time. */
 function fromLocal(clock: number, zone: string): number {
   // Around a daylight saving change, the offset at the result differs from the offset at the first guess.

@@ -1,14 +1,19 @@
 import type { ComponentChildren } from "preact";
+import { type ApiResponse, callApi } from "../api/client";
 import { useApi } from "../api/useApi";
+import { useLoad } from "../api/useLoad";
 import { useParam } from "../app/location";
-import { BreakableText } from "../common/BreakableText";
+import { BreakableText, labelValue } from "../common/BreakableText";
 import { Select } from "../common/controls";
 import { short } from "../common/format";
 import { Link } from "../common/Link";
 import { Page } from "../common/Page";
-import { labelMatcher, labelName } from "../common/promql";
+import { labelName } from "../common/promql";
+import { withMatcher } from "../query/expression";
 import { queryLink } from "../query/url";
 import { Growth } from "./Growth";
+import { type Cardinality, Change, type Count, loadCardinality, NoPast, RankingTools } from "./ranking";
+import { UnusedBadge, useUsage } from "./usage";
 
 interface Statistic {
   name: string;
@@ -23,57 +28,97 @@ interface Head {
   seriesCountByLabelValuePair: Statistic[];
 }
 
-/** Metrics and labels with the most series in the memory of the Prometheus servers, in all clusters or in one. */
+/** Number of rows in each table. */
+const LIMIT = 20;
+
+/** Loads the statistics that the Prometheus servers have ready. This costs much less than counting series. */
+async function loadHeads(match: string, signal: AbortSignal): Promise<ApiResponse<Cardinality>> {
+  const { data, ...response } = await callApi<Head>("status/tsdb", { limit: LIMIT, "match[]": match }, { signal });
+  const counts = (all: Statistic[]) => all.map(({ name, value }) => ({ name, count: value }));
+  const pairs = data.seriesCountByLabelValuePair.map(({ name: pair, value: count }) => {
+    const [name = "", ...rest] = pair.split("=");
+    return { name, value: rest.join("="), count };
+  });
+  return {
+    ...response,
+    data: {
+      series: { name: "", count: data.headStats.numSeries },
+      metrics: counts(data.seriesCountByMetricName),
+      labels: counts(data.labelValueCountByLabelName),
+      pairs,
+    },
+  };
+}
+
+/** Metrics, labels and label values with the most series, or with the largest change. */
 export default function CardinalityPage() {
   const [cluster, setCluster] = useParam("cluster");
-  const match = cluster ? `{${labelMatcher("cluster", cluster)}}` : undefined;
-  const state = useApi<Head>("status/tsdb", { limit: 20, "match[]": match });
+  const [selector] = useParam("match");
+  const [change] = useParam("change");
+  const match = cluster ? withMatcher(selector || "{}", { label: "cluster", op: "=", value: cluster }) : selector;
+  const isCounted = Boolean(selector || change);
+  const { value: response, error } = useLoad(
+    (signal) => (isCounted ? loadCardinality(match, change, LIMIT, signal) : loadHeads(match, signal)),
+    `${selector} ${cluster} ${change}`,
+  );
+  const usage = useUsage();
+  const countLink = (by: string, label: string, op: string, value = "") =>
+    queryLink(`topk(50, count by (${labelName(by)}) (${withMatcher(match || "{}", { label, op, value })}))`);
   const clusters = useApi<string[]>("label/cluster/values").response?.data ?? [];
   const options = [...new Set([...clusters, cluster])].filter(Boolean);
   const tools = (
-    <Select
-      label="Cluster"
-      value={cluster}
-      onChange={setCluster}
-      options={[{ value: "", label: "All clusters" }, ...options.map((name) => ({ value: name, label: name }))]}
-    />
+    <>
+      <RankingTools first="Size" />
+      {options.length > 0 && (
+        <Select
+          label="Cluster"
+          value={cluster}
+          onChange={setCluster}
+          options={[{ value: "", label: "All clusters" }, ...options.map((name) => ({ value: name, label: name }))]}
+        />
+      )}
+    </>
   );
   return (
-    <Page title="Cardinality" tools={tools} state={state}>
-      {(head) => (
+    <Page title="Cardinality" tools={tools} state={{ response, error }}>
+      {(all) => (
         <>
           <section class="card">
             <p>
-              <b data-series-count={head.headStats.numSeries}>{head.headStats.numSeries.toLocaleString("en")}</b> series
-              are in the memory of the Prometheus servers.
+              <b data-series-count={all.series.count}>{all.series.count.toLocaleString("en")}</b> series{" "}
+              {isCounted ? "have samples in the last 15 minutes" : "are in the memory of the Prometheus servers"}.
+              {change && (
+                <>
+                  {" "}
+                  Change: <Change {...all.series} />
+                </>
+              )}
             </p>
-            <Growth count={(offset) => `sum by (cluster) (prometheus_tsdb_head_series${match ?? ""}${offset})`} />
+            <NoPast {...all} />
+            {!isCounted && (
+              <Growth count={(offset) => `sum by (cluster) (prometheus_tsdb_head_series${match}${offset})`} />
+            )}
           </section>
           <div class="grid">
-            <Top title="Series by metric" rows={head.seriesCountByMetricName}>
-              {(name) => (
-                <Link to={`explore?metric=${encodeURIComponent(name)}`}>
-                  <BreakableText text={name} />
-                </Link>
-              )}
-            </Top>
-            <Top title="Series by label and value" rows={head.seriesCountByLabelValuePair}>
-              {(name) => {
-                const [label = "", ...rest] = name.split("=");
-                const pair = `{${labelMatcher(label, rest.join("="))}}`;
-                return (
-                  <Link to={queryLink(`topk(50, count by (__name__) (${pair}))`)}>
+            <Top title="Series by metric" rows={all.metrics}>
+              {({ name }) => (
+                <>
+                  <Link to={`explore?metric=${encodeURIComponent(name)}`}>
                     <BreakableText text={name} />
-                  </Link>
-                );
-              }}
+                  </Link>{" "}
+                  <UnusedBadge name={name} usage={usage} />
+                </>
+              )}
             </Top>
-            <Top title="Values by label" rows={head.labelValueCountByLabelName}>
-              {(name) => (
-                <Link to={queryLink(`topk(50, count by (${labelName(name)}) ({${labelMatcher(name, "", "!=")}}))`)}>
-                  {name}
+            <Top title="Series by label and value" rows={all.pairs}>
+              {({ name, value = "" }) => (
+                <Link to={countLink("__name__", name, "=", value)}>
+                  {name}={labelValue(value)}
                 </Link>
               )}
+            </Top>
+            <Top title="Values by label" rows={all.labels}>
+              {({ name }) => <Link to={countLink(name, name, "!=")}>{name}</Link>}
             </Top>
           </div>
         </>
@@ -84,26 +129,32 @@ export default function CardinalityPage() {
 
 interface TopProps {
   title: string;
-  rows: Statistic[];
-  children: (name: string) => ComponentChildren;
+  rows: Count[];
+  children: (row: Count) => ComponentChildren;
 }
 
 function Top({ title, rows, children }: TopProps) {
-  const most = Math.max(1, ...rows.map((row) => row.value));
+  const sizeOf = ({ count, before = 0 }: Count) => Math.abs(count - before);
+  const most = Math.max(1, ...rows.map(sizeOf));
   return (
     <section class="card">
       <h2>{title}</h2>
       <table>
         <tbody>
-          {rows.map(({ name, value }) => (
+          {rows.map((row) => (
             <tr
-              key={name}
+              key={`${row.name}=${row.value}`}
               style={{
-                background: `linear-gradient(90deg, var(--accent-soft) ${(100 * value) / most}%, transparent 0)`,
+                background: `linear-gradient(90deg, var(--accent-soft) ${(100 * sizeOf(row)) / most}%, transparent 0)`,
               }}
             >
-              <td class="mono small">{children(name)}</td>
-              <td class="num">{short(value)}</td>
+              <td class="mono small">{children(row)}</td>
+              <td class="num">{short(row.count)}</td>
+              {row.before !== undefined && (
+                <td class="num">
+                  <Change {...row} />
+                </td>
+              )}
             </tr>
           ))}
         </tbody>

@@ -1,7 +1,5 @@
 import { useApi } from "../api/useApi";
-import type { QueryData, Series } from "../api/types";
-
-const seriesOf = (data?: QueryData): Series[] => (data?.resultType === "vector" ? data.result : []);
+import { type QueryData, type Series, seriesOf } from "../api/types";
 
 const countOf = (all: Series[], cluster: string): number | undefined => {
   const series = all.find((one) => (one.metric.cluster ?? "") === cluster);

@@ -1,13 +1,14 @@
-import { splitMessages } from "../api/sources";
+import { lacksData, splitMessages } from "../api/sources";
 import type { Labels } from "../api/types";
 import { useApi } from "../api/useApi";
+import { labelValue } from "../common/BreakableText";
 import { Badge, Loading } from "../common/controls";
 import { Link } from "../common/Link";
 import { Messages, Problem } from "../common/Messages";
 import { labelMatcher, metricSelector } from "../common/promql";
 import { queryLink } from "../query/url";
 import { Growth } from "./Growth";
-import { firstQuery, type Meta } from "./meta";
+import { firstQuery, type Meta, survey } from "./meta";
 
 /** Maximum number of series that are requested. */
 const LIMIT = 10_000;
@@ -30,7 +31,7 @@ function labelsOf(series: Labels[]): [string, [string, number][]][] {
 
 export function MetricView({ name, meta }: { name: string; meta?: Meta }) {
   const match = metricSelector(name);
-  const { response, error } = useApi<Labels[]>("series", { "match[]": match, limit: LIMIT });
+  const { response, error } = useApi<Labels[]>("series", { "match[]": survey(match), limit: LIMIT });
   const query = firstQuery(name, meta);
   const series = response?.data;
   return (
@@ -43,7 +44,7 @@ export function MetricView({ name, meta }: { name: string; meta?: Meta }) {
           {series && (
             <span class="dim">
               {series.length.toLocaleString("en")}
-              {series.length >= LIMIT && " or more"} series
+              {(series.length >= LIMIT || lacksData(response)) && " or more"} series
             </span>
           )}
         </p>
@@ -52,12 +53,13 @@ export function MetricView({ name, meta }: { name: string; meta?: Meta }) {
           <code class="break">{query}</code>
           <Link to={queryLink(query, "graph")}>Graph</Link>
           <Link to={queryLink(match)}>All series</Link>
+          <Link to={`cardinality?${new URLSearchParams({ match, change: "1d" })}`}>Growth by label</Link>
         </p>
       </div>
       {error && <Problem error={error} />}
       {!response && !error && <Loading />}
       {response && <Messages tone="warn" texts={splitMessages(response).missing} />}
-      <Growth count={(offset) => `count by (cluster) (${match}${offset})`} />
+      <Growth count={(offset) => `count by (cluster) (${survey(match)}${offset})`} />
       {series && (
         <div class="scroll">
           <table data-labels>
@@ -79,7 +81,7 @@ export function MetricView({ name, meta }: { name: string; meta?: Meta }) {
                     {values.slice(0, EXAMPLES).map(([value, count]) => (
                       <span key={value} style={{ marginRight: "12px" }}>
                         <Link to={queryLink(metricSelector(name, [labelMatcher(label, value)]))}>
-                          <bdi>{value || '""'}</bdi>
+                          <bdi>{labelValue(value)}</bdi>
                         </Link>{" "}
                         <span class="dim">{count.toLocaleString("en")}</span>
                       </span>

@@ -1,5 +1,6 @@
 /** Metadata of metrics: type, help text and unit. */
 import { metricSelector } from "../common/promql";
+import { withMatcher } from "../query/expression";
 
 export interface Meta {
   type: string;
@@ -13,6 +14,9 @@ export type Metadata = Record<string, Meta[]>;
 export function metaOf(metadata: Metadata, name: string): Meta | undefined {
   return (metadata[name] ?? metadata[name.replace(/_(bucket|count|sum|total|created)$/, "")])?.[0];
 }
+
+/** Adds a matcher for all names to a selector. The server then does not count the request as a use of the metric. */
+export const survey = (selector: string): string => withMatcher(selector, { label: "__name__", op: "=~", value: ".+" });
 
 /** Returns a useful first query for a metric of this type. */
 export function firstQuery(name: string, meta?: Meta): string {

@@ -10,6 +10,12 @@ interface Props {
   onRun: (text: string) => void;
 }
 
+/** Moves the focus to the last editor in an element. */
+export const focusEditor = (parent?: Element | null): void =>
+  [...(parent?.querySelectorAll<HTMLElement>("[data-editor] :is(textarea, [contenteditable=true])") ?? [])]
+    .at(-1)
+    ?.focus();
+
 /** The field for an expression. It starts as a plain text area, and becomes a code editor when that is loaded. */
 export function Editor({ value, label, autoFocus, onChange, onRun }: Props) {
   const container = useRef<HTMLDivElement>(null);

@@ -1,28 +1,36 @@
-import { useEffect, useState } from "preact/hooks";
+import type { Params } from "../api/client";
+import { lacksData, useSources } from "../api/sources";
+import { useLoad } from "../api/useLoad";
 import { useSettings } from "../app/settings";
 import { Spinner } from "../common/controls";
-import { diagnose, type Hint } from "./diagnose";
+import { diagnose } from "./diagnose";
 import type { Result } from "./result";
 import type { Panel } from "./url";
 
 /** Shown for a result without series, with the likely reason. */
 export function EmptyResult({ result, change }: { result: Result; change: (change: Partial<Panel>) => void }) {
   const { zone } = useSettings();
-  const [hints, setHints] = useState<Hint[]>();
+  const hasEndpoints = useSources().verdict.state !== "none";
   const [expr = ""] = result.panel.exprs;
-  useEffect(() => {
-    const controller = new AbortController();
-    setHints(undefined);
-    diagnose(expr, result.time, zone, controller.signal).then(setHints, () => {
-      // If the diagnosis fails, the page only says that there are no data.
-      if (!controller.signal.aborted) setHints([]);
+  const { value: hints, error } = useLoad(async (signal) => {
+    const unknown = new Error("Some data are missing, so it is not known whether these series exist.");
+    if (lacksData(result)) throw unknown;
+    if (result.panel.stores.length)
+      throw new Error("Only the endpoints that are selected in the options were queried.");
+    return diagnose(expr, result.time, zone, async <T,>(path: string, params: Params) => {
+      const response = await result.ask<T>(path, params, signal);
+      if (lacksData(response)) throw unknown;
+      return response.data;
     });
-    return () => controller.abort();
-  }, [result]);
+  }, result);
+  if (!hasEndpoints) return null;
   return (
     <div class="stack" style={{ gap: "8px", padding: "16px 0" }} data-empty>
-      <b>No data for this expression at this time</b>
-      {!hints && (
+      <b>
+        {lacksData(result) ? "No data from the sources that responded" : "No data for this expression at this time"}
+      </b>
+      {error && <p class="break">{error.message}</p>}
+      {!hints && !error && (
         <p class="row dim">
           <Spinner /> Looking for the reason…
         </p>

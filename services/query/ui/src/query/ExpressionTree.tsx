@@ -1,12 +1,11 @@
 import { useEffect, useState } from "preact/hooks";
-import { callApi } from "../api/client";
-import type { QueryData } from "../api/types";
 import { treeOf } from "./expression";
+import type { Requests } from "./request";
 
 /** Runs a `count(…)` query. Returns `–` for parts of an expression that do not return series. */
-async function countSeries(query: string, time: number, signal: AbortSignal): Promise<string> {
+async function countSeries(ask: Requests["ask"], query: string, time: number, signal: AbortSignal): Promise<string> {
   try {
-    const { data } = await callApi<QueryData>("query", { query, time: time / 1_000 }, { signal });
+    const { data } = await ask("query", { query, time: time / 1_000 }, signal);
     const [first] = data.resultType === "vector" ? data.result : [];
     return first?.value ? Number(first.value[1]).toLocaleString("en") : "0";
   } catch {
@@ -16,13 +15,14 @@ async function countSeries(query: string, time: number, signal: AbortSignal): Pr
 
 interface Props {
   expr: string;
+  ask: Requests["ask"];
   /** Evaluation time, in ms. */
   time: number;
   onRun: (expr: string) => void;
 }
 
 /** The parts of an expression, each with its number of series. */
-export function ExpressionTree({ expr, time, onRun }: Props) {
+export function ExpressionTree({ expr, time, ask, onRun }: Props) {
   const parts = treeOf(expr);
   const [counts, setCounts] = useState<Record<string, string>>({});
   useEffect(() => {
@@ -32,13 +32,13 @@ export function ExpressionTree({ expr, time, onRun }: Props) {
     void (async () => {
       // One at a time, to leave capacity for other users.
       for (const query of queries) {
-        const count = await countSeries(query, time, controller.signal);
+        const count = await countSeries(ask, query, time, controller.signal);
         if (controller.signal.aborted) return;
         setCounts((all) => ({ ...all, [query]: count }));
       }
     })();
     return () => controller.abort();
-  }, [expr, time]);
+  }, [expr, time, ask]);
   return (
     <div class="scroll">
       <table data-tree>

@@ -1,4 +1,4 @@
-import { nameOf } from "../api/sources";
+import { nameOf, useSources } from "../api/sources";
 import type { Completeness, Gap } from "../api/types";
 import classes from "./Gaps.module.css";
 import { stripes } from "./gaps";
@@ -20,8 +20,11 @@ export const GapMarkers = ({ gaps, grid, from, to }: Props) =>
 
 /** Explains the hatched areas. */
 export function GapsLegend({ gaps, lacks = [] }: Pick<Completeness, "gaps" | "lacks">) {
+  const { describe } = useSources();
   if (!gaps.length) return null;
-  const missing = lacks.filter((one) => !one.replicaAnswers).map((one) => nameOf(one));
+  const missing = describe(lacks)
+    .filter((one) => !one.replicaAnswers)
+    .map((one) => nameOf(one));
   const names = [...new Set(missing.length ? missing : gaps.map((gap) => gap.endpoint))];
   const rest = names.length > 3 ? ` and ${names.length - 3} more` : "";
   return (

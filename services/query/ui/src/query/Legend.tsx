@@ -1,14 +1,16 @@
 import { useMemo, useState } from "preact/hooks";
 import { useSettings } from "../app/settings";
-import { value } from "../common/format";
+import { IconButton } from "../common/controls";
+import { selector } from "../common/format";
 import { groupBy } from "../common/groupBy";
 import { Metric } from "../common/Metric";
 import { Rows } from "../common/Rows";
 import { SortHeader } from "../common/SortHeader";
-import { brief } from "../common/time";
+import { briefAll, time } from "../common/time";
 import classes from "./Graph.module.css";
+import { LabelMenu, type Picked, type Rewrite } from "./LabelMenu";
 import { type Line, type LineStats, sortLines } from "./lines";
-import { type LegendFormat, SeriesLabel } from "./SeriesLabel";
+import { formatValue, type LegendFormat, SeriesLabel } from "./SeriesLabel";
 
 interface Props {
   lines: Line[];
@@ -20,6 +22,7 @@ interface Props {
   drawn: Line[];
   colourOf: (line: Line) => string;
   onSelect: (selected: Set<string> | undefined) => void;
+  onRewrite: (rewrite: Rewrite) => void;
   /** Called with the line under the pointer. */
   onHover: (line: Line | undefined) => void;
 }
@@ -32,6 +35,8 @@ const COLUMNS: [keyof LineStats, string][] = [
   ["maxAt", "Max at"],
 ];
 
+const hasPeak = ({ min, max }: Line): boolean => max - min > 1e-9 * Math.abs(max);
+
 /** A line, or the header of a group. */
 type Row = Line | { group: string; lines: Line[] };
 
@@ -42,11 +47,19 @@ function rowsOf(lines: Line[], group: string): Row[] {
 }
 
 /** A table of all series with statistics. Clicking a series selects it. */
-export function Legend({ lines, format, group, selected, drawn, colourOf, onSelect, onHover }: Props) {
+export function Legend({ lines, format, group, selected, drawn, colourOf, onSelect, onHover, onRewrite }: Props) {
+  const [picked, setPicked] = useState<Picked>();
   const [by, setBy] = useState<keyof LineStats>("max");
   const [ascending, setAscending] = useState(false);
   const { zone } = useSettings();
   const rows = useMemo(() => rowsOf(sortLines(lines, by, ascending), group), [lines, by, ascending, group]);
+  // If all peaks are on one day, the header has the date.
+  const day = useMemo(() => {
+    const peaks = sortLines(lines.filter(hasPeak), "maxAt");
+    const [first, last] = [peaks[0], peaks.at(-1)].map((line) => line && time(line.maxAt, zone).slice(0, 10));
+    return first === last ? first : undefined;
+  }, [lines, zone]);
+  const isOtherDay = day && day !== time(Date.now(), zone).slice(0, 10);
   const isDrawn = useMemo(() => new Set(drawn), [drawn]);
 
   /** Shows only these lines, or all again. With Ctrl or Shift, adds or removes them. */
@@ -81,7 +94,7 @@ export function Legend({ lines, format, group, selected, drawn, colourOf, onSele
             {COLUMNS.map(([column, title]) => (
               <SortHeader
                 key={column}
-                title={title}
+                title={column === "maxAt" && isOtherDay ? `Max on ${day}` : title}
                 order={by !== column ? undefined : ascending ? "ascending" : "descending"}
                 onSort={() => sort(column)}
               />
@@ -108,7 +121,7 @@ export function Legend({ lines, format, group, selected, drawn, colourOf, onSele
                 onMouseEnter={() => onHover(row)}
                 onMouseLeave={() => onHover(undefined)}
               >
-                <td>
+                <td class={classes.name}>
                   <button
                     type="button"
                     class={`plain ${classes.entry}`}
@@ -121,13 +134,23 @@ export function Legend({ lines, format, group, selected, drawn, colourOf, onSele
                       data-dashed={row.shift > 0 || undefined}
                     />
                     <SeriesLabel line={row} format={format} />
+                    {!isDrawn.has(row) && <span class="hidden">, hidden</span>}
                   </button>
+                  {Object.keys(row.labels).length > 0 && (
+                    <IconButton
+                      quiet
+                      small
+                      icon="more"
+                      label={`Filter or group by the labels of ${selector(row.labels)}`}
+                      onClick={(event) => setPicked({ metric: row.labels, at: event.currentTarget as HTMLElement })}
+                    />
+                  )}
                 </td>
                 {COLUMNS.map(([column]) => (
                   <td key={column} class="num">
                     {column === "maxAt"
-                      ? row.max - row.min > 1e-9 * Math.abs(row.max) && brief(row.maxAt, zone)
-                      : value(row[column])}
+                      ? hasPeak(row) && briefAll([row.maxAt], zone, day ? row.maxAt : undefined)
+                      : formatValue(row[column], row, format)}
                   </td>
                 ))}
               </tr>
@@ -135,6 +158,7 @@ export function Legend({ lines, format, group, selected, drawn, colourOf, onSele
           }
         </Rows>
       </table>
+      {picked && <LabelMenu picked={picked} onRewrite={onRewrite} onClose={() => setPicked(undefined)} />}
     </div>
   );
 }

@@ -5,8 +5,9 @@ import { csv, json } from "./export";
 import type { Result } from "./result";
 
 interface Props {
-  /** Undefined if there is no current result to download. */
-  result?: Result;
+  /** Returns the result with the samples of all series. Undefined if there is no current result to download. */
+  load?: () => Promise<Result>;
+  onError: (error: Error) => void;
   /** Returns the URL of the page at the time of the result. */
   link: () => string;
   curl: () => string;
@@ -16,16 +17,22 @@ interface Props {
   onRemove?: () => void;
 }
 
-export function PanelMenu({ result, link, curl, onFormat, onAdd, onDuplicate, onRemove }: Props) {
+export function PanelMenu({ load, onError, link, curl, onFormat, onAdd, onDuplicate, onRemove }: Props) {
   const { copied, copy } = useCopy();
-  const fileName = () => `farview-${new Date(result?.time ?? 0).toISOString().slice(0, 16).replace(":", "")}`;
+  const save = (extension: string, type: string, write: (result: Result) => string) =>
+    load &&
+    (() =>
+      load().then((result) => {
+        const time = new Date(result.time).toISOString().slice(0, 16).replace(":", "");
+        download(`farview-${time}.${extension}`, type, write(result));
+      }, onError));
   const actions: [IconName, string, (() => void) | undefined][] = [
     ["plus", "Add an expression to this graph", onAdd],
     ["wand", "Format the expression", onFormat],
     ["link", "Copy the link", () => copy(link())],
     ["copy", "Copy as curl", () => copy(curl())],
-    ["save", "Download as CSV", result && (() => download(`${fileName()}.csv`, "text/csv", csv(result)))],
-    ["save", "Download as JSON", result && (() => download(`${fileName()}.json`, "application/json", json(result)))],
+    ["save", "Download as CSV", save("csv", "text/csv", csv)],
+    ["save", "Download as JSON", save("json", "application/json", json)],
     ["copy", "Duplicate this panel", onDuplicate],
     ["close", "Remove this panel", onRemove],
   ];

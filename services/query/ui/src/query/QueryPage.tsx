@@ -5,27 +5,42 @@ import { changeSettings, useSettings } from "../app/settings";
 import { useShortcuts } from "../app/shortcuts";
 import { Select } from "../common/controls";
 import { Icon } from "../common/icons";
+import { focusEditor } from "./Editor";
 import { PanelView } from "./PanelView";
 import { zoomed } from "./TimeControls";
-import { EMPTY, type Panel, readPanels, writePanels } from "./url";
+import { EMPTY, type Panel, readPanels, withSharedTime, writePanels } from "./url";
 
 export default function QueryPage() {
   const search = useSearch();
   const { partial, dedup } = useSettings();
   const [round, setRound] = useState(0);
-  const panels = useMemo(
+  const panels = useMemo<Panel[]>(
     () =>
-      readPanels(search).map((panel) => ({ ...panel, partial: panel.partial ?? partial, dedup: panel.dedup ?? dedup })),
+      withSharedTime(readPanels(search), Date.now()).map((panel) => ({
+        ...panel,
+        partial: panel.partial ?? partial,
+        dedup: panel.dedup ?? dedup,
+      })),
     [search, partial, dedup],
   );
-  const show = (next: Panel[]) => navigate(`query?${writePanels(next)}`);
+  const show = (next: Panel[]) => navigate(`query?${writePanels(withSharedTime(next, Date.now()))}`);
+  // The panel whose editor gets the focus.
+  const [added, setAdded] = useState<{ index: number }>();
+  const insert = (index: number, panel: Panel) => {
+    const { range, end } = panels[0] ?? EMPTY;
+    show(panels.toSpliced(index, 0, { ...panel, range, end }));
+    setAdded({ index });
+  };
+  useEffect(() => added && focusEditor(document.querySelectorAll("[data-panel]")[added.index]), [added]);
   const change = (index: number, changed: Partial<Panel>) => {
     if (changed.partial !== undefined) changeSettings({ partial: changed.partial });
     if (changed.dedup !== undefined) changeSettings({ dedup: changed.dedup });
-    show(panels.map((panel, i) => (i === index ? { ...panel, ...changed } : panel)));
+    const next = { ...(panels[index] ?? EMPTY), ...changed };
+    const time = "range" in changed || "end" in changed ? { range: next.range, end: next.end, exact: false } : {};
+    show(panels.with(index, next).map((panel) => ({ ...panel, ...time })));
   };
   const refresh = () => setRound((round) => round + 1);
-  const zoom = (how: "in" | "out") => show(panels.map((panel) => ({ ...panel, range: zoomed(panel.range, how) })));
+  const zoom = (how: "in" | "out") => change(0, { range: zoomed((panels[0] ?? EMPTY).range, how) });
   useShortcuts({ r: refresh, "[": () => zoom("in"), "]": () => zoom("out") });
   const linkAt = (time: number) => {
     const atTime = panels.map((panel) => ({ ...panel, end: panel.end ?? time }));
@@ -43,12 +58,12 @@ export default function QueryPage() {
           change={(changed) => change(i, changed)}
           refresh={refresh}
           linkAt={linkAt}
-          onDuplicate={() => show(panels.toSpliced(i + 1, 0, panel))}
+          onDuplicate={() => insert(i + 1, panel)}
           onRemove={panels.length > 1 ? () => show(panels.toSpliced(i, 1)) : undefined}
         />
       ))}
       <div class="row">
-        <button type="button" onClick={() => show([...panels, EMPTY])}>
+        <button type="button" onClick={() => insert(panels.length, EMPTY)}>
           <Icon name="plus" /> Add a panel
         </button>
         <Refresh refresh={refresh} />

@@ -1,7 +1,7 @@
 import { useMemo, useState } from "preact/hooks";
 import type { Histogram } from "../api/types";
 import { changeSettings, useSettings } from "../app/settings";
-import { BreakableText } from "../common/BreakableText";
+import { labelValue } from "../common/BreakableText";
 import { Choice } from "../common/controls";
 import { selector } from "../common/format";
 import { Metric } from "../common/Metric";
@@ -10,15 +10,14 @@ import { matcher } from "../common/matcher";
 import { SortHeader } from "../common/SortHeader";
 import { time } from "../common/time";
 import classes from "./Panel.module.css";
-import type { Matcher } from "./expression";
 import { HistogramView } from "./HistogramView";
-import { PickMenu, type Picked } from "./PickMenu";
+import { LabelMenu, type Picked, type Rewrite } from "./LabelMenu";
 import type { PanelSeries, Result } from "./result";
+import { unitOf, withUnit } from "./units";
 
 interface Props {
   result: Result;
-  /** Adds a matcher to the expression. */
-  onMatch: (matcher: Matcher) => void;
+  onRewrite: (rewrite: Rewrite) => void;
 }
 
 const numericValue = ({ value, values, histogram }: PanelSeries): number =>
@@ -58,7 +57,19 @@ const columnsOf = (series: PanelSeries[]): string[] =>
 /** Value of `aria-rowindex` in the first row below the header. */
 const FIRST_ROW = 2;
 
-export function ResultTable({ result, onMatch }: Props) {
+export function ResultTable({ result, onRewrite }: Props) {
+  const units = useMemo(() => result.panel.exprs.map(unitOf), [result]);
+  /** Returns a value with its unit, above the exact number. */
+  const valueOf = (text: string, exprIndex: number) => {
+    const unit = units[exprIndex] ?? "none";
+    if (unit === "none" || !Number(text)) return text;
+    return (
+      <>
+        {withUnit(Number(text), unit, 4)}
+        <div class="dim">{text}</div>
+      </>
+    );
+  };
   const [filter, setFilter] = useState("");
   const [order, setOrder] = useState<Order>({ by: "", descending: false });
   const [picked, setPicked] = useState<Picked>();
@@ -97,8 +108,7 @@ export function ResultTable({ result, onMatch }: Props) {
     // Selecting text with the mouse ends with a click, too.
     if (!at || !metric || (event.detail && hasSelection(at))) return;
     event.preventDefault();
-    const label = at.dataset.label ?? "";
-    setPicked({ metric, label, value: metric[label] ?? "", at });
+    setPicked({ metric, label: at.dataset.label, at });
   };
   return (
     <div class="stack" style={{ gap: "6px" }}>
@@ -160,13 +170,13 @@ export function ResultTable({ result, onMatch }: Props) {
                     {one.histogram && <HistogramView histogram={one.histogram[1]} />}
                   </td>
                 )}
-                <td class="num mono">{one.value ? one.value[1] : <Values series={one} />}</td>
+                <td class="num mono">{one.value ? valueOf(one.value[1], one.exprIndex) : <Values series={one} />}</td>
               </tr>
             )}
           </Rows>
         </table>
       </div>
-      {picked && <PickMenu picked={picked} onMatch={onMatch} onClose={() => setPicked(undefined)} />}
+      {picked && <LabelMenu picked={picked} onRewrite={onRewrite} onClose={() => setPicked(undefined)} />}
     </div>
   );
 }
@@ -180,7 +190,7 @@ const LabelCell = ({ label, value }: LabelCellProps) => (
   <td>
     {value !== undefined && (
       <span role="button" tabIndex={0} data-label={label}>
-        <BreakableText text={value} />
+        {labelValue(value)}
       </span>
     )}
   </td>

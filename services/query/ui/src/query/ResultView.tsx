@@ -1,20 +1,24 @@
+import { useMemo } from "preact/hooks";
 import { splitMessages } from "../api/sources";
 import { lazy } from "../app/lazy";
 import { Note } from "../common/controls";
 import { duration, selector } from "../common/format";
 import { Messages } from "../common/Messages";
+import { splitTime } from "./causes";
 import { EmptyResult } from "./EmptyResult";
 import { ExplainView } from "./ExplainView";
-import { type Matcher, shortestRange, withMatcher } from "./expression";
+import { shortestRange } from "./expression";
 import type { GraphProps } from "./Graph";
 import { MAX_POINTS } from "./grid";
 import { HeatMap } from "./HeatMap";
 import { areClassicBuckets, classicHeatMaps, nativeHeatMap } from "./heat";
+import classes from "./Panel.module.css";
 import { ResultTable } from "./ResultTable";
 import type { Result } from "./result";
 import type { Panel } from "./url";
 
-const Graph = lazy<GraphProps>(() => import("./Graph"));
+const Graph = lazy(() => import("./Graph"));
+const CauseRanking = lazy(() => import("./CauseRanking"));
 
 interface Props {
   result: Result;
@@ -26,8 +30,7 @@ interface Props {
 export function ResultView({ result, panel, change }: Props) {
   const { warnings, infos } = splitMessages(result);
   const { grid, series } = result;
-  const addMatcher = (matcher: Matcher) =>
-    change({ exprs: result.panel.exprs.map((expr) => withMatcher(expr, matcher)) });
+
   return (
     <div class="stack" style={{ gap: "8px" }}>
       <Messages tone="warn" texts={warnings} />
@@ -37,9 +40,10 @@ export function ResultView({ result, panel, change }: Props) {
       ) : !series.length && !result.sample ? (
         <EmptyResult result={result} change={change} />
       ) : grid && series.some((one) => one.values ?? one.histograms) ? (
-        <GraphView result={result} grid={grid} panel={panel} change={change} />
+        // The choice of series in the legend ends with the expression.
+        <GraphView key={result.panel.exprs.join("\n")} result={result} grid={grid} panel={panel} change={change} />
       ) : (
-        <ResultTable result={result} onMatch={addMatcher} />
+        <ResultTable result={result} onRewrite={(rewrite) => change({ exprs: result.panel.exprs.map(rewrite) })} />
       )}
     </div>
   );
@@ -50,6 +54,11 @@ const MAX_HEAT_MAPS = 6;
 
 /** A line graph for numbers, and a heat map for each histogram. */
 function GraphView({ result, grid, panel, change }: GraphProps) {
+  const height = Math.round(Math.max(280, Math.min(0.54 * innerHeight, 0.85 * innerWidth)));
+  const mark = useMemo(
+    () => (panel.causes ? splitTime(result.series, grid, panel.mark) : panel.mark),
+    [result, panel.causes, panel.mark],
+  );
   const gaps = result.completeness?.gaps ?? [];
   const numbers = result.series.filter((one) => one.values);
   const areBuckets = panel.display === "heatmap" && areClassicBuckets(numbers);
@@ -67,10 +76,23 @@ function GraphView({ result, grid, panel, change }: GraphProps) {
           <code>sum by (le) (rate(x_bucket[5m]))</code>, or native histograms.
         </Note>
       )}
-      {numbers.length > 0 && !areBuckets && <Graph result={result} grid={grid} panel={panel} change={change} />}
-      {heatMaps.slice(0, MAX_HEAT_MAPS).map((heatMap) => (
-        <HeatMap key={selector(heatMap.labels)} data={heatMap} grid={grid} gaps={gaps} />
-      ))}
+      <div class={panel.causes ? classes.withCauses : ""}>
+        <div>
+          {numbers.length > 0 && !areBuckets && (
+            <Graph result={result} grid={grid} panel={{ ...panel, mark }} change={change} height={height} />
+          )}
+          {heatMaps.slice(0, MAX_HEAT_MAPS).map((heatMap) => (
+            <HeatMap
+              key={selector(heatMap.labels)}
+              data={heatMap}
+              grid={grid}
+              gaps={gaps}
+              height={heatMaps.length > 1 ? height >> 1 : height}
+            />
+          ))}
+        </div>
+        {panel.causes && mark !== undefined && <CauseRanking result={result} grid={grid} mark={mark} change={change} />}
+      </div>
       {heatMaps.length > MAX_HEAT_MAPS && (
         <p class="dim">{heatMaps.length - MAX_HEAT_MAPS} more histograms are not shown.</p>
       )}

@@ -34,9 +34,14 @@ const ICONS: Record<string, "check" | "warn" | "close"> = {
 export function StatusBar({ state: { phase, since, result, error, cancel }, isCurrent, isOutdated, isEdited }: Props) {
   const [open, setOpen] = useState(false);
   const { zone } = useSettings();
-  const sources = useSources().verdict;
+  const { verdict: sources, describe } = useSources();
   const formatTime = (millis: number) => brief(millis, zone);
-  const verdict = isCurrent && result ? verdictOf(result, result.completeness?.lacks) : undefined;
+  const verdict =
+    isCurrent && result
+      ? sources.state === "none"
+        ? sources
+        : verdictOf(result, describe(result.completeness?.lacks ?? []))
+      : undefined;
   const hasEnded = phase === "done" || phase === "failed";
   const status = verdict?.state ?? (phase === "done" || (hasEnded && isEdited) ? "idle" : phase);
   const failure = status === "failed" ? error : undefined;

@@ -2,7 +2,8 @@ import { useSettings } from "../app/settings";
 import { IconButton } from "../common/controls";
 import { duration } from "../common/format";
 import { Popover } from "../common/Popover";
-import { brief, time } from "../common/time";
+import { briefAll, time } from "../common/time";
+import classes from "./Panel.module.css";
 import { RangePicker, TimePicker } from "./TimePickers";
 import type { Panel } from "./url";
 
@@ -35,13 +36,12 @@ export function TimeControls({ panel, change }: Props) {
     const next = (end ?? Date.now()) + by;
     change({ end: next < Date.now() ? next : undefined });
   };
-  const rangeText =
-    end === undefined ? `Last ${duration(range)}` : `${brief(end - range, zone)} to ${brief(end, zone)}`;
+  const rangeText = end === undefined ? `Last ${duration(range)}` : briefAll([end - range, end], zone).join(" to ");
   const text = isGraph ? rangeText : end === undefined ? "Now" : time(end, zone);
   return (
-    <div class="row" style={{ gap: "4px", flexWrap: "nowrap" }}>
+    <div class={classes.time}>
       <IconButton icon="left" label="Earlier" onClick={() => move(isGraph ? -range / 2 : -HOUR)} />
-      <Popover content={text} label={`Time: ${text}`}>
+      <Popover content={<span class="shortened">{text}</span>} label={`Time: ${text}`}>
         {(close) => {
           const changeAndClose = (changed: Partial<Panel>) => {
             change(changed);
@@ -56,10 +56,10 @@ export function TimeControls({ panel, change }: Props) {
       </Popover>
       <IconButton icon="right" label="Later" onClick={() => move(isGraph ? range / 2 : HOUR)} />
       {isGraph && (
-        <>
+        <span class={`${classes.time} ${classes.optional}`}>
           <IconButton icon="zoomIn" label="Zoom in ( [ )" onClick={() => change({ range: zoomed(range, "in") })} />
           <IconButton icon="zoomOut" label="Zoom out ( ] )" onClick={() => change({ range: zoomed(range, "out") })} />
-        </>
+        </span>
       )}
     </div>
   );

@@ -42,11 +42,13 @@ export function RangePicker({
   const [now] = useState(Date.now);
   const to = end ?? now;
   const setFrom = (from: number) => {
+    if (from >= Date.now()) return false;
     // A start after the end moves the whole range.
     change(from < to ? { range: to - from, end } : { end: from + range });
     return true;
   };
-  const setTo = (next: number) => {
+  const setTo = (entered: number) => {
+    const next = Math.min(entered, Date.now());
     const from = to - range;
     change({ range: next > from ? next - from : range, end: unlessNow(next) });
     return true;

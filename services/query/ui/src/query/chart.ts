@@ -1,11 +1,13 @@
 /** Draws lines with uPlot. */
 
 import uPlot from "uplot";
-import { value } from "../common/format";
+import { groupBy } from "../common/groupBy";
 import { offset } from "../common/time";
-import { isolatedPoints } from "./lines";
+import { isolatedPoints, stack } from "./lines";
+import type { Scale } from "./scales";
+import { axisTexts } from "./units";
 
-export interface ChartLine {
+export interface ChartLine extends Scale {
   colour: string;
   isDashed: boolean;
   values: (number | null)[];
@@ -20,9 +22,13 @@ export interface ChartOptions {
   isStacked: boolean;
   /** Minimum and maximum of the y axis. */
   limits: [number | undefined, number | undefined];
+  /** Values that the left axis includes. */
+  thresholds: number[];
   zone: string;
   textColour: string;
   gridColour: string;
+  /** Called when the axes are known. */
+  onReady: (chart: uPlot) => void;
   onHover: (hover: Hover | undefined) => void;
   /** Called with the selected time range, in ms. */
   onZoom: (from: number, to: number) => void;
@@ -39,8 +45,12 @@ export interface Hover {
   line: number;
 }
 
-/** With more lines, the others are not dimmed while the pointer is near one, because that is slow. */
-const MAX_FOCUS_LINES = 100;
+/** More lines are drawn thinner, which is much faster. */
+const MAX_THICK_LINES = 20;
+
+/** Returns the distance of a value of a line from the top of the graph, in px. */
+export const topOf = (chart: uPlot, line: number, value: number): number =>
+  chart.valToPos(value, chart.series[line + 1]?.scale ?? "y");
 
 /** Formats of the time axis: minimum distance of the labels in seconds, format, and additions where the year or day changes. */
 const TIME_FORMATS: (string | number | null)[][] = [
@@ -58,7 +68,7 @@ function nearest(chart: uPlot, isStacked: boolean): Hover | undefined {
   for (let i = 1; i < chart.series.length; i++) {
     const height = chart.data[i]?.[idx];
     if (height == null) continue;
-    const below = top - chart.valToPos(height, "y");
+    const below = top - topOf(chart, i - 1, height);
     const away = isStacked && below < 0 ? 1e6 - below : Math.abs(below);
     if (away < distance) [line, distance] = [i - 1, away];
   }
@@ -80,11 +90,13 @@ function inZone(seconds: number, zone: string): Date {
 
 /** Returns the range of the y axis: all values with a margin, and 0 if it is near. */
 function yRange(
-  min: number | null,
-  max: number | null,
-  { isStacked, limits: [lower, upper] }: ChartOptions,
+  values: (number | null)[],
+  isStacked: boolean,
+  [lower, upper]: (number | undefined)[] = [],
 ): [number, number] {
-  if (min === null || max === null) return [lower ?? 0, upper ?? 1];
+  const known = values.filter((value) => value !== null);
+  if (!known.length) return [lower ?? 0, upper ?? 1];
+  const [min, max] = [Math.min(...known), Math.max(...known)];
   const low = isStacked || (min > 0 && min < max * 0.5) ? Math.min(0, min) : min;
   const margin = (max - low) * 0.06 || Math.abs(max) * 0.1 || 1;
   const [from, to] = [lower ?? (low === 0 ? 0 : low - margin), upper ?? max + margin];
@@ -92,7 +104,14 @@ function yRange(
 }
 
 export function createChart(container: HTMLElement, chartOptions: ChartOptions): uPlot {
-  const { times, lines, isStacked, zone, onHover, onZoom } = chartOptions;
+  const { times, lines, isStacked, zone, thresholds, limits, onHover, onZoom } = chartOptions;
+  const sides = [lines.filter((line) => !line.isRight), lines.filter((line) => line.isRight)];
+  // Each axis has its own stack, and so have the earlier data of a comparison.
+  const stacks = isStacked ? [...groupBy(lines, (line) => `${line.isRight} ${line.isDashed}`).values()] : [];
+  const heights = new Map(
+    stacks.flatMap((all) => stack(all.map((line) => line.values)).map((values, i) => [all[i], values])),
+  );
+  const numbers = new Map(lines.map((line, i) => [line, i + 1]));
   const axis = {
     stroke: chartOptions.textColour,
     grid: { stroke: chartOptions.gridColour, width: 1 },
@@ -107,24 +126,31 @@ export function createChart(container: HTMLElement, chartOptions: ChartOptions):
     tzDate: (t) => (zone === "local" ? new Date(t * 1_000) : inZone(t, zone)),
     cursor: {
       drag: { x: true, y: false, setScale: false },
-      points: { size: 7, show: lines.length <= MAX_FOCUS_LINES },
-      focus: { prox: lines.length <= MAX_FOCUS_LINES ? 1_000 : -1 },
+      points: { show: false },
+      y: false,
     },
-    focus: { alpha: 0.35 },
-    scales: { y: { range: (_, min, max) => yRange(min, max, chartOptions) } },
+    scales: {
+      y: { range: (_, min, max) => yRange([min, max, ...thresholds], isStacked, limits) },
+      right: { range: (_, min, max) => yRange([min, max], isStacked) },
+    },
     axes: [
       { ...axis, values: TIME_FORMATS as uPlot.Axis.Values, space: 70 },
-      {
+      ...sides.map(([first, ...rest], i): uPlot.Axis => ({
         ...axis,
-        values: (_, marks) => marks.map(value),
+        ...(i ? { scale: "right", side: 1, grid: { show: !sides[0]?.length, ...axis.grid } } : {}),
+        show: first !== undefined,
+        space: 44,
+        values: (_, marks) =>
+          axisTexts(marks, first && rest.every((line) => line.unit === first.unit) ? first.unit : "none"),
         size: (_, texts) => Math.max(36, 14 + 7 * Math.max(0, ...(texts ?? []).map((text) => text.length))),
-      },
+      })),
     ],
     series: [
       {},
-      ...lines.map(({ colour, isDashed }) => ({
+      ...lines.map(({ colour, isDashed, isRight }) => ({
+        scale: isRight ? "right" : "y",
         stroke: colour,
-        width: 1.6,
+        width: lines.length > MAX_THICK_LINES ? 1 : 1.6,
         dash: isDashed ? [6, 5] : undefined,
         fill: isStacked ? `color-mix(in srgb, ${colour} 45%, transparent)` : undefined,
         points: {
@@ -134,8 +160,11 @@ export function createChart(container: HTMLElement, chartOptions: ChartOptions):
       })),
     ],
     // The area of each line ends at the line below it.
-    bands: isStacked ? lines.slice(1).map((_, i) => ({ series: [i + 2, i + 1] })) : undefined,
+    bands: stacks.flatMap((all) =>
+      all.slice(1).map((line, i): uPlot.Band => ({ series: [numbers.get(line)!, numbers.get(all[i]!)!] })),
+    ),
     hooks: {
+      ready: [chartOptions.onReady],
       setCursor: [(chart) => onHover(nearest(chart, isStacked))],
       setSelect: [
         (chart) => {
@@ -146,5 +175,5 @@ export function createChart(container: HTMLElement, chartOptions: ChartOptions):
       ],
     },
   };
-  return new uPlot(options, [times, ...lines.map((line) => line.values)], container);
+  return new uPlot(options, [times, ...lines.map((line) => heights.get(line) ?? line.values)], container);
 }

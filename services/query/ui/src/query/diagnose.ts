@@ -1,12 +1,13 @@
 /** Finds out why a query returns no data, and suggests corrections. */
 
-import { callApi, type Params } from "../api/client";
-import type { QueryData, Series } from "../api/types";
+import type { Params } from "../api/client";
+import { type QueryData, seriesOf } from "../api/types";
 import { duration } from "../common/format";
 import { labelMatcher, metricSelector } from "../common/promql";
 import { similar } from "../common/similar";
 import { brief } from "../common/time";
-import { type Selector, selectorsOf, shortestRange, withMatcher, withMetric, withRange } from "./expression";
+import { selectorsOf, shortestRange, withMatcher, withMetric, withRange } from "./expression";
+import type { Selector } from "./syntax";
 import type { Panel } from "./url";
 
 export interface Hint {
@@ -21,27 +22,27 @@ const SEARCHED = 30 * 24 * HOUR;
 /** Values that are suggested if none is similar. */
 const MAX_VALUES = 3;
 
-async function querySeries(path: string, params: Params, signal: AbortSignal): Promise<Series[]> {
-  const { data } = await callApi<QueryData>(path, params, { signal });
-  return data.resultType === "matrix" || data.resultType === "vector" ? data.result : [];
-}
+/** Returns the data of an API response. It fails if data are missing, because the hints would be false. */
+export type Ask = <T>(path: string, params: Params) => Promise<T>;
+
+const querySeries = (path: string, params: Params, ask: Ask) => ask<QueryData>(path, params).then(seriesOf);
 
 /** Returns the time of the last data of a selector before `time`, in ms. It is exact to 2 hours. */
-async function lastDataBefore(time: number, selector: string, signal: AbortSignal): Promise<number | undefined> {
+async function lastDataBefore(time: number, selector: string, ask: Ask): Promise<number | undefined> {
   const step = 2 * HOUR;
   const params = { query: `count(last_over_time(${selector}[2h]))`, step: step / 1_000, max_source_resolution: "auto" };
   const range = { start: (time - SEARCHED) / 1_000, end: time / 1_000 };
-  const [count] = await querySeries("query_range", { ...params, ...range }, signal);
+  const [count] = await querySeries("query_range", { ...params, ...range }, ask);
   const last = count?.values?.at(-1);
   return last && last[0] * 1_000;
 }
 
 /** Returns a hint if the selector contains a label or a value that does not exist. */
-async function checkMatchers(expr: string, selector: Selector, signal: AbortSignal): Promise<Hint | undefined> {
+async function checkMatchers(expr: string, selector: Selector, ask: Ask): Promise<Hint | undefined> {
   const metric = selector.metric && metricSelector(selector.metric);
   for (const { label, op, value } of selector.matchers) {
     const path = `label/${encodeURIComponent(label)}/values`;
-    const { data: values } = await callApi<string[]>(path, { "match[]": metric || undefined }, { signal });
+    const values = await ask<string[]>(path, { "match[]": metric || undefined, dedup: undefined });
     if (op !== "=" || !value || values.includes(value)) continue;
     const name = selector.metric || "any metric";
     if (!values.length) return { text: `There is no label ${label} in ${name}.`, fixes: [] };
@@ -62,7 +63,7 @@ async function checkSelector(
   metrics: string[],
   time: number,
   zone: string,
-  signal: AbortSignal,
+  ask: Ask,
 ): Promise<Hint | undefined> {
   const { metric, text } = selector;
   if (metric && !metrics.includes(metric)) {
@@ -72,9 +73,9 @@ async function checkSelector(
     }));
     return { text: `There is no metric ${metric}.${fixes.length ? " Did you mean:" : ""}`, fixes };
   }
-  const last = await lastDataBefore(time, text, signal);
+  const last = await lastDataBefore(time, text, ask);
   if (last === undefined) {
-    const hint = await checkMatchers(expr, selector, signal);
+    const hint = await checkMatchers(expr, selector, ask);
     return hint ?? { text: `${text} had no data in the 30 days before this time.`, fixes: [] };
   }
   if (last >= time - 3 * HOUR) return undefined;
@@ -83,25 +84,25 @@ async function checkSelector(
 }
 
 /** Returns the median distance of the samples of a selector, in ms. */
-async function sampleInterval(selector: string, time: number, signal: AbortSignal): Promise<number | undefined> {
-  const [series] = await querySeries("query", { query: `${selector}[2h]`, time: time / 1_000, limit: 1 }, signal);
+async function sampleInterval(selector: string, time: number, ask: Ask): Promise<number | undefined> {
+  const [series] = await querySeries("query", { query: `${selector}[2h]`, time: time / 1_000, limit: 1 }, ask);
   const times = (series?.values ?? []).map(([t]) => t);
   const intervals = times.slice(1).map((t, i) => t - (times[i] ?? t));
   return intervals.length ? (intervals.sort((a, b) => a - b)[intervals.length >> 1] ?? 0) * 1_000 : undefined;
 }
 
 /** Returns hints for an expression that has no result at `time` (ms). */
-export async function diagnose(expr: string, time: number, zone: string, signal: AbortSignal): Promise<Hint[]> {
+export async function diagnose(expr: string, time: number, zone: string, ask: Ask): Promise<Hint[]> {
   const selectors = selectorsOf(expr);
-  const { data: metrics } = await callApi<string[]>("label/__name__/values", {}, { signal });
+  const metrics = await ask<string[]>("label/__name__/values", {});
   for (const selector of selectors) {
-    const hint = await checkSelector(expr, selector, metrics, time, zone, signal);
+    const hint = await checkSelector(expr, selector, metrics, time, zone, ask);
     if (hint) return [hint];
   }
   const [first] = selectors;
   if (!first) return [];
   const range = shortestRange(expr);
-  const interval = range && (await sampleInterval(first.text, time, signal));
+  const interval = range && (await sampleInterval(first.text, time, ask));
   if (range && !interval) return [{ text: `${first.text} has fewer than two samples: a range needs two.`, fixes: [] }];
   if (range && interval && range.millis < 2 * interval) {
     const longer = duration(Math.ceil((4 * interval) / 60_000) * 60_000);
@@ -111,7 +112,7 @@ export async function diagnose(expr: string, time: number, zone: string, signal:
   return [
     {
       text: "All selectors have data, but an operator or a comparison removes all series.",
-      fixes: [{ label: "Show the number of series of each part", change: { tab: "explain" } }],
+      fixes: [{ label: "Explain the expression", change: { tab: "explain" } }],
     },
   ];
 }

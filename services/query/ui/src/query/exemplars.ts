@@ -1,4 +1,3 @@
-import { callApi } from "../api/client";
 import type { Exemplars, Labels } from "../api/types";
 import type { Grid } from "./grid";
 import type { Result } from "./result";
@@ -31,7 +30,7 @@ export async function loadExemplars(result: Result, grid: Grid, signal: AbortSig
   const responses = await Promise.all(
     result.panel.exprs
       .filter(Boolean)
-      .map((query) => callApi<Exemplars[]>("query_exemplars", { query, start, end }, { signal })),
+      .map((query) => result.ask<Exemplars[]>("query_exemplars", { query, start, end }, signal)),
   );
   const all = responses.flatMap(({ data }) =>
     data.flatMap(({ seriesLabels, exemplars }) =>

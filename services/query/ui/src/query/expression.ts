@@ -1,23 +1,8 @@
-/** Reads and changes PromQL expressions with the parser of the editor. */
+/** Reads and changes PromQL expressions. */
 
-import { parser } from "@prometheus-io/lezer-promql";
 import { labelMatcher, metricSelector } from "../common/promql";
 import { parseDuration } from "../common/time";
-
-type Node = ReturnType<typeof parser.parse>["topNode"];
-
-const parse = (expr: string): Node => parser.parse(expr).topNode;
-
-function childrenOf(node: Node): Node[] {
-  const children: Node[] = [];
-  for (let child = node.firstChild; child; child = child.nextSibling) children.push(child);
-  return children;
-}
-
-/** Returns all nodes of a type below a node. */
-function find(node: Node, name: string): Node[] {
-  return [...(node.name === name ? [node] : []), ...childrenOf(node).flatMap((child) => find(child, name))];
-}
+import { childrenOf, find, type Matcher, type Node, parse, type Selector, selectorOf } from "./syntax";
 
 export interface Range {
   text: string;
@@ -38,54 +23,6 @@ function ranges(node: Node, expr: string): Range[] {
 /** Returns the shortest range in an expression, such as `[5m]`. */
 export const shortestRange = (expr: string): Range | undefined =>
   ranges(parse(expr), expr).toSorted((a, b) => a.millis - b.millis)[0];
-
-export interface Matcher {
-  label: string;
-  op: string;
-  value: string;
-}
-
-export interface Selector {
-  metric: string;
-  matchers: Matcher[];
-  text: string;
-}
-
-const ESCAPES: Record<string, string> = { a: "\x07", b: "\b", f: "\f", n: "\n", r: "\r", t: "\t", v: "\v" };
-
-/** Returns the value of a string literal, which has the escapes of Go. */
-function unquoted(text: string): string {
-  if (text.startsWith("`")) return text.slice(1, -1);
-  return text
-    .slice(1, -1)
-    .replace(/((?:\\x\w\w|\\[0-7]{3})+)|\\(u\w{4}|U\w{8}|.)/g, (all, bytes?: string, code = "") => {
-      if (bytes) {
-        const values = bytes
-          .split("\\")
-          .slice(1)
-          .map((byte) => Number(byte[0] === "x" ? `0${byte}` : `0o${byte}`));
-        return new TextDecoder().decode(Uint8Array.from(values));
-      }
-      if (code.length === 1) return ESCAPES[code] ?? code;
-      const point = Number(`0x${code.slice(1)}`);
-      return point <= 0x10ffff ? String.fromCodePoint(point) : all;
-    });
-}
-
-function selectorOf(node: Node, expr: string): Selector {
-  const text = (one: Node | null | undefined) => (one ? expr.slice(one.from, one.to) : "");
-  const labels = node.getChild("LabelMatchers");
-  const matchers = (labels ? childrenOf(labels) : []).flatMap((matcher) => {
-    const [label, op, value] = childrenOf(matcher);
-    if (!op || !value) return [];
-    const name = label?.name === "QuotedLabelName" ? unquoted(text(label)) : text(label);
-    return [{ label: name, op: text(op), value: unquoted(text(value)) }];
-  });
-  const quoted = labels?.getChild("QuotedLabelName");
-  const named = matchers.find((matcher) => matcher.label === "__name__" && matcher.op === "=");
-  const metric = text(node.getChild("Identifier")) || (quoted ? unquoted(text(quoted)) : (named?.value ?? ""));
-  return { metric, matchers: matchers.filter((matcher) => matcher !== named), text: text(node) };
-}
 
 /** Returns all selectors of an expression. */
 export const selectorsOf = (expr: string): Selector[] =>
@@ -109,7 +46,7 @@ function withSelectors(expr: string, change: (selector: Selector) => string): st
 }
 
 /** Adds a matcher to a selector. With `=`, it replaces other matchers of the same label. */
-function restricted({ metric, matchers }: Selector, matcher: Matcher): string {
+export function restricted({ metric, matchers }: Selector, matcher: Matcher): string {
   const { label, op, value } = matcher;
   const kept = matchers.filter((one) => one.label !== label || (op !== "=" && (one.op !== op || one.value !== value)));
   const isName = label === "__name__" && op === "=" && (!metric || metric === value);

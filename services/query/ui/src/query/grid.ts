@@ -30,7 +30,8 @@ export const MAX_POINTS = 11_000;
 const MAX_REDUCED_POINTS = 1_500;
 
 /** Returns the step of a graph in ms: a round duration that gives about one point for every two pixels. */
-export function stepOf({ step, range, exprs }: Panel, width: number): number {
+export function stepOf({ step, range, exprs, exact: isExact }: Panel, width: number): number {
+  if (step && isExact) return step;
   if (step) return Math.max(step, Math.ceil(range / (MAX_POINTS - 1)));
   const exact = range / Math.min(1_000, Math.max(200, width / 2));
   const round = STEPS.find((step) => step >= exact) ?? Math.ceil(exact / DAY) * DAY;
@@ -53,6 +54,7 @@ interface Context {
 export function gridOf(panel: Panel, { now, width, zone }: Context): Grid {
   const step = stepOf(panel, width);
   const end = panel.end ?? now;
+  if (panel.exact) return { start: end - panel.range, end: end - (panel.range % step), step };
   // Long steps are aligned to the days of the time zone.
   const zoneOffset = step > HOUR ? offset(end, zone) : 0;
   const align = (time: number) => Math.floor((time + zoneOffset) / step) * step - zoneOffset;

@@ -1,16 +1,17 @@
 /** Combines the responses to all requests of a panel into one result. */
 
 import type { ApiResponse } from "../api/client";
-import type { Completeness, EndpointStats, Operator, QueryData, Sample, Series, Stats } from "../api/types";
+import type { Completeness, EndpointStats, Operator, QueryData, Sample, Series, Stats, Summary } from "../api/types";
 import type { Grid } from "./grid";
 import type { Request, Requests } from "./request";
 import type { Panel } from "./url";
 
 /** A series with the expression and the time shift of its request. */
-export type PanelSeries = Series & Pick<Request, "exprIndex" | "shift">;
+export type PanelSeries = Series & Pick<Request, "exprIndex" | "shift"> & { summary?: Summary };
 
 export interface Result {
   panel: Panel;
+  ask: Requests["ask"];
   /** Evaluation time of a table or end of a graph, in ms. */
   time: number;
   /** Undefined for tables. */
@@ -66,6 +67,12 @@ function combineCompleteness(all: Completeness[]): Completeness | undefined {
   };
 }
 
+/** Moves the gaps of earlier data to the times at which the graph shows these data. */
+const shifted = (all: Completeness, shift: number): Completeness => ({
+  ...all,
+  gaps: all.gaps.map((gap) => ({ ...gap, minTime: gap.minTime + shift, maxTime: gap.maxTime + shift })),
+});
+
 /** Appends the values at the current time to the series of a range query. */
 function appendNow(series: PanelSeries[], now: PanelSeries[]): PanelSeries[] {
   const keyOf = ({ metric, exprIndex, shift }: PanelSeries) => `${exprIndex} ${shift} ${JSON.stringify(metric)}`;
@@ -90,7 +97,7 @@ function appendNow(series: PanelSeries[], now: PanelSeries[]): PanelSeries[] {
 /** `responses` are in the order of the requests. */
 export function resultOf(
   panel: Panel,
-  { requests, time, grid }: Requests,
+  { requests, time, grid, ask }: Requests,
   responses: ApiResponse<QueryData>[],
 ): Result {
   const seriesOf = (wanted: boolean) =>
@@ -99,11 +106,13 @@ export function resultOf(
       if (isNow !== wanted) return [];
       if (data.resultType === "scalar" && grid) return [{ metric: {}, value: data.result, exprIndex, shift }];
       if (data.resultType !== "vector" && data.resultType !== "matrix") return [];
-      return data.result.map((one) => ({ ...one, exprIndex, shift }));
+      const others = (data.others ?? []).map((summary) => ({ metric: summary.metric, values: [], summary }));
+      return [...data.result, ...others].map((one) => ({ ...one, exprIndex, shift }));
     });
   const first = responses[0]?.data;
   return {
     panel,
+    ask,
     time,
     grid,
     series: grid?.now === undefined ? seriesOf(false) : appendNow(seriesOf(false), seriesOf(true)),
@@ -111,7 +120,11 @@ export function resultOf(
     warnings: [...new Set(responses.flatMap((response) => response.warnings))],
     infos: [...new Set(responses.flatMap((response) => response.infos))],
     complete: responses.every((response) => response.complete),
-    completeness: combineCompleteness(responses.flatMap((response) => response.data.completeness ?? [])),
+    completeness: combineCompleteness(
+      responses.flatMap(({ data }, i) =>
+        data.completeness ? shifted(data.completeness, requests[i]?.shift ?? 0) : [],
+      ),
+    ),
     analysis: first?.analysis,
     stats: first?.stats,
     millis: Math.max(...responses.map((response) => response.millis)),

@@ -3,6 +3,8 @@
 import { duration } from "../common/format";
 import { parseDuration, parseTime, time } from "../common/time";
 
+export const UNITS = ["none", "seconds", "bytes", "bytes/s", "ratio", "percent"] as const;
+export type Unit = (typeof UNITS)[number];
 export type Tab = "table" | "graph" | "explain";
 export type Display = "lines" | "stacked" | "heatmap";
 
@@ -18,6 +20,25 @@ export interface Panel {
   step?: number;
   /** The graph also shows the data of this time before, in ms. */
   compare?: number;
+  /** Whether the graph shows the difference to the earlier data instead of both. */
+  difference?: boolean;
+  /** Whether the points begin exactly at the start of the range, instead of at a multiple of the step. */
+  exact?: boolean;
+  /** Whether the samples of all series are requested, and not only those of the largest. It is not in the URL. */
+  allSeries?: boolean;
+  /** The axis of each expression as a letter, `l` or `r`. Undefined if the units decide. */
+  axes?: string;
+  /** Unit of the left axis. Undefined if the expression decides. */
+  unit?: Unit;
+  /** Values at which the graph has a horizontal line. */
+  thresholds?: number[];
+  /** Time at which the graph has a vertical line, such as the start of an alert, in ms. */
+  mark?: number;
+  /** Whether label values are ranked by their change at the mark. */
+  causes?: boolean;
+  /** Lookback delta in ms, and replica labels with commas. Undefined for those of the server. */
+  lookback?: number;
+  replicaLabels?: string;
   display: Display;
   /** Limits of the y axis. */
   yMin?: number;
@@ -85,6 +106,15 @@ const PARSERS: Record<string, (text: string, params: URLSearchParams, prefix: st
     return step && params.get(`${prefix}res_type`) !== "auto" ? { step } : {};
   },
   compare: (text) => ({ compare: parseDuration(text) }),
+  difference: (text) => ({ difference: parseFlag(text) }),
+  exact: (text) => ({ exact: parseFlag(text) }),
+  axes: (text) => ({ axes: text }),
+  unit: (text) => ({ unit: UNITS.find((unit) => unit === text) }),
+  thresholds: (text) => ({ thresholds: text.split(",").flatMap((one) => parseLimit(one) ?? []) }),
+  mark: (text) => ({ mark: parseTime(text, "UTC") }),
+  causes: (text) => ({ causes: parseFlag(text) }),
+  lookback_delta: (text) => ({ lookback: parseDuration(text) }),
+  replica_labels: (text) => ({ replicaLabels: text }),
   stacked: (text) => ({ display: parseFlag(text) ? "stacked" : "lines" }),
   display_mode: (text) => ({ display: DISPLAYS.find((mode) => mode === text) ?? "lines" }),
   y_axis_min: (text) => ({ yMin: parseLimit(text) }),
@@ -122,7 +152,10 @@ export function writePanels(panels: Panel[]): string {
   panels.forEach((panel, i) => {
     const put = (name: string, text: string | undefined) => text !== undefined && params.set(`g${i}.${name}`, text);
     const flag = (value?: boolean) => (value === undefined ? undefined : value ? "1" : "0");
-    const end = panel.end === undefined ? undefined : time(panel.end, "UTC");
+    const end =
+      panel.end === undefined
+        ? undefined
+        : time(panel.end, "UTC") + (panel.exact ? ((panel.end % 1_000) / 1_000).toFixed(3).slice(1) : "");
     panel.exprs.forEach((expr, index) => put(index ? `expr${index + 1}` : "expr", expr));
     put("tab", panel.tab);
     put("range_input", duration(panel.range));
@@ -133,6 +166,13 @@ export function writePanels(panels: Panel[]): string {
       put("res_step", String(panel.step / 1_000));
     }
     put("compare", panel.compare ? duration(panel.compare) : undefined);
+    for (const name of ["difference", "exact", "causes"] as const) put(name, panel[name] ? "1" : undefined);
+    put("axes", panel.axes);
+    put("unit", panel.unit);
+    put("thresholds", panel.thresholds?.join() || undefined);
+    put("mark", panel.mark === undefined ? undefined : time(panel.mark, "UTC"));
+    put("lookback_delta", panel.lookback ? duration(panel.lookback) : undefined);
+    put("replica_labels", panel.replicaLabels || undefined);
     put("display_mode", panel.display === EMPTY.display ? undefined : panel.display);
     put("y_axis_min", panel.yMin?.toString());
     put("y_axis_max", panel.yMax?.toString());
@@ -146,6 +186,13 @@ export function writePanels(panels: Panel[]): string {
     put("tenant", panel.tenant || undefined);
   });
   return params.toString();
+}
+
+/** Gives all panels the time range of the first graph. A graph never ends in the future, where rates would fall to 0. */
+export function withSharedTime(panels: Panel[], now: number): Panel[] {
+  const { tab, range, end, exact } = panels.find((panel) => panel.tab === "graph") ?? panels[0] ?? EMPTY;
+  const isFuture = tab === "graph" && !exact && end !== undefined && end > now;
+  return panels.map((panel) => ({ ...panel, range, end: isFuture ? undefined : end }));
 }
 
 /** Returns a link to the query page with an expression. */

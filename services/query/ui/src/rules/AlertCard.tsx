@@ -1,16 +1,19 @@
 import { useState } from "preact/hooks";
+import type { IsExternal } from "../api/sources";
+import type { Labels } from "../api/types";
 import { useSettings } from "../app/settings";
 import { Badge } from "../common/controls";
-import { ago, duration, selector, value } from "../common/format";
+import { ago, duration } from "../common/format";
 import { Icon } from "../common/icons";
 import { ExternalLink, Link } from "../common/Link";
-import { Metric } from "../common/Metric";
-import { Rows } from "../common/Rows";
-import { brief, time } from "../common/time";
-import { queryLink } from "../query/url";
-import { type ActiveAlert, type AlertGroup, severityRank } from "./alerts";
+import { briefAll } from "../common/time";
+import { commonLabels } from "../query/lines";
+import { type ActiveAlert, type AlertGroup, alertTone, belongsTo } from "./alerts";
+import { AlertTable } from "./AlertTable";
+import type { History } from "./history";
+import { HistoryStrip } from "./HistoryStrip";
+import { causeLink, ruleLink, ruleOf } from "./links";
 import classes from "./Rules.module.css";
-import { TONES } from "./types";
 
 /** Shortens templates such as `{{ $labels.instance }}` to `{instance}`. Only alerts have the values. */
 const withoutTemplates = (text: string): string =>
@@ -22,37 +25,68 @@ const summaryOf = ({ alerts, rules }: AlertGroup): string => {
   return alerts.length ? text : withoutTemplates(text);
 };
 
+interface Props {
+  group: AlertGroup;
+  open: boolean;
+  history?: History;
+  isExternal: IsExternal;
+}
+
 /** All alerts with one name. Opening it shows each alert and the expressions of the rules. */
-export function AlertCard({ group, open }: { group: AlertGroup; open: boolean }) {
+export function AlertCard({ group, open, history, isExternal }: Props) {
+  const { zone } = useSettings();
   const [isOpen, setOpen] = useState(open);
-  const { name, severity, state, alerts, clusters, since, rules } = group;
+  const { name, severity, state, alerts, clusters, rules } = group;
+  const tone = alertTone(state, severity);
+  const episodes = history?.episodes.filter(({ labels }) => belongsTo(group, labels)) ?? [];
+  const linkOf = (labels: Labels, began: number, alert?: ActiveAlert) =>
+    causeLink(alert?.rule ?? ruleOf(rules, labels), labels, began, isExternal);
+  // The title is about the oldest active alert, or else about the latest one that has ended.
+  const [first] = alerts;
+  const shown = first
+    ? { labels: first.labels, from: Date.parse(first.activeAt) }
+    : episodes.toSorted((a, b) => b.from - a.from)[0];
   const runbook = [...alerts, ...rules]
     .map(({ annotations }) => annotations.runbook_url ?? annotations.runbook)
     .find(Boolean);
   return (
-    <section class={`${classes.rule} ${TONES[state]}`} data-alert={name}>
+    <section class={`${classes.rule} ${tone}`} data-alert={name}>
       <div class={classes.title}>
         <button type="button" class={`plain ${classes.open}`} aria-expanded={isOpen} onClick={() => setOpen(!isOpen)}>
           <Icon name={isOpen ? "down" : "right"} size={14} />
           <b>{name}</b>
-          {severity && <Badge tone={severityRank(severity) === 0 ? "bad" : ""}>{severity}</Badge>}
-          <Badge tone={TONES[state]}>{alerts.length ? `${alerts.length} ${state}` : state}</Badge>
+          {severity && <Badge>{severity}</Badge>}
+          <Badge tone={tone}>{alerts.length ? `${alerts.length} ${state}` : state}</Badge>
           {clusters.map((cluster) => (
             <Badge key={cluster}>{cluster}</Badge>
           ))}
           <span class={`dim grow ${classes.summary}`}>{summaryOf(group)}</span>
         </button>
-        {since && state !== "inactive" && <span class="dim">{ago(Date.now() - since)}</span>}
         {runbook && <ExternalLink to={runbook}>Runbook</ExternalLink>}
+        {shown && <Link to={linkOf(shown.labels, shown.from, first)}>Find the cause</Link>}
+        {shown && (
+          <span class="dim" title={`${ago(Date.now() - shown.from)} ago`}>
+            {first ? "since" : "last at"} {briefAll([shown.from], zone)}
+          </span>
+        )}
+        <HistoryStrip episodes={episodes} severity={severity} linkOf={linkOf} />
       </div>
       {isOpen && (
         <div class={classes.body}>
-          {alerts.length > 0 && <AlertTable alerts={alerts} />}
+          <AlertTable group={group} history={history} linkOf={linkOf} />
           {[...new Map(rules.map((rule) => [rule.query, rule])).values()].map((rule) => (
             <div key={rule.query}>
               <pre>{rule.query}</pre>
               <p class="row">
-                <Link to={queryLink(rule.query, "graph")}>Graph</Link>
+                <Link
+                  to={ruleLink(
+                    rule,
+                    commonLabels([rule, ...rules.filter((one) => one.query === rule.query)].map((one) => one.labels)),
+                    isExternal,
+                  )}
+                >
+                  Graph
+                </Link>
                 {rule.duration > 0 && <span class="dim">for {duration(rule.duration * 1_000)}</span>}
               </p>
             </div>
@@ -60,60 +94,5 @@ export function AlertCard({ group, open }: { group: AlertGroup; open: boolean })
         </div>
       )}
     </section>
-  );
-}
-
-const HOUR = 3_600_000;
-
-/** Links to a graph of the alert's expression around the time at which the alert started. */
-function graphLink({ rule, activeAt }: ActiveAlert): string {
-  const end = Math.min(Date.now(), Date.parse(activeAt) + HOUR / 2);
-  return queryLink(rule.query, "graph", { end, range: 2 * HOUR });
-}
-
-function AlertTable({ alerts }: { alerts: ActiveAlert[] }) {
-  const { zone } = useSettings();
-  return (
-    <div class="scroll">
-      <table class="stacking">
-        <thead>
-          <tr>
-            <th>Alert</th>
-            <th>State</th>
-            <th>Since</th>
-            <th class="num">Value</th>
-            <th>Links</th>
-          </tr>
-        </thead>
-        <Rows items={alerts} height={52} columns={5}>
-          {(alert) => (
-            <tr key={selector(alert.labels)}>
-              <td>
-                <Metric labels={alert.labels} without={["alertname", "severity"]} />
-                {Object.entries(alert.annotations)
-                  .filter(([name]) => !name.startsWith("runbook"))
-                  .map(([name, text]) => (
-                    <div key={name} class="dim small">
-                      {name}:{" "}
-                      {/^https?:/.test(text) ? <ExternalLink to={text}>{text}</ExternalLink> : <bdi>{text}</bdi>}
-                    </div>
-                  ))}
-              </td>
-              <td>
-                <Badge tone={TONES[alert.state]}>{alert.state}</Badge>
-              </td>
-              <td style={{ whiteSpace: "nowrap" }} title={time(Date.parse(alert.activeAt), zone)}>
-                {brief(Date.parse(alert.activeAt), zone)}
-                <div class="dim small">{ago(Date.now() - Date.parse(alert.activeAt))}</div>
-              </td>
-              <td class="num">{value(Number(alert.value))}</td>
-              <td>
-                <Link to={graphLink(alert)}>Graph</Link>
-              </td>
-            </tr>
-          )}
-        </Rows>
-      </table>
-    </div>
   );
 }

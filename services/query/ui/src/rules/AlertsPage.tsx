@@ -1,33 +1,55 @@
-import { summary, useSources } from "../api/sources";
+import { type IsExternal, summary, useIsExternal, useSources } from "../api/sources";
+import type { ApiState } from "../api/useApi";
+import { useLoad } from "../api/useLoad";
 import { useListParam, useParam } from "../app/location";
 import { useSettings } from "../app/settings";
-import { Badge } from "../common/controls";
+import { Badge, Loading } from "../common/controls";
 import { FilterButtons } from "../common/FilterButtons";
 import { Link } from "../common/Link";
-import { Page } from "../common/Page";
+import { noneOf, Page } from "../common/Page";
 import { Rows } from "../common/Rows";
 import { Search } from "../common/Search";
 import { brief } from "../common/time";
 import { AlertCard } from "./AlertCard";
-import { type AlertGroup, alertGroups, countsOf, filtered } from "./alerts";
+import { type AlertGroup, alertGroups, alertTone, countsOf, filtered } from "./alerts";
+import { loadHistory, STEP } from "./history";
 import { useRules } from "./useRules";
-
-/** States that can be selected, with their colours. */
-const TONES = { firing: "bad", pending: "warn", inactive: "good" };
 
 export default function AlertsPage() {
   const state = useRules("alert");
+  const isExternal = useIsExternal();
   const [search] = useParam("search");
   return (
     <Page title="Alerts" tools={<Search label="Search names and labels" />} state={state}>
-      {({ groups }) => (
-        <Alerts all={alertGroups(groups)} search={search} complete={state.response?.complete ?? false} />
-      )}
+      {({ groups }) =>
+        isExternal ? (
+          <Alerts all={alertGroups(groups)} search={search} state={state} isExternal={isExternal} />
+        ) : (
+          <Loading />
+        )
+      }
     </Page>
   );
 }
 
-function Alerts({ all, search, complete }: { all: AlertGroup[]; search: string; complete: boolean }) {
+interface Props {
+  all: AlertGroup[];
+  search: string;
+  state: ApiState<unknown>;
+  isExternal: IsExternal;
+}
+
+function Alerts({ all, search, state, isExternal }: Props) {
+  const complete = state.response?.complete;
+  const pairs = all.flatMap((group) => group.rules).flatMap((rule) => Object.entries(rule.labels));
+  const by = [
+    ...new Set(["alertname", "severity", ...pairs.filter((pair) => isExternal(...pair)).map(([label]) => label)]),
+  ].sort();
+  // The history changes with each step, and when an alert changes its state.
+  const round = [Math.floor((state.updatedAt ?? 0) / STEP), ...all.map((group) => group.state)].join();
+  const history = useLoad((signal) => loadHistory({}, by, signal), by.join(), round);
+  const firing =
+    ["bad", "warn"].find((tone) => all.some((group) => alertTone(group.state, group.severity) === tone)) ?? "";
   const [states] = useListParam("state");
   const { verdict } = useSources();
   const { zone } = useSettings();
@@ -43,7 +65,7 @@ function Alerts({ all, search, complete }: { all: AlertGroup[]; search: string; 
   return (
     <>
       <div class="row" data-summary>
-        <FilterButtons param="state" tones={TONES} count={countOf} />
+        <FilterButtons param="state" tones={{ firing, pending: "", inactive: "" }} count={countOf} />
         {isPartial && (
           <Link to="endpoints">
             <Badge tone="warn">
@@ -52,13 +74,26 @@ function Alerts({ all, search, complete }: { all: AlertGroup[]; search: string; 
             </Badge>
           </Link>
         )}
+        {all.length > 0 && (
+          <span class="dim small end">
+            {history.error
+              ? `The last 24 hours cannot be shown: ${history.error.message}`
+              : `Strips: last 24 hours${history.value?.isPartial ? ", incomplete" : ""}`}
+          </span>
+        )}
       </div>
-      {!shown.length && (
-        <p class="dim">{all.length ? "No alert matches the filter." : "No alerting rules are configured."}</p>
-      )}
+      {!shown.length && <p class="dim">{noneOf(all.length ? "matching alerts" : "alerting rules", state)}</p>}
       <div>
         <Rows items={shown} height={48}>
-          {(group) => <AlertCard key={`${group.name} ${group.severity}`} group={group} open={shown.length === 1} />}
+          {(group) => (
+            <AlertCard
+              key={`${group.name} ${group.severity}`}
+              group={group}
+              open={shown.length === 1}
+              history={history.value}
+              isExternal={isExternal}
+            />
+          )}
         </Rows>
       </div>
     </>

@@ -1,4 +1,5 @@
 import { useState } from "preact/hooks";
+import { type IsExternal, useIsExternal } from "../api/sources";
 import { useListParam, useParam } from "../app/location";
 import { Badge, Choice } from "../common/controls";
 import { ago, duration, selector, took } from "../common/format";
@@ -7,13 +8,15 @@ import { Icon } from "../common/icons";
 import { Link } from "../common/Link";
 import { Metric } from "../common/Metric";
 import { Problem } from "../common/Messages";
-import { Page } from "../common/Page";
+import { noneOf, Page } from "../common/Page";
 import { Rows } from "../common/Rows";
 import { matcher } from "../common/matcher";
 import { Search } from "../common/Search";
 import { queryLink } from "../query/url";
+import { alertTone, severityOf } from "./alerts";
+import { ruleLink } from "./links";
 import classes from "./Rules.module.css";
-import { type Rule, type RuleGroup, TONES } from "./types";
+import type { Rule, RuleGroup } from "./types";
 import { useRules } from "./useRules";
 
 function select(groups: RuleGroup[], search: string, type: string, healths: string[]): RuleGroup[] {
@@ -31,6 +34,7 @@ const HEALTHS = { ok: "good", err: "bad", unknown: "" };
 
 export default function RulesPage() {
   const state = useRules("all");
+  const isExternal = useIsExternal();
   const [search] = useParam("search");
   const [type, setType] = useParam("type", "all");
   const [healths] = useListParam("health");
@@ -53,7 +57,7 @@ export default function RulesPage() {
     <Page title="Rules" tools={tools} state={state}>
       {({ groups }) => {
         const found = select(groups, search, type, healths);
-        if (!groups.length) return <p class="dim">No rules are configured.</p>;
+        if (!groups.length) return <p class="dim">{noneOf("rules", state)}</p>;
         const rules = groups.flatMap((group) => group.rules);
         return (
           <>
@@ -62,7 +66,7 @@ export default function RulesPage() {
               tones={HEALTHS}
               count={(health) => rules.filter((rule) => rule.health === health).length}
             />
-            {!found.length && <p class="dim">No rule matches the filter.</p>}
+            {!found.length && <p class="dim">{noneOf("matching rules", state)}</p>}
             <div>
               <Rows items={found} height={200}>
                 {(group) => (
@@ -72,7 +76,11 @@ export default function RulesPage() {
                       {group.file}, every {duration(group.interval * 1_000)}, took {took(group.evaluationTime * 1_000)}
                     </p>
                     {group.rules.map((rule) => (
-                      <RuleCard key={`${rule.name} ${rule.query} ${selector(rule.labels)}`} rule={rule} />
+                      <RuleCard
+                        key={`${rule.name} ${rule.query} ${selector(rule.labels)}`}
+                        rule={rule}
+                        isExternal={isExternal}
+                      />
                     ))}
                   </section>
                 )}
@@ -86,9 +94,9 @@ export default function RulesPage() {
 }
 
 const toneOf = (rule: Rule): string =>
-  rule.health === "err" ? "bad" : rule.type === "alerting" ? TONES[rule.state] : "";
+  rule.health === "err" ? "bad" : rule.type === "alerting" ? alertTone(rule.state, severityOf(rule)) : "";
 
-function RuleCard({ rule }: { rule: Rule }) {
+function RuleCard({ rule, isExternal }: { rule: Rule; isExternal?: IsExternal }) {
   const [isOpen, setOpen] = useState(false);
   const { cluster, ...labels } = rule.labels;
   const last = Date.parse(rule.lastEvaluation);
@@ -111,7 +119,7 @@ function RuleCard({ rule }: { rule: Rule }) {
         <div class={classes.body}>
           <pre>{rule.query}</pre>
           <p class="row">
-            <Link to={queryLink(rule.query, "graph")}>Graph</Link>
+            <Link to={ruleLink(rule, rule.labels, isExternal)}>Graph</Link>
             {rule.type === "recording" && (
               <Link to={queryLink(selector({ __name__: rule.name }), "graph")}>Graph of the result</Link>
             )}

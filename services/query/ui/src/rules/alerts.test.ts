@@ -1,5 +1,8 @@
 import { expect, test } from "vitest";
-import { alertGroups, countsOf, filtered, severityRank } from "./alerts";
+import { readPanels } from "../query/url";
+import { alertGroups, alertTone, countsOf, filtered, severityRank } from "./alerts";
+import { episodesOf } from "./history";
+import { causeLink } from "./links";
 import type { AlertingRule, RuleGroup, State } from "./types";
 
 const alert = (state: State, labels: Record<string, string>, hour: number) => ({
@@ -49,4 +52,58 @@ test("counts include all alerts, and filters select by state and text", () => {
   expect(names("", ["inactive", "firing"])).toEqual(["Down", "Slow", "Quiet"]);
   expect(names('pod="a"', [])).toEqual(["Slow"]);
   expect(filtered(all, 'pod="d"', [])[0]?.alerts).toHaveLength(1);
+});
+
+test("only alerts that need action are coloured", () => {
+  expect(["critical", "", "warning", "Info"].map((severity) => alertTone("firing", severity))).toEqual([
+    "bad",
+    "bad",
+    "warn",
+    "",
+  ]);
+});
+
+test("the graph of an alert has its cluster, its threshold and the time before it", () => {
+  const slow = { ...rule("Slow", "page", "east", []), query: "sum by (job) (a) / scalar(b) > 0.5" };
+  const began = Date.UTC(2026, 0, 1, 3, 12);
+  const link = causeLink(
+    slow,
+    { ...slow.labels, alertname: "Slow", job: "x" },
+    began,
+    (label) => label === "cluster",
+    Infinity,
+  );
+  expect(readPanels(link.slice("query".length))).toMatchObject([
+    {
+      exprs: ['sum by (job) (a{cluster="east", job="x"}) / scalar(b{cluster="east"})'],
+      thresholds: [0.5],
+      mark: began,
+      end: began + 900_000,
+      range: 3_600_000,
+    },
+  ]);
+});
+
+test("an episode begins when the alert is pending, and ends at a pause", () => {
+  expect(
+    episodesOf([
+      {
+        metric: { alertstate: "firing" },
+        values: [
+          [300, "240"],
+          [600, "330"],
+        ],
+      },
+      {
+        metric: { alertstate: "pending" },
+        values: [
+          [300, "120"],
+          [1_200, "990"],
+        ],
+      },
+    ]),
+  ).toMatchObject([
+    { from: 120_000, to: 600_000, hasFired: true },
+    { from: 990_000, to: 1_200_000, hasFired: false },
+  ]);
 });

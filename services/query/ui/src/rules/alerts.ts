@@ -22,6 +22,12 @@ export function severityRank(severity: string): number {
   return rank < 0 ? SEVERITIES.length - 1 : rank;
 }
 
+/** Returns the colour of an alert. Only one that fires is coloured, and not if it merely informs. */
+export function alertTone(state: State, severity: string): string {
+  if (state !== "firing" || SEVERITIES.at(-1)?.includes(severity.toLowerCase())) return "";
+  return severityRank(severity) === severityRank("warning") ? "warn" : "bad";
+}
+
 export interface ActiveAlert extends Alert {
   rule: AlertingRule;
 }
@@ -38,7 +44,7 @@ export interface AlertGroup {
   since?: number;
 }
 
-const severityOf = (rule: AlertingRule): string => rule.labels.severity ?? rule.alerts[0]?.labels.severity ?? "";
+export const severityOf = (rule: AlertingRule): string => rule.labels.severity ?? rule.alerts[0]?.labels.severity ?? "";
 
 function group(rules: AlertingRule[]): AlertGroup {
   const [first] = rules;
@@ -48,7 +54,9 @@ function group(rules: AlertingRule[]): AlertGroup {
     .sort((a, b) => STATES.indexOf(a.state) - STATES.indexOf(b.state) || a.activeAt.localeCompare(b.activeAt));
   // Replicas report the same alert once each. The oldest one is kept.
   const unique = [...groupBy(alerts, (alert) => selector(alert.labels)).values()].flatMap((same) => same.slice(0, 1));
-  const labels: Labels[] = [...rules.map((rule) => rule.labels), ...alerts.map((alert) => alert.labels)];
+  const labels: Labels[] = alerts.length
+    ? alerts.map((alert) => ({ ...alert.rule.labels, ...alert.labels }))
+    : rules.map((rule) => rule.labels);
   return {
     name: first?.name ?? "",
     severity: first ? severityOf(first) : "",
@@ -100,3 +108,7 @@ export function filtered(groups: AlertGroup[], search: string, states: string[])
     return wanted ? [{ ...group, alerts }] : [];
   });
 }
+
+/** Whether an alert with these labels belongs to a group. The severity of a rule may be a template, or come from its series. */
+export const belongsTo = ({ name, severity, rules }: AlertGroup, labels: Labels): boolean =>
+  labels.alertname === name && (labels.severity === severity || (rules[0]?.labels.severity?.includes("{{") ?? true));

@@ -43,5 +43,3 @@ export interface RuleGroup {
   lastEvaluation: string;
   rules: Rule[];
 }
-
-export const TONES: Record<State, string> = { firing: "bad", pending: "warn", inactive: "good", unknown: "" };

@@ -15,13 +15,20 @@ export function Days({ slo, days, zone }: Props) {
   // Without an objective, no day exceeds its share.
   const budget = slo.objective === undefined ? undefined : 1 - slo.objective;
   const highest = Math.max(budget ?? 0, ...ratios.map((ratio) => ratio ?? 0)) || 1;
+  const isExceeded = (ratio = 0) => ratio > (budget ?? 1);
+  const names = ratios.map(
+    (ratio, i) =>
+      `${time(days[i]?.from ?? 0, zone).slice(0, 10)}: ${ratio === undefined ? "no data" : percent(ratio)}${isExceeded(ratio) ? ", over budget" : ""}`,
+  );
   return (
-    <div class={classes.days} aria-hidden="true">
+    <div class={classes.days} role="group" aria-label="Errors by day">
       {ratios.map((ratio, i) => (
         <span
           key={i}
-          title={`${time(days[i]?.from ?? 0, zone).slice(0, 10)}: ${ratio === undefined ? "no data" : percent(ratio)}`}
-          data-exceeded={(ratio ?? 0) > (budget ?? 1) || undefined}
+          role="img"
+          aria-label={names[i]}
+          title={names[i]}
+          data-exceeded={isExceeded(ratio) || undefined}
           style={{ "--share": ratio === undefined ? "0%" : `${Math.max(4, (100 * ratio) / highest)}%` }}
         />
       ))}

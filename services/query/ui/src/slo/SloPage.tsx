@@ -1,12 +1,13 @@
 import { useMemo, useState } from "preact/hooks";
-import type { QueryData, Series } from "../api/types";
+import { lacksData, splitMessages } from "../api/sources";
+import { type QueryData, seriesOf } from "../api/types";
 import { useApi } from "../api/useApi";
 import { useParam } from "../app/location";
 import { useSettings } from "../app/settings";
 import { Badge, Choice, Loading } from "../common/controls";
 import { percent, value } from "../common/format";
 import { Link } from "../common/Link";
-import { Page } from "../common/Page";
+import { MissingData, noneOf, Page } from "../common/Page";
 import { SortHeader } from "../common/SortHeader";
 import { dayStart, monthStart, time } from "../common/time";
 import { queryLink } from "../query/url";
@@ -17,9 +18,6 @@ import { budgetUse, burnRate, errorQuery, hoursOf, OBJECTIVES, type Period, type
 const HOUR = 3_600_000;
 const DAY = 24 * HOUR;
 
-const seriesOf = (data?: QueryData): Series[] =>
-  data?.resultType === "matrix" || data?.resultType === "vector" ? data.result : [];
-
 /** Service level objectives of all clusters. The one with the least remaining error budget comes first. */
 export default function SloPage() {
   const names = useApi<string[]>("label/__name__/values");
@@ -27,10 +25,10 @@ export default function SloPage() {
     <Page title="SLOs" state={names}>
       {(all) => {
         const query = errorQuery(all);
-        if (query) return <Slos query={query} />;
+        if (query) return <Slos query={query} hasWarned={lacksData(names.response)} />;
         return (
           <div class="card">
-            <b>No service level objectives found</b>
+            <b>{noneOf("service level objectives", names)}</b>
             <p>
               This page reads the recording rules that sloth and pyrra generate, such as{" "}
               <code>slo:sli_error:ratio_rate1h</code> and <code>slo:objective:ratio</code>.
@@ -54,7 +52,7 @@ function periodsOf(now: number, zone: string, previous: boolean): { month: Perio
   };
 }
 
-function Slos({ query }: { query: string }) {
+function Slos({ query, hasWarned }: { query: string; hasWarned: boolean }) {
   const [when, setWhen] = useParam("period", "this");
   const { zone } = useSettings();
   const [now] = useState(Date.now);
@@ -87,6 +85,9 @@ function Slos({ query }: { query: string }) {
         />
         <span class="dim">The error budget is that of the whole month or quarter.</span>
       </div>
+      {past.response && lacksData(past.response) && !hasWarned && (
+        <MissingData messages={splitMessages(past.response).missing} />
+      )}
       {error && <p class="bad">{error.message}</p>}
       {!past.response && !past.error && <Loading />}
       {past.response && <Table slos={slos} month={month} quarter={quarter} now={now} zone={zone} />}
@@ -180,7 +181,7 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
                 <td class="num">
                   {inMonth.worst && (
                     <Link to={graphLink(slo, inMonth.worst.at, month, now)}>
-                      {percent(inMonth.worst.ratio)} at {time(inMonth.worst.at, zone).slice(0, 16)}
+                      {percent(inMonth.worst.ratio)} at {time(inMonth.worst.at, zone).slice(5, 16)}
                     </Link>
                   )}
                 </td>

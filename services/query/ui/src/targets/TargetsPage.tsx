@@ -11,7 +11,7 @@ import { Icon } from "../common/icons";
 import { ExternalLink } from "../common/Link";
 import { matcher } from "../common/matcher";
 import { Metric } from "../common/Metric";
-import { Page } from "../common/Page";
+import { noneOf, Page } from "../common/Page";
 import { Rows } from "../common/Rows";
 import { Search } from "../common/Search";
 import { Relabelling } from "./Relabelling";
@@ -77,7 +77,7 @@ export default function TargetsPage() {
               count={(health) => activeTargets.filter((target) => target.health === health).length}
             />
             {!groups.length && (
-              <p class="dim">{activeTargets.length ? "No target matches the filter." : "No targets are configured."}</p>
+              <p class="dim">{noneOf(activeTargets.length ? "matching targets" : "targets", state)}</p>
             )}
             {groups.map(([name, targets]) => (
               <Pool key={name} name={name} targets={targets} />

@@ -1,0 +1,41 @@
+/** Links from rules and alerts to graphs. */
+import type { IsExternal } from "../api/sources";
+import type { Labels } from "../api/types";
+import { withMatcher } from "../query/expression";
+import { conditionOf, narrowed } from "../query/rewrite";
+import { type Panel, queryLink } from "../query/url";
+import type { AlertingRule, Rule } from "./types";
+
+const HOUR = 3_600_000;
+
+/** Links to the graph of a rule, with its thresholds, for the results with some labels. */
+export function ruleLink(rule: Rule, labels: Labels, isExternal?: IsExternal, more: Partial<Panel> = {}): string {
+  const query = Object.entries(labels).reduce((expr, [label, value]) => {
+    const matcher = { label, op: "=", value };
+    if (label === "alertname") return expr;
+    if (!(label in rule.labels)) return narrowed(expr, matcher);
+    // The rule reads only the series of its own server. They do not have labels such as `severity`, which the rule adds.
+    return isExternal?.(label, value) ? withMatcher(expr, matcher) : expr;
+  }, rule.query);
+  return queryLink(query, "graph", { ...(rule.type === "alerting" && conditionOf(query)), ...more });
+}
+
+/** Links to the graph of the time in which an alert began, with the time before it and the causes. */
+export function causeLink(
+  rule: AlertingRule,
+  labels: Labels,
+  began: number,
+  isExternal?: IsExternal,
+  now = Date.now(),
+): string {
+  const after = Math.max(HOUR / 4, 1_500 * rule.duration);
+  const end = began + after < now ? began + after : undefined;
+  return ruleLink(rule, labels, isExternal, { end, range: 4 * after, mark: began, causes: true });
+}
+
+/** Returns the rule from which an alert with these labels comes. Each cluster has its own. */
+export function ruleOf(rules: AlertingRule[], labels: Labels): AlertingRule {
+  const agreement = (rule: AlertingRule) =>
+    Object.entries(rule.labels).filter(([label, value]) => labels[label] === value).length;
+  return rules.reduce((best, rule) => (agreement(rule) > agreement(best) ? rule : best));
+}
