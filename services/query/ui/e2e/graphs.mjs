@@ -21,10 +21,10 @@ export default (url) => ({
 
   async "the menu of a label changes all parts of the expression"(page) {
     await page.goto(queryUrl(url, RATIO, { tab: "graph" }));
-    await button(page, /^Filter or group.*payment/).click();
+    await button(page, /^Filter or group.*east.*payment/).click();
     await button(page, "Without this value: service").click();
     await waitForText(page, /(\{service!="payment"\}.*){2}/, "[data-editor]");
-    await waitForText(page, /\b7 series/);
+    await waitForText(page, /\b6 series/);
     await button(page, /^Filter or group/)
       .first()
       .click();
@@ -35,7 +35,7 @@ export default (url) => ({
   async "the choice in the legend ends with the expression"(page) {
     await page.goto(queryUrl(url, "mesh_active_connections", { tab: "graph" }));
     await page.locator("[data-legend] tbody button").first().click();
-    await button(page, /payment.*hidden/).waitFor();
+    await button(page, /east.*payment.*hidden/).waitFor();
     await typeQuery(page, "2 * mesh_active_connections");
     await page.getByText("Run", { exact: true }).click();
     await page.locator("[data-result-of^='2']").waitFor();

@@ -60,6 +60,7 @@ export default (url) => ({
       .evaluate((gap) => parseFloat(gap.style.left));
     const uploaded = 100 * (1 - (Date.now() - data.store[0].maxTime) / 172_800_000);
     assert.ok(Math.abs(left - uploaded) < 1, `hatched from ${left} %, uploaded until ${uploaded} %`);
+    assert.equal(await page.locator("main").getByText("Check the sidecar").count(), 1, "a source is named once");
     await checkLooks(page, "missing");
   },
 });

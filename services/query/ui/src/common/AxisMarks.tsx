@@ -9,6 +9,6 @@ export const AxisMarks = ({ axis, end = "now" }: { axis: Axis; end?: string }) =
         {text}
       </span>
     ))}
-    <span style={{ left: "100%" }}>{end}</span>
+    <span style={{ right: 0, transform: "none" }}>{end}</span>
   </div>
 );

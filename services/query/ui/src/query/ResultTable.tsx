@@ -59,14 +59,13 @@ const FIRST_ROW = 2;
 
 export function ResultTable({ result, onRewrite }: Props) {
   const units = useMemo(() => result.panel.exprs.map(unitOf), [result]);
-  /** Returns a value with its unit, above the exact number. */
+  /** Returns a value with its unit, after the exact number. */
   const valueOf = (text: string, exprIndex: number) => {
     const unit = units[exprIndex] ?? "none";
     if (unit === "none" || !Number(text)) return text;
     return (
       <>
-        {withUnit(Number(text), unit, 4)}
-        <div class="dim">{text}</div>
+        <span class="dim">{text}</span> <span class={classes.readable}>{withUnit(Number(text), unit, 4)}</span>
       </>
     );
   };

@@ -123,9 +123,9 @@ function Facts({ result: { completeness, series, sample, millis } }: { result: R
     <>
       {!sample && <span>{series.length.toLocaleString("en")} series</span>}
       <span>{took(millis)}</span>
-      {completeness && completeness.expected > 0 && <span>{respondedText(completeness)}</span>}
+      {completeness && completeness.expected > 0 && <span class={classes.optional}>{respondedText(completeness)}</span>}
       {completeness && (
-        <span class="dim">
+        <span class={`dim ${classes.optional}`}>
           {short(sum("samples"))} samples, {bytes(sum("bytesProcessed"))}
         </span>
       )}

@@ -50,6 +50,11 @@ function sumEndpoints(all: Completeness[]): EndpointStats[] {
   return [...endpoints.values()];
 }
 
+/** Keeps the last entry of each source. Every response of a panel may name it. */
+const distinct = <T extends { endpoint: string; labels: object }>(all: T[]): T[] => [
+  ...new Map(all.map((one) => [JSON.stringify([one.endpoint, one.labels]), one])).values(),
+];
+
 function combineCompleteness(all: Completeness[]): Completeness | undefined {
   const [first] = all;
   if (!first || all.length === 1) return first;
@@ -60,8 +65,10 @@ function combineCompleteness(all: Completeness[]): Completeness | undefined {
     expected,
     answered: expected - Math.max(...all.map((one) => one.expected - one.answered)),
     endpoints: sumEndpoints(all),
-    missing: all.flatMap((one) => one.missing),
-    lacks: all.flatMap((one) => one.lacks ?? []),
+    missing: distinct(all.flatMap((one) => one.missing)),
+    lacks: distinct(
+      all.flatMap((one) => one.lacks ?? []).sort((a, b) => Number(b.replicaAnswers) - Number(a.replicaAnswers)),
+    ),
     skipped: Object.assign({}, ...all.map((one) => one.skipped)),
     gaps: all.flatMap((one) => one.gaps),
   };

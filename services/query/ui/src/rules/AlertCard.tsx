@@ -8,7 +8,7 @@ import { Icon } from "../common/icons";
 import { ExternalLink, Link } from "../common/Link";
 import { briefAll } from "../common/time";
 import { commonLabels } from "../query/lines";
-import { type ActiveAlert, type AlertGroup, alertTone, belongsTo } from "./alerts";
+import { type ActiveAlert, type AlertGroup, alertTone, belongsTo, STATES } from "./alerts";
 import { AlertTable } from "./AlertTable";
 import type { History } from "./history";
 import { HistoryStrip } from "./HistoryStrip";
@@ -56,7 +56,17 @@ export function AlertCard({ group, open, history, isExternal }: Props) {
           <Icon name={isOpen ? "down" : "right"} size={14} />
           <b>{name}</b>
           {severity && <Badge>{severity}</Badge>}
-          <Badge tone={tone}>{alerts.length ? `${alerts.length} ${state}` : state}</Badge>
+          {!alerts.length && <Badge tone={tone}>{state}</Badge>}
+          {STATES.map((one) => {
+            const count = alerts.filter((alert) => alert.state === one).length;
+            return (
+              count > 0 && (
+                <Badge key={one} tone={alertTone(one, severity)}>
+                  {count} {one}
+                </Badge>
+              )
+            );
+          })}
           {clusters.map((cluster) => (
             <Badge key={cluster}>{cluster}</Badge>
           ))}
