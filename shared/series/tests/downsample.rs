@@ -50,6 +50,13 @@ proptest! {
 }
 
 #[test]
+fn a_short_counter_that_crosses_a_border_of_five_minutes_keeps_its_growth() {
+    let raw = Samples { timestamps: vec![12_000, 300_000], values: vec![0.0, 1.0], ..Samples::default() };
+    let coarse = downsample_aggregates(&downsample_raw(&raw, FIVE_MINUTES).unwrap(), FIVE_MINUTES, HOUR).unwrap();
+    assert_eq!(read_as("increase", &coarse).values, [0.0, 1.0]);
+}
+
+#[test]
 fn windows_without_a_number_have_no_least_and_no_greatest() {
     let samples = Samples {
         timestamps: vec![1_000, 2_000, 400_000, 700_000],

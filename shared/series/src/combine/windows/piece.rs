@@ -67,7 +67,7 @@ impl Counts {
         let start = parts.start(times[0]);
         let is_hourly = match start {
             _ if parts.count.is_none() => named >= HOUR,
-            Some(start) => ends_hours && (named >= HOUR || times[0].saturating_sub(start) >= FIVE_MINUTES),
+            Some(start) => ends_hours && (named >= HOUR || start < window_at(times[0], FIVE_MINUTES).mint),
             None => ends_hours && (named >= HOUR || is_long),
         };
         Ok(Some(Self { times, counts, start, resolution: if is_hourly { HOUR } else { FIVE_MINUTES } }))
