@@ -103,15 +103,22 @@ interface FieldProps {
 /** A text field that takes effect on Enter or when it loses the focus. */
 export function Field({ label, value, placeholder, width, onCommit, showLabel }: FieldProps) {
   const [isInvalid, setInvalid] = useState(false);
+  // The page can be rendered again while the user types, which must not reset the text.
+  const [draft, setDraft] = useState<string>();
   useEffect(() => setInvalid(false), [value]);
   const input = (
     <input
       aria-label={label}
       aria-invalid={isInvalid}
-      value={value}
+      value={draft ?? value}
       placeholder={placeholder}
       style={{ width }}
-      onChange={(event) => setInvalid(event.currentTarget.value !== value && !onCommit(event.currentTarget.value))}
+      onInput={(event) => setDraft(event.currentTarget.value)}
+      onBlur={() => setDraft(undefined)}
+      onChange={(event) => {
+        setInvalid(event.currentTarget.value !== value && !onCommit(event.currentTarget.value));
+        setDraft(undefined);
+      }}
     />
   );
   if (!showLabel) return input;
