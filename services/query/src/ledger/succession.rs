@@ -266,7 +266,9 @@ impl Ledger {
         let is_uploaded =
             holders.get(labels).into_iter().flatten().any(|(_, held)| held.contains(end - CLOCK_TOLERANCE));
         let has_expired = oldest > end && (range.mint <= 0 || record.age(now) > end - range.mint);
-        is_uploaded || has_expired
+        // A replica that uploads its blocks may return with the samples that the bucket lacks.
+        let may_return = record.state == State::Expected && holders.contains_key(labels);
+        is_uploaded || has_expired && !may_return
     }
 }
 

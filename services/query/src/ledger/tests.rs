@@ -311,6 +311,8 @@ fn a_removed_replica_is_expected_until_the_bucket_has_its_samples() {
     let mut service = Service::new();
     service.set("sidecars", [sidecar("a", "west/a"), sidecar("b", "west/b")]).set("s", [store("s", &["west/b"], "x")]);
     assert_eq!(service.set("sidecars", [sidecar("a", "west/a")]).wait(HOUR).named(), ["(b)"]);
+    let later = sidecar_from("a", "west/a", START + 2 * DAY);
+    assert_eq!(service.wait(3 * DAY).set("sidecars", [later]).named(), ["(b)"]);
     assert_eq!(service.set("s", [up("s", info("store", &["west/b"], 0, START))]).named(), NOTHING);
 }
 
