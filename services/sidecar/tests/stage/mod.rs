@@ -100,6 +100,8 @@ impl Stage {
                     assert!(series.len() <= request.batch_size.max(1), "{} series in a frame", series.len());
                     all.extend(series);
                 }
+                // This one follows each restart for a moment, and has a test of its own.
+                Frame::Warning(text) if text.contains("has not scraped all targets yet") => {}
                 other => panic!("{other:?}"),
             }
         }
