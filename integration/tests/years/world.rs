@@ -8,11 +8,12 @@ use crate::server::Server;
 use crate::store::Store;
 use crate::{DAY, HOUR, MINUTE, check};
 use anyhow::{Context, ensure};
-use farview_block::{Fetched, MetaFetcher};
+use farview_block::{BlockMeta, Fetched, MetaFetcher};
 use farview_model::TimeRange;
 use farview_model::time::rfc3339;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
 
@@ -81,6 +82,9 @@ impl World {
                 && let Some(event) = self.event().await?
             {
                 self.log.push(format!("{} {event}", rfc3339(self.now())));
+                // Services notice a change within seconds, however long the next step is.
+                self.sync_stores().await;
+                self.observe().await;
             }
             let shortest = if self.random.random_bool(0.2) { 1_000 } else { 2 * HOUR };
             let duration = self.duration(shortest, 2 * DAY);
@@ -110,9 +114,7 @@ impl World {
         if !stores_first {
             self.sync_stores().await;
         }
-        for query in &mut self.queries {
-            query.observe(&self.servers, &self.stores, &self.storage).await;
-        }
+        self.observe().await;
         for resolution in 0..RESOLUTIONS.len() {
             self.check(resolution, TimeRange::new(EPOCH, self.now() + LONGEST_FAULT)).await?;
         }
@@ -121,6 +123,12 @@ impl World {
         let (range, resolution) =
             (TimeRange::new(start, start + self.duration(HOUR, 7 * DAY)), self.random.random_range(0..3));
         self.check(resolution, range).await.map(drop)
+    }
+
+    async fn observe(&mut self) {
+        for query in &mut self.queries {
+            query.observe(&self.servers, &self.stores, &self.storage).await;
+        }
     }
 
     async fn sync_stores(&mut self) {
@@ -152,11 +160,17 @@ impl World {
             let warnings = self.check(resolution, TimeRange::new(EPOCH, self.now())).await?;
             ensure!(warnings.is_empty(), "answers have warnings long after the last fault: {warnings:?}");
         }
-        for block in self.blocks().await.blocks.values().filter(|block| block.deletion.is_none()) {
+        let fetched = self.blocks().await;
+        for block in fetched.blocks.values().filter(|block| block.deletion.is_none()) {
             let (meta, age) = (&block.meta, self.now() - block.meta.max_time);
             let retention = self.compactors.retention[RESOLUTIONS.binary_search(&meta.resolution()).unwrap()];
             let is_overdue = retention > 0 && age > retention + 20 * DAY && meta.stats.num_series > 0;
-            ensure!(!is_overdue, "block {} is kept for {} days", meta.ulid, age / DAY);
+            ensure!(
+                !is_overdue || is_partly_downsampled(meta, &fetched),
+                "block {} is kept for {} days",
+                meta.ulid,
+                age / DAY
+            );
         }
         Ok(())
     }
@@ -190,4 +204,13 @@ impl World {
         }
         text
     }
+}
+
+/// Returns whether coarser blocks have some, but not all sources of a block. The compactor keeps such a block, because downsampling it would
+/// count samples twice.
+fn is_partly_downsampled(meta: &BlockMeta, bucket: &Fetched) -> bool {
+    let coarser = bucket.blocks.values().filter(|other| other.meta.resolution() > meta.resolution());
+    let downsampled: BTreeSet<_> = coarser.flat_map(|other| &other.meta.compaction.sources).collect();
+    let sources = &meta.compaction.sources;
+    (1..sources.len()).contains(&sources.iter().filter(|source| downsampled.contains(source)).count())
 }
