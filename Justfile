@@ -24,7 +24,7 @@ covered := "-Cpasses=sancov-module -Cllvm-args=-sanitizer-coverage-level=4 -Cllv
 default:
     @just --list --unsorted
 
-# Run two clusters with three Prometheus servers and a global query; `--check` tests them and exits
+# Run three clusters and a global query; `--check` tests them and exits
 demo *args: demo-parts
     target/debug/demo --farview target/debug/farview {{ args }}
 
