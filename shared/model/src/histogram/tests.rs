@@ -405,7 +405,11 @@ proptest! {
         prop_assert_eq!(total(&reduced), a.count);
         for bucket in reduced.positive() {
             let (within, _) = a.fraction(bucket.lower, bucket.upper);
-            prop_assert!((within * a.count - bucket.count).abs() < 1e-9);
+            if a.count == 0.0 {
+                prop_assert!(within.is_nan());
+            } else {
+                prop_assert!((within * a.count - bucket.count).abs() < 1e-9);
+            }
         }
     }
 
