@@ -55,9 +55,9 @@ fn setting(name: &str, default: u64) -> u64 {
 
 #[tokio::test(start_paused = true)]
 async fn every_sample_is_answered_once_or_named_as_missing() {
-    let (first, days) = (setting("SEED", 1), setting("DAYS", 25));
+    let (first, days) = (setting("SEED", 2), setting("DAYS", 25));
     let mut failed = Vec::new();
-    for seed in first..first + setting("RUNS", 2) {
+    for seed in first..first + setting("RUNS", 3) {
         let (start, mut world) = (Instant::now(), World::new(seed, days as i64 * DAY));
         match world.run().await {
             Ok(()) => println!("seed {seed}: {days} days in {:.0?}, {}", start.elapsed(), world.summary()),
