@@ -24,7 +24,7 @@ pub(crate) struct Progress {
     pub(crate) error: Option<JournalError>,
     /// The slots of which the memory may have series, including those that are being loaded or released.
     touched: Slots,
-    /// How often each slot was released.
+    /// Number of times that each slot was released.
     releases: BTreeMap<u8, u64>,
 }
 

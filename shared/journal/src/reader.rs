@@ -19,7 +19,7 @@ const READ_AHEAD: u64 = 16;
 /// Maximum number of logs to read from the bucket at a time.
 const CONCURRENT_LOGS: usize = 8;
 
-/// How far a log has been read.
+/// The read position in a log.
 #[derive(Debug, Clone)]
 pub(crate) struct Position {
     pub(crate) next: u64,
@@ -55,7 +55,7 @@ pub(crate) struct Moment {
     pub(crate) bucket: i64,
 }
 
-/// How far the journal has been read for a set of slots.
+/// The read position in the journal for a set of slots.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Reader {
     pub(crate) slots: Slots,
