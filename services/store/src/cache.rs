@@ -1,20 +1,14 @@
-//! Caches data of the bucket in memory and optionally in a second tier [outside of the process](outer).
+//! Caches data of the bucket in memory and optionally in a second tier [outside of the process](Outer).
 //!
 //! A [`Key`] identifies a part of a certain content of a block. Entries therefore never need to be invalidated when blocks change, and
 //! stores can share a cache.
 
-mod breaker;
-mod cluster;
 pub(crate) mod config;
-mod disk;
-mod memcached;
-pub(crate) mod outer;
-mod redis;
 
 use bytes::Bytes;
 use farview_block::BlockId;
+use farview_cache::Outer;
 use moka::sync::Cache as Memory;
-use outer::Outer;
 use sha2::{Digest, Sha256};
 use std::fmt;
 use std::sync::Arc;

@@ -1,8 +1,10 @@
-//! A cache outside of the process. It may be unavailable, slow, or contain wrong data: this costs little time, and only values that a store
+//! A cache outside of the process. It may be unavailable, slow, or contain wrong data: this costs little time, and only values that Farview
 //! has written are returned.
 //!
 //! Values are written in the background from a bounded queue. Each has a checksum over itself and its key.
 
+use crate::SETS_AT_ONCE;
+use crate::disk::Disk;
 use async_trait::async_trait;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::StreamExt;
@@ -12,6 +14,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -49,7 +52,7 @@ pub(crate) struct Writes {
 
 /// A cache outside of the process. Cheap to clone.
 #[derive(Debug, Clone)]
-pub(crate) struct Outer {
+pub struct Outer {
     backend: Arc<dyn Backend>,
     queue: mpsc::Sender<QueuedValue>,
     room: Arc<Semaphore>,
@@ -81,8 +84,18 @@ impl Outer {
         Self { backend, queue, room: Arc::new(Semaphore::new(WAITING_BYTES)), max_item, watch }
     }
 
+    /// Opens a cache of at most `max_bytes` in a folder.
+    ///
+    /// # Errors
+    /// If the folder cannot be used.
+    pub fn on_disk(folder: &Path, max_bytes: u64, watch: Watch) -> std::io::Result<Self> {
+        // Only one write at a time, because records are appended one after another.
+        let writes = Writes { max_item: 0, waiting: 10_000, at_once: 1, batch: SETS_AT_ONCE };
+        Ok(Self::new(Disk::open(folder, max_bytes, watch.clone())?, writes, watch))
+    }
+
     /// Returns the valid values of the keys, in the same order.
-    pub(crate) async fn get(&self, names: Vec<String>) -> Vec<Option<Bytes>> {
+    pub async fn get(&self, names: Vec<String>) -> Vec<Option<Bytes>> {
         let found = self.backend.get(&names).await;
         let open = |(name, sealed): (&String, Option<Bytes>)| {
             let value = open(name, &sealed?);
@@ -95,7 +108,7 @@ impl Outer {
     }
 
     /// Queues a value for writing, unless it is too large or the queue is full.
-    pub(crate) fn put(&self, name: String, value: Bytes) {
+    pub fn put(&self, name: String, value: Bytes) {
         if value.len() + CHECKSUM_LEN > self.max_item {
             return self.watch.skipped("max-item-size");
         }
@@ -143,7 +156,7 @@ struct Fault {
 
 /// Metrics for caches of one type, with Thanos' names.
 #[derive(Debug, Clone)]
-pub(crate) struct OuterMetrics {
+pub struct OuterMetrics {
     operations: Family<Operation, Counter>,
     failures: Family<Fault, Counter>,
     skipped: Family<Fault, Counter>,
@@ -152,7 +165,7 @@ pub(crate) struct OuterMetrics {
 
 impl OuterMetrics {
     /// Registers the metrics with a prefix such as `thanos_memcached`.
-    pub(crate) fn register(registry: &mut Registry, prefix: &str) -> Self {
+    pub fn register(registry: &mut Registry, prefix: &str) -> Self {
         const SECONDS: [f64; 12] = [0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.2, 0.5, 1.0, 3.0, 6.0, 10.0];
         let this = Self {
             operations: Family::default(),
@@ -181,14 +194,14 @@ impl OuterMetrics {
     }
 
     /// Returns the metrics for the cache with this name.
-    pub(crate) fn watch(&self, name: &'static str) -> Watch {
+    pub fn watch(&self, name: &'static str) -> Watch {
         Watch { metrics: self.clone(), name }
     }
 }
 
 /// Metrics for one cache.
 #[derive(Debug, Clone)]
-pub(crate) struct Watch {
+pub struct Watch {
     metrics: OuterMetrics,
     name: &'static str,
 }
