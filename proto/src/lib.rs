@@ -31,7 +31,7 @@ pub mod prometheus {
     include!("generated/prometheus.rs");
 }
 
-/// Package `farview`: calls between the members of a journal, and to leaves.
+/// Package `farview`: calls between the members of a journal, to leaves, and for fingerprints.
 pub mod farview {
     include!("generated/farview.rs");
 }

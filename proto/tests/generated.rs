@@ -15,6 +15,7 @@ const ROOTS: &[&str] = &[
     "status/statuspb/rpc.proto",
     "api/query/querypb/query.proto",
     "prompb/remote.proto",
+    "farview/fingerprints.proto",
     "farview/journal.proto",
     "farview/leaf.proto",
 ];

@@ -88,6 +88,9 @@ pub struct FarviewInfo {
     /// Set by endpoints that serve `farview.Leaf`.
     #[prost(message, optional, tag = "7")]
     pub leaf: ::core::option::Option<super::super::farview::LeafInfo>,
+    /// Set by endpoints that serve `farview.Fingerprints`. It changes with the announced data.
+    #[prost(fixed64, tag = "1100")]
+    pub data_version: u64,
 }
 /// Data that a query service expects and that no endpoint announces at present.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,6 +1,7 @@
 //! Builds the sidecar from its parts.
 
 use crate::config::Config;
+use crate::fingerprints::FolderWatch;
 use crate::finished::{BlockWatch, Finished};
 use crate::heartbeat::Heartbeat;
 use crate::info::SidecarInfo;
@@ -24,7 +25,7 @@ use farview_objstore::{BucketConfig, BucketMetrics, Purpose};
 use farview_prometheus::{Auth, HttpClientConfig, Prometheus};
 use farview_proto::thanos::{self, info::info_server::InfoServer};
 use farview_storeapi::federated::FederatedServer;
-use farview_storeapi::{AnswerLimits, StoreServer};
+use farview_storeapi::{AnswerLimits, StoreServer, fingerprints};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -112,6 +113,17 @@ fn watch_blocks(config: &Config, process: &Process, prometheus: &Prometheus) -> 
     finished
 }
 
+/// Starts the task that follows the data folder of Prometheus for its fingerprints.
+fn watch_folder(config: &Config, process: &Process, prometheus: &Prometheus, info: &SidecarInfo) -> FolderWatch {
+    let path = config.store.fingerprints.then(|| config.upload.tsdb_path.clone());
+    let watch = FolderWatch::new(prometheus.clone(), info.clone(), path, config.prometheus.config_timeout.into());
+    if config.store.fingerprints {
+        let watch = watch.clone();
+        process.tasks.spawn("fingerprints", move |stop| watch.run(stop));
+    }
+    watch
+}
+
 #[async_trait::async_trait]
 impl farview_bootstrap::App for App {
     type Config = Config;
@@ -138,6 +150,7 @@ impl farview_bootstrap::App for App {
         let instance_id = ulid::Ulid::generate().to_string();
         let finished = (config.store.leaf_concurrency > 0).then(|| watch_blocks(&config, &process, &prometheus));
         let info = SidecarInfo { state: Arc::clone(&state), instance_id: instance_id.clone(), min_time, finished };
+        let folder = watch_folder(&config, &process, &prometheus, &info);
         let proxy = Proxy { prometheus: prometheus.clone(), state: Arc::clone(&state), timeout };
         let proxy = FederatedServer::new(Arc::new(proxy));
         let service = config.as_ref();
@@ -151,6 +164,7 @@ impl farview_bootstrap::App for App {
             .add_service(LeafService::server(Arc::<PrometheusStore>::clone(&store), limits))
             .add_service(StoreServer::new(store))
             .add_service(InfoServer::new(info))
+            .add_service(fingerprints::server(Arc::new(folder)))
             .add_service(thanos::rules_server::RulesServer::new(proxy.clone()))
             .add_service(thanos::targets_server::TargetsServer::new(proxy.clone()))
             .add_service(thanos::metadata_server::MetadataServer::new(proxy.clone()))

@@ -113,6 +113,9 @@ pub(crate) struct StoreFlags {
     /// service reads the series. 0 disables the evaluation.
     #[arg(long = "store.leaf.max-concurrency", default_value_t = 20)]
     pub(crate) leaf_concurrency: usize,
+    /// Follow the blocks and the write-ahead log in --tsdb.path, so that query services can keep answers.
+    #[arg(long = "store.fingerprints", default_value_t = true)]
+    pub(crate) fingerprints: bool,
     /// Maximum memory that all requests together may use for sorting their series.
     #[arg(long = "store.limits.total-bytes", default_value = "1GiB")]
     pub(crate) total_bytes: ByteSize,

@@ -60,6 +60,7 @@ impl Info for SidecarInfo {
             leaf: self.finished.as_ref().and_then(|finished| finished.load().holdings(&snapshot, range)),
             ..EndpointInfo::default()
         };
-        Ok(Response::new(info.to_proto()))
+        let data_version = crate::fingerprints::version(&info, &snapshot);
+        Ok(Response::new(EndpointInfo { data_version, ..info }.to_proto()))
     }
 }

@@ -11,6 +11,7 @@
 
 mod app;
 mod config;
+mod fingerprints;
 mod finished;
 mod heartbeat;
 mod info;

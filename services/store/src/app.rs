@@ -15,7 +15,7 @@ use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Serv
 use farview_leaf::{LeafLimits, LeafService};
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics};
 use farview_proto::thanos::info::info_server::InfoServer;
-use farview_storeapi::StoreServer;
+use farview_storeapi::{StoreServer, fingerprints};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
@@ -81,6 +81,7 @@ impl farview_bootstrap::App for App {
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(LeafService::server(Arc::<BucketStore>::clone(&store), limits))
             .add_service(StoreServer::new(store))
+            .add_service(fingerprints::server(Arc::new(info.clone())))
             .add_service(InfoServer::new(info))
             .bind(&service.grpc, &process)
             .await?;

@@ -1,9 +1,9 @@
 //! The Info API: announces what the store serves.
 
 use crate::block_set::BlockSet;
-use crate::leaf;
 use crate::select::Limits;
 use crate::status::Status;
+use crate::{fingerprints, leaf};
 use arc_swap::ArcSwap;
 use farview_model::{ErrorKind, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
@@ -68,6 +68,7 @@ impl Info for BucketInfo {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             // Stores with the same blocks and limits return the same data.
             data_identity: format!("blocks-{:016x}", hasher.finish()),
+            data_version: fingerprints::version(&set, slots, served),
             notices,
             shards,
             leaf,

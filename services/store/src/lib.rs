@@ -14,6 +14,7 @@ mod cache;
 mod config;
 mod downloads;
 mod error;
+mod fingerprints;
 mod header;
 mod index_cache;
 mod info;

@@ -1,7 +1,9 @@
 //! A client for one Prometheus server: its HTTP API and remote read.
 
 mod auth;
+mod own_metrics;
 mod remote_read;
+mod wal;
 
 use farview_config::tls::Clients;
 use farview_model::{ErrorKind, Labels, Matcher, TimeRange};
@@ -18,7 +20,9 @@ use tracing::Span;
 use url::Url;
 
 pub use auth::{Auth, HttpClientConfig};
+pub use own_metrics::OwnMetrics;
 pub use remote_read::{ReadRequest, ReadStream, Reader};
+pub use wal::WalTail;
 
 /// Maximum size of a response that is read into memory, in bytes.
 const MAX_ANSWER_BYTES: usize = 256 << 20;
@@ -264,14 +268,8 @@ impl Prometheus {
     /// Returns the time of the oldest sample in ms, from Prometheus' own metrics: `i64::MAX` if it has no samples, `None` if the metric is
     /// missing.
     pub async fn lowest_timestamp(&self, timeout: Duration) -> Result<Option<i64>, StoreError> {
-        let url = self.url("/metrics");
-        let response = self.send(self.client().get(url.clone()).timeout(timeout), &url).await?;
-        let body = read_all(response, &url).await?;
-        let text = String::from_utf8_lossy(&body);
-        let value = |name: &str| {
-            let line = text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '))?;
-            line.trim().parse::<f64>().ok().filter(|value| value.is_finite())
-        };
+        let metrics = self.own_metrics(timeout).await?;
+        let value = |name: &str| metrics.value(name);
         let seconds = value("prometheus_tsdb_lowest_timestamp_seconds").map(|seconds| seconds * 1_000.0);
         Ok(seconds
             .or_else(|| value("prometheus_tsdb_lowest_timestamp"))

@@ -59,6 +59,8 @@ pub struct EndpointInfo {
     pub missing: Vec<MissingData>,
     /// The data of an endpoint that evaluates aggregations as a leaf.
     pub leaf: Option<Vec<Holding>>,
+    /// The version of this announcement, if the endpoint has [fingerprints](crate::fingerprints). Otherwise 0.
+    pub data_version: u64,
 }
 
 /// Data that are missing from answers.
@@ -145,6 +147,7 @@ impl EndpointInfo {
             instance_id: farview.instance_id,
             version: farview.version,
             data_identity: farview.data_identity,
+            data_version: farview.data_version,
             notices: farview.notices,
             // If the slots are invalid, the store is treated like one without shards, so that all its data are queried.
             shards: farview.shards.and_then(|shards| {
@@ -211,6 +214,7 @@ impl EndpointInfo {
                 instance_id: self.instance_id.clone(),
                 version: self.version.clone(),
                 data_identity: self.data_identity.clone(),
+                data_version: self.data_version,
                 notices: self.notices.clone(),
                 shards: self.shards.as_ref().map(|shards| info::FarviewShards {
                     group: shards.group.clone(),

@@ -10,6 +10,7 @@
 //! - [`federated`] has client and server for the APIs of rules, targets, metadata, exemplars and TSDB statistics.
 //! - [`query`] has the client for the Query API, which evaluates PromQL.
 //! - [`EndpointInfo`] is the information that an endpoint returns about itself.
+//! - [`fingerprints`] has client and server for the hashes by which query services validate kept answers.
 //! - [`status`] defines the mapping between kinds of errors and gRPC codes.
 
 mod answer;
@@ -18,6 +19,7 @@ pub mod codec;
 pub mod encodings;
 pub mod error;
 pub mod federated;
+pub mod fingerprints;
 pub mod frame;
 pub mod histogram;
 mod holding;

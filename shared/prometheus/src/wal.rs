@@ -1,0 +1,287 @@
+//! Follows the write-ahead log of a running Prometheus, to learn the timestamps of the samples that it accepts.
+//!
+//! The format is described in `tsdb/docs/format/wal.md` of Prometheus. Prometheus writes a sample to the log before queries can see it.
+
+use bytes::Buf;
+use farview_model::histogram::CUSTOM_BUCKETS_SCHEMA;
+use std::fs::File;
+use std::io::{Error, ErrorKind, Result};
+use std::os::unix::fs::{FileExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+/// Size of a page, in bytes. A fragment of a record does not cross pages.
+const PAGE: u64 = 32 << 10;
+/// Size of the type, length and checksum of a fragment, in bytes.
+const HEADER: usize = 7;
+/// Maximum size of a record, also after decompression, in bytes.
+const MAX_RECORD: usize = 64 << 20;
+
+/// The position of a reader at the end of a log.
+#[derive(Debug)]
+pub struct WalTail {
+    folder: PathBuf,
+    segment: u32,
+    file: File,
+    offset: u64,
+    /// The fragments of an incomplete record. `None` between records, and in one that began before the reader did.
+    record: Option<Vec<u8>>,
+}
+
+fn invalid(text: impl Into<String>) -> Error {
+    Error::new(ErrorKind::InvalidData, text.into())
+}
+
+fn checksum(bytes: &[u8]) -> u32 {
+    crc_fast::checksum(crc_fast::CrcAlgorithm::Crc32Iscsi, bytes) as u32
+}
+
+fn segment_path(folder: &Path, number: u32) -> PathBuf {
+    folder.join(format!("{number:08}"))
+}
+
+impl WalTail {
+    /// Starts at the last page of the log in `folder`.
+    ///
+    /// # Errors
+    /// If the folder has no readable segment.
+    pub fn open(folder: &Path) -> Result<Self> {
+        let numbers = std::fs::read_dir(folder)?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
+        let segment = numbers.max().ok_or_else(|| invalid("the log has no segment"))?;
+        let file = File::open(segment_path(folder, segment))?;
+        let offset = file.metadata()?.len() / PAGE * PAGE;
+        Ok(Self { folder: folder.to_owned(), segment, file, offset, record: None })
+    }
+
+    /// Returns the number of the segment that is being read.
+    pub fn segment(&self) -> u32 {
+        self.segment
+    }
+
+    /// Reads to the end of the log, and calls `sample` with the timestamp of each new sample, in ms.
+    ///
+    /// # Errors
+    /// If samples may have changed in another way: series were deleted, a record is unknown or damaged, or the log was repaired or
+    /// replaced. The reader cannot continue after an error.
+    pub fn read(&mut self, sample: &mut impl FnMut(i64)) -> Result<()> {
+        loop {
+            // A segment is complete when the next one exists, so this has to be checked first.
+            let next = File::open(segment_path(&self.folder, self.segment.saturating_add(1)));
+            let now = std::fs::metadata(segment_path(&self.folder, self.segment))?;
+            if now.ino() != self.file.metadata()?.ino() || now.len() < self.offset {
+                return Err(invalid("the log was replaced"));
+            }
+            while self.offset < now.len() && self.read_page(now.len(), sample)? {}
+            match next {
+                Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
+                Ok(_) if self.offset < now.len() || self.record.is_some() => {
+                    return Err(invalid("a segment ends within a record"));
+                }
+                next => (self.file, self.segment, self.offset) = (next?, self.segment + 1, 0),
+            }
+        }
+    }
+
+    /// Reads the complete fragments of the current page that are before `end`. Returns whether it has reached the next page.
+    fn read_page(&mut self, end: u64, sample: &mut impl FnMut(i64)) -> Result<bool> {
+        let page_end = (self.offset / PAGE + 1) * PAGE;
+        let mut bytes = vec![0; (page_end.min(end) - self.offset) as usize];
+        self.file.read_exact_at(&mut bytes, self.offset)?;
+        let mut rest = &bytes[..];
+        while let Some((&[kind, l0, l1, c0, c1, c2, c3], after)) = rest.split_first_chunk::<HEADER>()
+            && kind != 0
+        {
+            let Some((fragment, after)) = after.split_at_checked(u16::from_be_bytes([l0, l1]).into()) else {
+                return if end < page_end { Ok(false) } else { Err(invalid("a fragment is longer than its page")) };
+            };
+            if checksum(fragment) != u32::from_be_bytes([c0, c1, c2, c3]) {
+                return Err(invalid("a fragment has a wrong checksum"));
+            }
+            self.add(kind, fragment, sample)?;
+            self.offset += (HEADER + fragment.len()) as u64;
+            rest = after;
+        }
+        if end >= page_end {
+            self.offset = page_end;
+        }
+        Ok(end >= page_end)
+    }
+
+    fn add(&mut self, kind: u8, fragment: &[u8], sample: &mut impl FnMut(i64)) -> Result<()> {
+        let (is_first, is_last) = match kind & 7 {
+            1 => (true, true),
+            2 => (true, false),
+            3 => (false, false),
+            4 => (false, true),
+            other => return Err(invalid(format!("unknown type of fragment {other}"))),
+        };
+        if is_first && self.record.replace(Vec::new()).is_some() {
+            return Err(invalid("a record has no end"));
+        }
+        let Some(record) = &mut self.record else { return Ok(()) };
+        record.extend_from_slice(fragment);
+        if record.len() > MAX_RECORD {
+            return Err(invalid("a record is too large"));
+        }
+        let Some(record) = self.record.take_if(|_| is_last) else { return Ok(()) };
+        let record = match kind >> 3 {
+            0 => record,
+            1 if snap::raw::decompress_len(&record)? <= MAX_RECORD => {
+                snap::raw::Decoder::new().decompress_vec(&record)?
+            }
+            2 => {
+                let (decoder, mut plain) = (zstd::Decoder::with_buffer(&record[..])?, Vec::new());
+                std::io::Read::read_to_end(&mut std::io::Read::take(decoder, MAX_RECORD as u64 + 1), &mut plain)?;
+                plain
+            }
+            _ => return Err(invalid("a record is too large or has an unknown compression")),
+        };
+        if record.len() > MAX_RECORD {
+            return Err(invalid("a record is too large"));
+        }
+        timestamps(&record, sample)
+    }
+}
+
+/// Calls `sample` with the timestamps of a record.
+fn timestamps(record: &[u8], sample: &mut impl FnMut(i64)) -> Result<()> {
+    let Some((kind, rest)) = record.split_first() else { return Ok(()) };
+    let skip_value: fn(&mut Fields<'_>) -> Option<()> = match kind {
+        // Series, exemplars, markers of mapped chunks and metadata.
+        1 | 4..=6 => return Ok(()),
+        2 => |fields| fields.floats(1),
+        3 => return Err(invalid("series were deleted")),
+        7 | 9 => |fields| fields.histogram(false),
+        8 | 10 => |fields| fields.histogram(true),
+        other => return Err(invalid(format!("unknown type of record {other}"))),
+    };
+    let mut fields = Fields(rest);
+    let mut read = || {
+        // The first series and timestamp, to which those of the samples are relative.
+        fields.floats(1)?;
+        let base = fields.0.try_get_i64().ok()?;
+        while !fields.0.is_empty() {
+            fields.signed()?;
+            sample(base.wrapping_add(fields.signed()?));
+            skip_value(&mut fields)?;
+        }
+        Some(())
+    };
+    if rest.is_empty() { Ok(()) } else { read().ok_or_else(|| invalid("a record of samples is incomplete")) }
+}
+
+/// The rest of a record. The methods consume fields.
+struct Fields<'a>(&'a [u8]);
+
+impl Fields<'_> {
+    fn unsigned(&mut self) -> Option<u64> {
+        prost::encoding::decode_varint(&mut self.0).ok()
+    }
+
+    fn signed(&mut self) -> Option<i64> {
+        self.unsigned().map(|zigzag| (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
+    }
+
+    fn floats(&mut self, count: u64) -> Option<()> {
+        self.0 = self.0.get(usize::try_from(count.checked_mul(8)?).ok()?..)?;
+        Some(())
+    }
+
+    fn integers(&mut self, count: u64) -> Option<()> {
+        (0..count).try_for_each(|_| self.unsigned().map(drop))
+    }
+
+    fn histogram(&mut self, is_float: bool) -> Option<()> {
+        let counts = if is_float { Self::floats } else { Self::integers };
+        self.0.try_get_u8().ok()?;
+        let schema = self.signed()?;
+        // The zero threshold, the zero count and the count, and the sum.
+        self.floats(1)?;
+        counts(self, 2)?;
+        self.floats(1)?;
+        for _positive_and_negative in 0..2 {
+            let spans = self.unsigned()?;
+            self.integers(spans.checked_mul(2)?)?;
+        }
+        for _positive_and_negative in 0..2 {
+            let buckets = self.unsigned()?;
+            counts(self, buckets)?;
+        }
+        let bounds = if schema == i64::from(CUSTOM_BUCKETS_SCHEMA) { self.unsigned()? } else { 0 };
+        self.floats(bounds)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+    use std::io::Write;
+
+    /// Appends a record with `count` samples of the time `t` to a segment.
+    fn log(segment: &mut Vec<u8>, t: i64, count: usize) {
+        let record = [&[2][..], &[0; 8], &t.to_be_bytes(), &vec![0; 10 * count]].concat();
+        let (mut rest, mut is_first) = (&record[..], true);
+        while !rest.is_empty() {
+            let left = PAGE as usize - segment.len() % PAGE as usize;
+            if left <= HEADER {
+                segment.resize(segment.len() + left, 0);
+                continue;
+            }
+            let (fragment, after) = rest.split_at(rest.len().min(left - HEADER));
+            segment.push([[3, 4], [2, 1]][usize::from(is_first)][usize::from(after.is_empty())]);
+            segment.extend((fragment.len() as u16).to_be_bytes());
+            segment.extend(checksum(fragment).to_be_bytes());
+            segment.extend(fragment);
+            (rest, is_first) = (after, false);
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(32))]
+
+        #[test]
+        fn each_sample_is_seen_once_however_the_writes_are_cut(
+            segments in prop::collection::vec(prop::collection::vec(1..5_000usize, 0..5), 1..4),
+            piece in 1_000..40_000usize,
+        ) {
+            let dir = tempfile::tempdir().unwrap();
+            let (mut tail, mut seen, mut written) = (None, Vec::new(), Vec::new());
+            for (number, counts) in segments.iter().enumerate() {
+                let mut file = File::create(segment_path(dir.path(), number as u32)).unwrap();
+                let tail = tail.get_or_insert_with(|| WalTail::open(dir.path()).unwrap());
+                let mut bytes = Vec::new();
+                for count in counts {
+                    let t = written.len() as i64;
+                    log(&mut bytes, t, *count);
+                    written.extend(vec![t; *count]);
+                }
+                for piece in bytes.chunks(piece) {
+                    file.write_all(piece).unwrap();
+                    tail.read(&mut |t| seen.push(t)).unwrap();
+                }
+            }
+            prop_assert_eq!(seen, written);
+        }
+
+        #[test]
+        fn no_record_causes_a_panic(kind in 0..12u8, rest in prop::collection::vec(any::<u8>(), 0..200)) {
+            let _ = timestamps(&[&[kind][..], &rest].concat(), &mut |_| ());
+        }
+    }
+
+    #[test]
+    fn a_replaced_or_damaged_log_is_an_error() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, mut bytes) = (segment_path(dir.path(), 7), Vec::new());
+        log(&mut bytes, 5, 3);
+        std::fs::write(&path, &bytes).unwrap();
+        let mut tail = WalTail::open(dir.path()).unwrap();
+        tail.read(&mut |_| ()).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        bytes[20] ^= 1;
+        std::fs::write(&path, &bytes).unwrap();
+        assert_eq!(tail.read(&mut |_| ()).unwrap_err().to_string(), "the log was replaced");
+        let damaged = WalTail::open(dir.path()).unwrap().read(&mut |_| ());
+        assert_eq!(damaged.unwrap_err().to_string(), "a fragment has a wrong checksum");
+    }
+}
