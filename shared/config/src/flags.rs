@@ -62,7 +62,7 @@ const ACCEPTED: &str = "Accepted";
 
 /// Returns the command line words of a service or tool, which follow `farview`.
 pub fn command_words(service: &str) -> String {
-    service.replacen("tools-bucket-", "tools bucket ", 1)
+    service.replacen("tools-bucket-", "tools bucket ", 1).replacen("tools-", "tools ", 1)
 }
 
 /// Returns the clap command of a service, as used for `--help` and shell completions, and its schema.

@@ -44,8 +44,11 @@ fn read<T: DeserializeOwned>(text: &str, origin: &str, verbatim: bool) -> Result
     result.map_err(|fault| yaml_error(origin, &fault))
 }
 
-/// Parses a document to a tree; null if the document is empty.
-pub(crate) fn tree(text: &str) -> Result<std::rc::Rc<tree::Node>, fault::Fault> {
+/// Parses a document to a tree, for formats whose own errors need lines. An empty document is null.
+///
+/// # Errors
+/// [`Fault`] with the line of a syntax error.
+pub fn tree(text: &str) -> Result<std::rc::Rc<tree::Node>, fault::Fault> {
     tree::parse(text.trim_start_matches('\u{feff}'))?.map_or_else(tree::Node::null, Ok)
 }
 
@@ -53,8 +56,8 @@ pub(crate) fn yaml_error(origin: &str, fault: &fault::Fault) -> Error {
     Error::Yaml { origin: origin.to_owned(), message: fault.to_string() }
 }
 
-pub(crate) use fault::Fault;
-pub use fault::redact;
+pub use fault::{Fault, redact};
+pub use tree::{KeyValue, Kind, Node};
 
 #[cfg(test)]
 mod tests {

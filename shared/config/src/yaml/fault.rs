@@ -5,7 +5,7 @@ use std::fmt;
 
 /// The reason why a document cannot be read.
 #[derive(Debug)]
-pub(crate) struct Fault {
+pub struct Fault {
     line: Option<usize>,
     /// The path of keys, innermost first.
     path: Vec<String>,
@@ -13,6 +13,16 @@ pub(crate) struct Fault {
 }
 
 impl Fault {
+    /// Returns the line, if it is known.
+    pub fn line(&self) -> Option<usize> {
+        self.line
+    }
+
+    /// Returns the message without line and key.
+    pub fn text(&self) -> &str {
+        &self.text
+    }
+
     pub(crate) fn new(text: impl ToString) -> Self {
         Self { line: None, path: Vec::new(), text: text.to_string() }
     }

@@ -14,30 +14,41 @@ const MAX_DEPTH: u32 = 500;
 
 /// A value and its position.
 #[derive(Debug)]
-pub(crate) struct Node {
-    pub(crate) line: usize,
-    pub(crate) kind: Kind,
+pub struct Node {
+    /// The line, beginning at 1.
+    pub line: usize,
+    /// The value.
+    pub kind: Kind,
     /// The number of nodes in this subtree, including this node and the targets of aliases.
     size: u64,
     depth: u32,
 }
 
+/// A value. Aliases and merge keys are resolved.
 #[derive(Debug)]
-pub(crate) enum Kind {
-    /// `quoted` is true for all styles of quoting and for block scalars: the text is a string, whatever it looks like.
+pub enum Kind {
+    /// A string, number, boolean or null.
     Scalar {
+        /// The original text.
         text: String,
+        /// True for all styles of quoting and for block scalars: the text is a string, whatever it looks like.
         quoted: bool,
     },
+    /// A list.
     List(Vec<Rc<Node>>),
+    /// A mapping with unique keys.
     Map(Vec<KeyValue>),
 }
 
+/// An entry of a mapping.
 #[derive(Debug, Clone)]
-pub(crate) struct KeyValue {
-    pub(crate) key: String,
-    pub(crate) line: usize,
-    pub(crate) value: Rc<Node>,
+pub struct KeyValue {
+    /// The key.
+    pub key: String,
+    /// The line of the key.
+    pub line: usize,
+    /// The value.
+    pub value: Rc<Node>,
 }
 
 /// A list or mapping whose end has not been parsed yet.
@@ -73,7 +84,7 @@ impl Node {
     }
 
     /// Returns whether the value is null: missing, `~` or `null`.
-    pub(crate) fn is_null(&self) -> bool {
+    pub fn is_null(&self) -> bool {
         matches!(&self.kind, Kind::Scalar { text, quoted: false } if matches!(text.as_str(), "" | "~" | "null" | "Null" | "NULL"))
     }
 

@@ -1,0 +1,114 @@
+//! One alert: its transitions, its samples and its notifications.
+
+use crate::{Alerting, Context, Rule, Sample};
+use farview_model::rules::AlertState;
+use farview_model::{Labels, LabelsBuilder, METRIC_NAME};
+use std::collections::BTreeMap;
+
+/// The series that shows pending and firing alerts.
+pub const ALERTS: &str = "ALERTS";
+/// The series whose value is the time at which an alert became active, in seconds.
+pub const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
+pub(crate) const ALERT_NAME: &str = "alertname";
+
+/// A resolved alert is sent for this long, so that an Alertmanager gets it after an outage too.
+const RESOLVED_RETENTION: i64 = 15 * 60_000;
+
+/// An alert of a rule.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Alert {
+    /// The labels of the series and of the rule, and `alertname`.
+    pub labels: Labels,
+    /// The expanded annotations.
+    pub annotations: BTreeMap<String, String>,
+    /// The state. A resolved alert is inactive.
+    pub state: AlertState,
+    /// The last value of the expression.
+    pub value: f64,
+    /// The time since which the condition holds.
+    pub active_at: i64,
+    /// The time at which the alert began to fire.
+    pub fired_at: Option<i64>,
+    /// The time at which the alert was resolved.
+    pub resolved_at: Option<i64>,
+    /// The time since which the alert only fires because of `keep_firing_for`.
+    pub keep_firing_since: Option<i64>,
+    last_sent_at: Option<i64>,
+}
+
+/// An alert for Alertmanager.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Notification {
+    /// The labels, without external labels.
+    pub labels: Labels,
+    /// The annotations.
+    pub annotations: BTreeMap<String, String>,
+    /// The time at which the alert began to fire.
+    pub starts_at: i64,
+    /// The time at which it was resolved, or else at which it expires unless it is sent again.
+    pub ends_at: i64,
+    /// Whether the alert is resolved.
+    pub resolved: bool,
+}
+
+impl Alert {
+    pub(crate) fn pending(labels: Labels, annotations: BTreeMap<String, String>, value: f64, active_at: i64) -> Self {
+        let (fired_at, resolved_at, keep_firing_since, last_sent_at) = (None, None, None, None);
+        let state = AlertState::Pending;
+        Self { labels, annotations, state, value, active_at, fired_at, resolved_at, keep_firing_since, last_sent_at }
+    }
+
+    pub(crate) fn is_active(&self) -> bool {
+        self.state != AlertState::Inactive
+    }
+
+    /// The condition holds at `t`.
+    pub(crate) fn holds(&mut self, rule: &Alerting, t: i64) {
+        self.keep_firing_since = None;
+        if self.state == AlertState::Pending && t - self.active_at >= rule.hold {
+            (self.state, self.fired_at) = (AlertState::Firing, Some(t));
+        }
+    }
+
+    /// The condition does not hold at `t`. Returns whether the alert is still needed.
+    pub(crate) fn lapses(&mut self, rule: &Alerting, t: i64) -> bool {
+        if self.state == AlertState::Firing {
+            let keeps = rule.keep_firing_for > 0 && t - *self.keep_firing_since.get_or_insert(t) < rule.keep_firing_for;
+            if !keeps {
+                (self.state, self.resolved_at) = (AlertState::Inactive, Some(t));
+            }
+            return true;
+        }
+        self.resolved_at.is_some_and(|resolved_at| t - resolved_at <= RESOLVED_RETENTION)
+    }
+
+    /// Returns the samples of `ALERTS` and `ALERTS_FOR_STATE`.
+    pub(crate) fn samples(&self, rule: &Rule, t: i64) -> [Sample; 2] {
+        // Like Prometheus, this starts with the rule's labels. A template with an empty result therefore shows its own text.
+        let mut labels = LabelsBuilder::new(&Labels::from_pairs(&rule.labels).with(&self.labels));
+        let for_state = labels.set(METRIC_NAME, ALERTS_FOR_STATE).build();
+        let state = labels.set(METRIC_NAME, ALERTS).set("alertstate", self.state.name()).build();
+        [Sample::float(state, t, 1.0), Sample::float(for_state, t, self.active_at.div_euclid(1_000) as f64)]
+    }
+
+    /// Returns a notification if one is due.
+    pub(crate) fn due_notification(&mut self, cx: &Context<'_>) -> Option<Notification> {
+        let is_recent = |sent_at: i64| self.resolved_at <= Some(sent_at) && cx.t <= sent_at + cx.resend_delay;
+        if self.last_sent_at.is_some_and(is_recent) {
+            return None;
+        }
+        self.notification(cx).inspect(|_| self.last_sent_at = Some(cx.t))
+    }
+
+    /// Returns a notification, unless the alert is pending.
+    pub(crate) fn notification(&self, cx: &Context<'_>) -> Option<Notification> {
+        let starts_at = self.fired_at?;
+        Some(Notification {
+            labels: self.labels.clone(),
+            annotations: self.annotations.clone(),
+            starts_at,
+            ends_at: self.resolved_at.unwrap_or(cx.t + 4 * cx.resend_delay.max(cx.interval)),
+            resolved: self.resolved_at.is_some(),
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! The parts of a rule's state that promtool cannot test: notifications, aborted evaluations, restarts and reloads.
+
+#![allow(clippy::unwrap_used)]
+
+use farview_model::rules::AlertState::{Firing, Inactive, Pending};
+use farview_model::{Labels, is_stale_nan};
+use farview_rules::{ALERTS_FOR_STATE, Context, Restore, Rule, RuleState, Sample, carry_over, parse_file};
+use proptest::prelude::*;
+use std::sync::{Arc, LazyLock};
+
+const MINUTE: i64 = 60_000;
+/// The time of the first evaluation, which is not a whole second.
+const START: i64 = 1_700_000_000_437;
+const RESTORE: Restore = Restore { outage_tolerance: 60 * MINUTE, grace_period: 10 * MINUTE };
+
+fn rules(yaml: &str) -> Vec<Arc<Rule>> {
+    parse_file(&format!("groups: [{{name: g, rules: [{yaml}]}}]"), "r", &Default::default()).unwrap().remove(0).rules
+}
+
+fn alert(settings: &str) -> RuleState {
+    RuleState::new(rules(&format!("{{alert: A, expr: up, {settings}}}")).remove(0))
+}
+
+fn at(minute: i64) -> Context<'static> {
+    static NONE: LazyLock<Labels> = LazyLock::new(Labels::empty);
+    let t = START + minute * MINUTE;
+    Context {
+        t,
+        interval: MINUTE,
+        query_offset: 5_000,
+        limit: 0,
+        resend_delay: MINUTE,
+        external_labels: &NONE,
+        external_url: "",
+    }
+}
+
+fn result(holds: bool) -> Vec<Sample> {
+    Vec::from_iter(holds.then(|| Sample::float(Labels::from_pairs([("__name__", "up"), ("job", "a")]), 0, 1.0)))
+}
+
+fn step(state: &mut RuleState, minute: i64, holds: bool) -> Vec<Sample> {
+    state.evaluate(&at(minute), result(holds), &mut |_| Ok(Vec::new())).unwrap().samples
+}
+
+fn text(samples: &[Sample]) -> Vec<String> {
+    let value =
+        |sample: &Sample| if is_stale_nan(sample.value) { "stale".to_owned() } else { sample.value.to_string() };
+    let mut lines: Vec<_> =
+        samples.iter().map(|sample| format!("{} {} {}", sample.labels, value(sample), sample.t)).collect();
+    lines.sort();
+    lines
+}
+
+#[test]
+fn alerts_are_sent_again_after_the_resend_delay_and_for_15_minutes_after_their_end() {
+    let mut state = alert("for: 2m");
+    let mut sent = Vec::new();
+    for minute in 0..30 {
+        step(&mut state, minute, minute < 5);
+        for one in state.notifications(&at(minute)) {
+            assert_eq!((one.starts_at, one.resolved), (at(2).t, minute >= 5));
+            assert_eq!(one.ends_at, at(if one.resolved { 5 } else { minute + 4 }).t);
+            sent.push(minute);
+        }
+    }
+    assert_eq!(sent, [2, 4, 5, 7, 9, 11, 13, 15, 17, 19]);
+}
+
+#[test]
+fn aborted_evaluations_keep_alerts_and_their_series() {
+    let mut state = alert("");
+    let written = step(&mut state, 0, true);
+    for minute in [2, 60, 6_000] {
+        let expected: Vec<_> = written.iter().map(|one| Sample { t: at(minute).t - 5_000, ..one.clone() }).collect();
+        assert_eq!(state.abort(&at(minute)).samples, expected);
+        assert_eq!(state.notifications(&at(minute))[0].ends_at, at(minute + 4).t);
+        assert_eq!(state.firing(&at(minute)).len(), 1);
+    }
+    let mut recording = RuleState::new(rules("{record: r, expr: up}").remove(0));
+    step(&mut recording, 0, true);
+    assert!(recording.abort(&at(1)).samples.is_empty());
+    assert!(is_stale_nan(step(&mut recording, 2, false)[0].value));
+}
+
+#[test]
+fn an_outage_does_not_count_as_pending_time() {
+    // for, minutes before the outage, minute of the restart, minute of firing
+    for (hold, ran, restart, fires) in
+        [(30, 5, 20, 45), (30, 25, 40, 50), (5, 3, 20, 25), (5, 7, 20, 20), (30, 31, 80, 80), (30, 31, 92, 122)]
+    {
+        let settings = format!("for: {hold}m");
+        let mut before = alert(&settings);
+        let saved = (0..=ran).map(|minute| step(&mut before, minute, true)).fold(Vec::new(), |_, last| last);
+        let mut after = alert(&settings);
+        after.restore(&at(restart), &saved, &[], &RESTORE);
+        let fired = (restart..).find(|minute| !step(&mut after, *minute, true).is_empty() && after.state() == Firing);
+        assert_eq!(fired, Some(fires), "for {hold}, ran {ran}, restart {restart}");
+    }
+}
+
+#[test]
+fn restored_alerts_survive_missing_data_and_are_resolved_only_by_their_own_rule() {
+    let settings = "labels: {severity: page}, annotations: {job: '{{ $labels.job }}'}";
+    let saved = step(&mut alert(settings), 0, true);
+    let restored = |settings: &str, namesakes: &[&Rule]| {
+        let mut state = alert(settings);
+        state.restore(&at(1), &saved, namesakes, &RESTORE);
+        state
+    };
+    let mut own = restored(settings, &[alert("labels: {severity: ticket}").rule()]);
+    own.abort(&at(1));
+    assert_eq!(own.notifications(&at(1))[0].annotations["job"], "a");
+    assert!(step(&mut own, 2, false).iter().all(|sample| is_stale_nan(sample.value)));
+    assert!(own.notifications(&at(2))[0].resolved);
+
+    assert_eq!(restored("labels: {severity: ticket}", &[]).state(), Inactive);
+    let mut other = restored(settings, &[alert(settings).rule()]);
+    let mut same = other.clone();
+    assert!(step(&mut other, 1, false).is_empty() && other.notifications(&at(1)).is_empty());
+    step(&mut same, 1, true);
+    assert_eq!(same.notifications(&at(1))[0].starts_at, START);
+}
+
+#[test]
+fn a_reload_keeps_the_state_of_rules_with_the_same_name_and_labels() {
+    let old = rules("{record: r, expr: up}, {alert: A, expr: up, for: 2m}, {alert: B, expr: up}");
+    let mut states: Vec<_> = old.into_iter().map(RuleState::new).collect();
+    states.iter_mut().for_each(|state| drop(step(state, 0, true)));
+    let new = rules("{alert: B, expr: up, labels: {a: b}}, {alert: A, expr: up > 0, for: 2m}");
+    let (mut states, left) = carry_over(states, &new);
+    assert_eq!((states[0].state(), states[1].state(), states[1].rule()), (Inactive, Pending, &new[1]));
+    assert_eq!(left.iter().map(|state| state.series().len()).collect::<Vec<_>>(), [1, 2]);
+    step(&mut states[1], 2, true);
+    assert_eq!(states[1].state(), Firing);
+}
+
+#[test]
+fn a_query_in_a_template_is_sent_once_for_all_alerts() {
+    let mut state = alert(r#"annotations: {a: '{{ query "x" | len }}', b: '{{ query "x" | first }}'}"#);
+    let result = ["a", "b"].map(|job| Sample::float(Labels::from_pairs([("job", job)]), 0, 1.0));
+    let mut queries = Vec::new();
+    let mut query = |text: &str| {
+        queries.push(text.to_owned());
+        Ok(Vec::new())
+    };
+    let output = state.evaluate(&at(0), result.into(), &mut query).unwrap();
+    assert_eq!((queries.len(), output.template_expansions, output.template_errors.len()), (1, 4, 2));
+}
+
+proptest! {
+    #[test]
+    fn a_restart_between_two_evaluations_changes_nothing(holds in prop::collection::vec(prop::bool::weighted(0.8), 1..40), hold in 0..15) {
+        let settings = format!("for: {hold}m, labels: {{empty: '{{{{ $labels.none }}}}'}}");
+        let (mut steady, mut saved) = (alert(&settings), Vec::new());
+        for (minute, holds) in (0..).zip(holds) {
+            let mut restarted = alert(&settings);
+            restarted.restore(&at(minute), &saved, &[], &RESTORE);
+            saved = step(&mut restarted, minute, holds);
+            prop_assert_eq!(text(&saved), text(&step(&mut steady, minute, holds)));
+            prop_assert_eq!(restarted.firing(&at(minute)), steady.firing(&at(minute)));
+            saved.retain(|sample| sample.labels.metric_name() == ALERTS_FOR_STATE);
+        }
+    }
+}
+
+/// These two functions fail in promtool, which has no URL for them.
+#[test]
+fn templates_know_the_external_url() {
+    let mut state = alert("annotations: {a: '{{ externalURL }} {{ pathPrefix }}'}");
+    let cx = Context { external_url: "https://example.org/a/b", ..at(0) };
+    state.evaluate(&cx, result(true), &mut |_| Ok(Vec::new())).unwrap();
+    assert_eq!(state.firing(&cx)[0].annotations["a"], "https://example.org/a/b /a/b");
+}
