@@ -1,9 +1,10 @@
-//! `farview promql`: runs test scripts, formats queries, and evaluates queries over local blocks or on a server.
+//! `farview promql`: runs test scripts and unit tests of rules, formats queries, and evaluates queries over local blocks or on a server.
 
 mod query;
+mod test;
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
-use farview_promql::{parse, pretty, script};
+use farview_promql::{parse, pretty};
 use std::ffi::OsString;
 use std::io::{self, Write};
 use std::path::PathBuf;
@@ -19,7 +20,7 @@ pub(crate) fn command() -> Command {
         .arg_required_else_help(true)
         .subcommand(
             Command::new("test")
-                .about("Runs test scripts in Prometheus' promqltest language")
+                .about("Runs test scripts in Prometheus' promqltest language, and unit tests of rules in promtool's format")
                 .arg(files.value_parser(value_parser!(PathBuf))),
         )
         .subcommand(query::command())
@@ -50,9 +51,7 @@ fn run_subcommand(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool>
     match matches.subcommand() {
         Some(("test", matches)) => {
             let files: Vec<&PathBuf> = matches.get_many("file").into_iter().flatten().collect();
-            let score = script::run_files(&files, farview_config::read_text, out)?;
-            writeln!(out, "all: {} of {} passed", score.passed(), score.total())?;
-            Ok(score.passed() == score.total())
+            test::run(&files, out)
         }
         Some(("format", matches)) => {
             let query = matches.get_one::<String>("query").map_or("", String::as_str);

@@ -1,9 +1,11 @@
 //! Command-line tools: `farview tools bucket …` inspects, repairs and cleans up a bucket, with Thanos' flags and output formats.
+//! `farview tools rules-check` validates rule files.
 //!
 //! Each tool implements [`Tool`] and has its own flags. Results are printed to standard output, logs and progress to standard error.
 
 mod bucket;
 mod progress;
+mod rules_check;
 
 use clap::Command;
 use farview_bootstrap::ToolCommand;
@@ -26,6 +28,11 @@ pub fn bucket_tools() -> Vec<ToolCommand> {
     ]
 }
 
+/// Returns the tool that checks rule files.
+pub fn rules_check() -> ToolCommand {
+    ToolCommand::tool::<rules_check::RulesCheck>("rules-check")
+}
+
 /// Returns the command with these bucket tools, for help and shell completions.
 pub fn command(tools: &[ToolCommand]) -> Command {
     let mut bucket = Command::new("bucket").about("Inspects, repairs and cleans up a bucket").subcommand_required(true);
@@ -33,7 +40,13 @@ pub fn command(tools: &[ToolCommand]) -> Command {
         let name = format!("farview tools bucket {}", tool.name);
         bucket = bucket.subcommand((tool.command)().0.name(tool.name).bin_name(name));
     }
-    Command::new("tools").about("Tools for buckets").subcommand_required(true).subcommand(bucket)
+    let check = rules_check();
+    let check = (check.command)().0.name(check.name);
+    Command::new("tools")
+        .about("Tools for buckets and rule files")
+        .subcommand_required(true)
+        .subcommand(bucket)
+        .subcommand(check)
 }
 
 /// Runs the arguments after `tools` with one of these bucket tools. The exit code is 0 for success, 1 if the tool failed or found faults, and 2 for
@@ -42,11 +55,20 @@ pub fn run(argv: Vec<OsString>, tools: &[ToolCommand], build: BuildInfo) -> Exit
     let words: Vec<&str> = argv.iter().filter_map(|word| word.to_str()).collect();
     let asks_for_help = words.iter().any(|word| matches!(*word, "-h" | "--help" | "help"));
     // Flags may precede the subcommand, as in Thanos.
-    let Some(bucket) = words.iter().position(|word| *word == "bucket") else {
+    let (check, bucket) = (rules_check(), words.iter().position(|word| *word == "bucket"));
+    if let Some(at) =
+        argv.iter().position(|word| word == check.name).filter(|at| bucket.is_none_or(|bucket| *at < bucket))
+    {
+        return (check.run)([&argv[..at], &argv[at + 1..]].concat(), build);
+    }
+    let Some(bucket) = bucket else {
         return match words.iter().find(|word| !word.starts_with('-')) {
             None | Some(&"help") if asks_for_help => farview_bootstrap::print(&help(&mut command(tools))),
-            Some(word) => refuse(&format!("unknown tool {word}, did you mean bucket?")),
-            None => refuse("no tool given, expected: bucket"),
+            Some(word) => {
+                let near = if word.contains("rule") { check.name } else { "bucket" };
+                refuse(&format!("unknown tool {word}, did you mean {near}?"))
+            }
+            None => refuse("no tool given, expected: bucket or rules-check"),
         };
     };
     let named = |(at, word): (usize, &&str)| Some((at, tools.iter().find(|tool| tool.name == *word)?));
