@@ -20,6 +20,8 @@ pub enum Pages {
     Query,
     /// The blocks of a bucket.
     Blocks,
+    /// The alerts and rules of a ruler.
+    Rule,
 }
 
 impl Pages {
@@ -28,6 +30,7 @@ impl Pages {
         match self {
             Self::Query => "query",
             Self::Blocks => "blocks",
+            Self::Rule => "rule",
         }
     }
 
@@ -37,11 +40,12 @@ impl Pages {
         match self {
             Self::Query => &QUERY,
             Self::Blocks => &["/blocks", "/global", "/loaded"],
+            Self::Rule => &["/alerts", "/rules"],
         }
     }
 }
 
-const QUERY: [&str; 16] = [
+const QUERY: [&str; 17] = [
     "/query",
     "/graph",
     "/endpoints",
@@ -56,6 +60,7 @@ const QUERY: [&str; 16] = [
     "/flags",
     "/config",
     "/slo",
+    "/backtest",
     "/queries",
     "/cardinality",
 ];
