@@ -105,7 +105,7 @@ impl PairSpec for CachingBucketConfig {
 pub(crate) struct BucketFlags {
     #[command(flatten)]
     pub(crate) objstore: PathOrContent<BucketFlag>,
-    /// Interval for listing the bucket to find new blocks.
+    /// Interval for listing the bucket to find new blocks. Values above 30m are lowered to 30m.
     #[arg(long = "sync-block-duration", default_value = "3m")]
     pub(crate) sync_interval: PromDuration,
     /// Number of meta.json files to read concurrently.
@@ -122,7 +122,7 @@ pub(crate) struct BucketFlags {
     pub(crate) max_time: TimeOrDuration,
     #[command(flatten)]
     pub(crate) selector: PathOrContent<BlockSelectorFlag>,
-    /// Minimum age of a block before it is served. Compacted blocks are served at once.
+    /// Minimum age of a block before it is served. Compacted blocks are served at once, and those of receivers and rulers after at most 10m.
     #[arg(long = "consistency-delay", default_value = "0s")]
     pub(crate) consistency_delay: PromDuration,
     /// Time for which a block is still served after it was marked for deletion. Must be shorter than the compactor's --delete-delay.

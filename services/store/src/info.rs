@@ -44,7 +44,7 @@ impl Info for BucketInfo {
             .filter(|tsdb| !tsdb.range.is_empty())
             .collect();
         // A store has to get the requests for which it may lack blocks, so that it can report them.
-        let unknown = status.unknown_until.map(|until| TimeRange::new(0, until).intersect(served));
+        let unknown = status.unknown_until().map(|until| TimeRange::new(0, until).intersect(served));
         let unknown = unknown.filter(|range| !range.is_empty()).unwrap_or(TimeRange::EMPTY);
         let range = tsdbs.iter().fold(unknown, |range, tsdb| range.union(tsdb.range));
         let mut notices = status.notices();

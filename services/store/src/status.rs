@@ -4,9 +4,13 @@ use farview_block::BlockId;
 use farview_block::filter::Excluded;
 use farview_model::time::rfc3339;
 use std::collections::BTreeMap;
+use std::time::SystemTime;
+use tokio::time::Instant;
 
 /// Time without a successful listing after which answers report that blocks may be missing, in ms.
 const OUTDATED_AFTER: i64 = 30 * 60_000;
+/// The same if no listing has failed: it hangs, or the store was suspended. Receivers drop samples an hour after their upload.
+const OVERDUE_AFTER: i64 = 45 * 60_000;
 /// Age up to which samples are still served by the sidecar or receiver that uploads them, in ms.
 const FRESH_FOR: i64 = 60 * 60_000;
 
@@ -17,8 +21,10 @@ pub(crate) struct Status {
     pub(crate) listing_error: Option<String>,
     /// Time of the last successful sync, in ms; 0 if there was none.
     pub(crate) synced: i64,
-    /// Set if the last listing is outdated: unknown blocks may have samples up to this time, in ms.
-    pub(crate) unknown_until: Option<i64>,
+    /// The same time by two local clocks. The first one stops while a machine is suspended, and the second one can be set back.
+    pub(crate) synced_locally: Option<(Instant, SystemTime)>,
+    /// Set if listings have failed for a long time: unknown blocks may have samples up to this time, in ms.
+    pub(crate) failed_until: Option<i64>,
     /// Blocks that cannot be served, with the reason as text.
     pub(crate) unreadable: Vec<(BlockId, String)>,
     /// Blocks that were filtered out.
@@ -31,16 +37,25 @@ impl Status {
     /// Records that a listing has failed at the time `now`, in ms.
     pub(crate) fn listing_failed(&mut self, error: String, now: i64) {
         self.listing_error = Some(error);
-        self.unknown_until = (self.synced > 0 && now - self.synced > OUTDATED_AFTER).then_some(now - FRESH_FOR);
+        self.failed_until = (self.synced > 0 && now - self.synced > OUTDATED_AFTER).then_some(now - FRESH_FOR);
+    }
+
+    /// Returns the time up to which unknown blocks may have samples if the last listing is outdated, in ms.
+    pub(crate) fn unknown_until(&self) -> Option<i64> {
+        let age = self.synced_locally.map(|(steady, wall)| steady.elapsed().max(wall.elapsed().unwrap_or_default()));
+        let age = age.map(|age| age.as_millis() as i64).filter(|age| *age > OVERDUE_AFTER);
+        self.failed_until.max(age.map(|age| self.synced + age - FRESH_FOR))
+    }
+
+    /// Returns the reason why new blocks are not found, if there is one.
+    fn trouble(&self) -> Option<&str> {
+        self.listing_error.as_deref().or(self.unknown_until().map(|_| "no listing has finished for a long time"))
     }
 
     /// Returns the messages for operators.
     pub(crate) fn notices(&self) -> Vec<String> {
-        let trouble = self
-            .listing_error
-            .iter()
-            .map(|why| format!("the bucket cannot be listed, new blocks are not found: {why}"));
-        trouble.chain(self.unreadable.iter().map(|(_, why)| why.clone())).collect()
+        let trouble = self.trouble().map(|why| format!("the bucket cannot be listed, new blocks are not found: {why}"));
+        trouble.into_iter().chain(self.unreadable.iter().map(|(_, why)| why.clone())).collect()
     }
 
     /// Returns messages about data that may be missing from a response whose range begins at `mint`, in ms. The times of an unreadable
@@ -48,7 +63,7 @@ impl Status {
     pub(crate) fn missing_since(&self, mint: i64) -> Vec<String> {
         let may_hold = |id: &BlockId| id.time() >= mint;
         let unreadable = self.unreadable.iter().filter(|(id, _)| may_hold(id)).map(|(_, why)| why.clone());
-        let outdated = self.listing_error.as_ref().filter(|_| self.unknown_until.is_some_and(|until| mint <= until));
+        let outdated = self.trouble().filter(|_| self.unknown_until().is_some_and(|until| mint <= until));
         let outdated = outdated.map(|why| {
             format!(
                 "blocks uploaded since {} are missing, because the bucket cannot be listed: {why}",

@@ -33,6 +33,10 @@ use tokio::time::Instant;
 
 /// Maximum interval until the next listing after a failed sync, or while blocks have vanished.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
+/// Receivers and rulers drop samples an hour after they have uploaded their block. These two limits let a store serve the block by then:
+/// the maximum interval between listings, and the maximum consistency delay for their blocks in ms.
+const MAX_INTERVAL: Duration = Duration::from_mins(30);
+const MAX_JOURNAL_DELAY: i64 = 10 * 60_000;
 const VANISHED: &str = "have vanished from the bucket without a deletion mark, their data are missing until they are back; check that the \
      volume is mounted and the bucket is the right one";
 /// Time to wait before repeating a listing in which most blocks are missing.
@@ -107,7 +111,7 @@ impl Syncer {
             shards,
             fetched: Fetched::default(),
             vanished: BTreeMap::new(),
-            interval: flags.sync_interval.into(),
+            interval: flags.sync_interval.get().min(MAX_INTERVAL),
             warm: match cache.header_download {
                 HeaderDownload::Eager if cache.keep_headers => flags.header_concurrency,
                 _ => 0,
@@ -175,7 +179,8 @@ impl Syncer {
                     self.fetcher.tidy(&fetched);
                 }
                 self.fetched = fetched;
-                self.publish(Status { synced: self.access.bucket.now(), ..Status::default() });
+                let synced_locally = Some((Instant::now(), SystemTime::now()));
+                self.publish(Status { synced: self.access.bucket.now(), synced_locally, ..Status::default() });
                 self.metrics.sync_duration.observe(start.elapsed().as_secs_f64());
                 self.readiness.note("bucket", None);
                 if self.latch.open() {
@@ -247,7 +252,11 @@ impl Syncer {
         let vanished: Arc<str> = format!("{count} blocks {VANISHED}").into();
         filter::by_time(&mut blocks, &mut excluded, self.limits.range());
         filter::by_relabelling(&mut blocks, &mut excluded, &self.selection.rules);
-        filter::by_age(&mut blocks, &mut excluded, self.access.bucket.now(), self.selection.consistency_delay);
+        let (now, delay) = (self.access.bucket.now(), self.selection.consistency_delay);
+        let mut urgent = blocks.extract_if(.., |_, block| is_from_journal(block)).collect();
+        filter::by_age(&mut urgent, &mut excluded, now, delay.min(MAX_JOURNAL_DELAY));
+        filter::by_age(&mut blocks, &mut excluded, now, delay);
+        blocks.append(&mut urgent);
         filter::by_deletion_mark(
             &mut blocks,
             &mut excluded,
@@ -342,6 +351,10 @@ impl Syncer {
     }
 }
 
+fn is_from_journal(block: &FetchedBlock) -> bool {
+    block.meta.thanos.as_ref().is_some_and(|thanos| ["receive", "ruler"].contains(&thanos.source.0.as_str()))
+}
+
 async fn changed(held: &mut Option<watch::Receiver<Option<Slots>>>) {
     if let Some(held) = held
         && held.changed().await.is_ok()
@@ -349,4 +362,75 @@ async fn changed(held: &mut Option<watch::Receiver<Option<Slots>>>) {
         return;
     }
     std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_block::{BlockMeta, Source, Stats};
+    use farview_model::{Labels, TimeRange};
+    use farview_objstore::{BucketConfig, BucketMetrics};
+    use std::path::Path;
+
+    const MINUTE: Duration = Duration::from_mins(1);
+
+    /// Returns a store for the bucket in `dir`, with the clock of the test.
+    fn store(dir: &Path, flags: &[&str]) -> (BucketStore, Syncer) {
+        let (data, process) = (format!("--data-dir={}/data", dir.display()), Process::for_test("store"));
+        let own = [&data, "--objstore.config={type: FILESYSTEM, config: {directory: unused}}"];
+        let config = farview_config::load::<Config>([&own, flags].concat(), |_| None).unwrap().config;
+        let (started, now) = (Instant::now(), unix_millis(SystemTime::now()));
+        let bucket =
+            BucketConfig::folder(dir.join("bucket")).create(process.registry.register(BucketMetrics::register));
+        let bucket = bucket.unwrap().with_time(move || now + started.elapsed().as_millis() as i64);
+        let store = BucketStore::new(&config, &process, Arc::default(), Arc::default());
+        let access = crate::app::access(&config, &process, &bucket).unwrap();
+        let syncer = Syncer::new(&config, &process, access, &store, None).unwrap();
+        (store, syncer)
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn blocks_of_receivers_are_served_within_an_hour_despite_long_intervals() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, syncer) = store(dir.path(), &["--sync-block-duration=3h", "--consistency-delay=2h"]);
+        tokio::spawn(syncer.run(CancellationToken::new()));
+        tokio::time::sleep(MINUTE).await;
+        for source in ["receive", "sidecar"] {
+            let (id, labels) =
+                (BlockId::generate_at(unix_millis(SystemTime::now())), Labels::from_pairs([("from", source)]));
+            let meta = BlockMeta::new(
+                id,
+                TimeRange::new(0, 1),
+                Stats::default(),
+                &labels,
+                Source(source.to_owned()),
+                Vec::new(),
+            );
+            let folder = dir.path().join("bucket").join(id.to_string());
+            std::fs::create_dir_all(folder.join("chunks")).unwrap();
+            for file in ["index", "chunks/000001"] {
+                std::fs::write(folder.join(file), "unread").unwrap();
+            }
+            std::fs::write(folder.join("meta.json"), serde_json::to_vec(&meta).unwrap()).unwrap();
+        }
+        tokio::time::sleep(50 * MINUTE).await;
+        let served: Vec<_> = store.blocks.load().blocks.values().map(|block| block.meta.external_labels()).collect();
+        assert_eq!(served.iter().map(|labels| labels.labels().get("from")).collect::<Vec<_>>(), [Some("receive")]);
+        assert_eq!(store.status.load().missing_since(0), [""; 0]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_old_listing_is_reported_even_if_none_has_failed() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, mut syncer) = store(dir.path(), &[]);
+        assert!(syncer.sync().await);
+        let status = store.status.load_full();
+        tokio::time::sleep(40 * MINUTE).await;
+        assert_eq!((status.missing_since(0).len(), status.notices().len()), (0, 0));
+        tokio::time::sleep(15 * MINUTE).await;
+        assert_eq!((status.missing_since(0).len(), status.notices().len()), (1, 1));
+        assert_eq!(status.missing_since(status.synced), [""; 0], "receivers still have these samples");
+        assert!(syncer.sync().await);
+        assert_eq!(store.status.load().missing_since(0), [""; 0]);
+    }
 }
