@@ -86,5 +86,6 @@ node_open() {
     export PATH
   fi
   mkdir -p "$tools/bin"
-  ln -sf "$(command -v node)" "$tools/bin/node"
+  # With .tools/bin in the PATH, the link would point to itself.
+  [ "$(command -v node)" -ef "$tools/bin/node" ] || ln -sf "$(command -v node)" "$tools/bin/node"
 }
