@@ -10,6 +10,7 @@ export FARVIEW_MEMCACHED := justfile_directory() / ".tools/caches/usr/bin/memcac
 export FARVIEW_REDIS := justfile_directory() / ".tools/caches/usr/bin/redis-server"
 export FARVIEW_AZURITE := justfile_directory() / ".tools/azurite/azurite"
 export FARVIEW_MOTO := justfile_directory() / ".tools/moto"
+export FARVIEW_OPENTELEMETRY := justfile_directory() / ".tools/opentelemetry"
 
 # Links a binary without shared libraries.
 linked := "-C target-feature=+crt-static"
@@ -116,6 +117,7 @@ tools:
     @integration/tools/browser
     @integration/tools/caches
     @integration/tools/object-stores
+    @integration/tools/opentelemetry
 
 [private]
 prometheus:

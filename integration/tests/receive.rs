@@ -1,4 +1,6 @@
-//! Tests receivers with real senders, a query service, stores and compactors. `FARVIEW_RECEIVE_ROUNDS` sets the number of faults.
+//! Tests receivers with real senders, a query service, stores and compactors.
+//!
+//! `FARVIEW_RECEIVE_ROUNDS` sets the number of faults of members, and `FARVIEW_RECEIVE_OUTAGES=1,60,3600` the outages of the bucket in seconds.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::blocks::folder_bucket;
@@ -7,14 +9,19 @@ use farview_integration::receivers::Receivers;
 use farview_integration::{Farview, binary, services};
 use farview_localblock::BlockMeta;
 use farview_model::time::unix_millis;
+use farview_model::{Labels, Matcher, TimeRange};
+use farview_storeapi::{CallOptions, Frame, SelectRequest, StoreClient};
 use farview_testkit::dns::DnsServer;
 use farview_testkit::poll;
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, ScrapeTarget, Version};
 use farview_testkit::s3::{Fault, S3Server};
+use futures::TryStreamExt;
 use serde_json::{Value, json};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use tonic::transport::Channel;
 
 /// Number of series that [`push`] sends.
 const SERIES: usize = 40;
@@ -242,35 +249,31 @@ async fn late_samples_form_a_block_that_the_compactor_merges() {
     assert_eq!(samples, [10 * SERIES as u64], "{}", compactor.log());
 }
 
-/// Kills and suspends members while Prometheus servers and agents send the same samples to them and to another Prometheus.
-async fn survive_faults(dir: &Path, bucket: &str, are_agents: bool) {
-    let dns = DnsServer::start().await.unwrap();
-    let args = ["--farview.receive-hold=4s", "--farview.sender-connection-age=1s"];
-    let mut receivers = Receivers::start(&binary().unwrap(), dir, &dns, bucket, &args).await.unwrap();
-    let args = [
-        receivers.endpoint.clone(),
-        format!("--farview.dns-server={}", dns.addr()),
-        "--farview.probe-interval=500ms".to_owned(),
-    ];
-    let query = start(dir, "query", &args).await;
-    let reference = Prometheus::builder().arg("--web.enable-remote-write-receiver").start().await.unwrap();
-    let (target, mut senders) = (ScrapeTarget::start(10).await.unwrap(), Vec::new());
-    for version in Version::available() {
-        let sender = Prometheus::builder()
-            .version(version)
-            .job(&format!("{version:?}"), [target.addr()])
-            .remote_write(&receivers.write_url(), &format!("remote_timeout: 3s, {}", protocol(version)))
-            .remote_write(&format!("{}/api/v1/write", reference.url()), "");
-        senders.push(if are_agents { sender.agent() } else { sender }.start().await.unwrap());
-    }
-    receivers.settled().await.unwrap();
-    query.until("count(up)", &[], "all senders", |answer| count(answer) == senders.len()).await.unwrap();
+/// Three members and a query service. Prometheus servers or agents send the same samples to them and to another Prometheus.
+struct Cluster {
+    receivers: Receivers,
+    query: Farview,
+    reference: Prometheus,
+    senders: Vec<Prometheus>,
+    pushes: Pushes,
+    _surroundings: (DnsServer, ScrapeTarget),
+}
 
-    let (url, started, mut acknowledged) = (receivers.url.clone(), now(), Vec::new());
-    let mut push_and_check = async || {
+/// The requests that the test itself sends.
+struct Pushes {
+    url: String,
+    started: i64,
+    /// The time of each acknowledgement.
+    acknowledged: Vec<i64>,
+}
+
+impl Pushes {
+    /// Sends samples and waits for them. Meanwhile, no answer may have too many samples, or too few without a warning.
+    async fn send_and_check(&mut self, query: &Farview) {
+        let Self { url, started, acknowledged } = self;
         for _ in 0..3 {
             // Each sample is older than the ones before it.
-            push(&url, started - 1000 * (acknowledged.len() as i64 + 1)).await;
+            push(url, *started - 1000 * (acknowledged.len() as i64 + 1)).await;
             acknowledged.push(now());
         }
         let (certain, all) =
@@ -283,13 +286,89 @@ async fn survive_faults(dir: &Path, bucket: &str, are_agents: bool) {
             answer.is_complete() && count(answer) == all
         };
         query.until(COUNT, &[], "all samples", has_all).await.unwrap();
+    }
+}
+
+impl Cluster {
+    /// Starts a sender of each version for each value of `are_agents`.
+    async fn start(dir: &Path, bucket: &str, are_agents: &[bool], interval: Duration) -> Self {
+        let dns = DnsServer::start().await.unwrap();
+        let args = ["--farview.receive-hold=4s", "--farview.sender-connection-age=1s"];
+        let receivers = Receivers::start(&binary().unwrap(), dir, &dns, bucket, &args).await.unwrap();
+        let args = [
+            receivers.endpoint.clone(),
+            format!("--farview.dns-server={}", dns.addr()),
+            "--farview.probe-interval=500ms".to_owned(),
+        ];
+        let query = start(dir, "query", &args).await;
+        let reference = Prometheus::builder().arg("--web.enable-remote-write-receiver").start().await.unwrap();
+        let (target, mut senders) = (ScrapeTarget::start(10).await.unwrap(), Vec::new());
+        for version in Version::available() {
+            for &is_agent in are_agents {
+                let sender = Prometheus::builder()
+                    .version(version)
+                    .interval(interval)
+                    .job(&format!("{version:?}-{is_agent}"), [target.addr()])
+                    .remote_write(&receivers.write_url(), &format!("remote_timeout: 3s, {}", protocol(version)))
+                    .remote_write(&format!("{}/api/v1/write", reference.url()), "");
+                senders.push(if is_agent { sender.agent() } else { sender }.start().await.unwrap());
+            }
+        }
+        receivers.settled().await.unwrap();
+        query.until("count(up)", &[], "all senders", |answer| count(answer) == senders.len()).await.unwrap();
+        let pushes = Pushes { url: receivers.url.clone(), started: now(), acknowledged: Vec::new() };
+        Self { receivers, query, reference, senders, pushes, _surroundings: (dns, target) }
+    }
+
+    /// Compares all samples until `time`, in seconds, with those that were sent: first in the answers, and then in the blocks.
+    async fn compare(&self, dir: &Path, time: i64) {
+        let Self { receivers, query, reference, senders, .. } = self;
+        // Each sender has delivered all samples until that time when it has delivered a later one.
+        let (later, time) = (format!("count(timestamp(up) > {time} + 1)"), time.to_string());
+        query.until(&later, &[], "later samples", |answer| count(answer) == senders.len()).await.unwrap();
+        let scraped = [("query", "{job!=''}[1d]"), ("time", time.as_str())];
+        assert!(agree(&query.url(), &reference.url(), "/api/v1/query", &scraped).await >= 20 * senders.len());
+        flush(&receivers.members[1].url()).await;
+        let reader =
+            blocks(&dir.join("bucket")).iter().fold(Prometheus::builder(), |reader, block| reader.blocks(block));
+        let reader = reader.start().await.unwrap();
+        agree(&reader.url(), &reference.url(), "/api/v1/query", &scraped).await;
+        agree(&reader.url(), &query.url(), "/api/v1/query", &[("query", "pushed[1d]")]).await;
+    }
+
+    /// Checks the requests that name no slots: those of Thanos get each series from two members, and statistics count it once.
+    async fn check_copies(&self) {
+        let mut copies: BTreeMap<Labels, usize> = BTreeMap::new();
+        for member in &self.receivers.members {
+            let channel = Channel::from_shared(format!("http://{}", member.grpc)).unwrap().connect_lazy();
+            let request = SelectRequest::new(TimeRange::ALL, vec![Matcher::equal("__name__", "pushed")]);
+            let frames = StoreClient::new(channel).select(&request, &CallOptions::default()).await.unwrap();
+            for frame in frames.try_collect::<Vec<_>>().await.unwrap() {
+                let Frame::Series(series) = frame.frame else { panic!("{frame:?}") };
+                series.into_iter().for_each(|series| *copies.entry(series.labels).or_default() += 1);
+            }
+        }
+        assert_eq!(Vec::from_iter(copies.into_values()), [2; SERIES]);
+        let status = self.query.get("/api/v1/status/tsdb", &[("limit", "100")]).await.unwrap().json;
+        let metrics = status["data"]["seriesCountByMetricName"].as_array().unwrap();
+        assert!(metrics.contains(&json!({"name": "pushed", "value": SERIES})), "{status}");
+    }
+}
+
+/// Kills and suspends members. A long run has both servers and agents as senders, and writes blocks between the faults.
+async fn survive_faults(dir: &Path, bucket: &str, are_agents: bool) {
+    let (rounds, are_agents, interval) = match std::env::var("FARVIEW_RECEIVE_ROUNDS") {
+        Ok(rounds) => (rounds.parse().unwrap(), &[false, true][..], Duration::from_secs(1)),
+        Err(_) => (4, &[are_agents][..], Duration::from_millis(200)),
     };
-    for round in 0..std::env::var("FARVIEW_RECEIVE_ROUNDS").map_or(4, |rounds| rounds.parse().unwrap()) {
+    let mut cluster = Cluster::start(dir, bucket, are_agents, interval).await;
+    let Cluster { receivers, query, pushes, .. } = &mut cluster;
+    for round in 0..rounds {
         let member = &mut receivers.members[round % 3];
         match round % 4 {
             0 => {
                 member.signal("STOP").await.unwrap();
-                push_and_check().await;
+                pushes.send_and_check(query).await;
                 member.signal("CONT").await.unwrap();
             }
             2 => {
@@ -300,30 +379,26 @@ async fn survive_faults(dir: &Path, bucket: &str, are_agents: bool) {
             }
             _ => {
                 member.kill().await.unwrap();
-                push_and_check().await;
+                pushes.send_and_check(query).await;
                 member.restart().unwrap();
             }
         }
-        push_and_check().await;
+        pushes.send_and_check(query).await;
+        if round % 25 == 24 {
+            // The next fault interrupts this.
+            tokio::spawn(http().post(format!("{}/-/flush", receivers.members[(round + 1) % 3].url())).send());
+        }
     }
     // The others take over the series of a member that stays away, and hand them back.
     receivers.members[0].kill().await.unwrap();
     receivers.settled().await.unwrap();
     receivers.members[0].restart().unwrap();
-    let time = (now() / 1000).to_string();
+    let time = now() / 1000;
     receivers.settled().await.unwrap();
-    push_and_check().await;
-
-    // Each sender has delivered all samples until that time when it has delivered a later one.
-    let later = format!("count(timestamp(up) > {time} + 1)");
-    query.until(&later, &[], "later samples", |answer| count(answer) == senders.len()).await.unwrap();
-    let scraped = [("query", "{job!=''}[1d]"), ("time", time.as_str())];
-    assert!(agree(&query.url(), &reference.url(), "/api/v1/query", &scraped).await >= 20 * senders.len());
-    flush(&receivers.members[1].url()).await;
-    let reader = blocks(&dir.join("bucket")).iter().fold(Prometheus::builder(), |reader, block| reader.blocks(block));
-    let reader = reader.start().await.unwrap();
-    agree(&reader.url(), &reference.url(), "/api/v1/query", &scraped).await;
-    agree(&reader.url(), &query.url(), "/api/v1/query", &[("query", "pushed[1d]")]).await;
+    pushes.send_and_check(query).await;
+    cluster.compare(dir, time).await;
+    cluster.receivers.settled().await.unwrap();
+    cluster.check_copies().await;
 }
 
 async fn s3(dir: &Path) -> S3Server {
@@ -364,4 +439,89 @@ async fn senders_and_queries_are_told_that_the_bucket_is_away() {
     server.heal();
     push(&url, time + 1000).await;
     wait_for_pushes(&all, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_sample_is_lost_while_the_bucket_is_away() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = s3(dir.path()).await;
+    let mut cluster = Cluster::start(dir.path(), &server.yaml("bucket"), &[true], Duration::from_secs(1)).await;
+    let Cluster { query, pushes, .. } = &mut cluster;
+    for seconds in std::env::var("FARVIEW_RECEIVE_OUTAGES").as_deref().unwrap_or("1").split(',') {
+        pushes.send_and_check(query).await;
+        let (from, length) = (now(), seconds.parse::<i64>().unwrap() * 1000);
+        server.inject(|_, _| Some(Fault::Refuse(500, None)));
+        while now() - from < length {
+            let (asked, answer) = (now(), query.query(COUNT, &[]).await.unwrap());
+            assert_eq!(count(&answer), pushes.acknowledged.len() * SERIES, "{answer:?}");
+            assert!(asked - from < MAX_LAG + 1000 || !answer.is_complete(), "{answer:?}");
+            tokio::time::sleep(Duration::from_millis(length as u64 / 100)).await;
+        }
+        server.heal();
+    }
+    pushes.send_and_check(query).await;
+    cluster.compare(dir.path(), now() / 1000).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn queries_are_told_that_the_bucket_refuses_writes() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = s3(dir.path()).await;
+    let bucket = format!("--objstore.config={}", server.yaml("bucket"));
+    let (all, url) = start_all(dir.path(), &[&bucket, "--farview.journal-timeout=1s", "--no-farview.compaction"]).await;
+    push(&url, now() - 2000).await;
+    server.inject(|method, _| (method == "PUT").then_some(Fault::Refuse(403, None)));
+    let refused = try_push(&url, now() - 1000, Duration::from_secs(60)).await.unwrap();
+    assert!(refused.status() == 503 && refused.headers()["connection"] == "close", "{refused:?}");
+    let warns = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("the bucket refuses writes"));
+    assert_eq!(count(&all.until(COUNT, &[], "a warning", warns).await.unwrap()), SERIES);
+    server.heal();
+    push(&url, now()).await;
+    wait_for_pushes(&all, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bucket_without_conditional_writes_gets_only_the_blocks() {
+    let dir = tempfile::tempdir().unwrap();
+    let server = s3(dir.path()).await;
+    server.inject(|method, path| (method == "PUT" && path.contains("journal")).then_some(Fault::Refuse(501, None)));
+    let bucket = format!("--objstore.config={}", server.yaml("bucket"));
+    let args = [bucket.clone(), format!("--tsdb.path={}", dir.path().display())];
+    let addresses = (free().unwrap(), free().unwrap());
+    let mut refused = Farview::start(&binary().unwrap(), dir.path(), "refused", "receive", addresses, &args).unwrap();
+    refused.ended().await.unwrap();
+    assert!(refused.log().contains("--farview.journal-objstore.config"), "{}", refused.log());
+
+    let journal = format!("--farview.journal-objstore.config={}", folder_bucket(&dir.path().join("journal")));
+    let (all, url) = start_all(dir.path(), &[&bucket, &journal, "--no-farview.compaction"]).await;
+    push(&url, now() - 1000).await;
+    flush(&format!("{}/receive", all.url())).await;
+    assert_eq!(blocks(&dir.path().join("bucket")).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exporters_of_the_opentelemetry_sdk_are_understood() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, url) = start_all(dir.path(), &[]).await;
+    let packages = std::env::var("FARVIEW_OPENTELEMETRY").expect("FARVIEW_OPENTELEMETRY is set by ./justw test");
+    let mut sender = tokio::process::Command::new(format!("{packages}/../bin/node"));
+    sender.args(["tests/otlp/send.cjs", &url]).env("NODE_PATH", format!("{packages}/node_modules"));
+    let output = sender.output().await.unwrap();
+    assert!(output.status.success() && output.stderr.is_empty(), "{output:?}");
+    for encoding in ["json", "protobuf"] {
+        let common = format!("{{job='shop/cart', instance='{encoding}'}}");
+        for (query, expected) in [
+            ("http_requests_total{http_route='/a', ok='true', code='200'}", 7),
+            ("queue_size_bytes + 10", 8),
+            ("cpu_utilization_ratio * 100", 25),
+            ("http_duration_seconds_bucket{le='0.25'}", 1),
+            ("http_duration_seconds_bucket{le='+Inf'}", 3),
+            ("histogram_sum(rpc_duration_milliseconds)", 1111),
+            ("round(4 * histogram_fraction(5, 500, rpc_duration_milliseconds))", 2),
+            ("target_info{host_name='h'}", 1),
+        ] {
+            let query = format!("({query}) and on (instance) count by (instance) ({common})");
+            all.until(&query, &[], &query, |answer| count(answer) == expected).await.unwrap();
+        }
+    }
 }

@@ -215,6 +215,9 @@ async fn check_receivers(world: &mut World) -> anyhow::Result<()> {
             async || global.until(query, &[("time", &time)], "a complete answer", Answer::is_complete).await;
         let before = count(&at_that_time().await?);
         receivers.members[member].kill().await?;
+        // The other owners must answer at once, and not only when they have taken over the slots.
+        let first = global.query(query, &[("time", &time), ("partial_response", "false")]).await?;
+        ensure!(first.is_complete() && count(&first) == before, "without receiver {member}: {}", first.json);
         catch_up().await?;
         let after = count(&at_that_time().await?);
         ensure!(after == before, "without receiver {member}, {query} is {after} instead of {before}");

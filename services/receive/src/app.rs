@@ -11,7 +11,7 @@ use crate::refusal::Refusal;
 use crate::tenants::Tenants;
 use anyhow::Context;
 use axum::Router;
-use axum::routing::post;
+use axum::routing::{get, post};
 use farview_bootstrap::{
     CancellationToken, GrpcServer, HttpFlags, HttpServer, Process, Servers, fit_memory, host_name,
 };
@@ -29,6 +29,7 @@ use farview_proto::farview::journal_server::JournalServer;
 use farview_proto::thanos::exemplars_server::ExemplarsServer;
 use farview_proto::thanos::info::info_server::InfoServer;
 use farview_proto::thanos::metadata_server::MetadataServer;
+use farview_proto::thanos::status_server::StatusServer;
 use farview_proto::thanos::writeable_store_server::WriteableStoreServer;
 use farview_shards::{Division, Member, Members, Shards};
 use farview_storeapi::federated::FederatedServer;
@@ -188,13 +189,17 @@ async fn bind_for_senders(
 }
 
 /// Returns the routes for operators.
-fn admin_routes(journal: Arc<Journal>) -> Router {
+fn admin_routes(receiver: Arc<Receiver>) -> Router {
+    let journal = Arc::clone(&receiver.journal);
     let flush = move || async move {
         // In a task of its own, an upload is not interrupted if the client disconnects.
         let flushed = tokio::spawn(async move { journal.flush().await }).await.map_err(Refusal::unavailable)?;
         flushed.map(|()| "all acknowledged samples are in blocks\n").map_err(Refusal::unavailable)
     };
-    Router::new().route("/-/flush", post(flush))
+    Router::new()
+        .route("/-/flush", post(flush))
+        .route("/api/v1/status/tsdb", get(crate::status::tsdb))
+        .with_state(receiver)
 }
 
 #[async_trait::async_trait]
@@ -210,10 +215,10 @@ impl farview_bootstrap::App for App {
         let (metrics, limits) = (process.registry.register(Metrics::register), &config.limits);
         let rules = rules(config.tenants, &config.write, limits, &metrics)?;
         let series_memory = fit_memory("--farview.journal-memory", limits.series_memory.get(), 50);
-        let receiver = Arc::new(Receiver::new(Arc::clone(&journal), rules, metrics, series_memory));
+        let receiver = Arc::new(Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory));
         let rules = Arc::clone(&receiver.rules);
-        process.tasks.spawn("reload", move |stop| async move {
-            stop.run_until_cancelled(rules.tenants.watch()).await;
+        process.tasks.spawn("tenants", move |stop| async move {
+            stop.run_until_cancelled(futures::future::join(rules.tenants.watch(), metrics.forget_tenants())).await;
             Ok(())
         });
 
@@ -221,18 +226,19 @@ impl farview_bootstrap::App for App {
             Arc::clone(&journal),
             AnswerLimits { series: limits.request_series, samples: limits.request_samples },
         );
-        let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&journal))));
+        let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes = WriteableStoreServer::new(WriteService(Arc::clone(&receiver)));
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(StoreServer::new(Arc::new(store)))
             .add_service(InfoServer::new(ReceiverInfo { receiver: Arc::clone(&receiver), shards, instance_id }))
             .add_service(ExemplarsServer::new(metadata.clone()))
-            .add_service(MetadataServer::new(metadata))
+            .add_service(MetadataServer::new(metadata.clone()))
+            .add_service(StatusServer::new(metadata))
             .add_service(writes.max_decoding_message_size(service.http.max_body_size.as_usize()))
             .add_service(JournalServer::new(JournalService(Arc::clone(&journal))))
             .bind(&service.grpc, &process)
             .await?;
-        let http = HttpServer::bind(&service.http, admin_routes(journal), &process).await?;
+        let http = HttpServer::bind(&service.http, admin_routes(Arc::clone(&receiver)), &process).await?;
         let routes = crate::http::routes(receiver, config.otlp, &process.http_metrics);
         let senders = bind_for_senders(config.write, &service.http, routes, &process).await?;
         let write_address = senders.address();

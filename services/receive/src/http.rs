@@ -8,7 +8,8 @@ use crate::refusal::Refusal;
 use crate::remote_write::{self, Version};
 use axum::Router;
 use axum::extract::{Request, State};
-use axum::http::{HeaderName, StatusCode, header};
+use axum::http::{HeaderName, HeaderValue, StatusCode, header};
+use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use bytes::Bytes;
@@ -35,7 +36,18 @@ pub(crate) fn routes(receiver: Arc<Receiver>, flags: OtlpFlags, metrics: &HttpMe
         .route("/api/v1/otlp/v1/metrics", export.clone())
         .route("/v1/metrics", export)
         .fallback((StatusCode::NOT_FOUND, unknown))
+        .layer(from_fn(close_after_failure))
         .with_state(receiver)
+}
+
+/// After a 503, the sender has to open a new connection, which a load balancer can pass to a member that works.
+async fn close_after_failure(request: Request, next: Next) -> Response {
+    let is_http_1 = request.version() < axum::http::Version::HTTP_2;
+    let mut response = next.run(request).await;
+    if is_http_1 && response.status() == StatusCode::SERVICE_UNAVAILABLE {
+        response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
+    }
+    response
 }
 
 /// Returns a header in lower case, without spaces and quotes.
@@ -97,11 +109,7 @@ async fn accept(
     let tenants = &receiver.rules.tenants;
     let tenant = match tenants.flags.certificate_field {
         Some(field) => tenants.or_default(&certified_tenant(&request, field)?)?,
-        None => {
-            let name = request.headers().get(&tenants.flags.header).map_or(&[][..], |value| value.as_bytes());
-            tenants
-                .or_default(std::str::from_utf8(name).map_err(|_| Refusal::invalid("the tenant is not valid UTF-8"))?)?
-        }
+        None => tenants.of_request(request.headers())?,
     };
     let encoding = normalised(&request, header::CONTENT_ENCODING).unwrap_or_else(|| default_encoding.to_owned());
     let (mut memory, mut body, mut pieces) =

@@ -38,6 +38,7 @@ impl Info for ReceiverInfo {
             component: COMPONENT.to_owned(),
             store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs }),
             metric_metadata: true,
+            status: true,
             exemplars: rules.keeps_exemplars.then_some(range),
             instance_id: self.instance_id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),

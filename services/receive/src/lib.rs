@@ -3,7 +3,8 @@
 //! - [`http`] and [`grpc`] accept requests. [`remote_write`] and [`otlp`] decode them.
 //! - [`intake`] checks their series and converts them to records, and [`receiver`] writes these to the journal.
 //! - [`tenants`] has the external labels and limits of each tenant.
-//! - [`info`] announces the data, and [`metadata`] serves exemplars and metadata. The journal itself serves the series.
+//! - [`info`] announces the data, [`metadata`] serves exemplars and metadata, and [`status`] statistics. The journal itself serves the
+//!   series.
 
 mod app;
 mod config;
@@ -17,6 +18,7 @@ mod otlp;
 mod receiver;
 mod refusal;
 mod remote_write;
+mod status;
 mod tenants;
 
 pub use app::App;

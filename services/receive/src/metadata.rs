@@ -1,18 +1,19 @@
-//! Serves the exemplars and the metric metadata in memory. Query services ask all members and remove duplicates.
+//! Serves the exemplars, metric metadata and statistics of the memory. Query services ask all members and remove duplicates.
 
+use crate::receiver::Receiver;
 use async_trait::async_trait;
-use farview_journal::{Journal, JournalError};
+use farview_journal::JournalError;
 use farview_model::metadata::{Exemplar, ExemplarSeries, MetricMetadata, TsdbStatus};
 use farview_model::rules::{RuleFilter, RuleGroup};
 use farview_model::targets::{TargetState, Targets};
-use farview_model::{ErrorKind, Labels, Matcher, TimeRange};
+use farview_model::{ErrorKind, ExternalLabels, Labels, Matcher, TimeRange};
 use farview_promql::parse::{Options, parse};
 use farview_storeapi::StoreError;
 use farview_storeapi::federated::{Caller, FederatedApis, WithWarnings};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-pub(crate) struct Metadata(pub(crate) Arc<Journal>);
+pub(crate) struct Metadata(pub(crate) Arc<Receiver>);
 
 type Answer<T> = Result<WithWarnings<T>, StoreError>;
 
@@ -29,7 +30,7 @@ impl FederatedApis for Metadata {
         limit: Option<u32>,
     ) -> Answer<BTreeMap<String, Vec<MetricMetadata>>> {
         let mut all: BTreeMap<String, Vec<MetricMetadata>> = BTreeMap::new();
-        for stream in self.0.head().streams() {
+        for stream in self.0.journal.head().streams() {
             let entries = stream.metadata().map_err(JournalError::from)?;
             for (name, metadata) in entries.into_iter().filter(|(name, _)| metric.is_empty() || *name == metric) {
                 let known = all.entry(name).or_default();
@@ -46,7 +47,7 @@ impl FederatedApis for Metadata {
             parse(&query, &Options::all()).map_err(|error| StoreError::new(ErrorKind::Invalid, error.to_string()))?;
         let selectors = expr.selectors();
         let mut all: BTreeMap<Labels, Vec<Exemplar>> = BTreeMap::new();
-        for stream in self.0.head().streams() {
+        for stream in self.0.journal.head().streams() {
             for (own, exemplar) in stream.exemplars(range).map_err(JournalError::from)? {
                 let labels = own.with(stream.external());
                 let matches = |matcher: &Matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default());
@@ -70,7 +71,13 @@ impl FederatedApis for Metadata {
         not_offered()
     }
 
-    async fn tsdb_status(&self, _: Caller, _: Option<u32>, _: Vec<Matcher>) -> Answer<Option<TsdbStatus>> {
-        not_offered()
+    async fn tsdb_status(&self, _: Caller, limit: Option<u32>, matchers: Vec<Matcher>) -> Answer<Option<TsdbStatus>> {
+        let mut streams = self.0.journal.head().streams();
+        streams.retain(|stream| ExternalLabels::new(stream.external().clone()).matches(&matchers));
+        if streams.is_empty() {
+            return Ok((None, Vec::new()));
+        }
+        let status = crate::status::count(&self.0, streams, limit).await;
+        Ok((Some(status.map_err(|refusal| StoreError::new(ErrorKind::Unavailable, refusal.text))?), Vec::new()))
     }
 }

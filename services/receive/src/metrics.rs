@@ -1,14 +1,25 @@
 //! The metrics of a receiver. The journal has its own.
 
+use parking_lot::Mutex;
 use prometheus_client::metrics::{counter::Counter, family::Family, gauge::Gauge, histogram::Histogram};
 use prometheus_client::registry::Registry;
+use std::collections::HashMap;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
 
-type By<const N: usize, M> = Family<[(&'static str, String); N], M>;
+/// Time without requests after which the metrics of a tenant are removed.
+const FORGET_AFTER: Duration = Duration::from_hours(6);
+
+type LabelSet<const N: usize> = [(&'static str, String); N];
+type By<const N: usize, M> = Family<LabelSet<N>, M>;
 
 #[derive(Debug, Clone)]
 pub(crate) struct Metrics {
-    pub(crate) series: By<2, Histogram>,
-    pub(crate) samples: By<2, Histogram>,
+    series: By<2, Histogram>,
+    samples: By<2, Histogram>,
+    /// The last use of each label set of these two.
+    used: Arc<Mutex<HashMap<LabelSet<2>, Instant>>>,
     pub(crate) pending: Gauge,
     pub(crate) rejected: By<1, Counter>,
     pub(crate) limited: By<1, Counter>,
@@ -31,6 +42,7 @@ impl Metrics {
         let this = Self {
             series: Family::new_with_constructor(sizes),
             samples: Family::new_with_constructor(sizes),
+            used: Arc::default(),
             pending: Gauge::default(),
             rejected: Family::default(),
             limited: Family::default(),
@@ -84,5 +96,45 @@ impl Metrics {
             thanos.register(name, help, counter.clone());
         }
         this
+    }
+
+    /// Records the size of a request.
+    pub(crate) fn observe(&self, code: &str, tenant: String, series: u64, samples: u64) {
+        let (labels, mut used) = ([("code", code.to_owned()), ("tenant", tenant)], self.used.lock());
+        self.series.get_or_create(&labels).observe(series as f64);
+        self.samples.get_or_create(&labels).observe(samples as f64);
+        used.insert(labels, Instant::now());
+    }
+
+    /// Removes the metrics of tenants that have stopped sending, until it is dropped.
+    pub(crate) async fn forget_tenants(&self) {
+        loop {
+            sleep(FORGET_AFTER / 6).await;
+            for (labels, _) in self.used.lock().extract_if(|_, used| used.elapsed() >= FORGET_AFTER) {
+                self.series.remove(&labels);
+                self.samples.remove(&labels);
+                if labels[0].1 == "429" {
+                    self.limited.remove(&[labels[1].clone()]);
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn metrics_of_tenants_that_have_stopped_sending_are_removed() {
+        let mut registry = Registry::default();
+        let metrics = Metrics::register(&mut registry);
+        for tenant in ["gone", "recent"] {
+            metrics.observe("200", tenant.to_owned(), 1, 1);
+            let _ = tokio::time::timeout(FORGET_AFTER * 3 / 4, metrics.forget_tenants()).await;
+        }
+        let mut text = String::new();
+        prometheus_client::encoding::text::encode(&mut text, &registry).unwrap();
+        assert!(!text.contains("gone") && text.contains("recent"), "{text}");
     }
 }

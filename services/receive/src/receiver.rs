@@ -71,9 +71,7 @@ impl Receiver {
         let written = self.write(&tenant, &mut intake).await;
         let (outcome, metrics) = (intake.outcome, &self.metrics);
         let status = written.as_ref().err().map(|refusal| &refusal.status).or(outcome.rejected.keys().next());
-        let labels = [("code", status.unwrap_or(&StatusCode::OK).as_str().to_owned()), ("tenant", tenant)];
-        metrics.series.get_or_create(&labels).observe(outcome.sent_series as f64);
-        metrics.samples.get_or_create(&labels).observe(outcome.sent_samples as f64);
+        metrics.observe(status.unwrap_or(&StatusCode::OK).as_str(), tenant, outcome.sent_series, outcome.sent_samples);
         written?;
         for (status, (count, _)) in &outcome.rejected {
             metrics.rejected.get_or_create(&[("code", status.as_str().to_owned())]).inc_by(*count);

@@ -4,6 +4,7 @@ use crate::config::TenantFlags;
 use crate::metrics::{Metrics, Reloads};
 use crate::refusal::Refusal;
 use arc_swap::ArcSwap;
+use axum::http::HeaderMap;
 use farview_config::{PairSpec, PathOrContent};
 use farview_model::{Labels, LabelsBuilder};
 use regex::RegexSet;
@@ -216,6 +217,12 @@ impl Tenants {
     pub(crate) fn or_default(&self, tenant: &str) -> Result<String, Refusal> {
         let tenant = if tenant.is_empty() { &self.flags.default_tenant } else { tenant };
         check_name(tenant).map(|()| tenant.to_owned()).map_err(Refusal::invalid)
+    }
+
+    /// Returns the tenant of a request with these headers.
+    pub(crate) fn of_request(&self, headers: &HeaderMap) -> Result<String, Refusal> {
+        let name = headers.get(&self.flags.header).map_or(&[][..], |value| value.as_bytes());
+        self.or_default(std::str::from_utf8(name).map_err(|_| Refusal::invalid("the tenant is not valid UTF-8"))?)
     }
 
     pub(crate) fn external_labels(&self, tenant: &str) -> Result<Labels, Refusal> {

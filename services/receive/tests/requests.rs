@@ -244,3 +244,50 @@ async fn the_certificate_of_a_sender_determines_its_tenant() {
     // The default common name of the library that issues the certificates.
     stage.expect(&["{a=1, tenant_id=rcgen self signed cert} [1.0]"]).await;
 }
+
+#[tokio::test]
+async fn statistics_are_given_for_one_tenant_or_all() {
+    let (stage, now) = (Stage::start(&[]).await, now());
+    let request = ["__name__=m,a=1", "__name__=m,a=22", "__name__=n"].map(|labels| series(labels, &sample(now, 1.0)));
+    check(stage.write("t", &request.concat()).await, 200, "");
+    check(stage.write("", &request[2]).await, 200, "");
+    until("all series are in memory", async || stage.read().await.len() == 4).await;
+    let get = async |params: &str, tenant: Option<&str>| {
+        let request = stage.client.get(format!("http://{}/api/v1/status/tsdb?{params}", stage.http));
+        tenant.iter().fold(request, |request, tenant| request.header("THANOS-TENANT", *tenant)).send().await.unwrap()
+    };
+    let data = async |params, tenant| {
+        serde_json::from_str::<serde_json::Value>(&get(params, tenant).await.text().await.unwrap()).unwrap()["data"]
+            .take()
+    };
+    let expected = serde_json::json!([{
+        "tenant": "t",
+        "headStats": {"numSeries": 3, "numLabelPairs": 4, "chunkCount": 3, "minTime": now, "maxTime": now},
+        "seriesCountByMetricName": [{"name": "m", "value": 2}],
+        "labelValueCountByLabelName": [{"name": "__name__", "value": 2}],
+        "memoryInBytesByLabelName": [{"name": "__name__", "value": 27}],
+        "seriesCountByLabelValuePair": [{"name": "__name__=m", "value": 2}],
+    }]);
+    assert_eq!(data("limit=1", Some("t")).await, expected);
+    assert_eq!(data("", None).await[0]["tenant"], "default-tenant");
+    assert_eq!(data("", Some("unknown")).await, serde_json::json!([]));
+    assert_eq!(data("all_tenants=true", None).await.as_array().unwrap().len(), 2);
+    for (params, tenant) in [("limit=0", None), ("limit=x", None), ("all_tenants=true", Some("t"))] {
+        assert_eq!(get(params, tenant).await.status(), 400, "{params}");
+    }
+}
+
+#[tokio::test]
+async fn the_flags_of_thanos_are_accepted() {
+    let flags = "--remote-write.server-tls-min-version=1.3 --remote-write.client-server-name=r --receive.otlp-enable-target-info \
+        --receive.otlp-promote-resource-attributes=a --receive.hashrings-file-refresh-interval=5m --receive.replication-protocol=capnproto \
+        --receive.capnproto-address=127.0.0.1:0 --receive.grpc-compression=snappy --receive.forward.async-workers=5 \
+        --receive-forward-timeout=5s --receive-forward-max-backoff=5s --receive.grpc-service-config={} --receive.tenant-header=X-Scope-OrgID \
+        --receive.default-tenant-id=d --receive.tenant-label-name=tenant --tsdb.max-retention-bytes=0 --tsdb.wal-compression \
+        --tsdb.out-of-order.time-window=0s --tsdb.out-of-order.cap-max=0 --tsdb.too-far-in-future.time-window=0s --tsdb.max-exemplars=0 \
+        --tsdb.min-block-duration=2h --tsdb.max-block-duration=2h --tsdb.memory-snapshot-on-shutdown --enable-feature=metric-names-filter \
+        --matcher-cache-size=0 --receive.lazy-retrieval-max-buffered-responses=20 --shipper.upload-concurrency=5 --hash-func=SHA256 \
+        --shipper.upload-compacted --shipper.meta-file-name=thanos.shipper.json --store.limits.request-series=0";
+    let stage = Stage::start(&flags.split(' ').collect::<Vec<_>>()).await;
+    check(stage.write("", &series("a=1", &sample(now(), 1.0))).await, 200, "");
+}

@@ -12,12 +12,14 @@ mod index;
 pub mod point;
 pub mod record;
 mod run;
+mod statistics;
 mod stream;
 #[cfg(test)]
 mod tests;
 mod wire;
 
 pub use head::Head;
-pub use run::chunks;
+pub use run::{chunks, count_samples};
+pub use statistics::statistics;
 pub use stream::{SeriesRef, Stream, Usage};
 pub use wire::RecordError;

@@ -2,6 +2,7 @@
 
 use crate::RecordError;
 use crate::point::{self, Content, Point, points};
+use crate::record::{Kind, Record, records};
 use bytes::Bytes;
 use farview_model::{CounterResetHint, FloatHistogram, Samples, TimeRange, is_stale_nan};
 use farview_series::{AggrChunk, ChunkData};
@@ -52,6 +53,12 @@ impl Run {
         Ok(())
     }
 
+    /// Returns the number of chunks. Without any, the points count as one.
+    pub(crate) fn chunks(&self) -> usize {
+        let chunks = points(&self.points).flatten().filter(|point| matches!(point.content, Content::Chunk { .. }));
+        chunks.count().max(1)
+    }
+
     pub(crate) fn size_bytes(&self) -> usize {
         size_of::<Self>() + self.points.capacity()
     }
@@ -74,6 +81,23 @@ fn encode(chunks: &[AggrChunk]) -> Vec<u8> {
 pub fn chunks(points: &[u8], range: TimeRange) -> Result<Vec<AggrChunk>, RecordError> {
     // Blocks ask for all samples, and should have full chunks.
     merge(points, range, range == TimeRange::ALL)
+}
+
+/// Returns the number of different samples in records that have each series once.
+///
+/// # Errors
+/// [`RecordError`] if the records are malformed.
+pub fn count_samples(data: &[u8]) -> Result<u64, RecordError> {
+    let mut count = 0;
+    for record in records(data) {
+        let Record { kind: Kind::Series, value, .. } = record? else { continue };
+        for chunk in merge(value, TimeRange::ALL, false)? {
+            if let ChunkData::Raw(raw) = chunk.data {
+                count += raw.num_samples().map_err(|_| RecordError("a chunk cannot be decoded"))? as u64;
+            }
+        }
+    }
+    Ok(count)
 }
 
 /// Keeps the leading chunks that no other point overlaps, and encodes the rest again. With `fill`, the last of these chunks is filled up.

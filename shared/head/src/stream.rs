@@ -216,6 +216,18 @@ impl Stream {
         found
     }
 
+    /// Returns the labels of the series in `slots`, and the number of chunks and the time range of all of them.
+    pub(crate) fn survey(&self, slots: Slots) -> (Vec<Labels>, usize, TimeRange) {
+        let (mut labels, mut chunks, mut range) = (Vec::new(), 0, TimeRange::EMPTY);
+        for series in self.content.read().series.iter().filter(|series| slots.contains(series.slot)) {
+            labels.push(series.id.labels.clone());
+            for run in &series.runs {
+                (chunks, range) = (chunks + run.chunks(), range.union(run.range));
+            }
+        }
+        (labels, chunks, range)
+    }
+
     /// Returns the chunks of a series that overlap `range`.
     ///
     /// # Errors

@@ -152,3 +152,17 @@ fn two_hours_of_a_counter_are_compressed() {
     assert_eq!(stream.chunks(&series[0], TimeRange::ALL).unwrap().len(), 4);
     assert!(stream.usage().bytes < 1000, "{:?}", stream.usage());
 }
+
+#[test]
+fn memory_stays_the_same_while_all_series_are_replaced_again_and_again() {
+    let head = Head::new(0);
+    let usage = (0..50u32).map(|cut| {
+        for number in 0..200 {
+            head.add(cut.into(), &record(10_000 + cut * 200 + number, cut.into(), 1.0, false), Slots::ALL).unwrap();
+        }
+        head.retain(|kept, _| kept == u64::from(cut));
+        head.streams()[0].usage()
+    });
+    let usage: Vec<_> = usage.collect();
+    assert!(usage.iter().all(|one| *one == usage[0] && one.series == 200), "{usage:?}");
+}

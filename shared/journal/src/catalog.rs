@@ -81,13 +81,15 @@ pub(crate) struct State {
     pub(crate) cuts: BTreeMap<u64, Cut>,
     /// The first entry that a new member needs.
     pub(crate) from: u64,
+    /// The time of the last entry by the clock of its writer, in ms.
+    pub(crate) time: i64,
     newest_window: Option<i64>,
 }
 
 impl State {
     fn apply(&mut self, Entry { time, event, .. }: Entry) {
         let number = self.next;
-        self.next += 1;
+        (self.next, self.time) = (number + 1, time);
         match event {
             Event::Journal {} => {}
             Event::Log { cut, window, member } => {

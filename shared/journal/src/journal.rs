@@ -6,7 +6,7 @@ use crate::{Blocks, Catalog, JournalMetrics, Peers, Storage, Timing};
 use farview_head::Head;
 use farview_model::Slots;
 use std::sync::Arc;
-use tokio::sync::{Mutex, watch};
+use tokio::sync::{Mutex, Notify, watch};
 
 /// The parts from which a member is built.
 pub struct Parts {
@@ -39,6 +39,8 @@ pub struct Journal {
     pub(crate) inbox: Inbox,
     pub(crate) tails: Tails,
     pub(crate) progress: watch::Sender<Arc<Progress>>,
+    /// Starts the next round early.
+    pub(crate) round_wanted: Notify,
     /// Held while the blocks of a cut are written.
     pub(crate) cutting: Mutex<()>,
 }
@@ -58,6 +60,7 @@ impl Journal {
             inbox: Inbox::default(),
             tails: Tails::default(),
             progress: watch::Sender::default(),
+            round_wanted: Notify::new(),
             cutting: Mutex::default(),
         }
     }
@@ -65,7 +68,7 @@ impl Journal {
     /// Writes segments, holds the series of the slots in `held`, and turns cuts into blocks. Calls `loaded` with the slots that it can
     /// serve. It does not return, and can be dropped at any point.
     pub async fn run(&self, held: watch::Receiver<Option<Slots>>, loaded: impl Fn(Slots)) {
-        tokio::join!(biased; self.write_segments(), self.own(held, loaded), self.keep_up(), self.keep_snapshots());
+        tokio::join!(biased; self.write_segments(), self.own(held, loaded), self.keep_up(), self.keep_snapshots(), self.watch_clocks());
     }
 
     /// Returns the time by the clock of the bucket, in ms since the epoch.

@@ -13,6 +13,7 @@
 
 mod blocks;
 mod catalog;
+mod clocks;
 mod error;
 mod grpc;
 mod journal;

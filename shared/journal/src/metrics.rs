@@ -12,6 +12,7 @@ pub struct JournalMetrics {
     pub(crate) write_failures: Counter,
     pub(crate) logs_ended: Counter,
     pub(crate) skipped: Counter,
+    pub(crate) recounts: Counter,
     pub(crate) cut_failures: Counter,
     pub(crate) uploads: Counter,
     pub(crate) upload_failures: Counter,
@@ -51,6 +52,11 @@ impl JournalMetrics {
                 &this.logs_ended,
             ),
             ("skipped_segments", "Number of damaged segments that this member has left out of blocks", &this.skipped),
+            (
+                "recounts",
+                "Number of slots of a cut for which the owners had different numbers of samples",
+                &this.recounts,
+            ),
             ("cut_failures", "Number of failed attempts to write the blocks of a cut", &this.cut_failures),
         ] {
             group.register(name, help, counter.clone());

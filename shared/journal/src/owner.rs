@@ -11,10 +11,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
-use tokio::time::{Instant, sleep, sleep_until, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 /// Maximum number of rounds in which new slots catch up before they are served.
 const CATCH_UP_ROUNDS: usize = 5;
+/// Rounds for which queries wait are at most this many times as frequent as the regular ones.
+const MAX_SPEEDUP: u32 = 5;
 
 /// The state of the memory after the last round.
 #[derive(Debug, Clone, Default)]
@@ -48,7 +50,17 @@ impl Journal {
     pub(crate) fn current_slots(&self) -> Slots {
         let reader = &self.progress().reader;
         let is_whole = reader.positions.values().all(|position| position.damaged.is_empty());
-        if is_whole && self.is_current(reader) { reader.slots } else { Slots::NONE }
+        if is_whole && self.is_current(reader) && self.refusal().is_none() { reader.slots } else { Slots::NONE }
+    }
+
+    /// Returns the slots that this member counts in statistics, so that the sum of all members has each series once.
+    pub fn counted_slots(&self) -> Slots {
+        let others = self.peers.members();
+        let is_first = |slot: &u8| {
+            let owners = others.iter().filter(|(_, slots)| slots.contains(*slot)).map(|(name, _)| name.as_str());
+            Slots::owned_by(&self.name, owners, 1).contains(*slot)
+        };
+        self.slots().iter().filter(is_first).collect()
     }
 
     /// Estimates the number of series of a stream in all slots from the share of this member. It is too low while slots are loaded.
@@ -95,27 +107,38 @@ impl Journal {
         Ok(Export { records, next })
     }
 
-    /// Gets the data of a cut and slot from any owner. Owners that fail are removed from `others`, so that they cause only one delay.
+    /// Gets the data of a cut and slot from at least one and at most `copies` owners. Owners that fail are removed from `others`, so that
+    /// they cause only one delay.
     pub(crate) async fn fetch(
         &self,
         others: &mut Vec<(String, Slots)>,
         cut: u64,
         slot: u8,
         complete: bool,
-    ) -> Result<Export> {
-        let mut result = match self.slots().contains(slot) {
-            true => self.export(cut, slot, complete).await,
-            false => Err(JournalError::Unavailable(format!("no owner of slot {slot} has cut {cut}"))),
-        };
-        while result.is_err()
-            && let Some(at) = others.iter().position(|(_, slots)| slots.contains(slot))
-        {
-            result = self.peers.export(&others[at].0, cut, slot, complete).await;
-            if result.is_err() {
-                others.remove(at);
+        copies: usize,
+    ) -> Result<Vec<Export>> {
+        let (mut exports, mut error) = (Vec::new(), None);
+        if self.slots().contains(slot) {
+            match self.export(cut, slot, complete).await {
+                Ok(export) => exports.push(export),
+                Err(reason) => error = Some(reason),
             }
         }
-        result
+        let owners = others.iter().filter(|(_, slots)| slots.contains(slot));
+        for owner in owners.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+            if exports.len() >= copies {
+                break;
+            }
+            match self.peers.export(&owner, cut, slot, complete).await {
+                Ok(export) => exports.push(export),
+                Err(reason) => {
+                    others.retain(|(name, _)| *name != owner);
+                    error = Some(reason);
+                }
+            }
+        }
+        let no_owner = || JournalError::Unavailable(format!("no owner of slot {slot} has cut {cut}"));
+        if exports.is_empty() { Err(error.unwrap_or_else(no_owner)) } else { Ok(exports) }
     }
 
     pub(crate) async fn own(&self, mut held: watch::Receiver<Option<Slots>>, loaded: impl Fn(Slots)) {
@@ -141,7 +164,7 @@ impl Journal {
     async fn follow(&self, reader: &Mutex<Reader>) {
         let mut logs = BTreeSet::new();
         loop {
-            let next_round = Instant::now() + self.timing.round;
+            let started = Instant::now();
             let mut reader = reader.lock().await;
             logs.extend(reader.positions.keys().copied());
             let known = self.catalog.state().next;
@@ -160,7 +183,8 @@ impl Journal {
                 compute(move || head.retain(|cut, _| cut >= known || logs.contains(&cut))).await;
             }
             drop(reader);
-            sleep_until(next_round).await;
+            sleep_until(started + self.timing.round / MAX_SPEEDUP).await;
+            let _ = timeout_at(started + self.timing.round, self.round_wanted.notified()).await;
         }
     }
 
@@ -229,8 +253,8 @@ impl Journal {
         let mut others = self.peers.members();
         let snapshots = self.storage.list(&snapshot_folder(cut.number)).await.unwrap_or_default();
         for slot in slots.iter() {
-            let export = match self.fetch(&mut others, cut.number, slot, false).await {
-                Ok(export) => export,
+            let export = match self.fetch(&mut others, cut.number, slot, false, 1).await {
+                Ok(mut exports) => exports.remove(0),
                 Err(_) => self.read_snapshot(cut.number, slot, &snapshots).await?,
             };
             self.add(cut.number, export.records, slots).await?;

@@ -4,6 +4,7 @@
 //! late, and the members that crash, are suspended or get other slots. All the time, every member must have each sample that it claims to
 //! have. At the end, all acknowledged samples must be in blocks, and all segments must be deleted.
 
+mod faults;
 mod world;
 
 use crate::segment::end_marker;
@@ -124,17 +125,18 @@ fn is_tidy(world: &World) -> bool {
     world.lock().members.values().all(|member| member.catalog.state().cuts.is_empty() && times(&member.head).is_empty())
 }
 
-async fn simulate(world: &Arc<World>) -> Result<(), String> {
-    let mut processes: Vec<Process> = (0..MEMBERS).map(|member| start(world, member, share(member))).collect();
+async fn simulate(world: &Arc<World>, members: usize) -> Result<(), String> {
+    let share = |member| if members == 1 { Slots::ALL } else { share(member) };
+    let mut processes: Vec<Process> = (0..members).map(|member| start(world, member, share(member))).collect();
     let mut senders = Vec::new();
     for step in 0..240 {
         // Samples arrive in any order, for the window that ends during the simulation and for the one before.
         let time = window_of(START) - world.below(2) as i64 * WINDOW + step * 37 % 241;
         senders.push(tokio::spawn(send(Arc::clone(world), time)));
-        let member = world.below(MEMBERS as u64) as usize;
+        let member = world.below(members as u64) as usize;
         match world.below(120) {
             0..2 => processes[member] = start(world, member, share(member)),
-            2 => processes = (0..MEMBERS).map(|member| start(world, member, share(member))).collect(),
+            2 => processes = (0..members).map(|member| start(world, member, share(member))).collect(),
             3..5 => world.suspend(member, Duration::from_secs(world.below(40))),
             5..10 => {
                 let slots = Slots::ALL.iter().filter(|_| world.below(2) == 0).collect();
@@ -159,11 +161,11 @@ async fn simulate(world: &Arc<World>) -> Result<(), String> {
 
 const UNFINISHED: &str = "the cuts were not finished";
 
-fn run(seed: u64, without: Option<Safeguard>) -> Result<(), String> {
+fn run(seed: u64, without: Option<Safeguard>, members: usize) -> Result<(), String> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build().unwrap();
     runtime.block_on(async {
         let world = World::new(seed, without);
-        let result = simulate(&world).await;
+        let result = simulate(&world, members).await;
         // The members refer to the world.
         world.lock().members.clear();
         result
@@ -174,19 +176,27 @@ fn run(seed: u64, without: Option<Safeguard>) -> Result<(), String> {
 fn no_acknowledged_sample_is_lost_or_hidden() {
     let seeds = std::env::var("FARVIEW_JOURNAL_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
     for seed in 0..seeds {
-        assert_eq!(run(seed, None), Ok(()), "seed {seed}");
+        assert_eq!(run(seed, None, MEMBERS), Ok(()), "seed {seed}");
     }
 }
 
 #[test]
 fn samples_are_lost_or_hidden_without_each_safeguard() {
     let is_needed = |safeguard: &Safeguard| {
-        let failure = (0..60)
-            .find_map(|seed| Some((seed, run(seed, Some(*safeguard)).err().filter(|error| error != UNFINISHED)?)));
+        let failure = (0..60).find_map(|seed| {
+            Some((seed, run(seed, Some(*safeguard), MEMBERS).err().filter(|error| error != UNFINISHED)?))
+        });
         println!("{safeguard:?}: {failure:?}");
         failure.is_some()
     };
     assert_eq!(Safeguard::ALL.into_iter().filter(is_needed).collect::<Vec<_>>(), Safeguard::ALL);
+}
+
+/// A request of an earlier process can arrive late, and replace an object of the present one.
+#[test]
+fn even_a_single_member_loses_samples_without_conditional_writes() {
+    let loses = |seed: &u64| run(*seed, Some(Safeguard::AtomicCreate), 1).is_err_and(|error| error != UNFINISHED);
+    assert_eq!(run((0..60).find(loses).unwrap(), None, 1), Ok(()));
 }
 
 /// Starts one member without faults, and sends three samples.

@@ -4,8 +4,9 @@ use crate::error::{JournalError, Result};
 use crate::segment::MAX_SEGMENT_BYTES;
 use async_trait::async_trait;
 use bytes::Bytes;
+use farview_model::time::unix_millis;
 use farview_objstore::{Bucket, BucketError, Purpose};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 /// Timeout for a request with one object, including its retries.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -29,6 +30,10 @@ pub(crate) fn key(folder: &str, number: u64) -> String {
 pub trait Storage: Send + Sync {
     /// Returns the time in ms since the epoch.
     fn now(&self) -> i64;
+    /// Returns by how much the clock of the bucket is ahead of the local one, in ms.
+    fn ahead(&self) -> i64 {
+        0
+    }
     /// Reads an object. Returns `None` if it does not exist.
     async fn get(&self, key: &str) -> Result<Option<Bytes>>;
     /// Creates an object unless it exists. Returns whether it has this content afterwards. After an error, it may still be created.
@@ -77,6 +82,10 @@ impl BucketStorage {
 impl Storage for BucketStorage {
     fn now(&self) -> i64 {
         self.bucket.now()
+    }
+
+    fn ahead(&self) -> i64 {
+        self.now() - unix_millis(SystemTime::now())
     }
 
     async fn get(&self, key: &str) -> Result<Option<Bytes>> {

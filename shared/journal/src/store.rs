@@ -2,6 +2,7 @@
 
 use crate::owner::Progress;
 use crate::storage::{key, log_folder};
+use crate::timing::{MAX_LAG, elapsed};
 use crate::{Cut, Journal, JournalError, compute, window_of};
 use async_trait::async_trait;
 use farview_head::{SeriesRef, Stream};
@@ -16,11 +17,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
+use tokio::time::{Instant, timeout};
 
-/// The lag above which an answer has a warning.
-const MAX_LAG: Duration = Duration::from_secs(10);
 /// Maximum time that a request waits for a late round.
 const ROUND_WAIT: Duration = Duration::from_secs(2);
+/// Usual maximum age of a sample when it is sent.
+const SENDER_DELAY: Duration = Duration::from_mins(5);
 /// Maximum number of requests that search for series at a time. The remaining threads are free for new samples.
 const CONCURRENT_SEARCHES: usize = 4;
 const SERIES_PER_FRAME: usize = 512;
@@ -67,9 +69,32 @@ impl Journal {
         self.catalog.state().cuts.values().filter_map(dropped_until).fold(window_of(dropped_before), i64::max)
     }
 
-    /// Describes the samples that this member should have and may lack.
+    /// Describes the samples that this member should have and may lack, and a wrong clock.
     pub fn problems(&self) -> Vec<String> {
-        self.missing(&self.progress(), TimeRange::ALL)
+        self.missing(&self.progress(), TimeRange::ALL).into_iter().chain(self.clock_problem()).collect()
+    }
+
+    /// Waits until the memory is current enough for a request with samples up to `maxt`, or until the lag causes a warning.
+    async fn catch_up(&self, maxt: i64) {
+        let (arrived, mut progress) = (Instant::now(), self.progress.subscribe());
+        // After a suspension of the machine, both of its clocks may be behind, and the lag looks small. A request for much later samples
+        // is the only sign of that. It needs a round that starts after its arrival.
+        let is_confirmed = |progress: &Arc<Progress>| {
+            let until = progress.reader.complete_until;
+            until.is_none_or(|until| until.local >= arrived || elapsed(until.bucket, maxt) <= MAX_LAG)
+        };
+        let known = self.progress();
+        let mut limit = ROUND_WAIT;
+        if !is_confirmed(&known)
+            && let Some(left) = MAX_LAG.checked_sub(self.lag(&known.reader))
+        {
+            self.round_wanted.notify_one();
+            if timeout(left + Duration::from_millis(1), progress.wait_for(is_confirmed)).await.is_err() {
+                limit = Duration::ZERO;
+            }
+        }
+        let is_settled = |progress: &Arc<Progress>| progress.error.is_some() || self.is_current(&progress.reader);
+        let _ = timeout(limit, progress.wait_for(is_settled)).await;
     }
 
     fn missing(&self, Progress { reader, error, .. }: &Progress, range: TimeRange) -> Vec<String> {
@@ -80,6 +105,13 @@ impl Journal {
             missing.push(format!(
                 "samples that were sent after {} may be missing: {reason}",
                 rfc3339_seconds(until.bucket)
+            ));
+        } else if let Some(failure) =
+            self.refusal().filter(|failure| elapsed(range.maxt, failure.since) <= SENDER_DELAY)
+        {
+            let (since, reason) = (rfc3339_seconds(failure.since), failure.reason);
+            missing.push(format!(
+                "samples that were sent after {since} may be missing, because the bucket refuses writes: {reason}"
             ));
         }
         for cut in self.catalog.state().cuts.values().filter(|cut| cut.range().overlaps(range)) {
@@ -102,8 +134,7 @@ impl JournalStore {
 
     async fn scope(&self, requested: Option<Slots>, range: TimeRange) -> Result<Scope, StoreError> {
         let journal = &self.journal;
-        let is_settled = |progress: &Arc<Progress>| progress.error.is_some() || journal.is_current(&progress.reader);
-        let _ = tokio::time::timeout(ROUND_WAIT, journal.progress.subscribe().wait_for(is_settled)).await;
+        journal.catch_up(range.maxt).await;
         let progress = journal.progress();
         let slots = requested.unwrap_or(progress.reader.slots);
         journal.check_held(&progress, slots)?;

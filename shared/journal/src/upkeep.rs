@@ -2,11 +2,13 @@
 //!
 //! Every member may do each of these steps, also at the same time as another one. Ranks only avoid duplicate work.
 
-use crate::Journal;
 use crate::catalog::{Cut, Event, State};
 use crate::error::Result;
 use crate::storage::{CATALOG, key, log_folder, snapshot_folder};
 use crate::timing::elapsed;
+use crate::{Export, Journal, compute};
+use bytes::Bytes;
+use farview_head::{Head, count_samples};
 use farview_model::Slots;
 use farview_model::time::rfc3339;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -113,7 +115,18 @@ impl Journal {
             if self.catalog.state().undone(number).is_none() {
                 return Ok(());
             }
-            slots.push(self.blocks.hold(self.fetch(&mut others, number, slot, true).await?.records).await?);
+            let exports = self.fetch(&mut others, number, slot, true, 2).await?;
+            let (records, counts) = compute(move || recount(exports, slot)).await?;
+            if let Some(counts) = counts {
+                tracing::error!(
+                    cut = number,
+                    slot,
+                    ?counts,
+                    "the owners of a slot have different samples; writing those of both"
+                );
+                self.metrics.recounts.inc();
+            }
+            slots.push(self.blocks.hold(records).await?);
         }
         // If the cut is still not done, none of its samples were dropped or deleted while they were collected.
         let state = self.catalog.refresh().await?;
@@ -185,4 +198,18 @@ impl Journal {
         let delete = |(number, _)| async move { self.storage.delete(&key(folder, number)).await };
         stream::iter(objects).map(delete).buffer_unordered(CONCURRENT_DELETES).try_collect().await
     }
+}
+
+/// Returns the records of a slot. If its owners have different numbers of samples, it returns the samples of all, and these numbers.
+fn recount(mut exports: Vec<Export>, slot: u8) -> Result<(Bytes, Option<Vec<u64>>)> {
+    exports.dedup_by(|a, b| a.records == b.records);
+    if exports.len() > 1 {
+        let counts: Vec<u64> = exports.iter().map(|export| count_samples(&export.records)).collect::<Result<_, _>>()?;
+        if counts.iter().any(|count| *count != counts[0]) {
+            let head = Head::new(0);
+            exports.iter().try_for_each(|export| head.add(0, &export.records, Slots::ALL))?;
+            return Ok((head.export(0, slot).into(), Some(counts)));
+        }
+    }
+    Ok((exports.remove(0).records, None))
 }

@@ -3,7 +3,7 @@
 use crate::error::{JournalError, Result};
 use crate::segment::{self, Batch, MAX_BATCH_BYTES};
 use crate::storage::{key, log_folder};
-use crate::timing::elapsed;
+use crate::timing::{MAX_LAG, elapsed};
 use crate::{Journal, Recent, compute};
 use bytes::Bytes;
 use farview_head::record::copy_slots;
@@ -29,6 +29,7 @@ const MAX_IDLE: Duration = Duration::from_hours(24);
 /// Time and size in bytes up to which written segments are kept for the owners. Owners that are further behind read the bucket.
 const TAIL_AGE: Duration = Duration::from_secs(4);
 const TAIL_BYTES: usize = 64 << 20;
+const NO_ANSWER: &str = "the bucket is slow or unavailable";
 
 struct Request {
     batch: Batch,
@@ -41,8 +42,18 @@ pub(crate) struct Inbox {
     /// Each with its window.
     requests: Mutex<Vec<(i64, Request)>>,
     arrived: Notify,
-    /// The last error, until a segment is written.
-    error: Mutex<Option<JournalError>>,
+    /// Set until a segment is written.
+    failure: Mutex<Option<Failure>>,
+}
+
+/// A series of failed attempts to write segments.
+#[derive(Clone)]
+pub(crate) struct Failure {
+    /// Start of the first attempt, in ms.
+    pub(crate) since: i64,
+    /// End of the last attempt.
+    last: Instant,
+    pub(crate) reason: String,
 }
 
 /// A log of this member.
@@ -152,15 +163,33 @@ impl Journal {
         if let Ok(Ok(())) = timeout(limit, receiver).await {
             return Ok(());
         }
-        let reason = self
-            .inbox
-            .error
-            .lock()
-            .as_ref()
-            .map_or_else(|| "the bucket is slow or unavailable".to_owned(), ToString::to_string);
+        let reason = self.inbox.failure.lock().clone().map_or_else(|| NO_ANSWER.to_owned(), |failure| failure.reason);
         Err(JournalError::Unavailable(format!(
             "the samples were not stored within {limit:?} (--farview.journal-timeout): {reason}"
         )))
+    }
+
+    /// Returns why the segments of this member are not written, if senders have been waiting for more than a moment.
+    pub(crate) fn refusal(&self) -> Option<Failure> {
+        let failure = self.inbox.failure.lock().clone()?;
+        (elapsed(failure.since, self.now()) > MAX_LAG && self.is_recent(&failure)).then_some(failure)
+    }
+
+    /// Senders repeat their requests within seconds. If there are no further attempts, other members have accepted them.
+    fn is_recent(&self, failure: &Failure) -> bool {
+        failure.last.elapsed() < self.timing.write_timeout + self.timing.silence
+    }
+
+    /// Records a failed attempt that has started at `started`, in ms. Without a reason, that of the previous attempt stays.
+    fn note_failure(&self, started: i64, reason: Option<String>) {
+        let mut failure = self.inbox.failure.lock();
+        let previous = failure.take().filter(|previous| self.is_recent(previous));
+        let (since, is_first) = (previous.as_ref().map_or(started, |previous| previous.since), previous.is_none());
+        let reason = reason.or(previous.map(|previous| previous.reason)).unwrap_or_else(|| NO_ANSWER.to_owned());
+        if is_first {
+            tracing::warn!(error = reason, "cannot write to the journal, retrying");
+        }
+        *failure = Some(Failure { since, last: Instant::now(), reason });
     }
 
     /// Ends the logs of this member, so that the others need not wait for it.
@@ -215,12 +244,11 @@ impl Journal {
         senders: Vec<oneshot::Sender<()>>,
     ) -> Option<Log> {
         let (object, batch) = compute(move || (segment::encode(&batch), batch)).await;
+        let started = self.now();
         let attempts = async {
             let object = object.inspect_err(|error| tracing::error!(%error, "cannot compress a segment")).ok()?;
             while let Err(error) = self.create_segment(window, &mut log, &object).await {
-                if self.inbox.error.lock().replace(error.clone()).is_none() {
-                    tracing::warn!(%error, "cannot write to the journal, retrying");
-                }
+                self.note_failure(started, Some(error.to_string()));
                 sleep(RETRY_DELAY).await;
             }
             Some(object.len())
@@ -228,13 +256,14 @@ impl Journal {
         let Ok(Some(size)) = timeout(self.timing.write_timeout, attempts).await else {
             // The segment may still be created, so the next free number of the log is unknown.
             log.inspect(|log| self.tails.forget(log));
+            self.note_failure(started, None);
             self.metrics.write_failures.inc();
             return None;
         };
         let log = log?;
         // Owners rely on the tail to have all acknowledged segments.
         self.tails.push(&log, batch.records.into());
-        *self.inbox.error.lock() = None;
+        *self.inbox.failure.lock() = None;
         self.metrics.segments.inc();
         self.metrics.segment_bytes.inc_by(size as u64);
         self.metrics.samples.inc_by(batch.samples);

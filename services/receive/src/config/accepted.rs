@@ -39,6 +39,7 @@ const FLAGS: &[(&str, &[&str], &[&str])] = &[
             "matcher-cache-size",
             "receive.lazy-retrieval-max-buffered-responses",
             "shipper.upload-concurrency",
+            "shipper.meta-file-name",
             "enable-feature",
         ],
         &[
@@ -50,6 +51,7 @@ const FLAGS: &[(&str, &[&str], &[&str])] = &[
             "shipper.ignore-unequal-block-size",
             "shipper.allow-out-of-order-uploads",
             "shipper.skip-corrupted-blocks",
+            "shipper.upload-compacted",
         ],
     ),
     ("native histograms are always stored", &[], &["tsdb.enable-native-histograms"]),

@@ -1,5 +1,8 @@
 //! The fields of `opentelemetry.proto.metrics.v1` that become series, in protobuf and in JSON. The members of a `oneof` are optional
 //! fields, which have the same encodings.
+//!
+//! The crate `opentelemetry-proto` has these messages too. It decodes a `oneof` in JSON as a flattened option, which turns every error in a
+//! metric into a metric without data. Such a request would be acknowledged, and its samples lost.
 
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -106,3 +106,25 @@ pub(super) fn plain(number: f64) -> String {
     push_plain(&mut text, number);
     text
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The files have the results of Prometheus' library `otlptranslator` 1.0.0.
+    #[test]
+    fn names_are_those_of_prometheus() {
+        for line in include_str!("../../testdata/metric-names.tsv").lines().skip(1) {
+            let [name, unit, gauge, counter, other, suffix] = line.split('\t').collect::<Vec<_>>().try_into().unwrap();
+            for (last, expected) in [((unit == "1").then_some("ratio"), gauge), (Some("total"), counter), (None, other)]
+            {
+                assert_eq!(metric_name(name, unit, last).unwrap(), expected, "{line}");
+            }
+            assert_eq!(unit_suffixes(unit).join("_"), suffix.trim_matches('"'), "{line}");
+        }
+        for line in include_str!("../../testdata/label-names.tsv").lines().skip(1) {
+            let (key, expected) = line.split_once('\t').unwrap();
+            assert_eq!(label_name(key), expected);
+        }
+    }
+}

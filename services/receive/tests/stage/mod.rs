@@ -15,8 +15,9 @@ use tonic::transport::Channel;
 
 pub(crate) struct Stage {
     pub(crate) address: SocketAddr,
+    pub(crate) http: SocketAddr,
     pub(crate) channel: Channel,
-    client: reqwest::Client,
+    pub(crate) client: reqwest::Client,
     _dir: tempfile::TempDir,
 }
 
@@ -67,9 +68,15 @@ impl Stage {
         let app = App::build(config, Process::for_test("receive")).await.unwrap();
         let channel =
             Channel::from_shared(format!("http://{}", app.servers.grpc_address().unwrap())).unwrap().connect_lazy();
-        let address = app.write_address;
+        let (address, http) = (app.write_address, app.servers.http_address());
         tokio::spawn(app.run(CancellationToken::new()));
-        Self { address, channel, client: reqwest::Client::builder().tls_certs_only([]).build().unwrap(), _dir: dir }
+        Self {
+            address,
+            http,
+            channel,
+            client: reqwest::Client::builder().tls_certs_only([]).build().unwrap(),
+            _dir: dir,
+        }
     }
 
     /// Returns status, headers and body of the response as one text.

@@ -35,6 +35,8 @@ pub(super) enum Safeguard {
     KeepSamples,
     KeepSegments,
     KeepMarkers,
+    /// Without it, a member looks for an object and writes it in two steps. It is tested with a single member.
+    AtomicCreate,
 }
 
 impl Safeguard {
@@ -64,6 +66,11 @@ pub(super) struct World {
 pub(super) struct State {
     pub(super) has_faults: bool,
     pub(super) is_away: bool,
+    pub(super) refuses_writes: bool,
+    /// Time that has passed in addition to the simulated one, in ms.
+    pub(super) skipped: i64,
+    /// By how much the clock of a member is ahead, in ms.
+    pub(super) clocks: BTreeMap<usize, i64>,
     /// Content and time of creation.
     pub(super) objects: BTreeMap<String, (Bytes, i64)>,
     /// The keys that were requested.
@@ -187,7 +194,11 @@ impl Access {
 #[async_trait]
 impl Storage for Access {
     fn now(&self) -> i64 {
-        START + self.world.started.elapsed().as_millis() as i64
+        let state = self.world.lock();
+        START
+            + self.world.started.elapsed().as_millis() as i64
+            + state.skipped
+            + state.clocks.get(&self.member).unwrap_or(&0)
     }
 
     async fn get(&self, key: &str) -> Result<Option<Bytes>> {
@@ -203,8 +214,16 @@ impl Storage for Access {
         if is_marker && self.lacks(Safeguard::EndMarkers) {
             return Ok(true);
         }
-        let overwrites =
-            self.lacks(if is_entry { Safeguard::ConditionalEntries } else { Safeguard::ConditionalSegments });
+        if self.world.lock().refuses_writes {
+            self.travel().await;
+            return failure();
+        }
+        let looks_first = self.lacks(Safeguard::AtomicCreate);
+        if looks_first && let Some(existing) = self.get(key).await? {
+            return Ok(existing == bytes);
+        }
+        let overwrites = looks_first
+            || self.lacks(if is_entry { Safeguard::ConditionalEntries } else { Safeguard::ConditionalSegments });
         let now = self.now();
         let create = move |state: &mut State, key: String| {
             if overwrites {

@@ -1,0 +1,171 @@
+//! Single faults and long times, in the world of the simulation.
+
+use super::world::{START, World, times};
+use super::{MEMBERS, Process, is_tidy, send, share, single, start};
+use crate::storage::CATALOG;
+use crate::{Batch, JournalStore, WINDOW};
+use farview_model::{Matcher, Samples, Slots, TimeRange};
+use farview_series::ChunkData;
+use farview_storeapi::{AnswerLimits, Frame, SelectRequest, Store};
+use futures::TryStreamExt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const DAY: i64 = 12 * WINDOW;
+
+/// Starts all members without faults, and waits until they have their slots.
+async fn group() -> (Arc<World>, Vec<Process>) {
+    let world = World::new(0, None);
+    world.lock().has_faults = false;
+    let processes = (0..MEMBERS).map(|member| start(&world, member, share(member))).collect();
+    sleep(Duration::from_secs(3)).await;
+    (world, processes)
+}
+
+/// Returns the times of the samples in the answer of member 0, and whether it has a warning.
+async fn ask(world: &World, range: TimeRange) -> (Vec<i64>, bool) {
+    let store = JournalStore::new(world.member(0).unwrap(), AnswerLimits::default());
+    let request = SelectRequest::new(range, vec![Matcher::equal("tenant_id", "a")]);
+    let frames: Vec<Frame> = store.select(request).await.unwrap().try_collect().await.unwrap();
+    let (mut samples, mut has_warning) = (Samples::default(), false);
+    for frame in frames {
+        let Frame::Series(series) = frame else {
+            has_warning = true;
+            continue;
+        };
+        for chunk in series.into_iter().flat_map(|series| series.chunks) {
+            let ChunkData::Raw(raw) = chunk.data else { panic!("not raw") };
+            raw.decode(range, &mut samples).unwrap();
+        }
+    }
+    (samples.timestamps, has_warning)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_bucket_that_refuses_writes_is_reported_while_senders_wait() {
+    for is_repaired in [true, false] {
+        let (world, _process) = single().await;
+        world.lock().refuses_writes = true;
+        let (sender, member) = (tokio::spawn(send(Arc::clone(&world), START + 3)), world.member(0).unwrap());
+        sleep(Duration::from_secs(5)).await;
+        assert_eq!(member.problems(), [""; 0], "a short fault only delays the responses");
+        sleep(Duration::from_secs(300)).await;
+        assert!(member.problems()[0].contains("1970-03-25T07:59:3"), "{:?}", member.problems());
+        assert!(member.problems()[0].contains("the bucket refuses writes: simulated failure"));
+        let (times, has_warning) = ask(&world, TimeRange::new(START, member.now())).await;
+        assert_eq!((times.len(), has_warning), (3, true));
+        assert!(!ask(&world, TimeRange::new(0, START - WINDOW)).await.1, "earlier times are complete");
+        match is_repaired {
+            true => world.lock().refuses_writes = false,
+            false => sender.abort(),
+        }
+        sleep(Duration::from_secs(if is_repaired { 3 } else { 100 })).await;
+        assert_eq!(member.problems(), [""; 0]);
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn senders_wait_only_for_a_limited_time() {
+    let (world, _process) = single().await;
+    world.lock().refuses_writes = true;
+    let error = world.member(0).unwrap().write(0, Batch::default()).await.unwrap_err();
+    assert_eq!(
+        error.to_string(),
+        "the samples were not stored within 40s (--farview.journal-timeout): simulated failure"
+    );
+}
+
+/// For a member whose clocks have stopped with it, the samples of an hour appear from one moment to the next.
+#[tokio::test(start_paused = true)]
+async fn a_member_whose_clocks_have_stopped_does_not_pass_as_current() {
+    for is_away in [false, true] {
+        let (world, _process) = single().await;
+        let (member, later) = (world.member(0).unwrap(), START + WINDOW / 2);
+        sleep(Duration::from_secs(2)).await;
+        member.progress.subscribe().changed().await.unwrap();
+        send(Arc::clone(&world), later).await;
+        assert!(!times(&member.head).contains(&later) && member.is_current(&member.progress().reader));
+        world.lock().is_away = is_away;
+        let answer = ask(&world, TimeRange::new(later - 1000, later)).await;
+        assert_eq!(answer, if is_away { (Vec::new(), true) } else { (vec![later], false) });
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn samples_that_one_owner_lacks_are_in_the_blocks() {
+    for faulty in 0..MEMBERS {
+        let (world, _processes) = group().await;
+        for time in START..START + 7 {
+            send(Arc::clone(&world), time).await;
+        }
+        sleep(Duration::from_secs(2)).await;
+        world.member(faulty).unwrap().head.retain(|_, _| false);
+        sleep(Duration::from_secs(60)).await;
+        let recounts: u64 = (0..MEMBERS).map(|member| world.member(member).unwrap().metrics.recounts.get()).sum();
+        assert_eq!((world.lock().in_blocks.len(), recounts > 0), (7, true), "member {faulty}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_slot_is_counted_by_one_member() {
+    let (world, _processes) = group().await;
+    let counted: Vec<Slots> = (0..MEMBERS).map(|member| world.member(member).unwrap().counted_slots()).collect();
+    assert_eq!(counted.iter().fold(Slots::NONE, |all, slots| all.union(*slots)), Slots::ALL);
+    assert_eq!(counted.iter().map(|slots| slots.len()).sum::<u32>(), Slots::ALL.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_clock_that_is_wrong_by_days_is_reported_and_loses_nothing() {
+    let (world, _processes) = group().await;
+    world.lock().clocks.insert(1, 3 * DAY);
+    let mut problems = Vec::new();
+    for step in 0..60 {
+        send(Arc::clone(&world), START + step).await;
+        sleep(Duration::from_millis(500)).await;
+        problems.extend(world.member(0).unwrap().problems());
+    }
+    assert!(problems.iter().any(|text| text.contains("the clock of 0 is 4320 min behind")), "{problems:?}");
+    sleep(Duration::from_secs(120)).await;
+    assert_eq!(world.lock().in_blocks.len(), 60);
+}
+
+#[tokio::test(start_paused = true)]
+async fn members_that_start_months_later_finish_the_old_cuts() {
+    let (world, processes) = group().await;
+    for time in START..START + 20 {
+        send(Arc::clone(&world), time).await;
+    }
+    drop(processes);
+    world.lock().members.clear();
+    world.lock().skipped = 200 * DAY;
+    // None of the earlier members comes back.
+    let _process = start(&world, MEMBERS, Slots::ALL);
+    sleep(Duration::from_secs(120)).await;
+    assert!(is_tidy(&world));
+    assert_eq!(world.lock().in_blocks.len(), 20);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_year_of_cuts_and_restarts_leaves_nothing_behind() {
+    let (world, mut processes) = group().await;
+    let mut objects = Vec::new();
+    for week in 0..52 {
+        let member = week as usize % MEMBERS;
+        processes[member] = start(&world, member, share(member));
+        for step in 0..5 {
+            send(Arc::clone(&world), START - WINDOW + week * 7 * DAY + step).await;
+        }
+        while world.lock().in_blocks.len() < 5 * (week as usize + 1) || !is_tidy(&world) {
+            sleep(Duration::from_secs(5)).await;
+        }
+        sleep(Duration::from_secs(5)).await;
+        objects.push(world.lock().objects.len());
+        world.lock().skipped += 7 * DAY;
+    }
+    assert!(objects.iter().all(|count| *count < 30), "{objects:?}");
+    assert!(world.lock().objects.keys().any(|key| key.starts_with(CATALOG)));
+    for member in (0..MEMBERS).filter_map(|member| world.member(member)) {
+        assert!(member.head.streams().is_empty() && member.progress().reader.positions.is_empty());
+    }
+}
