@@ -17,7 +17,7 @@ use crate::{
     BlockId, BlockMeta, BlockObjects, Fetched, IndexStats, MetaFetcher, Source, ThanosMeta, describe, encodings, upload,
 };
 use choice::{Choice, Holdings, is_covered, joins_ranges};
-use farview_model::Labels;
+use farview_model::{Labels, TimeRange};
 use farview_objstore::Bucket;
 use farview_tsdb::Encoding;
 use prometheus_client::metrics::counter::Counter;
@@ -31,6 +31,8 @@ use std::sync::Arc;
 
 /// Maximum difference between the clocks of Prometheus and the bucket that the search for related blocks allows, in ms.
 const CLOCK_MARGIN: i64 = 86_400_000;
+/// Time range that stays in the head of Prometheus when it writes a block of two hours, in ms.
+const HEAD_AFTER_CUT: i64 = 3_600_000;
 /// Maximum number of deleted blocks that are remembered as left out.
 const MAX_LOST: usize = 10_000;
 
@@ -228,6 +230,7 @@ impl Shipper {
     }
 
     async fn try_pass(&mut self, labels: &Labels, shipped: &mut Shipped) -> Result<(), BlockError> {
+        let (local, corrupted) = self.local_blocks()?;
         if !self.is_initialised {
             stage::clear(&self.config);
             self.uploaded = self.read_state();
@@ -238,8 +241,10 @@ impl Shipper {
                 self.bucket.uploaded_at(written);
             }
             self.is_initialised = true;
+            if corrupted.is_none() {
+                self.note_gap(&local);
+            }
         }
-        let (local, corrupted) = self.local_blocks()?;
         let here: BTreeSet<BlockId> = local.iter().map(|block| block.meta.ulid).collect();
         self.skipped.retain(|id, _| here.contains(id));
         self.note_lost(&local);
@@ -321,14 +326,27 @@ impl Shipper {
             kept.extend(&meta.compaction.sources);
             kept.extend(meta.compaction.parents.iter().map(|parent| parent.ulid));
         }
-        for meta in self.waiting.drain(..) {
+        for meta in std::mem::take(&mut self.waiting) {
             if !is_covered(&meta, &kept) && !self.config.folder.join(format!("{}/meta.json", meta.ulid)).exists() {
-                let lost = LeftOut { block: meta.ulid, range: meta.range(), reason: LeftOutReason::Deleted };
-                tracing::error!("{lost}");
-                if self.lost.len() < MAX_LOST {
-                    self.lost.push(lost);
-                }
+                self.lose(LeftOut { block: meta.ulid, range: meta.range(), reason: LeftOutReason::Deleted });
             }
+        }
+    }
+
+    /// Records the blocks that Prometheus has written and deleted since the last upload of an earlier process. When Prometheus wrote the last
+    /// uploaded block, it kept samples in its head. They are lost if all `local` blocks begin later.
+    fn note_gap(&mut self, local: &[Local]) {
+        let (Some(&last), Some(Local { meta: oldest, .. })) = (self.uploaded.last(), local.first()) else { return };
+        if oldest.min_time > last.time() && !local.iter().any(|block| is_covered(&block.meta, &self.uploaded)) {
+            let range = TimeRange::new(last.time() - HEAD_AFTER_CUT, oldest.min_time - 1);
+            self.lose(LeftOut { block: last, range, reason: LeftOutReason::Gap });
+        }
+    }
+
+    fn lose(&mut self, lost: LeftOut) {
+        tracing::error!("{lost}");
+        if self.lost.len() < MAX_LOST {
+            self.lost.push(lost);
         }
     }
 

@@ -391,3 +391,21 @@ async fn blocks_that_do_not_reach_the_bucket_are_named() {
     let named: Vec<_> = shipper.left_out().map(|left| (left.block, left.reason)).collect();
     assert_eq!(named, [(local[1].ulid, LeftOutReason::Deleted), (local[0].ulid, LeftOutReason::History)]);
 }
+
+#[tokio::test]
+async fn blocks_that_are_deleted_while_no_shipper_runs_are_named() {
+    let setup = setup().await;
+    let local = setup.local();
+    for (deleted, is_lost) in [(1, false), (2, true)] {
+        // Prometheus writes a block an hour after its end.
+        let uploaded = BlockId::from_parts(local[0].max_time + 3_600_000, 1);
+        let state = format!(r#"{{"version": 1, "uploaded": ["{uploaded}"]}}"#);
+        std::fs::write(setup.data.join("thanos.shipper.json"), state).unwrap();
+        std::fs::remove_dir_all(setup.data.join(local[deleted - 1].ulid.to_string())).unwrap();
+        let mut shipper = setup.shipper(|_| {});
+        shipper.pass(&labels()).await.unwrap();
+        let named: Vec<_> = shipper.left_out().map(|left| (left.reason, left.range.mint, left.range.maxt)).collect();
+        let gap = (LeftOutReason::Gap, local[0].max_time, local[2].min_time - 1);
+        assert_eq!(named, Vec::from_iter(is_lost.then_some(gap)));
+    }
+}

@@ -8,7 +8,7 @@ use std::fmt;
 /// A block that is not uploaded, although the bucket lacks its samples.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LeftOut {
-    /// The block.
+    /// The block. For [`Reason::Gap`], the last block that was uploaded.
     pub block: BlockId,
     /// Its time range, in ms.
     pub range: TimeRange,
@@ -25,12 +25,17 @@ pub enum Reason {
     Overlap(BlockId),
     /// Prometheus deleted it while it waited for its upload.
     Deleted,
+    /// Prometheus wrote and deleted blocks while no shipper ran. Their IDs are unknown.
+    Gap,
 }
 
 impl fmt::Display for LeftOut {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (from, to) = (rfc3339(self.range.mint), rfc3339(self.range.maxt.saturating_add(1)));
-        write!(f, "block {} ({from} to {to}) is not uploaded: ", self.block)?;
+        match self.reason {
+            Reason::Gap => write!(f, "the blocks after {} (about {from} to {to}) are not uploaded: ", self.block)?,
+            _ => write!(f, "block {} ({from} to {to}) is not uploaded: ", self.block)?,
+        }
         match self.reason {
             Reason::History => f.write_str(
                 "Prometheus compacted it before the uploads began; set --shipper.upload-compacted to upload it",
@@ -41,6 +46,9 @@ impl fmt::Display for LeftOut {
             ),
             Reason::Deleted => f.write_str(
                 "Prometheus deleted it first; give Prometheus a retention that outlasts outages of the bucket",
+            ),
+            Reason::Gap => f.write_str(
+                "Prometheus deleted them while the sidecar was stopped; give Prometheus a retention that outlasts outages of the sidecar",
             ),
         }
     }
