@@ -146,17 +146,7 @@ pub(crate) fn extension<'a>(meta: &'a BlockMeta, key: &str) -> Option<&'a Value>
 
 /// Returns whether the index and the chunks of a block are in the bucket.
 pub(crate) fn is_complete(block: &FetchedBlock) -> bool {
-    missing_file(block).is_none()
-}
-
-/// Returns the path of the index or of a segment that is not in the bucket, or does not have the size that `meta.json` lists.
-pub(crate) fn missing_file(block: &FetchedBlock) -> Option<&str> {
-    let files = block.meta.thanos.as_ref().map(|thanos| thanos.files.as_slice()).unwrap_or_default();
-    let is_there =
-        |path: &str, size: u64| block.objects.files.get(path).is_some_and(|found| size == 0 || *found == size);
-    let listed = files.iter().map(|file| (file.rel_path.as_str(), file.size_bytes));
-    let mut needed = listed.filter(|(path, _)| *path == "index" || path.starts_with("chunks/")).chain([("index", 0)]);
-    needed.find(|(path, size)| !is_there(path, *size)).map(|(path, _)| path)
+    block.missing_file().is_none()
 }
 
 /// Writes labels as `{a="b"}`.

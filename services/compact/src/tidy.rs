@@ -1,17 +1,15 @@
 //! Marks blocks that others have replaced, and deletes what is no longer needed.
 
 use crate::claim::{self, Claim};
-use crate::group::{DAY, Unit, WINDOW, is_complete, is_live, is_tombstone, labels, sources, without};
+use crate::group::{Unit, WINDOW, is_complete, is_live, is_tombstone, labels, sources, without};
 use crate::plan::Rules;
 use crate::storage::Storage;
 use crate::view::View;
 use crate::work::{REPLACED_BY, replaced_by};
-use farview_block::{BlockId, DeletionMark, FetchedBlock, MarkFile};
+use farview_block::{BlockId, DeletionMark, FetchedBlock, MAX_UPLOAD_DURATION, MarkFile};
 use farview_objstore::BucketError;
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Time without a write after which an upload counts as failed, ms.
-const LONGEST_UPLOAD: i64 = 2 * DAY;
 /// Time for which tombstones and unused claims are kept, ms. A compactor that is suspended for longer could create a result twice.
 const KEEP_CLAIMS: i64 = farview_block::TOMBSTONE_LIFETIME;
 
@@ -99,7 +97,7 @@ pub(crate) fn chores(view: &View, rules: &Rules, delete_delay: i64) -> Chores {
         if deletion.is_some_and(|marked| now - marked >= delete_delay) {
             // Its deletion was interrupted.
             found.chores.push(Chore::Delete { block: *id });
-        } else if now - objects.modified > LONGEST_UPLOAD.max(rules.consistency_delay) {
+        } else if now - objects.modified > MAX_UPLOAD_DURATION.max(rules.consistency_delay) {
             let claim = claims.get(id).map(|claim| Box::new((*claim).clone()));
             found.chores.push(Chore::Leftover { block: *id, claim });
         }
@@ -218,8 +216,8 @@ pub(crate) async fn delete_unfinished<S: Storage>(storage: &S, view: &View) {
     let (tombstones, now): (BTreeSet<BlockId>, _) = (marked.map(|block| block.meta.ulid).collect(), view.time);
     let before = move |folder: &str| match folder.parse() {
         Ok(id) if tombstones.contains(&id) => Some(now),
-        Ok(_) => Some(now - LONGEST_UPLOAD),
-        Err(_) => (claim::FOLDER.split('/').next() == Some(folder)).then_some(now - LONGEST_UPLOAD),
+        Ok(_) => Some(now - MAX_UPLOAD_DURATION),
+        Err(_) => (claim::FOLDER.split('/').next() == Some(folder)).then_some(now - MAX_UPLOAD_DURATION),
     };
     match storage.delete_unfinished(before).await {
         Ok(0) => {}
@@ -249,6 +247,7 @@ async fn delete_files<S: Storage>(storage: &S, id: BlockId) -> Result<(), Bucket
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::group::DAY;
     use crate::testing::{block, extended, id, rules};
 
     #[test]

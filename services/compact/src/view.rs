@@ -1,7 +1,7 @@
 //! A snapshot of the bucket: its blocks and the claims on them.
 
 use crate::claim::{self, Aside, Cache, Claim, Claims, Listed};
-use crate::group::{Groups, extension, groups, is_tombstone, labels, missing_file, without};
+use crate::group::{Groups, extension, groups, is_tombstone, labels, without};
 use crate::plan::{Planner, Rules};
 use crate::storage::Storage;
 use crate::work::mark_command;
@@ -120,7 +120,7 @@ impl View {
 
 /// Sets a block aside whose files are missing. A job could not tell this from a deletion, and would try again forever.
 fn incomplete(block: &FetchedBlock) -> Option<Aside> {
-    let (id, file) = (block.meta.ulid, missing_file(block)?);
+    let (id, file) = (block.meta.ulid, block.missing_file()?);
     let fault =
         if block.objects.files.contains_key(file) { "does not have the size in meta.json" } else { "is missing" };
     Some(Aside {

@@ -141,7 +141,10 @@ fn blocks_are_uploaded_inspected_marked_and_deleted() {
     let out = world.found(&["cleanup", "--delete-delay=0s", "--dry-run"]);
     assert!(out.contains("1 of 2 blocks would be deleted"), "{out}");
     assert_eq!(world.found(&["ls"]), names);
+    let unfinished = world.path("bucket").join(ids[1]).join("index#1");
+    std::fs::File::create(&unfinished).unwrap().set_modified(std::time::SystemTime::UNIX_EPOCH).unwrap();
     world.found(&["cleanup", "--delete-delay=0s"]);
+    assert!(!unfinished.exists());
     assert_eq!(world.found(&["ls"]).trim(), ids[1]);
     assert!(!world.path("bucket").join(ids[0]).exists());
     let keep = ["mark", "--marker=no-compact-mark.json", "--details=looked into", "--id", ids[1]];

@@ -1,10 +1,10 @@
 //! Selects the blocks that can be deleted.
 
-use crate::{BlockId, Fetched, TOMBSTONE_LIFETIME, is_tombstone};
+use crate::{BlockId, Fetched, FetchedBlock, TOMBSTONE_LIFETIME, is_tombstone};
 use farview_model::time::rfc3339;
 
 /// Age in ms after which a block without `meta.json` counts as an aborted upload (Thanos' `PartialUploadThresholdAge`).
-const MAX_UPLOAD_DURATION: i64 = 2 * 86_400_000;
+pub const MAX_UPLOAD_DURATION: i64 = 2 * 86_400_000;
 
 /// Delays before blocks are deleted, in ms.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,7 +25,9 @@ pub fn deletable(fetched: &Fetched, now: i64, delays: DeletionDelays) -> Vec<(Bl
             if now - written > TOMBSTONE_LIFETIME {
                 all.push((*id, format!("tombstone of a compactor, written at {}", rfc3339(written))));
             }
-        } else if let Some(marked) = block.deletion.filter(|marked| now - marked > delays.marked) {
+        } else if let Some(marked) = block.deletion.filter(|marked| now - marked > delays.marked)
+            && !has_only_damaged_replacements(block, fetched)
+        {
             all.push((*id, format!("marked for deletion at {}", rfc3339(marked))));
         }
     }
@@ -41,10 +43,23 @@ pub fn deletable(fetched: &Fetched, now: i64, delays: DeletionDelays) -> Vec<(Bl
     all
 }
 
+/// Returns whether other blocks were made from a block, and all of them lack files. The block is then the only copy of its data.
+fn has_only_damaged_replacements(block: &FetchedBlock, fetched: &Fetched) -> bool {
+    let (meta, wanted) = (&block.meta, &block.meta.compaction.sources);
+    let replaces = |other: &&FetchedBlock| {
+        other.deletion.is_none()
+            && other.meta.resolution() == meta.resolution()
+            && other.meta.range().overlaps(meta.range())
+            && wanted.iter().all(|source| other.meta.compaction.sources.contains(source))
+    };
+    let mut replacements = fetched.blocks.values().filter(replaces).peekable();
+    !wanted.is_empty() && replacements.peek().is_some() && replacements.all(|other| other.missing_file().is_some())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{BlockMeta, BlockObjects, FetchedBlock};
+    use crate::{BlockMeta, BlockObjects};
     use farview_objstore::Object;
     use serde_json::json;
 
@@ -63,5 +78,23 @@ mod tests {
         };
         assert!(!is_deleted(0, &[], 30) && is_deleted(0, &[], 31));
         assert!(is_deleted(1, &[], 1) && is_deleted(0, &[id], 1));
+    }
+
+    #[test]
+    fn a_marked_block_stays_while_its_replacement_lacks_files() {
+        let (input, result) = (BlockId::generate(), BlockId::generate());
+        let block = |id: BlockId, files: &[&str], deletion| {
+            let meta =
+                json!({"ulid": id, "minTime": 0, "maxTime": 9, "version": 1, "compaction": {"sources": [input]}});
+            let meta: BlockMeta = serde_json::from_value(meta).unwrap();
+            let files = files.iter().map(|file| ((*file).to_owned(), 1)).collect();
+            let objects = BlockObjects { files, ..BlockObjects::default() };
+            (id, FetchedBlock { meta: meta.into(), objects: objects.into(), deletion })
+        };
+        for (files, deleted) in [(&["index"][..], 1), (&[], 0)] {
+            let blocks = [block(input, &["index"], Some(0)), block(result, files, None)].into();
+            let fetched = Fetched { blocks, ..Fetched::default() };
+            assert_eq!(deletable(&fetched, 1, DeletionDelays { marked: 0, consistency: 0 }).len(), deleted);
+        }
     }
 }

@@ -34,6 +34,17 @@ impl FetchedBlock {
         };
         !made_of_blocks && (0..delay).contains(&now.saturating_sub(written))
     }
+
+    /// Returns the path of the index or of a segment that is not in the bucket, or does not have the size that `meta.json` lists.
+    pub fn missing_file(&self) -> Option<&str> {
+        let files = self.meta.thanos.as_ref().map(|thanos| thanos.files.as_slice()).unwrap_or_default();
+        let is_there =
+            |path: &str, size: u64| self.objects.files.get(path).is_some_and(|found| size == 0 || *found == size);
+        let listed = files.iter().map(|file| (file.rel_path.as_str(), file.size_bytes));
+        let mut needed =
+            listed.filter(|(path, _)| *path == "index" || path.starts_with("chunks/")).chain([("index", 0)]);
+        needed.find(|(path, size)| !is_there(path, *size)).map(|(path, _)| path)
+    }
 }
 
 /// The blocks found in a bucket.

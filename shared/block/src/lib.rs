@@ -23,7 +23,7 @@ mod tombstone;
 mod transfer;
 
 pub use content::BlockContent;
-pub use deletable::{DeletionDelays, deletable};
+pub use deletable::{DeletionDelays, MAX_UPLOAD_DURATION, deletable};
 pub use download::{copy, download};
 pub use error::BlockError;
 pub use farview_localblock::{

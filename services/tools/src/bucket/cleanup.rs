@@ -3,7 +3,7 @@
 use super::{BucketFlags, fetch};
 use crate::progress;
 use clap::Args;
-use farview_block::{DeletionDelays, deletable, delete};
+use farview_block::{BlockId, DeletionDelays, MAX_UPLOAD_DURATION, deletable, delete};
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, PromDuration};
 use farview_telemetry::logs::LogFlags;
@@ -68,6 +68,13 @@ impl Tool for Cleanup {
             writeln!(out, "{id}: {dry}deleted: {why}")?;
         }
         bar.finish_and_clear();
+        if !self.dry_run {
+            let before = bucket.now() - MAX_UPLOAD_DURATION;
+            let files = bucket.delete_unfinished(move |folder| folder.parse::<BlockId>().ok().map(|_| before)).await?;
+            if files > 0 {
+                writeln!(out, "{files} files of interrupted uploads deleted")?;
+            }
+        }
         writeln!(out, "{} of {} blocks {dry}deleted", to_delete.len(), fetched.blocks.len() + fetched.partial.len())?;
         Ok(true)
     }
