@@ -286,3 +286,15 @@ fn answers_name_nan_and_late_samples_in_a_window() {
     assert!(stored.ask("sum_over_time(x[2h])", 11 * HOUR).infos[0].contains("late samples"));
     assert!(stored.ask("x + sum_over_time(x[2h])", 20 * HOUR).infos.is_empty());
 }
+
+#[test]
+fn late_samples_are_named_if_the_usual_number_in_a_window_is_unknown() {
+    let points = steady(MINUTE, 7_000);
+    let every_second = |points: &[(i64, f64)]| points.iter().copied().step_by(2).collect::<Vec<_>>();
+    let late = every_second(&points[61..80]);
+    // A chunk of two windows, and a chunk in which all windows lack half of their samples.
+    for downsampled in [every_second(&points[..120]), every_second(&points)] {
+        let stored = Stored::default().with("a", HOUR, &downsampled).with("a", 0, &late);
+        assert!(stored.ask("sum_over_time(x[2h])", 2 * HOUR).infos[0].contains("late samples"));
+    }
+}

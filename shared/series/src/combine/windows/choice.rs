@@ -65,7 +65,7 @@ impl Choice {
                 piece.span.maxt == end && own < full.max(count(&best) - 1.0) && !best.contains(piece)
             };
             self.outdated.extend(coarse.iter().filter(is_outdated).map(|piece| (piece.track, end)));
-        } else if count(&best) < full {
+        } else if count(&best) < full || has_repeated_replica(sources, finer, coarse) {
             add_late(sources, finer, coarse, full, &mut best);
         }
         best.sort_by_key(|piece| piece.span.maxt);
@@ -84,6 +84,12 @@ fn count(pieces: &[Piece]) -> f64 {
     pieces.iter().map(|piece| piece.count).sum()
 }
 
+/// Returns whether a replica has pieces in several tracks. Late samples can then be in a window that looks complete.
+fn has_repeated_replica(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece]) -> bool {
+    let is_pair = |a: &Piece, b: &Piece| a.track != b.track && sources.is_same_replica(a.track, b.track);
+    finer.iter().chain(coarse).any(|a| coarse.iter().any(|b| is_pair(a, b)))
+}
+
 /// Returns `seed` and all other pieces that can be added without an overlap.
 fn completed(seed: &[Piece], finer: &[Piece], coarse: &[Piece]) -> Vec<Piece> {
     let is_free = |piece: &Piece, taken: &[Piece]| !taken.iter().any(|other| other.span.overlaps(piece.span));
@@ -97,7 +103,7 @@ fn completed(seed: &[Piece], finer: &[Piece], coarse: &[Piece]) -> Vec<Piece> {
     taken
 }
 
-/// Completes a window that lacks samples. Omitted pieces of the same replica have either late samples or copies, and the aggregates do not
+/// Completes a window that may lack samples. Omitted pieces of the same replica have either late samples or copies, and the aggregates do not
 /// show which. They count as late if they have exactly the missing number of samples.
 fn add_late(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece], full: f64, best: &mut Vec<Piece>) {
     best.sort_by_key(|piece| (piece.track, piece.at));
@@ -115,10 +121,11 @@ fn add_late(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece], full: f64,
         if is_copy(sources, other, best) || is_copy(sources, &omitted, &beside) {
             continue;
         }
+        let own = beside.iter().find(|taken| sources.is_same_replica(taken.track, first.track));
         if matches!(sources.reading, Reading::Min | Reading::Max) {
             // Copies do not change an extreme.
-            late.extend(omitted);
-        } else if let Some(taken) = beside.iter().find(|taken| sources.is_same_replica(taken.track, first.track)) {
+            late.extend(omitted.into_iter().filter(|_| chosen < full || own.is_some()));
+        } else if let Some(taken) = own {
             is_uncertain = true;
             if sources.reading.is_cumulative()
                 && chosen + count(&omitted) == full
