@@ -223,12 +223,16 @@ impl Syncer {
         // An empty bucket is equally suspicious if the cache on disk has blocks from an earlier process.
         let remembered = (is_empty && self.status.load().synced == 0).then(|| self.fetcher.remembered());
         let before = remembered.as_ref().unwrap_or(&self.fetched.blocks);
-        if now.blocks.len() * 2 < before.len() {
+        let sources: BTreeSet<BlockId> =
+            now.blocks.values().flat_map(|block| &block.meta.compaction.sources).copied().collect();
+        // During a long time without a listing, a compactor can mark and delete blocks. A lost volume has none of the earlier data.
+        let has_missed_marks = self.access.bucket.now() - self.status.load().synced
+            > self.selection.deletion_mark_delay
+            && before.values().flat_map(|block| &block.meta.compaction.sources).any(|source| sources.contains(source));
+        if now.blocks.len() * 2 < before.len() && !has_missed_marks {
             let without_deletion_mark = before.iter().filter(|(_, block)| block.deletion.is_none());
             self.vanished.extend(without_deletion_mark.map(|(id, block)| (*id, block.clone())));
         }
-        let sources: BTreeSet<BlockId> =
-            now.blocks.values().flat_map(|block| &block.meta.compaction.sources).copied().collect();
         self.vanished.retain(|id, block| {
             let block_sources = &block.meta.compaction.sources;
             let is_replaced = !block_sources.is_empty() && block_sources.iter().all(|source| sources.contains(source));

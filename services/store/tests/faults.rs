@@ -427,6 +427,17 @@ async fn deleted_blocks_with_a_deletion_mark_are_not_reported() {
 }
 
 #[tokio::test]
+async fn blocks_that_may_have_expired_between_two_listings_are_not_reported() {
+    let root = tempfile::tempdir().unwrap();
+    let ids = bucket(root.path(), 5);
+    let flags = ["--sync-block-duration=100ms", "--ignore-deletion-marks-delay=1ms"];
+    let stage = Stage::start(&directory(&root.path().join("bucket")), &flags).await;
+    ids[..2].iter().for_each(|id| std::fs::remove_dir_all(root.path().join(format!("bucket/{id}"))).unwrap());
+    until("the deleted blocks are dropped", async || stage.metric("thanos_bucket_store_blocks_loaded") == 1.0).await;
+    assert_eq!(stage.select(&everything()).await.unwrap().warnings, Vec::<String>::new());
+}
+
+#[tokio::test]
 async fn errors_of_the_bucket_do_not_quarantine_blocks() {
     let root = tempfile::tempdir().unwrap();
     let ids = bucket(root.path(), 20);
