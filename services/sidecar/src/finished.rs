@@ -37,7 +37,9 @@ impl Finished {
     fn extents(&self, oldest: i64, served: TimeRange) -> Vec<Extent> {
         // Otherwise the folder is not that of this Prometheus, or the list is outdated.
         let is_current = self.blocks.first().is_some_and(|first| first.range.mint.abs_diff(oldest) <= PRECISION);
-        let Some(newest) = self.blocks.last().filter(|_| is_current) else { return vec![Extent::raw(served)] };
+        let Some(newest) = self.blocks.last().filter(|_| is_current) else {
+            return vec![Extent::raw(TimeRange::new(served.mint.saturating_sub(self.late_window), served.maxt))];
+        };
         let open_from = match self.late_window {
             0 => newest.range.maxt.saturating_add(1),
             // Prometheus writes the late samples in its memory shortly after each block, so it has done so for the previous one.
@@ -66,7 +68,9 @@ impl BlockWatch {
                     .read()
                     .await
                     .inspect_err(|error| tracing::debug!(%error, "cannot list the blocks of Prometheus"));
-                self.finished.store(Arc::new(read.unwrap_or_default()));
+                // Query services need the window most when Prometheus stops.
+                let unknown = || Finished { blocks: Vec::new(), late_window: self.finished.load().late_window };
+                self.finished.store(Arc::new(read.unwrap_or_else(|_| unknown())));
                 tokio::time::sleep(self.interval.max(Duration::from_secs(1))).await;
             }
         };
@@ -76,7 +80,7 @@ impl BlockWatch {
     async fn read(&self) -> anyhow::Result<Finished> {
         let folder = self.folder.clone();
         let blocks = tokio::task::spawn_blocking(move || list(&folder)).await??;
-        let late_window = if blocks.is_empty() { 0 } else { self.prometheus.out_of_order_window(self.timeout).await? };
+        let late_window = self.prometheus.out_of_order_window(self.timeout).await?;
         Ok(Finished { blocks, late_window })
     }
 }
@@ -122,6 +126,7 @@ mod tests {
     fn times_that_can_get_late_samples_are_not_finished() {
         assert_eq!(open_from(10_000, 0), 30_000);
         assert_eq!(open_from(10_000, 500), 19_500);
+        assert_eq!(open_from(15_000, 500), 14_500, "without known blocks");
     }
 
     #[test]

@@ -3,11 +3,12 @@
 //! Data are not missing if other endpoints announce the same labels for the whole time range of a request. A sidecar
 //! therefore does not replace the store that holds its older blocks. A store that identifies its data replaces another
 //! one only if both had the same blocks recently: stores may announce the same labels and times for different blocks.
+//! A store does not replace a Prometheus that accepts late samples, because these reach the bucket after the block of their time.
 
 use super::record::{CLOCK_TOLERANCE, Record, State, ranges};
 use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
 use farview_model::{Labels, Slots, TimeRange};
-use farview_storeapi::EndpointInfo;
+use farview_storeapi::{Component, EndpointInfo};
 use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -99,13 +100,18 @@ impl Ledger {
                 if is_outdated || !range.overlaps(criteria.range) || !criteria.may_match(labels) {
                     continue;
                 }
-                let gaps = self.gaps_of((record, range), holders.get(labels), criteria, now);
+                let has_late =
+                    |((_, info), _): &&Holder<'_>| record.late_from.is_none() || info.component != Component::STORE;
+                let own = holders.get(labels).into_iter().flatten().filter(has_late);
+                let gaps = self.gaps_of((record, range), own, criteria, now);
                 if gaps.is_empty() {
                     continue;
                 }
                 let common = without(labels, criteria.replica_labels);
+                let others = || replicas.get(&common).into_iter().flatten();
                 let replica_answers = common.len() < labels.len()
-                    && self.gaps_of((record, range), replicas.get(&common), criteria, now).is_empty();
+                    && others().any(|holder| has_late(&holder))
+                    && self.gaps_of((record, range), others(), criteria, now).is_empty();
                 // The endpoint that had these labels last stands for all that had them.
                 let first = *reported.entry((labels, &record.component)).or_insert(missing.len());
                 if let Some(first) = missing.get_mut(first).filter(|_| !labels.is_empty()) {
@@ -144,16 +150,16 @@ impl Ledger {
     }
 
     /// Returns the requested parts of a record's time range that `holders` do not cover.
-    fn gaps_of(
+    fn gaps_of<'a>(
         &self,
         (record, range): (&Record, TimeRange),
-        holders: Option<&Vec<Holder<'_>>>,
+        holders: impl Iterator<Item = &'a Holder<'a>>,
         criteria: &EndpointCriteria<'_>,
         now: SystemTime,
     ) -> Vec<TimeRange> {
         let needed = range.intersect(criteria.range);
         let mut covered = Vec::new();
-        for ((_, info), held) in holders.into_iter().flatten().filter(|(holder, _)| self.may_hold(holder, record)) {
+        for ((_, info), held) in holders.filter(|(holder, _)| self.may_hold(holder, record)) {
             // Retention moves the start of the data. Only the same component shows how far: a sidecar has a shorter
             // retention than a store.
             let expired =

@@ -64,6 +64,8 @@ struct SharedRecord {
     data: Vec<(BTreeMap<String, String>, i64, i64)>,
     shards: Option<(String, String)>,
     identities: Vec<String>,
+    #[serde(default)]
+    late_from: Option<i64>,
     age: Duration,
     state: State,
     is_present: bool,
@@ -72,16 +74,17 @@ struct SharedRecord {
 impl SharedRecord {
     fn new(record: &Record, is_present: bool, now: SystemTime) -> Self {
         let pairs = |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let Record { address, names, component, instance, apis, data, shards, identities, last_seen, state } =
+        let Record { address, names, component, instance, apis, data, shards, identities, late_from, last_seen, state } =
             record.clone();
         let data = data.iter().map(|(labels, range)| (pairs(labels), range.mint, range.maxt)).collect();
         let shards = shards.map(|(group, slots)| (group, slots.to_string()));
         let (identities, age) = (identities.into_keys().collect(), elapsed(last_seen, now));
-        Self { address, names, component, instance, apis, data, shards, identities, age, state, is_present }
+        Self { address, names, component, instance, apis, data, shards, identities, late_from, age, state, is_present }
     }
 
     fn record(&self, now: SystemTime) -> Record {
-        let Self { address, names, component, instance, apis, data, shards, identities, age, state, .. } = self.clone();
+        let Self { address, names, component, instance, apis, data, shards, identities, late_from, age, state, .. } =
+            self.clone();
         let last_seen = before(now, age);
         let data = data
             .into_iter()
@@ -89,7 +92,7 @@ impl SharedRecord {
             .collect();
         let shards = shards.and_then(|(group, slots)| Some((group, slots.parse().ok()?)));
         let identities = identities.into_iter().map(|identity| (identity, last_seen)).collect();
-        Record { address, names, component, instance, apis, data, shards, identities, last_seen, state }
+        Record { address, names, component, instance, apis, data, shards, identities, late_from, last_seen, state }
     }
 }
 

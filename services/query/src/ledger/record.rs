@@ -44,6 +44,9 @@ pub(super) struct Record {
     pub(super) shards: Option<(String, Slots)>,
     /// Its recent values of [`EndpointInfo::data_identity`], with the times of their last announcements.
     pub(super) identities: BTreeMap<String, SystemTime>,
+    /// The earliest time for which its Prometheus accepts samples, in ms, if it accepts late ones. It can then have samples that the bucket
+    /// lacks, although the bucket has blocks of their time.
+    pub(super) late_from: Option<i64>,
     pub(super) last_seen: SystemTime,
     pub(super) state: State,
 }
@@ -62,6 +65,7 @@ impl Record {
             data: data.map(|(labels, range)| (labels.clone(), range)).collect(),
             shards: info.shards.as_ref().map(|shards| (shards.group.clone(), shards.slots)),
             identities: BTreeMap::new(),
+            late_from: late_from(info),
             last_seen: now,
             state: State::Expected,
         }
@@ -128,9 +132,18 @@ impl Record {
         // Blocks have no samples of the last minutes, so that requests for them do not need the store.
         let latest = farview_model::time::unix_millis(now) - ROLLOUT.as_millis() as i64;
         self.data.iter().map(move |(labels, range)| {
-            (labels, TimeRange::new(range.mint, range.maxt.saturating_add(growth).min(latest).max(range.maxt)))
+            let mint = range.mint.min(self.late_from.unwrap_or(i64::MAX));
+            (labels, TimeRange::new(mint, range.maxt.saturating_add(growth).min(latest).max(range.maxt)))
         })
     }
+}
+
+/// Returns the start of the time for which a sidecar can still get samples, if it is before the end of a finished block or the oldest sample.
+fn late_from(info: &EndpointInfo) -> Option<i64> {
+    let extents = &info.leaf.as_ref().filter(|_| info.component == Component::SIDECAR)?.first()?.extents;
+    let open = extents.iter().find(|extent| is_open(extent.range))?.range.mint;
+    let blocks = extents.iter().filter(|extent| !is_open(extent.range)).map(|block| block.range.maxt);
+    (open < blocks.max().unwrap_or(info.store.as_ref()?.range.mint)).then_some(open)
 }
 
 /// Reports whether a range has no end, because new samples keep arriving.

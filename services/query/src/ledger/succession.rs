@@ -263,11 +263,11 @@ impl Ledger {
             return false;
         };
         let end = unix_millis(record.last_seen);
-        let is_uploaded =
-            holders.get(labels).into_iter().flatten().any(|(_, held)| held.contains(end - CLOCK_TOLERANCE));
+        let is_uploaded = record.late_from.is_none()
+            && holders.get(labels).into_iter().flatten().any(|(_, held)| held.contains(end - CLOCK_TOLERANCE));
         let has_expired = oldest > end && (range.mint <= 0 || record.age(now) > end - range.mint);
-        // A replica that uploads its blocks may return with the samples that the bucket lacks.
-        let may_return = record.state == State::Expected && holders.contains_key(labels);
+        // A replica that uploads its blocks may return with the samples that the bucket lacks, even if a new one has joined.
+        let may_return = holders.contains_key(labels);
         is_uploaded || has_expired && !may_return
     }
 }

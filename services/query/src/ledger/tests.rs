@@ -2,7 +2,7 @@ use super::coverage::gaps;
 use super::*;
 use farview_model::time::unix_millis;
 use farview_model::{Matcher, Slots};
-use farview_storeapi::{ShardsInfo, StoreInfo, TsdbInfo};
+use farview_storeapi::{Extent, Holding, ShardsInfo, StoreInfo, TsdbInfo};
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
@@ -314,6 +314,34 @@ fn a_removed_replica_is_expected_until_the_bucket_has_its_samples() {
     let later = sidecar_from("a", "west/a", START + 2 * DAY);
     assert_eq!(service.wait(3 * DAY).set("sidecars", [later]).named(), ["(b)"]);
     assert_eq!(service.set("s", [up("s", info("store", &["west/b"], 0, START))]).named(), NOTHING);
+}
+
+#[test]
+fn a_new_replica_does_not_replace_the_samples_that_the_bucket_lacks() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a", "west/a"), sidecar("b", "west/b")]).set("s", [store("s", &["west/b"], "x")]);
+    service.set("sidecars", [sidecar("a", "west/a"), sidecar_from("c", "west/c", START)]).wait(30 * DAY);
+    let later = |address, set| sidecar_from(address, set, START + 28 * DAY);
+    service.set("sidecars", [later("a", "west/a"), later("c", "west/c")]);
+    assert_eq!((service.between(START - HOUR, START).len(), service.recent().len()), (1, 0));
+    service.forget("b").unwrap();
+    assert_eq!(service.named(), NOTHING);
+}
+
+#[test]
+fn a_store_does_not_replace_a_prometheus_that_accepts_late_samples() {
+    let late = |address, set| {
+        let mut info = info("sidecar", &[set], START - DAY, i64::MAX);
+        let extents = vec![Extent::raw(TimeRange::new(START - 2 * DAY, i64::MAX))];
+        info.leaf = Some(vec![Holding { labels: info.label_sets[0].clone(), extents }]);
+        up(address, info)
+    };
+    let mut service = Service::new();
+    service.set("s", [up("s", info("store", &["east/a", "east/b", "west/c"], 0, START))]);
+    service.set("east", [late("a", "east/a"), late("b", "east/b")]).set("west", [late("c", "west/c")]);
+    service.set("east", [late("b", "east/b")]).set("west", [down("c")]).wait(HOUR);
+    assert_eq!(service.sibling().between(START - 40 * HOUR, START - 30 * HOUR), ["(a)", "c"]);
+    assert_eq!(service.between(0, START - 3 * DAY), NOTHING);
 }
 
 #[test]
