@@ -37,14 +37,14 @@ pub(crate) struct Compactors {
     pub(crate) retention: Retention,
     /// Whether the blocks of replicas are merged.
     pub(crate) deduplicates: bool,
-    /// For each resolution, the time from which samples must exist in this or a finer one.
-    pub(crate) kept_from: [i64; 3],
+    /// For each resolution, the latest time until which a retention has allowed deletions.
+    expired_until: [i64; 3],
     storage: Arc<Storage>,
 }
 
 impl Compactors {
     pub(crate) fn new(storage: &Arc<Storage>, retention: Retention, deduplicates: bool) -> Self {
-        Self { members: Vec::new(), retention, deduplicates, kept_from: [0; 3], storage: Arc::clone(storage) }
+        Self { members: Vec::new(), retention, deduplicates, expired_until: [0; 3], storage: Arc::clone(storage) }
     }
 
     /// Replaces all compactors with `count` new ones.
@@ -74,12 +74,15 @@ impl Compactors {
         };
         futures::future::try_join_all(self.members.iter().map(run)).await?;
         if !self.members.is_empty() {
-            let mut from = i64::MAX;
-            for (kept_from, period) in self.kept_from.iter_mut().zip(self.retention) {
-                from = from.min(if period == 0 { 0 } else { self.storage.now() - period });
-                *kept_from = from.max(*kept_from);
+            for (until, period) in self.expired_until.iter_mut().zip(self.retention).filter(|(_, period)| *period > 0) {
+                *until = (self.storage.now() - period).max(*until);
             }
         }
         Ok(())
+    }
+
+    /// Returns the time from which samples must exist in a resolution or a finer one.
+    pub(crate) fn kept_from(&self, resolution: usize) -> i64 {
+        self.expired_until[..=resolution].iter().copied().min().unwrap()
     }
 }

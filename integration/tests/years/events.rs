@@ -10,6 +10,7 @@ use crate::{DAY, HOUR, MINUTE};
 use farview_block::{DeletionDelays, MarkFile, NoCompactMark, deletable, delete};
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
+use std::collections::BTreeSet;
 
 impl World {
     /// Lets a random event happen. Returns its description, or `None` if it does not apply to the installation.
@@ -21,7 +22,7 @@ impl World {
             5..7 => Some(self.break_lines(duration)),
             7 => self.scale_servers().await,
             8 => Some(self.change_compactors(duration)),
-            9 => Some(self.change_stores(duration)),
+            9 => Some(self.change_stores(duration).await),
             10 => Some(self.change_queries()),
             _ => self.use_tools().await?,
         };
@@ -55,6 +56,7 @@ impl World {
                 server.generation += 1;
                 "gets other external labels"
             }
+            9..15 if !server.accepts_late => return None,
             9..13 => {
                 server.delayed_until = now + duration;
                 "gets samples late"
@@ -115,10 +117,14 @@ impl World {
         format!("compactors restart with retention {hours:?} h and deduplication {}", self.compactors.deduplicates)
     }
 
-    fn change_stores(&mut self, duration: i64) -> String {
+    async fn change_stores(&mut self, duration: i64) -> String {
         let at = self.random.random_range(0..self.stores.len());
         let address = self.stores[at].address.clone();
-        match self.random.random_range(0..3) {
+        let change = self.random.random_range(0..3);
+        if change < 2 && self.stores_differ().await {
+            self.differing_stores.push(address.clone());
+        }
+        match change {
             0 if self.stores.len() == 1 => {
                 self.stores.push(Store::start(&self.storage, None));
                 "a store is added".to_owned()
@@ -136,6 +142,15 @@ impl World {
         }
     }
 
+    /// Returns whether the stores announce different blocks, because one of them cannot list the bucket.
+    async fn stores_differ(&self) -> bool {
+        let mut identities = BTreeSet::new();
+        for store in &self.stores {
+            identities.insert(store.process.info().await.map(|info| info.data_identity));
+        }
+        identities.len() > 1
+    }
+
     fn change_queries(&mut self) -> String {
         if self.random.random() {
             self.confirm_removals();
@@ -150,7 +165,10 @@ impl World {
 
     /// Tells the query services that the removed servers are gone for good.
     pub(crate) fn confirm_removals(&mut self) {
-        self.queries.iter_mut().for_each(|query| query.confirm_removals(&self.servers, &self.storage));
+        let servers = self.servers.iter().filter(|server| server.is_removed()).flat_map(Server::addresses);
+        for address in servers.chain(self.differing_stores.iter().cloned()) {
+            self.queries.iter_mut().for_each(|query| query.forget(&address, &self.storage));
+        }
     }
 
     /// Does what `farview tools bucket cleanup` or `mark` does.

@@ -75,12 +75,10 @@ impl Query {
         self.ledger.observe(&self.names, storage.time());
     }
 
-    /// Declares the removed servers gone for good.
-    pub(crate) fn confirm_removals(&mut self, servers: &[Server], storage: &Storage) {
-        for address in servers.iter().filter(|server| server.is_removed()).flat_map(Server::addresses) {
-            // The ledger refuses addresses that it does not miss.
-            let _ = self.ledger.forget(&address, storage.time());
-        }
+    /// Declares an endpoint gone for good.
+    pub(crate) fn forget(&mut self, address: &str, storage: &Storage) {
+        // The ledger refuses addresses that it does not miss.
+        let _ = self.ledger.forget(address, storage.time());
     }
 
     pub(crate) async fn ask(

@@ -6,13 +6,15 @@ use crate::tsdb::Tsdb;
 use crate::{DAY, HOUR};
 use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{Component, EndpointInfo, StoreInfo, TsdbInfo};
+use farview_storeapi::{Component, EndpointInfo, Extent, Holding, StoreInfo, TsdbInfo};
 use rand::Rng;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::sync::Arc;
 
 const STATE_FILE: &str = "thanos.shipper.json";
+/// `out_of_order_time_window`, ms. It is longer than any delay of a sender.
+const LATE_WINDOW: i64 = 60 * DAY;
 
 /// Flags of Prometheus and the sidecar.
 #[derive(Debug, Clone, Copy)]
@@ -45,6 +47,8 @@ pub(crate) struct Server {
     /// Value of a third external label, which changes now and then.
     pub(crate) generation: u32,
     pub(crate) flags: Flags,
+    /// Whether Prometheus has an `out_of_order_time_window`.
+    pub(crate) accepts_late: bool,
     pub(crate) line: Line,
     /// Difference between the clock of the machine and the right time, ms.
     pub(crate) clock_error: i64,
@@ -82,6 +86,7 @@ impl Server {
             replica: format!("r{replica}"),
             generation: 0,
             flags: Flags::choose(random),
+            accepts_late: random.random_bool(0.6),
             line: Line::new(storage),
             clock_error: 0,
             delayed_until: 0,
@@ -140,7 +145,10 @@ impl Server {
         let oldest = self.tsdb.samples().map(|(time, _)| time).min();
         let range = TimeRange::new(oldest.unwrap_or(self.clock()), i64::MAX);
         let tsdbs = vec![TsdbInfo { labels: self.labels(), range }];
+        let open_from = if self.accepts_late { range.mint - LATE_WINDOW } else { range.mint };
+        let extents = vec![Extent::raw(TimeRange::new(open_from, i64::MAX))];
         EndpointInfo {
+            leaf: Some(vec![Holding { labels: self.labels(), extents }]),
             label_sets: vec![self.labels()],
             component: Component::SIDECAR.to_owned(),
             store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs }),

@@ -30,6 +30,8 @@ pub(crate) struct World {
     pub(crate) servers: Vec<Server>,
     pub(crate) compactors: Compactors,
     pub(crate) stores: Vec<Store>,
+    /// Addresses of the stores that stopped while another one had other blocks. Query services cannot know that both had the same bucket.
+    pub(crate) differing_stores: Vec<String>,
     pub(crate) queries: Vec<Query>,
     /// Time before which no compactor runs.
     pub(crate) compactors_from: i64,
@@ -54,6 +56,7 @@ impl World {
             servers,
             compactors: Compactors::new(&storage, choose_retention(&mut random), random.random_bool(0.25)),
             stores: vec![Store::start(&storage, None)],
+            differing_stores: Vec::new(),
             queries: vec![Query::start(None, storage.time())],
             compactors_from: storage.now() + delay,
             end: storage.now() + duration,
@@ -148,7 +151,7 @@ impl World {
         let answer = query.ask(&request, &self.servers, &self.stores, &self.storage).await?;
         self.answers += 1;
         self.complete_answers += usize::from(answer.missing.is_empty());
-        check::compare(&request, &answer, &self.servers, self.compactors.kept_from[resolution])
+        check::compare(&request, &answer, &self.servers, self.compactors.kept_from(resolution))
             .with_context(|| format!("at {}, {request}", rfc3339(self.now())))?;
         Ok(answer.missing.into_iter().map(|(_, text)| text).collect())
     }
@@ -188,7 +191,9 @@ impl World {
         let mut text = self.log.join("\n");
         let hours = self.compactors.retention.map(|period| period / HOUR);
         writeln!(text, "\nretention {hours:?} h, deduplication {}", self.compactors.deduplicates).unwrap();
-        self.servers.iter().for_each(|server| writeln!(text, "{} {:?}", server.labels(), server.flags).unwrap());
+        self.servers.iter().for_each(|server| {
+            writeln!(text, "{} {:?}, late samples {}", server.labels(), server.flags, server.accepts_late).unwrap();
+        });
         for (id, block) in &self.blocks().await.blocks {
             let meta = &block.meta;
             let (from, to, sources) = (rfc3339(meta.min_time), rfc3339(meta.max_time), meta.compaction.sources.len());
