@@ -2,6 +2,7 @@
 //! global query service above them, and a DNS server through which they find each other. It also runs the kustomize overlays without
 //! Kubernetes.
 
+pub mod alerts;
 pub mod blocks;
 pub mod counters;
 pub mod differential;
@@ -13,6 +14,8 @@ pub mod oracle;
 pub mod process;
 pub mod proof;
 pub mod receivers;
+pub mod remote_write;
+pub mod rulers;
 pub mod services;
 pub mod victoria;
 pub mod world;

@@ -3,6 +3,7 @@
 use crate::history::{self, SERVICES};
 use crate::process::Farview;
 use crate::receivers::Receivers;
+use crate::rulers::Rulers;
 use crate::services;
 use anyhow::Context;
 use farview_model::TimeRange;
@@ -66,6 +67,8 @@ pub struct World {
     pub archive: Option<Archive>,
     /// The cluster that pushes, if there are receivers.
     pub edge: Option<Edge>,
+    /// The rulers for the global view, if there are any.
+    pub rulers: Option<Rulers>,
     /// The query service above the query services of all clusters and the stores.
     pub global: Farview,
     binary: PathBuf,
@@ -103,6 +106,8 @@ pub struct Plan {
     pub has_compactor: bool,
     /// Whether a further cluster pushes to receivers. They need the bucket.
     pub has_receivers: bool,
+    /// The arguments of three rulers that use the global query service, if they run. They need the bucket.
+    pub ruler_args: Option<Vec<String>>,
     /// Additional arguments of every Prometheus server.
     pub prometheus_args: Vec<String>,
     /// Rules for every Prometheus server, as YAML.
@@ -127,6 +132,7 @@ impl Plan {
             store_args: Vec::new(),
             has_compactor: false,
             has_receivers: false,
+            ruler_args: None,
             prometheus_args: Vec::new(),
             rules: None,
             interval: Duration::from_millis(200),
@@ -182,7 +188,7 @@ impl Archive {
         let root = dir.join("s3");
         std::fs::create_dir_all(root.join(BUCKET))?;
         let server = S3Server::start(&root).await?;
-        if plan.has_receivers {
+        if plan.has_receivers || plan.ruler_args.is_some() {
             server.create_atomically();
         }
         let metrics = BucketMetrics::register(&mut Registry::default());
@@ -361,10 +367,25 @@ impl World {
             args.extend(archive.compactor.iter().map(|compactor| format!("--web.blocks-url={}", compactor.url())));
         }
         let http = if plan.global_http.port() == 0 { ports::free_on(plan.global_http.ip())? } else { plan.global_http };
+        let rulers = archive.as_ref().zip(plan.ruler_args.as_ref()).map(|(archive, own)| {
+            let common = [format!("--query={http}"), format!("--alert.query-url=http://{http}")];
+            Rulers::start(binary, dir, &dns, &archive.server.yaml(BUCKET), &[own, &common[..]].concat())
+        });
+        let rulers = rulers.transpose()?;
+        args.extend(rulers.iter().map(|rulers| rulers.endpoint.clone()));
         let grpc = ports::free()?;
         let global = Farview::start(binary, dir, "global-query", "query", (http, grpc), &args)?;
-        let mut world =
-            Self { dns, clusters, archive, edge, global, binary: binary.to_owned(), dir: dir.to_owned(), sidecar_port };
+        let mut world = Self {
+            dns,
+            clusters,
+            archive,
+            edge,
+            rulers,
+            global,
+            binary: binary.to_owned(),
+            dir: dir.to_owned(),
+            sidecar_port,
+        };
         world.ready().await?;
         Ok(world)
     }
@@ -386,6 +407,9 @@ impl World {
             }
         }
         for member in self.edge.iter_mut().flat_map(|edge| &mut edge.receivers.members) {
+            member.ready().await?;
+        }
+        for member in self.rulers.iter_mut().flat_map(|rulers| &mut rulers.members) {
             member.ready().await?;
         }
         self.global.ready().await

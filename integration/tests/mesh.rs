@@ -5,10 +5,9 @@ use anyhow::Context;
 use farview_integration::kubernetes::dashboards;
 use farview_integration::kubernetes::mesh::Service;
 use farview_integration::kubernetes::pods::{Clusters, Surroundings};
-use farview_integration::kubernetes::{add_component, copy_overlays, tool};
+use farview_integration::kubernetes::{add_component, copy_overlays};
 use farview_integration::process::{Answer, Farview, http};
 use farview_testkit::poll;
-use farview_testkit::ports::free;
 use farview_testkit::s3::S3Server;
 use farview_testkit::tls::{Authority, Identity};
 use std::collections::BTreeMap;
@@ -131,25 +130,7 @@ struct Alertmanager {
 
 impl Alertmanager {
     async fn start(dir: &Path) -> anyhow::Result<Self> {
-        let config = dir.join("alertmanager.yml");
-        std::fs::write(&config, "{route: {receiver: nobody}, receivers: [{name: nobody}]}")?;
-        let address = free()?;
-        let program = tool("alertmanager/usr/bin/prometheus-alertmanager")?;
-        let share = program.ancestors().nth(2).context("unexpected folders of the package")?.join("share");
-        // Debian's build reads its templates from the path of an installed package.
-        let mut arguments = ["--die-with-parent", "--dev-bind", "/", "/", "--ro-bind"].map(str::to_owned).to_vec();
-        arguments.extend([share.display().to_string(), "/usr/share".to_owned(), program.display().to_string()]);
-        arguments.extend([
-            format!("--config.file={}", config.display()),
-            format!("--storage.path={}", dir.join("alertmanager").display()),
-            format!("--web.listen-address={address}"),
-            "--cluster.listen-address=".to_owned(),
-        ]);
-        let program = tool("bubblewrap/usr/bin/bwrap")?;
-        let at = (address, address);
-        let mut process = Farview::start_as(&program, dir, "alertmanager", at, arguments, BTreeMap::new())?;
-        process.ready().await?;
-        Ok(Self { process })
+        Ok(Self { process: farview_integration::alerts::start_alertmanager(dir).await? })
     }
 
     /// Returns the target that service discovery finds.

@@ -1,6 +1,7 @@
 //! Tests that all metrics used in rules, alerts and dashboards exist: those of this repository, and the alerts published for Thanos.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use farview_integration::alerts::Inbox;
 use farview_integration::kubernetes::dashboards::{Dashboard, with_default_variables};
 use farview_integration::kubernetes::repository;
 use farview_integration::process::{Answer, http};
@@ -52,6 +53,18 @@ const PUBLISHED: &[(&str, &str)] = &[
     ("receive", "thanos_receive_hashrings_file_refreshes_total"),
     ("receive", "thanos_receive_limits_config_reload_err_total"),
     ("receive", "thanos_shipper_uploads_total"),
+    ("rule", "thanos_alert_queue_alerts_dropped_total"),
+    ("rule", "thanos_alert_sender_alerts_dropped_total"),
+    ("rule", "prometheus_rule_evaluation_failures_total"),
+    ("rule", "prometheus_rule_evaluations_total"),
+    ("rule", "thanos_rule_evaluation_with_warnings_total"),
+    ("rule", "prometheus_rule_group_last_duration_seconds"),
+    ("rule", "prometheus_rule_group_interval_seconds"),
+    ("rule", "prometheus_rule_group_last_evaluation_timestamp_seconds"),
+    ("rule", "thanos_rule_config_last_reload_successful"),
+    ("rule", "thanos_rule_query_apis_dns_failures_total"),
+    ("rule", "thanos_rule_alertmanagers_dns_failures_total"),
+    ("rule", "thanos_rule_loaded_rules"),
     ("compact", "thanos_compact_halted"),
     ("compact", "thanos_compact_iterations_total"),
     ("compact", "thanos_compact_group_compactions_total"),
@@ -152,7 +165,11 @@ fn page_of_metrics(services: &BTreeMap<&str, String>) {
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_of_alerts_and_dashboards_are_exported() {
     let dir = tempfile::tempdir().unwrap();
-    let plan = Plan { history_days: 4, has_compactor: true, has_receivers: true, ..Plan::east_and_west() };
+    let (inbox, rule_file) = (Inbox::start(None).await.unwrap(), dir.path().join("global.yaml"));
+    std::fs::write(&rule_file, "groups: [{name: g, interval: 1s, rules: [{alert: A, expr: vector(1)}]}]").unwrap();
+    let ruler_args =
+        Some(vec![format!("--rule-file={}", rule_file.display()), format!("--alertmanagers.url={}", inbox.url)]);
+    let plan = Plan { history_days: 4, has_compactor: true, has_receivers: true, ruler_args, ..Plan::east_and_west() };
     let world = World::start(&farview_integration::binary().unwrap(), dir.path(), plan).await.unwrap();
     farview_integration::proof::wait_for_uploads(&world).await.unwrap();
     let archive = world.archive.as_ref().unwrap();
@@ -173,7 +190,13 @@ async fn metrics_of_alerts_and_dashboards_are_exported() {
     for member in &world.edge.as_ref().unwrap().receivers.members {
         receivers += &scrape(&member.url()).await;
     }
+    world.global.until("ALERTS", &[], "an alert of the rulers", counted).await.unwrap();
+    let mut rulers = String::new();
+    for member in &world.rulers.as_ref().unwrap().members {
+        rulers += &scrape(&member.url()).await;
+    }
     let services = BTreeMap::from([
+        ("rule", rulers),
         ("receive", receivers),
         ("query", scrape(&world.global.url()).await + &scrape(&world.clusters[0].query.url()).await),
         ("sidecar", scrape(&world.clusters[0].sidecars[0].url()).await),

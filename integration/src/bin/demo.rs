@@ -1,11 +1,13 @@
-//! The demo: two clusters with three Prometheus servers, a third cluster that pushes, and a global view over them.
+//! The demo: two clusters with three Prometheus servers, a third cluster that pushes, and a global view and rulers over them.
 #![allow(clippy::print_stdout, reason = "the output is for users")]
 
 use anyhow::{Context, bail, ensure};
 use clap::Parser;
+use farview_integration::alerts::{Inbox, start_alertmanager};
 use farview_integration::process::Answer;
-use farview_integration::{World, proof, world::Plan};
+use farview_integration::{World, proof, services, world::Plan};
 use farview_model::time::unix_millis;
+use farview_testkit::poll;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
@@ -23,13 +25,16 @@ struct Args {
     /// HTTP address of the global query service.
     #[arg(long, default_value = "127.0.0.1:10912")]
     http: SocketAddr,
-    /// Days of historical data to write into a bucket at the start; 0 for no bucket and no cluster that pushes.
+    /// Days of historical data to write into a bucket at the start; 0 for no bucket, no rulers and no cluster that pushes.
     #[arg(long, default_value_t = 90)]
     history_days: i64,
 }
 
 /// Maximum time to wait for an expected result.
 const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// The alert of the rulers.
+const GLOBAL_ALERT: &str = "TargetDownInSeveralClusters";
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
@@ -55,7 +60,7 @@ async fn run(args: Args) -> anyhow::Result<()> {
         println!("writing {} days of history into a bucket on an S3-compatible server", args.history_days);
     }
     println!(
-        "starting 3 Prometheus servers, 3 sidecars, an agent, 3 receivers, 3 queries, 2 stores, a compactor and a DNS server; logs in {}",
+        "starting 3 Prometheus servers, 3 sidecars, an agent, 3 receivers, 3 queries, 3 rulers, an Alertmanager, 2 stores, a compactor and a DNS server; logs in {}",
         dir.path().display()
     );
     plan.global_http = args.http;
@@ -64,6 +69,17 @@ async fn run(args: Args) -> anyhow::Result<()> {
         plan.global_http = SocketAddr::from(([127, 0, 0, 1], 0));
         plan.bucket_interval = Duration::from_secs(10);
     }
+    // Debian's Alertmanager needs a mount namespace, which some containers forbid.
+    let alertmanager =
+        start_alertmanager(dir.path()).await.inspect_err(|error| println!("no Alertmanager: {error:#}")).ok();
+    let inbox = Inbox::start(alertmanager.as_ref().map(|alertmanager| alertmanager.http)).await?;
+    let rule_file = dir.path().join("global-rules.yaml");
+    std::fs::write(&rule_file, services::GLOBAL_RULES)?;
+    plan.ruler_args = Some(vec![
+        format!("--rule-file={}", rule_file.display()),
+        format!("--alertmanagers.url={}", inbox.url),
+        "--resend-delay=5s".to_owned(),
+    ]);
     let mut world = World::start(&binary, dir.path(), plan).await?;
 
     let clusters = cluster_count(&world);
@@ -79,7 +95,7 @@ async fn run(args: Args) -> anyhow::Result<()> {
         .await?,
     );
     if args.check {
-        return check(&mut world).await;
+        return check(&mut world, &inbox).await;
     }
     let url = world.global.url();
     let east = &world.clusters[0];
@@ -103,6 +119,14 @@ async fn run(args: Args) -> anyhow::Result<()> {
     if let Some(edge) = &world.edge {
         println!("the cluster edge pushes to {}. Kill a receiver: nothing is missing:", edge.receivers.write_url());
         println!("  kill -9 {}", edge.receivers.members[0].pid().unwrap_or_default());
+    }
+    if let Some(rulers) = &world.rulers {
+        println!("the rulers evaluate {GLOBAL_ALERT} over both clusters: {url}/alerts");
+        if let Some(alertmanager) = &alertmanager {
+            println!("  curl -s '{}/api/v2/alerts'", alertmanager.url());
+        }
+        println!("kill any rulers but one: the alert goes on firing:");
+        rulers.members.iter().for_each(|member| println!("  kill -9 {}", member.pid().unwrap_or_default()));
     }
     println!("\nPress Ctrl-C to stop.");
     std::future::pending().await
@@ -152,7 +176,7 @@ async fn eventually_with(
 }
 
 /// Kills one replica and then a whole cluster, and checks that responses stay correct and report what is missing.
-async fn check(world: &mut World) -> anyhow::Result<()> {
+async fn check(world: &mut World, inbox: &Inbox) -> anyhow::Result<()> {
     if world.archive.is_some() {
         let blocks = proof::wait_for_uploads(world).await?;
         println!("\nthe sidecars have uploaded {blocks} blocks");
@@ -162,6 +186,7 @@ async fn check(world: &mut World) -> anyhow::Result<()> {
         let [raw, five_minutes, one_hour] = proof::resolutions(world).await?;
         println!("they are also correct when downsampled: {raw} samples raw, {five_minutes} at 5m, {one_hour} at 1h");
     }
+    check_rulers(world, inbox).await?;
     check_receivers(world).await?;
     let clusters = cluster_count(world);
     let before = eventually(world, "sum by (cluster) (up)", |answer| answer.len() == clusters).await?;
@@ -190,6 +215,37 @@ async fn check(world: &mut World) -> anyhow::Result<()> {
     println!("complete again: {} before, {} after", before.join(" "), after.join(" "));
     println!("demo: ok");
     Ok(())
+}
+
+/// Checks the recorded objectives, kills the ruler of the global alert, and checks that the alert goes on.
+async fn check_rulers(world: &mut World, inbox: &Inbox) -> anyhow::Result<()> {
+    let (Some(rulers), global) = (&mut world.rulers, &world.global) else { return Ok(()) };
+    // The rulers read most of the range from downsampled data.
+    let recorded = "max(timestamp(slo:period_error:ratio))";
+    let time = global.until(recorded, &[], "recorded objectives", |answer| !answer.vector().is_empty()).await?;
+    let query = "abs(slo:period_error:ratio / ignoring (ruler, sloth_window) avg_over_time(slo:sli_error:ratio_rate1h[90d]) - 1) < 1e-4";
+    let all = 2 * farview_integration::history::SERVICES;
+    let at = [("time", time.vector()[0].1.clone())];
+    global.until(query, &[(at[0].0, &at[0].1)], "correct objectives", |answer| answer.vector().len() == all).await?;
+    println!("the rulers record the error ratios of {all} objectives over 90 days");
+
+    let received = async |count: usize| {
+        let check = async || Some(inbox.named(GLOBAL_ALERT)).filter(|all| all.len() >= count).ok_or(String::new());
+        poll("Alertmanager has accepted the global alert", check).await
+    };
+    rulers.settled().await?;
+    let first = received(1).await?.remove(0);
+    println!("Alertmanager has the global alert: {}", first.annotations["summary"]);
+    let member = rulers.owner_of("global-alerts").await?;
+    rulers.members[member].kill().await?;
+    let all = received(inbox.named(GLOBAL_ALERT).len() + 2).await?;
+    for pair in all.windows(2) {
+        let is_continued =
+            pair[1].is_firing() && pair[1].arrived < pair[0].ends_at && pair[1].starts_at == first.starts_at;
+        ensure!(is_continued, "the alert was interrupted: {pair:#?}");
+    }
+    println!("without ruler {member}, another one sends the same alert, with no gap");
+    rulers.members[member].restart()
 }
 
 /// Kills each receiver in turn, and checks that old samples stay visible and new ones arrive.

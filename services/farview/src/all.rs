@@ -1,4 +1,4 @@
-//! `farview all`: runs the sidecar for one Prometheus, the receiver, the store, the compactor and the query service in one process.
+//! `farview all`: runs the sidecar for one Prometheus, the receiver, the ruler, the store, the compactor and the query service in one process.
 //!
 //! It accepts the flags of all of these services. A flag that several services have is passed to each of them.
 
@@ -34,7 +34,10 @@ struct Setup {
     has_prometheus: bool,
     /// Whether an object store is configured.
     has_bucket: bool,
+    has_rules: bool,
     data_dir: String,
+    /// `--web.route-prefix`
+    route_prefix: String,
 }
 
 impl Setup {
@@ -49,16 +52,25 @@ impl Setup {
                 "--tsdb.path is the data directory of Prometheus and needs --prometheus.url; --data-dir has the received samples"
             }
             _ if !own.receive && is_set("remote-write.address") => "--remote-write.address needs --receive",
+            _ if !is_set("rule-file") && ALERTMANAGERS.into_iter().any(is_set) => "--alertmanagers.* need --rule-file",
             _ => {
                 let data_dir = values(matches, "data-dir").pop().unwrap_or_else(|| DATA_DIR.to_owned());
-                return Ok(Self { own, has_prometheus, has_bucket, data_dir });
+                let route_prefix = format!("/{}", values(matches, "web.route-prefix").pop().unwrap_or_default());
+                return Ok(Self {
+                    own,
+                    has_prometheus,
+                    has_bucket,
+                    has_rules: is_set("rule-file"),
+                    data_dir,
+                    route_prefix,
+                });
             }
         };
         Err(Error::Usage(problem.to_owned()))
     }
 
     fn has_blocks(&self) -> bool {
-        self.has_bucket || self.own.receive
+        self.has_bucket || self.own.receive || self.has_rules
     }
 
     /// Returns `arguments`, with a folder as the bucket if no object store is configured.
@@ -79,6 +91,14 @@ fn services() -> Vec<Service> {
             arguments: |setup| setup.with_bucket(&[("tsdb.path", &setup.data_dir)]),
             is_described_last: true,
             ..Service::of::<farview_receive::App>(|setup| setup.own.receive)
+        },
+        Service {
+            arguments: |setup| {
+                let folder = format!("{}/rule", setup.data_dir);
+                setup.with_bucket(&[("data-dir", &folder), ("farview.query-in-process", &setup.route_prefix)])
+            },
+            is_described_last: true,
+            ..Service::of::<farview_rule::App>(|setup| setup.has_rules)
         },
         Service { arguments: |setup| setup.with_bucket(&[]), ..Service::of::<farview_store::App>(Setup::has_blocks) },
         Service {
@@ -101,6 +121,8 @@ const DEFAULTS: &[(&str, &str)] = &[
 
 /// The flags that configure the object store.
 const BUCKET: [&str; 2] = ["objstore.config", "objstore.config-file"];
+
+const ALERTMANAGERS: [&str; 3] = ["alertmanagers.url", "alertmanagers.config", "alertmanagers.config-file"];
 
 const SHARDS: &str = "the store of 'farview all' serves only the query service in the same process; run 'farview store' to divide the blocks among several stores";
 
@@ -137,7 +159,7 @@ impl Flags for ProcessFlags {
 
 impl Flags for Config {
     const SERVICE: &'static str = "all";
-    const ABOUT: &'static str = "Runs a sidecar, a query service and, if an object store is configured, a store and a compactor in one process, for one Prometheus server. With --receive, it also accepts remote write.";
+    const ABOUT: &'static str = "Runs a sidecar, a query service and, if an object store is configured, a store and a compactor in one process, for one Prometheus server. With --receive, it also accepts remote write, and with --rule-file it evaluates rules.";
     const REMOVED: &'static [(&'static str, &'static str)] = &[
         ("selector.relabel-config", SELECTOR),
         ("selector.relabel-config-file", SELECTOR),
@@ -148,6 +170,7 @@ impl Flags for Config {
         ("farview.store-name", SHARDS),
         ("farview.sidecar-service", "other sidecars cannot reach the one of 'farview all'; run 'farview sidecar'"),
         ("farview.receive-service", "other receivers cannot reach the one of 'farview all'; run 'farview receive'"),
+        ("farview.rule-service", "other rulers cannot reach the one of 'farview all'; run 'farview rule'"),
         ("wait", COMPACT),
         ("dry-run", COMPACT),
         ("farview.yield", COMPACT),
@@ -301,6 +324,12 @@ mod tests {
         assert_eq!(services_of(&["--receive", "--prometheus.url=http://localhost:9090"]), 5);
         assert!(refused(&["--receive", "--tsdb.path=/data"]).contains("--data-dir"));
         assert!(refused(&["--remote-write.address=:1"]).contains("needs --receive"));
+    }
+
+    #[test]
+    fn ruler_runs_with_rule_files() {
+        assert_eq!(services_of(&["--rule-file=rules/*.yaml", "--alertmanagers.url=http://localhost:9093"]), 5);
+        assert!(refused(&["--alertmanagers.url=http://localhost:9093"]).contains("need --rule-file"));
     }
 
     #[test]

@@ -38,6 +38,7 @@ pub(crate) fn services() -> Vec<Service> {
         Service::of::<farview_query::App>(),
         Service::of::<farview_compact::App>(),
         Service::of::<farview_receive::App>(),
+        Service::of::<farview_rule::App>(),
     ]
 }
 

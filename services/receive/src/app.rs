@@ -12,38 +12,26 @@ use crate::tenants::Tenants;
 use anyhow::Context;
 use axum::Router;
 use axum::routing::{get, post};
-use farview_bootstrap::{
-    CancellationToken, GrpcServer, HttpFlags, HttpServer, Process, Servers, fit_memory, host_name,
-};
-use farview_channels::{ClientTls, ClientTlsConfig, ServicePeers};
+use farview_bootstrap::{CancellationToken, GrpcServer, HttpFlags, HttpServer, Process, Servers, fit_memory};
+use farview_channels::ClientTlsConfig;
 use farview_config::tls::TlsServerFiles;
-use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
-use farview_head::Head;
-use farview_journal::{
-    BucketBlocks, BucketStorage, Catalog, GrpcPeers, Journal, JournalMetrics, JournalService, JournalStore, Parts,
-    Timing,
-};
-use farview_model::{Budget, Slots};
-use farview_objstore::{BucketConfig, BucketMetrics};
+use farview_discovery::Target;
+use farview_journal::{Journal, JournalService, JournalStore, Timing};
+use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings};
+use farview_model::Budget;
+use farview_objstore::BucketConfig;
 use farview_proto::farview::journal_server::JournalServer;
 use farview_proto::thanos::exemplars_server::ExemplarsServer;
 use farview_proto::thanos::info::info_server::InfoServer;
 use farview_proto::thanos::metadata_server::MetadataServer;
 use farview_proto::thanos::status_server::StatusServer;
 use farview_proto::thanos::writeable_store_server::WriteableStoreServer;
-use farview_shards::{Division, Member, Members, Shards};
+use farview_shards::Shards;
 use farview_storeapi::federated::FederatedServer;
 use farview_storeapi::{AnswerLimits, StoreServer};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-
-/// Number of members that hold each series.
-const OWNERS: usize = 2;
-/// The default of `--farview.journal-interval` for a folder, in which writes are fast and free.
-const FOLDER_INTERVAL: Duration = Duration::from_millis(50);
-/// Maximum time for ending the logs at shutdown.
-const END_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A receiver whose listeners are bound but that does not serve yet.
 pub struct App {
@@ -53,13 +41,8 @@ pub struct App {
     pub write_address: SocketAddr,
 }
 
-/// Opens the buckets of the journal and of the blocks.
-async fn open(
-    flags: &JournalFlags,
-    process: &Process,
-    metrics: &JournalMetrics,
-) -> anyhow::Result<(Catalog, BucketBlocks, Timing)> {
-    let for_blocks = BucketConfig::read(&flags.objstore)?.unwrap_or_else(|| {
+fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Result<JournalSettings> {
+    let blocks = BucketConfig::read(&flags.objstore)?.unwrap_or_else(|| {
         let folder = flags.path.join("bucket");
         tracing::warn!(
             folder = %folder.display(),
@@ -67,90 +50,52 @@ async fn open(
         );
         BucketConfig::folder(folder)
     });
-    let for_journal = BucketConfig::read(&flags.journal_objstore)?;
-    let bucket_metrics = process.registry.register(BucketMetrics::register);
-    let bucket = for_blocks.create(bucket_metrics.clone())?;
-    let own = for_journal.as_ref().map(|config| config.create(bucket_metrics)).transpose()?;
-    let storage =
-        BucketStorage::open(own.as_ref().unwrap_or(&bucket), &flags.journal_name).await.context("open the journal")?;
-    let catalog = Catalog::open(Arc::new(storage)).await.context("read the journal")?;
-
-    let blocks = BucketBlocks::new(&bucket, flags.path.join("farview-cuts"), COMPONENT, metrics.clone());
-    let mut blocks = blocks.with_context(|| format!("--tsdb.path={}", flags.path.display()))?;
-    (blocks.start_timestamps, blocks.hash) = (flags.start_timestamps, !flags.hash_func.is_empty());
-
+    let journal = BucketConfig::read(&flags.journal_objstore)?;
     let usual =
-        if for_journal.unwrap_or(for_blocks).is_folder() { FOLDER_INTERVAL } else { Timing::default().interval };
+        if journal.as_ref().unwrap_or(&blocks).is_folder() { FOLDER_INTERVAL } else { Timing::default().interval };
     let timing = Timing {
         interval: flags.interval.map_or(usual, Into::into),
         write_timeout: flags.timeout.get(),
         ..Timing::default()
     };
-    Ok((catalog, blocks, timing))
-}
-
-/// Starts to look for the other members, if their service is known.
-fn find_peers(config: &Config, process: &Process) -> anyhow::Result<Option<ServicePeers>> {
-    let (flags, grpc) = (&config.members, &config.as_ref().grpc);
-    if flags.services.is_empty() {
-        return Ok(None);
-    }
-    let services: Result<Vec<Target>, _> = flags.services.iter().map(|text| text.parse()).collect();
-    let tls = ClientTlsConfig {
-        cert_file: flags.client_cert.clone().or(grpc.tls_cert.clone()),
-        key_file: flags.client_key.clone().or(grpc.tls_key.clone()),
-        ca_file: flags.member_ca.clone().or(grpc.tls_client_ca.clone()),
-        server_name: flags.server_name.clone(),
-        insecure_skip_verify: flags.skip_verify,
-        ..ClientTlsConfig::default()
-    };
-    let tls = (flags.secure || grpc.tls_cert.is_some()).then(|| ClientTls::new(tls).map(Arc::new));
-    let lookup =
-        HickoryLookup::new(HickoryConfig { name_servers: flags.dns_servers.clone(), ..HickoryConfig::default() });
-    Ok(Some(ServicePeers::follow(
-        services.context("--farview.receive-service")?,
-        Arc::new(lookup.context("DNS")?),
-        tls.transpose().context("--remote-write.client-tls-*")?,
-        process.registry.register(|registry| DnsMetrics::register(registry, &["farview_receive_members"])),
-    )))
+    Ok(JournalSettings {
+        name: flags.journal_name.clone(),
+        blocks,
+        journal,
+        folder: (flags.path.clone(), "--tsdb.path"),
+        source: COMPONENT,
+        start_timestamps: flags.start_timestamps,
+        hash: !flags.hash_func.is_empty(),
+        max_exemplars,
+        timing,
+    })
 }
 
 /// Joins the journal, and starts the tasks of a member.
 async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::Result<(Arc<Journal>, Shards)> {
-    let metrics = process.registry.register(JournalMetrics::register);
-    let (catalog, blocks, timing) = open(&config.journal, process, &metrics).await?;
-    let (id, port) = (catalog.id().to_owned(), config.as_ref().grpc.address.port());
-    let name = config.members.name.clone().unwrap_or(format!("{}:{port}", host_name()?));
-    tracing::info!(name, journal = id, "joining the journal");
-    // Query services recognise pushed series by this prefix.
-    let group = format!("journal-{id}");
-    let shards = Shards::new(Member { group, name: name.clone(), replicas: OWNERS, hold: config.members.hold.get() });
-    let members =
-        Members::new(find_peers(config, process)?, shards.clone(), instance_id.to_owned(), "--farview.receive-name");
-    let (members, head) = (Arc::new(members), Head::new(config.limits.max_exemplars));
-    let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: id });
-    let journal =
-        Arc::new(Journal::new(Parts { name, catalog, peers, blocks: Arc::new(blocks), head, timing, metrics }));
-
-    let ready = process.readiness.latch("loading the recent series");
-    process.tasks.spawn("members", move |stop| async move {
-        // A rollout has to wait until this member has its series. If the others lack series too, senders should not wait for that.
-        let report = |division: Division| {
-            let others = members.siblings().iter().fold(Slots::NONE, |all, sibling| all.union(sibling.slots));
-            if division.announced == division.held || others != Slots::ALL {
-                ready.open();
-            }
-        };
-        members.run(stop, report).await;
-        Ok(())
-    });
-    let (member, own) = (Arc::clone(&journal), shards.clone());
-    process.tasks.spawn("journal", move |stop| async move {
-        stop.run_until_cancelled(member.run(own.held(), |slots| own.has_loaded(slots))).await;
-        let _ = tokio::time::timeout(END_TIMEOUT, member.end_logs()).await;
-        Ok(())
-    });
-    Ok((journal, shards))
+    let flags = &config.members;
+    let services: Result<Vec<Target>, _> = flags.services.iter().map(|text| text.parse()).collect();
+    let member = MemberSettings {
+        name: flags.name.clone(),
+        name_flag: "--farview.receive-name",
+        instance_id: instance_id.to_owned(),
+        services: services.context("--farview.receive-service")?,
+        hold: flags.hold.get(),
+        dns_servers: flags.dns_servers.clone(),
+        dns_metrics: "farview_receive_members",
+        secure: flags.secure,
+        tls: ClientTlsConfig {
+            cert_file: flags.client_cert.clone(),
+            key_file: flags.client_key.clone(),
+            ca_file: flags.member_ca.clone(),
+            server_name: flags.server_name.clone(),
+            insecure_skip_verify: flags.skip_verify,
+            ..ClientTlsConfig::default()
+        },
+    };
+    let settings = journal_settings(&config.journal, config.limits.max_exemplars)?;
+    let (journal, membership) = farview_member::join(settings, member, &config.as_ref().grpc, process).await?;
+    Ok((journal, membership.shards))
 }
 
 pub(crate) fn rules(

@@ -62,7 +62,7 @@ impl std::fmt::Debug for Part {
 #[derive(Debug)]
 pub(crate) struct SharedListeners {
     /// The address of the shared HTTP listener.
-    http: SocketAddr,
+    pub(crate) http: SocketAddr,
     routes: Arc<Mutex<Router>>,
     /// `None` for the public service, which binds the configured address itself.
     grpc: Arc<Mutex<Option<Listener>>>,

@@ -93,6 +93,11 @@ impl Process {
         }
     }
 
+    /// Returns the address of the HTTP server that the services of this process share, if there are several.
+    pub fn shared_http_address(&self) -> Option<SocketAddr> {
+        self.shared_listeners.as_ref().map(|listeners| listeners.http)
+    }
+
     /// Creates the state for a service that is started in a test.
     pub fn for_test(component: &'static str) -> Self {
         Self::new(component, BuildInfo::UNKNOWN, Effective::default(), RequestLog::default())

@@ -1,4 +1,4 @@
-//! Authentication and TLS for requests to Prometheus (`--prometheus.http-client`), in Thanos' format.
+//! Authentication and TLS for HTTP requests, in Thanos' format. The ruler uses them too.
 
 use crate::error;
 use farview_config::tls::{Clients, TlsClientSection};
@@ -16,17 +16,24 @@ use url::Url;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct HttpClientConfig {
-    basic_auth: Option<BasicAuth>,
-    bearer_token: Option<Secret>,
-    bearer_token_file: Option<PathBuf>,
-    proxy_url: Option<String>,
-    tls_config: TlsClientSection,
-    transport_config: TransportConfig,
+    /// User and password.
+    pub basic_auth: Option<BasicAuth>,
+    /// The bearer token.
+    pub bearer_token: Option<Secret>,
+    /// The file with the bearer token.
+    pub bearer_token_file: Option<PathBuf>,
+    /// The URL of a proxy.
+    pub proxy_url: Option<String>,
+    /// The TLS files.
+    pub tls_config: TlsClientSection,
+    /// The settings for connections.
+    pub transport_config: TransportConfig,
 }
 
+/// User and password.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct BasicAuth {
+pub struct BasicAuth {
     username: String,
     password: Option<Secret>,
     password_file: Option<PathBuf>,
@@ -35,7 +42,7 @@ struct BasicAuth {
 /// Go's HTTP transport settings. Fields with an underscore are accepted for compatibility and ignored.
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct TransportConfig {
+pub struct TransportConfig {
     /// 0 means 2, as in Go.
     max_idle_conns_per_host: usize,
     #[serde(rename = "max_idle_conns")]
@@ -84,8 +91,16 @@ impl Auth {
         Self { config: HttpClientConfig { basic_auth, ..config } }
     }
 
+    /// Keeps at least `count` idle connections to each host.
+    #[must_use]
+    pub fn with_idle_connections(mut self, count: usize) -> Self {
+        let transport = &mut self.config.transport_config;
+        transport.max_idle_conns_per_host = transport.max_idle_conns_per_host.max(count);
+        self
+    }
+
     /// Moves user and password from the URL to the credentials, because the URL appears in logs and errors.
-    pub(super) fn with_user_of(mut self, url: &mut Url) -> Self {
+    pub fn with_user_of(mut self, url: &mut Url) -> Self {
         let decoded = |text: &str| percent_encoding::percent_decode_str(text).decode_utf8_lossy().into_owned();
         if self.config.basic_auth.is_none() && !url.username().is_empty() {
             let (username, password) = (decoded(url.username()), url.password().map(|text| Secret::new(decoded(text))));
@@ -97,7 +112,7 @@ impl Auth {
     }
 
     /// Creates two clients, one for general use and one for remote read. Both are replaced when their TLS files change.
-    pub(super) fn clients(&self) -> Result<Clients<(reqwest::Client, reqwest::Client)>, Error> {
+    pub fn clients(&self) -> Result<Clients<(reqwest::Client, reqwest::Client)>, Error> {
         let this = self.clone();
         let files = self.config.tls_config.files(b"http/1.1").watch()?;
         Clients::new(files, move |tls| Ok((this.client(tls)?, this.client(tls)?)))
@@ -129,7 +144,7 @@ impl Auth {
     }
 
     /// Adds the credentials to a request.
-    pub(super) fn authorize(&self, request: reqwest::RequestBuilder) -> Result<reqwest::RequestBuilder, StoreError> {
+    pub fn authorize(&self, request: reqwest::RequestBuilder) -> Result<reqwest::RequestBuilder, StoreError> {
         if let Some(basic) = &self.config.basic_auth {
             let password = match (&basic.password, &basic.password_file) {
                 (Some(password), _) => Some(password.clone()),

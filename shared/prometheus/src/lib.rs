@@ -19,7 +19,7 @@ use tokio::sync::Notify;
 use tracing::Span;
 use url::Url;
 
-pub use auth::{Auth, HttpClientConfig};
+pub use auth::{Auth, BasicAuth, HttpClientConfig, TransportConfig};
 pub use own_metrics::OwnMetrics;
 pub use remote_read::{ReadRequest, ReadStream, Reader};
 pub use wal::WalTail;
@@ -356,7 +356,8 @@ async fn read_all(mut response: reqwest::Response, url: &Url) -> Result<Vec<u8>,
 }
 
 /// Returns the message of the innermost cause. reqwest's own message only says that the request failed.
-fn root_cause(error: &dyn std::error::Error) -> String {
+/// Returns the text of the innermost cause of an error.
+pub fn root_cause(error: &dyn std::error::Error) -> String {
     let mut cause = error;
     while let Some(inner) = cause.source() {
         cause = inner;

@@ -8,6 +8,7 @@
 mod alert;
 mod document;
 mod file;
+pub mod json;
 mod restore;
 mod rule;
 mod sample;

@@ -7,60 +7,12 @@ use super::response::{self, Notes};
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
-use farview_model::rules::{Alert, Rule, RuleFilter, RuleGroup, RuleKind, RuleType};
+use farview_model::rules::{RuleFilter, RuleGroup, RuleKind, RuleType};
 use farview_model::targets::TargetState;
 use farview_model::{ErrorKind, Labels, Matcher, TimeRange, number};
-use jiff::Timestamp;
+use farview_rules::json::{alert, group, rfc3339};
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
-
-/// Formats a time like Go, whose zero time stands for no time.
-fn rfc3339(time: Option<Timestamp>) -> String {
-    time.map_or_else(|| "0001-01-01T00:00:00Z".to_owned(), |time| time.to_string())
-}
-
-fn alert(alert: &Alert) -> Json {
-    json!({
-        "labels": response::labels(&alert.labels),
-        "annotations": alert.annotations,
-        "state": alert.state.name(),
-        "activeAt": rfc3339(alert.active_at),
-        "value": alert.value,
-        "partialResponseStrategy": "ABORT",
-    })
-}
-
-fn rule(rule: &Rule, with_alerts: bool) -> Json {
-    let mut json = match &rule.kind {
-        RuleKind::Alerting(alerting) => json!({
-            "type": "alerting",
-            "state": alerting.state.name(),
-            "name": rule.name,
-            "query": rule.query,
-            "duration": alerting.duration,
-            "keepFiringFor": alerting.keep_firing_for,
-            "labels": response::labels(&rule.labels),
-            "annotations": alerting.annotations,
-            "alerts": alerting.alerts.iter().filter(|_| with_alerts).map(alert).collect::<Vec<_>>(),
-            "health": rule.health,
-            "evaluationTime": rule.evaluation_time,
-            "lastEvaluation": rfc3339(rule.last_evaluation),
-        }),
-        RuleKind::Recording => json!({
-            "type": "recording",
-            "name": rule.name,
-            "query": rule.query,
-            "labels": response::labels(&rule.labels),
-            "health": rule.health,
-            "evaluationTime": rule.evaluation_time,
-            "lastEvaluation": rfc3339(rule.last_evaluation),
-        }),
-    };
-    if !rule.last_error.is_empty() {
-        json["lastError"] = json!(rule.last_error);
-    }
-    json
-}
 
 /// Pagination of rule groups: at most `group_limit` groups, starting with the one that `group_next_token` identifies.
 struct Page<'a> {
@@ -134,18 +86,7 @@ pub(super) async fn rules(State(api): State<Arc<Api>>, params: Params) -> Result
         groups.retain(|group| !group.rules.is_empty());
     }
     let next = page.cut(&mut groups)?;
-    let groups = groups.iter().map(|group| {
-        json!({
-            "name": group.name,
-            "file": group.file,
-            "rules": group.rules.iter().map(|one| rule(one, with_alerts)).collect::<Vec<_>>(),
-            "interval": group.interval,
-            "limit": group.limit,
-            "evaluationTime": group.evaluation_time,
-            "lastEvaluation": rfc3339(group.last_evaluation),
-            "partialResponseStrategy": "ABORT",
-        })
-    });
+    let groups = groups.iter().map(|one| group(one, with_alerts));
     let mut data = json!({ "groups": groups.collect::<Vec<_>>() });
     if let Some(next) = next {
         data["groupNextToken"] = json!(next);

@@ -178,7 +178,10 @@ impl Ledger {
     /// Reports whether an endpoint with the labels and times of a record has the same data.
     fn may_hold(&self, (address, info): &Announcement, record: &Record) -> bool {
         let both_divide = record.shards.is_some() && info.shards.is_some();
+        // A ruler may have the labels of a Prometheus, or none, but it has only its own results.
+        let is_unrelated = info.component == "rule" && !matches!(record.component.as_str(), "rule" | "store");
         !both_divide
+            && !is_unrelated
             && !is_receiver(&record.component, &record.shards)
             && (*address == record.address
                 || info.data_identity.is_empty()
@@ -188,9 +191,9 @@ impl Ledger {
     }
 }
 
-/// Reports whether an endpoint is a member of a journal. Only other members have the same data. Receivers of Thanos have no slots.
+/// Reports whether an endpoint is a member of a journal. Only other members have the same data. Receivers and rulers of Thanos have no slots.
 fn is_receiver<T>(component: &str, shards: &Option<T>) -> bool {
-    component == "receive" && shards.is_some()
+    matches!(component, "receive" | "rule") && shards.is_some()
 }
 
 /// Returns the parts of `needed` that no range covers.

@@ -158,6 +158,14 @@ fn a_receiver_stands_in_only_for_the_samples_in_its_memory() {
 }
 
 #[test]
+fn a_ruler_does_not_stand_in_for_a_prometheus_with_the_same_labels() {
+    let mut service = Service::new();
+    service.set("rulers", [up("r", info("rule", &["west"], START - DAY, i64::MAX))]);
+    service.set("sidecars", [sidecar("p", "west")]);
+    assert_eq!(service.set("sidecars", [down("p")]).recent(), ["p"]);
+}
+
+#[test]
 fn names_and_addresses_are_missing_from_the_start() {
     let mut service = Service::new();
     service.set("sidecars", [sidecar("a", "west"), Member::down("b", "")]).set("stores", []);

@@ -31,7 +31,8 @@ fn time_to_proto(time: Option<jiff::Timestamp>) -> Option<prost_types::Timestamp
 
 // === rules ===
 
-pub(super) fn filter(request: thanos::RulesRequest) -> RuleFilter {
+/// Converts a request for rules.
+pub fn filter_from_proto(request: thanos::RulesRequest) -> RuleFilter {
     use thanos::rules_request::Type;
     let rule_type = match request.r#type() {
         Type::All => None,
@@ -95,7 +96,8 @@ pub(super) fn group(group: thanos::RuleGroup) -> RuleGroup {
     }
 }
 
-pub(super) fn group_to_proto(group: RuleGroup) -> thanos::RuleGroup {
+/// Converts a group to protobuf, with the strategy `abort`.
+pub fn group_to_proto(group: RuleGroup) -> thanos::RuleGroup {
     thanos::RuleGroup {
         name: group.name,
         file: group.file,
@@ -385,6 +387,6 @@ mod tests {
         assert_eq!(group(group_to_proto(before.clone())), before);
         let filter_before =
             RuleFilter { rule_type: Some(RuleType::Alerting), names: vec!["n".to_owned()], ..Default::default() };
-        assert_eq!(filter(filter_to_proto(filter_before.clone(), 0)), filter_before);
+        assert_eq!(filter_from_proto(filter_to_proto(filter_before.clone(), 0)), filter_before);
     }
 }

@@ -48,7 +48,7 @@ impl thanos::rules_server::Rules for FederatedServer {
     async fn rules(&self, request: Request<thanos::RulesRequest>) -> Result<Response<Self::RulesStream>, Status> {
         use thanos::rules_response::Result as Part;
         let caller = caller(request.metadata(), request.get_ref().partial_response_strategy)?;
-        let answer = self.0.rules(caller, convert::filter(request.into_inner())).await?;
+        let answer = self.0.rules(caller, convert::filter_from_proto(request.into_inner())).await?;
         let message = |part| thanos::RulesResponse { result: Some(part) };
         Ok(messages(
             answer,

@@ -1,0 +1,118 @@
+//! Tests that alerts and series go on after reloads and restarts.
+
+use crate::{addresses, arrival, assert_each_second, assert_uninterrupted, now, rule_arguments, shown_rule, start};
+use farview_integration::Farview;
+use farview_integration::alerts::{Inbox, Received};
+use farview_integration::blocks::folder_bucket;
+use farview_integration::process::{Answer, http};
+use farview_testkit::prometheus::{Prometheus, Version};
+use farview_testkit::until;
+use serde_json::json;
+
+const RULES: &str = "groups:
+- name: first
+  rules:
+  - {record: clock, expr: vector(time())}
+  - {alert: Firing, expr: vector(1), for: 1s, labels: {severity: page}}
+  - {alert: Pending, expr: vector(1), for: 1h}
+  - {record: removed, expr: vector(1)}
+";
+
+async fn reload(ruler: &Farview) -> (u16, String) {
+    let response = http().post(format!("{}/-/reload", ruler.url())).send().await.unwrap();
+    (response.status().as_u16(), response.text().await.unwrap())
+}
+
+async fn pending_since(ruler: &Farview) -> String {
+    until("the alert is pending", async || shown_rule(ruler, "Pending").await["state"] == "pending").await;
+    shown_rule(ruler, "Pending").await["alerts"][0]["activeAt"].as_str().unwrap().to_owned()
+}
+
+/// Kills the ruler, and starts it again when it has missed some evaluations.
+async fn interrupt(ruler: &mut Farview) {
+    ruler.kill().await.unwrap();
+    let killed = now();
+    until("evaluations are missed", async || now() > killed + 3_000).await;
+    ruler.restart().unwrap();
+    ruler.ready().await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn state_survives_moved_rules_renamed_files_and_restarts() {
+    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let (of_query, mut args) = (addresses(), rule_arguments(dir.path(), RULES, &inbox));
+    args.extend([format!("--grpc-query-endpoint={}", of_query.1), format!("--data-dir={}", dir.path().display())]);
+    let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let query = start(dir.path(), "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    query.until("removed", &[], "a result", |answer| !answer.vector().is_empty()).await.unwrap();
+    let (began, since) = (now(), pending_since(&ruler).await);
+    arrival(&inbox, "Firing", 0, Received::is_firing).await;
+
+    std::fs::write(dir.path().join("invalid.rules"), "groups: [{name: a, rules: [{alert: A, expr: 'up{'}]}]").unwrap();
+    let (status, text) = reload(&ruler).await;
+    assert!(status == 500 && text.contains("invalid.rules"), "{status} {text}");
+    assert_eq!(ruler.metric("thanos_rule_config_last_reload_successful", "").await.unwrap(), 0.0);
+
+    // The ruler notices these changes itself.
+    let moved = RULES.replace("  - {alert: Firing", "- name: second\n  rules:\n  - {alert: Firing");
+    std::fs::write(dir.path().join("renamed.rules"), moved.replace("record: removed", "record: added")).unwrap();
+    ["first.rules", "invalid.rules"].iter().for_each(|name| std::fs::remove_file(dir.path().join(name)).unwrap());
+    let has_changed = "added unless removed";
+    query.until(has_changed, &[], "a new and a stale series", |answer| !answer.vector().is_empty()).await.unwrap();
+    assert_eq!((reload(&ruler).await.0, pending_since(&ruler).await), (200, since.clone()));
+
+    interrupt(&mut ruler).await;
+    arrival(&inbox, "Firing", now(), Received::is_firing).await;
+    assert_eq!(pending_since(&ruler).await, since);
+    assert_each_second(&query.url(), "clock", began).await;
+    assert_uninterrupted(&inbox.named("Firing"));
+
+    // The results become blocks, which a store serves without the ruler.
+    let time = (now() / 1_000 - 2).to_string();
+    let flushed = http().post(format!("{}/-/flush", ruler.url())).send().await.unwrap();
+    assert_eq!(flushed.status(), 200, "{}", flushed.text().await.unwrap());
+    let bucket = format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket")));
+    let store =
+        start(dir.path(), "store", addresses(), &[bucket, format!("--data-dir={}/store", dir.path().display())]).await;
+    let query = start(dir.path(), "query-of-store", addresses(), &[format!("--endpoint={}", store.grpc)]).await;
+    let is_stored = |answer: &Answer| answer.vector().first().is_some_and(|(_, value)| *value == time);
+    query.until("clock", &[("time", &time)], "a result from a block", is_stored).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_without_storage_continues_from_its_remote_write_endpoint() {
+    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let builder = Prometheus::builder().version(Version::Three).arg("--web.enable-remote-write-receiver");
+    let prometheus =
+        builder.arg("--web.route-prefix=/p").arg("--web.external-url=http://localhost/p").start().await.unwrap();
+    let targets = dir.path().join("targets.json");
+    std::fs::write(&targets, json!([{"targets": [prometheus.addr()]}]).to_string()).unwrap();
+    let queries = json!([{"file_sd_configs": [{"files": [targets]}], "path_prefix": "/p/", "http_config": {}}]);
+    let alertmanagers = json!({"alertmanagers": [{"static_configs": [&inbox.url["http://".len()..]], "api_version": "v2", "timeout": "5s"}]});
+    let relabel = json!([{"target_label": "added", "replacement": "by relabelling"}]);
+    let url = format!("{}/api/v1/write", prometheus.url());
+    let writes =
+        json!({"remote_write": [{"url": url, "write_relabel_configs": relabel, "queue_config": {"capacity": 10}}]});
+    let mut args = rule_arguments(dir.path(), RULES, &inbox);
+    args[1] = format!("--alertmanagers.config={alertmanagers}");
+    args.extend([format!("--query.config={queries}"), format!("--remote-write.config={writes}")]);
+    args.push(format!("--alert.relabel-config={relabel}"));
+    let flags = [
+        "--query.only-prometheus-params",
+        "--query.http-method=GET",
+        "--restore-ignored-label=added",
+        "--label=ruler=\"a\"",
+    ];
+    args.extend(flags.map(str::to_owned));
+    let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let labels = arrival(&inbox, "Firing", 0, Received::is_firing).await.labels;
+    assert_eq!(labels, json!({"alertname": "Firing", "severity": "page", "ruler": "a", "added": "by relabelling"}));
+    let (began, since) = (now(), pending_since(&ruler).await);
+    assert_each_second(&prometheus.url(), "clock{ruler='a', added!=''}", began).await;
+
+    interrupt(&mut ruler).await;
+    arrival(&inbox, "Firing", now(), Received::is_firing).await;
+    assert_eq!(pending_since(&ruler).await, since);
+    assert_each_second(&prometheus.url(), "clock", began).await;
+    assert_uninterrupted(&inbox.named("Firing"));
+}

@@ -1,0 +1,270 @@
+//! The loaded rules: when each group is evaluated, by which member, and which rules read the results of others.
+
+use crate::plan::{Circle, Part, Split, Splitter};
+use farview_model::{METRIC_NAME, MatchOp, Matcher};
+use farview_promql::parse::{Options, parse};
+use farview_rules::{ALERTS, ALERTS_FOR_STATE, Group, Rule};
+use std::collections::HashMap;
+use std::ops::Range;
+use std::sync::Arc;
+use xxhash_rust::xxh64::xxh64;
+
+/// The settings that apply to all rule files.
+#[derive(Debug, Clone)]
+pub(crate) struct Defaults {
+    /// In ms.
+    pub(crate) interval: i64,
+    /// In ms.
+    pub(crate) query_offset: i64,
+    pub(crate) sharing: bool,
+    pub(crate) parse: Options,
+}
+
+/// The evaluation times of a group, in ms. They do not depend on its file or on the member that evaluates it.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Schedule {
+    pub(crate) interval: i64,
+    phase: i64,
+}
+
+impl Schedule {
+    /// Returns the last evaluation time up to `t`.
+    pub(crate) fn latest(self, t: i64) -> i64 {
+        t - (t - self.phase).rem_euclid(self.interval)
+    }
+
+    /// Returns the first evaluation time after `t`.
+    pub(crate) fn next(self, t: i64) -> i64 {
+        self.latest(t).saturating_add(self.interval)
+    }
+}
+
+#[derive(Debug)]
+pub(crate) struct GroupEntry {
+    pub(crate) group: Group,
+    /// The name, with a number if an earlier file has a group of the same name.
+    pub(crate) id: String,
+    pub(crate) schedule: Schedule,
+    /// In ms.
+    pub(crate) query_offset: i64,
+    /// The member that owns this slot evaluates the group.
+    pub(crate) slot: u8,
+    /// Its rules in [`Book::rules`].
+    pub(crate) rules: Range<usize>,
+}
+
+#[derive(Debug)]
+pub(crate) struct RuleEntry {
+    pub(crate) rule: Arc<Rule>,
+    /// Its group in [`Book::groups`].
+    pub(crate) group: usize,
+    pub(crate) split: Option<Arc<Split>>,
+    /// The rules whose results it waits for: earlier ones in its group, and those of other groups unless they form a cycle.
+    pub(crate) producers: Vec<u32>,
+    pub(crate) reads_itself: bool,
+    /// Whether a step of a range query may have another value than an instant query.
+    pub(crate) needs_instant_queries: bool,
+    /// Whether any rule waits for its results, and whether one of its own group does.
+    pub(crate) is_read: bool,
+    pub(crate) is_read_in_group: bool,
+}
+
+#[derive(Debug, Default)]
+pub(crate) struct Book {
+    pub(crate) groups: Vec<GroupEntry>,
+    pub(crate) rules: Vec<RuleEntry>,
+}
+
+/// Returns whether a rule may write series that match.
+fn may_write(rule: &Rule, matchers: &[Matcher]) -> bool {
+    matchers.iter().all(|matcher| match (matcher.name(), &rule.alerting) {
+        (METRIC_NAME, Some(_)) => matcher.matches(ALERTS) || matcher.matches(ALERTS_FOR_STATE),
+        (METRIC_NAME, None) | ("alertname", Some(_)) => matcher.matches(&rule.name),
+        (name, _) => rule.labels.get(name).is_none_or(|value| value.contains("{{") || matcher.matches(value)),
+    })
+}
+
+impl Book {
+    pub(crate) fn new(groups: Vec<Group>, defaults: &Defaults) -> Self {
+        let (mut book, mut namesakes) = (Self::default(), HashMap::new());
+        for group in groups {
+            let number = *namesakes.entry(group.name.clone()).and_modify(|count| *count += 1).or_insert(1);
+            let first = book.rules.len();
+            book.rules.extend(group.rules.iter().map(|rule| RuleEntry {
+                rule: Arc::clone(rule),
+                group: book.groups.len(),
+                split: None,
+                producers: Vec::new(),
+                reads_itself: false,
+                needs_instant_queries: ["start()", "end()", "step()", "range()"].iter().any(|f| rule.query.contains(f)),
+                is_read: false,
+                is_read_in_group: false,
+            }));
+            let interval = group.interval.filter(|interval| *interval > 0).unwrap_or(defaults.interval);
+            // The gRPC Query API has only whole seconds.
+            let phase = (xxh64(group.name.as_bytes(), 0) % interval.unsigned_abs()) as i64 / 1_000 * 1_000;
+            book.groups.push(GroupEntry {
+                id: if number == 1 { group.name.clone() } else { format!("{} ({number})", group.name) },
+                schedule: Schedule { interval, phase },
+                query_offset: group.query_offset.unwrap_or(defaults.query_offset),
+                slot: 0,
+                rules: first..book.rules.len(),
+                group,
+            });
+        }
+        book.analyse(defaults);
+        book.place();
+        book.break_cycles();
+        book.align();
+        book
+    }
+
+    /// Splits the expressions, and finds the producers of each rule.
+    fn analyse(&mut self, defaults: &Defaults) {
+        let rules: Vec<Arc<Rule>> = self.rules.iter().map(|entry| Arc::clone(&entry.rule)).collect();
+        let mut recorders: HashMap<&str, Vec<usize>> = HashMap::new();
+        for (at, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.alerting.is_none()) {
+            recorders.entry(&rule.name).or_default().push(at);
+        }
+        let mut splitter = Splitter::default();
+        for (at, entry) in self.rules.iter_mut().enumerate() {
+            // The query service reports the error if the printed expression is invalid.
+            let Ok(expr) = parse(&entry.rule.query, &defaults.parse) else { continue };
+            let own = self.groups[entry.group].rules.clone();
+            for selector in expr.selectors() {
+                let name = selector.matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
+                let candidates = match name.map(Matcher::value) {
+                    None | Some(ALERTS | ALERTS_FOR_STATE) => (own.start..=at).collect(),
+                    Some(name) => recorders.get(name).cloned().unwrap_or_default(),
+                };
+                for other in candidates.into_iter().filter(|other| may_write(&rules[*other], &selector.matchers)) {
+                    entry.reads_itself |= other == at;
+                    entry.producers.extend((!(at..own.end).contains(&other)).then_some(other as u32));
+                }
+            }
+            entry.producers.sort_unstable();
+            entry.producers.dedup();
+            entry.split = defaults.sharing.then(|| splitter.split(expr)).flatten().map(Arc::new);
+        }
+    }
+
+    /// Gives the same slot to groups that read each other's results, so that one member knows the progress of all of them.
+    fn place(&mut self) {
+        let mut leaders: Vec<usize> = (0..self.groups.len()).collect();
+        let leader = |leaders: &mut [usize], mut at: usize| {
+            while leaders[at] != at {
+                leaders[at] = leaders[leaders[at]];
+                at = leaders[at];
+            }
+            at
+        };
+        for entry in &self.rules {
+            for producer in &entry.producers {
+                let (a, b) =
+                    (leader(&mut leaders, entry.group), leader(&mut leaders, self.rules[*producer as usize].group));
+                let (first, second) =
+                    if self.groups[a].group.name <= self.groups[b].group.name { (a, b) } else { (b, a) };
+                leaders[second] = first;
+            }
+        }
+        for at in 0..self.groups.len() {
+            let name = &self.groups[leader(&mut leaders, at)].group.name;
+            self.groups[at].slot = (xxh64(name.as_bytes(), 1) % u64::from(farview_model::Slots::COUNT)) as u8;
+        }
+    }
+
+    /// Removes the dependencies between groups that would make rules wait for each other, and marks the remaining producers.
+    fn break_cycles(&mut self) {
+        let (mut is_free, mut has_changed) = (vec![false; self.rules.len()], true);
+        while std::mem::take(&mut has_changed) {
+            for (at, entry) in self.rules.iter().enumerate() {
+                if !is_free[at] && entry.producers.iter().all(|producer| is_free[*producer as usize]) {
+                    (is_free[at], has_changed) = (true, true);
+                }
+            }
+        }
+        for at in 0..self.rules.len() {
+            let own = self.groups[self.rules[at].group].rules.clone();
+            let mut producers = std::mem::take(&mut self.rules[at].producers);
+            producers.retain(|producer| is_free[*producer as usize] || own.contains(&(*producer as usize)));
+            for producer in producers.iter().map(|producer| *producer as usize) {
+                self.rules[producer].is_read = true;
+                self.rules[producer].is_read_in_group |= own.contains(&producer);
+            }
+            self.rules[at].producers = producers;
+        }
+    }
+
+    /// Evaluates groups at the same times if they may share a query. The others stay spread over their interval.
+    fn align(&mut self) {
+        let mut first_groups = HashMap::new();
+        for entry in self.rules.iter().filter(|entry| entry.producers.is_empty()) {
+            for part in entry.split.iter().flat_map(|split| &split.parts) {
+                let Part::Selection(selection) = part else { continue };
+                let first = *first_groups.entry(&selection.shape.text).or_insert(entry.group);
+                if first != entry.group {
+                    (self.groups[first].schedule.phase, self.groups[entry.group].schedule.phase) = (0, 0);
+                }
+            }
+        }
+    }
+
+    /// Returns the rules with which a rule may share queries.
+    pub(crate) fn circle(&self, rule: usize) -> Circle {
+        let entry = &self.rules[rule];
+        let GroupEntry { schedule, query_offset, .. } = &self.groups[entry.group];
+        if entry.reads_itself || !entry.producers.is_empty() {
+            return Circle::Alone(rule);
+        }
+        Circle::Times(schedule.interval, (schedule.phase - query_offset).rem_euclid(schedule.interval))
+    }
+}
+
+#[cfg(test)]
+pub(crate) mod tests {
+    use super::*;
+
+    pub(crate) fn book(yaml: &str) -> Book {
+        let defaults = Defaults { interval: 60_000, query_offset: 0, sharing: true, parse: Options::default() };
+        Book::new(farview_rules::parse_file(yaml, "test.yaml", &defaults.parse).unwrap(), &defaults)
+    }
+
+    #[test]
+    fn rules_wait_for_the_rules_whose_series_they_may_read() {
+        let book = book(
+            "groups:
+             - {name: a, rules: [{record: r, expr: x, labels: {app: a}}, {alert: A, expr: 'r{app=\"a\"}'}, {record: n, expr: count(ALERTS)}]}
+             - {name: b, rules: [{record: r, expr: y, labels: {app: b}}, {record: s, expr: s or later}, {record: later, expr: z}]}
+             - {name: c, rules: [{alert: C, expr: 'r{app=~\"b.*\"}'}]}",
+        );
+        let producers: Vec<&[u32]> = book.rules.iter().map(|entry| &entry.producers[..]).collect();
+        assert_eq!(producers, [&[][..], &[0], &[1], &[], &[], &[], &[3]]);
+        assert!(book.rules[4].reads_itself && book.rules[3].is_read && !book.rules[3].is_read_in_group);
+        assert_eq!(book.groups[1].slot, book.groups[2].slot);
+        assert_ne!(book.groups[0].slot, book.groups[1].slot);
+    }
+
+    #[test]
+    fn groups_in_a_cycle_do_not_wait_for_each_other() {
+        let book = book(
+            "groups:
+             - {name: a, rules: [{record: a, expr: c}, {record: b, expr: a}]}
+             - {name: b, rules: [{record: c, expr: b}]}",
+        );
+        assert_eq!(book.rules.iter().map(|entry| entry.producers.len()).collect::<Vec<_>>(), [0, 1, 0]);
+    }
+
+    #[test]
+    fn only_groups_with_similar_selectors_are_evaluated_at_the_same_times() {
+        let book = book(
+            "groups:
+             - {name: a, rules: [{record: a, expr: 'sum(x{app=\"a\"})'}]}
+             - {name: b, rules: [{record: b, expr: 'sum(x{app=\"b\"})'}]}
+             - {name: c, rules: [{record: c, expr: sum(y)}]}",
+        );
+        assert_eq!(book.circle(0), book.circle(1));
+        assert_ne!(book.circle(0), book.circle(2));
+        let schedule = book.groups[2].schedule;
+        assert_eq!((schedule.latest(schedule.next(0)), schedule.next(0) % 1_000), (schedule.next(0), 0));
+    }
+}

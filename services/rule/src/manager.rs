@@ -1,0 +1,274 @@
+//! Runs the groups that belong to this member, and starts them again when the rules or the members change.
+
+mod files;
+mod watchdog;
+
+pub(crate) use files::RuleFiles;
+
+use crate::book::Book;
+use crate::group::{GroupRun, RuleRun, Scope, Shared};
+use crate::status::Board;
+use crate::{blocking, now, plan};
+use farview_bootstrap::CancellationToken;
+use farview_member::Membership;
+use farview_model::Slots;
+use farview_rules::{Rule, Sample, carry_over};
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+use tokio::time::{MissedTickBehavior, interval, timeout};
+use watchdog::Watchdog;
+
+/// Interval at which the members and the alerts are checked.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// Interval at which the files are read. A change is loaded when it has lasted this long, because a file may be half written.
+const FILE_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum time for sending the last results and alerts at shutdown.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A request to reload the files, with the channel for its result.
+pub(crate) type Reload = oneshot::Sender<Result<(), String>>;
+
+/// A rule that is not running.
+struct Stopped {
+    run: RuleRun,
+    group: String,
+    /// If the rule does not return, its series get stale markers. These are their time, and the time at which they are written, in ms.
+    stale_at: (i64, i64),
+}
+
+pub(crate) struct Manager {
+    shared: Arc<Shared>,
+    files: Arc<RuleFiles>,
+    membership: Membership,
+    watchdog: Watchdog,
+    book: Arc<Book>,
+    /// The fingerprint of the files at the last attempt to load them.
+    loaded: u64,
+    /// The names of the other members that respond, and the slots of the groups of this member.
+    division: Option<(Vec<String>, Slots)>,
+    board: watch::Sender<Arc<Board>>,
+    tasks: JoinSet<GroupRun>,
+    stop_tasks: CancellationToken,
+    stopped: Vec<Stopped>,
+}
+
+/// Rules with the same identity continue each other's state, as in Prometheus, but also in another group or file.
+fn identity(rule: &Rule) -> (&str, &BTreeMap<String, String>, bool) {
+    (&rule.name, &rule.labels, rule.alerting.is_some())
+}
+
+impl Manager {
+    /// Loads the rules.
+    pub(crate) async fn new(
+        shared: Shared,
+        files: RuleFiles,
+        membership: Membership,
+        missing_for: i64,
+    ) -> anyhow::Result<Self> {
+        let mut this = Self {
+            shared: Arc::new(shared),
+            files: Arc::new(files),
+            membership,
+            watchdog: Watchdog::new(missing_for),
+            book: Arc::default(),
+            loaded: 0,
+            division: None,
+            board: watch::Sender::default(),
+            tasks: JoinSet::new(),
+            stop_tasks: CancellationToken::new(),
+            stopped: Vec::new(),
+        };
+        this.load().await.map_err(anyhow::Error::msg)?;
+        Ok(this)
+    }
+
+    pub(crate) fn board(&self) -> watch::Receiver<Arc<Board>> {
+        self.board.subscribe()
+    }
+
+    pub(crate) async fn run(
+        mut self,
+        mut reloads: mpsc::Receiver<Reload>,
+        stop: CancellationToken,
+    ) -> anyhow::Result<()> {
+        let [mut checks, mut polls] = [CHECK_INTERVAL, FILE_INTERVAL].map(interval);
+        [&mut checks, &mut polls].into_iter().for_each(|one| one.set_missed_tick_behavior(MissedTickBehavior::Delay));
+        let mut seen = self.loaded;
+        loop {
+            tokio::select! {
+                () = stop.cancelled() => break,
+                Some(ended) = self.tasks.join_next() => drop(ended?),
+                Some(reply) = reloads.recv() => drop(reply.send(self.reload().await?)),
+                _ = checks.tick() => self.check().await?,
+                _ = polls.tick() => {
+                    let files = Arc::clone(&self.files);
+                    let current = blocking(move || files.fingerprint()).await;
+                    if std::mem::replace(&mut seen, current) == current && current != self.loaded {
+                        drop(self.reload().await?);
+                    }
+                }
+            }
+        }
+        self.stop_groups().await?;
+        let drained = async { tokio::join!(self.shared.output.drain(), self.shared.notifier.drain()) };
+        if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
+            tracing::warn!("some results or alerts were not sent before the shutdown");
+        }
+        Ok(())
+    }
+
+    async fn load(&mut self) -> Result<(), String> {
+        let (files, metrics, book) = (Arc::clone(&self.files), &self.shared.metrics, Arc::clone(&self.book));
+        let loaded;
+        (self.loaded, loaded) = blocking(move || (files.fingerprint(), files.load())).await;
+        metrics.reload_successful.set(loaded.is_ok().into());
+        let loaded = loaded?;
+        metrics.reload_time.set(now() / 1_000);
+        metrics.loaded_rules.clear();
+        for group in loaded.groups.iter().map(|entry| &entry.group) {
+            let labels = [("file", &*group.file), ("group", &group.name), ("strategy", group.strategy.name())];
+            metrics.loaded_rules.get_or_create(&labels.map(|(n, v)| (n, v.to_owned()))).set(group.rules.len() as i64);
+        }
+        if !loaded.groups.iter().map(|entry| &entry.group).eq(book.groups.iter().map(|entry| &entry.group)) {
+            self.book = Arc::new(loaded);
+        }
+        Ok(())
+    }
+
+    /// The inner error describes invalid files. The previous rules then stay in use.
+    async fn reload(&mut self) -> anyhow::Result<Result<(), String>> {
+        let loaded = self.load().await;
+        if let Err(error) = &loaded {
+            tracing::error!(error, "the rule files are invalid, keeping the previous rules");
+        }
+        self.check().await?;
+        Ok(loaded)
+    }
+
+    async fn check(&mut self) -> anyhow::Result<()> {
+        // Until the others have been contacted, this member would take all groups.
+        if self.membership.shards.held().borrow().is_none() {
+            return Ok(());
+        }
+        let mut others: Vec<String> = self.membership.members.siblings().into_iter().map(|other| other.name).collect();
+        others.sort_unstable();
+        self.shared.metrics.members.set(others.len() as i64 + 1);
+        let slots = match self.division.take() {
+            Some((known, slots)) if known == others => slots,
+            _ => {
+                let name = self.membership.shards.info().member;
+                Slots::owned_by(&name, others.iter().map(String::as_str), 1)
+            }
+        };
+        self.division = Some((others, slots));
+        let board = Arc::clone(&self.board.borrow());
+        let is_current =
+            |(group, running): (&crate::book::GroupEntry, &Option<_>)| slots.contains(group.slot) == running.is_some();
+        if !Arc::ptr_eq(&board.book, &self.book) || !self.book.groups.iter().zip(&board.groups).all(is_current) {
+            self.stop_groups().await?;
+            self.start_groups(slots);
+        }
+        let now = now();
+        for Stopped { run, stale_at: (t, _), .. } in self.stopped.extract_if(.., |stopped| stopped.stale_at.1 <= now) {
+            self.shared.output.push(run.state.series().iter().map(|labels| Sample::stale(labels.clone(), t)).collect());
+        }
+        self.watchdog.check(&self.board.borrow(), &self.shared, now);
+        Ok(())
+    }
+
+    async fn stop_groups(&mut self) -> anyhow::Result<()> {
+        std::mem::take(&mut self.stop_tasks).cancel();
+        let mut ended = Vec::new();
+        while let Some(group) = self.tasks.join_next().await {
+            ended.push(group?);
+        }
+        ended.sort_by_key(|group| group.scope.number);
+        for GroupRun { scope, rules } in ended {
+            let group = &scope.board.book.groups[scope.number];
+            for run in rules {
+                let next = group.schedule.next(run.cursor().unwrap_or_else(now));
+                // As in Prometheus, a rule has two intervals to return under another name or in another file.
+                let stale_at = (next - group.query_offset, next.saturating_add(group.schedule.interval).max(now()));
+                self.stopped.push(Stopped { run, group: group.id.clone(), stale_at });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns for each rule of the book the stopped rule that it continues.
+    fn take_predecessors(&mut self) -> Vec<Option<RuleRun>> {
+        let rules: Vec<Arc<Rule>> = self.stopped.iter().map(|stopped| Arc::clone(stopped.run.state.rule())).collect();
+        let mut candidates: HashMap<_, Vec<usize>> = HashMap::new();
+        rules.iter().enumerate().for_each(|(at, rule)| candidates.entry(identity(rule)).or_default().push(at));
+        let mut stopped: Vec<Option<Stopped>> = self.stopped.drain(..).map(Some).collect();
+        let mut found: Vec<Option<RuleRun>> = self.book.rules.iter().map(|_| None).collect();
+        // Generated rules often differ only in their expressions, so the best matches are made first.
+        for (needs_group, needs_query) in [(true, true), (false, true), (true, false), (false, false)] {
+            for (entry, found) in self.book.rules.iter().zip(&mut found).filter(|(_, found)| found.is_none()) {
+                let Some(candidates) = candidates.get_mut(&identity(&entry.rule)) else { continue };
+                let fits = |at: &usize| {
+                    let is_in_group = |old: &Stopped| old.group == self.book.groups[entry.group].id;
+                    (!needs_query || rules[*at].query == entry.rule.query)
+                        && (!needs_group || stopped[*at].as_ref().is_some_and(is_in_group))
+                };
+                let at = candidates.iter().position(fits).map(|position| candidates.remove(position));
+                *found = at.and_then(|at| stopped[at].take()).map(|old| old.run);
+            }
+        }
+        self.stopped = stopped.into_iter().flatten().collect();
+        found
+    }
+
+    fn start_groups(&mut self, slots: Slots) {
+        let book = Arc::clone(&self.book);
+        // The state of a rule that another member takes over is dropped. That member reads it from the results.
+        let runs = self.take_predecessors().into_iter().zip(&book.rules).enumerate().map(|(number, (old, entry))| {
+            if !slots.contains(book.groups[entry.group].slot) {
+                return None;
+            }
+            let mut run = old.unwrap_or_else(|| RuleRun::new(Arc::clone(&entry.rule)));
+            run.state = carry_over(vec![run.state], std::slice::from_ref(&entry.rule)).0.pop()?;
+            run.number = number;
+            Some(run)
+        });
+        let mut runs: Vec<Option<RuleRun>> = runs.collect();
+        let split = |(number, run): (usize, &Option<RuleRun>)| {
+            (book.circle(number), book.rules[number].split.clone().filter(|_| run.is_some()))
+        };
+        let plans = plan::plan(&runs.iter().enumerate().map(split).collect::<Vec<_>>());
+        for (run, plan) in runs.iter_mut().zip(plans) {
+            if let Some(run) = run {
+                run.plan = plan;
+            }
+        }
+        let before = Arc::clone(&self.board.borrow());
+        let attempts: HashMap<&str, _> =
+            before.book.groups.iter().zip(&before.groups).map(|(group, attempt)| (&*group.id, attempt)).collect();
+        let attempt = |id: &str| attempts.get(id).copied().cloned().flatten().unwrap_or_default();
+        let board = Arc::new(Board {
+            groups: book.groups.iter().map(|group| slots.contains(group.slot).then(|| attempt(&group.id))).collect(),
+            rules: runs.iter().map(|run| run.as_ref().map(|run| Arc::clone(&run.status))).collect(),
+            book: Arc::clone(&book),
+        });
+        let metrics = &self.shared.metrics;
+        metrics.forget(
+            before.own_groups().map(|at| &before.book.groups[at]),
+            board.own_groups().map(|at| &book.groups[at]),
+        );
+        for number in board.own_groups() {
+            let (group, shared) = (&book.groups[number], Arc::clone(&self.shared));
+            let scope = Scope { shared, board: Arc::clone(&board), number, metrics: metrics.group(group) };
+            let rules = runs[group.rules.clone()].iter_mut().filter_map(Option::take).collect();
+            let (mut group, stop) = (GroupRun { scope, rules }, self.stop_tasks.clone());
+            self.tasks.spawn(async move {
+                stop.run_until_cancelled(group.run()).await;
+                group
+            });
+        }
+        tracing::info!(own = self.tasks.len(), all = book.groups.len(), "evaluating groups");
+        self.board.send_replace(board);
+    }
+}

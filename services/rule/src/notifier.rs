@@ -1,0 +1,230 @@
+//! Sends alerts to all Alertmanagers, and repeats what one of them has not accepted.
+
+mod queue;
+
+use crate::config::AlertFlags;
+use crate::metrics::Metrics;
+use crate::now;
+use crate::servers::{Finder, Servers, ServersConfig, describe};
+use anyhow::{Context, bail};
+use farview_bootstrap::Process;
+use farview_model::time::rfc3339;
+use farview_model::{Labels, RelabelConfig, relabel};
+use farview_rules::{Notification, Template, query_escape};
+use parking_lot::Mutex;
+use queue::{Message, Queue};
+use reqwest::Method;
+use serde::Deserialize;
+use serde_json::json;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::task::{AbortHandle, JoinSet};
+use tokio::time::{Instant, sleep};
+
+/// Maximum number of alerts in a request.
+const MAX_BATCH: usize = 256;
+/// Time for which a resolved alert waits for an Alertmanager, in ms.
+const RESOLVED_WAIT: i64 = 3_600_000;
+const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
+/// Interval at which the addresses of the Alertmanagers are compared with those in use.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct AlertmanagersFile {
+    alertmanagers: Vec<ServersConfig>,
+}
+
+/// Alertmanagers with the same settings.
+struct Set {
+    servers: Servers,
+    path: String,
+    timeout: Duration,
+}
+
+struct Inner {
+    sets: Vec<Arc<Set>>,
+    queue: Mutex<Queue>,
+    pushed: watch::Sender<()>,
+    capacity: usize,
+    external: Labels,
+    dropped_labels: Vec<String>,
+    relabel: Vec<RelabelConfig>,
+    query_url: String,
+    query_template: Template,
+    metrics: Metrics,
+}
+
+pub(crate) struct Notifier(Arc<Inner>);
+
+fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Result<Vec<Arc<Set>>> {
+    let mut configs = flags.alertmanagers.parse::<AlertmanagersFile>()?.unwrap_or_default().alertmanagers;
+    for url in flags.urls.iter().filter(|url| !url.trim().is_empty()) {
+        configs.push(ServersConfig::from_flag(url, 9093).context("--alertmanagers.url")?);
+    }
+    let start = |config: ServersConfig| {
+        let path = match config.api_version.as_deref().unwrap_or("v2") {
+            version @ ("v1" | "v2") => format!("/api/{version}/alerts"),
+            other => bail!("api_version: {other:?} is neither v1 nor v2"),
+        };
+        let timeout = config.timeout.filter(|time| !time.is_zero()).unwrap_or(flags.send_timeout).get();
+        Ok(Arc::new(Set { servers: Servers::start(config, finder, process)?, path, timeout }))
+    };
+    configs.into_iter().map(start).collect::<Result<_, _>>().context("--alertmanagers.config")
+}
+
+impl Notifier {
+    pub(crate) fn start(
+        flags: &AlertFlags,
+        external: Labels,
+        (finder, metrics): (&Finder, Metrics),
+        process: &Process,
+    ) -> anyhow::Result<Self> {
+        let query_template = Template::parse("url", &flags.query_template).context("--alert.query-template")?;
+        query_template.expand_fields(&[("Expr", "up")]).context("--alert.query-template")?;
+        metrics.alerts.capacity.set(flags.queue.get() as i64);
+        let inner = Arc::new(Inner {
+            sets: sets(flags, finder, process)?,
+            queue: Mutex::default(),
+            pushed: watch::Sender::new(()),
+            capacity: flags.queue.get(),
+            external,
+            dropped_labels: flags.dropped_labels.clone(),
+            relabel: flags.relabel.parse()?.unwrap_or_default(),
+            query_url: flags.query_url.trim_end_matches('/').to_owned(),
+            query_template,
+            metrics,
+        });
+        if inner.sets.is_empty() {
+            tracing::warn!("no Alertmanager is configured, so alerts are not sent; set --alertmanagers.url");
+        }
+        let own = Arc::clone(&inner);
+        process.tasks.spawn("alerts", move |stop| async move {
+            stop.run_until_cancelled(own.run()).await;
+            Ok(())
+        });
+        Ok(Self(inner))
+    }
+
+    /// Queues the alerts of a rule with the expression `query`. `period` is the time in ms after which firing ones are sent again.
+    pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) {
+        let this = &self.0;
+        if alerts.is_empty() || this.sets.is_empty() {
+            return;
+        }
+        let path = this.query_template.expand_fields(&[("Expr", &query_escape(query))]).unwrap_or_default();
+        let (link, now) = (format!("{}{path}", this.query_url), now());
+        let message = |alert: Notification| {
+            let labels =
+                alert.labels.with(&this.external).without(|name| this.dropped_labels.iter().any(|l| l == name));
+            let labels = relabel(&labels, &this.relabel)?;
+            // An alert of an evaluation that is late must last until the next one too.
+            let is_late = !alert.resolved && alert.ends_at < now.saturating_add(period.saturating_mul(3));
+            let ends_at = if is_late { now.saturating_add(period.saturating_mul(4)) } else { alert.ends_at };
+            let json = json!({
+                "labels": labels.iter().collect::<BTreeMap<_, _>>(),
+                "annotations": alert.annotations,
+                "startsAt": rfc3339(alert.starts_at),
+                "endsAt": rfc3339(ends_at),
+                "generatorURL": link,
+            });
+            let expires = if alert.resolved { now + RESOLVED_WAIT } else { ends_at };
+            Some(Message { key: (labels, alert.starts_at, alert.resolved), json: json.to_string(), expires })
+        };
+        let messages: Vec<Message> = alerts.into_iter().filter_map(message).collect();
+        this.metrics.alerts.pushed.inc_by(messages.len() as u64);
+        let mut queue = this.queue.lock();
+        messages.into_iter().for_each(|message| queue.push(message));
+        while queue.len() > this.capacity {
+            this.metrics.alerts.overflowed.inc_by(queue.pop().into());
+        }
+        this.pushed.send_replace(());
+    }
+
+    /// Waits until some Alertmanager has all alerts.
+    pub(crate) async fn drain(&self) {
+        while !self.0.queue.lock().is_sent() {
+            sleep(RETRY_DELAYS.0).await;
+        }
+    }
+}
+
+impl Inner {
+    /// Runs a task for each Alertmanager.
+    async fn run(self: Arc<Self>) {
+        let (mut tasks, mut running) = (JoinSet::new(), HashMap::<String, AbortHandle>::new());
+        loop {
+            let sets = self.sets.iter().flat_map(|set| set.servers.urls().into_iter().map(move |url| (url, set)));
+            let current: HashMap<String, &Arc<Set>> = sets.collect();
+            for (url, task) in running.extract_if(|url, _| !current.contains_key(url)) {
+                task.abort();
+                let labels = [("alertmanager", url)];
+                self.metrics.alerts.sent.remove(&labels);
+                self.metrics.alerts.errors.remove(&labels);
+                self.metrics.alerts.latency.remove(&labels);
+            }
+            self.tidy(&current.keys().cloned().collect::<Vec<_>>());
+            for (url, set) in current {
+                let start = |url: &String| tasks.spawn(Arc::clone(&self).serve(Arc::clone(set), url.clone()));
+                running.entry(url).or_insert_with_key(start);
+            }
+            while tasks.try_join_next().is_some() {}
+            sleep(CHECK_INTERVAL).await;
+        }
+    }
+
+    fn tidy(&self, urls: &[String]) {
+        let (mut queue, metrics) = (self.queue.lock(), &self.metrics.alerts);
+        queue.set_readers(urls);
+        let (removed, unsent) = queue.trim(now());
+        metrics.popped.inc_by(removed);
+        metrics.dropped.inc_by(unsent);
+        metrics.length.set(queue.len() as i64);
+    }
+
+    async fn serve(self: Arc<Self>, set: Arc<Set>, base: String) {
+        let (metrics, labels) = (&self.metrics.alerts, [("alertmanager", base.clone())]);
+        let (sent, errors) = (metrics.sent.get_or_create_owned(&labels), metrics.errors.get_or_create_owned(&labels));
+        let (url, mut pushed, mut delay) = (format!("{base}{}", set.path), self.pushed.subscribe(), RETRY_DELAYS.0);
+        loop {
+            pushed.mark_unchanged();
+            let (batch, until) = self.queue.lock().read(&base, MAX_BATCH, now());
+            if batch.is_empty() {
+                let _ = pushed.changed().await;
+                continue;
+            }
+            let body = format!("[{}]", batch.iter().map(|message| message.json.as_str()).collect::<Vec<_>>().join(","));
+            let began = Instant::now();
+            let response = set.servers.http.send(Method::POST, &url, |request| {
+                request.header("content-type", "application/json").timeout(set.timeout).body(body)
+            });
+            let failure = match response.await {
+                Ok(response) if response.status().is_success() => None,
+                Ok(response) => Some((matches!(response.status().as_u16(), 400 | 413 | 422), describe(response).await)),
+                Err(error) => Some((false, error)),
+            };
+            metrics.latency.get_or_create(&labels).observe(began.elapsed().as_secs_f64());
+            errors.inc_by(failure.is_some().into());
+            match failure {
+                None => _ = sent.inc_by(batch.len() as u64),
+                Some((true, error)) => {
+                    tracing::error!(alertmanager = base, error, "Alertmanager has refused alerts");
+                    metrics.dropped.inc_by(batch.len() as u64);
+                }
+                Some((false, error)) => {
+                    if delay == RETRY_DELAYS.0 {
+                        tracing::warn!(alertmanager = base, error, "cannot send alerts, retrying");
+                    }
+                    set.servers.refresh();
+                    sleep(delay).await;
+                    delay = (2 * delay).min(RETRY_DELAYS.1);
+                    continue;
+                }
+            }
+            self.queue.lock().mark_read(&base, until);
+            delay = RETRY_DELAYS.0;
+        }
+    }
+}

@@ -1,0 +1,125 @@
+//! The alerts that some Alertmanager has not received yet. Each Alertmanager reads them in order, at its own speed.
+
+use farview_model::Labels;
+use std::collections::{BTreeMap, HashMap};
+use std::sync::Arc;
+
+/// Messages with the same key say the same: the labels, the start in ms, and whether the alert is resolved.
+pub(super) type Key = (Labels, i64, bool);
+
+#[derive(Debug)]
+pub(super) struct Message {
+    pub(super) key: Key,
+    pub(super) json: String,
+    /// The time after which it is not sent, in ms. A firing alert that arrives after its end would be resolved.
+    pub(super) expires: i64,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Queue {
+    messages: BTreeMap<u64, Arc<Message>>,
+    numbers: HashMap<Key, u64>,
+    next: u64,
+    /// For each Alertmanager, the number of the first message that it lacks.
+    readers: HashMap<String, u64>,
+    /// The number of the first message that no Alertmanager has received.
+    unsent: u64,
+}
+
+impl Queue {
+    pub(super) fn len(&self) -> usize {
+        self.messages.len()
+    }
+
+    /// Appends a message. It replaces an older one with the same key, so an outage does not fill the queue with repetitions.
+    pub(super) fn push(&mut self, message: Message) {
+        if let Some(older) = self.numbers.insert(message.key.clone(), self.next) {
+            self.messages.remove(&older);
+        }
+        self.messages.insert(self.next, Arc::new(message));
+        self.next += 1;
+    }
+
+    /// Removes the oldest message. Returns whether no Alertmanager has received it.
+    pub(super) fn pop(&mut self) -> bool {
+        let Some((number, message)) = self.messages.pop_first() else { return false };
+        self.numbers.remove(&message.key);
+        number >= self.unsent
+    }
+
+    /// Removes the messages that are no longer needed. Returns their number, and the number of those that were never sent.
+    pub(super) fn trim(&mut self, now: i64) -> (u64, u64) {
+        let (read, mut counts) = (self.readers.values().copied().min().unwrap_or(self.unsent), (0, 0));
+        while self.messages.first_key_value().is_some_and(|(number, first)| *number < read || first.expires <= now) {
+            counts = (counts.0 + 1, counts.1 + u64::from(self.pop()));
+        }
+        counts
+    }
+
+    /// Sets the Alertmanagers. A new one may replace one that has failed, so it gets all messages that are still here.
+    pub(super) fn set_readers(&mut self, urls: &[String]) {
+        self.readers.retain(|url, _| urls.contains(url));
+        urls.iter().for_each(|url| _ = self.readers.entry(url.clone()).or_default());
+    }
+
+    /// Returns the next messages for an Alertmanager, and the number after them.
+    pub(super) fn read(&self, url: &str, limit: usize, now: i64) -> (Vec<Arc<Message>>, u64) {
+        let first = self.readers.get(url).copied().unwrap_or(self.next);
+        let mut valid = self.messages.range(first..).filter(|(_, message)| message.expires > now);
+        let batch = valid.by_ref().take(limit).map(|(_, message)| Arc::clone(message)).collect();
+        (batch, valid.next().map_or(self.next, |(number, _)| *number))
+    }
+
+    pub(super) fn mark_read(&mut self, url: &str, until: u64) {
+        self.readers.entry(url.to_owned()).and_modify(|next| *next = until);
+        self.unsent = self.unsent.max(until);
+    }
+
+    /// Returns whether some Alertmanager has received each message.
+    pub(super) fn is_sent(&self) -> bool {
+        self.messages.range(self.unsent..).next().is_none()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn push(queue: &mut Queue, name: &str, is_resolved: bool, expires: i64) {
+        let key = (Labels::from_pairs([("alertname", name)]), 0, is_resolved);
+        queue.push(Message { key, json: format!("{name}{}", if is_resolved { "-" } else { "+" }), expires });
+    }
+
+    fn send(queue: &mut Queue, url: &str, now: i64) -> Vec<String> {
+        let (batch, until) = queue.read(url, 3, now);
+        queue.mark_read(url, until);
+        queue.trim(now);
+        batch.iter().map(|message| message.json.clone()).collect()
+    }
+
+    #[test]
+    fn an_alertmanager_that_returns_gets_each_change_once_and_in_order() {
+        let mut queue = Queue::default();
+        queue.set_readers(&["up".to_owned(), "down".to_owned()]);
+        for (name, is_resolved) in [("a", false), ("b", false), ("a", false), ("b", true), ("c", false)] {
+            push(&mut queue, name, is_resolved, 100);
+            assert_eq!(send(&mut queue, "up", 0).len(), 1);
+        }
+        // It returns with another address.
+        queue.set_readers(&["up".to_owned(), "new".to_owned()]);
+        assert_eq!(send(&mut queue, "new", 0), ["b+", "a+", "b-"]);
+        assert_eq!(send(&mut queue, "new", 0), ["c+"]);
+        assert_eq!(queue.len(), 0);
+    }
+
+    #[test]
+    fn a_firing_alert_is_not_sent_after_its_end() {
+        let mut queue = Queue::default();
+        push(&mut queue, "a", false, 10);
+        push(&mut queue, "b", false, 30);
+        push(&mut queue, "c", false, 10);
+        assert_eq!((queue.trim(20), queue.is_sent()), ((1, 1), false));
+        queue.set_readers(&["late".to_owned()]);
+        assert_eq!(send(&mut queue, "late", 20), ["b+"]);
+    }
+}

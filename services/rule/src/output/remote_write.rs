@@ -1,0 +1,166 @@
+//! Sends results by remote write 1.0 (`--remote-write.config`).
+
+use super::WriteError;
+use crate::servers::{Http, describe};
+use anyhow::{Context, bail};
+use farview_config::tls::TlsClientSection;
+use farview_config::{PromDuration, Secret, redact_url};
+use farview_model::{Labels, RelabelConfig, relabel};
+use farview_prometheus::{BasicAuth, HttpClientConfig};
+use farview_proto::prometheus_copy::{self, TimeSeries};
+use farview_proto::thanos::{Label, WriteRequest};
+use farview_rules::Sample;
+use prost::Message;
+use reqwest::Method;
+use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+use url::Url;
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct RemoteWriteFile {
+    pub(crate) remote_write: Vec<Endpoint>,
+}
+
+/// An entry of `remote_write` in Prometheus' configuration. Fields with an underscore are accepted and ignored.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct Endpoint {
+    url: String,
+    name: String,
+    remote_timeout: Option<PromDuration>,
+    headers: BTreeMap<String, Secret>,
+    write_relabel_configs: Vec<RelabelConfig>,
+    send_native_histograms: Option<bool>,
+    protobuf_message: String,
+    queue_config: QueueConfig,
+    basic_auth: Option<BasicAuth>,
+    authorization: Authorization,
+    bearer_token: Option<Secret>,
+    bearer_token_file: Option<PathBuf>,
+    proxy_url: Option<String>,
+    tls_config: TlsClientSection,
+    #[serde(rename = "send_exemplars")]
+    _send_exemplars: IgnoredAny,
+    #[serde(rename = "metadata_config")]
+    _metadata_config: IgnoredAny,
+    #[serde(rename = "follow_redirects")]
+    _follow_redirects: IgnoredAny,
+    #[serde(rename = "enable_http2")]
+    _enable_http2: IgnoredAny,
+    #[serde(rename = "round_robin_dns")]
+    _round_robin_dns: IgnoredAny,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Authorization {
+    r#type: String,
+    credentials: Option<Secret>,
+    credentials_file: Option<PathBuf>,
+}
+
+/// The other fields are about shards and a queue of Prometheus, which the ruler does not have.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default)]
+struct QueueConfig {
+    max_samples_per_send: usize,
+}
+
+pub(crate) struct RemoteWrite {
+    http: Http,
+    url: Url,
+    headers: HeaderMap,
+    timeout: Duration,
+    external: Labels,
+    relabel: Vec<RelabelConfig>,
+    sends_histograms: bool,
+    pub(super) max_samples: usize,
+}
+
+impl RemoteWrite {
+    /// Returns the name and the client of an endpoint.
+    pub(crate) fn new(config: Endpoint, external: Labels) -> anyhow::Result<(String, Self)> {
+        let url = Url::parse(config.url.trim()).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
+        let mut url = url.with_context(|| format!("url: {:?} is not an HTTP URL", redact_url(&config.url)))?;
+        if !matches!(config.protobuf_message.as_str(), "" | "prometheus.WriteRequest") {
+            bail!("protobuf_message: only prometheus.WriteRequest is supported");
+        }
+        let Authorization { r#type, credentials, credentials_file } = config.authorization;
+        if !r#type.is_empty() && !r#type.eq_ignore_ascii_case("bearer") {
+            bail!("authorization: only the type Bearer is supported; set others in headers");
+        }
+        let mut headers = HeaderMap::new();
+        let fixed = [
+            ("content-type", "application/x-protobuf"),
+            ("content-encoding", "snappy"),
+            ("x-prometheus-remote-write-version", "0.1.0"),
+        ];
+        for (name, value) in config.headers.iter().map(|(name, value)| (name.as_str(), value.expose())).chain(fixed) {
+            let header = name.parse::<HeaderName>().ok().zip(value.trim().parse::<HeaderValue>().ok());
+            let (name, value) = header.with_context(|| format!("headers: {name:?} is not a valid header"))?;
+            headers.insert(name, value);
+        }
+        let client = HttpClientConfig {
+            basic_auth: config.basic_auth,
+            bearer_token: credentials.or(config.bearer_token).filter(|token| !token.is_empty()),
+            bearer_token_file: credentials_file
+                .or(config.bearer_token_file)
+                .filter(|path| !path.as_os_str().is_empty()),
+            proxy_url: config.proxy_url.filter(|proxy| !proxy.is_empty()),
+            tls_config: config.tls_config,
+            ..HttpClientConfig::default()
+        };
+        let http = Http::new(client, Some(&mut url), 1)?;
+        let name = Some(config.name).filter(|name| !name.is_empty());
+        let name = name.unwrap_or_else(|| url[..url::Position::AfterPath].to_owned());
+        let max_samples = Some(config.queue_config.max_samples_per_send).filter(|max| *max > 0).unwrap_or(2_000);
+        let this = Self {
+            http,
+            url,
+            headers,
+            timeout: config.remote_timeout.filter(|time| !time.is_zero()).map_or(Duration::from_secs(30), Into::into),
+            external,
+            relabel: config.write_relabel_configs,
+            sends_histograms: config.send_native_histograms.unwrap_or(true),
+            max_samples,
+        };
+        Ok((name, this))
+    }
+
+    fn series(&self, sample: &Sample) -> Option<TimeSeries> {
+        // As in Prometheus, the labels of the series take precedence.
+        let labels = relabel(&self.external.with(&sample.labels), &self.relabel)?;
+        let labels = labels.iter().map(|(name, value)| Label { name: name.to_owned(), value: value.to_owned() });
+        let mut series = TimeSeries { labels: labels.collect(), ..TimeSeries::default() };
+        match &sample.histogram {
+            Some(_) if !self.sends_histograms => return None,
+            Some(histogram) => series.histograms.push(farview_storeapi::histogram::to_proto(sample.t, histogram)),
+            None => series.samples.push(prometheus_copy::Sample { value: sample.value, timestamp: sample.t }),
+        }
+        Some(series)
+    }
+
+    pub(super) async fn write(&self, samples: &[Sample]) -> Result<(), WriteError> {
+        let timeseries: Vec<TimeSeries> = samples.iter().filter_map(|sample| self.series(sample)).collect();
+        if timeseries.is_empty() {
+            return Ok(());
+        }
+        // With only this field, Thanos' message has the same encoding as that of Prometheus.
+        let message = WriteRequest { timeseries, ..WriteRequest::default() }.encode_to_vec();
+        let body = snap::raw::Encoder::new().compress_vec(&message).map_err(|e| WriteError::Refused(e.to_string()))?;
+        let build =
+            |request: reqwest::RequestBuilder| request.headers(self.headers.clone()).timeout(self.timeout).body(body);
+        let response = self.http.send(Method::POST, self.url.as_str(), build).await.map_err(WriteError::Temporary)?;
+        match response.status().as_u16() {
+            200..=299 => Ok(()),
+            400 | 409 | 413 | 415 | 422 => Err(WriteError::Refused(describe(response).await)),
+            // Credentials and routes may be repaired while the results wait.
+            _ => Err(WriteError::Temporary(describe(response).await)),
+        }
+    }
+}

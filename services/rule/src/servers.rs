@@ -1,0 +1,210 @@
+//! Sets of HTTP servers, in the YAML that Thanos uses for query services and Alertmanagers.
+
+use anyhow::{Context, bail};
+use farview_bootstrap::Process;
+use farview_config::tls::Clients;
+use farview_config::{PromDuration, redact_url};
+use farview_discovery::{Discovery, DiscoveryConfig, DnsMetrics, FileSd, Lookup, Target, Vitals};
+use farview_prometheus::{Auth, HttpClientConfig};
+use reqwest::{Client, Method, RequestBuilder, Response};
+use serde::Deserialize;
+use std::sync::Arc;
+use std::time::Duration;
+use url::Url;
+
+/// An entry of `--query.config` or `--alertmanagers.config`.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ServersConfig {
+    pub(crate) http_config: HttpClientConfig,
+    pub(crate) static_configs: Vec<String>,
+    pub(crate) file_sd_configs: Vec<FilesConfig>,
+    pub(crate) scheme: Option<String>,
+    pub(crate) path_prefix: Option<String>,
+    /// Only for query services.
+    pub(crate) grpc_config: Option<GrpcConfig>,
+    /// Only for Alertmanagers.
+    pub(crate) timeout: Option<PromDuration>,
+    /// Only for Alertmanagers.
+    pub(crate) api_version: Option<String>,
+    /// The URL of a flag, which may contain credentials.
+    #[serde(skip)]
+    pub(crate) url: Option<Url>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct FilesConfig {
+    pub(crate) files: Vec<String>,
+    pub(crate) refresh_interval: Option<PromDuration>,
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct GrpcConfig {
+    pub(crate) endpoint_addresses: Vec<String>,
+}
+
+impl ServersConfig {
+    /// Parses the value of a flag: `host:port` or a URL, with a prefix for DNS before the scheme or the host. `dns_port` is the port for
+    /// `dns+` if there is none.
+    pub(crate) fn from_flag(text: &str, dns_port: u16) -> anyhow::Result<Self> {
+        let text = text.trim();
+        let (scheme, rest) = text.split_once("://").unwrap_or(("http", text));
+        let (outer, scheme) = scheme.rsplit_once('+').map_or(("", scheme), |parts| parts);
+        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+        let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (lookup, address) = address.split_once('+').unwrap_or((outer, address));
+        let address = match lookup {
+            "" => address.to_owned(),
+            "dns" if !has_port(address) => format!("dns+{address}:{dns_port}"),
+            _ => format!("{lookup}+{address}"),
+        };
+        let config = Self {
+            static_configs: vec![address],
+            scheme: Some(scheme.to_owned()),
+            path_prefix: Some(path.to_owned()),
+            url: Url::parse(&format!("http://{user}@host")).ok(),
+            ..Self::default()
+        };
+        config.targets().with_context(|| redact_url(text))?;
+        Ok(config)
+    }
+
+    fn scheme(&self) -> &str {
+        self.scheme.as_deref().unwrap_or("http")
+    }
+
+    fn targets(&self) -> anyhow::Result<Vec<Target>> {
+        let port = match self.scheme() {
+            "http" => 80,
+            "https" => 443,
+            other => bail!("the scheme {other:?} is not supported, expected http or https"),
+        };
+        let target = |text: &String| match text.starts_with("dnssrv") || has_port(text) {
+            true => text.parse(),
+            false => format!("{text}:{port}").parse(),
+        };
+        Ok(self.static_configs.iter().map(target).collect::<Result<_, _>>()?)
+    }
+}
+
+fn has_port(address: &str) -> bool {
+    address.contains(':') && !address.ends_with(']')
+}
+
+/// An HTTP client with credentials.
+pub(crate) struct Http {
+    auth: Auth,
+    clients: Clients<(Client, Client)>,
+}
+
+impl Http {
+    /// Creates a client that keeps up to `connections` idle ones to each server. Credentials in `url` are moved to the client.
+    pub(crate) fn new(config: HttpClientConfig, url: Option<&mut Url>, connections: usize) -> anyhow::Result<Self> {
+        let auth = Auth::new(config).with_idle_connections(connections);
+        let auth = if let Some(url) = url { auth.with_user_of(url) } else { auth };
+        Ok(Self { clients: auth.clients()?, auth })
+    }
+
+    /// Sends the request that `build` completes. The error does not contain the URL.
+    pub(crate) async fn send(
+        &self,
+        method: Method,
+        url: &str,
+        build: impl FnOnce(RequestBuilder) -> RequestBuilder,
+    ) -> Result<Response, String> {
+        let request = self.auth.authorize(self.clients.current().0.request(method, url)).map_err(|e| e.to_string())?;
+        build(request).send().await.map_err(|error| farview_prometheus::root_cause(&error.without_url()))
+    }
+}
+
+/// Returns the status of a response with the beginning of its body.
+pub(crate) async fn describe(mut response: Response) -> String {
+    let chunk = response.chunk().await.ok().flatten().unwrap_or_default();
+    format!("{}: {}", response.status(), String::from_utf8_lossy(&chunk[..chunk.len().min(300)]).trim())
+}
+
+/// The settings that all sets of query services, or of Alertmanagers, have in common.
+pub(crate) struct Finder {
+    pub(crate) lookup: Arc<dyn Lookup>,
+    pub(crate) interval: Duration,
+    pub(crate) metrics: DnsMetrics,
+    pub(crate) connections: usize,
+}
+
+/// Servers with the same scheme, path and credentials, whose addresses may change.
+pub(crate) struct Servers {
+    pub(crate) http: Http,
+    discovery: Arc<Discovery>,
+    scheme: String,
+    prefix: String,
+}
+
+impl Servers {
+    /// Starts to follow the names and files of `config`.
+    pub(crate) fn start(mut config: ServersConfig, finder: &Finder, process: &Process) -> anyhow::Result<Self> {
+        let (fixed, scheme) = (config.targets()?, config.scheme().to_owned());
+        let every = DiscoveryConfig::every(finder.interval);
+        let discovery = Discovery::new(Arc::clone(&finder.lookup), every, Vitals::default(), finder.metrics.clone());
+        let discovery = Arc::new(discovery);
+        discovery.set_targets(fixed.clone());
+        let patterns: Vec<String> = config.file_sd_configs.iter().flat_map(|sd| sd.files.clone()).collect();
+        if !patterns.is_empty() {
+            let intervals = config.file_sd_configs.iter().filter_map(|sd| sd.refresh_interval).map(PromDuration::get);
+            let poll = intervals.filter(|interval| !interval.is_zero()).min().unwrap_or(Duration::from_mins(5));
+            let (files, discovery) = (FileSd::watch(&patterns, poll)?, Arc::clone(&discovery));
+            process.tasks.spawn("files with addresses", move |stop| async move {
+                let mut changes = files.watch();
+                loop {
+                    discovery.set_targets(fixed.iter().cloned().chain(files.get().targets()));
+                    if !matches!(stop.run_until_cancelled(changes.changed()).await, Some(Ok(()))) {
+                        return Ok(());
+                    }
+                }
+            });
+        }
+        let prefix = format!("/{}", config.path_prefix.unwrap_or_default().trim_matches('/'));
+        let http = Http::new(config.http_config, config.url.as_mut(), finder.connections)?;
+        Ok(Self { http, discovery, scheme, prefix: prefix.trim_end_matches('/').to_owned() })
+    }
+
+    /// Returns the current base URLs, without a final slash.
+    pub(crate) fn urls(&self) -> Vec<String> {
+        let addresses = Arc::clone(&self.discovery.addresses().borrow().set);
+        addresses.iter().map(|address| format!("{}://{address}{}", self.scheme, self.prefix)).collect()
+    }
+
+    /// Requests an early DNS lookup, because a server has failed.
+    pub(crate) fn refresh(&self) {
+        self.discovery.refresh();
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn flags_are_addresses_or_urls() {
+        for (text, expected) in [
+            ("query:10902", "http query:10902 "),
+            ("dns+query:10902", "http dns+query:10902 "),
+            ("https://query.example.com/thanos", "https query.example.com:443 thanos"),
+            ("dns+http://alertmanager", "http dns+alertmanager:9093 "),
+            ("http://dns+alertmanager:1/a/b", "http dns+alertmanager:1 a/b"),
+            ("dnssrv+https://user:a+b@_web._tcp.am/x", "https dnssrv+_web._tcp.am x"),
+            (" http://[::1] ", "http [::1]:80 "),
+        ] {
+            let config = ServersConfig::from_flag(text, 9093).unwrap();
+            let (target, path) = (&config.targets().unwrap()[0], config.path_prefix.as_deref().unwrap());
+            assert_eq!(format!("{} {target} {path}", config.scheme()), expected);
+        }
+    }
+
+    #[test]
+    fn errors_do_not_show_passwords() {
+        let error = format!("{:#}", ServersConfig::from_flag("ftp://user:hunter2@host", 1).unwrap_err());
+        assert!(error.contains("expected http or https") && !error.contains("hunter2"), "{error}");
+    }
+}
