@@ -16,6 +16,7 @@ pub mod proof;
 pub mod receivers;
 pub mod remote_write;
 pub mod rulers;
+pub mod scrapes;
 pub mod services;
 pub mod victoria;
 pub mod world;

@@ -184,6 +184,103 @@ async fn ask(query: Farview, stop: Arc<AtomicBool>, asked: Arc<AtomicUsize>) {
     }
 }
 
+/// `FARVIEW_PREVIOUS` may name the binary of a version whose slots depend on all labels. Without it, the stores begin without replica labels.
+#[tokio::test(flavor = "multi_thread")]
+async fn replicas_move_into_one_slot_without_a_gap_during_an_update() {
+    let dir = tempfile::tempdir().unwrap();
+    let config = farview_integration::blocks::folder_bucket(&dir.path().join("bucket"));
+    let metrics = BucketMetrics::register(&mut prometheus_client::registry::Registry::default());
+    let bucket = BucketConfig::parse(&config, "test").unwrap().create(metrics).unwrap();
+    let (range, mut blocks) = (TimeRange::new(START, START + 3_600_000), 0);
+    for (cluster, replica) in (0..16).flat_map(|n| ["a", "b"].map(|replica| (format!("c{n}"), replica))) {
+        let labels = [("cluster", cluster.as_str()), ("replica", replica)];
+        blocks += history::write(&bucket, &dir.path().join("stage"), &labels, 0, range).await.unwrap();
+    }
+    let (binary, addresses) = (farview_integration::binary().unwrap(), [(); 4].map(|()| free().unwrap()));
+    let previous = std::env::var_os("FARVIEW_PREVIOUS").map(std::path::PathBuf::from);
+    let start = |n: usize, is_updated: bool| {
+        let mut args = vec![
+            format!("--objstore.config={config}"),
+            format!("--data-dir={}", dir.path().join(format!("data-{n}")).display()),
+            "--store.shards=auto".to_owned(),
+            "--store.shards-hold=8s".to_owned(),
+            format!("--farview.store-name=store-{n}"),
+        ];
+        args.extend(addresses.map(|address| format!("--farview.store-service={address}")));
+        args.extend((!is_updated && previous.is_none()).then(|| "--store.replica-label=none".to_owned()));
+        let binary = previous.as_ref().filter(|_| !is_updated).unwrap_or(&binary);
+        Farview::start(binary, dir.path(), &format!("store-{n}"), "store", (free().unwrap(), addresses[n]), &args)
+            .unwrap()
+    };
+    let mut stores = Stores { all: (0..4).map(|n| start(n, false)).collect(), up: vec![true; 4] };
+    for store in &mut stores.all {
+        store.ready().await.unwrap();
+    }
+    stores.wait_until_settled().await;
+    let mut args = addresses.map(|address| format!("--endpoint={address}")).to_vec();
+    args.extend(["--query.replica-label=replica".to_owned(), "--farview.probe-interval=1s".to_owned()]);
+    let (text, time) = (format!("count({})", Metric::Connections.name()), seconds(START + 1_800_000));
+    let mut queries = Vec::new();
+    for (n, binary) in [&binary].into_iter().chain(&previous).enumerate() {
+        let at = (free().unwrap(), free().unwrap());
+        queries.push(Farview::start(binary, dir.path(), &format!("query-{n}"), "query", at, &args).unwrap());
+        queries[n].ready().await.unwrap();
+        queries[n].until(&text, &[("time", &time)], "all stores", Answer::is_complete).await.unwrap();
+    }
+    let evaluation = async || {
+        let answer = queries[0].get("/api/v1/query_explain", &[("query", &text), ("time", &time)]).await.unwrap();
+        answer.json["data"]["evaluation"][0].clone()
+    };
+    assert!(evaluation().await["reason"].as_str().unwrap().contains("have replicas of the same series"));
+
+    // In a rollout, the query services stop using a store before it ends. This lock has the same effect.
+    let stopping = tokio::sync::Mutex::new(());
+    let update = async {
+        for n in 0..4 {
+            let guard = stopping.lock().await;
+            stores.all[n].kill().await.unwrap();
+            for query in &queries {
+                let is_down = async || {
+                    let known = query.get("/api/v1/stores", &[]).await.unwrap().json["data"]["store"].clone();
+                    let mut all = known.as_array().into_iter().flatten();
+                    let is_up = all.any(|one| one["name"] == addresses[n].to_string() && one["lastError"].is_null());
+                    (!is_up).then_some(()).ok_or(known.to_string())
+                };
+                poll("the query service has noticed", is_down).await.unwrap();
+            }
+            drop(guard);
+            stores.all[n] = start(n, true);
+            stores.all[n].ready().await.unwrap();
+            stores.wait_until_settled().await;
+            for query in &queries {
+                let is_known = async || {
+                    let known = query.get("/api/v1/stores", &[]).await.unwrap().json["data"]["store"].clone();
+                    let is_up =
+                        |store: &serde_json::Value| store["lastError"].is_null() && store["labelSets"][0].is_object();
+                    known.as_array().is_some_and(|all| all.iter().all(is_up)).then_some(()).ok_or(known.to_string())
+                };
+                poll("the query service knows the slots", is_known).await.unwrap();
+            }
+        }
+        let has_ended = async || match (stores.sum("thanos_bucket_store_blocks_loaded").await, evaluation().await) {
+            (loaded, plan) if loaded == 2.0 * blocks as f64 && plan["reason"].is_null() => Ok(()),
+            other => Err(format!("{other:?}")),
+        };
+        poll("leaves have all replicas, and each block is in one slot", has_ended).await.unwrap();
+    };
+    let ask = async {
+        for query in queries.iter().cycle() {
+            let guard = stopping.lock().await;
+            let answer = query.query(&text, &[("time", &time), ("dedup", "false")]).await.unwrap();
+            drop(guard);
+            let count = answer.vector().first().map(|(_, count)| count.clone());
+            assert!(count == Some((32 * SERVICES).to_string()) && answer.warnings().is_empty(), "{answer:?}");
+            tokio::time::sleep(QUERY_PAUSE).await;
+        }
+    };
+    tokio::select! { () = update => {}, () = ask => {} }
+}
+
 /// The store has listed the bucket, but its reads of the blocks fail, so that it cannot load them.
 #[tokio::test(flavor = "multi_thread")]
 async fn queries_report_a_store_that_is_still_loading() {

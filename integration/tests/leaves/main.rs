@@ -1,6 +1,9 @@
 //! Tests that answers with leaves equal those without: values, warnings, completeness, statistics and errors.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+mod disk;
+mod fleet;
+mod pairs;
 mod stage;
 
 use farview_integration::blocks;

@@ -16,8 +16,8 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 /// Start of the two hours of data, in ms.
-const START: i64 = 1_699_999_200_000;
-const MINUTE: i64 = 60_000;
+pub(crate) const START: i64 = 1_699_999_200_000;
+pub(crate) const MINUTE: i64 = 60_000;
 
 /// Returns a query with steps of a minute.
 pub(crate) fn graph(text: &str, minutes: Range<i64>) -> Question {
@@ -27,6 +27,11 @@ pub(crate) fn graph(text: &str, minutes: Range<i64>) -> Question {
         end: START + (minutes.end - 1) * MINUTE,
         step: MINUTE,
     }
+}
+
+/// Returns an instant query.
+pub(crate) fn instant(text: &str, minute: i64) -> Question {
+    Question { step: 0, ..graph(text, minute..minute + 1) }
 }
 
 pub(crate) struct Stage {
@@ -39,7 +44,7 @@ impl Stage {
         Self { dir: tempfile::tempdir().unwrap(), names: Cell::new(0) }
     }
 
-    fn folder(&self) -> PathBuf {
+    pub(crate) fn folder(&self) -> PathBuf {
         let folder = self.dir.path().join(self.names.replace(self.names.get() + 1).to_string());
         std::fs::create_dir(&folder).unwrap();
         folder
@@ -75,7 +80,7 @@ impl Stage {
         block
     }
 
-    async fn start(&self, service: &str, args: Vec<String>, flags: &[&str]) -> Farview {
+    pub(crate) async fn start(&self, service: &str, args: Vec<String>, flags: &[&str]) -> Farview {
         let args: Vec<String> = args.into_iter().chain(flags.iter().map(|flag| (*flag).to_owned())).collect();
         let (binary, at) = (farview_integration::binary().unwrap(), (free().unwrap(), free().unwrap()));
         let mut process = Farview::start(&binary, &self.folder(), service, service, at, &args).unwrap();
@@ -158,17 +163,27 @@ impl Stage {
         let builder =
             Prometheus::builder().version(Version::Three).config(&config).arg("--storage.tsdb.max-block-duration=2h");
         let prometheus = blocks.iter().fold(builder, |builder, block| builder.blocks(block)).start().await.unwrap();
+        (self.beside(&prometheus, &[]).await, prometheus)
+    }
+
+    /// Starts a sidecar with the data folder of Prometheus.
+    pub(crate) async fn beside(&self, prometheus: &Prometheus, flags: &[&str]) -> Farview {
         let args = vec![
             format!("--prometheus.url={}", prometheus.url()),
             format!("--tsdb.path={}/data", prometheus.dir().display()),
         ];
-        (self.start("sidecar", args, &[]).await, prometheus)
+        self.start("sidecar", args, flags).await
     }
 
     pub(crate) async fn twins(&self, endpoints: &[&Farview], flags: &[&str]) -> Twins {
-        let start = async |leaves: bool| {
+        self.twins_over(endpoints, endpoints, flags).await
+    }
+
+    /// Starts a query service with leaves and pairs, and one without, each with its endpoints.
+    pub(crate) async fn twins_over(&self, with: &[&Farview], without: &[&Farview], flags: &[&str]) -> Twins {
+        let start = async |leaves: bool, endpoints: &[&Farview]| {
             let mut args: Vec<String> = endpoints.iter().map(|one| format!("--endpoint={}", one.grpc)).collect();
-            args.push(format!("--query.leaves={leaves}"));
+            args.extend([format!("--query.leaves={leaves}"), format!("--query.pairs={leaves}")]);
             args.extend(
                 ["--query.replica-label=replica", "--enable-feature=promql-experimental-functions"].map(str::to_owned),
             );
@@ -176,7 +191,7 @@ impl Stage {
             query.until("nothing", &[("time", "1700000000")], "all endpoints", Answer::is_complete).await.unwrap();
             query
         };
-        let (with, without) = tokio::join!(start(true), start(false));
+        let (with, without) = tokio::join!(start(true, with), start(false, without));
         Twins { with, without }
     }
 }
@@ -225,8 +240,15 @@ impl Twins {
         self.compare(question, params).await.unwrap_or_else(|difference| panic!("{difference}"))
     }
 
-    /// Compares the answers to random queries with aggregations. `FARVIEW_LEAF_QUERIES` sets their number.
+    /// Like [`Twins::same_with_seed`], and checks that leaves have evaluated many of the queries.
     pub(crate) async fn same_at_random(&self, seed: u64) {
+        let count = self.same_with_seed(seed).await;
+        let (answers, failures) = self.counts().await;
+        assert!(answers > count / 3 && failures < count / 5, "{answers} answers, {failures} failures");
+    }
+
+    /// Compares the answers to random queries with aggregations. Returns their number, which `FARVIEW_LEAF_QUERIES` sets.
+    pub(crate) async fn same_with_seed(&self, seed: u64) -> usize {
         let count = std::env::var("FARVIEW_LEAF_QUERIES").map_or(100, |count| count.parse().unwrap());
         let aggregates = |question: &Question| {
             [" by ", " without ", "sum (", "avg (", "k ("].iter().any(|word| question.text.contains(word))
@@ -241,8 +263,7 @@ impl Twins {
             differences.extend(self.compare(&question, &[("dedup", dedup)]).await.err());
         }
         assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n"));
-        let (answers, failures) = self.counts().await;
-        assert!(answers > count / 3 && failures < count / 5, "{answers} answers, {failures} failures");
+        count
     }
 
     /// Returns the numbers of answers and of failures of leaves.

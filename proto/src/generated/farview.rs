@@ -52,6 +52,9 @@ pub struct EvaluateRequest {
     /// Blocks of other endpoints. It is an error if the leaf lacks their samples.
     #[prost(message, repeated, tag = "19")]
     pub required: ::prost::alloc::vec::Vec<Holding>,
+    /// Set for the first replica of a pair: its replica labels. It evaluates only the series that it has without a gap.
+    #[prost(message, optional, tag = "30")]
+    pub first_replica: ::core::option::Option<super::thanos::LabelSet>,
 }
 /// A message without content shows that the evaluation makes progress.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -77,6 +80,19 @@ pub struct EvaluateSummary {
     pub series: u64,
     #[prost(uint64, tag = "6")]
     pub chunks: u64,
+    /// Set if the request has `first_replica`.
+    #[prost(message, optional, tag = "30")]
+    pub remainder: ::core::option::Option<Remainder>,
+}
+/// What the caller needs to complete the result of the first replica of a pair.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Remainder {
+    /// The hashes of the labels of the evaluated series.
+    #[prost(fixed64, repeated, tag = "1")]
+    pub evaluated: ::prost::alloc::vec::Vec<u64>,
+    /// Encoded messages of the type thanos.SeriesResponse. They have the other series, and some evaluated ones as probes.
+    #[prost(bytes = "bytes", repeated, tag = "2")]
+    pub frames: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct LeafInfo {

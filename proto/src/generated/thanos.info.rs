@@ -127,6 +127,9 @@ pub struct FarviewShards {
     /// An ID for each slot, in ascending order of slots. It is equal for stores that have the same blocks in the slot.
     #[prost(fixed64, repeated, tag = "4")]
     pub identities: ::prost::alloc::vec::Vec<u64>,
+    /// The external labels on which the slot of a block does not depend, sorted.
+    #[prost(string, repeated, tag = "5")]
+    pub replica_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// Generated client implementations.
 pub mod info_client {

@@ -54,12 +54,13 @@ impl farview_bootstrap::App for App {
         let service = config.as_ref();
         let calls = process.registry.register(|r| GrpcMetrics::client(r, &[farview_proto::FILE_DESCRIPTOR_SET]));
         let endpoints = Arc::new(Endpoints::start(&config, &process, calls.clone())?);
-        let fanout = Arc::new(Fanout::new(&config, Arc::clone(&endpoints), calls)?);
+        let metrics = process.registry.register(|registry| Metrics::register(registry, config.query.max_concurrent));
+        let pairs = crate::pairs::Pairs::new(&config, metrics.pair_spared.clone());
+        let fanout = Arc::new(Fanout::new(&config, Arc::clone(&endpoints), calls, pairs)?);
         // Tenants may be able to read the metrics of this service, and must not learn what others query.
         if !config.web.enforce_tenancy && config.query.max_used_metrics > 0 {
             process.registry.register(|registry| registry.register_collector(Box::new(fanout.usage.clone())));
         }
-        let metrics = process.registry.register(|registry| Metrics::register(registry, config.query.max_concurrent));
         let engine = Arc::new(QueryEngine::new(&config, Arc::clone(&fanout), metrics.clone())?);
         let max_message_bytes = config.limits.max_message_bytes.as_usize();
         let federate = Arc::new(Federate { fanout, max_message_bytes });

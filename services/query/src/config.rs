@@ -180,6 +180,9 @@ pub(crate) struct QueryFlags {
     /// Let stores and sidecars evaluate aggregations over their own series where the answer is the same.
     #[arg(long = "query.leaves", default_value_t = true)]
     pub(crate) leaves: bool,
+    /// Of sidecars that are replicas, read the samples of the first one, and those of the others only where it has gaps.
+    #[arg(long = "query.pairs", default_value_t = true)]
+    pub(crate) pairs: bool,
     /// Maximum age of the sample that an instant selector returns. 5m if not set.
     #[arg(long = "query.lookback-delta")]
     pub(crate) lookback_delta: Option<PromDuration>,

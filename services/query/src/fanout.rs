@@ -8,28 +8,32 @@
 mod gaps;
 mod labels;
 mod merge;
+mod pair;
 mod stream;
 
 use crate::config::Config;
 use crate::endpoints::selector::take_matchers;
 use crate::endpoints::{Api, Endpoint, EndpointCriteria, Endpoints, Matching};
+use crate::pairs::Pairs;
 use crate::replicas::{self, Group, REPLICA_QUERIED};
 use crate::run::QueryRun;
 use crate::sources::{Part, split_by_replica};
-use crate::stragglers::{ResponseTimes, StragglerWatch};
+use crate::stragglers::ResponseTimes;
 use crate::usage::Usage;
 use anyhow::Context;
 use farview_channels::{Channel, Hedge, HedgeConfig, Live};
 use farview_model::labels::parse_pair;
 use farview_model::time::unix_millis;
-use farview_model::{BudgetExceeded, ErrorKind, Labels, Reservation};
-use farview_series::{ChunkSeries, Merge};
-use farview_storeapi::{EndpointInfo, PartialResponse, SelectRequest, StoreError};
+use farview_model::{BudgetExceeded, ErrorKind, Labels, METRIC_NAME, Matcher, Reservation, TimeRange};
+use farview_series::ChunkSeries;
+use farview_storeapi::{CallOptions, EndpointInfo, PartialResponse, SelectRequest, StoreClient, StoreError};
 use farview_telemetry::{GrpcMetrics, GrpcMetricsService};
-use merge::{MergeInput, MergeTask};
+use futures::StreamExt;
+use merge::{MergeTask, Merger};
+use pair::PairTask;
+pub(crate) use pair::join;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
-use stream::EndpointTask;
+use std::time::Duration;
 use tokio::sync::mpsc;
 use tracing::Instrument;
 
@@ -60,6 +64,11 @@ pub(crate) struct Batch {
     pub(crate) held: Reservation,
 }
 
+/// Returns the approximate memory of series, in bytes.
+pub(crate) fn size_bytes(series: &[ChunkSeries]) -> u64 {
+    series.iter().map(|one| one.size_bytes() as u64).sum()
+}
+
 /// Receives the merged series.
 pub(crate) type BatchReceiver = mpsc::Receiver<Result<Batch, StoreError>>;
 
@@ -79,6 +88,7 @@ pub(crate) struct Fanout {
     pub(crate) selector_labels: Labels,
     /// The metrics that requests have selected.
     pub(crate) usage: Usage,
+    pub(crate) pairs: Pairs,
 }
 
 /// Parses the values of `--selector-label`, in the format `name="value"`.
@@ -120,7 +130,12 @@ impl Fanout {
     ///
     /// # Errors
     /// If a selector label is invalid.
-    pub(crate) fn new(config: &Config, endpoints: Arc<Endpoints>, calls: GrpcMetrics) -> anyhow::Result<Self> {
+    pub(crate) fn new(
+        config: &Config,
+        endpoints: Arc<Endpoints>,
+        calls: GrpcMetrics,
+        pairs: Pairs,
+    ) -> anyhow::Result<Self> {
         let limits = &config.limits;
         let gap = Duration::from(limits.response_timeout);
         Ok(Self {
@@ -136,6 +151,7 @@ impl Fanout {
             calls,
             selector_labels: selector_labels(&config.endpoint.selector_labels)?,
             usage: Usage::new(config.query.max_used_metrics, unix_millis(std::time::SystemTime::now())),
+            pairs,
         })
     }
 
@@ -197,59 +213,72 @@ impl Fanout {
     pub(crate) fn select(
         self: &Arc<Self>,
         run: &Arc<QueryRun>,
+        request: SelectRequest,
+    ) -> Result<BatchReceiver, StoreError> {
+        self.start(run, request, false)
+    }
+
+    /// Like [`Fanout::select`], but chunks that the default deduplication would not use may be left out.
+    pub(crate) fn select_for_filling(
+        self: &Arc<Self>,
+        run: &Arc<QueryRun>,
+        request: SelectRequest,
+    ) -> Result<BatchReceiver, StoreError> {
+        self.start(run, request, true)
+    }
+
+    fn start(
+        self: &Arc<Self>,
+        run: &Arc<QueryRun>,
         mut request: SelectRequest,
+        uses_pairs: bool,
     ) -> Result<BatchReceiver, StoreError> {
         request.matchers.extend(run.tenant.enforced.clone());
         let (out, batches) = mpsc::channel(BATCHES_AHEAD);
         if !take_matchers(&self.selector_labels, &mut request.matchers) {
             return Ok(batches);
         }
-        let matching = self.choose_endpoints(run, &criteria(run, &request))?;
+        let mut endpoints = self.choose_endpoints(run, &criteria(run, &request))?.chosen;
+        let pairs = if uses_pairs { self.pairs.take(&mut endpoints, &request) } else { Vec::new() };
         let request = Arc::new(request);
-        let mut inputs = Vec::with_capacity(matching.chosen.len());
-        for Group { replicas, slots } in replicas::group(matching.chosen) {
+        let mut merger = Merger::new(self, run, &request);
+        for Group { replicas, slots } in replicas::group(endpoints) {
             let spared: Vec<_> =
                 replicas[1..].iter().map(|replica| (replica.address.clone(), REPLICA_QUERIED)).collect();
             run.add_skipped(&spared);
-            let endpoint = replicas[0].clone();
-            let parts = endpoint
+            let parts = replicas[0]
                 .live
                 .as_ref()
                 .map_or_else(|| vec![Part::default()], |live| split_by_replica(&live.identity, &request));
-            for part in parts {
-                let (sender, receiver) = mpsc::channel(FRAMES_AHEAD);
-                let endpoint_task = EndpointTask {
-                    fanout: Arc::clone(self),
-                    run: Arc::clone(run),
-                    request: Arc::clone(&request),
-                    replicas: replicas.clone(),
-                    slots,
-                    part,
-                    sender,
-                };
-                tokio::spawn(endpoint_task.run().in_current_span());
-                inputs.push(MergeInput {
-                    endpoint: endpoint.clone(),
-                    receiver,
-                    has_answered: false,
-                    last: None,
-                    held: None,
-                });
-            }
+            parts.into_iter().for_each(|part| merger.add(replicas.clone(), slots, part));
         }
-        let merge_task = MergeTask {
-            fanout: Arc::clone(self),
-            run: Arc::clone(run),
-            request,
-            merge: Merge::new(inputs.len()),
-            began: Instant::now(),
-            watch: StragglerWatch::default(),
-            inputs,
-            out,
-            sent: 0,
-        };
-        tokio::spawn(merge_task.run());
+        let window_bytes = self.pairs.window_bytes / pairs.len().max(1) as u64;
+        for pair in pairs {
+            let (fanout, run, request) = (Arc::clone(self), Arc::clone(run), Arc::clone(&request));
+            let sender = merger.add_pair(&pair.first);
+            tokio::spawn(PairTask { fanout, run, request, pair, window_bytes, sender }.run().in_current_span());
+        }
+        tokio::spawn(MergeTask { merger, out }.run());
         Ok(batches)
+    }
+
+    /// Checks that a sidecar and its Prometheus answer, with a request that matches nothing.
+    pub(crate) async fn ping(
+        &self,
+        run: &QueryRun,
+        endpoint: &Endpoint,
+        like: &SelectRequest,
+    ) -> Result<(), StoreError> {
+        let live = endpoint.live.as_ref().ok_or_else(|| StoreError::new(ErrorKind::Unavailable, endpoint.problem()))?;
+        // Without chunks, the request does not wait in the queue that Prometheus has for remote read.
+        let (range, name) =
+            (TimeRange::new(like.range.maxt, like.range.maxt), Matcher::equal(METRIC_NAME, "farview_ping"));
+        let request =
+            SelectRequest { tenant: like.tenant.clone(), skip_chunks: true, ..SelectRequest::new(range, vec![name]) };
+        let options = CallOptions { timeout: Some(run.remaining()), max_message_bytes: Some(self.max_message_bytes) };
+        let mut frames = StoreClient::new(self.channel(endpoint, live)).select(&request, &options).await?;
+        while frames.next().await.transpose()?.is_some() {}
+        Ok(())
     }
 
     /// Records that a queried endpoint failed. If one of its replicas was queried too, nothing is missing. This covers

@@ -1,8 +1,10 @@
 //! Lets stores and sidecars evaluate aggregations over their own series. `docs/leaves.md` has the rules.
 //!
 //! [`pieces`] lists the data that an aggregation reads, [`plan`] assigns its steps to leaves, and [`call`] sends the requests.
+//! [`pair`] completes the result of the first replica of a pair.
 
 mod call;
+mod pair;
 mod pieces;
 mod plan;
 
@@ -11,23 +13,31 @@ use crate::endpoints::{Api, Endpoint};
 use crate::engine::QueryEngine;
 use crate::fanout::Fanout;
 use crate::metrics::Metrics;
+use crate::pairs::Attempt;
 use crate::replicas::{self, Group};
 use crate::run::QueryRun;
 use call::Call;
 use farview_leaf::{LeafRequest, Settings};
 use farview_promql::distribute::Distributed;
 use farview_promql::divide::{Divisible, Division, Fragment, Segment};
+use farview_promql::engine::Engine;
 use farview_series::DedupFunc;
 use farview_storeapi::StoreError;
+use pair::Others;
 use pieces::Holder;
 use plan::{Assignment, Part, Stretch};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+/// A leaf without progress is given up after this fraction of the timeouts, so that time remains for reading the series.
+const PATIENCE_DIVISOR: u32 = 8;
 
 /// The use of leaves in one query.
 pub(crate) struct Leaves {
+    engine: Arc<Engine>,
     fanout: Arc<Fanout>,
     run: Arc<QueryRun>,
     metrics: Metrics,
@@ -52,6 +62,7 @@ impl Leaves {
             None
         };
         Arc::new(Self {
+            engine: Arc::clone(&engine.engine),
             fanout: Arc::clone(&engine.fanout),
             run: Arc::clone(run),
             metrics: engine.metrics.clone(),
@@ -96,12 +107,36 @@ impl Leaves {
             self.run.add_skipped(&spared);
         }
         Ok(self.division(stretches, |steps, assignment| {
-            let call = |part: &Part| Call {
-                request: self.request(&divisible, steps, assignment, part),
-                endpoints: part.leaves.iter().filter_map(|address| endpoints.get(address)).cloned().collect(),
+            let find = |addresses: &[String]| addresses.iter().filter_map(|one| endpoints.get(one)).cloned().collect();
+            let call = |part: &Part| {
+                let request = self.request(&divisible, steps, assignment, part);
+                let others = part.pair.as_ref().map(|pair| Others {
+                    endpoints: find(&pair.others),
+                    attempt: attempt(&divisible, &part.leaves[0]),
+                    request: self.select_of(&request),
+                });
+                Call { request, endpoints: find(&part.leaves), others }
             };
             call::start(self, assignment, assignment.parts.iter().map(call).collect())
         }))
+    }
+
+    /// Returns the maximum time for which a leaf may make no progress.
+    fn patience(&self) -> Duration {
+        self.fanout.deadlines.first_frame.min(self.fanout.deadlines.gap).min(self.run.remaining()) / PATIENCE_DIVISOR
+    }
+
+    /// Returns the reason why the first of these replicas does not evaluate the series that it has without a gap.
+    fn obstacle_to_pair(&self, divisible: &Divisible, replicas: &[&str]) -> Option<&'static str> {
+        if !self.fanout.pairs.is_enabled {
+            Some("--query.pairs is off")
+        } else if replicas.iter().any(|address| self.fanout.response_times.is_given_up(address)) {
+            Some("one of them does not answer")
+        } else if self.fanout.pairs.is_paused(attempt(divisible, replicas[0])) {
+            Some("a recent query had few series without a gap, found other scrape intervals, or failed")
+        } else {
+            None
+        }
     }
 
     /// Adds the matchers of the tenant to the selectors.
@@ -131,7 +166,7 @@ impl Leaves {
         let groups = replicas::group(endpoints.values().cloned().collect());
         let holders: Vec<Holder<'_>> = groups.iter().filter_map(holder).collect();
         let pieces = pieces::list(&holders, divisible, &self.settings.replica_labels, self.settings.max_resolution);
-        (plan::plan(&pieces, divisible), endpoints)
+        (plan::plan(&pieces, divisible, &|replicas| self.obstacle_to_pair(divisible, replicas)), endpoints)
     }
 
     /// Returns the endpoints that requests for series would go to, or the reason why no step can be evaluated at a leaf.
@@ -183,8 +218,15 @@ impl Leaves {
             own: part.groups.clone(),
             foreign: others.flat_map(|other| other.groups.iter().cloned()).collect(),
             required: part.required.clone(),
+            first_replica: part.pair.as_ref().map(|pair| pair.replica.clone()),
         }
     }
+}
+
+/// Identifies the evaluation of an aggregation by the first replica of a pair. An aggregation has at least one selector.
+fn attempt(divisible: &Divisible, first: &str) -> Attempt {
+    let select = &divisible.aggregation.selects[0];
+    Attempt::new(first, &select.matchers, select.range, true)
 }
 
 /// Describes endpoints with the same data. Those of another version are not leaves, because their engine may give other results.

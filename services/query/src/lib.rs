@@ -21,6 +21,7 @@ mod grpc;
 mod leaves;
 pub mod ledger;
 mod metrics;
+mod pairs;
 mod querier;
 mod query;
 mod replicas;

@@ -27,6 +27,7 @@ pub(crate) struct Metrics {
     limits_hit: Family<Limit, Counter>,
     pub(crate) leaf_answers: Counter,
     pub(crate) leaf_failures: Counter,
+    pub(crate) pair_spared: Counter,
 }
 
 /// A limit, identified by its flag.
@@ -67,6 +68,7 @@ impl Metrics {
             limits_hit: Family::default(),
             leaf_answers: Counter::default(),
             leaf_failures: Counter::default(),
+            pair_spared: Counter::default(),
         };
         metrics.gate_max.set(max_concurrent as i64);
         let gate = "thanos_query_concurrent_gate_queries";
@@ -114,6 +116,11 @@ impl Metrics {
             "farview_query_leaf_failures",
             "Total number of aggregations that were computed from series because a leaf refused or failed",
             metrics.leaf_failures.clone(),
+        );
+        registry.register(
+            "farview_query_pair_spared_series",
+            "Total number of series whose samples were read from only the first replica of a pair",
+            metrics.pair_spared.clone(),
         );
         metrics
     }

@@ -47,9 +47,13 @@ impl FanoutQueryable {
 impl Queryable for FanoutQueryable {
     fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError> {
         let _within = (self.runtime.enter(), self.span.enter());
-        let batches = self.fanout.select(&self.run, self.request(select)).map_err(source_error)?;
         // Without deduplication, different sources of a series are copies or resolutions of the same replica.
         let dedup = if self.run.replica_labels.is_empty() { DedupFunc::Fill } else { self.dedup };
+        let batches = match dedup {
+            DedupFunc::Fill => self.fanout.select_for_filling(&self.run, self.request(select)),
+            _ => self.fanout.select(&self.run, self.request(select)),
+        };
+        let batches = batches.map_err(source_error)?;
         Ok(Box::new(FanoutStream {
             run: Arc::clone(&self.run),
             batches,

@@ -184,6 +184,23 @@ pub(crate) struct EndpointStats {
     pub(crate) error: Option<String>,
 }
 
+impl EndpointStats {
+    /// Counts a received frame.
+    pub(crate) fn add(&mut self, frame: &farview_storeapi::DecodedFrame) {
+        self.bytes += frame.bytes as u64;
+        self.responses += 1;
+        let farview_storeapi::Frame::Series(series) = &frame.frame else { return };
+        self.series += series.len() as u64;
+        for chunk in series.iter().flat_map(|series| &series.chunks) {
+            self.chunks += 1;
+            self.samples += match &chunk.data {
+                farview_series::ChunkData::Raw(raw) => raw.num_samples().unwrap_or(0) as u64,
+                farview_series::ChunkData::Aggregated(_) => farview_tsdb::MAX_SAMPLES as u64,
+            };
+        }
+    }
+}
+
 /// A source that matches the request but is unavailable.
 #[derive(Debug, Clone, Serialize)]
 #[serde(rename_all = "camelCase")]

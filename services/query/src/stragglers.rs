@@ -18,6 +18,8 @@ use tokio::time::Instant;
 
 /// Minimum time before an endpoint is given up.
 const MIN_WAIT: Duration = Duration::from_millis(500);
+/// Time after which a replica of a pair that has not answered gets a ping.
+pub(crate) const PING_AFTER: Duration = Duration::from_millis(50);
 /// Interval for checking whether an endpoint is given up.
 pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// An endpoint is given up if it takes this many times as long as its replica, and as it usually does.
@@ -65,7 +67,7 @@ impl ResponseTimes {
     }
 
     /// Records that an endpoint was given up.
-    fn give_up(&self, address: &str) {
+    pub(crate) fn give_up(&self, address: &str) {
         let mut all = self.0.lock();
         let known = all.entry(address.to_owned()).or_default();
         // The time is not extended, so that the endpoint regularly gets enough time to answer.
@@ -74,8 +76,13 @@ impl ResponseTimes {
         }
     }
 
+    /// Reports whether an endpoint was given up a moment ago.
+    pub(crate) fn is_given_up(&self, address: &str) -> bool {
+        self.0.lock().get(address).is_some_and(ResponseTime::is_given_up)
+    }
+
     /// Returns the time after which an endpoint is given up. `replica` is the response time of its replica.
-    fn max_wait(&self, address: &str, replica: Duration) -> Duration {
+    pub(crate) fn max_wait(&self, address: &str, replica: Duration) -> Duration {
         let known = self.0.lock().get(address).copied().unwrap_or_default();
         if known.is_given_up() { replica } else { MIN_WAIT.max(known.usual.max(replica) * MAX_RATIO) }
     }

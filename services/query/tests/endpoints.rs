@@ -109,7 +109,8 @@ async fn all_replicas_are_queried_if_most_of_them_fail_their_probes() {
 /// Returns the announcement of a store that divides the blocks with others and has loaded those of `slots`.
 fn sharded(slots: Slots) -> EndpointInfo {
     let identities = vec![1; slots.len() as usize];
-    let shards = ShardsInfo { group: "bucket".to_owned(), member: "a".to_owned(), slots, identities };
+    let shards =
+        ShardsInfo { group: "bucket".to_owned(), member: "a".to_owned(), slots, identities, ..ShardsInfo::default() };
     let mut info = EndpointInfo { component: "store".to_owned(), shards: Some(shards), ..info(&[("cluster", "west")]) };
     if slots.is_empty() {
         info.label_sets.clear();

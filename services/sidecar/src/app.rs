@@ -1,6 +1,7 @@
 //! Builds the sidecar from its parts.
 
 use crate::config::Config;
+use crate::disk::Disk;
 use crate::fingerprints::FolderWatch;
 use crate::finished::{BlockWatch, Finished};
 use crate::heartbeat::Heartbeat;
@@ -124,6 +125,15 @@ fn watch_folder(config: &Config, process: &Process, prometheus: &Prometheus, inf
     watch
 }
 
+/// Starts the task that determines which blocks are read from their files.
+fn watch_disk(config: &Config, process: &Process, prometheus: &Prometheus, metrics: &Metrics) -> Arc<Disk> {
+    let (interval, timeout) = (config.prometheus.config_interval.into(), config.prometheus.config_timeout.into());
+    let disk = Arc::new(Disk::new(config.upload.tsdb_path.clone(), prometheus.clone(), timeout));
+    let (watched, usable) = (Arc::clone(&disk), metrics.disk_blocks.clone());
+    process.tasks.spawn("disk", move |stop| watched.watch(interval, usable, stop));
+    disk
+}
+
 #[async_trait::async_trait]
 impl farview_bootstrap::App for App {
     type Config = Config;
@@ -146,6 +156,8 @@ impl farview_bootstrap::App for App {
             },
             budget: Budget::root("--store.limits.total-bytes", config.store.total_bytes.as_usize() as u64),
             metrics: metrics.clone(),
+            disk: config.store.read_blocks.then(|| watch_disk(&config, &process, &prometheus, &metrics)),
+            aggregates: config.store.prometheus_aggregates,
         });
         let instance_id = ulid::Ulid::generate().to_string();
         let finished = (config.store.leaf_concurrency > 0).then(|| watch_blocks(&config, &process, &prometheus));

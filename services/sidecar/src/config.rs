@@ -116,6 +116,12 @@ pub(crate) struct StoreFlags {
     /// Follow the blocks and the write-ahead log in --tsdb.path, so that query services can keep answers.
     #[arg(long = "store.fingerprints", default_value_t = true)]
     pub(crate) fingerprints: bool,
+    /// Read the finished blocks in --tsdb.path from their files, and ask Prometheus only for newer samples.
+    #[arg(long = "store.read-blocks", default_value_t = true)]
+    pub(crate) read_blocks: bool,
+    /// Let Prometheus 3 evaluate simple instant aggregations instead of reading its samples.
+    #[arg(long = "store.leaf.prometheus-aggregates", default_value_t = true)]
+    pub(crate) prometheus_aggregates: bool,
     /// Maximum memory that all requests together may use for sorting their series.
     #[arg(long = "store.limits.total-bytes", default_value = "1GiB")]
     pub(crate) total_bytes: ByteSize,

@@ -85,7 +85,8 @@ impl BlockWatch {
     }
 }
 
-fn block_folders(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
+/// Returns the folders of the blocks, sorted.
+pub(crate) fn block_folders(folder: &Path) -> std::io::Result<Vec<PathBuf>> {
     let mut paths = std::fs::read_dir(folder)?.map(|entry| Ok(entry?.path())).collect::<std::io::Result<Vec<_>>>()?;
     paths.retain(|path| path.file_name().is_some_and(|name| name.to_string_lossy().parse::<BlockId>().is_ok()));
     paths.sort();

@@ -1,5 +1,6 @@
 //! Polls Prometheus and keeps the [`CurrentSnapshot`] current: availability, external labels, oldest sample and label names.
 
+use crate::aggregate::evaluates_alike;
 use crate::metrics::Metrics;
 use crate::restart::Restart;
 use crate::state::CurrentSnapshot;
@@ -120,8 +121,9 @@ impl Heartbeat {
             return Err(StoreError::new(ErrorKind::Invalid, text));
         }
         let version = self.prometheus.version(timeout).await?;
+        let flags = self.prometheus.flags(timeout).await?;
+        let features = flags.get("enable-feature").map_or("", String::as_str);
         if !self.state.get().is_loaded {
-            let flags = self.prometheus.flags(timeout).await?;
             let retention = flags.get("storage.tsdb.retention.time").map_or("", String::as_str);
             tracing::info!(version, retention, "connected to Prometheus");
         }
@@ -145,6 +147,7 @@ impl Heartbeat {
             }
             snapshot.is_loaded = true;
             snapshot.supports_utf8_names = !version.starts_with("2.");
+            snapshot.evaluates_alike = evaluates_alike(&version, features);
             snapshot.mint = mint;
             snapshot.label_names = names.iter().cloned().collect();
         });

@@ -2,21 +2,25 @@
 //! configuration.
 //!
 //! - [`heartbeat`] polls Prometheus and keeps the [`state`] current: availability, external labels, oldest sample, label names.
-//! - [`store`] implements StoreAPI. It evaluates matchers on external labels itself, reads the rest from Prometheus over remote read
-//!   ([`prometheus`]), and adds the external labels to the result in sorted order ([`farview_series::LabelRewriter`]). Chunks are not decoded.
+//! - [`store`] implements StoreAPI. It evaluates matchers on external labels itself, and reads finished blocks from the [`disk`] and newer
+//!   samples from Prometheus over remote read. The [`relay`] adds the external labels to the result in sorted order.
+//! - [`aggregate`] lets Prometheus evaluate simple instant aggregations.
 //! - [`proxy`] serves the other gRPC APIs from Prometheus' HTTP API, and [`info`] announces what the sidecar serves.
 //! - [`siblings`] detects other sidecars that announce the same labels.
 //! - [`upload`] ships finished blocks to a bucket.
 //! - [`reloader`] renders Prometheus' configuration and triggers reloads.
 
+mod aggregate;
 mod app;
 mod config;
+mod disk;
 mod fingerprints;
 mod finished;
 mod heartbeat;
 mod info;
 mod metrics;
 mod proxy;
+mod relay;
 mod reloader;
 mod restart;
 mod siblings;

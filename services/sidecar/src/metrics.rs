@@ -19,6 +19,12 @@ pub(crate) struct Metrics {
     pub(crate) chunks_sent: Counter,
     /// Bytes of chunks sent over StoreAPI.
     pub(crate) chunk_bytes_sent: Counter,
+    /// Number of blocks that are read from their files.
+    pub(crate) disk_blocks: Gauge,
+    /// Requests that read blocks from their files.
+    pub(crate) disk_reads: Counter,
+    /// Aggregations that Prometheus has evaluated.
+    pub(crate) aggregations: Counter,
 }
 
 impl Metrics {
@@ -45,6 +51,21 @@ impl Metrics {
             "farview_sidecar_chunk_bytes_sent",
             "Bytes of chunks sent over StoreAPI",
             metrics.chunk_bytes_sent.clone(),
+        );
+        registry.register(
+            "farview_sidecar_disk_blocks",
+            "Number of blocks of Prometheus that the sidecar reads from their files",
+            metrics.disk_blocks.clone(),
+        );
+        registry.register(
+            "farview_sidecar_disk_reads",
+            "Requests that read blocks from their files",
+            metrics.disk_reads.clone(),
+        );
+        registry.register(
+            "farview_sidecar_prometheus_aggregations",
+            "Instant aggregations that Prometheus has evaluated for query services",
+            metrics.aggregations.clone(),
         );
         metrics
     }

@@ -27,6 +27,8 @@ pub(crate) struct Snapshot {
     pub(crate) label_names: BTreeSet<String>,
     /// Whether Prometheus supports UTF-8 label names, as since version 3. Older versions reject requests with such names.
     pub(crate) supports_utf8_names: bool,
+    /// Whether Prometheus gives the same results for simple aggregations as the engine.
+    pub(crate) evaluates_alike: bool,
     /// The reason why the flags or external labels of Prometheus prevent uploads.
     pub(crate) upload_blocker: Option<String>,
     /// Uploaded blocks of this Prometheus that have other external labels in the bucket.

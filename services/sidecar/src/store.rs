@@ -1,19 +1,21 @@
 //! StoreAPI over the data of one Prometheus.
 
+use crate::disk::Disk;
 use crate::metrics::Metrics;
+use crate::relay::{OpenResponse, Part, Relay, Source};
 use crate::state::{CurrentSnapshot, Snapshot};
 use async_trait::async_trait;
 use farview_config::TimeOrDuration;
-use farview_leaf::LeafStore;
+use farview_leaf::{LeafRequest, LeafStore, SimpleAggregation, SimpleAnswer, pair};
 use farview_model::labels::is_legacy_name;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, ErrorKind, Labels, Matcher, Slots, TimeRange, Warnings};
-use farview_prometheus::{Prometheus, ReadRequest, ReadStream};
-use farview_series::{ChunkSeries, LabelRewriteError, LabelRewriter};
+use farview_prometheus::{Prometheus, ReadRequest};
+use farview_series::LabelRewriter;
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, Frame, Holding, LabelsAnswer, LabelsRequest, SelectRequest, SelectStream, Stop, Store,
-    StoreError,
+    AnswerLimits, AnswerWriter, Holding, LabelsAnswer, LabelsRequest, SelectRequest, SelectStream, Store, StoreError,
 };
+use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio_util::task::AbortOnDropHandle;
@@ -39,24 +41,20 @@ pub(crate) struct PrometheusStore {
     pub(crate) limits: Limits,
     pub(crate) budget: Arc<Budget>,
     pub(crate) metrics: Metrics,
+    /// Set with `--store.read-blocks`.
+    pub(crate) disk: Option<Arc<Disk>>,
+    /// `--store.leaf.prometheus-aggregates`
+    pub(crate) aggregates: bool,
 }
 
-/// Maximum number of times that a response is restarted because the labels of Prometheus have changed.
-const MAX_RESTARTS: usize = 2;
-
-/// A response of Prometheus that is ready to be read.
-struct OpenResponse {
-    source: Source,
-    relabel: LabelRewriter,
-    /// Generation of the external labels for which `relabel` was created.
-    generation: u64,
-}
+/// Maximum memory of a list of series for the first replica of a pair, in bytes.
+const MAX_LISTING_BYTES: u64 = 64 << 20;
 
 /// A request without the matchers on external labels.
-struct ReducedRequest {
+pub(crate) struct ReducedRequest {
     /// The remaining matchers; empty if all matchers were on external labels.
-    matchers: Vec<Matcher>,
-    range: TimeRange,
+    pub(crate) matchers: Vec<Matcher>,
+    pub(crate) range: TimeRange,
 }
 
 impl ReducedRequest {
@@ -67,7 +65,7 @@ impl ReducedRequest {
 }
 
 impl PrometheusStore {
-    fn ready(&self) -> Result<Arc<Snapshot>, StoreError> {
+    pub(crate) fn ready(&self) -> Result<Arc<Snapshot>, StoreError> {
         let snapshot = self.state.get();
         if snapshot.is_ready() {
             return Ok(snapshot);
@@ -80,7 +78,7 @@ impl PrometheusStore {
     }
 
     /// Evaluates and removes the matchers on external labels. Returns `None` if no series can match.
-    fn reduce(&self, snapshot: &Snapshot, matchers: &[Matcher], range: TimeRange) -> Option<ReducedRequest> {
+    pub(crate) fn reduce(&self, snapshot: &Snapshot, matchers: &[Matcher], range: TimeRange) -> Option<ReducedRequest> {
         let mut rest = Vec::with_capacity(matchers.len());
         for matcher in matchers {
             let is_unsupported = !snapshot.supports_utf8_names && !is_legacy_name(matcher.name());
@@ -98,36 +96,57 @@ impl PrometheusStore {
         Some(ReducedRequest { matchers: rest, range })
     }
 
-    async fn series(&self, reduced: &ReducedRequest) -> Result<Source, StoreError> {
+    /// Lists the series, and returns them with the warnings of Prometheus.
+    async fn list(
+        &self,
+        request: &SelectRequest,
+        reduced: &ReducedRequest,
+    ) -> Result<(Source, Vec<String>), StoreError> {
         let matchers = with_selective_matcher(&reduced.matchers);
-        let (sets, warnings) = self.prometheus.series(&matchers, reduced.range, 0, self.limits.timeout).await?;
-        let mut series: Vec<ChunkSeries> =
-            sets.into_iter().map(|labels| ChunkSeries { labels, chunks: Vec::new() }).collect();
-        series.sort_by(|a, b| a.labels.cmp(&b.labels));
-        Ok(Source::Series { series, warnings })
+        // For a pair, the query service reads the samples instead of a long list, because they need no buffer.
+        let is_limited = pair::is_listing(request);
+        let mut held = self.budget.child("the list of series for a pair", MAX_LISTING_BYTES).reserve(0)?;
+        let (limit, memory) = if is_limited { (pair::MAX_SERIES + 1, Some(&mut held)) } else { (0, None) };
+        let (mut sets, warnings) =
+            self.prometheus.series(&matchers, reduced.range, limit, self.limits.timeout, memory).await?;
+        if is_limited && sets.len() > pair::MAX_SERIES {
+            let text = format!("the list for a pair has more than {} series", pair::MAX_SERIES);
+            return Err(StoreError::new(ErrorKind::LimitExceeded, text));
+        }
+        sets.sort();
+        Ok((Source::Listed(sets.into_iter(), held), warnings))
     }
 
-    /// Sends a request to Prometheus. Returns `None` if no series can match.
-    async fn open(&self, request: &SelectRequest) -> Result<Option<OpenResponse>, StoreError> {
+    /// Starts to read the series. Returns `None` if no series can match.
+    pub(crate) async fn open(
+        &self,
+        request: &SelectRequest,
+        reads_disk: bool,
+    ) -> Result<Option<OpenResponse>, StoreError> {
         let snapshot = self.ready()?;
         let Some(reduced) = self.reduce(&snapshot, &request.matchers, request.range) else { return Ok(None) };
         let budget = self.budget.child("--store.limits.request-bytes", self.limits.request_bytes);
         let has_label = |name: &str| snapshot.label_names.contains(name);
-        let mut relabel = LabelRewriter::new(&snapshot.external, &request.without_replica_labels, has_label, &budget)?;
-        let source = if request.skip_chunks {
-            self.series(&reduced).await?
-        } else {
-            relabel = relabel.expect_merged();
-            let read = ReadRequest {
-                matchers: with_selective_matcher(&reduced.matchers),
-                range: reduced.range,
-                hints: request.hints.clone(),
-                external: snapshot.external.clone(),
-                budget,
-            };
-            self.read(read).await?
-        };
-        Ok(Some(OpenResponse { source, relabel, generation: snapshot.generation }))
+        let relabel = || LabelRewriter::new(&snapshot.external, &request.without_replica_labels, has_label, &budget);
+        let generation = snapshot.generation;
+        if request.skip_chunks {
+            let (source, warnings) = self.list(request, &reduced).await?;
+            return Ok(Some(OpenResponse { parts: vec![Part::new(source, relabel()?)], warnings, generation }));
+        }
+        let (matchers, mut range, mut parts) = (with_selective_matcher(&reduced.matchers), reduced.range, Vec::new());
+        if let Some(disk) = self.disk.as_ref().filter(|_| reads_disk)
+            && let Some((stream, rest)) = disk.read(&matchers, range, &budget).await
+        {
+            self.metrics.disk_reads.inc();
+            parts.push(Part::new(Source::Disk(stream), relabel()?));
+            range = rest;
+        }
+        if !range.is_empty() {
+            let (hints, external) = (request.hints.clone(), snapshot.external.clone());
+            let read = ReadRequest { matchers, range, hints, external, budget: Arc::clone(&budget) };
+            parts.push(Part::new(self.read(read).await?, relabel()?.expect_merged()));
+        }
+        Ok(Some(OpenResponse { parts, warnings: Vec::new(), generation }))
     }
 
     async fn read(&self, request: ReadRequest) -> Result<Source, StoreError> {
@@ -136,7 +155,7 @@ impl PrometheusStore {
         let stream = AbortOnDropHandle::new(self.prometheus.reader.spawn(read.in_current_span())).await;
         let stream = stream
             .map_err(|cause| StoreError::new(ErrorKind::Internal, format!("the remote-read task failed: {cause}")))?;
-        Ok(Source::Chunks(Box::new(stream?)))
+        Ok(Source::Remote(Box::new(stream?)))
     }
 }
 
@@ -151,36 +170,14 @@ fn with_selective_matcher(matchers: &[Matcher]) -> Vec<Matcher> {
     matchers
 }
 
-/// The response of Prometheus.
-enum Source {
-    /// All series without samples, and the warnings of Prometheus.
-    Series {
-        series: Vec<ChunkSeries>,
-        warnings: Vec<String>,
-    },
-    Chunks(Box<ReadStream>),
-}
-
 #[async_trait]
 impl Store for PrometheusStore {
     async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
-        let Some(OpenResponse { source, relabel, generation }) = self.open(&request).await? else {
-            return Ok(Box::pin(futures::stream::empty()));
-        };
+        let Some(response) = self.open(&request, true).await? else { return Ok(Box::pin(futures::stream::empty())) };
         let (answer, frames) = AnswerWriter::new(&request, self.limits.answer);
-        let relay = Relay {
-            source,
-            relabel,
-            batch: request.batch_size.max(1),
-            generation,
-            state: Arc::clone(&self.state),
-            metrics: self.metrics.clone(),
-            store: self.clone(),
-            request,
-            answer,
-        };
+        let relay = Relay { store: self.clone(), request, answer, last: None };
         // Runs on the thread that reads the response, so that the series are not sent between threads one by one.
-        self.prometheus.reader.spawn(relay.run());
+        self.prometheus.reader.spawn(relay.run(response));
         Ok(frames)
     }
 
@@ -213,7 +210,7 @@ impl Store for PrometheusStore {
             // External labels have a value only if at least one series matches.
             if !reduced.matchers.is_empty() {
                 let matchers = with_selective_matcher(&reduced.matchers);
-                let (series, _) = self.prometheus.series(&matchers, reduced.range, 1, timeout).await?;
+                let (series, _) = self.prometheus.series(&matchers, reduced.range, 1, timeout, None).await?;
                 if series.is_empty() {
                     return Ok(LabelsAnswer::default());
                 }
@@ -232,6 +229,14 @@ impl LeafStore for PrometheusStore {
         // Only stores stand in for other endpoints.
         false
     }
+
+    fn aggregate<'a>(
+        &'a self,
+        request: &'a LeafRequest,
+        simple: &'a SimpleAggregation,
+    ) -> BoxFuture<'a, Option<SimpleAnswer>> {
+        Box::pin(self.aggregate_in_prometheus(request, simple))
+    }
 }
 
 fn answer(mut values: Vec<String>, warnings: Vec<String>, limit: usize) -> LabelsAnswer {
@@ -243,142 +248,6 @@ fn answer(mut values: Vec<String>, warnings: Vec<String>, limit: usize) -> Label
     let mut answer = LabelsAnswer { values, warnings: Warnings::default() };
     warnings.into_iter().for_each(|warning| answer.warnings.add(warning));
     answer
-}
-
-/// Sends one response to the client in its own task. If the client disconnects, the channel closes, which ends the task and with it the
-/// connection to Prometheus.
-struct Relay {
-    source: Source,
-    relabel: LabelRewriter,
-    request: SelectRequest,
-    batch: usize,
-    generation: u64,
-    state: Arc<CurrentSnapshot>,
-    metrics: Metrics,
-    /// Used to restart the request.
-    store: PrometheusStore,
-    answer: AnswerWriter,
-}
-
-/// The reason why a relay ends early.
-enum StopReason {
-    /// The client has disconnected or has received as many series as it requested.
-    ClientDone,
-    /// The labels of Prometheus have changed since the request was sent.
-    LabelsChanged(StoreError),
-    Failed(StoreError),
-}
-
-impl From<StoreError> for StopReason {
-    fn from(error: StoreError) -> Self {
-        Self::Failed(error)
-    }
-}
-
-impl From<Stop> for StopReason {
-    fn from(stop: Stop) -> Self {
-        match stop {
-            Stop::ClientDone => Self::ClientDone,
-            Stop::Failed(error) => Self::Failed(error),
-        }
-    }
-}
-
-impl From<LabelRewriteError> for StopReason {
-    fn from(error: LabelRewriteError) -> Self {
-        let text = error.to_string();
-        match error {
-            LabelRewriteError::Budget(_) => Self::Failed(StoreError::new(ErrorKind::LimitExceeded, text)),
-            LabelRewriteError::NewLabel(_) | LabelRewriteError::Changed(_) => {
-                Self::LabelsChanged(StoreError::new(ErrorKind::Unavailable, text))
-            }
-        }
-    }
-}
-
-impl Relay {
-    async fn run(mut self) {
-        let mut result = self.relay().await;
-        for _ in 0..MAX_RESTARTS {
-            // Series already sent cannot be taken back and may be in the wrong order.
-            if self.answer.sent().series > 0 || !matches!(result, Err(StopReason::LabelsChanged(_))) {
-                break;
-            }
-            self.state.refresh_and_wait().await;
-            result = self.restart().await;
-        }
-        if let Err(StopReason::Failed(error) | StopReason::LabelsChanged(error)) = result {
-            self.answer.fail(error).await;
-        }
-        let sent = self.answer.sent();
-        self.metrics.series_sent.inc_by(sent.series);
-        self.metrics.chunks_sent.inc_by(sent.chunks);
-        self.metrics.chunk_bytes_sent.inc_by(sent.chunk_bytes);
-    }
-
-    /// Repeats the request to Prometheus.
-    async fn restart(&mut self) -> Result<(), StopReason> {
-        let Some(opened) = self.store.open(&self.request).await? else { return Ok(()) };
-        OpenResponse { source: self.source, relabel: self.relabel, generation: self.generation } = opened;
-        self.relay().await
-    }
-
-    async fn relay(&mut self) -> Result<(), StopReason> {
-        let mut ordered = Vec::new();
-        while let Some(batch) = self.next_batch().await? {
-            for series in batch {
-                if let Err(error) = self.relabel.push(series, &mut ordered) {
-                    if !matches!(error, LabelRewriteError::Budget(_)) {
-                        self.state.request_refresh();
-                    }
-                    return Err(error.into());
-                }
-            }
-            if ordered.len() >= self.batch {
-                self.send_series(std::mem::take(&mut ordered)).await?;
-            }
-        }
-        if self.state.get().generation != self.generation {
-            let text = "the external labels of Prometheus changed during the response; repeat the request";
-            return Err(StopReason::LabelsChanged(StoreError::new(ErrorKind::Unavailable, text)));
-        }
-        self.relabel.finish(&mut ordered);
-        // The warning is relevant only if the response has series.
-        let renamed = self.state.get();
-        let renamed =
-            renamed.renamed_in(self.request.range).filter(|_| self.answer.sent().series > 0 || !ordered.is_empty());
-        let unscraped = self.state.get().unscraped_in(self.request.range);
-        let messages: Vec<String> = self.relabel.clashes().chain(renamed).chain(unscraped).collect();
-        for frame in messages.into_iter().filter_map(|text| self.request.remark(text)) {
-            self.answer.frame(frame).await?;
-        }
-        self.send_series(ordered).await
-    }
-
-    /// Waits for Prometheus, but stops when the client disconnects.
-    async fn next_batch(&mut self) -> Result<Option<Vec<ChunkSeries>>, StopReason> {
-        match &mut self.source {
-            Source::Series { series, warnings } => {
-                let (series, warnings) = (std::mem::take(series), std::mem::take(warnings));
-                for warning in warnings {
-                    self.answer.frame(Frame::Warning(warning)).await?;
-                }
-                Ok(Some(series).filter(|series| !series.is_empty()))
-            }
-            Source::Chunks(stream) => tokio::select! {
-                biased;
-                () = self.answer.closed() => Err(StopReason::ClientDone),
-                batch = stream.next() => Ok(batch?),
-            },
-        }
-    }
-
-    async fn send_series(&mut self, mut series: Vec<ChunkSeries>) -> Result<(), StopReason> {
-        if let Some(shard) = &self.request.shard {
-            series.retain(|series| shard.matches(&series.labels));
-        }
-        Ok(self.answer.series(series).await?)
-    }
 }
 
 /// Adds the external labels to a label set. They replace labels of the same name.

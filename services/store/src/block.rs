@@ -9,7 +9,7 @@ use crate::metrics::ReadMetrics;
 use crate::pieces::{Pieces, Source};
 use bytes::Bytes;
 use farview_block::{BlockId, BlockMeta, BlockObjects, FetchedBlock};
-use farview_model::{ExternalLabels, Slots, TimeRange};
+use farview_model::{ExternalLabels, TimeRange};
 use farview_objstore::{Bucket, Purpose};
 use parking_lot::Mutex;
 use std::ops::Range;
@@ -99,13 +99,8 @@ struct Health {
     vanished: Option<Arc<str>>,
 }
 
-/// Returns the slot of a block, by which stores divide blocks.
-pub(crate) fn slot(meta: &BlockMeta) -> u8 {
-    Slots::of_block(meta.external_labels().labels(), meta.range().mint)
-}
-
 impl Block {
-    pub(crate) fn new(block: &FetchedBlock, access: Access) -> Self {
+    pub(crate) fn new(block: &FetchedBlock, slot: u8, access: Access) -> Self {
         let meta = Arc::clone(&block.meta);
         let mut files = Xxh64::new(0);
         for (path, size) in &block.objects.files {
@@ -117,7 +112,7 @@ impl Block {
             series_len: known([stats.series_max_size, estimates.series, SERIES_LEN], MAX_SERIES_LEN),
             chunk_len: known([stats.chunk_max_size, estimates.chunk, CHUNK_LEN], MAX_CHUNK_LEN),
             id: meta.ulid,
-            slot: slot(&meta),
+            slot,
             external: meta.external_labels(),
             range: meta.range(),
             resolution: meta.resolution(),

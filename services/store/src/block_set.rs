@@ -14,6 +14,8 @@ pub(crate) struct BlockSet {
     pub(crate) blocks: BTreeMap<BlockId, Arc<Block>>,
     /// The set has all blocks of these slots.
     pub(crate) slots: Slots,
+    /// The slots in which blocks are also served, while other stores have other replica labels.
+    other_slots: HashMap<BlockId, Slots>,
     streams: Vec<Stream>,
 }
 
@@ -41,7 +43,22 @@ impl BlockSet {
             }
             Stream { labels, downsampled: downsampled(&levels), levels }
         });
-        Self { streams: streams.collect(), blocks, slots }
+        Self { streams: streams.collect(), blocks, slots, other_slots: HashMap::new() }
+    }
+
+    pub(crate) fn with_other_slots(self, other_slots: HashMap<BlockId, Slots>) -> Self {
+        Self { other_slots, ..self }
+    }
+
+    /// Reports whether some blocks are served in more than one slot.
+    pub(crate) fn has_other_slots(&self) -> bool {
+        !self.other_slots.is_empty()
+    }
+
+    /// Reports whether a block is served in one of these slots.
+    pub(crate) fn is_in(&self, block: &Block, slots: Slots) -> bool {
+        slots.contains(block.slot)
+            || self.other_slots.get(&block.id).is_some_and(|others| !others.intersection(slots).is_empty())
     }
 
     /// Selects blocks with matching external labels that cover `range`. For each time, the coarsest resolution up to `max_resolution` (in
@@ -65,7 +82,7 @@ impl BlockSet {
                 None => cover(&fine.collect::<Vec<_>>(), range, &mut blocks),
                 Some(slots) => {
                     let within = fine.map(|(resolution, blocks)| {
-                        let blocks = blocks.iter().filter(|block| slots.contains(block.slot)).cloned().collect();
+                        let blocks = blocks.iter().filter(|block| self.is_in(block, slots)).cloned().collect();
                         (*resolution, blocks)
                     });
                     let levels: Vec<(i64, Vec<Arc<Block>>)> = within.collect();
@@ -78,7 +95,7 @@ impl BlockSet {
                 block.range.overlaps(range)
                     && block.resolution < max_resolution
                     && downsampled.is_none_or(|resolution| resolution > max_resolution)
-                    && slots.is_none_or(|slots| slots.contains(block.slot))
+                    && slots.is_none_or(|slots| self.is_in(block, slots))
                     && !covering.contains(&block.id)
             });
             blocks.extend(late.map(|(block, _)| Arc::clone(block)));
@@ -97,10 +114,11 @@ impl BlockSet {
     ) -> Option<(TimeRange, i64)> {
         let mut found: Option<(TimeRange, i64)> = None;
         for stream in &self.streams {
-            let mut all =
-                stream.levels.iter().flat_map(|(_, blocks)| blocks).filter(|block| {
-                    block.range.overlaps(range) && slots.is_none_or(|slots| slots.contains(block.slot))
-                });
+            let mut all = stream
+                .levels
+                .iter()
+                .flat_map(|(_, blocks)| blocks)
+                .filter(|block| block.range.overlaps(range) && slots.is_none_or(|slots| self.is_in(block, slots)));
             if all.clone().next().is_none_or(|block| block.external.strip(matchers).is_none()) {
                 continue;
             }
@@ -133,7 +151,7 @@ impl BlockSet {
     pub(crate) fn tsdbs(&self, slots: Slots) -> Vec<TsdbInfo> {
         let infos = self.streams.iter().map(|stream| {
             let blocks = stream.levels.iter().flat_map(|(_, blocks)| blocks);
-            let blocks = blocks.filter(|block| slots.contains(block.slot));
+            let blocks = blocks.filter(|block| self.is_in(block, slots));
             let range = blocks.fold(TimeRange::EMPTY, |range, block| range.union(block.range));
             TsdbInfo { labels: stream.labels.clone(), range }
         });
@@ -145,8 +163,9 @@ impl BlockSet {
     pub(crate) fn identities(&self, slots: Slots, limits: &str) -> Vec<u64> {
         let mut by_slot: BTreeMap<u8, Xxh64> = BTreeMap::new();
         for (id, block) in &self.blocks {
-            let hash = by_slot.entry(block.slot).or_insert_with(|| Xxh64::new(0));
-            hash.update(id.to_string().as_bytes());
+            for slot in self.other_slots.get(id).into_iter().flat_map(|others| others.iter()).chain([block.slot]) {
+                by_slot.entry(slot).or_insert_with(|| Xxh64::new(0)).update(id.to_string().as_bytes());
+            }
         }
         let identity = |slot: u8| {
             by_slot.get(&slot).map_or(0, |hash| {

@@ -44,6 +44,10 @@ impl Flags for Config {
     }
 }
 
+/// The usual names of replica labels.
+const REPLICA_LABELS: [&str; 5] =
+    ["replica", "prometheus_replica", "rule_replica", "thanos_ruler_replica", "receive_replica"];
+
 /// Flags for dividing the blocks among several stores.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Shards")]
@@ -54,6 +58,10 @@ pub(crate) struct ShardFlags {
     /// Number of stores that serve each block, with --store.shards=auto.
     #[arg(long = "store.replicas", default_value_t = 2)]
     pub(crate) replicas: usize,
+    /// External label that distinguishes replicas. With --store.shards=auto, blocks that differ only in such labels are in the same stores.
+    /// Repeatable.
+    #[arg(long = "store.replica-label", value_name = "NAME", default_values = REPLICA_LABELS)]
+    pub(crate) replica_labels: Vec<String>,
     /// Headless service of this store and its siblings, as dns+name:port. Repeatable. Default: the domain of the host name, as set by a
     /// StatefulSet, with the gRPC port.
     #[arg(long = "farview.store-service", value_name = "dns+NAME:PORT")]

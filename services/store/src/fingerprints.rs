@@ -12,7 +12,7 @@ use farview_storeapi::fingerprints::{
 /// Returns the blocks that the store announces. `slots` is set if the blocks are divided among stores.
 fn announced(set: &BlockSet, slots: Option<Slots>, served: TimeRange) -> impl Iterator<Item = &Block> {
     let blocks = set.blocks.values().map(|block| &**block);
-    blocks.filter(move |block| slots.is_none_or(|slots| slots.contains(block.slot)) && block.range.overlaps(served))
+    blocks.filter(move |block| slots.is_none_or(|slots| set.is_in(block, slots)) && block.range.overlaps(served))
 }
 
 /// Returns the version of the announcement. It does not change while a relative time limit moves through a block.

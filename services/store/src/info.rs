@@ -59,7 +59,9 @@ impl Info for BucketInfo {
         }
         // With a notice, the store may lack blocks whose times it does not know.
         let slots = shards.as_ref().map(|shards| shards.slots);
-        let leaf = (self.is_leaf && notices.is_empty()).then(|| leaf::holdings(&set, slots, served)).flatten();
+        // An extent has only one slot.
+        let is_leaf = self.is_leaf && notices.is_empty() && !set.has_other_slots();
+        let leaf = is_leaf.then(|| leaf::holdings(&set, slots, served)).flatten();
         let info = EndpointInfo {
             label_sets: tsdbs.iter().map(|tsdb| tsdb.labels.clone()).collect(),
             component: Component::STORE.to_owned(),

@@ -56,7 +56,7 @@ pub(crate) fn watch(
     // The connections use this store's own TLS settings. Queries, not this store, check what the others announce.
     let tls = ClientTls::among_members(grpc.tls_cert.as_ref(), grpc.tls_key.as_ref())?;
     let dns = process.registry.register(|registry| DnsMetrics::register(registry, &["farview_store_siblings"]));
-    let shards = Shards::new(member);
+    let shards = Shards::with_replica_labels(member, flags.replica_labels.clone());
     let peers = ServicePeers::follow(services, lookup, tls, dns);
     let members = Members::new(Some(peers), shards.clone(), instance_id.to_owned(), "--farview.store-name");
     Ok(Some((shards, Siblings { members, metrics })))

@@ -7,7 +7,7 @@
 //! without a compacted successor have vanished: the volume may not be mounted, or the bucket was emptied by mistake. They stay announced,
 //! and responses warn that their data are missing, until they are back.
 
-use crate::block::{Access, Block, slot};
+use crate::block::{Access, Block};
 use crate::block_set::BlockSet;
 use crate::config::{Config, HeaderDownload};
 use crate::metrics::SyncMetrics;
@@ -269,7 +269,17 @@ impl Syncer {
         );
         filter::by_duplication(&mut blocks, &mut excluded);
         let slots = self.shards.as_ref().map_or(Some(Slots::ALL), |shards| *shards.held().borrow()).unwrap_or_default();
-        filter::by_shard(&mut blocks, &mut excluded, |block| slots.contains(slot(&block.meta)));
+        let schemes = self.shards.as_ref().map(Shards::schemes).unwrap_or_default();
+        let slots_of = |block: &FetchedBlock| {
+            let (external, mint) = (block.meta.external_labels(), block.meta.range().mint);
+            (schemes.slot(external.labels(), mint), schemes.other_slots(external.labels(), mint))
+        };
+        filter::by_shard(&mut blocks, &mut excluded, |block| {
+            let (slot, others) = slots_of(block);
+            slots.contains(slot) || !slots.intersection(others).is_empty()
+        });
+        let others = blocks.iter().map(|(id, block)| (*id, slots_of(block).1));
+        let other_slots = others.filter(|(_, others)| !others.is_empty()).collect();
         let before = self.blocks.load();
         let mut served = BTreeMap::new();
         for (id, block) in &blocks {
@@ -281,7 +291,7 @@ impl Syncer {
                 Some(known) => Arc::clone(known),
                 None => {
                     self.metrics.block_loads.inc();
-                    Arc::new(Block::new(block, self.access.clone()))
+                    Arc::new(Block::new(block, slots_of(block).0, self.access.clone()))
                 }
             };
             block.set_vanished(self.vanished.contains_key(id).then_some(&vanished));
@@ -307,7 +317,7 @@ impl Syncer {
             ..status
         };
         let ids: BTreeSet<BlockId> = served.keys().copied().collect();
-        self.blocks.store(Arc::new(BlockSet::new(served, slots)));
+        self.blocks.store(Arc::new(BlockSet::new(served, slots).with_other_slots(other_slots)));
         self.status.store(Arc::new(status));
         self.access.headers.retain(&ids);
     }

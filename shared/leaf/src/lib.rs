@@ -5,11 +5,14 @@
 //! services read series in the same way.
 
 mod client;
+pub mod pair;
 mod request;
 pub mod series;
 mod server;
+mod simple;
 mod source;
 
 pub use client::{LeafAnswer, LeafCall};
 pub use request::{LeafRequest, Settings};
 pub use server::{LeafLimits, LeafService, LeafStore};
+pub use simple::{SimpleAggregation, SimpleAnswer};

@@ -25,6 +25,8 @@ pub struct LeafRequest {
     pub foreign: Vec<Labels>,
     /// Blocks of endpoints that are not queried. It is an error if the leaf lacks their samples.
     pub required: Vec<Holding>,
+    /// The replica labels of the leaf, if it is the first replica of a [`pair`](crate::pair). The aggregation must have one selector.
+    pub first_replica: Option<Labels>,
 }
 
 /// The settings of a query. A leaf has none of its own, so that they cannot differ from those of the query service.
@@ -85,6 +87,7 @@ impl LeafRequest {
             own: message.own.iter().map(labels_from_proto).collect(),
             foreign: message.foreign.iter().map(labels_from_proto).collect(),
             required: message.required.into_iter().map(Holding::from_proto).collect(),
+            first_replica: message.first_replica.as_ref().map(labels_from_proto),
         })
     }
 
@@ -112,6 +115,7 @@ impl LeafRequest {
             own: self.own.iter().map(labels_to_proto).collect(),
             foreign: self.foreign.iter().map(labels_to_proto).collect(),
             required: self.required.iter().map(Holding::to_proto).collect(),
+            first_replica: self.first_replica.as_ref().map(labels_to_proto),
         };
         client::call(message, (&settings.tenant, self.slots), options)
     }

@@ -2,6 +2,7 @@
 
 use crate::{BlockMeta, BlockSummary, LocalBlockError, LocalBlockWriter, postings};
 use bytes::Bytes;
+use farview_mapped::Mapped;
 use farview_model::{ExternalLabels, Labels, Matcher, TimeRange};
 use farview_series::AggrChunk;
 use farview_tsdb::index::{
@@ -27,9 +28,15 @@ const CHUNK_GUESS: u64 = 4 << 10;
 /// A file for positioned reads.
 #[derive(Debug)]
 struct PositionedFile {
-    file: File,
+    content: Content,
     path: PathBuf,
     len: u64,
+}
+
+#[derive(Debug)]
+enum Content {
+    Read(File),
+    Mapped(Bytes),
 }
 
 impl PositionedFile {
@@ -40,17 +47,31 @@ impl PositionedFile {
             Ok((file, len))
         };
         let (file, len) = open().map_err(LocalBlockError::io(&path))?;
-        Ok(Self { file, path, len })
+        Ok(Self { content: Content::Read(file), path, len })
+    }
+
+    fn map(path: PathBuf) -> Result<Self, LocalBlockError> {
+        let bytes = Mapped::open(&path).map_err(LocalBlockError::io(&path))?.bytes();
+        Ok(Self { len: bytes.len() as u64, content: Content::Mapped(bytes), path })
     }
 
     /// Reads the part of the range that is in the file.
     fn read(&self, range: Range<u64>) -> Result<Bytes, LocalBlockError> {
-        let (start, end) = (range.start.min(self.len), range.end.min(self.len));
-        let mut bytes = vec![0; end.saturating_sub(start) as usize];
-        self.file.read_exact_at(&mut bytes, start).map_err(LocalBlockError::io(&self.path))?;
-        Ok(bytes.into())
+        let start = range.start.min(self.len);
+        let end = range.end.clamp(start, self.len);
+        match &self.content {
+            Content::Mapped(bytes) => Ok(bytes.slice(start as usize..end as usize)),
+            Content::Read(file) => {
+                let mut bytes = vec![0; (end - start) as usize];
+                file.read_exact_at(&mut bytes, start).map_err(LocalBlockError::io(&self.path))?;
+                Ok(bytes.into())
+            }
+        }
     }
 }
+
+/// Opens or maps a file.
+type Open = fn(PathBuf) -> Result<PositionedFile, LocalBlockError>;
 
 /// Read-ahead buffer. Consecutive series are stored next to each other, in the index and in the segments, so that a read can fetch more
 /// than was requested. The more reads are sequential, the larger they become.
@@ -115,9 +136,21 @@ impl LocalBlock {
     /// # Errors
     /// [`LocalBlockError`] if a file is missing or not valid.
     pub fn open(folder: &Path) -> Result<Self, LocalBlockError> {
-        let meta = BlockMeta::read(folder)?;
+        Self::open_with(folder, BlockMeta::read(folder)?, PositionedFile::open)
+    }
+
+    /// Opens a block in the data folder of Prometheus, which never modifies index and segments. They are mapped, so that they need
+    /// little memory and stay readable after Prometheus has deleted them. Like Prometheus, this ignores external labels in `meta.json`.
+    ///
+    /// # Errors
+    /// [`LocalBlockError`] if a file is missing or not valid.
+    pub fn open_of_prometheus(folder: &Path) -> Result<Self, LocalBlockError> {
+        Self::open_with(folder, BlockMeta { thanos: None, ..BlockMeta::read(folder)? }, PositionedFile::map)
+    }
+
+    fn open_with(folder: &Path, meta: BlockMeta, open: Open) -> Result<Self, LocalBlockError> {
         let external_labels = meta.external_labels();
-        let index = PositionedFile::open(folder.join("index"))?;
+        let index = open(folder.join("index"))?;
         let format = || LocalBlockError::format(&index.path);
         let version = IndexVersion::decode(&index.read(0..INDEX_HEAD_LEN as u64)?).map_err(format())?;
         let tail = index.len.saturating_sub(TOC_LEN as u64);
@@ -127,7 +160,7 @@ impl LocalBlock {
         let postings = PostingsOffsets::decode(index.read(toc.postings_table_range(index.len))?, toc.postings_end())
             .map_err(|error| format()(error.at_base(toc.postings_table)))?;
         let (segments, tombstones) =
-            (open_segments(&folder.join("chunks"))?, read_tombstones(&folder.join("tombstones"))?);
+            (open_segments(&folder.join("chunks"), open)?, read_tombstones(&folder.join("tombstones"))?);
         Ok(Self {
             folder: folder.to_owned(),
             meta,
@@ -172,12 +205,32 @@ impl LocalBlock {
         range: TimeRange,
         max_series: usize,
     ) -> Result<Vec<LocalSeries>, LocalBlockError> {
+        self.series_at(&self.matching(matchers)?, range, max_series)
+    }
+
+    /// Returns the references of the series that match all matchers, in the order of the index.
+    ///
+    /// # Errors
+    /// [`LocalBlockError`] if the index cannot be read or is corrupt.
+    pub fn matching(&self, matchers: &[Matcher]) -> Result<Vec<SeriesRef>, LocalBlockError> {
         let Some(own) = self.external_labels.strip(matchers) else { return Ok(vec![]) };
-        let found = postings::matching(&self.postings, &own, |range| self.posting_list(range))?;
+        postings::matching(&self.postings, &own, |range| self.posting_list(range))
+    }
+
+    /// Like [`LocalBlock::series`], for references from [`LocalBlock::matching`].
+    ///
+    /// # Errors
+    /// As for [`LocalBlock::series`].
+    pub fn series_at(
+        &self,
+        found: &[SeriesRef],
+        range: TimeRange,
+        max_series: usize,
+    ) -> Result<Vec<LocalSeries>, LocalBlockError> {
         let mut out = Vec::with_capacity(found.len().min(max_series));
         let (mut entry, mut ahead) = (SeriesEntry::default(), ReadAhead::default());
         let mut reader = LabelReader::new(&self.symbols);
-        for reference in found {
+        for &reference in found {
             self.read_series(reference, range, &mut entry, &mut ahead)?;
             if entry.chunks.is_empty() {
                 continue;
@@ -303,14 +356,14 @@ impl LocalBlock {
     }
 }
 
-fn open_segments(folder: &Path) -> Result<Vec<PositionedFile>, LocalBlockError> {
+fn open_segments(folder: &Path, open: Open) -> Result<Vec<PositionedFile>, LocalBlockError> {
     let mut segments = Vec::new();
     loop {
         let path = folder.join(segment::file_name(segments.len() as u32));
         if !path.exists() {
             return Ok(segments);
         }
-        let segment = PositionedFile::open(path)?;
+        let segment = open(path)?;
         let head = segment.read(0..SEGMENT_HEAD_LEN as u64)?;
         segment::check_head(&head).map_err(LocalBlockError::format(&segment.path))?;
         segments.push(segment);

@@ -2,11 +2,14 @@
 
 mod auth;
 mod own_metrics;
+mod query;
 mod remote_read;
+mod series;
+mod storage;
 mod wal;
 
 use farview_config::tls::Clients;
-use farview_model::{ErrorKind, Labels, Matcher, TimeRange};
+use farview_model::{ErrorKind, Labels, Matcher, Reservation, TimeRange};
 use farview_storeapi::StoreError;
 use farview_telemetry::spans;
 use reqwest::header::HeaderMap;
@@ -21,7 +24,9 @@ use url::Url;
 
 pub use auth::{Auth, BasicAuth, HttpClientConfig, TransportConfig};
 pub use own_metrics::OwnMetrics;
+pub use query::InstantAnswer;
 pub use remote_read::{ReadRequest, ReadStream, Reader};
+pub use storage::Storage;
 pub use wal::WalTail;
 
 /// Maximum size of a response that is read into memory, in bytes.
@@ -49,6 +54,15 @@ struct Envelope<T> {
     error: String,
     #[serde(default)]
     warnings: Vec<String>,
+    #[serde(default)]
+    infos: Vec<String>,
+}
+
+/// The content of a successful API response.
+struct Success<T> {
+    data: T,
+    warnings: Vec<String>,
+    infos: Vec<String>,
 }
 
 /// The configuration part of `/api/v1/status/runtimeinfo`.
@@ -128,19 +142,32 @@ impl Prometheus {
         params: &[(&str, String)],
         timeout: Duration,
     ) -> Result<(T, Vec<String>), StoreError> {
+        self.call(path, params, timeout, None).await.map(|answer| (answer.data, answer.warnings))
+    }
+
+    /// Like [`Prometheus::get`]. The memory of the response is added to `held`.
+    async fn call<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        params: &[(&str, String)],
+        timeout: Duration,
+        held: Option<&mut Reservation>,
+    ) -> Result<Success<T>, StoreError> {
         let url = self.url(path);
         let mut request = self.client().get(url.clone()).timeout(timeout);
         // Long matchers can exceed the maximum URL length, so they are posted to the endpoints that accept it.
-        let post = matches!(path, "/api/v1/series" | "/api/v1/labels")
+        let post = matches!(path, "/api/v1/series" | "/api/v1/labels" | "/api/v1/query")
             && params.iter().map(|p| p.1.len()).sum::<usize>() > 2_000;
         request =
             if post { self.client().post(url.clone()).timeout(timeout).form(params) } else { request.query(params) };
         let response = self.send(request, &url).await?;
         let status = response.status();
-        let body = read_all(response, &url).await?;
+        let body = read_within(response, &url, held).await?;
         let envelope: Result<Envelope<T>, _> = serde_json::from_slice(&body);
         match envelope {
-            Ok(Envelope { status, data: Some(data), warnings, .. }) if status == "success" => Ok((data, warnings)),
+            Ok(Envelope { status, data: Some(data), warnings, infos, .. }) if status == "success" => {
+                Ok(Success { data, warnings, infos })
+            }
             Ok(envelope) => {
                 let kind = match status.as_u16() {
                     400 => ErrorKind::Invalid,
@@ -277,23 +304,6 @@ impl Prometheus {
             .map(|millis| millis as i64))
     }
 
-    /// Returns the label sets of the matching series from `/api/v1/series`, for requests that need no samples.
-    pub async fn series(
-        &self,
-        matchers: &[Matcher],
-        range: TimeRange,
-        limit: usize,
-        timeout: Duration,
-    ) -> Result<(Vec<Labels>, Vec<String>), StoreError> {
-        let mut params = vec![("match[]", selector(matchers))];
-        params.extend(times(range));
-        if limit > 0 {
-            params.push(("limit", limit.to_string()));
-        }
-        let (sets, warnings): (Vec<BTreeMap<String, String>>, _) = self.get("/api/v1/series", &params, timeout).await?;
-        Ok((sets.into_iter().map(Labels::from_pairs).collect(), warnings))
-    }
-
     /// Returns the label names of the matching series, or of all series without matchers.
     pub async fn label_names(
         &self,
@@ -340,7 +350,16 @@ impl Prometheus {
 }
 
 /// Reads a response body of at most [`MAX_ANSWER_BYTES`].
-async fn read_all(mut response: reqwest::Response, url: &Url) -> Result<Vec<u8>, StoreError> {
+async fn read_all(response: reqwest::Response, url: &Url) -> Result<Vec<u8>, StoreError> {
+    read_within(response, url, None).await
+}
+
+/// Like [`read_all`]. Adds the memory of the body and of its decoded content to `held`.
+async fn read_within(
+    mut response: reqwest::Response,
+    url: &Url,
+    mut held: Option<&mut Reservation>,
+) -> Result<Vec<u8>, StoreError> {
     let mut body = Vec::new();
     loop {
         let chunk = response.chunk().await.map_err(|cause| {
@@ -350,6 +369,9 @@ async fn read_all(mut response: reqwest::Response, url: &Url) -> Result<Vec<u8>,
         if body.len() + chunk.len() > MAX_ANSWER_BYTES {
             let text = format!("the response of {url} is larger than {MAX_ANSWER_BYTES} bytes");
             return Err(error(ErrorKind::LimitExceeded, text));
+        }
+        if let Some(held) = &mut held {
+            held.grow(2 * chunk.len() as u64)?;
         }
         body.extend_from_slice(&chunk);
     }
@@ -377,7 +399,7 @@ pub fn seconds(millis: i64) -> String {
 }
 
 /// Formats matchers as a PromQL selector in braces.
-fn selector(matchers: &[Matcher]) -> String {
+pub fn selector(matchers: &[Matcher]) -> String {
     let each: Vec<String> = matchers.iter().map(Matcher::to_string).collect();
     format!("{{{}}}", each.join(","))
 }

@@ -1,5 +1,6 @@
 //! Determines the owners of each slot, and hands slots over to new owners.
 
+use crate::Schemes;
 use farview_model::Slots;
 use farview_storeapi::ShardsInfo;
 use parking_lot::Mutex;
@@ -114,6 +115,7 @@ pub struct Shards(Arc<Inner>);
 
 struct Inner {
     assignment: Mutex<SlotAssignment>,
+    schemes: Mutex<Schemes>,
     /// Slots whose data to load; `None` until the other members have been contacted.
     held: watch::Sender<Option<Slots>>,
 }
@@ -121,8 +123,28 @@ struct Inner {
 impl Shards {
     /// Creates the state of a member that holds no slots yet.
     pub fn new(member: Member) -> Self {
-        let held = watch::Sender::new(None);
-        Self(Arc::new(Inner { assignment: Mutex::new(SlotAssignment::new(member)), held }))
+        Self::with_replica_labels(member, Vec::new())
+    }
+
+    /// Like [`Shards::new`], for a store whose slots do not depend on these external labels.
+    pub fn with_replica_labels(member: Member, labels: Vec<String>) -> Self {
+        let (held, schemes) = (watch::Sender::new(None), Mutex::new(Schemes::new(labels)));
+        Self(Arc::new(Inner { assignment: Mutex::new(SlotAssignment::new(member)), schemes, held }))
+    }
+
+    /// Returns the schemes by which blocks are put into slots. The receivers of [`Shards::held`] are notified when they change.
+    pub fn schemes(&self) -> Schemes {
+        self.0.schemes.lock().clone()
+    }
+
+    /// Updates the schemes, given the replica labels and the slots that the other members announce.
+    pub(crate) fn update_schemes(&self, mut members: Vec<(Vec<String>, Slots)>) {
+        let (own, hold) = (self.info(), self.0.assignment.lock().member.hold);
+        members.push((own.replica_labels, own.slots));
+        if self.0.schemes.lock().update(&members, hold, Instant::now()) {
+            tracing::info!("a member with other replica labels has joined, or all of them have left");
+            self.0.held.send_modify(|_| {});
+        }
     }
 
     /// Returns a receiver for the slots whose data to load; `None` until they are known.
@@ -139,9 +161,10 @@ impl Shards {
 
     /// Returns the shard information to announce, without the identities of the data.
     pub fn info(&self) -> ShardsInfo {
+        let replica_labels = self.0.schemes.lock().own.clone();
         let assignment = self.0.assignment.lock();
         let Member { group, name, .. } = assignment.member.clone();
-        ShardsInfo { group, member: name, slots: assignment.announced, identities: Vec::new() }
+        ShardsInfo { group, member: name, slots: assignment.announced, identities: Vec::new(), replica_labels }
     }
 
     /// Divides the slots again, given the slots that the other members announce.

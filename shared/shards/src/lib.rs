@@ -7,6 +7,8 @@
 
 mod assignment;
 mod members;
+mod schemes;
 
 pub use assignment::{Division, Member, Shards};
 pub use members::{Members, Sibling};
+pub use schemes::Schemes;

@@ -21,6 +21,8 @@ pub struct Sibling {
     pub address: String,
     /// The slots that it announces.
     pub slots: Slots,
+    /// The external labels on which its slots do not depend.
+    pub replica_labels: Vec<String>,
     /// The connection to it.
     pub channel: Channel,
 }
@@ -45,7 +47,10 @@ impl Members {
         let patience = Instant::now() + STARTUP_WAIT;
         loop {
             if self.peers.as_ref().is_none_or(|peers| peers.peers().is_tried()) || Instant::now() >= patience {
-                report(self.shards.update(self.announced()));
+                let siblings = self.siblings();
+                self.shards
+                    .update_schemes(siblings.iter().map(|one| (one.replica_labels.clone(), one.slots)).collect());
+                report(self.shards.update(self.announced(siblings)));
             }
             tokio::select! {
                 () = stop.cancelled() => return,
@@ -63,15 +68,16 @@ impl Members {
             let live = peer.live().filter(|live| live.identity.instance_id != self.instance_id)?;
             let shards = live.identity.shards.as_ref().filter(|shards| shards.group == group)?;
             let (name, address) = (shards.member.clone(), peer.address().to_string());
-            Some(Sibling { name, address, slots: shards.slots, channel: live.channel.clone() })
+            let replica_labels = shards.replica_labels.clone();
+            Some(Sibling { name, address, slots: shards.slots, replica_labels, channel: live.channel.clone() })
         });
         siblings.collect()
     }
 
     /// Returns the slots that the other members announce, by name.
-    fn announced(&self) -> BTreeMap<String, Slots> {
+    fn announced(&self, siblings: Vec<Sibling>) -> BTreeMap<String, Slots> {
         let own = self.shards.info().member;
-        let (namesakes, others): (Vec<_>, Vec<_>) = self.siblings().into_iter().partition(|other| other.name == own);
+        let (namesakes, others): (Vec<_>, Vec<_>) = siblings.into_iter().partition(|other| other.name == own);
         for Sibling { address, .. } in namesakes {
             let flag = self.name_flag;
             tracing::error!(%address, "another member is also named {own}, so both serve the same slots; set a unique {flag} for each");

@@ -91,6 +91,8 @@ pub struct ShardsInfo {
     pub slots: Slots,
     /// An ID for each slot, in ascending order of slots. It is equal for stores that have the same blocks in the slot.
     pub identities: Vec<u64>,
+    /// The external labels on which the slot of a block does not depend, sorted.
+    pub replica_labels: Vec<String>,
 }
 
 /// The StoreAPI capabilities and data of an endpoint.
@@ -158,6 +160,7 @@ impl EndpointInfo {
                     member: shards.member,
                     slots,
                     identities: shards.identities,
+                    replica_labels: shards.replica_labels,
                 })
             }),
             missing: farview.missing.into_iter().map(MissingData::from_proto).collect(),
@@ -221,6 +224,7 @@ impl EndpointInfo {
                     member: shards.member.clone(),
                     slots: shards.slots.to_string(),
                     identities: shards.identities.clone(),
+                    replica_labels: shards.replica_labels.clone(),
                 }),
                 missing: self.missing.iter().map(MissingData::to_proto).collect(),
                 leaf: self.leaf.as_ref().map(|all| LeafInfo { holdings: all.iter().map(Holding::to_proto).collect() }),

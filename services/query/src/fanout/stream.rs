@@ -1,15 +1,15 @@
 //! Queries one endpoint, or its replicas, and forwards the frames to the merge.
 
-use super::{Fanout, Message, StreamError, cancelled, timeout_error};
+use super::{Fanout, Message, StreamError, cancelled, size_bytes, timeout_error};
 use crate::endpoints::Endpoint;
 use crate::run::{EndpointStatsHandle, QueryRun};
 use crate::sources::{NOTHING_MATCHED, Part, SourceTagger};
+use crate::stragglers::PING_AFTER;
 use farview_channels::Busy;
 use farview_model::{ErrorKind, Labels, Slots};
+use farview_series::ChunkSeries;
 use farview_series::merge::without_labels;
-use farview_series::{ChunkData, ChunkSeries};
 use farview_storeapi::{CallOptions, Component, DecodedFrame, Frame, Notice, SelectRequest, StoreClient, StoreError};
-use farview_tsdb::MAX_SAMPLES;
 use futures::{Stream, StreamExt};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -34,6 +34,9 @@ pub(super) struct EndpointTask {
     pub(super) slots: Option<Slots>,
     /// Part of the series to request.
     pub(super) part: Part,
+    /// Whether an answer to a ping counts as the start of the answer. The replicas of a pair get different requests, so that the time of
+    /// one does not tell how long the other may take.
+    pub(super) pings: bool,
     pub(super) sender: mpsc::Sender<Message>,
 }
 
@@ -117,11 +120,27 @@ impl EndpointTask {
             self.open(endpoint).await.map_err(|error| (endpoint, error))
         };
         let opened = match rest {
+            [only] if self.pings => tokio::select! {
+                biased;
+                opened = attempt() => opened,
+                never = self.ping(only) => match never {},
+            },
             [_] => attempt().await,
             _ => self.fanout.hedge.run(attempt).await,
         };
         *tried = from + next.load(Ordering::Relaxed).clamp(1, rest.len());
         opened
+    }
+
+    /// Tells the merge if an endpoint that takes long is not frozen.
+    async fn ping(&self, endpoint: &Endpoint) -> std::convert::Infallible {
+        tokio::time::sleep(PING_AFTER).await;
+        if let (Ok(()), Ok(held)) =
+            (self.fanout.ping(&self.run, endpoint, &self.request).await, self.run.budget.reserve(0))
+        {
+            let _ = self.sender.send(Message::Series(Vec::new(), held)).await;
+        }
+        std::future::pending().await
     }
 
     /// Calls an endpoint and waits for its first frame.
@@ -193,7 +212,7 @@ impl EndpointTask {
                         series.retain(|series| series.labels > *resume);
                     }
                     tagger.tag(&mut series);
-                    let held = self.run.budget.reserve(series.iter().map(|one| one.size_bytes() as u64).sum())?;
+                    let held = self.run.budget.reserve(size_bytes(&series))?;
                     if call.strip_locally {
                         stripped_held.absorb(held);
                         stripped.extend(series);
@@ -242,16 +261,7 @@ impl EndpointTask {
     }
 
     fn record_frame(&self, call: &EndpointCall<'_>, frame: &DecodedFrame) -> Result<(), StoreError> {
-        call.stats.update(|stats| {
-            stats.bytes += frame.bytes as u64;
-            stats.responses += 1;
-            if let Frame::Series(series) = &frame.frame {
-                stats.series += series.len() as u64;
-                let chunks: usize = series.iter().map(|series| series.chunks.len()).sum();
-                stats.chunks += chunks as u64;
-                stats.samples += series.iter().flat_map(|series| &series.chunks).map(samples).sum::<u64>();
-            }
-        });
+        call.stats.update(|stats| stats.add(frame));
         for encoding in &frame.unknown_encodings {
             let text = format!("chunk encoding {encoding} is not known to this version; its samples are missing");
             self.run.add_endpoint_warning(&call.endpoint.address, &text)?;
@@ -287,11 +297,4 @@ impl EndpointTask {
 /// Reports whether the request itself causes the error, so that a replica would return the same one.
 pub(super) fn is_request_error(error: &StoreError) -> bool {
     matches!(error.kind, ErrorKind::Invalid | ErrorKind::LimitExceeded | ErrorKind::Cancelled)
-}
-
-fn samples(chunk: &farview_series::AggrChunk) -> u64 {
-    match &chunk.data {
-        ChunkData::Raw(raw) => raw.num_samples().unwrap_or(0) as u64,
-        ChunkData::Aggregated(_) => MAX_SAMPLES as u64,
-    }
 }

@@ -1,40 +1,48 @@
 //! Sends the requests to leaves. A failure is not reported here: the query reads the series instead, which reports missing data.
 
 use super::Leaves;
+use super::pair::Others;
 use super::plan::Assignment;
 use crate::endpoints::Endpoint;
 use farview_leaf::{LeafAnswer, LeafCall, LeafRequest};
 use farview_model::ErrorKind;
 use farview_promql::SourceError;
 use farview_promql::distribute::{Distributed, PartAnswer};
+use farview_promql::divide::Fragment;
+use farview_series::ChunkSeries;
 use farview_storeapi::{CallOptions, StoreError};
 use futures::future::try_join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 use tokio::sync::oneshot;
 use tracing::Instrument;
-
-/// A leaf without progress is given up after this fraction of the timeouts, so that time remains for reading the series.
-const PATIENCE_DIVISOR: u32 = 8;
 
 /// A request, and the leaves that can answer it.
 pub(super) struct Call {
     pub(super) request: LeafRequest,
     pub(super) endpoints: Vec<Endpoint>,
+    /// Set if the leaf is the first replica of a pair.
+    pub(super) others: Option<Others>,
 }
+
+/// The answer of a leaf, and the series that it has left to this service.
+type Answer = (LeafAnswer, Vec<ChunkSeries>);
 
 /// Steps that leaves are evaluating. Dropping it cancels the calls.
 struct Evaluation {
     leaves: Arc<Leaves>,
     variant: usize,
     places: Vec<String>,
-    answers: oneshot::Receiver<Result<Vec<LeafAnswer>, StoreError>>,
+    /// The steps and the lookback delta of the calls.
+    steps: Option<(Fragment, i64)>,
+    answers: oneshot::Receiver<Result<Vec<Answer>, StoreError>>,
 }
 
 /// Starts the calls for an assignment.
 pub(super) fn start(leaves: &Arc<Leaves>, assignment: &Assignment, calls: Vec<Call>) -> Box<dyn Distributed> {
     let (shared, (mut sender, answers)) = (Arc::clone(leaves), oneshot::channel());
+    let steps = calls.first().map(|call| (call.request.fragment.clone(), call.request.lookback));
     let task = async move {
         tokio::select! {
             () = sender.closed() => {}
@@ -47,16 +55,22 @@ pub(super) fn start(leaves: &Arc<Leaves>, assignment: &Assignment, calls: Vec<Ca
         leaves: Arc::clone(leaves),
         variant: assignment.variant,
         places: assignment.places(),
+        steps,
         answers,
     })
 }
 
 impl Call {
-    async fn ask(&self, leaves: &Leaves) -> Result<LeafAnswer, StoreError> {
+    async fn ask(&self, leaves: &Leaves) -> Result<Answer, StoreError> {
+        match &self.others {
+            Some(others) => others.complete(leaves, (&self.endpoints, &self.request), self.ask_leaf(leaves)).await,
+            None => Ok((self.ask_leaf(leaves).await?, Vec::new())),
+        }
+    }
+
+    async fn ask_leaf(&self, leaves: &Leaves) -> Result<LeafAnswer, StoreError> {
         let Leaves { fanout, run, .. } = leaves;
-        let (began, remaining) = (Instant::now(), run.remaining());
-        let patience: Duration =
-            fanout.deadlines.first_frame.min(fanout.deadlines.gap).min(remaining) / PATIENCE_DIVISOR;
+        let (began, remaining, patience) = (Instant::now(), run.remaining(), leaves.patience());
         let options = CallOptions { timeout: Some(remaining), max_message_bytes: Some(fanout.max_message_bytes) };
         let next = AtomicUsize::new(0);
         let attempt = || async {
@@ -93,13 +107,20 @@ impl Distributed for Evaluation {
     }
 
     fn answers(self: Box<Self>) -> Result<Option<Vec<PartAnswer>>, SourceError> {
-        let Self { leaves, answers, .. } = *self;
+        let Self { leaves, steps, answers, .. } = *self;
         let answers = leaves.run.wait_for_endpoints(|| answers.blocking_recv());
-        match answers.map_err(|_| SourceError::new(ErrorKind::Cancelled, "the query was cancelled"))? {
-            Ok(answers) => {
-                leaves.metrics.leaf_answers.inc_by(answers.len() as u64);
-                Ok(Some(answers.into_iter().map(|answer| answer.part).collect()))
-            }
+        let answers = answers.map_err(|_| SourceError::new(ErrorKind::Cancelled, "the query was cancelled"))?;
+        let parts = answers.and_then(|answers| {
+            let (answers, rest): (Vec<_>, Vec<_>) = answers.into_iter().unzip();
+            let rest: Vec<_> = rest.into_iter().flatten().collect();
+            let steps = steps.filter(|_| !rest.is_empty());
+            let rest =
+                steps.map(|(fragment, lookback)| leaves.evaluate_rest((&fragment, lookback), rest)).transpose()?;
+            leaves.metrics.leaf_answers.inc_by(answers.len() as u64);
+            Ok(answers.into_iter().map(|answer| answer.part).chain(rest).collect())
+        });
+        match parts {
+            Ok(parts) => Ok(Some(parts)),
             Err(error) => {
                 tracing::debug!(%error, "a leaf did not evaluate an aggregation, reading the series");
                 leaves.metrics.leaf_failures.inc();

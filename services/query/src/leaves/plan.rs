@@ -1,7 +1,8 @@
 //! Assigns the steps of an aggregation to leaves.
 
 use super::pieces::Piece;
-use farview_model::{Labels, Slots};
+use crate::pairs::sidecar_labels;
+use farview_model::{Labels, METRIC_NAME, MatchOp, Slots};
 use farview_promql::distribute::{Grouping, Variant};
 use farview_promql::divide::Divisible;
 use farview_storeapi::Holding;
@@ -36,11 +37,29 @@ pub(super) struct Part {
     pub(super) slots: Option<Slots>,
     /// Blocks of sidecars that the leaf must have.
     pub(super) required: Vec<Holding>,
+    /// Set if the leaf is the first replica of a pair.
+    pub(super) pair: Option<Pair>,
 }
+
+/// Sidecars that are replicas of each other.
+pub(super) struct Pair {
+    /// The replica labels of the first one.
+    pub(super) replica: Labels,
+    /// The addresses of the others.
+    pub(super) others: Vec<String>,
+}
+
+/// Returns the reason why the first of the replicas at these addresses may not evaluate, if there is one.
+pub(super) type PairObstacle<'a> = &'a dyn Fn(&[&str]) -> Option<&'static str>;
 
 impl Assignment {
     pub(super) fn places(&self) -> Vec<String> {
-        self.parts.iter().filter_map(|part| part.leaves.first()).cloned().collect()
+        let mut places = Vec::new();
+        for part in &self.parts {
+            places.extend(part.leaves.first().cloned());
+            places.extend(part.pair.iter().flat_map(|pair| &pair.others).map(|other| format!("{other} (fills gaps)")));
+        }
+        places
     }
 }
 
@@ -50,12 +69,13 @@ pub(super) fn from_series(divisible: &Divisible, reason: &str) -> Vec<Stretch> {
 }
 
 /// Divides all steps into stretches.
-pub(super) fn plan(pieces: &[Piece<'_>], divisible: &Divisible) -> Vec<Stretch> {
+pub(super) fn plan(pieces: &[Piece<'_>], divisible: &Divisible, pair_obstacle: PairObstacle<'_>) -> Vec<Stretch> {
     if pieces.is_empty() {
         return from_series(divisible, "no endpoint has matching data");
     }
     let (count, variants) = (divisible.grid.count, &divisible.aggregation.variants);
-    let stretch = |steps: Range<usize>| Stretch { assignment: assign(pieces, &steps, variants), steps };
+    let pair_obstacle = |replicas: &[&str]| pair_obstacle(replicas).or_else(|| obstacle_in_expression(divisible));
+    let stretch = |steps: Range<usize>| Stretch { assignment: assign(pieces, &steps, variants, &pair_obstacle), steps };
     let whole = stretch(0..count);
     let Err(reason) = &whole.assignment else { return with_required(vec![whole], pieces) };
     // The extrapolation of a rate depends on whether the series has several resolutions in the whole time range.
@@ -119,7 +139,12 @@ fn with_required(mut stretches: Vec<Stretch>, pieces: &[Piece<'_>]) -> Vec<Stret
 }
 
 /// Finds a leaf for each group that some steps read, or returns the reason why there is none.
-fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> Result<Assignment, String> {
+fn assign(
+    pieces: &[Piece<'_>],
+    steps: &Range<usize>,
+    variants: &[Variant],
+    pair_obstacle: PairObstacle<'_>,
+) -> Result<Assignment, String> {
     let mut groups: BTreeMap<&Labels, Vec<&Piece<'_>>> = BTreeMap::new();
     for piece in pieces.iter().filter(|piece| piece.is_read_in(steps)) {
         if piece.holder.leaves.is_empty() {
@@ -129,7 +154,19 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
     }
     let mut parts: Vec<Part> = Vec::new();
     for (group, pieces) in groups {
-        let leaves = common_leaves(&pieces)?;
+        let leaves = match common_leaves(&pieces) {
+            Ok(leaves) => leaves,
+            Err(reason) => {
+                let Some((replica, replicas)) = sidecar_replicas(&pieces) else { return Err(reason) };
+                if let Some(obstacle) = pair_obstacle(&replicas) {
+                    return Err(format!("{} have replicas of the same series, and {obstacle}", replicas.join(" and ")));
+                }
+                let mut leaves: Vec<String> = replicas.into_iter().map(str::to_owned).collect();
+                let pair = Some(Pair { replica, others: leaves.split_off(1) });
+                parts.push(Part { leaves, groups: vec![group.clone()], slots: None, required: Vec::new(), pair });
+                continue;
+            }
+        };
         let slots: Option<Slots> = pieces.iter().map(|piece| piece.holder.slots.map(|_| piece.extent.slot)).collect();
         let has_group = |leaf: &String| leaves.contains(&leaf.as_str());
         match parts.iter_mut().find(|part| part.leaves.iter().any(has_group)) {
@@ -140,17 +177,50 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
             }
             None => {
                 let leaves = leaves.into_iter().map(str::to_owned).collect();
-                parts.push(Part { leaves, groups: vec![group.clone()], slots, required: Vec::new() });
+                parts.push(Part { leaves, groups: vec![group.clone()], slots, required: Vec::new(), pair: None });
             }
         }
     }
-    let is_right =
-        |variant: &Variant| parts.len() < 2 || variant.apart_in.as_ref().is_some_and(|kept| are_apart(&parts, kept));
+    let has_pair = parts.iter().any(|part| part.pair.is_some());
+    let is_right = |variant: &Variant| match &variant.apart_in {
+        // Any series of a pair may have a gap.
+        Some(kept) if has_pair => kept.is_empty() && are_apart(&parts, kept),
+        _ if has_pair => false,
+        apart_in => parts.len() < 2 || apart_in.as_ref().is_some_and(|kept| are_apart(&parts, kept)),
+    };
     match variants.iter().position(is_right) {
         Some(variant) => Ok(Assignment { variant, parts }),
         None if are_apart(&parts, &[]) => Err("the expression needs the series of several leaves at once".to_owned()),
         None => Err("the external labels do not prove that the leaves have different series".to_owned()),
     }
+}
+
+/// Returns the reason why an aggregation cannot be put together from its results for any two sets of series.
+fn obstacle_in_expression(divisible: &Divisible) -> Option<&'static str> {
+    let all = &divisible.aggregation;
+    // The rewritten query of `avg` reads the series twice, and that of `topk` fails with equal values.
+    let is_mergeable =
+        |one: &Variant| one.apart_in.as_ref().is_some_and(Vec::is_empty) && one.query == all.variants[0].query;
+    // Series of several metrics can become duplicates, which is an error only if they are evaluated together.
+    let has_one_metric = matches!(&all.selects[..], [select] if select.matchers.iter().any(|matcher| {
+        matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal
+    }));
+    (!has_one_metric || !all.variants.iter().any(is_mergeable)).then_some(
+        "the expression needs all series at once, so the first replica sends samples and the others fill its gaps",
+    )
+}
+
+/// If the pieces of a group are on sidecars with different replica labels, returns those of the first one, and all addresses in the order of
+/// deduplication.
+fn sidecar_replicas<'a>(pieces: &[&Piece<'a>]) -> Option<(Labels, Vec<&'a str>)> {
+    let mut replicas: BTreeMap<Labels, &'a str> = BTreeMap::new();
+    for piece in pieces {
+        let replica = sidecar_labels(piece.holder.info)?.without(|name| piece.group.get(name).is_some());
+        if replica.is_empty() || *replicas.entry(replica).or_insert(piece.holder.address) != piece.holder.address {
+            return None;
+        }
+    }
+    Some((replicas.keys().next()?.clone(), replicas.into_values().collect()))
 }
 
 /// Returns the leaves that have all pieces of a group.

@@ -63,10 +63,11 @@ fn planned(query: &str, holders: &[Holder<'_>], max_resolution: i64) -> String {
     Engine::new(EngineOptions::default()).unwrap().explain(&recorder, query, 0, 99 * MINUTE, MINUTE).unwrap();
     let divisible = recorder.0.into_inner().unwrap();
     let pieces = pieces::list(holders, &divisible, &["replica".to_owned()], max_resolution);
-    let texts = plan::plan(&pieces, &divisible).into_iter().map(|Stretch { steps, assignment }| {
+    let texts = plan::plan(&pieces, &divisible, &|_| None).into_iter().map(|Stretch { steps, assignment }| {
         let mut words = vec![format!("{steps:?}")];
         for part in assignment.into_iter().flat_map(|assignment| assignment.parts) {
             words.push(part.leaves.join("|"));
+            words.extend(part.pair.into_iter().flat_map(|pair| pair.others).map(|other| format!("+{other}")));
             words.extend(part.slots.into_iter().flat_map(Slots::iter).map(|slot| format!("#{slot}")));
             words.extend(part.required.into_iter().flat_map(|blocks| blocks.extents).flat_map(|block| block.sources));
         }
@@ -111,6 +112,24 @@ fn a_leaf_needs_all_replicas() {
     let holders = [leaf("store", &store), leaf("a", &a), leaf("b", &b)];
     assert_eq!(planned("sum(m)", &holders, 0), "0..25 store b0 b0, 25..100");
     assert_eq!(planned("sum(m{replica='b'})", &holders, 0), "0..25 store b0, 25..40, 40..100 b");
+}
+
+#[test]
+fn the_first_replica_of_a_pair_evaluates_if_the_series_can_be_split_in_any_way() {
+    let sidecar = |cluster, replica| EndpointInfo {
+        version: "1".to_owned(),
+        ..info("sidecar", &[(cluster, replica, &[block(0, 30), minutes(30, 500)])])
+    };
+    let [a, b, twin, y] = [sidecar("x", "a"), sidecar("x", "b"), sidecar("x", "b"), sidecar("y", "a")];
+    let store = info("store", &[("x", "a", &[minutes(0, 30)]), ("x", "b", &[minutes(0, 30)])]);
+    let holders = [leaf("b", &b), leaf("a", &a), leaf("y", &y), leaf("store", &store), leaf("twin", &twin)];
+    assert_eq!(planned("sum by (cluster) (rate(m[5m]) > 1)", &holders[..3], 0), "0..100 a +b y");
+    assert_eq!(planned("max(m)", &holders[..4], 0), "0..25 store b0 b0 y, 25..40, 40..100 a +b y");
+    assert_eq!(planned("max(m)", &holders, 0), "0..25 store b0 b0 b0 y, 25..100");
+    for query in ["avg(m)", "topk(1, m)", "stddev(m)", "sum(m / n)", "sum({job='j'})", "sum(histogram_quantile(1, m))"]
+    {
+        assert_eq!(planned(query, &holders[..2], 0), "0..100", "{query}");
+    }
 }
 
 #[test]

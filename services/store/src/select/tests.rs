@@ -38,7 +38,7 @@ async fn far(folder: &Path, budget: u64) -> (BucketStore, Arc<Line>) {
     };
     let fetched = MetaFetcher::new(bucket, None, 32).fetch().await.unwrap();
     let served: BTreeMap<BlockId, Arc<Block>> =
-        fetched.blocks.iter().map(|(id, block)| (*id, Arc::new(Block::new(block, access.clone())))).collect();
+        fetched.blocks.iter().map(|(id, block)| (*id, Arc::new(Block::new(block, 0, access.clone())))).collect();
     let blocks = Arc::new(ArcSwap::from_pointee(BlockSet::new(served, Slots::ALL)));
     let store = BucketStore {
         successors: Successors::new(Arc::clone(&blocks)),

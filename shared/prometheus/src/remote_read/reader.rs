@@ -54,6 +54,14 @@ impl Reader {
         self.runtime.spawn(task)
     }
 
+    /// Runs a function that reads files. The threads for this are not shared with the rest of the service.
+    pub fn spawn_blocking<T: Send + 'static>(
+        &self,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> tokio::task::JoinHandle<T> {
+        self.runtime.spawn_blocking(read)
+    }
+
     /// Records bytes received for a large response.
     pub(super) fn received(&self, bytes: usize) {
         self.received.fetch_add(bytes, Ordering::Relaxed);

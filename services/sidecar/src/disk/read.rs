@@ -1,0 +1,131 @@
+//! Reads the series of several blocks as remote read returns them: sorted, without overlaps, and cut to the time range.
+
+use anyhow::{Context, bail};
+use farview_localblock::{LocalBlock, ReadAhead};
+use farview_model::{Budget, Matcher, Reservation, Samples, TimeRange};
+use farview_prometheus::Reader;
+use farview_series::{AggrChunk, ChunkData, ChunkSeries, Merge, merge_overlaps};
+use farview_tsdb::index::SeriesRef;
+use std::sync::Arc;
+use tokio::task::JoinHandle;
+
+/// Number of series that are read from a block at once.
+const SERIES_AHEAD: usize = 32;
+/// Maximum numbers of series and chunks in a batch. The last series may exceed the latter.
+const BATCH_SERIES: usize = 256;
+const BATCH_CHUNKS: usize = 16 << 10;
+
+/// The series of blocks. The next batch is read in the background.
+pub(crate) struct DiskStream {
+    reader: Arc<Reader>,
+    /// `None` after the end.
+    pending: Option<JoinHandle<Advanced>>,
+}
+
+impl DiskStream {
+    pub(super) fn start(
+        reader: Arc<Reader>,
+        blocks: Vec<Arc<LocalBlock>>,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+        budget: &Arc<Budget>,
+    ) -> Self {
+        let budget = Arc::clone(budget);
+        let pending = Some(reader.spawn_blocking(move || Cursor::new(blocks, &matchers, range, &budget)?.advance()));
+        Self { reader, pending }
+    }
+
+    /// Returns the next series, or `None` at the end.
+    pub(crate) async fn next(&mut self) -> anyhow::Result<Option<Vec<ChunkSeries>>> {
+        let Some(pending) = self.pending.take() else { return Ok(None) };
+        let (cursor, batch) = pending.await??;
+        if !cursor.merge.is_done() {
+            self.pending = Some(self.reader.spawn_blocking(move || cursor.advance()));
+        }
+        Ok(Some(batch))
+    }
+}
+
+/// A cursor, and the batch that it has read.
+type Advanced = anyhow::Result<(Cursor, Vec<ChunkSeries>)>;
+
+struct Cursor {
+    inputs: Vec<Input>,
+    merge: Merge,
+    range: TimeRange,
+    _held: Reservation,
+}
+
+/// The matching series of a block.
+struct Input {
+    block: Arc<LocalBlock>,
+    references: Vec<SeriesRef>,
+    /// Number of references that have been read.
+    done: usize,
+}
+
+impl Cursor {
+    fn new(
+        blocks: Vec<Arc<LocalBlock>>,
+        matchers: &[Matcher],
+        range: TimeRange,
+        budget: &Arc<Budget>,
+    ) -> anyhow::Result<Self> {
+        let (mut inputs, mut held) = (Vec::with_capacity(blocks.len()), budget.reserve(0)?);
+        for block in blocks {
+            let references = block.matching(matchers)?;
+            held.grow((references.capacity() * size_of::<SeriesRef>()) as u64)?;
+            inputs.push(Input { block, references, done: 0 });
+        }
+        Ok(Self { merge: Merge::new(inputs.len()), inputs, range, _held: held })
+    }
+
+    /// Reads a batch.
+    fn advance(mut self) -> Advanced {
+        let (mut batch, mut chunks, mut samples) = (Vec::new(), 0, Samples::default());
+        while !self.merge.is_done() && batch.len() < BATCH_SERIES && chunks < BATCH_CHUNKS {
+            if let Some(&input) = self.merge.needs().first() {
+                match self.inputs[input].next(self.range, &mut samples)? {
+                    Some(series) => self.merge.feed(input, series)?,
+                    None => self.merge.finish(input),
+                }
+            } else if let Some(mut series) = self.merge.pop() {
+                if !series.chunks.is_sorted_by(|a, b| a.maxt < b.mint) {
+                    series.chunks = merge_overlaps(&series.chunks).with_context(|| series.labels.to_string())?;
+                }
+                chunks += series.chunks.len();
+                batch.push(series);
+            }
+        }
+        Ok((self, batch))
+    }
+}
+
+impl Input {
+    fn next(&mut self, range: TimeRange, samples: &mut Samples) -> anyhow::Result<Option<Vec<ChunkSeries>>> {
+        let Some(references) = self.references[self.done..].chunks(SERIES_AHEAD).next() else { return Ok(None) };
+        self.done += references.len();
+        let (mut all, mut stored, mut ahead) = (Vec::with_capacity(references.len()), Vec::new(), ReadAhead::default());
+        for series in self.block.series_at(references, range, usize::MAX)? {
+            self.block.chunks_ahead(&series, &mut ahead, None, &mut stored)?;
+            let mut chunks = Vec::with_capacity(stored.len());
+            for chunk in stored.drain(..) {
+                let ChunkData::Raw(raw) = &chunk.data else {
+                    bail!("{} is downsampled", self.block.folder().display())
+                };
+                if range.intersect(chunk.range()) == chunk.range() {
+                    chunks.push(chunk);
+                    continue;
+                }
+                // Samples outside of the range would change how the gaps of a replica are filled.
+                samples.clear();
+                raw.decode(range, samples)?;
+                chunks.extend(AggrChunk::encode(raw.encoding, samples)?);
+            }
+            if !chunks.is_empty() {
+                all.push(ChunkSeries { labels: series.labels, chunks });
+            }
+        }
+        Ok(Some(all))
+    }
+}
