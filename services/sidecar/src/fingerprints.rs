@@ -139,11 +139,14 @@ impl FolderWatch {
         tokio::task::spawn_blocking(read).await?
     }
 
-    /// Checks that the folder is that of this Prometheus, and that Prometheus has loaded its blocks.
+    /// Checks that the folder is that of this Prometheus, that Prometheus has loaded its blocks, and that it has no other data.
     async fn check(&self) -> anyhow::Result<()> {
         let before = self.read(|_, folder| Ok(folder.blocks.clone())).await?;
         let metrics = self.prometheus.own_metrics(self.timeout).await?;
         let late_window = self.prometheus.out_of_order_window(self.timeout).await?;
+        let (config, _): (serde_json::Value, _) =
+            self.prometheus.get("/api/v1/status/config", &[], self.timeout).await?;
+        let reads_others = config["yaml"].as_str().unwrap_or_default().contains("\nremote_read:");
         let compare = move |segment: u32, folder: &mut Folder| {
             let value = |name: &str| metrics.value(&format!("prometheus_tsdb_{name}")).map(|value| value as i64);
             let ranges = || folder.blocks.values().map(|block| block.range);
@@ -157,7 +160,9 @@ impl FolderWatch {
                 0 => last.maxt.saturating_add(1),
                 window => last.mint.saturating_sub(window),
             });
-            folder.in_memory_from = is_same.then(|| after_blocks.min(value("head_min_time").unwrap_or(i64::MIN)));
+            folder.in_memory_from =
+                (is_same && !reads_others).then(|| after_blocks.min(value("head_min_time").unwrap_or(i64::MIN)));
+            ensure!(!reads_others, "Prometheus also returns the data of remote_read");
             ensure!(is_same, "the metrics of Prometheus do not match the files in --tsdb.path");
             Ok(())
         };

@@ -40,7 +40,7 @@ fn segment_path(folder: &Path, number: u32) -> PathBuf {
 }
 
 impl WalTail {
-    /// Starts at the last page of the log in `folder`.
+    /// Starts at the end of the log in `folder`.
     ///
     /// # Errors
     /// If the folder has no readable segment.
@@ -49,7 +49,10 @@ impl WalTail {
         let segment = numbers.max().ok_or_else(|| invalid("the log has no segment"))?;
         let file = File::open(segment_path(folder, segment))?;
         let offset = file.metadata()?.len() / PAGE * PAGE;
-        Ok(Self { folder: folder.to_owned(), segment, file, offset, record: None })
+        let mut this = Self { folder: folder.to_owned(), segment, file, offset, record: None };
+        // Only the start of a page is known to be that of a fragment.
+        this.records(&mut |_| Ok(()))?;
+        Ok(this)
     }
 
     /// Returns the number of the segment that is being read.
@@ -63,6 +66,10 @@ impl WalTail {
     /// If samples may have changed in another way: series were deleted, a record is unknown or damaged, or the log was repaired or
     /// replaced. The reader cannot continue after an error.
     pub fn read(&mut self, sample: &mut impl FnMut(i64)) -> Result<()> {
+        self.records(&mut |record| timestamps(record, sample))
+    }
+
+    fn records(&mut self, each: &mut impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         loop {
             // A segment is complete when the next one exists, so this has to be checked first.
             let next = File::open(segment_path(&self.folder, self.segment.saturating_add(1)));
@@ -70,7 +77,7 @@ impl WalTail {
             if now.ino() != self.file.metadata()?.ino() || now.len() < self.offset {
                 return Err(invalid("the log was replaced"));
             }
-            while self.offset < now.len() && self.read_page(now.len(), sample)? {}
+            while self.offset < now.len() && self.read_page(now.len(), each)? {}
             match next {
                 Err(error) if error.kind() == ErrorKind::NotFound => return Ok(()),
                 Ok(_) if self.offset < now.len() || self.record.is_some() => {
@@ -82,7 +89,7 @@ impl WalTail {
     }
 
     /// Reads the complete fragments of the current page that are before `end`. Returns whether it has reached the next page.
-    fn read_page(&mut self, end: u64, sample: &mut impl FnMut(i64)) -> Result<bool> {
+    fn read_page(&mut self, end: u64, each: &mut impl FnMut(&[u8]) -> Result<()>) -> Result<bool> {
         let page_end = (self.offset / PAGE + 1) * PAGE;
         let mut bytes = vec![0; (page_end.min(end) - self.offset) as usize];
         self.file.read_exact_at(&mut bytes, self.offset)?;
@@ -96,7 +103,7 @@ impl WalTail {
             if checksum(fragment) != u32::from_be_bytes([c0, c1, c2, c3]) {
                 return Err(invalid("a fragment has a wrong checksum"));
             }
-            self.add(kind, fragment, sample)?;
+            self.add(kind, fragment, each)?;
             self.offset += (HEADER + fragment.len()) as u64;
             rest = after;
         }
@@ -106,7 +113,7 @@ impl WalTail {
         Ok(end >= page_end)
     }
 
-    fn add(&mut self, kind: u8, fragment: &[u8], sample: &mut impl FnMut(i64)) -> Result<()> {
+    fn add(&mut self, kind: u8, fragment: &[u8], each: &mut impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         let (is_first, is_last) = match kind & 7 {
             1 => (true, true),
             2 => (true, false),
@@ -138,7 +145,7 @@ impl WalTail {
         if record.len() > MAX_RECORD {
             return Err(invalid("a record is too large"));
         }
-        timestamps(&record, sample)
+        each(&record)
     }
 }
 
@@ -270,6 +277,32 @@ mod tests {
     }
 
     #[test]
+    fn a_deletion_is_an_error_only_for_readers_that_began_before_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut file = File::create(segment_path(dir.path(), 0)).unwrap();
+        let mut tail = WalTail::open(dir.path()).unwrap();
+        file.write_all(&[&[1, 0, 1][..], &checksum(&[3]).to_be_bytes(), &[3]].concat()).unwrap();
+        assert_eq!(tail.read(&mut |_| ()).unwrap_err().to_string(), "series were deleted");
+        WalTail::open(dir.path()).unwrap().read(&mut |_| ()).unwrap();
+    }
+
+    #[test]
+    fn histograms_of_all_kinds_are_skipped() {
+        let (float, custom) = (&[0; 8][..], 105);
+        for (kind, count, schema) in [(7, &[0x81, 1][..], 0), (8, float, 0), (9, &[5][..], custom), (10, float, custom)]
+        {
+            let bounds = if schema == custom { [&[1], float].concat() } else { Vec::new() };
+            // One positive span with two buckets.
+            let value =
+                [&[0, schema], float, count, count, float, &[1, 0, 2, 0, 2], count, count, &[0], &bounds].concat();
+            let (record, mut seen) =
+                ([&[kind], float, &9i64.to_be_bytes(), &[0, 0], &value, &[2, 5], &value].concat(), Vec::new());
+            timestamps(&record, &mut |t| seen.push(t)).unwrap();
+            assert_eq!(seen, [9, 6], "{kind}");
+        }
+    }
+
+    #[test]
     fn a_replaced_or_damaged_log_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         let (path, mut bytes) = (segment_path(dir.path(), 7), Vec::new());
@@ -281,7 +314,7 @@ mod tests {
         bytes[20] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
         assert_eq!(tail.read(&mut |_| ()).unwrap_err().to_string(), "the log was replaced");
-        let damaged = WalTail::open(dir.path()).unwrap().read(&mut |_| ());
+        let damaged = WalTail::open(dir.path());
         assert_eq!(damaged.unwrap_err().to_string(), "a fragment has a wrong checksum");
     }
 }
