@@ -116,6 +116,8 @@ impl Farview {
         let log = std::fs::File::options().create(true).append(true).open(&self.log)?;
         let child = Command::new(&self.binary)
             .args(&self.args)
+            // Tests and benchmarks repeat queries to examine their evaluation. Those of the cache set the flag.
+            .envs(["FARVIEW_QUERY_QUERY_CACHE_SIZE", "FARVIEW_ALL_QUERY_CACHE_SIZE"].map(|name| (name, "0")))
             .envs(&self.environment)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

@@ -56,7 +56,7 @@ fn tests_named_in_the_page_on_promql_exist() {
 #[test]
 fn flags_and_tests_named_in_the_page_on_limits_exist() {
     let mut names = BTreeSet::new();
-    ["services", "shared"].iter().for_each(|folder| functions(&repository().join(folder), &mut names));
+    ["services", "shared", "integration"].iter().for_each(|folder| functions(&repository().join(folder), &mut names));
     let read = |page: &str| std::fs::read_to_string(repository().join("docs").join(page)).unwrap();
     let (page, flags) = (read("limits.md"), read("flags.md"));
     let quoted: BTreeSet<&str> = page.split('`').skip(1).step_by(2).collect();

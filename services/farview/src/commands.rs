@@ -12,8 +12,10 @@ use crate::services::{Service, bucket_tools, services};
 use crate::{BUILD, docs, promql};
 
 /// Thanos' subcommands that Farview does not have, each with an explanation.
-const UNSUPPORTED: &[(&str, &str)] =
-    &[("query-frontend", "the query frontend is not supported by this version; send requests to query directly")];
+const UNSUPPORTED: &[(&str, &str)] = &[(
+    "query-frontend",
+    "query does the work of the query frontend and accepts its flags; send requests to query directly",
+)];
 
 /// The action that a command line requests.
 pub(crate) enum Invocation {

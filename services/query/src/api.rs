@@ -4,6 +4,7 @@ use crate::config::Config;
 use crate::endpoints::Endpoints;
 use crate::engine::QueryEngine;
 use crate::federate::Federate;
+use crate::kept::Kept;
 use crate::run::Tenancy;
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
@@ -22,7 +23,7 @@ mod notifications;
 mod params;
 mod query;
 mod relabel;
-mod response;
+pub(crate) mod response;
 mod search;
 mod status;
 mod stores;
@@ -34,6 +35,7 @@ pub(crate) const MAX_POINTS: i64 = 11_000;
 /// State that the handlers share.
 pub(crate) struct Api {
     pub(crate) engine: Arc<QueryEngine>,
+    pub(crate) kept: Arc<Kept>,
     pub(crate) endpoints: Arc<Endpoints>,
     pub(crate) federate: Arc<Federate>,
     pub(crate) settings: Settings,
@@ -65,12 +67,35 @@ pub(crate) struct Settings {
     pub(crate) tenant_header: String,
     /// Configuration of tenancy.
     pub(crate) tenancy: Tenancy,
+    /// The settings for instant queries, range queries, and labels and series.
+    pub(crate) instant: Attempts,
+    pub(crate) range: Attempts,
+    pub(crate) labels: Attempts,
+    /// `--query-range.align-range-with-step`
+    pub(crate) aligns_range: bool,
+    /// `--query-range.max-query-length`, ms; 0 for no limit
+    pub(crate) max_length: i64,
+    /// `--query-range.request-downsampled`
+    pub(crate) request_downsampled: bool,
+    /// Further headers that identify the origin of a query, with their names in logs.
+    pub(crate) origin_headers: Vec<(String, &'static str)>,
+}
+
+/// The handling of unavailable endpoints in one kind of requests.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Attempts {
+    /// The default of `partial_response`.
+    pub(crate) partial_response: bool,
+    pub(crate) retries: u32,
 }
 
 impl Settings {
     /// Returns the default values that the flags set.
     pub(crate) fn new(config: &Config) -> Self {
-        let query = &config.query;
+        let (query, frontend) = (&config.query, &config.frontend);
+        let attempts =
+            |partial: bool, retries| Attempts { partial_response: query.partial_response && partial, retries };
+        let users = frontend.user_header.iter().map(|header| (header.clone(), "user"));
         Self {
             replica_labels: query.replica_labels.clone(),
             partial_response: query.partial_response,
@@ -81,6 +106,13 @@ impl Settings {
             metadata_range: query.metadata_range.as_millis(),
             tenant_header: config.web.tenant_header.clone(),
             tenancy: Tenancy::new(&config.web),
+            instant: attempts(frontend.query_partial, frontend.instant_retries),
+            range: attempts(frontend.query_partial, frontend.range_retries),
+            labels: attempts(frontend.labels_partial, frontend.labels_retries),
+            aligns_range: frontend.align,
+            max_length: frontend.max_length.as_millis(),
+            request_downsampled: frontend.request_downsampled,
+            origin_headers: users.chain(frontend.org_headers.iter().map(|header| (header.clone(), "org"))).collect(),
         }
     }
 }

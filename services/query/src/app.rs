@@ -7,6 +7,7 @@ use crate::engine::QueryEngine;
 use crate::fanout::Fanout;
 use crate::federate::Federate;
 use crate::grpc::Grpc;
+use crate::kept::Kept;
 use crate::metrics::Metrics;
 use crate::siblings::Siblings;
 use axum::Router;
@@ -48,6 +49,7 @@ impl farview_bootstrap::App for App {
     type Config = Config;
 
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
+        let config = config.with_frontend_overrides();
         if config.web.tenant_certificate_field.is_some() {
             anyhow::bail!("--query.tenant-certificate-field is not supported: use --query.tenant-header");
         }
@@ -66,9 +68,12 @@ impl farview_bootstrap::App for App {
         let federate = Arc::new(Federate { fanout, max_message_bytes });
         let grpc = Grpc::new(&config, Arc::clone(&engine), Arc::clone(&endpoints), Arc::clone(&federate));
         Siblings::start(&config, &process, Arc::clone(&endpoints), grpc.instance_id.clone())?;
-        let grpc = crate::grpc::server(Arc::new(grpc)).bind(&service.grpc, &process).await?;
+        let kept = Arc::new(Kept::new(&config, &process, Arc::clone(&engine))?);
+        let fingerprints = farview_storeapi::fingerprints::server(Arc::<Kept>::clone(&kept));
+        let grpc = crate::grpc::server(Arc::new(grpc)).add_service(fingerprints).bind(&service.grpc, &process).await?;
         let api = Arc::new(Api {
             engine,
+            kept,
             endpoints: Arc::clone(&endpoints),
             federate,
             settings: Settings::new(&config),

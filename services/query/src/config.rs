@@ -1,5 +1,6 @@
 //! The flags of `farview query`: those of Thanos with the same names, and some that only Farview has.
 
+use crate::frontend::FrontendFlags;
 use clap::{Args, ValueEnum};
 use farview_bootstrap::{GrpcClientFlags, ServiceFlags};
 use farview_config::{ByteSize, Error, Flags, PairSpec, PathOrContent, PromDuration};
@@ -21,7 +22,24 @@ pub struct Config {
     #[command(flatten)]
     pub(crate) web: WebFlags,
     #[command(flatten)]
+    pub(crate) frontend: FrontendFlags,
+    #[command(flatten)]
     accepted: AcceptedFlags,
+}
+
+impl Config {
+    /// Applies the flags of Thanos' query frontend that override those of the query service.
+    pub(crate) fn with_frontend_overrides(mut self) -> Self {
+        let Self { frontend, query, web, .. } = &mut self;
+        query.metadata_range = frontend.labels_range.unwrap_or(query.metadata_range);
+        query.log_longer_than = frontend.frontend_log.unwrap_or(query.log_longer_than);
+        query.x_functions |= frontend.frontend_x_functions;
+        web.tenant_header = frontend.frontend_tenant_header.take().unwrap_or(web.tenant_header.clone());
+        web.default_tenant = frontend.frontend_default_tenant.take().unwrap_or(web.default_tenant.clone());
+        web.tenant_certificate_field =
+            frontend.frontend_certificate_field.take().or(web.tenant_certificate_field.take());
+        self
+    }
 }
 
 impl AsRef<ServiceFlags> for Config {

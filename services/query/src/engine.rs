@@ -229,7 +229,7 @@ impl QueryEngine {
 
     async fn try_evaluate(&self, run: &Arc<QueryRun>, query: Query) -> Result<ReservedAnswer, QueryError> {
         let waited = Instant::now();
-        let entered = tokio::time::timeout_at(run.deadline.into(), self.gate.enter(query.span())).await;
+        let entered = tokio::time::timeout_at(run.deadline.into(), self.gate.enter(&run.tenant.id, query.span())).await;
         let mut permit = entered.map_err(|_| QueryError::Engine(Error::Timeout))?.map_err(QueryError::Refused)?;
         let queued = waited.elapsed();
         self.metrics.gate_waited(queued);
@@ -288,7 +288,7 @@ impl QueryEngine {
     }
 
     /// Returns a longer lookback delta for downsampled data, whose samples are further apart.
-    fn lookback(&self, max_resolution: i64) -> Option<i64> {
+    pub(crate) fn lookback(&self, max_resolution: i64) -> Option<i64> {
         let configured = self.engine.options().lookback_delta;
         if !self.dynamic_lookback || max_resolution <= configured {
             return None;

@@ -173,6 +173,7 @@ impl Grpc {
         let mut range = TimeRange::EMPTY;
         let mut tsdbs = Vec::new();
         let endpoints = self.endpoints.all();
+        info.data_version = crate::kept::proof::version(&endpoints);
         if info.missing.iter().any(|missing| missing.labels.is_empty()) {
             // An endpoint has not announced its data yet and may hold any. With an empty label set, other query services
             // send every query here and receive a warning.

@@ -5,7 +5,8 @@
 //! collects warnings about missing data and adds them to the answer. [`distribute`] evaluates aggregations in query
 //! services below this one. [`federate`] merges rules, targets, metadata and exemplars. [`ui`] serves the web UI.
 //!
-//! Between requests, the service keeps only the state of its endpoints and a list of recent queries. It stores no data.
+//! Between requests, the service keeps the state of its endpoints, a list of recent queries, and parts of answers
+//! ([`kept`]). It stores no samples.
 
 mod active;
 mod api;
@@ -14,12 +15,16 @@ mod config;
 mod distribute;
 mod endpoints;
 mod engine;
+mod evaluated;
 mod fanout;
 mod federate;
+mod frontend;
 mod gate;
 mod grpc;
+mod kept;
 mod leaves;
 pub mod ledger;
+mod listing;
 mod metrics;
 mod pairs;
 mod querier;

@@ -252,6 +252,17 @@ impl QueryRun {
         })
     }
 
+    /// Creates the state for another evaluation within this request, with the same parameters, deadline and budget.
+    pub(crate) fn fork(&self) -> Arc<Self> {
+        let (replica_labels, store_matchers) = (self.replica_labels.clone(), self.store_matchers.clone());
+        let (tenant, budget) = (self.tenant.clone(), Arc::clone(&self.budget));
+        let mut fork = Self::new(self.partial_response, replica_labels, store_matchers, tenant, self.timeout, budget);
+        if let Some(fork) = Arc::get_mut(&mut fork) {
+            fork.deadline = self.deadline;
+        }
+        fork
+    }
+
     /// Returns the criteria by which endpoints are selected for this request.
     pub(crate) fn criteria<'a>(&'a self, range: TimeRange, matchers: &'a [Matcher], api: Api) -> EndpointCriteria<'a> {
         let Self { store_matchers, replica_labels, .. } = self;

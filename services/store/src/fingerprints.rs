@@ -31,6 +31,9 @@ impl FingerprintSource for BucketInfo {
         if let Some(why) = unlisted.or_else(|| status.missing_since(request.range.mint).pop()) {
             return Err(StoreError::new(ErrorKind::Unavailable, why));
         }
+        if set.has_other_slots() {
+            return Err(StoreError::new(ErrorKind::Unavailable, "blocks are served in several slots during an update"));
+        }
         let mut all = Fingerprints { data_version: version(&set, slots, served), ..Fingerprints::default() };
         for block in announced(&set, slots, served).filter(|block| block.range.overlaps(request.range)) {
             let hash = if block.quarantined().is_some() { UNSETTLED } else { hash(block.content()) };

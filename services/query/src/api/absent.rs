@@ -42,6 +42,6 @@ pub(super) async fn gone(State(api): State<Arc<Api>>, params: Params) -> Result<
         Refusal::NotMissing(_) => ApiError::new(ErrorKind::NotFound, refusal.to_string()),
         Refusal::Configured(_) => ApiError::parameter("address", refusal),
     })?;
-    tracing::info!(address, by = params.asker(), "endpoint declared gone for good");
+    tracing::info!(address, by = params.asker(&api.settings), "endpoint declared gone for good");
     Ok(response::local(&json!({ "gone": address })))
 }

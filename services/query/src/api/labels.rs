@@ -4,16 +4,17 @@ use super::Api;
 use super::error::ApiError;
 use super::params::Params;
 use super::response::{self, Notes};
-use crate::run::{QueryRun, with_reservation};
+use crate::frontend::Retries;
+use crate::kept::Status;
+use crate::listing::{Found, Listing, over_budget};
+use crate::run::with_reservation;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use farview_model::time::unix_millis;
-use farview_model::{ErrorKind, Labels, Matcher, TimeRange};
+use farview_model::{ErrorKind, TimeRange};
 use farview_promql::answer_json;
-use farview_storeapi::{LabelsRequest, SelectRequest};
 use serde_json::json;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -30,69 +31,62 @@ fn range(api: &Api, params: &Params) -> Result<TimeRange, ApiError> {
     Ok(range)
 }
 
-fn limited(notes: &mut Notes, limit: usize, values: &mut Vec<String>) {
-    if limit > 0 && values.len() > limit {
-        values.truncate(limit);
+/// Lists the values of a label, the names of all labels if it is empty, or series if it is `None`. The result may
+/// exceed a `limit` other than 0.
+async fn list(api: &Api, params: &Params, label: Option<&str>, limit: usize) -> Result<(Found, Status), ApiError> {
+    let mut selectors = params.selectors("match[]")?;
+    if selectors.is_empty() {
+        if label.is_none() {
+            return Err(ApiError::new(ErrorKind::Invalid, "no match[] parameter provided"));
+        }
+        selectors.push(Vec::new());
+    }
+    let (range, attempts) = (range(api, params)?, api.settings.labels);
+    let run = params.run_with(&api.settings, attempts.partial_response, api.engine.budget())?;
+    // Lists of labels have the replica labels unless the request has deduplication parameters: dashboards offer them as variables.
+    let told = ["dedup", "replicaLabels[]", "replicaLabels"].iter().any(|name| params.get(name).is_some());
+    let dropped = if told || label.is_none() { run.replica_labels.clone() } else { Vec::new() };
+    let listing = Listing { label: label.map(str::to_owned), selectors, dropped, limit };
+    let mut retries = Retries::new(attempts.retries);
+    loop {
+        match api.kept.list(&run, &listing, range, params.no_store()).await {
+            Ok(answer) => return Ok(answer),
+            Err(error) => retries.wait(&run, error).await?,
+        }
+    }
+}
+
+async fn answer(api: &Api, params: &Params, op: &'static str, label: Option<&str>) -> Result<Response, ApiError> {
+    let limit = params.limit()?;
+    let (Found { series, values, mut notes, mut memory }, status) = list(api, params, label, limit).await?;
+    if limit > 0 && series.len() + values.len() > limit {
         notes.warnings.push("results truncated due to limit".to_owned());
     }
+    let count = if limit > 0 { limit } else { usize::MAX };
+    let data = if label.is_some() {
+        json!(values.into_iter().take(count).collect::<Vec<_>>()).to_string()
+    } else {
+        let mut data = String::from("[");
+        for (i, labels) in series.into_iter().take(count).enumerate() {
+            if i > 0 {
+                data.push(',');
+            }
+            answer_json::push_labels(&mut data, &labels);
+        }
+        data + "]"
+    };
+    memory.resize(data.len() as u64).map_err(over_budget)?;
+    Ok(api.kept.report(op, status, response::success(with_reservation(std::iter::once(data), memory), &notes)))
 }
 
 /// `/series`
 pub(super) async fn series(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let selectors = params.selectors("match[]")?;
-    if selectors.is_empty() {
-        return Err(ApiError::new(ErrorKind::Invalid, "no match[] parameter provided"));
-    }
-    let (range, limit) = (range(&api, &params)?, params.limit()?);
-    let run = params.run(&api.settings, api.engine.budget())?;
-    let _cancel = run.cancelled.clone().drop_guard();
-    let mut found: BTreeSet<Labels> = BTreeSet::new();
-    let mut held = run.budget.reserve(0).map_err(over_budget)?;
-    for matchers in selectors {
-        let request = SelectRequest {
-            skip_chunks: true,
-            partial_response: run.partial_response,
-            without_replica_labels: run.replica_labels.clone(),
-            // One series more than the limit shows whether the answer is truncated.
-            limit: if limit > 0 { limit + 1 } else { 0 },
-            tenant: run.tenant.id.clone(),
-            ..SelectRequest::new(range, matchers)
-        };
-        let mut batches = api.engine.fanout.select(&run, request)?;
-        while let Some(batch) = batches.recv().await {
-            for series in batch?.series {
-                held.grow(series.labels.size_bytes() as u64 + 32).map_err(over_budget)?;
-                found.insert(series.labels);
-            }
-            if limit > 0 && found.len() > limit {
-                break;
-            }
-        }
-    }
-    let mut notes = Notes::of(&run);
-    if limit > 0 && found.len() > limit {
-        notes.warnings.push("results truncated due to limit".to_owned());
-    }
-    let mut data = String::from("[");
-    for (i, labels) in found.iter().take(if limit > 0 { limit } else { usize::MAX }).enumerate() {
-        if i > 0 {
-            data.push(',');
-        }
-        answer_json::push_labels(&mut data, labels);
-    }
-    data.push(']');
-    drop(found);
-    held.resize(data.len() as u64).map_err(over_budget)?;
-    Ok(response::success(with_reservation(std::iter::once(data), held), &notes))
-}
-
-fn over_budget(error: farview_model::BudgetExceeded) -> ApiError {
-    ApiError::new(ErrorKind::LimitExceeded, error.to_string())
+    answer(&api, &params, "series", None).await
 }
 
 /// `/labels`
 pub(super) async fn names(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    values_of(&api, &params, "").await
+    answer(&api, &params, "label_names", Some("")).await
 }
 
 /// `/label/{name}/values`
@@ -107,44 +101,11 @@ pub(super) async fn values(
     if name.is_empty() {
         return Err(ApiError::new(ErrorKind::Invalid, format!("invalid label name: {name:?}")));
     }
-    values_of(&api, &params, &name).await
+    answer(&api, &params, "label_values", Some(&name)).await
 }
 
-async fn values_of(api: &Api, params: &Params, label: &str) -> Result<Response, ApiError> {
-    let limit = params.limit()?;
-    let (run, mut all) = all_of(api, params, label, limit).await?;
-    let mut notes = Notes::of(&run);
-    limited(&mut notes, limit, &mut all);
-    let data = json!(all).to_string();
-    let held = run.budget.reserve(data.len() as u64).map_err(over_budget)?;
-    Ok(response::success(with_reservation(std::iter::once(data), held), &notes))
-}
-
-/// Returns the values of a label, or the names of all labels if `label` is empty, sorted. The result may exceed a
-/// `limit` other than 0, so that the caller can detect that it is truncated.
-pub(super) async fn all_of(
-    api: &Api,
-    params: &Params,
-    label: &str,
-    limit: usize,
-) -> Result<(Arc<QueryRun>, Vec<String>), ApiError> {
-    let (selectors, range) = (params.selectors("match[]")?, range(api, params)?);
-    let run = params.run(&api.settings, api.engine.budget())?;
-    let _cancel = run.cancelled.clone().drop_guard();
-    let each: Vec<Vec<Matcher>> = if selectors.is_empty() { vec![Vec::new()] } else { selectors };
-    // Replica labels are included unless the request has deduplication parameters: dashboards offer them as variables.
-    let told = ["dedup", "replicaLabels[]", "replicaLabels"].iter().any(|name| params.get(name).is_some());
-    let dropped = if told { run.replica_labels.clone() } else { Vec::new() };
-    let mut all = BTreeSet::new();
-    for matchers in each {
-        let request = LabelsRequest {
-            partial_response: run.partial_response,
-            without_replica_labels: dropped.clone(),
-            limit: if limit > 0 { limit + 1 } else { 0 },
-            tenant: run.tenant.id.clone(),
-            ..LabelsRequest::values(label, range, matchers)
-        };
-        all.extend(api.engine.fanout.labels(&run, request).await?);
-    }
-    Ok((run, all.into_iter().collect()))
+/// Returns the values of a label, or the names of all labels if `label` is empty, sorted.
+pub(super) async fn all_of(api: &Api, params: &Params, label: &str) -> Result<(Notes, Vec<String>), ApiError> {
+    let (found, _) = list(api, params, Some(label), 0).await?;
+    Ok((found.notes, found.values.into_iter().collect()))
 }

@@ -133,12 +133,20 @@ impl Params {
     }
 
     /// Returns the origin of a query: the headers of Grafana and of proxies, and the address of the client.
-    pub(crate) fn asker(&self) -> String {
-        let told = ORIGIN_HEADERS.iter().filter_map(|(header, name)| {
-            let value = String::from_utf8_lossy(self.headers.get(*header)?.as_bytes());
+    pub(crate) fn asker(&self, settings: &Settings) -> String {
+        let configured = settings.origin_headers.iter().map(|(header, name)| (header.as_str(), *name));
+        let told = ORIGIN_HEADERS.into_iter().chain(configured).filter_map(|(header, name)| {
+            let value = String::from_utf8_lossy(self.headers.get(header)?.as_bytes());
             Some(format!("{name}={value}"))
         });
         told.chain(self.peer.map(|peer| format!("address={peer}"))).collect::<Vec<_>>().join(" ")
+    }
+
+    /// Returns the reason not to use kept answers, if the request has `Cache-Control: no-store`.
+    pub(crate) fn no_store(&self) -> Option<&'static str> {
+        let values = self.headers.get_all(header::CACHE_CONTROL).into_iter().filter_map(|value| value.to_str().ok());
+        let mut directives = values.flat_map(|value| value.split(','));
+        directives.any(|one| one.trim().eq_ignore_ascii_case("no-store")).then_some("the request has no-store")
     }
 
     /// Returns the tenant.
@@ -153,6 +161,16 @@ impl Params {
 
     /// Creates the state of a request from its parameters for replicas, partial responses, stores and timeout.
     pub(crate) fn run(&self, settings: &Settings, budget: Arc<Budget>) -> Result<Arc<QueryRun>, ApiError> {
+        self.run_with(settings, settings.partial_response, budget)
+    }
+
+    /// Like [`Params::run`], with another default of `partial_response`.
+    pub(crate) fn run_with(
+        &self,
+        settings: &Settings,
+        partial: bool,
+        budget: Arc<Budget>,
+    ) -> Result<Arc<QueryRun>, ApiError> {
         let given: Vec<String> = self
             .all("replicaLabels[]")
             .chain(self.all("replicaLabels"))
@@ -164,7 +182,7 @@ impl Params {
             (true, true) => settings.replica_labels.clone(),
             (true, false) => given,
         };
-        let partial = self.switch("partial_response", settings.partial_response)?;
+        let partial = self.switch("partial_response", partial)?;
         let partial = if partial { PartialResponse::Warn } else { PartialResponse::Abort };
         let store_matcher =
             |text| parse::parse_matchers(text).map_err(|error| ApiError::parameter("storeMatch[]", error));

@@ -4,10 +4,11 @@ mod largest;
 
 use super::error::ApiError;
 use super::params::{Params, time};
-use super::response::{self, Notes};
+use super::response;
 use super::{Api, MAX_POINTS, Settings};
 use crate::distribute::ExplainSource;
-use crate::engine::ReservedAnswer;
+use crate::evaluated::{Details, Evaluated};
+use crate::frontend::Retries;
 use crate::leaves::Leaves;
 use crate::query::{Query, When};
 use crate::run::with_reservation;
@@ -109,7 +110,18 @@ fn range_of(api: &Api, params: &Params) -> Result<(i64, i64, i64), ApiError> {
         let text = "exceeded maximum resolution of 11,000 points per timeseries. Try decreasing the query resolution (?step=XX)";
         return Err(ApiError::new(ErrorKind::Invalid, text));
     }
-    Ok((start, end, step))
+    let Settings { max_length, aligns_range, .. } = api.settings;
+    if max_length > 0 && end - start > max_length {
+        let [length, limit] = [end - start, max_length].map(|millis| PromDuration::from_millis(millis.unsigned_abs()));
+        api.engine.metrics.limit_hit("--query-range.max-query-length");
+        // The message of Thanos, with the flag.
+        let text = format!(
+            "the query time range exceeds the limit (query length: {length}, limit: {limit}) (--query-range.max-query-length)"
+        );
+        return Err(ApiError::new(ErrorKind::Invalid, text));
+    }
+    let align = |t: i64| if aligns_range { t - t.rem_euclid(step) } else { t };
+    Ok((align(start), align(end), step))
 }
 
 fn step(params: &Params, settings: &Settings, range: i64) -> Result<i64, ApiError> {
@@ -138,58 +150,70 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
         Ok::<_, ApiError>(Some(shard).filter(|shard| shard.total > 0))
     });
     let shard = shard.transpose()?.flatten();
-    let asker = params.asker();
+    let asker = params.asker(&api.settings);
     let mut query = Query { text: text.to_owned(), when, max_resolution, lookback_delta, shard, analyze, asker };
-    let began = Instant::now();
-    let (run, ReservedAnswer { mut answer, memory }) = loop {
-        let run = params.run(&api.settings, api.engine.budget())?;
-        let answer = api.engine.evaluate(&run, query.clone()).await?;
-        // Raw data may have expired. Coarse data are better than none, unless the request excludes them.
-        match run.coarser_resolution().filter(|coarser| *coarser > query.max_resolution) {
-            Some(coarser) if is_resolution_open(params) => query.max_resolution = coarser,
-            _ => break (run, answer),
+    let completeness = params.switch("completeness", false)?;
+    let describes_evaluation = analyze || completeness || params.get("stats").is_some();
+    let bypass = params.no_store().or(describes_evaluation.then_some("the request asks for details of the evaluation"));
+    let (op, attempts) = match when {
+        When::Instant(_) => ("query", api.settings.instant),
+        When::Range { .. } => ("query_range", api.settings.range),
+    };
+    let request = params.run_with(&api.settings, attempts.partial_response, api.engine.budget())?;
+    let (began, mut retries) = (Instant::now(), Retries::new(attempts.retries));
+    let may_be_coarser = is_resolution_open(params) && api.settings.request_downsampled;
+    let (Evaluated { mut value, memory, mut notes, coarser, details }, status) = loop {
+        match api.kept.evaluate(&request, &query, bypass).await {
+            // Raw data may have expired. Coarse data are better than none, unless the request excludes them.
+            Ok(answer) => match answer.0.coarser.filter(|coarser| *coarser > query.max_resolution) {
+                Some(coarser) if may_be_coarser => query.max_resolution = coarser,
+                _ => break answer,
+            },
+            Err(error) => retries.wait(&request, error.into()).await?,
         }
     };
     api.engine.metrics.observe(when, began.elapsed());
-    let mut notes = Notes::of(&run).with(&answer.annotations, text);
     let duration = |millis: i64| PromDuration::from_millis(millis.unsigned_abs());
     if query.max_resolution > max_resolution {
         let resolution = duration(query.max_resolution);
         notes.infos.push(format!("the data have a resolution of {resolution}, because finer ones have expired"));
     }
-    if let Some(coarser) = run.coarser_resolution().filter(|coarser| *coarser <= query.max_resolution) {
+    if let Some(coarser) = coarser.filter(|coarser| *coarser <= query.max_resolution) {
         let least = duration(2 * coarser);
         notes.infos.push(format!("functions such as rate need a range of at least {least} for these data"));
     }
-    if truncate(&mut answer.value, limit) {
+    if truncate(&mut value, limit) {
         notes.warnings.push("results truncated due to limit".to_owned());
     }
     let mut end = String::new();
-    if let (Some(count), Value::Matrix(series)) = (largest, &mut answer.value) {
+    if let (Some(count), Value::Matrix(series)) = (largest, &mut value) {
         end.push_str(",\"others\":");
         largest::keep(series, count, &mut end);
     }
-    if let Some(wanted) = params.get("stats") {
-        end.push_str(&format!(",\"stats\":{}", stats(&answer.stats, wanted == "all")));
-    }
-    if let Some(root) = &answer.analysis {
-        let mut analysis = response::analysis(root);
-        analysis["executionTime"] = json!(format!("{:?}", began.elapsed()));
-        analysis["peakSamples"] = json!(answer.stats.peak_samples);
-        analysis["totalSamples"] = json!(answer.stats.total_samples);
-        analysis["fanout"] = response::fanout(&run.endpoint_stats());
-        end.push_str(&format!(",\"analysis\":{analysis}"));
-    }
-    if params.switch("completeness", false)? {
-        let points = match when {
-            When::Instant(t) => TimeRange::new(t, t),
-            When::Range { start, end, .. } => TimeRange::new(start, end),
-        };
-        end.push_str(&format!(",\"completeness\":{}", response::completeness(&run, points)));
+    if let Some(Details { run, stats: cost, analysis }) = &details {
+        if let Some(wanted) = params.get("stats") {
+            end.push_str(&format!(",\"stats\":{}", stats(cost, wanted == "all")));
+        }
+        if let Some(root) = analysis {
+            let mut analysis = response::analysis(root);
+            analysis["executionTime"] = json!(format!("{:?}", began.elapsed()));
+            analysis["peakSamples"] = json!(cost.peak_samples);
+            analysis["totalSamples"] = json!(cost.total_samples);
+            analysis["fanout"] = response::fanout(&run.endpoint_stats());
+            end.push_str(&format!(",\"analysis\":{analysis}"));
+        }
+        if completeness {
+            let points = match when {
+                When::Instant(t) => TimeRange::new(t, t),
+                When::Range { start, end, .. } => TimeRange::new(start, end),
+            };
+            end.push_str(&format!(",\"completeness\":{}", response::completeness(run, points)));
+        }
     }
     end.push('}');
-    let pieces = with_reservation(answer_json::pieces(answer.value), memory);
-    Ok(response::success(["{".to_owned()].into_iter().chain(pieces).chain([end]), &notes))
+    let pieces = with_reservation(answer_json::pieces(value), memory);
+    let response = response::success(["{".to_owned()].into_iter().chain(pieces).chain([end]), &notes);
+    Ok(api.kept.report(op, status, response))
 }
 
 fn truncate(value: &mut Value, limit: usize) -> bool {

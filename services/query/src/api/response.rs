@@ -17,7 +17,7 @@ use std::time::Duration;
 const COMPLETE: HeaderName = HeaderName::from_static("x-farview-complete");
 
 /// Warnings, infos and completeness of an answer.
-#[derive(Debug, Default)]
+#[derive(Debug, Default, Clone)]
 pub(crate) struct Notes {
     pub(crate) warnings: Vec<String>,
     pub(crate) infos: Vec<String>,
@@ -29,6 +29,21 @@ impl Notes {
     pub(crate) fn of(run: &QueryRun) -> Self {
         let (warnings, infos) = run.messages();
         Self { warnings, infos, complete: run.is_complete() }
+    }
+
+    /// Combines the notes of the parts of an answer.
+    pub(crate) fn merged(parts: impl IntoIterator<Item = Self>) -> Self {
+        let mut all = Self { complete: true, ..Self::default() };
+        for part in parts {
+            all.complete &= part.complete;
+            all.warnings.extend(part.warnings);
+            all.infos.extend(part.infos);
+        }
+        for texts in [&mut all.warnings, &mut all.infos] {
+            let mut seen = std::collections::HashSet::new();
+            texts.retain(|text| seen.insert(text.clone()));
+        }
+        all
     }
 
     /// Adds the annotations of the evaluation.

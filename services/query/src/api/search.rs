@@ -44,14 +44,13 @@ pub(super) async fn label_values(State(api): State<Arc<Api>>, params: Params) ->
 async fn search(api: &Api, params: &Params, label: &str, key: &'static str) -> Result<Response, ApiError> {
     let limit = params.get("limit").map_or(Ok(DEFAULT_LIMIT), |_| params.limit())?;
     let how = How { exact: params.switch("case_sensitive", true)?, similar: similarity(params)? };
-    let (run, names) = labels::all_of(api, params, label, 0).await?;
+    let (Notes { warnings, infos, complete }, names) = labels::all_of(api, params, label).await?;
     let wanted: Vec<&str> = params.all("search").chain(params.all("search[]")).collect();
     let mut found = best(names, &wanted, &how);
     let more = limit > 0 && found.len() > limit;
     if more {
         found.truncate(limit);
     }
-    let Notes { warnings, infos, complete } = Notes::of(&run);
     let mut end = json!({ "status": "success", "has_more": more });
     for (name, texts) in [("warnings", warnings), ("infos", infos)] {
         if !texts.is_empty() {

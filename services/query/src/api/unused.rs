@@ -29,7 +29,7 @@ async fn scraped(api: &Api, params: &Params, now: i64) -> Result<Vec<(i64, f64)>
         lookback_delta: None,
         shard: None,
         analyze: false,
-        asker: params.asker(),
+        asker: params.asker(&api.settings),
     };
     let run = params.run(&api.settings, api.engine.budget())?;
     let Value::Matrix(all) = api.engine.evaluate(&run, query).await?.answer.value else { return Ok(Vec::new()) };

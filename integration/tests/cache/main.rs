@@ -1,0 +1,237 @@
+//! Tests that answers from the cache equal those without it, and that it is used.
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+mod changes;
+mod stage;
+
+use farview_integration::differential::Questions;
+use farview_integration::{Farview, history};
+use farview_model::TimeRange;
+use farview_objstore::{BucketConfig, BucketMetrics};
+use farview_testkit::caches::CacheServer;
+use farview_testkit::until;
+use stage::{HOUR, MINUTE, Request, Stage};
+
+/// Start of the data, in ms. It is that of the data for random queries.
+const START: i64 = 1_699_999_200_000;
+const RATES: &str = "sum by (job) (rate(requests_total[5m]))";
+
+fn minutes(from: i64, until: i64) -> TimeRange {
+    TimeRange::new(START + from * MINUTE, START + until * MINUTE)
+}
+
+/// Returns a stage with six hours of these replicas in its bucket.
+fn with_replicas(count: usize) -> Stage {
+    let stage = Stage::new();
+    for (replica, n) in (0..count).flat_map(|replica| (0..3).map(move |n| (replica, n))) {
+        let range = TimeRange::new(START + 2 * n * HOUR, START + 2 * (n + 1) * HOUR - 1);
+        stage.upload(&stage.block(&["a1", "a2", "b1"], replica, range));
+    }
+    stage
+}
+
+/// Returns the number of steps that a query service has evaluated although it has looked them up.
+async fn evaluated(query: &Farview) -> f64 {
+    let count = async |name| query.metric(name, "").await.unwrap();
+    count("farview_query_cache_steps_total").await - count("farview_query_cache_step_hits_total").await
+}
+
+#[tokio::test]
+async fn a_moved_range_evaluates_only_new_steps_and_the_ends_of_a_pair() {
+    for (replicas, per_move) in [(1, 1.0), (2, 21.0)] {
+        let stage = with_replicas(replicas);
+        let store = stage.store(&[]).await;
+        let query = stage.query(&[&store], &[]).await;
+        let graph = |moved: i64| {
+            let range = minutes(10, 300);
+            Request::graph(
+                "rate(requests_total[2m])",
+                TimeRange::new(range.mint + moved * 30_000, range.maxt + moved * 30_000),
+                30_000,
+            )
+        };
+        assert_eq!(graph(0).same(&query).await.cache, "fwd=miss");
+        let reads = store.metric("grpc_server_started_total", "\"Series\"").await.unwrap();
+        assert_eq!(graph(0).cached(&query).await.cache, "hit");
+        assert!(reads > 0.0 && store.metric("grpc_server_started_total", "\"Series\"").await.unwrap() == reads);
+        for moved in 1..30 {
+            let before = evaluated(&query).await;
+            assert_eq!(graph(moved).same(&query).await.cache, "fwd=partial");
+            assert_eq!(evaluated(&query).await - before, per_move);
+        }
+    }
+}
+
+/// `FARVIEW_CACHE_QUERIES` sets the number of queries.
+#[tokio::test]
+async fn random_queries_have_the_same_answers_in_parts() {
+    let count = std::env::var("FARVIEW_CACHE_QUERIES").map_or(120, |count| count.parse().unwrap());
+    let stage = Stage::new();
+    stage.upload_random(1, "a");
+    stage.upload_random(2, "b");
+    let store = stage.store(&[]).await;
+    let query = stage.query(&[&store], &["--enable-feature=promql-experimental-functions"]).await;
+    let (mut differences, mut kept) = (Vec::new(), 0);
+    for (i, question) in Questions::new(7).filter(|question| question.step > 0).take(count).enumerate() {
+        let dedup = if i % 3 == 0 { "false" } else { "true" };
+        let graph = |from, until| Request::graph(&question.text, minutes(from, until), MINUTE).with("dedup", dedup);
+        graph(20 + i as i64 % 20, 80).cached(&query).await;
+        for request in [graph(0, 110), graph(i as i64 % 50, 100)] {
+            let cached = request.cached(&query).await;
+            kept += usize::from(cached.is_kept());
+            differences.extend(
+                cached.difference(&request.uncached(&query).await).map(|text| format!("{request:?}\n  {text}")),
+            );
+        }
+    }
+    assert!(differences.is_empty(), "{} differ:\n{}", differences.len(), differences.join("\n"));
+    assert!(kept > count * 2 / 3, "{kept} answers had kept parts");
+}
+
+#[tokio::test]
+async fn query_services_share_entries_only_if_their_settings_are_equal() {
+    let stage = with_replicas(2);
+    let store = stage.store(&[]).await;
+    let (memcached, redis) = (CacheServer::memcached().await.unwrap(), CacheServer::redis(&[]).await.unwrap());
+    let graph = Request::graph("avg_over_time(sum(requests_total)[10m:])", minutes(0, 300), MINUTE);
+    let values = Request::to("label/pod/values", minutes(0, 300));
+    for (mut server, yaml) in [
+        (memcached, "{type: memcached, config: {addresses: ['ADDRESS'], timeout: 5s, expiration: 1h}}"),
+        (redis, "{type: REDIS, config: {addr: 'ADDRESS', expiration: 24h0m0s}}"),
+    ] {
+        let yaml = yaml.replace("ADDRESS", &server.address().to_string());
+        let shared = ["query-range", "labels"].map(|kind| format!("--{kind}.response-cache-config={yaml}"));
+        let start = async |flag| stage.query(&[&store], &[&shared[0], &shared[1], "--query.cache-size=0", flag]).await;
+        let (first, second) =
+            (start("--cache-compression-type=snappy").await, start("--cache-compression-type=").await);
+        for request in [&graph, &values] {
+            request.until_kept(&first).await;
+            until("all parts are written", async || request.cached(&first).await.cache == "hit").await;
+            assert_eq!(request.same(&second).await.cache, "hit");
+        }
+        for flag in
+            ["--query.default-evaluation-interval=17s", "--query.lookback-delta=20s", "--deduplication.func=penalty"]
+        {
+            assert_eq!(graph.same(&start(flag).await).await.cache, "fwd=miss", "{flag}");
+        }
+        server.kill().await.unwrap();
+        assert_eq!(graph.same(&second).await.cache, "fwd=miss");
+    }
+}
+
+#[tokio::test]
+async fn tenants_get_only_their_own_entries() {
+    let stage = with_replicas(1);
+    let store = stage.store(&[]).await;
+    let query = stage.query(&[&store], &["--query.enforce-tenancy", "--query.tenant-label-name=job"]).await;
+    let series = Request::to("series", minutes(0, 300)).with("match[]", "requests_total");
+    for request in
+        [Request::graph(RATES, minutes(0, 300), MINUTE), series, Request::to("label/pod/values", minutes(0, 300))]
+    {
+        let own = request.clone().of_tenant("a").until_kept(&query).await;
+        let other = request.of_tenant("b").same(&query).await;
+        assert!(other.cache == "fwd=miss" && other.difference(&own).is_some(), "{other:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_missing_endpoint_is_reported_although_its_data_are_kept() {
+    let stage = with_replicas(1);
+    let mut store = stage.store(&[]).await;
+    let query = stage.query(&[&store], &["--farview.probe-interval=500ms"]).await;
+    let requests = [Request::graph(RATES, minutes(0, 300), MINUTE), Request::to("labels", minutes(0, 300))];
+    for request in &requests {
+        request.until_kept(&query).await;
+    }
+    store.kill().await.unwrap();
+    for request in &requests {
+        assert!(!request.same(&query).await.is_complete);
+    }
+    store.restart().unwrap();
+    for request in &requests {
+        until("the store is back", async || request.uncached(&query).await.is_complete).await;
+        assert_eq!(request.same(&query).await.cache, "hit");
+    }
+}
+
+#[tokio::test]
+async fn kept_parts_are_not_used_if_their_endpoint_does_not_confirm_them() {
+    let stage = with_replicas(1);
+    let store = stage.store(&[]).await;
+    let endpoint = format!("--endpoint={}", store.grpc);
+    let flags = [
+        "--query.cache-size=1MiB",
+        "--query.first-frame-timeout=2s",
+        "--farview.probe-interval=1h",
+        "--log.level=debug",
+    ];
+    let query = stage.start("query", &[&flags[..], &[&endpoint]].concat()).await;
+    let graph = Request::graph("requests_total", minutes(0, 300), MINUTE);
+    graph.until_kept(&query).await;
+    store.signal("STOP").await.unwrap();
+    let reply = graph.cached(&query).await;
+    assert!(!reply.is_kept() && !reply.is_complete, "{reply:?}");
+    assert!(query.log().contains("no answer within 1s (--query.fingerprint-timeout)"), "{}", query.log());
+}
+
+#[tokio::test]
+async fn times_for_which_stores_of_a_group_differ_are_not_kept() {
+    let (ahead, behind) = (with_replicas(1), Stage::new());
+    for block in std::fs::read_dir(&ahead.bucket).unwrap() {
+        behind.upload(&block.unwrap().path());
+    }
+    ahead.upload(&ahead.block(&["c1"], 0, minutes(250, 270)));
+    let (first, second) = (ahead.store(&[]).await, behind.store(&[]).await);
+    let dns = farview_testkit::dns::DnsServer::start().await.unwrap();
+    dns.set_srv("_grpc._tcp.stores.test.", [("one.test.", first.grpc.port()), ("two.test.", second.grpc.port())]);
+    ["one.test.", "two.test."].iter().for_each(|name| dns.set_a(name, [std::net::Ipv4Addr::LOCALHOST]));
+    let server = format!("--farview.dns-server={}", dns.addr());
+    let query = ahead.query(&[], &[&server, "--endpoint-group=dnssrv+_grpc._tcp.stores.test"]).await;
+    let graph = Request::graph(RATES, minutes(0, 300), MINUTE);
+    graph.until_kept(&query).await;
+    for _ in 0..3 {
+        assert_eq!(graph.cached(&query).await.cache, "fwd=partial");
+    }
+}
+
+#[tokio::test]
+async fn queries_that_depend_on_their_range_are_kept_only_as_a_whole() {
+    let (stage, days) = (Stage::new(), minutes(0, 3 * 24 * 60));
+    let metrics = BucketMetrics::register(&mut prometheus_client::registry::Registry::default());
+    let yaml = farview_integration::blocks::folder_bucket(&stage.bucket);
+    let bucket = BucketConfig::parse(&yaml, "test").unwrap().create(metrics).unwrap();
+    history::write(&bucket, &stage.folder(), &[("cluster", "east")], 0, days).await.unwrap();
+    let mut compact = tokio::process::Command::new(farview_integration::binary().unwrap());
+    compact.args(["compact", "--consistency-delay=0s", "--http-address=127.0.0.1:0"]).args(stage.bucket_args());
+    assert!(compact.kill_on_drop(true).output().await.unwrap().status.success());
+    let store = stage.store(&["--ignore-deletion-marks-delay=0s"]).await;
+    let query = stage.query(&[&store], &[]).await;
+    let name = history::Metric::Requests.name();
+    for (text, resolution, moved) in [
+        (format!("sum(rate({name}[1h]))"), "5m", "fwd=miss"),
+        (format!("{name} - {name} @ start()"), "0s", "fwd=miss"),
+        (format!("sum(rate({name}[1h]))"), "0s", "fwd=partial"),
+    ] {
+        let graph = |hours: i64| {
+            Request::graph(&text, minutes(60 * hours, 60 * (60 + hours)), HOUR)
+                .with("max_source_resolution", resolution)
+        };
+        for (hours, status) in [(1, "fwd=miss"), (1, "hit"), (2, moved)] {
+            assert_eq!(graph(hours).same(&query).await.cache, status, "{text} {resolution}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_cache_stays_within_its_memory() {
+    let stage = with_replicas(1);
+    let store = stage.store(&[]).await;
+    let yaml = "--query-range.response-cache-config={type: IN-MEMORY, config: {max_size: 64KiB, max_size_items: 0, validity: 0s}}";
+    let query = stage.query(&[&store], &[yaml]).await;
+    let graph = |n: usize| Request::graph(&format!("requests_total + {n}"), minutes(0, 300), MINUTE);
+    for n in 0..20 {
+        graph(n).cached(&query).await;
+        assert!(query.metric("farview_query_cache_bytes", "query_range").await.unwrap() <= 65_536.0);
+    }
+    assert_eq!((&*graph(19).same(&query).await.cache, &*graph(0).same(&query).await.cache), ("hit", "fwd=miss"));
+}
