@@ -9,7 +9,7 @@ use farview_tsdb::index::{
     ChunkMeta, INDEX_HEAD_LEN, IndexVersion, LabelReader, PostingsOffsets, SeriesEntry, SeriesRef, Symbols, TOC_LEN,
     Toc, series,
 };
-use farview_tsdb::segment::{self, SEGMENT_HEAD_LEN, SegmentChunk, StoredChunk};
+use farview_tsdb::segment::{self, SEGMENT_HEAD_LEN, SegmentChunk};
 use farview_tsdb::{ChunkError, Tombstones};
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -334,14 +334,18 @@ impl LocalBlock {
             let bytes = ahead.read(segment, first.reference.segment(), offset..offset + end - start)?;
             for meta in now {
                 let stored = read_chunk(segment, meta, (meta.reference.0 - start) as usize, &bytes)?;
-                let chunks = match (stored.open(), &mut unknown) {
+                let opened = match (stored.into_opened(), &mut unknown) {
                     (Err(ChunkError::UnknownEncoding(number)), Some(unknown)) => {
                         unknown.insert(number);
                         continue;
                     }
-                    (opened, _) => opened.and_then(|chunk| remaining(chunk, meta, deleted)),
+                    (opened, _) => opened.map_err(|source| chunk_error(segment, meta, source))?,
                 };
-                out.extend(chunks.map_err(|source| chunk_error(segment, meta, source))?);
+                let chunk = AggrChunk { mint: meta.mint, maxt: meta.maxt, data: opened.into(), source: None };
+                match deleted {
+                    [] => out.push(chunk),
+                    _ => out.extend(chunk.without(deleted).map_err(|source| chunk_error(segment, meta, source))?),
+                }
             }
         }
         Ok(())
@@ -400,9 +404,4 @@ fn read_chunk(
 
 fn chunk_error(segment: &PositionedFile, meta: &ChunkMeta, source: ChunkError) -> LocalBlockError {
     LocalBlockError::Chunk { path: segment.path.clone(), offset: meta.reference.offset(), source }
-}
-
-/// Returns a chunk without its deleted samples, or no chunk if all were deleted.
-fn remaining(chunk: StoredChunk, meta: &ChunkMeta, deleted: &[TimeRange]) -> Result<Vec<AggrChunk>, ChunkError> {
-    AggrChunk { mint: meta.mint, maxt: meta.maxt, data: chunk.into(), source: None }.without(deleted)
 }

@@ -53,7 +53,7 @@ impl SeriesStream for EmptySource {
 /// A stream of series in label order.
 pub trait SeriesStream: Send {
     /// Blocks until the next batch of series is available; returns `None` at the end. Label sets are strictly
-    /// increasing, within a batch and across batches. A batch contains about 64 to 256 series.
+    /// increasing, within a batch and across batches. A batch contains up to a few hundred series.
     ///
     /// # Errors
     /// [`SourceError`] if the source fails, which ends the stream. The cancellation of a query is also reported this

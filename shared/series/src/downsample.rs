@@ -8,6 +8,7 @@
 mod histograms;
 
 use crate::chunk_series::Aggregated;
+use crate::combine::lane::are_finite;
 use crate::counter::decode_totals;
 use crate::{AggrChunk, ChunkData};
 use farview_model::{Samples, TimeRange, is_stale_nan};
@@ -94,7 +95,7 @@ fn batches(times: &[i64], resolution: i64) -> impl Iterator<Item = std::ops::Ran
 }
 
 fn floats(times: &[i64], values: &[f64], resolution: i64, out: &mut Vec<AggrChunk>) {
-    if values.iter().fold(false, |any, value| any | is_stale_nan(*value)) {
+    if !are_finite(values) && values.iter().copied().any(is_stale_nan) {
         let good = times.iter().zip(values).filter(|(_, value)| !is_stale_nan(**value));
         let (times, values): (Vec<i64>, Vec<f64>) = good.map(|(t, value)| (*t, *value)).unzip();
         return floats(&times, &values, resolution, out);
@@ -116,10 +117,22 @@ struct Windows {
 }
 
 /// The total of a counter so far, and its last value.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy)]
 struct Counted {
     total: f64,
-    last: Option<f64>,
+    /// NaN before the first number.
+    last: f64,
+}
+
+impl Counted {
+    /// Adding -0 changes no number, so the first total is the first value.
+    const NONE: Self = Self { total: -0.0, last: f64::NAN };
+
+    /// Adds a number. The difference needs no branch, which gauges would make unpredictable.
+    #[inline(always)]
+    fn add(self, value: f64) -> Self {
+        Self { total: self.total + (value - if value >= self.last { self.last } else { 0.0 }), last: value }
+    }
 }
 
 /// The aggregates of one window.
@@ -132,12 +145,13 @@ struct Window {
 }
 
 impl Window {
-    /// Aggregates the values of a window. `counter` is the total up to the previous window.
+    /// Aggregates the values of a window. `before` is the total up to the previous window.
     ///
     /// The function must not be inlined: the caller appends to lists, and the compiler would then keep the aggregates on the stack and not in registers.
     /// The loop would take twice as long.
     #[inline(never)]
-    fn new(values: &[f64], mut counter: Counted) -> Self {
+    fn new(values: &[f64], before: Counted) -> Self {
+        let mut counter = before;
         let (mut sum, mut min, mut max) = (0.0, f64::INFINITY, f64::NEG_INFINITY);
         for value in values.iter().copied() {
             sum += value;
@@ -147,13 +161,10 @@ impl Window {
             if value > max {
                 max = value;
             }
-            if !value.is_nan() {
-                counter.total = match counter.last {
-                    Some(last) => counter.total + if value >= last { value - last } else { value },
-                    None => value,
-                };
-                counter.last = Some(value);
-            }
+            counter = counter.add(value);
+        }
+        if sum.is_nan() {
+            counter = values.iter().copied().filter(|value| !value.is_nan()).fold(before, Counted::add);
         }
         // Without a number there is neither a minimum nor a maximum.
         if min > max {
@@ -169,12 +180,16 @@ impl Windows {
         let last_time = times[times.len() - 1];
         let most = (last_time.saturating_sub(times[0]) / resolution) as usize;
         let mut out = Self::with_capacity(most.saturating_add(2).min(times.len()));
-        let mut counter = Counted::default();
-        let mut begin = 0;
+        let mut counter = Counted::NONE;
+        let (mut begin, mut count) = (0, 1);
         while begin < times.len() {
             // The window must not reach beyond the chunk, because it would overlap the next one.
             let end = window_end(times[begin], resolution).min(last_time);
-            let count = times[begin..].iter().take_while(|t| **t <= end).count();
+            // Most windows have as many samples as the previous one.
+            if !matches!(times.get(begin + count - 1..=begin + count), Some([last, next]) if *last <= end && *next > end)
+            {
+                count = times[begin..].iter().take_while(|t| **t <= end).count();
+            }
             let window = Window::new(&values[begin..begin + count], counter);
             counter = window.counter;
             out.times.push(end);
@@ -182,7 +197,7 @@ impl Windows {
             out.sum.push(window.sum);
             out.min.push(window.min);
             out.max.push(window.max);
-            out.counter.push(if counter.last.is_some() { counter.total } else { f64::NAN });
+            out.counter.push(if counter.last.is_nan() { f64::NAN } else { counter.total });
             begin += count;
         }
         out
@@ -328,4 +343,35 @@ fn aggregates(chunks: &[AggrChunk], resolution: i64) -> Result<Option<AggrChunk>
     }
     let (mint, maxt) = (range.mint, range.maxt);
     Ok((!range.is_empty()).then(|| AggrChunk { mint, maxt, data: ChunkData::Aggregated(Box::new(out)), source: None }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn counts_and_counters_have_the_bits_of_a_loop_over_the_samples(
+            samples in prop::collection::vec((
+                prop_oneof![9 => Just(60i64), 1 => 1i64..700],
+                prop_oneof![4 => -5.0..5.0, 1 => prop::sample::select(vec![0.0, -0.0, f64::NAN, f64::INFINITY])],
+            ), 1..60),
+        ) {
+            let (mut t, mut counter, mut expected) = (0, None, std::collections::BTreeMap::new());
+            let (times, values): (Vec<i64>, Vec<f64>) = samples.into_iter().map(|(distance, value): (i64, f64)| {
+                t += distance;
+                if !value.is_nan() {
+                    let add = |(total, last): (f64, f64)| total + if value >= last { value - last } else { value };
+                    counter = Some((counter.map_or(value, add), value));
+                }
+                let window = expected.entry(t / 300).or_insert((0.0, 0));
+                *window = (window.0 + 1.0, counter.map_or(f64::NAN, |(total, _)| total).to_bits());
+                (t, value)
+            }).unzip();
+            let windows = Windows::new(&times, &values, 300);
+            let found: Vec<_> = windows.count.into_iter().zip(windows.counter.into_iter().map(f64::to_bits)).collect();
+            prop_assert_eq!(found, expected.into_values().collect::<Vec<_>>());
+        }
+    }
 }

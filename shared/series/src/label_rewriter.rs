@@ -213,6 +213,14 @@ impl LabelRewriter {
             }
         }
         let is_dropped = |name: &str| self.dropped.iter().any(|label| label == name);
+        if self.order == Order::Added && self.stack.is_empty() {
+            let last = series.labels.iter().try_fold("", |_, (name, _)| (!is_dropped(name)).then_some(name));
+            // With a label after the added ones, a series need not wait for longer label sets.
+            if last.is_some_and(|last| *last > *self.bound) {
+                out.push(ChunkSeries { labels: join(&series.labels, &self.external), chunks: series.chunks });
+                return Ok(());
+            }
+        }
         let labels = without_pairs(&series.labels, &self.merged);
         let series = ChunkSeries { labels, chunks: series.chunks };
         if matches!(self.order, Order::Kept | Order::Added)

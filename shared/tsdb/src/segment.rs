@@ -11,7 +11,7 @@ use crate::aggr::{self, AGGR_ENCODING};
 use crate::chunk::{Chunk, ChunkError, Encoding};
 use crate::encoding::sample_count;
 use crate::format::{Cursor, FormatError, FormatFault, Section, crc32c, put_uvarint};
-use bytes::Bytes;
+use bytes::{Buf, Bytes};
 
 /// The first four bytes of a segment.
 pub const SEGMENT_MAGIC: u32 = 0x85BD_40DD;
@@ -45,6 +45,7 @@ impl StoredChunk {
     ///
     /// # Errors
     /// [`ChunkError`] if the encoding is unknown or the container of aggregates is malformed.
+    #[inline]
     pub fn new(encoding: u8, data: Bytes) -> Result<Self, ChunkError> {
         if encoding == AGGR_ENCODING {
             return aggr::decode(&data).map(Self::Aggregated);
@@ -119,7 +120,19 @@ impl SegmentChunk {
     /// # Errors
     /// The errors of [`StoredChunk::new`].
     pub fn open(&self) -> Result<StoredChunk, ChunkError> {
-        StoredChunk::new(self.encoding(), self.data())
+        self.clone().into_opened()
+    }
+
+    /// Like [`SegmentChunk::open`], without counting another reference to the buffer.
+    ///
+    /// # Errors
+    /// The errors of [`StoredChunk::new`].
+    #[inline]
+    pub fn into_opened(mut self) -> Result<StoredChunk, ChunkError> {
+        let (encoding, len) = (self.encoding(), self.data_len());
+        self.stored.advance(self.data);
+        self.stored.truncate(len);
+        StoredChunk::new(encoding, self.stored)
     }
 }
 

@@ -75,11 +75,60 @@ fn samples(data: &[u8], maxt: i64, order: Order, times: &mut [i64], values: &mut
     if times.len() <= 2 {
         return (times.len(), Ok(()));
     }
-    let (read, result) = others(bits, sample, maxt, order, &mut times[2..], &mut values[2..]);
-    (2 + read, result)
+    let done = 2 + on_time(&mut bits, &mut sample, maxt, &mut times[2..], &mut values[2..]);
+    let (read, result) = others(bits, sample, maxt, order, &mut times[done..], &mut values[done..]);
+    (done + read, result)
 }
 
-/// Reads the samples after the second. The state is in local variables, and functions for rare cases get it by value, so that it stays in
+/// Reads samples as long as they have the same interval, and returns their number. Prometheus aligns timestamps, so this is usually
+/// nearly the whole chunk. The last bytes and all errors are left to [`others`].
+#[inline(never)]
+fn on_time(bits: &mut BitReader<'_>, last: &mut Sample, maxt: i64, times: &mut [i64], values: &mut [f64]) -> usize {
+    let Sample { mut t, delta, mut value, mut window } = *last;
+    let BitReader { bytes, mut at } = *bits;
+    let mut most = times.len();
+    if delta > 0 && maxt.abs_diff(t) <= (delta as u64).saturating_mul(most as u64) {
+        most = (maxt.abs_diff(t) / delta as u64) as usize;
+    }
+    let values = &mut values[..most];
+    let mut count = 0;
+    if peek(bytes, at) == 0 {
+        // A sample with the previous value is two zero bits.
+        let zeros = bytes[at.div_ceil(8)..].iter().take_while(|byte| **byte == 0).count();
+        count = most.min(4 * zeros);
+        values[..count].fill(f64::from_bits(value));
+        at += 2 * count;
+    }
+    while count < values.len()
+        && let Some(eight) = bytes.get(at / 8..at / 8 + 8)
+    {
+        let word = u64::from_be_bytes(eight.try_into().expect("eight bytes were taken")) << (at % 8);
+        if word >> 61 == 0b010 && window.width <= MIN_PEEKED - 3 {
+            value ^= word << 3 >> (64 - window.width) << window.trailing;
+            at += 3 + window.width as usize;
+        } else if word >> 62 == 0 {
+            at += 2;
+        } else {
+            let mut next = window;
+            if word >> 61 != 0b011 || next.set(word << 3).is_none() || next.width > MIN_PEEKED - 14 {
+                break;
+            }
+            window = next;
+            value ^= word << 14 >> (64 - window.width) << window.trailing;
+            at += 14 + window.width as usize;
+        }
+        values[count] = f64::from_bits(value);
+        count += 1;
+    }
+    for time in &mut times[..count] {
+        t += delta;
+        *time = t;
+    }
+    (bits.at, *last) = (at, Sample { t, delta, value, window });
+    count
+}
+
+/// Reads any samples after the second. The state is in local variables, and functions for rare cases get it by value, so that it stays in
 /// registers. Branches select the case, because most samples are like the previous one. Code without branches is slower, and so is
 /// decoding several chunks at a time.
 #[inline(never)]

@@ -26,6 +26,23 @@ fn arb_samples() -> impl Strategy<Value = (Vec<i64>, Vec<f64>)> {
     )
 }
 
+/// Returns samples that are mostly on time, with runs of equal values and of small increases.
+fn scraped_samples() -> impl Strategy<Value = (Vec<i64>, Vec<f64>)> {
+    let late = prop_oneof![9 => Just(0i64), 1 => 1i64..5];
+    let increase = prop_oneof![Just(0.0), (1..50).prop_map(f64::from), 0.0..1e9];
+    proptest::collection::vec((1usize..70, late, increase), 1..5).prop_map(|runs| {
+        let (mut t, mut value, mut all) = (1_700_000_000_000, 1e6, Vec::new());
+        for (len, late, increase) in runs {
+            t += late;
+            for _ in 0..len {
+                (t, value) = (t + 15_000, value + increase);
+                all.push((t, value));
+            }
+        }
+        all.into_iter().unzip()
+    })
+}
+
 fn bits(values: &[f64]) -> Vec<u64> {
     values.iter().map(|value| value.to_bits()).collect()
 }
@@ -47,12 +64,24 @@ proptest! {
     }
 
     #[test]
+    fn samples_on_time_are_read_up_to_any_time((timestamps, values) in scraped_samples(), length in 0i64..2_000_000) {
+        let (chunk, maxt) = (Chunk::encode_xor(&timestamps, &values), timestamps[0] + length);
+        for maxt in [maxt, maxt - length % 15_000, i64::MAX] {
+            let mut out = Samples::default();
+            chunk.decode(TimeRange::new(i64::MIN, maxt), &mut out).unwrap();
+            let count = timestamps.partition_point(|t| *t <= maxt);
+            prop_assert_eq!(&out.timestamps, &timestamps[..count]);
+            prop_assert_eq!(bits(&out.values), bits(&values[..count]));
+        }
+    }
+
+    #[test]
     fn any_bytes_are_decoded_or_rejected(data in proptest::collection::vec(any::<u8>(), 0..300)) {
         let _ = Chunk { encoding: Encoding::Xor, data: data.into() }.decode(TimeRange::ALL, &mut Samples::default());
     }
 
     #[test]
-    fn a_truncated_chunk_is_rejected((timestamps, values) in arb_samples(), cut in 1usize..40) {
+    fn a_truncated_chunk_is_rejected((timestamps, values) in prop_oneof![arb_samples(), scraped_samples()], cut in 1usize..40) {
         let whole = Chunk::encode_xor(&timestamps, &values).data;
         // The last byte may contain only padding, but two bytes contain at least one bit of a sample.
         if timestamps.len() > 1 && whole.len() > cut + 2 {
@@ -75,6 +104,7 @@ fn unsorted_timestamps_are_rejected() {
         (&[3, 2, 4], false, false),
         (&[1, 5, 4], false, false),
         (&[1, i64::MAX, i64::MIN], false, false),
+        (&[i64::MAX - 3, i64::MAX - 2, i64::MAX - 1, i64::MAX, i64::MIN], false, false),
     ] {
         let mut chunks = vec![Chunk::encode_xor(times, &vec![1.0; times.len()])];
         // The encoder of histograms may split the samples into several chunks, which are not tested here.

@@ -1,8 +1,8 @@
 //! Range functions: read the samples of one series and return one value per step.
 //!
 //! The samples are decoded once, and indices move over them from step to step. State is reused for the next window
-//! where possible ([`float`]). Compensated sums are calculated again for each window, in order, because values cannot
-//! be removed from them exactly. [`histogram`] handles windows with histograms, and [`extended`] handles `anchored` and
+//! where possible ([`float`], [`sums`]).
+//! [`histogram`] handles windows with histograms, and [`extended`] handles `anchored` and
 //! `smoothed`. [`downsampled`] handles samples that represent many raw ones.
 
 use super::column::Column;
@@ -16,6 +16,7 @@ mod downsampled;
 mod extended;
 mod float;
 mod histogram;
+mod sums;
 mod x_functions;
 
 pub(crate) use extended::{instant as smoothed_instant, points as extended_points};
@@ -192,8 +193,9 @@ impl Findings {
 
 /// Removes stale markers, which are not part of a window.
 pub(crate) fn drop_stale(samples: &mut Samples) {
-    // Counting all of them can be vectorized, unlike a search that stops at the first one.
-    if samples.values.iter().filter(|value| is_stale_nan(**value)).count() > 0 {
+    // Counting all NaN can be vectorized, unlike a search that stops at the first marker.
+    let has_nan = samples.values.iter().filter(|value| value.is_nan()).count() > 0;
+    if has_nan && samples.values.iter().copied().any(is_stale_nan) {
         let keep: Vec<bool> = samples.values.iter().map(|value| !is_stale_nan(*value)).collect();
         retain(&mut samples.timestamps, &keep);
         retain(&mut samples.values, &keep);

@@ -14,6 +14,7 @@ use crate::run::{Hold, Run};
 use crate::source::{SeriesStream, SourceSeries};
 use crate::tally::Scope;
 use farview_model::{CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, Samples, TimeRange};
+use parking_lot::Mutex;
 use rayon::prelude::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -144,7 +145,7 @@ pub(super) fn instant<'a>(
         statistics: run.statistics.contains(&span),
         resolution: ResolutionCheck { func: enclosing.func.clone(), range: 0, span },
     };
-    let scan = Scan { stream, params: Params::none(), leaf, hold: None };
+    let scan = Scan::new(stream, Params::none(), leaf);
     Ok(if names == Names::Keep { Box::new(scan) } else { unique(scan, &selector.matchers) })
 }
 
@@ -175,7 +176,7 @@ pub(super) fn range<'a>(
         statistics: run.statistics.contains(&matrix.selector_span),
         resolution: ResolutionCheck { func: select.func, range: windows.range, span: matrix.selector_span },
     };
-    let scan = Scan { stream, params, leaf, hold: None };
+    let scan = Scan::new(stream, params, leaf);
     Ok(if names == Names::Keep { Box::new(scan) } else { unique(scan, &matrix.selector.matchers) })
 }
 
@@ -205,6 +206,34 @@ struct Scan<'a> {
     leaf: Leaf,
     /// Reservation for the batch that was returned last.
     hold: Option<Hold>,
+    /// The buffers that no worker uses at the moment. New ones for long series would cost many page faults.
+    spare: Mutex<Vec<Scratch>>,
+    /// Compressed size of the largest series that the buffers have held, in bytes.
+    largest: usize,
+}
+
+impl<'a> Scan<'a> {
+    fn new(stream: Box<dyn SeriesStream>, params: Params<'a>, leaf: Leaf) -> Self {
+        Self { stream, params, leaf, hold: None, spare: Mutex::default(), largest: 0 }
+    }
+}
+
+/// Buffers that return to the spare ones when they are dropped.
+struct Lent<'s> {
+    scratch: Scratch,
+    spare: &'s Mutex<Vec<Scratch>>,
+}
+
+impl<'s> Lent<'s> {
+    fn of(spare: &'s Mutex<Vec<Scratch>>) -> Self {
+        Self { scratch: spare.lock().pop().unwrap_or_default(), spare }
+    }
+}
+
+impl Drop for Lent<'_> {
+    fn drop(&mut self) {
+        self.spare.lock().push(std::mem::take(&mut self.scratch));
+    }
 }
 
 /// The evaluation of one series. The worker threads share it.
@@ -243,21 +272,26 @@ impl Operator for Scan<'_> {
         if let Kernel::Range(work) = &mut self.leaf.kernel {
             work.ready(run, &mut self.params)?;
         }
-        let Some(batch) = self.stream.next()? else { return Ok(None) };
+        let Some(batch) = self.stream.next()? else {
+            self.spare.get_mut().clear();
+            return Ok(None);
+        };
         run.counters.series.fetch_add(batch.len() as u64, Ordering::Relaxed);
         let sizes = batch.iter().map(|series| series.samples.size_bytes());
         let (total, largest) = sizes.fold((0, 0), |(sum, most), bytes| (sum + bytes, bytes.max(most)));
         // Reserve memory for the columns of the batch, and for the decoded samples of one series per worker.
         let columns = batch.len() as u64 * Column::bytes_for(self.leaf.grid.count);
-        let decoded = largest as u64 * EXPANSION * run.options().workers.min(batch.len()) as u64;
+        self.largest = self.largest.max(largest);
+        let buffers = run.options().workers.min(batch.len()).max(self.spare.get_mut().len());
+        let decoded = self.largest as u64 * EXPANSION * buffers as u64;
         self.hold = Some(run.hold(columns + decoded, 0)?);
-        let leaf = &self.leaf;
-        let one = |scratch: &mut Scratch, series: SourceSeries| leaf.evaluate_series(run, scratch, series);
+        let (leaf, spare) = (&self.leaf, &self.spare);
+        let one = |lent: &mut Lent<'_>, series: SourceSeries| leaf.evaluate_series(run, &mut lent.scratch, series);
         let columns: Result<Vec<Option<Column>>, Error> = if total < SMALL_BATCH_BYTES || run.options().workers < 2 {
-            let mut scratch = Scratch::default();
-            batch.into_iter().map(|series| one(&mut scratch, series)).collect()
+            let mut lent = Lent::of(spare);
+            batch.into_iter().map(|series| one(&mut lent, series)).collect()
         } else {
-            run.pool.install(|| batch.into_par_iter().map_init(Scratch::default, one).collect())
+            run.pool.install(|| batch.into_par_iter().map_init(|| Lent::of(spare), one).collect())
         };
         Ok(Some(columns?.into_iter().flatten().collect()))
     }

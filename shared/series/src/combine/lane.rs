@@ -323,7 +323,7 @@ pub(super) fn is_complete(samples: &Samples, range: TimeRange) -> bool {
 }
 
 /// Returns whether no value is NaN or infinite. The loop has no branch, so that it can be vectorized.
-pub(super) fn are_finite(values: &[f64]) -> bool {
+pub(crate) fn are_finite(values: &[f64]) -> bool {
     // These values have the largest exponent. One more sets the highest bit.
     const ONE: u64 = 1 << (f64::MANTISSA_DIGITS - 1);
     let next = |value: &f64| value.abs().to_bits() + ONE;

@@ -133,7 +133,7 @@ impl Group {
             AggregateOp::Sum => {
                 // Adding to an initial zero is exact, except that it loses the sign of -0. The fast path is therefore
                 // used only after the first value.
-                if column.histograms.is_none() && column.present.is_full(column.len()) && self.is_begun() {
+                if self.is_dense(column) {
                     for ((sum, c), value) in self.values.iter_mut().zip(&mut self.extra).zip(&column.values) {
                         (*sum, *c) = kahan_add(*value, *sum, *c);
                     }
@@ -155,6 +155,8 @@ impl Group {
                     },
                 )
             }
+            AggregateOp::Min if self.is_dense(column) => self.keep_best(column, |value, least| value < least),
+            AggregateOp::Max if self.is_dense(column) => self.keep_best(column, |value, most| value > most),
             AggregateOp::Min => self.each(column, |group, k, value, first| {
                 let least = group.values[k];
                 if first || value < least || least.is_nan() {
@@ -189,9 +191,16 @@ impl Group {
         }
     }
 
-    /// Returns whether there has been a float at every step.
-    fn is_begun(&self) -> bool {
-        self.present.is_full(self.values.len())
+    /// Returns whether both the group and the column have a float at every step. Loops over them can be vectorized.
+    fn is_dense(&self, column: &Column) -> bool {
+        column.histograms.is_none() && column.present.is_full(column.len()) && self.present.is_full(self.values.len())
+    }
+
+    /// Updates the minimum or maximum with a dense column.
+    fn keep_best(&mut self, column: &Column, better: impl Fn(f64, f64) -> bool) {
+        for (best, value) in self.values.iter_mut().zip(&column.values) {
+            *best = if better(*value, *best) || best.is_nan() { *value } else { *best };
+        }
     }
 
     /// Calls `fold` for every float of the column. Its last argument is true for the first float of the group at that

@@ -1,11 +1,14 @@
 //! Range functions for windows of floats.
 
-use super::{Covered, Extrapolation, Findings, RangeFn, Task, each_float_window, has_new_start, overlaps};
-use crate::exec::column::Column;
+use super::sums::{self, Total};
+use super::{
+    Covered, Extrapolation, Findings, RangeFn, Task, TimeCursor, Windows, each_float_window, has_new_start, overlaps,
+};
+use crate::exec::column::{Bits, Column};
 use farview_model::Samples;
 use farview_model::sum::{Mean, Sum, kahan_add};
 use std::cmp::Ordering;
-use std::collections::VecDeque;
+use std::ops::Range;
 
 /// Evaluates a function for a series without histograms. Each function has its own loop, which avoids a decision for
 /// every sample or step.
@@ -50,15 +53,21 @@ pub(super) fn evaluate(
         RangeFn::Present => each!(|k, _lo, _hi| Some(1.0)),
         RangeFn::TsOfLast => each!(|k, _lo, hi| Some(times[hi - 1] as f64 / 1_000.0)),
         RangeFn::TsOfFirst => each!(|k, lo, _hi| Some(times[lo] as f64 / 1_000.0)),
-        RangeFn::Sum => each!(|k, lo, hi| Some(sum(&values[lo..hi]))),
-        RangeFn::Avg => each!(|k, lo, hi| Some(mean(&values[lo..hi]))),
+        RangeFn::Sum => match sums::evaluate(Total::Sum, windows, times, values, scratch, out) {
+            Some(samples) => seen = samples,
+            None => each!(|k, lo, hi| Some(sum(&values[lo..hi]))),
+        },
+        RangeFn::Avg => match sums::evaluate(Total::Mean, windows, times, values, scratch, out) {
+            Some(samples) => seen = samples,
+            None => each!(|k, lo, hi| Some(mean(&values[lo..hi]))),
+        },
         RangeFn::Min => {
-            let mut queue = Extreme::new(|new, old| new < old);
-            each!(|k, lo, hi| Some(queue.slide(values, lo, hi)));
+            let mut least = Extreme::new(|new, old| new < old);
+            each!(|k, lo, hi| Some(least.slide(values, lo, hi)));
         }
         RangeFn::Max => {
-            let mut queue = Extreme::new(|new, old| new > old);
-            each!(|k, lo, hi| Some(queue.slide(values, lo, hi)));
+            let mut most = Extreme::new(|new, old| new > old);
+            each!(|k, lo, hi| Some(most.slide(values, lo, hi)));
         }
         // If the values never decrease, as in a counter without resets, they need not be sorted.
         RangeFn::Quantile if values.iter().copied().map(sort_key).is_sorted() => {
@@ -93,17 +102,16 @@ fn rates(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findin
     let windows = task.windows;
     let counter = task.function.is_counter();
     let starts = if task.start_timestamps && counter { &samples.start_timestamps[..] } else { &[] };
-    // Count the decreases first. This can be vectorized, and there are usually none.
-    let falls = values.windows(2).filter(|pair| pair[1] < pair[0]).count();
+    let per_second = if task.function == RangeFn::Rate { windows.range as f64 / 1_000.0 } else { 1.0 };
+    // This can be vectorized, unlike a search that stops at the first decrease.
+    let falls = || values.iter().zip(values.iter().skip(1)).filter(|(before, value)| value < before).count();
+    if starts.is_empty() && (!counter || falls() == 0) {
+        return rates_without_resets(windows, (times, values), counter, per_second, out);
+    }
     let fell = |i: &usize| values[*i] < values[*i - 1] || (!starts.is_empty() && restarted(task, samples, *i));
-    let resets: Vec<usize> = if counter && (falls > 0 || !starts.is_empty()) {
-        (1..values.len()).filter(fell).collect()
-    } else {
-        Vec::new()
-    };
+    let resets: Vec<usize> = (1..values.len()).filter(fell).collect();
     let overlap = (1..starts.len()).filter(|i| overlaps((starts[i - 1], times[i - 1]), starts[*i]));
     let overlap: Vec<usize> = overlap.collect();
-    let per_second = if task.function == RangeFn::Rate { windows.range as f64 / 1_000.0 } else { 1.0 };
     let (mut reset, mut seen) = (0, 0);
     // The position of the last window relative to its samples, the time that these cover, and the resulting factor.
     let (mut last, mut covered, mut usual) = ((0, 0, 0), Covered::default(), 0.0);
@@ -130,10 +138,10 @@ fn rates(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findin
             (last, covered) = (lies, ends.covered());
             usual = covered.factor() / per_second;
         }
-        let factor = if counter_start.is_none() && (!counter || covered.is_far_from_zero(result, first)) {
+        let factor = if counter_start.is_none() && covered.is_far_from_zero(result, first) {
             usual
         } else {
-            ends.factor(counter.then_some((result, first))) / per_second
+            ends.factor(Some((result, first))) / per_second
         };
         out.set(k, result * factor);
         if !overlap.is_empty() {
@@ -141,6 +149,75 @@ fn rates(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findin
         }
     });
     seen
+}
+
+/// Like [`rates`], for the usual series without resets and start timestamps.
+#[inline(never)]
+fn rates_without_resets(
+    windows: Windows,
+    (times, values): (&[i64], &[f64]),
+    counter: bool,
+    per_second: f64,
+    out: &mut Column,
+) -> u64 {
+    let values = &values[..times.len()];
+    let (mut start, mut stop, mut seen, mut k) = (TimeCursor::default(), TimeCursor::default(), 0, 0);
+    let (mut last, mut covered, mut usual) = ((0, 0, 0), Covered::default(), 0.0);
+    out.present = Bits::all(out.len());
+    while k < out.len() {
+        let end = windows.end(k);
+        let (lo, hi) = (start.advance(times, end.saturating_sub(windows.range)), stop.advance(times, end));
+        let count = hi.saturating_sub(lo);
+        seen += count as u64;
+        if count < 2 {
+            out.present.clear(k);
+            k += 1;
+            continue;
+        }
+        let (first_t, last_t) = (times[lo], times[hi - 1]);
+        let lies = (end - first_t, end - last_t, count);
+        if lies != last {
+            let ends = Extrapolation { end, range: windows.range, first_t, last_t, count, counter_start: None };
+            (last, covered) = (lies, ends.covered());
+            usual = covered.factor() / per_second;
+        }
+        // Samples on time are in the same position in the next windows.
+        let stride = stop.stride;
+        let alike = match windows.at {
+            None if start.stride == stride => count_alike(times, lo..hi, stride, windows.grid.step, out.len() - k - 1),
+            _ => 0,
+        };
+        for (i, slot) in out.values[k..=k + alike].iter_mut().enumerate() {
+            let first = values[lo + i * stride];
+            let result = values[hi - 1 + i * stride] - first;
+            *slot = if !counter || covered.is_far_from_zero(result, first) || result == 0.0 {
+                result * usual
+            } else {
+                result * (covered.not_below_zero(result, first).factor() / per_second)
+            };
+        }
+        (start.at, stop.at) = (lo + alike * stride, hi + alike * stride);
+        seen += (alike * count) as u64;
+        k += 1 + alike;
+    }
+    seen
+}
+
+/// Returns how many of the `most` windows after `window` are like it: their first and last samples, and those next to them, are `stride`
+/// positions and `step` ms later each.
+#[inline(always)]
+fn count_alike(times: &[i64], window: Range<usize>, stride: usize, step: i64, most: usize) -> usize {
+    let Some(around) = window.start.checked_sub(1).and_then(|before| times.get(before..)) else { return 0 };
+    let len = window.len();
+    let follows = |at: usize| around[at + stride].wrapping_sub(around[at]) ^ step;
+    let (mut count, mut at) = (0, 0);
+    while count < most
+        && at + stride + len + 1 < around.len()
+        && follows(at) | follows(at + 1) | follows(at + len) | follows(at + len + 1) == 0
+    {
+        (count, at) = (count + 1, at + stride);
+    }
+    count
 }
 
 /// Evaluates `irate` and `idelta`, which use the last two samples.
@@ -180,38 +257,55 @@ pub(super) fn mean(values: &[f64]) -> f64 {
     mean.value()
 }
 
-/// The minimum or maximum of a moving window. The queue contains the indices of the values that can still become the
-/// result, the best one first. NaN is worse than any number, and of equal values the earliest is kept.
+/// The minimum or maximum of a moving window. NaN is worse than any number, and of equal values the earliest is kept.
+///
+/// The window has two parts. For the older one, the best value from each position to its end is stored. For the newer one, only the best
+/// value is. When the older part is used up, the whole window takes its place. Each value is thus compared twice, without a branch.
 struct Extreme<F> {
     better: F,
-    queue: VecDeque<usize>,
-    next: usize,
+    /// The number than which all others are better.
+    worst: f64,
+    has_worst: Option<bool>,
+    /// The best values from the end of the older part backwards.
+    older: Vec<f64>,
+    newer: f64,
+    /// The positions of the newer part.
+    range: Range<usize>,
 }
 
 impl<F: Fn(f64, f64) -> bool> Extreme<F> {
     fn new(better: F) -> Self {
-        Self { better, queue: VecDeque::new(), next: 0 }
+        let worst = if better(0.0, 1.0) { f64::INFINITY } else { f64::NEG_INFINITY };
+        Self { better, worst, has_worst: None, older: Vec::new(), newer: worst, range: 0..0 }
     }
 
     fn slide(&mut self, values: &[f64], lo: usize, hi: usize) -> f64 {
-        self.next = self.next.max(lo);
-        while self.queue.front().is_some_and(|i| *i < lo) {
-            self.queue.pop_front();
+        let best = |old: f64, new: f64| if (self.better)(new, old) { new } else { old };
+        if lo >= self.range.end {
+            // Windows that do not overlap need no older part.
+            (self.newer, self.range) = (self.worst, lo..lo);
+        } else if lo > self.range.start {
+            let mut later = self.worst;
+            self.older.clear();
+            self.older.extend(values[lo..hi].iter().rev().map(|value| {
+                later = best(best(self.worst, *value), later);
+                later
+            }));
+            (self.newer, self.range) = (self.worst, hi..hi);
         }
-        for i in self.next..hi {
-            let value = values[i];
-            while let Some(&last) = self.queue.back() {
-                let beaten = values[last].is_nan() || (self.better)(value, values[last]);
-                if !beaten {
-                    break;
-                }
-                self.queue.pop_back();
+        self.newer = values[self.range.end..hi].iter().copied().fold(self.newer, best);
+        self.range.end = hi;
+        let older = self.range.start.checked_sub(lo + 1).map_or(self.worst, |at| self.older[at]);
+        match best(older, self.newer) {
+            found if found != self.worst => found,
+            worst
+                if *self.has_worst.get_or_insert_with(|| values.contains(&worst))
+                    && values[lo..hi].contains(&worst) =>
+            {
+                worst
             }
-            // A NaN after a number can become the result only when all numbers have left the window.
-            self.queue.push_back(i);
+            _ => values[hi - 1],
         }
-        self.next = hi.max(self.next);
-        self.queue.front().map_or(f64::NAN, |i| values[*i])
     }
 }
 
@@ -439,10 +533,18 @@ fn smoothed(values: &[f64], sf: f64, tf: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::grid::Grid;
+    use farview_model::Labels;
     use proptest::prelude::*;
 
     fn value() -> impl Strategy<Value = f64> {
-        prop_oneof![(-50i32..50).prop_map(f64::from), Just(f64::NAN), Just(-0.0), Just(f64::INFINITY)]
+        prop_oneof![
+            (-50i32..50).prop_map(f64::from),
+            Just(f64::NAN),
+            Just(-0.0),
+            Just(f64::INFINITY),
+            Just(f64::NEG_INFINITY)
+        ]
     }
 
     fn same(a: f64, b: f64) -> bool {
@@ -450,6 +552,33 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn rates_without_resets_match_recalculated_windows(
+            samples in prop::collection::vec((prop_oneof![12 => Just(0), 1 => -2i64..3, 1 => Just(45_000)], 0i32..4), 0..150),
+            (start, step, range) in (0i64..40, 1i64..9, 1i64..40),
+            counter in any::<bool>(),
+        ) {
+            let mut last = (0, 0.0);
+            let (times, values): (Vec<i64>, Vec<f64>) = samples.into_iter().map(|(late, increase)| {
+                last = (last.0 + 15_000 + late, last.1 + f64::from(increase));
+                last
+            }).unzip();
+            let grid = Grid { start: start * 7_500, step: step * 7_500, count: 70, margins: [0; 2] };
+            let windows = Windows { grid, at: None, offset: 0, range: range * 7_500 };
+            let [mut found, mut expected] = [(); 2].map(|()| Column::new(Labels::empty(), grid.count));
+            let mut seen = rates_without_resets(windows, (&times, &values), counter, 7.0, &mut found);
+            each_float_window(windows, &times, |k, lo, hi| {
+                let (count, result) = (hi - lo, values[hi - 1] - values[lo]);
+                seen -= count as u64;
+                let (end, first_t, last_t) = (windows.end(k), times[lo], times[hi - 1]);
+                let ends = Extrapolation { end, range: windows.range, first_t, last_t, count, counter_start: None };
+                if count > 1 {
+                    expected.set(k, result * (ends.factor(counter.then_some((result, values[lo]))) / 7.0));
+                }
+            });
+            prop_assert_eq!((found.values, found.present, seen), (expected.values, expected.present, 0));
+        }
+
         #[test]
         fn sliding_windows_match_recalculated_windows(
             values in prop::collection::vec(value(), 1..80),
@@ -468,8 +597,8 @@ mod tests {
                     window.iter().copied().fold(f64::NAN, |a, v| if v < a || a.is_nan() { v } else { a });
                 let naive_max =
                     window.iter().copied().fold(f64::NAN, |a, v| if v > a || a.is_nan() { v } else { a });
-                prop_assert!(same(least.slide(&values, lo, hi), naive_min));
-                prop_assert!(same(most.slide(&values, lo, hi), naive_max));
+                prop_assert_eq!(least.slide(&values, lo, hi).to_bits(), naive_min.to_bits());
+                prop_assert_eq!(most.slide(&values, lo, hi).to_bits(), naive_max.to_bits());
                 sorted.slide(&values, lo, hi);
                 prop_assert!(same(sorted.quantile(q), quantile(q, &mut window.to_vec())));
             }
