@@ -69,6 +69,8 @@ pub(crate) struct Limits {
     pub(crate) bytes: u64,
     /// Share of a request in the total memory at maximum concurrency, in bytes.
     pub(crate) share: u64,
+    /// Number of cores. It limits the speed at which a request consumes data.
+    pub(crate) cores: usize,
     pub(crate) timeout: Duration,
     pub(crate) min_time: TimeOrDuration,
     pub(crate) max_time: TimeOrDuration,
@@ -94,6 +96,7 @@ impl Limits {
             downloaded: flags.downloaded_bytes.as_usize() as u64,
             bytes: flags.request_bytes.as_usize() as u64,
             share: total_bytes / flags.series_concurrency.max(1) as u64,
+            cores: std::thread::available_parallelism().map_or(1, usize::from),
             timeout: flags.request_timeout.into(),
             min_time: config.bucket.min_time,
             max_time: config.bucket.max_time,
@@ -319,7 +322,8 @@ impl Store for BucketStore {
         let permit = self.acquire_permit().await?;
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         // Half of the memory is for lists of series, half for chunks.
-        let read_ahead = ReadAhead::new((self.limits.bytes / 2).min(self.limits.share), plan.blocks.len());
+        let useful = read_ahead::useful_bytes(self.limits.cores, plan.blocks.len());
+        let read_ahead = ReadAhead::new((self.limits.bytes / 2).min(self.limits.share).min(useful), plan.blocks.len());
         let budget = self.budget.child("--store.limits.request-bytes", self.limits.bytes);
         let held = budget.reserve(BLOCK_COST * plan.blocks.len() as u64).map_err(budget_error)?;
         let (answer, frames) = AnswerWriter::new(&request, self.limits.answer);

@@ -121,6 +121,23 @@ async fn flipped_bit_in_a_block_never_leads_to_a_wrong_sample() {
     assert!(detected > flips() / 2);
 }
 
+/// A process that maps files would be killed by a read behind their new end.
+#[tokio::test]
+async fn segment_that_is_truncated_while_it_is_served_is_reported() {
+    let root = tempfile::tempdir().unwrap();
+    let folder = root.path().join("bucket");
+    let file = folder.join(bucket(root.path(), 200)[1].to_string()).join("chunks/000001");
+    let stage = Stage::start(&directory(&folder), &[]).await;
+    let truth = content(stage.select(&everything()).await.unwrap().series);
+    let good = std::fs::read(&file).unwrap();
+    for len in [good.len() / 4, 0] {
+        std::fs::File::options().write(true).open(&file).unwrap().set_len(len as u64).unwrap();
+        assert!(!is_complete(&stage, &truth, "truncated").await, "{len} bytes");
+        std::fs::write(&file, &good).unwrap();
+        assert!(is_complete(&stage, &truth, "restored").await, "{len} bytes");
+    }
+}
+
 const CHUNK_HITS: &str = "thanos_store_bucket_cache_operation_hits_total{config=\"chunks\",operation=\"get_range\"}";
 
 /// Flips bits in index headers, meta.json files, and both caches on disk.

@@ -143,6 +143,7 @@ impl LeafService {
             budget: Arc::clone(&budget),
             progress: Arc::clone(&progress),
             cancelled: cancellation.reads.clone(),
+            workers: engine.options().workers,
             runtime: tokio::runtime::Handle::current(),
             span: tracing::Span::current(),
         };

@@ -16,7 +16,13 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, Span};
 
 /// Maximum number of series in a batch for the engine.
-const BATCH: usize = 128;
+const BATCH: usize = 512;
+/// Size of the chunks and results of a batch from which it is complete, in bytes.
+const BATCH_BYTES: u64 = 2 << 20;
+/// Size up to which a batch of long series grows to have some for each worker, in bytes.
+const MAX_BATCH_BYTES: u64 = 16 << 20;
+/// Number of series for each worker at which the workers finish a batch at about the same time.
+const SERIES_PER_WORKER: usize = 4;
 
 /// Distinguishes a long evaluation from one whose store does not answer.
 #[derive(Debug, Default)]
@@ -44,6 +50,8 @@ pub(crate) struct LeafSource {
     pub(crate) budget: Arc<Budget>,
     pub(crate) progress: Arc<Progress>,
     pub(crate) cancelled: CancellationToken,
+    /// Number of threads that evaluate a batch.
+    pub(crate) workers: usize,
     pub(crate) runtime: Handle,
     pub(crate) span: Span,
 }
@@ -82,13 +90,21 @@ impl Queryable for LeafSource {
     }
 }
 
+/// Reports whether a batch of `series` series that takes `bytes` bytes is passed to the engine.
+fn is_complete(series: usize, bytes: u64, workers: usize) -> bool {
+    series >= BATCH || bytes >= if series < workers * SERIES_PER_WORKER { MAX_BATCH_BYTES } else { BATCH_BYTES }
+}
+
 impl LeafSource {
     /// Sends the series of a selector.
     async fn read(&self, request: SelectRequest, out: &mpsc::Sender<Message>) -> Result<(), StoreError> {
+        let step = request.hints.as_ref().map_or(0, |hints| hints.step.unsigned_abs());
+        let steps = request.range.maxt.abs_diff(request.range.mint).checked_div(step).unwrap_or(1);
+        let result_bytes = steps.min(MAX_BATCH_BYTES) * 8;
         let mut frames = self.store.select(request).await?;
         // The merge checks the order, and joins a series that comes in several frames.
         let mut merge = Merge::new(1);
-        let (mut batch, mut count) = (Vec::new(), 0);
+        let (mut batch, mut bytes, mut count) = (Vec::new(), 0, 0);
         while !merge.is_done() {
             match frames.next().await.transpose()? {
                 Some(Frame::Series(series)) => {
@@ -103,19 +119,20 @@ impl LeafSource {
             while let Some(series) = merge.pop() {
                 if self.is_own(&series.labels)? {
                     self.check_divisible(&series)?;
+                    bytes += series.size_bytes() as u64;
                     batch.push(series);
                 }
-                if batch.len() == BATCH {
-                    self.send(std::mem::take(&mut batch), &mut count, out).await?;
+                if is_complete(batch.len(), bytes + result_bytes * batch.len() as u64, self.workers) {
+                    self.send((std::mem::take(&mut batch), std::mem::take(&mut bytes)), &mut count, out).await?;
                 }
             }
         }
-        self.send(batch, &mut count, out).await
+        self.send((batch, bytes), &mut count, out).await
     }
 
     async fn send(
         &self,
-        batch: Vec<ChunkSeries>,
+        (batch, bytes): (Vec<ChunkSeries>, u64),
         count: &mut u64,
         out: &mpsc::Sender<Message>,
     ) -> Result<(), StoreError> {
@@ -126,7 +143,7 @@ impl LeafSource {
             return Err(StoreError::new(ErrorKind::LimitExceeded, text));
         }
         self.progress.chunks.fetch_add(batch.iter().map(|one| one.chunks.len() as u64).sum(), Ordering::Relaxed);
-        let held = self.budget.reserve(batch.iter().map(|one| one.size_bytes() as u64).sum())?;
+        let held = self.budget.reserve(bytes)?;
         out.send(Ok(Some((batch, held)))).await.map_err(|_| cancelled())
     }
 
@@ -183,5 +200,20 @@ impl SeriesStream for LeafStream {
         };
         self.held = Some(held);
         Ok(Some(batch.into_iter().map(|series| source_series(series, self.reader)).collect()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn batches_are_limited_in_bytes_and_keep_the_workers_busy() {
+        let len = |bytes: u64, workers| (1..).find(|series| is_complete(*series, *series as u64 * bytes, workers));
+        assert_eq!(len(300, 2), Some(BATCH));
+        assert_eq!(len(64 << 10, 2), Some(32));
+        assert_eq!(len(1 << 20, 2), Some(2 * SERIES_PER_WORKER));
+        assert_eq!(len(1 << 20, 64), Some(16));
+        assert_eq!(len(100 << 20, 2), Some(1));
     }
 }

@@ -6,7 +6,6 @@ use crate::error::ReadError;
 use crate::pieces::Source;
 use crate::ranges;
 use crate::read::series::{ChunkLocation, Series};
-use bytes::Bytes;
 use farview_model::{Aggregate, Budget, Reservation};
 use farview_objstore::Purpose;
 use farview_series::chunk_series::Aggregated;
@@ -21,6 +20,8 @@ use std::sync::Arc;
 
 /// Approximate memory of a chunk in addition to its data, in bytes.
 const CHUNK_COST: u64 = 128;
+/// Maximum size of consecutive chunks that are planned as one range, in bytes.
+const MAX_RUN: u64 = 256 << 10;
 /// Maximum number of concurrent reads of chunks for one block.
 const MAX_CONCURRENT_READS: usize = 8;
 
@@ -56,32 +57,59 @@ impl Batch {
     }
 }
 
-/// Returns the estimated size of a chunk. A longer chunk is read again.
-pub(crate) fn size(place: &ChunkLocation, block: &Block) -> u64 {
-    place.next.map_or(block.chunk_len, |next| u64::from(next - place.meta.reference.offset()))
-}
-
-/// Returns the maximum number of bytes that reading the chunks of a series takes. This includes gaps between chunks, and the gap after the
-/// previously read chunk, whose segment and end are in `end`.
-pub(crate) fn cost(series: &Series, block: &Block, end: &mut Option<(u32, u64)>) -> u64 {
+/// Returns the maximum memory that reading the chunks of a series takes, in bytes. This includes gaps between chunks, and the gap after the
+/// previously read chunk, whose segment and range are in `last`.
+pub(crate) fn cost(series: &Series, block: &Block, last: &mut Option<Span>) -> u64 {
     let one = |place: &ChunkLocation| {
-        let (segment, start) = (place.meta.reference.segment(), u64::from(place.meta.reference.offset()));
-        let size = size(place, block);
-        let before = end.replace((segment, start + size)).filter(|before| before.0 == segment);
-        size + before.map_or(0, |before| ranges::read_over(start.saturating_sub(before.1)))
+        let (segment, range) = span(place, block);
+        let before = last.replace((segment, range.clone()));
+        CHUNK_COST
+            + match before.filter(|before| before.0 == segment && before.1.start <= range.start) {
+                // The estimated end of the previous chunk may be far behind the start of this one.
+                Some((_, before)) if before.end > range.start => {
+                    *last = Some((segment, range.start..range.end.max(before.end)));
+                    range.end.saturating_sub(before.end)
+                }
+                Some((_, before)) => range.end - range.start + ranges::read_over(range.start - before.end),
+                None => range.end - range.start,
+            }
     };
     series.chunks.iter().map(one).sum()
 }
 
-/// The location of a requested chunk.
-struct Wanted {
-    segment: u32,
-    range: Range<u64>,
-    series: usize,
-    chunk: usize,
+/// The number of a segment, and a range in it.
+pub(crate) type Span = (u32, Range<u64>);
+
+/// Returns the estimated range of a chunk. A longer chunk is read again.
+fn span(place: &ChunkLocation, block: &Block) -> Span {
+    let start = u64::from(place.meta.reference.offset());
+    (place.meta.reference.segment(), start..place.next.map_or(start + block.chunk_len, u64::from))
 }
 
-/// Reads the chunks of a batch of series. If cached data are corrupt, they are read again from the bucket.
+/// Returns the reads that cover the chunks of the series, sorted.
+fn plan(block: &Block, series: &[Series]) -> Vec<Span> {
+    let mut wanted: Vec<Span> = Vec::with_capacity(series.len());
+    for (segment, range) in series.iter().flat_map(|one| &one.chunks).map(|place| span(place, block)) {
+        match wanted.last_mut() {
+            Some(last) if last.0 == segment && last.1.end == range.start && range.end - last.1.start <= MAX_RUN => {
+                last.1.end = range.end;
+            }
+            _ => wanted.push((segment, range)),
+        }
+    }
+    wanted.sort_by_key(|(segment, range)| (*segment, range.start));
+    let mut reads = Vec::new();
+    for run in wanted.chunk_by(|a, b| a.0 == b.0) {
+        let number = run[0].0;
+        let size = block.size(File::Segment(number));
+        let ranges: Vec<Range<u64>> = run.iter().map(|(_, range)| range.start.min(size)..range.end.min(size)).collect();
+        reads.extend(ranges::join(&ranges, MAX_CONCURRENT_READS).into_iter().map(|part| (number, part.range)));
+    }
+    reads
+}
+
+/// Reads the chunks of a batch of series. They stay in the buffers into which they are read. If cached data are corrupt, they are read again
+/// from the bucket.
 pub(crate) async fn read(
     block: &Block,
     series: Vec<Series>,
@@ -92,11 +120,7 @@ pub(crate) async fn read(
         Err(ReadError::Corrupt { .. }) => read_from(block, &series, request, budget, Source::Bucket).await?,
         done => done?,
     };
-    let series = series.into_iter().zip(chunks).map(|(one, chunks)| {
-        let mut chunks: Vec<AggrChunk> = chunks.into_iter().flatten().collect();
-        chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
-        ChunkSeries { labels: one.labels, chunks }
-    });
+    let series = series.into_iter().zip(chunks).map(|(one, chunks)| ChunkSeries { labels: one.labels, chunks });
     Ok(Batch { series: series.collect(), ..totals })
 }
 
@@ -107,98 +131,81 @@ async fn read_from(
     request: &SelectRequest,
     budget: &Arc<Budget>,
     source: Source,
-) -> Result<(Vec<Vec<Option<AggrChunk>>>, Batch), ReadError> {
-    let mut wanted: Vec<Wanted> = Vec::new();
-    for (i, one) in series.iter().enumerate() {
-        for (j, place) in one.chunks.iter().enumerate() {
-            let start = u64::from(place.meta.reference.offset());
-            let range = start..start + size(place, block);
-            wanted.push(Wanted { segment: place.meta.reference.segment(), range, series: i, chunk: j });
-        }
-    }
-    wanted.sort_by_key(|wanted| (wanted.segment, wanted.range.start));
-    let mut reads: Vec<(u32, Range<u64>, Range<usize>)> = Vec::new();
-    let mut from = 0;
-    for run in wanted.chunk_by(|a, b| a.segment == b.segment) {
-        let number = run[0].segment;
-        let size = block.size(File::Segment(number));
-        let ranges: Vec<Range<u64>> = run.iter().map(|w| w.range.start.min(size)..w.range.end.min(size)).collect();
-        for part in ranges::join(&ranges, MAX_CONCURRENT_READS) {
-            reads.push((number, part.range, from + part.wanted.start..from + part.wanted.end));
-        }
-        from += run.len();
-    }
-    let bytes: u64 = reads.iter().map(|(_, range, _)| range.end - range.start).sum();
+) -> Result<(Vec<Vec<AggrChunk>>, Batch), ReadError> {
+    let reads = plan(block, series);
+    let fetched: u64 = reads.iter().map(|(_, range)| range.end - range.start).sum();
+    let count: usize = series.iter().map(|one| one.chunks.len()).sum();
     // Reserve the memory before fetching anything.
-    let held = budget.reserve(bytes + CHUNK_COST * wanted.len() as u64)?;
-    let mut chunks: Vec<Vec<Option<AggrChunk>>> = series.iter().map(|one| vec![None; one.chunks.len()]).collect();
-    let fetches = reads.into_iter().map(|(number, range, which)| async move {
-        let bytes = block.read(Purpose::Chunks, File::Segment(number), range.clone(), source).await?;
-        Ok::<_, ReadError>((number, range, which, bytes))
+    let held = budget.reserve(fetched + CHUNK_COST * count as u64)?;
+    let fetches = reads.into_iter().map(|(number, range)| async move {
+        let start = (number, range.start);
+        Ok::<_, ReadError>((start, block.read(Purpose::Chunks, File::Segment(number), range, source).await?))
     });
-    let mut fetches = stream::iter(fetches).buffer_unordered(MAX_CONCURRENT_READS);
-    let (mut needed, mut unknown_encodings) = (0, BTreeSet::new());
-    while let Some((number, range, which, bytes)) = fetches.try_next().await? {
-        for wanted in &wanted[which] {
-            let place = &series[wanted.series].chunks[wanted.chunk];
-            let at = (wanted.range.start - range.start) as usize;
-            let chunk = one(block, number, wanted.range.start, at, &bytes, source).await?;
-            needed += chunk.stored().len() as u64;
-            block.metrics().sent_chunk_size.observe(chunk.stored().len() as f64);
+    let mut buffers: Vec<_> = stream::iter(fetches).buffer_unordered(MAX_CONCURRENT_READS).try_collect().await?;
+    buffers.sort_by_key(|(start, _)| *start);
+    let (mut all, mut sizes) = (Vec::with_capacity(series.len()), Vec::with_capacity(count));
+    let mut unknown_encodings = BTreeSet::new();
+    for one in series {
+        let mut chunks = Vec::with_capacity(one.chunks.len());
+        for ChunkLocation { meta, .. } in &one.chunks {
+            let (number, offset) = (meta.reference.segment(), u64::from(meta.reference.offset()));
             let key = || block.key(File::Segment(number));
-            let opened = match chunk.open() {
+            // The first read of a segment begins with its first chunk.
+            let ((_, start), bytes) = &buffers[buffers.partition_point(|(start, _)| *start <= (number, offset)) - 1];
+            let at = (offset - start) as usize;
+            let chunk = match segment::read(bytes, at) {
+                Err(error) if error.is_truncated() => {
+                    let head = bytes.get(at..).unwrap_or_default();
+                    read_again(block, number, offset, head, source).await?
+                }
+                found => found.map_err(|error| ReadError::format(key(), error.at_base(*start)))?,
+            };
+            sizes.push(chunk.stored().len());
+            let opened = match chunk.into_opened() {
                 Err(ChunkError::UnknownEncoding(number)) => {
                     unknown_encodings.insert(number);
                     continue;
                 }
-                opened => opened.map_err(|error| ReadError::chunk(key(), wanted.range.start, error))?,
+                opened => opened.map_err(|error| ReadError::chunk(key(), offset, error))?,
             };
-            chunks[wanted.series][wanted.chunk] = choose(opened, place.meta.mint, request).map(|data| AggrChunk {
-                mint: place.meta.mint,
-                maxt: place.meta.maxt,
-                data,
-                source: None,
-            });
+            if let Some(data) = choose(opened, meta.mint, request) {
+                chunks.push(AggrChunk { mint: meta.mint, maxt: meta.maxt, data, source: None });
+            }
         }
+        chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+        all.push(chunks);
     }
-    drop(fetches);
-    Ok((chunks, Batch { needed, fetched: bytes, unknown_encodings, ..Batch::of(Vec::new(), held) }))
+    // All threads share the lock of the histogram. In a loop of its own, it seldom moves between cores.
+    sizes.iter().for_each(|size| block.metrics().sent_chunk_size.observe(*size as f64));
+    let needed = sizes.iter().sum::<usize>() as u64;
+    Ok((all, Batch { needed, fetched, unknown_encodings, ..Batch::of(Vec::new(), held) }))
 }
 
-/// Returns the chunk at offset `at` of `bytes`. It is read again if it is longer than estimated.
-async fn one(
+/// Reads a chunk that is longer than estimated. `head` is the part that has been read.
+async fn read_again(
     block: &Block,
     number: u32,
     offset: u64,
-    at: usize,
-    bytes: &Bytes,
+    head: &[u8],
     source: Source,
 ) -> Result<SegmentChunk, ReadError> {
+    block.metrics().chunk_refetches.inc();
     let file = File::Segment(number);
-    let key = || block.key(file);
-    let based = |error: farview_tsdb::FormatError| ReadError::format(key(), error.at_base(offset - at as u64));
-    match segment::read(bytes, at) {
-        Err(error) if error.is_truncated() => {
-            block.metrics().chunk_refetches.inc();
-            let size = block.size(file);
-            let head = match bytes.get(at..) {
-                Some(head) if head.len() >= 5 => bytes.slice(at..at + 5),
-                _ => {
-                    let range = offset.min(size)..offset.saturating_add(5).min(size);
-                    block.read(Purpose::Chunks, file, range, source).await?
-                }
-            };
-            let again = |error: farview_tsdb::FormatError| ReadError::format(key(), error.at_base(offset));
-            let len = segment::encoded_len(&head).map_err(again)? as u64;
-            if offset.saturating_add(len) > size {
-                let reason = format!("the chunk at byte {offset} reaches beyond the end");
-                return Err(ReadError::Corrupt { object: key(), reason });
-            }
-            let bytes = block.read(Purpose::Chunks, file, offset..offset + len, source).await?;
-            segment::read(&bytes, 0).map_err(again)
-        }
-        found => found.map_err(based),
+    let size = block.size(file);
+    let len = if head.len() >= 5 {
+        segment::encoded_len(head)
+    } else {
+        let range = offset.min(size)..offset.saturating_add(5).min(size);
+        segment::encoded_len(&block.read(Purpose::Chunks, file, range, source).await?)
+    };
+    let based = |error: farview_tsdb::FormatError| ReadError::format(block.key(file), error.at_base(offset));
+    let len = len.map_err(based)? as u64;
+    if offset.saturating_add(len) > size {
+        let reason = format!("the chunk at byte {offset} reaches beyond the end");
+        return Err(ReadError::Corrupt { object: block.key(file), reason });
     }
+    let bytes = block.read(Purpose::Chunks, file, offset..offset + len, source).await?;
+    segment::read(&bytes, 0).map_err(based)
 }
 
 /// Returns the requested part of a chunk: all of a raw chunk, or the requested aggregates.

@@ -6,7 +6,6 @@ use crate::error::ReadError;
 use crate::header::Loaded;
 use crate::pieces::Source;
 use crate::ranges;
-use bytes::Bytes;
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_objstore::Purpose;
 use farview_tsdb::index::{ChunkMeta, LabelReader, SeriesEntry, SeriesRef, series};
@@ -96,8 +95,8 @@ async fn read_from(
     while let Some((part, bytes)) = reads.try_next().await? {
         for series in &refs[part.wanted] {
             let start = series.offset(version);
-            let bytes = bytes.slice((start - part.range.start).min(bytes.len() as u64) as usize..);
-            let found = match decoder.decode(&bytes, start)? {
+            let bytes = &bytes[(start - part.range.start).min(bytes.len() as u64) as usize..];
+            let found = match decoder.decode(bytes, start)? {
                 Decoded::Whole => decoder.series(wanted)?,
                 Decoded::Cut(len) => {
                     block.metrics().series_refetches.inc();
@@ -132,7 +131,7 @@ struct Decoder<'a> {
 }
 
 impl Decoder<'_> {
-    fn decode(&mut self, bytes: &Bytes, start: u64) -> Result<Decoded, ReadError> {
+    fn decode(&mut self, bytes: &[u8], start: u64) -> Result<Decoded, ReadError> {
         let corrupt = |error: farview_tsdb::FormatError| ReadError::format(self.key.to_owned(), error.at_base(start));
         match series::decode(bytes, TimeRange::ALL, &mut self.entry) {
             Ok(_) => Ok(Decoded::Whole),

@@ -8,6 +8,15 @@ const LARGE_BATCH: u64 = 256 << 10;
 const MAX_BATCH_BYTES: u64 = 4 << 20;
 const MIN_BATCH_BYTES: u64 = 4 << 10;
 
+/// Memory that keeps a core busy while a distant bucket answers, in bytes. A core evaluates about 100 MB a second.
+const CORE_BYTES: u64 = 16 << 20;
+
+/// Returns the memory beyond which reading ahead makes a request no faster, in bytes.
+pub(super) fn useful_bytes(cores: usize, blocks: usize) -> u64 {
+    // Each block needs five batches, and small ones take many requests.
+    (cores as u64 * CORE_BYTES).max(blocks as u64 * 5 * 2 * LARGE_BATCH)
+}
+
 /// The amount of data that a request reads from each of its blocks in advance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct ReadAhead {

@@ -18,6 +18,9 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+/// Size from which a frame is sent with fewer series than the client asked for, in bytes. A series of a year has more than this.
+const FRAME_BYTES: usize = 1 << 20;
+
 /// The series of a block.
 pub(super) struct Input {
     pub(super) block: Arc<Block>,
@@ -80,15 +83,17 @@ impl Relay {
         }
         let batch = self.request.select.batch_size.max(1);
         let mut merge = Merge::new(self.inputs.len());
-        let mut ready = Vec::with_capacity(batch);
+        let (mut ready, mut bytes) = (Vec::new(), 0);
         while !merge.is_done() {
             for input in merge.needs().to_vec() {
                 self.feed(&mut merge, input).await?;
             }
             self.merging_since.get_or_insert_with(Instant::now);
             while let Some(series) = merge.pop() {
+                bytes += series.size_bytes();
                 ready.push(series);
-                if ready.len() >= batch {
+                if ready.len() >= batch || bytes >= FRAME_BYTES {
+                    bytes = 0;
                     self.answer.series(std::mem::take(&mut ready)).await?;
                 }
             }

@@ -49,6 +49,7 @@ async fn far(folder: &Path, budget: u64) -> (BucketStore, Arc<Line>) {
             downloaded: 0,
             bytes: budget,
             share: budget,
+            cores: 2,
             timeout: Duration::from_secs(300),
             min_time: "0000-01-01T00:00:00Z".parse().unwrap(),
             max_time: "9999-12-31T23:59:59Z".parse().unwrap(),
@@ -146,7 +147,11 @@ async fn long_blocks_fit_into_the_memory_of_a_request() {
     let mut found = Vec::new();
     while let Some(frame) = frames.next().await {
         match frame.unwrap() {
-            Frame::Series(some) => found.extend(some.into_iter().map(|one| one.chunks.len())),
+            Frame::Series(some) => {
+                // Frames that wait for the client are outside of the budget.
+                assert!(some[1..].iter().map(|one| one.size_bytes()).sum::<usize>() < 2 << 20);
+                found.extend(some.into_iter().map(|one| one.chunks.len()));
+            }
             other => panic!("{other:?}"),
         }
     }
