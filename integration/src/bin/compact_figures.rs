@@ -5,7 +5,7 @@
 use anyhow::Context;
 use clap::Parser;
 use farview_integration::counters::{BLOCK, Counters};
-use farview_integration::measure::{cpu, peak_rss, reset_peak_memory};
+use farview_integration::measure::{Asked, cpu, median, peak_rss};
 use farview_integration::{Farview, binary, blocks};
 use farview_testkit::ports::free;
 use std::collections::BTreeMap;
@@ -24,6 +24,12 @@ struct Args {
     /// Duration of the data, in ranges of two weeks.
     #[arg(long, default_value_t = 26)]
     ranges: i64,
+    /// Number of times that each query is measured.
+    #[arg(long, default_value_t = 5)]
+    rounds: usize,
+    /// Only measure the queries.
+    #[arg(long)]
+    no_backlog: bool,
 }
 
 /// Scrape interval, in ms.
@@ -97,7 +103,13 @@ fn last_change(bucket: &Path) -> anyhow::Result<SystemTime> {
 type Values = BTreeMap<(String, i64), f64>;
 
 /// Measures queries over all blocks of a bucket, each with new processes.
-async fn queries(dir: &Path, name: &str, bucket: &Path, (from, to): (i64, i64)) -> anyhow::Result<Vec<Values>> {
+async fn queries(
+    dir: &Path,
+    name: &str,
+    bucket: &Path,
+    (from, to): (i64, i64),
+    rounds: usize,
+) -> anyhow::Result<Vec<Values>> {
     let mut all = Vec::new();
     for (number, (what, text)) in QUERIES.iter().enumerate() {
         let mut store = start(dir, &format!("store-{name}-{number}"), "store", bucket, &[])?;
@@ -111,28 +123,24 @@ async fn queries(dir: &Path, name: &str, bucket: &Path, (from, to): (i64, i64)) 
         let addresses = (free()?, free()?);
         let mut query = Farview::start(&binary()?, dir, &format!("query-{name}-{number}"), "query", addresses, &flags)?;
         query.ready().await?;
-        let pids = [&store, &query].map(|service| service.pid().unwrap_or_default());
-        let (start, end) = ((from / 1_000).to_string(), (to / 1_000).to_string());
-        let params = [("query", *text), ("start", &start), ("end", &end), ("step", "86400")];
-        for round in ["first", "second"] {
-            pids.iter().try_for_each(|pid| reset_peak_memory(*pid))?;
-            let fetched = store.metric("farview_bucket_fetched_bytes_total", "").await?;
-            let before = cpu(pids[0])? + cpu(pids[1])?;
-            let began = Instant::now();
-            let answer = query.get("/api/v1/query_range", &params).await?;
-            let took = began.elapsed().as_secs_f64();
-            let error = answer.json["error"].as_str();
-            anyhow::ensure!(answer.is_complete(), "{error:?}, warnings: {:?}", answer.warnings());
-            let used = cpu(pids[0])? + cpu(pids[1])? - before;
-            let fetched = (store.metric("farview_bucket_fetched_bytes_total", "").await? - fetched) / 1e6;
-            let [store, query] = pids.map(peak_rss);
-            println!(
-                "{name:12} {what:30} {round:8} {took:>7.2} s {used:>7.2} CPU s {fetched:>7.0} MB, peak memory: store {store:.0} MiB, query {query:.0} MiB"
-            );
-            if round == "first" {
-                all.push(values(&answer.json));
+        let pids = [&store, &query].into_iter().filter_map(Farview::pid).collect();
+        let [start, end] = [from, to].map(|t| (t / 1_000).to_string());
+        let params = [("query", (*text).to_owned()), ("start", start), ("end", end), ("step", "86400".to_owned())];
+        let asked = Asked { url: format!("{}/api/v1/query_range", query.url()), params: &params, pids };
+        let mut figures: [Vec<f64>; 2] = Default::default();
+        for round in 0..rounds {
+            let (answer, measured) = asked.measure(1).await?;
+            figures.iter_mut().zip(measured).for_each(|(all, figure)| all.push(figure));
+            if round == 0 {
+                all.push(values(&serde_json::from_slice(&answer)?));
             }
         }
+        let [used, took] = figures.each_mut().map(|all| median(all));
+        let fetched = store.metric("farview_bucket_fetched_bytes_total", "").await? / 1e6 / rounds as f64;
+        let peaks = asked.take_peaks()?;
+        println!(
+            "{name:12} {what:30} {took:>7.2} s {used:>7.2} CPU s {fetched:>7.0} MB, peak memory of store and query: {peaks:.0?} MiB"
+        );
     }
     Ok(all)
 }
@@ -168,12 +176,14 @@ async fn main() -> anyhow::Result<()> {
     // The last range is complete only if a newer block exists.
     let newest = (end, end + BLOCK);
 
-    let small = Counters { series: args.small, interval: INTERVAL, duration: BLOCK };
-    write(&path("small"), small, (start, newest.1))?;
-    for count in [1, 2] {
-        let copy = path(&format!("small-{count}"));
-        std::fs::read_dir(path("small"))?.try_for_each(|block| blocks::link(&block?.path(), &copy))?;
-        compact(dir.path(), &copy, count).await?;
+    if !args.no_backlog {
+        let small = Counters { series: args.small, interval: INTERVAL, duration: BLOCK };
+        write(&path("small"), small, (start, newest.1))?;
+        for count in [1, 2] {
+            let copy = path(&format!("small-{count}"));
+            std::fs::read_dir(path("small"))?.try_for_each(|block| blocks::link(&block?.path(), &copy))?;
+            compact(dir.path(), &copy, count).await?;
+        }
     }
 
     let large = Counters { series: args.series, interval: INTERVAL, duration: RANGE };
@@ -181,9 +191,9 @@ async fn main() -> anyhow::Result<()> {
     write(&path("large"), Counters { duration: BLOCK, ..large }, newest)?;
     // Every step needs a whole day of data before it.
     let asked = (start + DAY, end);
-    let raw = queries(dir.path(), "raw", &path("large"), asked).await?;
+    let raw = queries(dir.path(), "raw", &path("large"), asked, args.rounds).await?;
     compact(dir.path(), &path("large"), 1).await?;
-    let coarse = queries(dir.path(), "downsampled", &path("large"), asked).await?;
+    let coarse = queries(dir.path(), "downsampled", &path("large"), asked, args.rounds).await?;
     for (raw, coarse) in raw.iter().zip(&coarse) {
         anyhow::ensure!(raw.len() > 100 && raw.keys().eq(coarse.keys()), "{} and {}", raw.len(), coarse.len());
         for (point, value) in raw {

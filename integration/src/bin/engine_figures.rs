@@ -38,7 +38,7 @@ struct Args {
     #[arg(long, default_value_t = 10_000)]
     series: usize,
     /// Number of measured rounds, after one for warm-up.
-    #[arg(long, default_value_t = 3)]
+    #[arg(long, default_value_t = 5)]
     rounds: usize,
     /// Only run queries whose name contains one of these texts.
     #[arg(long, value_delimiter = ',', default_value = "")]

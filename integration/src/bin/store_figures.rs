@@ -6,9 +6,9 @@ use anyhow::Context;
 use clap::Parser;
 use farview_block::BlockId;
 use farview_integration::counters::{BLOCK, Counters, JOBS};
-use farview_integration::measure::{cpu, median, peak_rss, rss};
+use farview_integration::measure::{Asked, cpu, median, peak_rss, rss};
 use farview_integration::victoria::Victoria;
-use farview_integration::{Farview, blocks};
+use farview_integration::{Farview, blocks, differential};
 use farview_model::{MatchOp, Matcher, TimeRange};
 use farview_storeapi::{CallOptions, Frame, SelectRequest, StoreClient};
 use farview_testkit::ports::free;
@@ -40,7 +40,19 @@ struct Args {
     /// File `cgroup.procs` of a cgroup with a memory limit, for the benchmark `memory`.
     #[arg(long)]
     cgroup_procs: Option<PathBuf>,
-    /// Benchmarks to run. `memory` and `blocks` are also available.
+    /// Number of blocks for the benchmark `unmerged`.
+    #[arg(long, default_value_t = 360)]
+    unmerged_blocks: i64,
+    /// Number of series in each of these blocks.
+    #[arg(long, default_value_t = 1_000)]
+    unmerged_series: usize,
+    /// Only run queries whose name contains one of these texts.
+    #[arg(long, value_delimiter = ',', default_value = "")]
+    only: Vec<String>,
+    /// Evaluate queries in the query service instead of the store.
+    #[arg(long)]
+    no_leaves: bool,
+    /// Benchmarks to run. `memory`, `blocks` and `unmerged` are also available.
     #[arg(long, value_delimiter = ',', default_values = ["select", "query", "upload", "ready"])]
     parts: Vec<String>,
 }
@@ -163,15 +175,34 @@ async fn wait_for_headers(data: &Path, blocks: usize) {
     }
 }
 
-const QUERIES: [(&str, &str); 5] = [
-    ("one series", "http_requests_total{job=\"job-3\",pod=\"pod-000007\"}"),
-    ("sum(rate) of a tenth", "sum(rate(http_requests_total{job=\"job-3\"}[5m]))"),
+/// Names and texts of queries. The names of instant queries end with "instant".
+const QUERIES: [(&str, &str); 6] = [
     ("sum by (job) (rate)", "sum by (job) (rate(http_requests_total[5m]))"),
+    ("sum by (job) (avg_over_time)", "sum by (job) (avg_over_time(http_requests_total[1h]))"),
+    ("sum(rate), instant", "sum(rate(http_requests_total[5m]))"),
+    ("sum(rate) of a tenth", "sum(rate(http_requests_total{job=\"job-3\"}[5m]))"),
     ("max_over_time of a tenth", "max(max_over_time(http_requests_total{job=\"job-3\"}[1h]))"),
     ("topk(5, rate of a tenth)", "topk(5, rate(http_requests_total{job=\"job-3\"}[5m]))"),
 ];
 
-/// Compares range queries between a store with a query service, Prometheus with the same blocks, and VictoriaMetrics with the same samples.
+/// Starts a store for a folder and a query service for it. Returns them in this order.
+async fn store_and_query(args: &Args, dir: &Path, name: &str, bucket: &Path) -> anyhow::Result<[Farview; 2]> {
+    let data = dir.join(format!("{name}-data"));
+    let mut store = store(dir, &format!("{name}-store"), &blocks::folder_bucket(bucket), &data)?;
+    store.ready().await?;
+    wait_for_headers(&data, std::fs::read_dir(bucket)?.count()).await;
+    let flags = [
+        format!("--endpoint={}", store.grpc),
+        format!("--query.leaves={}", !args.no_leaves),
+        "--query.max-samples=500000000".to_owned(),
+    ];
+    let binary = farview_integration::binary()?;
+    let mut query = Farview::start(&binary, dir, &format!("{name}-query"), "query", (free()?, free()?), &flags)?;
+    query.ready().await?;
+    Ok([store, query])
+}
+
+/// Compares queries between a store with a query service, Prometheus with the same blocks, and VictoriaMetrics with the same samples.
 async fn queries(args: &Args, dir: &Path, root: &Path, range: TimeRange) -> anyhow::Result<()> {
     let version = Version::available().into_iter().next_back().context("no Prometheus is available")?;
     let config = dir.join("prometheus.yml");
@@ -192,65 +223,108 @@ async fn queries(args: &Args, dir: &Path, root: &Path, range: TimeRange) -> anyh
     ];
     let program = version.prometheus()?;
     let mut prometheus = Farview::start_as(&program, dir, "prometheus", (address, address), flags, BTreeMap::new())?;
-    let mut store = store(dir, "store", &blocks::folder_bucket(&root.join("bucket")), &dir.join("query-store"))?;
-    store.ready().await?;
-    let query_args = [format!("--endpoint={}", store.grpc), "--query.max-samples=500000000".to_owned()];
-    let binary = farview_integration::binary()?;
-    let mut query = Farview::start(&binary, dir, "query", "query", (free()?, free()?), &query_args)?;
     prometheus.ready().await?;
-    query.ready().await?;
     let victoria = Victoria::start(dir).await?;
     for start in (0..args.blocks).map(|n| range.mint + n * BLOCK) {
         victoria.import(counters(args.series).samples(start)).await?;
     }
-    let sides = [
-        (query.url(), vec![query.pid(), store.pid()]),
-        (prometheus.url(), vec![prometheus.pid()]),
-        (victoria.url(), vec![victoria.pid()]),
-    ];
-    let used = |pids: &[Option<u32>]| pids.iter().flatten().map(|pid| cpu(*pid)).sum::<anyhow::Result<f64>>();
     println!(
-        "\nrange queries at 60 s steps, medians of {} rounds: store and query, Prometheus with the same blocks,",
+        "\nqueries at 60 s steps, medians of {} rounds: store and query, Prometheus with the same blocks,",
         args.rounds
     );
     println!(
-        "VictoriaMetrics with the same samples; CPU and wall time in s, in brackets the ratio of Farview to the other"
+        "VictoriaMetrics with the same samples; CPU and wall time in s, in brackets the median ratio of Farview to the other;"
     );
-    let client = reqwest::Client::builder().timeout(Duration::from_secs(180)).build()?;
-    for (name, text) in QUERIES {
-        let params = [
-            ("query", text.to_owned()),
-            ("start", (range.mint / 1_000 + 300).to_string()),
-            ("end", (range.maxt / 1_000).to_string()),
-            ("step", "60".to_owned()),
+    println!("peak RSS in MiB");
+    let wanted = |name: &str| args.only.iter().any(|part| name.contains(part));
+    for (number, (name, text)) in QUERIES.into_iter().enumerate().filter(|(_, (name, _))| wanted(name)) {
+        // New processes show the memory of this query alone.
+        let [store, query] = store_and_query(args, dir, &format!("query-{number}"), &root.join("bucket")).await?;
+        let (start, end) = ((range.mint / 1_000 + 300).to_string(), (range.maxt / 1_000).to_string());
+        let (path, mut params) = match name.ends_with("instant") {
+            true => ("query", vec![("time", end)]),
+            false => ("query_range", vec![("start", start), ("end", end), ("step", "60".to_owned())]),
+        };
+        params.push(("query", text.to_owned()));
+        let sides = [
+            (query.url(), vec![store.pid(), query.pid()]),
+            (prometheus.url(), vec![prometheus.pid()]),
+            (victoria.url(), vec![victoria.pid()]),
         ];
-        let mut figures: [[Vec<f64>; 2]; 3] = Default::default();
-        let mut answers = [0; 3];
-        for round in 0..=args.rounds {
-            for (side, (url, pids)) in sides.iter().enumerate() {
-                let (before, began) = (used(pids)?, Instant::now());
-                let response = client.get(format!("{url}/api/v1/query_range")).query(&params).send().await?;
-                let body = response.error_for_status()?.bytes().await?;
-                answers[side] = body.iter().filter(|byte| **byte == b'[').count();
-                if round > 0 {
-                    figures[side][0].push(used(pids)? - before);
-                    figures[side][1].push(began.elapsed().as_secs_f64());
-                }
-            }
-        }
-        // The results of VictoriaMetrics have different points at both ends of the range.
-        anyhow::ensure!(answers[0] == answers[1] && answers[0] > 100, "{name}: {answers:?} samples");
-        let [cpu, wall] = [0, 1].map(|figure| figures.each_mut().map(|side| median(&mut side[figure])));
-        print!("{name:28}");
-        for [ours, theirs, other] in [cpu, wall] {
-            let share = |all: f64| ours / all.max(0.005);
-            print!("{ours:>9.3}{theirs:>9.3} ({:.2}){other:>9.3} ({:.2})", share(theirs), share(other));
-        }
-        println!();
+        let sides = sides.map(|(url, pids)| Asked {
+            url: format!("{url}/api/v1/{path}"),
+            params: &params,
+            pids: pids.into_iter().flatten().collect(),
+        });
+        compare(name, &sides, args.rounds).await.context(name)?;
     }
-    let peak = |process: Option<u32>| process.map_or(0.0, peak_rss);
-    let [pq, ps, pp, pv] = [query.pid(), store.pid(), prometheus.pid(), victoria.pid()].map(peak);
-    println!("peak RSS MiB: query {pq:.0}, store {ps:.0}, Prometheus {pp:.0}, VictoriaMetrics {pv:.0}");
+    Ok(())
+}
+
+/// Measures a query of Farview, Prometheus and VictoriaMetrics in turns, and prints a line.
+async fn compare(name: &str, sides: &[Asked<'_>; 3], rounds: usize) -> anyhow::Result<()> {
+    let (mut answers, mut repeats) = (Vec::new(), Vec::new());
+    for side in sides {
+        side.take_peaks()?;
+        let (answer, [used, _]) = side.measure(1).await?;
+        answers.push(answer);
+        // CPU time has a resolution of 10 ms.
+        repeats.push((0.5 / used).clamp(1.0, 20.0) as u32);
+    }
+    if name.starts_with("topk") {
+        // The series have external labels in Farview, and many have equal values.
+        let points = |answer: &[u8]| answer.windows(2).filter(|text| text == b"\"]").count();
+        anyhow::ensure!(points(&answers[0]) == points(&answers[1]), "the numbers of points differ");
+    } else if let Some(difference) = differential::difference(&answers[0], &answers[1])? {
+        anyhow::bail!("the results differ: {difference:?}");
+    }
+    // VictoriaMetrics has other values, because it does not extrapolate rates.
+    let has_series = |answer: &Vec<u8>| answer.windows(9).any(|text| text == b"\"metric\":");
+    anyhow::ensure!(answers.iter().all(has_series), "a result is empty");
+    let mut all = vec![[[0.0; 2]; 3]; rounds];
+    for round in &mut all {
+        for (side, figures) in round.iter_mut().enumerate() {
+            *figures = sides[side].measure(repeats[side]).await?.1;
+        }
+    }
+    let median_of = |figure: &dyn Fn(&[[f64; 2]; 3]) -> f64| median(&mut all.iter().map(figure).collect::<Vec<_>>());
+    print!("{name:28}");
+    for figure in 0..2 {
+        print!("{:>8.3}", median_of(&|round| round[0][figure]));
+        for side in 1..3 {
+            let ratio = median_of(&|round| round[0][figure] / round[side][figure]);
+            print!("{:>8.3} ({ratio:.2})", median_of(&|round| round[side][figure]));
+        }
+        print!(" |");
+    }
+    println!(" {:.0?}", sides.iter().map(Asked::take_peaks).collect::<anyhow::Result<Vec<_>>>()?);
+    Ok(())
+}
+
+/// Measures a query over many blocks of two hours.
+async fn unmerged(args: &Args, dir: &Path) -> anyhow::Result<()> {
+    let (bucket, blocks, series) = (dir.join("unmerged"), args.unmerged_blocks, args.unmerged_series);
+    (0..blocks).try_for_each(|n| counters(series).write(&bucket, n * BLOCK).map(drop))?;
+    let [store, query] = store_and_query(args, dir, "unmerged", &bucket).await?;
+    let params = [
+        ("query", "sum by (job) (rate(http_requests_total[1h]))".to_owned()),
+        ("start", "3600".to_owned()),
+        ("end", (blocks * BLOCK / 1_000).to_string()),
+        ("step", "3600".to_owned()),
+    ];
+    let pids = [store.pid(), query.pid()].into_iter().flatten().collect();
+    let asked = Asked { url: format!("{}/api/v1/query_range", query.url()), params: &params, pids };
+    let mut figures: [Vec<f64>; 2] = Default::default();
+    asked.measure(1).await?;
+    for _ in 0..args.rounds {
+        figures.iter_mut().zip(asked.measure(1).await?.1).for_each(|(all, figure)| all.push(figure));
+    }
+    let [used, took] = figures.each_mut().map(|all| median(all));
+    let each = used * 1e6 / (blocks as f64 * series as f64);
+    println!(
+        "\n{blocks} blocks of {series} series: {took:.2} s, {used:.2} CPU s, {each:.1} µs for each series of each block"
+    );
+    println!("peak RSS of store and query: {:.0?} MiB", asked.take_peaks()?);
     Ok(())
 }
 
@@ -444,6 +518,9 @@ async fn measure(args: Args) -> anyhow::Result<()> {
     }
     if has("ready") {
         ready(&args, dir.path()).await?;
+    }
+    if has("unmerged") {
+        unmerged(&args, dir.path()).await?;
     }
     if has("blocks") {
         many_blocks(&args, dir.path()).await?;

@@ -10,13 +10,15 @@ mod common;
 use common::{describe_result, input};
 use farview_block::{BlockId, BlockMeta, describe};
 use farview_compaction::{Options, Overlap, downsample, merge};
-use farview_localblock::LocalBlockWriter;
-use farview_model::{Labels, TimeRange};
+use farview_localblock::{LocalBlock, LocalBlockWriter};
+use farview_model::{Labels, Samples, TimeRange};
 use farview_series::{AggrChunk, ChunkData};
 use farview_tsdb::{Chunk, MAX_SAMPLES};
+use nix::sys::resource::{UsageWho, getrusage};
+use nix::sys::time::TimeValLike;
 use std::collections::BTreeSet;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -29,6 +31,7 @@ const INTERVAL: i64 = 15_000;
 /// Samples of a series in a block of two hours.
 const SAMPLES: i64 = 480;
 const BLOCKS: i64 = 12;
+const ROUNDS: usize = 5;
 
 fn labels(series: usize) -> Labels {
     Labels::from_pairs([
@@ -93,10 +96,20 @@ fn write(folder: &Path, series: usize, block: i64, replica: usize) -> BlockId {
 
 /// CPU time of the process in user mode and in the kernel, in seconds.
 fn cpu() -> [f64; 2] {
-    let stat = std::fs::read_to_string("/proc/self/stat").unwrap();
-    let fields: Vec<&str> = stat.rsplit(") ").next().unwrap().split(' ').collect();
-    // Both are counted in ticks of 10 ms.
-    [11, 12].map(|at| fields[at].parse::<f64>().unwrap() / 100.0)
+    let usage = getrusage(UsageWho::RUSAGE_SELF).unwrap();
+    [usage.user_time(), usage.system_time()].map(|time| time.num_microseconds() as f64 / 1e6)
+}
+
+/// Returns the CPU time in which one sample of the chunks is decoded, in ns.
+fn decoding(chunks: &[AggrChunk]) -> f64 {
+    let (mut samples, mut count, before) = (Samples::default(), 0, cpu());
+    for chunk in chunks {
+        let ChunkData::Raw(raw) = &chunk.data else { continue };
+        samples.clear();
+        raw.decode(TimeRange::ALL, &mut samples).unwrap();
+        count += std::hint::black_box(&samples).len();
+    }
+    (cpu().iter().sum::<f64>() - before.iter().sum::<f64>()) * 1e9 / count as f64
 }
 
 /// Peak memory of the process in MiB.
@@ -106,7 +119,7 @@ fn peak() -> u64 {
     line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() / 1_024
 }
 
-/// Runs a job, writes its result as block `id`, and prints the cost per byte and per sample of the inputs.
+/// Runs a job, writes its result as block `id`, and prints the figures that [`measure`] reads.
 fn run(job: &str, folder: &Path, id: BlockId, inputs: &[Arc<BlockMeta>]) {
     let bucket = common::bucket(folder);
     let resolution = match job {
@@ -136,13 +149,7 @@ fn run(job: &str, folder: &Path, id: BlockId, inputs: &[Arc<BlockMeta>]) {
     let files = inputs.iter().flat_map(|meta| &meta.thanos.as_ref().unwrap().files);
     let bytes: u64 = files.map(|file| file.size_bytes).sum();
     let samples: u64 = inputs.iter().map(|meta| meta.stats.num_samples).sum();
-    println!(
-        "{job}: {:.0} MB, {:.1} million samples in {wall:.2} s, {cpu:.2} CPU s ({kernel:.2} in the kernel): {:.0} MB/s a core, {:.2} ns a sample, peak {peak} MiB",
-        bytes as f64 / 1e6,
-        samples as f64 / 1e6,
-        bytes as f64 / 1e6 / cpu,
-        cpu * 1e9 / samples as f64,
-    );
+    println!("{} {} {} {} {peak}", bytes as f64 / 1e6 / cpu, cpu * 1e9 / samples as f64, kernel / cpu, wall);
     describe_result(folder, id, resolution, &written);
 }
 
@@ -158,19 +165,42 @@ fn main() {
     }
     let series = std::env::var("FARVIEW_SERIES").map_or(2_800, |series| series.parse().unwrap());
     let folder = tempfile::tempdir().unwrap();
-    let start = |job: &str, inputs: &[BlockId]| {
-        let id = BlockId::generate();
-        let mut command = Command::new(std::env::current_exe().unwrap());
-        command.arg(job).arg(folder.path()).arg(id.to_string()).args(inputs.iter().map(BlockId::to_string));
-        assert!(command.status().unwrap().success());
-        id
-    };
     let day: Vec<BlockId> = (0..BLOCKS).map(|block| write(folder.path(), series, block, 0)).collect();
     let other: Vec<BlockId> = (0..2).map(|block| write(folder.path(), series, block, 1)).collect();
-    let merged = start("merge", &day);
+    let first = LocalBlock::open(&folder.path().join(day[0].to_string())).unwrap();
+    let all = first.series(&[], TimeRange::ALL, usize::MAX).unwrap();
+    let chunks: Vec<AggrChunk> = all.iter().flat_map(|series| first.chunks(series).unwrap()).collect();
+    println!("medians of {ROUNDS} rounds; decoding is measured before each of them");
+    let merged = measure("merge", folder.path(), &day, &chunks);
     for job in ["deduplicate, fill", "deduplicate, penalty", "deduplicate, merge"] {
-        start(job, &[&day[..2], &other].concat());
+        measure(job, folder.path(), &[&day[..2], &other].concat(), &chunks);
     }
-    let fine = start("downsample to 5 min", &[merged]);
-    start("downsample to 60 min", &[fine]);
+    let fine = measure("downsample to 5 min", folder.path(), &[merged], &chunks);
+    measure("downsample to 60 min", folder.path(), &[fine], &chunks);
+}
+
+/// Runs a job several times, prints its medians, and returns its last result.
+fn measure(job: &str, folder: &Path, inputs: &[BlockId], chunks: &[AggrChunk]) -> BlockId {
+    let (id, mut rounds) = (BlockId::generate(), Vec::new());
+    for _ in 0..ROUNDS {
+        let _ = std::fs::remove_dir_all(folder.join(id.to_string()));
+        let decoding = decoding(chunks);
+        let mut command = Command::new(std::env::current_exe().unwrap());
+        command.arg(job).arg(folder).arg(id.to_string()).args(inputs.iter().map(BlockId::to_string));
+        let output = command.stderr(Stdio::inherit()).output().unwrap();
+        assert!(output.status.success());
+        let text = String::from_utf8(output.stdout).unwrap();
+        let mut figures: Vec<f64> = text.split_whitespace().map(|number| number.parse().unwrap()).collect();
+        figures.extend([decoding, figures[1] / decoding]);
+        rounds.push(figures);
+    }
+    let [speed, sample, kernel, wall, peak, decoding, times] = std::array::from_fn(|figure| {
+        rounds.sort_by(|a, b| a[figure].total_cmp(&b[figure]));
+        rounds[ROUNDS / 2][figure]
+    });
+    println!(
+        "{job}: {wall:.2} s, {speed:.0} MB/s a core, {sample:.2} ns a sample ({:.0} % in the kernel), {times:.2} times decoding ({decoding:.2} ns), peak {peak} MiB",
+        kernel * 100.0,
+    );
+    id
 }
