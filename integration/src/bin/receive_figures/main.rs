@@ -109,6 +109,10 @@ async fn receive(args: &Args, subject: &Subject) -> anyhow::Result<()> {
     let (cpu, millions) = (cpu_after(args.scrapes()).await? - first, (times.len() * TARGET_SERIES) as f64 / 1e6);
     let (memory, peak) = subject.memory();
     let each = |memory: f64| (memory - idle) * 1024.0 / (args.series * subject.copies()) as f64;
+    let mut bytes = 0.0;
+    for member in subject.members() {
+        bytes += member.metric("farview_journal_segment_bytes_total", "").await?;
+    }
     println!("{:?}", subject.kind);
     println!(
         "  CPU: {:.2} s in the first 45 s; then {cpu:.1} s, {:.2} s for a million samples",
@@ -118,10 +122,6 @@ async fn receive(args: &Args, subject: &Subject) -> anyhow::Result<()> {
     println!("  memory: {idle:.0} MiB idle, {memory:.0} MiB at the end, peak {peak:.0} MiB");
     println!("  for each series and copy: {:.2} KiB after 45 s, {:.2} KiB at the end", each(new), each(memory));
     println!("  acknowledgement: {}; {:.0?} in all", quantiles(times), began.elapsed());
-    let mut bytes = 0.0;
-    for member in subject.members() {
-        bytes += member.metric("farview_journal_segment_bytes_total", "").await?;
-    }
     if bytes > 0.0 {
         println!("  segments: {:.1} bytes for each sample", bytes / (args.series * args.scrapes()) as f64);
     }
