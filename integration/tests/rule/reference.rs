@@ -17,6 +17,7 @@ use std::time::Duration;
 
 const SECONDS: i64 = 14;
 
+/// The median is rounded, because the logarithms of Go and Rust differ in the last digit.
 const RULES: &str = r#"groups:
 - name: chain
   labels: {team: a}
@@ -43,7 +44,7 @@ const RULES: &str = r#"groups:
 - name: histograms
   rules:
   - {record: "t:histogram", expr: "sum(latency)"}
-  - {record: "t:median", expr: "histogram_quantile(0.5, sum(latency))"}
+  - {record: "t:median", expr: "round(histogram_quantile(0.5, sum(latency)), 1e-9)"}
 - name: alerts
   rules:
   - alert: High
