@@ -162,8 +162,8 @@ impl Spec {
 
     fn collection(self, value: &Value, verb: char) -> String {
         let entries = value.entries().unwrap_or_default();
-        // The width applies to each element, so it would multiply the size.
-        let spec = Self { width: self.width.min(100), ..self };
+        // Width and precision apply to each element, so they would multiply the size.
+        let spec = Self { width: self.width.min(100), precision: self.precision.map(|digits| digits.min(100)), ..self };
         let is_map = !matches!(value, Value::Vector(_));
         let entry = |(key, element): &(Value, Value)| {
             (if is_map { spec.format(key, verb) + ":" } else { String::new() }) + &spec.format(element, verb)
