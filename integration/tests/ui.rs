@@ -185,6 +185,50 @@ async fn ui_answers_queries_and_shows_missing_data() {
     browser.finish().await;
 }
 
+/// Rules for the global view. The first alert fires, because the target `warehouse` is down in both clusters.
+const GLOBAL_RULES: &str = "groups:
+- name: global
+  interval: 2s
+  rules:
+  - alert: DownEverywhere
+    expr: count by (job) (max by (job, cluster) (up) == 0) > 1 and on () count(max by (cluster) (up)) > 0
+    labels: {severity: critical}
+    annotations: {summary: '{{ $labels.job }} is down in {{ $value }} clusters'}
+  - {record: 'global:up:count', expr: count(up)}
+- name: tolerant
+  interval: 2s
+  partial_response_strategy: warn
+  rules:
+  - {alert: NoTargets, expr: absent(up)}
+";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pages_explain_the_alerts_of_a_ruler_and_try_new_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let rules = dir.path().join("global.yaml");
+    std::fs::write(&rules, GLOBAL_RULES).unwrap();
+    let ruler_args = Some(vec![format!("--rule-file={}", rules.display())]);
+    // Every four weeks have a bad day.
+    let plan = Plan { ruler_args, has_compactor: false, rules: None, ..Plan::demo(29) };
+    let mut world = World::start(&farview_integration::binary().unwrap(), dir.path(), plan).await.unwrap();
+    let firing = |answer: &Answer| answer.is_complete() && answer.vector().len() == 1;
+    world.global.until("ALERTS{alertname='DownEverywhere'} offset 3s", &[], "the alert", firing).await.unwrap();
+    let mut browser = Browser::start();
+    browser.test("alerting", &world.global.url()).await;
+
+    world.clusters[1].prometheus[0].kill().await.unwrap();
+    poll("all rules lack data", async || {
+        let rules = world.global.get("/api/v1/rules", &[]).await.map_err(|error| error.to_string())?.json.to_string();
+        if rules.matches("incomplete data: ").count() == 3 { Ok(()) } else { Err(rules) }
+    })
+    .await
+    .unwrap();
+    let rulers = world.rulers.as_ref().unwrap();
+    browser.test("incomplete", &world.global.url()).await;
+    browser.test("ruler", &rulers.members[rulers.owner_of("global").await.unwrap()].url()).await;
+    browser.finish().await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn the_blocks_page_shows_what_a_compactor_does() {
     let dir = tempfile::tempdir().unwrap();

@@ -2,14 +2,7 @@
 
 import assert from "node:assert/strict";
 import { checkLooks, waitForGraph, waitForText } from "./browser.mjs";
-
-const DAY = 86_400_000;
-
-/** The bad days in the data of the servers: every fourth week, as in integration/src/history.rs. */
-const badDays = () =>
-  Array.from({ length: 100 }, (_, i) =>
-    new Date(Date.UTC(2026, 0, 1) + (28 * i + 12) * DAY).toISOString().slice(0, 10),
-  );
+import { badDays } from "./history.mjs";
 
 export default (url) => ({
   async "every page shows data and is accessible"(page) {
@@ -70,6 +63,21 @@ export default (url) => ({
     );
     await card.getByRole("link", { name: "Graph" }).first().click();
     await page.waitForFunction(() => /g0\.expr=up&.*thresholds=0/.test(window.location.search));
+  },
+
+  async "the SLO page says whether each objective was achieved in the quarter"(page) {
+    await page.goto(`${url}/slo?period=last`);
+    await waitForText(page, /Achieved in Q\d[^]*search/);
+    const rows = await page.locator("[data-slos] tbody tr").allInnerTexts();
+    assert.equal(rows.length, 8);
+    for (const row of rows) {
+      const [, objective, verdict, achieved] = /([\d.]+) %[^]*?(met|missed|at risk)\D*([\d.]+) %/.exec(row) ?? [];
+      assert.equal(verdict === "met", Number(achieved) >= Number(objective), row);
+      // Only this service has bad days.
+      assert.equal(Number(achieved) < 99.92, /checkout[^]*east/.test(row), row);
+    }
+    await page.getByText("Last quarter").click();
+    await waitForText(page, new RegExp(`Achieved in Q${((Math.floor(new Date().getUTCMonth() / 3) + 3) % 4) + 1}`));
   },
 
   async "three clicks show the service with the worst error ratio last month, and when"(page) {

@@ -1,6 +1,7 @@
 /** Decides whether data are missing and names what is missing, for query results, pages and the header. */
 
 import { useEffect, useMemo, useState } from "preact/hooks";
+import { isQuery } from "../app/service";
 import type { ApiResponse } from "./client";
 import type { Endpoint, Endpoints, Labels, MissingData, Notification } from "./types";
 import { type ApiState, useApi } from "./useApi";
@@ -123,6 +124,9 @@ export const explain = (missing: MissingData): string =>
 /** How often the notifications are requested, in ms. */
 const INTERVAL = 10_000;
 
+/** Other services than the query service have no such API. */
+const [NOTIFICATIONS, ENDPOINTS] = isQuery ? ["notifications", "endpoints"] : [];
+
 export interface Sources {
   verdict: Verdict;
   /** Problems that do not make data missing, such as a file of endpoints that cannot be read. */
@@ -147,10 +151,10 @@ export function sourcesOf({ response, error }: ApiState<Notification[]>): Source
 
 /** Returns the state of all sources, and a function that adds what is known about replicas to the missing data of a response. */
 export function useSources(): Sources & { describe: (missing: MissingData[]) => MissingData[] } {
-  const { verdict, notifications } = sourcesOf(useApi<Notification[]>("notifications", {}, INTERVAL));
+  const { verdict, notifications } = sourcesOf(useApi<Notification[]>(NOTIFICATIONS, {}, INTERVAL));
   // The list of endpoints can be long. It is refreshed rarely while all is well.
   const [isWell, setWell] = useState(false);
-  const endpoints = useApi<Endpoints>("endpoints", {}, isWell ? 30 * INTERVAL : INTERVAL).response?.data.endpoints;
+  const endpoints = useApi<Endpoints>(ENDPOINTS, {}, isWell ? 30 * INTERVAL : INTERVAL).response?.data.endpoints;
   const state = verdict.state !== "complete" || endpoints?.length ? verdict.state : endpoints ? "none" : "unknown";
   useEffect(() => setWell(state === "complete"), [state]);
   const describe = (missing: MissingData[]) => withReplicas(missing, endpoints ?? [], [...missing, ...verdict.missing]);
@@ -162,11 +166,12 @@ export type IsExternal = (label: string, value: string) => boolean;
 
 /** Returns undefined while the endpoints are being loaded. The labels of a ruler are not on the series that its rules read. */
 export function useIsExternal(): IsExternal | undefined {
-  const { response, error } = useApi<Endpoints>("endpoints");
+  const { response, error } = useApi<Endpoints>(ENDPOINTS);
   return useMemo(() => {
     const sets =
       response?.data.endpoints.filter((one) => one.component !== "rule").flatMap((one) => one.labelSets) ?? [];
     const pairs = new Set(sets.flatMap((labels) => Object.entries(labels).map((pair) => JSON.stringify(pair))));
-    return (response ?? error) && ((label, value) => pairs.has(JSON.stringify([label, value])));
+    const isLoading = isQuery && !response && !error;
+    return isLoading ? undefined : (label, value) => pairs.has(JSON.stringify([label, value]));
   }, [response, error]);
 }

@@ -68,15 +68,22 @@ class Poller<T> extends Store<ApiState<T>> {
 
 const pollers = new Map<string, Poller<unknown>>();
 
-/** Returns the response of an API path and refreshes it every `interval` ms, or never if 0. Components share the requests. */
-export function useApi<T>(path: string, params: Params = {}, interval = 0): ApiState<T> & { refresh: () => void } {
+/**
+ * Returns the response of an API path and refreshes it every `interval` ms, or never if 0. Components share the requests. Without a
+ * path, nothing is requested.
+ */
+export function useApi<T>(
+  path: string | undefined,
+  params: Params = {},
+  interval = 0,
+): ApiState<T> & { refresh: () => void } {
   const key = `${path}?${encode(params)}`;
   let poller = pollers.get(key) as Poller<T> | undefined;
   if (!poller) {
-    poller = new Poller<T>(path, params);
+    poller = new Poller<T>(path ?? "", params);
     pollers.set(key, poller as Poller<unknown>);
   }
   const state = useStore(poller);
-  useEffect(() => poller.watch(interval), [poller, interval]);
+  useEffect(() => (path ? poller.watch(interval) : undefined), [poller, interval]);
   return { ...state, refresh: () => void poller.refresh() };
 }

@@ -5,7 +5,8 @@ import classes from "./App.module.css";
 import { Header } from "./Header";
 import { navigate, usePath } from "./location";
 import { NoEndpoints } from "./Notifications";
-import { isQuery, PAGES, type Page, pageAt } from "./pages";
+import { PAGES, type Page, pageAt } from "./pages";
+import { isQuery } from "./service";
 import { useTheme } from "./settings";
 import { ShortcutHelp, useShortcuts } from "./shortcuts";
 

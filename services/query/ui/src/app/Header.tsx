@@ -6,7 +6,8 @@ import { Link } from "../common/Link";
 import classes from "./App.module.css";
 import { BlocksLink } from "./BlocksLink";
 import { Notifications } from "./Notifications";
-import { isQuery, type Page, PAGES } from "./pages";
+import { type Page, PAGES } from "./pages";
+import { isQuery } from "./service";
 import { changeSettings, useSettings } from "./settings";
 
 /** The theme that follows each theme when the button is clicked, and the icon of each. */
@@ -39,7 +40,7 @@ export function Header({ currentPage, onHelp }: { currentPage?: Page; onHelp: ()
           data-open={open || undefined}
           onClick={(event) => event.target instanceof HTMLAnchorElement && setOpen(false)}
         >
-          {PAGES.map((page) => (
+          {PAGES.filter((page) => !page.isHidden).map((page) => (
             <Link key={page.path} to={page.path} aria-current={page === currentPage ? "page" : undefined}>
               {page.title}
             </Link>

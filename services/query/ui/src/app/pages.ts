@@ -2,6 +2,7 @@
 
 import type { ComponentType } from "preact";
 import { lazy } from "./lazy";
+import { isQuery, service } from "./service";
 
 export interface Page {
   path: string;
@@ -10,13 +11,13 @@ export interface Page {
   key: string;
   /** Paths of the same page in Prometheus and Thanos. */
   aliases?: string[];
+  /** Whether the menu lacks the page. Another page links to it. */
+  isHidden?: boolean;
   Content: ComponentType;
 }
 
-/** The service writes into the document which pages it has: `query`, or `blocks` for compactors and other services with a bucket. */
-const service = document.querySelector<HTMLMetaElement>("meta[name=service]")?.content;
-
-export const isQuery = service !== "blocks";
+const AlertsPage = lazy(() => import("../rules/AlertsPage"));
+const RULES: Page = { path: "rules", title: "Rules", key: "r", Content: lazy(() => import("../rules/RulesPage")) };
 
 const QUERY_PAGES: Page[] = [
   {
@@ -26,7 +27,14 @@ const QUERY_PAGES: Page[] = [
     aliases: ["", "graph"],
     Content: lazy(() => import("../query/QueryPage")),
   },
-  { path: "alerts", title: "Alerts", key: "a", Content: lazy(() => import("../rules/AlertsPage")) },
+  { path: "alerts", title: "Alerts", key: "a", Content: AlertsPage },
+  {
+    path: "backtest",
+    title: "Try an alert",
+    key: "y",
+    isHidden: true,
+    Content: lazy(() => import("../rules/BacktestPage")),
+  },
   { path: "slo", title: "SLOs", key: "o", Content: lazy(() => import("../slo/SloPage")) },
   {
     path: "endpoints",
@@ -42,7 +50,7 @@ const QUERY_PAGES: Page[] = [
     aliases: ["service-discovery"],
     Content: lazy(() => import("../targets/TargetsPage")),
   },
-  { path: "rules", title: "Rules", key: "r", Content: lazy(() => import("../rules/RulesPage")) },
+  RULES,
   // Not `metrics`, which is where the service exposes its own metrics.
   { path: "explore", title: "Metrics", key: "m", Content: lazy(() => import("../metrics/MetricsPage")) },
   {
@@ -72,7 +80,9 @@ const BLOCK_PAGES: Page[] = [
   },
 ];
 
-export const PAGES = isQuery ? QUERY_PAGES : BLOCK_PAGES;
+const RULE_PAGES: Page[] = [{ path: "alerts", title: "Alerts", key: "a", aliases: [""], Content: AlertsPage }, RULES];
+
+export const PAGES = isQuery ? QUERY_PAGES : service === "rule" ? RULE_PAGES : BLOCK_PAGES;
 
 export const pageAt = (path: string): Page | undefined =>
   PAGES.find((page) => page.path === path || page.aliases?.includes(path));

@@ -2,7 +2,8 @@
 
 import { useEffect, useRef } from "preact/hooks";
 import { Dialog } from "../common/Dialog";
-import { isQuery, PAGES } from "./pages";
+import { PAGES } from "./pages";
+import { isQuery } from "./service";
 
 export type Keys = Record<string, () => void>;
 

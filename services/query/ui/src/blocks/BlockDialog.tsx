@@ -8,7 +8,7 @@ import { Dialog } from "../common/Dialog";
 import { bytes, duration } from "../common/format";
 import { Problem } from "../common/Messages";
 import { time } from "../common/time";
-import { Command } from "./Command";
+import { CopyText } from "../common/CopyText";
 import { resolutionName } from "./states";
 import type { Block, BlockDetails } from "./types";
 
@@ -84,7 +84,7 @@ function Details({ block, writable, onMarked }: { block: Block; writable: boolea
         <div key={file} data-mark={file}>
           <b>{MARKS[file] ?? file}</b> since {time(marked, zone)}
           {[reason, details].filter(Boolean).length > 0 && `: ${[reason, details].filter(Boolean).join(", ")}`}
-          <Command
+          <CopyText
             label="Remove this mark:"
             text={`farview tools bucket mark --id=${block.id} --marker=${file} --remove`}
           />

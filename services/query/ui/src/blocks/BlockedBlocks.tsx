@@ -1,6 +1,6 @@
 import { useSettings } from "../app/settings";
 import { Note } from "../common/controls";
-import { Command } from "./Command";
+import { CopyText } from "../common/CopyText";
 import { brief } from "../common/time";
 import type { Blocked } from "./types";
 
@@ -37,7 +37,7 @@ function BlockedBlock({ blocked: { block, reason, command, since } }: { blocked:
     <div data-blocked={block} style={{ marginTop: "8px" }}>
       <span class="mono">{block}</span>
       {since ? ` since ${brief(since, zone)}` : ""}: {reason}
-      <Command text={command} label="Exclude it from compaction:" />
+      <CopyText text={command} label="Exclude it from compaction:" />
     </div>
   );
 }

@@ -1,6 +1,7 @@
 import { useState } from "preact/hooks";
 import type { IsExternal } from "../api/sources";
 import type { Labels } from "../api/types";
+import { isQuery } from "../app/service";
 import { useSettings } from "../app/settings";
 import { Badge } from "../common/controls";
 import { ago, duration } from "../common/format";
@@ -10,9 +11,10 @@ import { briefAll } from "../common/time";
 import { commonLabels } from "../query/lines";
 import { type ActiveAlert, type AlertGroup, alertTone, belongsTo, STATES } from "./alerts";
 import { AlertTable } from "./AlertTable";
+import { lastEvaluation, TroubleBadges, TroubleNote } from "./Evaluation";
 import type { History } from "./history";
 import { HistoryStrip } from "./HistoryStrip";
-import { causeLink, ruleLink, ruleOf } from "./links";
+import { backtestLink, causeLink, ruleLink, ruleOf } from "./links";
 import classes from "./Rules.module.css";
 
 /** Shortens templates such as `{{ $labels.instance }}` to `{instance}`. Only alerts have the values. */
@@ -70,34 +72,42 @@ export function AlertCard({ group, open, history, isExternal }: Props) {
           {clusters.map((cluster) => (
             <Badge key={cluster}>{cluster}</Badge>
           ))}
+          <TroubleBadges rules={rules} />
           <span class={`dim grow ${classes.summary}`}>{summaryOf(group)}</span>
         </button>
         {runbook && <ExternalLink to={runbook}>Runbook</ExternalLink>}
-        {shown && <Link to={linkOf(shown.labels, shown.from, first)}>Find the cause</Link>}
+        {isQuery && shown && <Link to={linkOf(shown.labels, shown.from, first)}>Find the cause</Link>}
         {shown && (
           <span class="dim" title={`${ago(Date.now() - shown.from)} ago`}>
             {first ? "since" : "last at"} {briefAll([shown.from], zone)}
           </span>
         )}
-        <HistoryStrip episodes={episodes} severity={severity} linkOf={linkOf} />
+        {isQuery && <HistoryStrip episodes={episodes} severity={severity} linkOf={linkOf} />}
       </div>
       {isOpen && (
         <div class={classes.body}>
-          <AlertTable group={group} history={history} linkOf={linkOf} />
+          {rules.map((rule, i) => (
+            <TroubleNote key={i} rule={rule} />
+          ))}
+          <AlertTable group={group} history={history} linkOf={linkOf} isExternal={isExternal} />
           {[...new Map(rules.map((rule) => [rule.query, rule])).values()].map((rule) => (
             <div key={rule.query}>
               <pre>{rule.query}</pre>
               <p class="row">
-                <Link
-                  to={ruleLink(
-                    rule,
-                    commonLabels([rule, ...rules.filter((one) => one.query === rule.query)].map((one) => one.labels)),
-                    isExternal,
-                  )}
-                >
-                  Graph
-                </Link>
+                {isQuery && (
+                  <Link
+                    to={ruleLink(
+                      rule,
+                      commonLabels([rule, ...rules.filter((one) => one.query === rule.query)].map((one) => one.labels)),
+                      isExternal,
+                    )}
+                  >
+                    Graph
+                  </Link>
+                )}
+                {isQuery && <Link to={backtestLink(rule)}>Try over the last weeks</Link>}
                 {rule.duration > 0 && <span class="dim">for {duration(rule.duration * 1_000)}</span>}
+                <span class="dim small end">{lastEvaluation(rule)}</span>
               </p>
             </div>
           ))}

@@ -1,5 +1,8 @@
+import { useState } from "preact/hooks";
+import type { IsExternal } from "../api/sources";
 import type { Labels } from "../api/types";
 import { useLoad } from "../api/useLoad";
+import { isQuery } from "../app/service";
 import { useSettings } from "../app/settings";
 import { Badge } from "../common/controls";
 import { groupBy } from "../common/groupBy";
@@ -11,19 +14,25 @@ import { unitOf, withUnit } from "../query/units";
 import { type ActiveAlert, type AlertGroup, alertTone, belongsTo } from "./alerts";
 import { DAY, type History, keyOf, loadHistory } from "./history";
 import { HistoryStrip } from "./HistoryStrip";
+import { ruleOf } from "./links";
+import { type Subject, WhyDialog } from "./WhyDialog";
 
 interface Props {
   group: AlertGroup;
   /** The history of all groups. That of single alerts is refreshed with it. */
   history?: History;
   linkOf: (labels: Labels, began: number, alert?: ActiveAlert) => string;
+  isExternal: IsExternal;
 }
 
 /** The active alerts of a group, and those that were resolved in the last day. */
-export function AlertTable({ group, history, linkOf }: Props) {
+export function AlertTable({ group, history, linkOf, isExternal }: Props) {
   const { name, severity, alerts, rules } = group;
   const { zone } = useSettings();
-  const { value, error } = useLoad((signal) => loadHistory({ alertname: name }, undefined, signal), name, history);
+  const [subject, setSubject] = useState<Subject>();
+  const load = async (signal: AbortSignal) =>
+    isQuery ? loadHistory({ alertname: name }, undefined, signal) : undefined;
+  const { value, error } = useLoad(load, name, history);
   const past = groupBy(value?.episodes.filter(({ labels }) => belongsTo(group, labels)) ?? [], ({ labels }) =>
     keyOf(labels),
   );
@@ -46,9 +55,9 @@ export function AlertTable({ group, history, linkOf }: Props) {
             <th>State</th>
             <th class="num">Value</th>
             <th class="num">Began</th>
-            <th>Last 24 hours{(error || value?.isPartial) && " (incomplete)"}</th>
-            <th>
-              <span class="hidden">Graph</span>
+            <th hidden={!isQuery}>Last 24 hours{(error || value?.isPartial) && " (incomplete)"}</th>
+            <th hidden={!isQuery}>
+              <span class="hidden">Details</span>
             </th>
           </tr>
         </thead>
@@ -77,16 +86,35 @@ export function AlertTable({ group, history, linkOf }: Props) {
               <td class="num" data-title="Began" title={time(from, zone)}>
                 {alert || from > Date.now() - DAY ? brief(from, zone) : "over a day ago"}
               </td>
-              <td>
-                <HistoryStrip episodes={past.get(keyOf(labels)) ?? []} severity={severity} linkOf={linkOf} />
-              </td>
-              <td class="num">
-                <Link to={linkOf(labels, from, alert)}>Find the cause</Link>
-              </td>
+              {isQuery && (
+                <>
+                  <td>
+                    <HistoryStrip episodes={past.get(keyOf(labels)) ?? []} severity={severity} linkOf={linkOf} />
+                  </td>
+                  <td class="num">
+                    <button
+                      type="button"
+                      class="quiet small"
+                      onClick={() =>
+                        setSubject({
+                          rule: alert?.rule ?? ruleOf(rules, labels),
+                          labels,
+                          began: from,
+                          isActive: Boolean(alert),
+                        })
+                      }
+                    >
+                      Why?
+                    </button>{" "}
+                    <Link to={linkOf(labels, from, alert)}>Find the cause</Link>
+                  </td>
+                </>
+              )}
             </tr>
           )}
         </Rows>
       </table>
+      {subject && <WhyDialog subject={subject} isExternal={isExternal} onClose={() => setSubject(undefined)} />}
     </div>
   );
 }

@@ -2,6 +2,7 @@ import { type IsExternal, summary, useIsExternal, useSources } from "../api/sour
 import type { ApiState } from "../api/useApi";
 import { useLoad } from "../api/useLoad";
 import { useListParam, useParam } from "../app/location";
+import { isQuery } from "../app/service";
 import { useSettings } from "../app/settings";
 import { Badge, Loading } from "../common/controls";
 import { FilterButtons } from "../common/FilterButtons";
@@ -12,6 +13,7 @@ import { Search } from "../common/Search";
 import { brief } from "../common/time";
 import { AlertCard } from "./AlertCard";
 import { type AlertGroup, alertGroups, alertTone, countsOf, filtered } from "./alerts";
+import { troubleOf } from "./health";
 import { loadHistory, STEP } from "./history";
 import { useRules } from "./useRules";
 
@@ -19,8 +21,14 @@ export default function AlertsPage() {
   const state = useRules("alert");
   const isExternal = useIsExternal();
   const [search] = useParam("search");
+  const tools = (
+    <>
+      {isQuery && <Link to="backtest">Try an alert</Link>}
+      <Search label="Search names and labels" />
+    </>
+  );
   return (
-    <Page title="Alerts" tools={<Search label="Search names and labels" />} state={state}>
+    <Page title="Alerts" tools={tools} state={state}>
       {({ groups }) =>
         isExternal ? (
           <Alerts all={alertGroups(groups)} search={search} state={state} isExternal={isExternal} />
@@ -47,7 +55,7 @@ function Alerts({ all, search, state, isExternal }: Props) {
   ].sort();
   // The history changes with each step, and when an alert changes its state.
   const round = [Math.floor((state.updatedAt ?? 0) / STEP), ...all.map((group) => group.state)].join();
-  const history = useLoad((signal) => loadHistory({}, by, signal), by.join(), round);
+  const history = useLoad(async (signal) => (isQuery ? loadHistory({}, by, signal) : undefined), by.join(), round);
   const firing =
     ["bad", "warn"].find((tone) => all.some((group) => alertTone(group.state, group.severity) === tone)) ?? "";
   const [states] = useListParam("state");
@@ -56,6 +64,7 @@ function Alerts({ all, search, state, isExternal }: Props) {
   const counts = countsOf(all);
   const shown = filtered(all, search, states);
   const isPartial = verdict.state === "missing" || (!complete && verdict.state !== "replica");
+  const troubled = all.filter((group) => group.rules.some(troubleOf)).length;
   /** Sources that are missing may have more alerts. */
   const countOf = (state: string): number | string => {
     const count = counts[state] ?? 0;
@@ -74,7 +83,13 @@ function Alerts({ all, search, state, isExternal }: Props) {
             </Badge>
           </Link>
         )}
-        {all.length > 0 && (
+        {troubled > 0 && (
+          <Badge tone="warn">
+            {troubled === 1 ? "1 rule has" : `${troubled} rules have`} failed or {troubled === 1 ? "lacks" : "lack"}{" "}
+            data
+          </Badge>
+        )}
+        {isQuery && all.length > 0 && (
           <span class="dim small end">
             {history.error
               ? `The last 24 hours cannot be shown: ${history.error.message}`

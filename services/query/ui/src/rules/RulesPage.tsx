@@ -1,20 +1,21 @@
 import { useState } from "preact/hooks";
 import { type IsExternal, useIsExternal } from "../api/sources";
 import { useListParam, useParam } from "../app/location";
+import { isQuery } from "../app/service";
 import { Badge, Choice } from "../common/controls";
-import { ago, duration, selector, took } from "../common/format";
+import { duration, selector } from "../common/format";
 import { FilterButtons } from "../common/FilterButtons";
 import { Icon } from "../common/icons";
 import { Link } from "../common/Link";
 import { Metric } from "../common/Metric";
-import { Problem } from "../common/Messages";
 import { noneOf, Page } from "../common/Page";
 import { Rows } from "../common/Rows";
 import { matcher } from "../common/matcher";
 import { Search } from "../common/Search";
 import { queryLink } from "../query/url";
 import { alertTone, severityOf } from "./alerts";
-import { ruleLink } from "./links";
+import { lastEvaluation, TroubleBadges, TroubleNote } from "./Evaluation";
+import { backtestLink, ruleLink } from "./links";
 import classes from "./Rules.module.css";
 import type { Rule, RuleGroup } from "./types";
 import { useRules } from "./useRules";
@@ -71,9 +72,13 @@ export default function RulesPage() {
               <Rows items={found} height={200}>
                 {(group) => (
                   <section key={`${group.file} ${group.name}`} style={{ marginBottom: "20px" }}>
-                    <h2 class="break">{group.name}</h2>
+                    <div class="row">
+                      <h2 class="break">{group.name}</h2>
+                      <TroubleBadges rules={group.rules} />
+                    </div>
                     <p class="dim small break" style={{ marginBottom: "6px" }}>
-                      {group.file}, every {duration(group.interval * 1_000)}, took {took(group.evaluationTime * 1_000)}
+                      {group.file}, every {duration(group.interval * 1_000)}, {lastEvaluation(group)}
+                      {group.member && `, by ${group.member}`}
                     </p>
                     {group.rules.map((rule) => (
                       <RuleCard
@@ -99,7 +104,6 @@ const toneOf = (rule: Rule): string =>
 function RuleCard({ rule, isExternal }: { rule: Rule; isExternal?: IsExternal }) {
   const [isOpen, setOpen] = useState(false);
   const { cluster, ...labels } = rule.labels;
-  const last = Date.parse(rule.lastEvaluation);
   return (
     <div class={`${classes.rule} ${toneOf(rule)}`} data-rule={rule.name}>
       <div class={classes.title}>
@@ -110,17 +114,16 @@ function RuleCard({ rule, isExternal }: { rule: Rule; isExternal?: IsExternal })
           {cluster && <Badge>{cluster}</Badge>}
           {Object.keys(labels).length > 0 && <Metric labels={labels} />}
         </button>
-        <span class="dim small">
-          {last > 0 ? `${ago(Date.now() - last)} ago, took ${took(rule.evaluationTime * 1_000)}` : "Not evaluated yet"}
-        </span>
+        <span class="dim small">{lastEvaluation(rule)}</span>
       </div>
-      {rule.lastError && <Problem title="The last evaluation failed" error={new Error(rule.lastError)} />}
+      <TroubleNote rule={rule} />
       {isOpen && (
         <div class={classes.body}>
           <pre>{rule.query}</pre>
           <p class="row">
-            <Link to={ruleLink(rule, rule.labels, isExternal)}>Graph</Link>
-            {rule.type === "recording" && (
+            {isQuery && <Link to={ruleLink(rule, rule.labels, isExternal)}>Graph</Link>}
+            {isQuery && rule.type === "alerting" && <Link to={backtestLink(rule)}>Try over the last weeks</Link>}
+            {isQuery && rule.type === "recording" && (
               <Link to={queryLink(selector({ __name__: rule.name }), "graph")}>Graph of the result</Link>
             )}
             {rule.type === "alerting" && rule.duration > 0 && (

@@ -1,6 +1,8 @@
 /** Links from rules and alerts to graphs. */
+import { encode } from "../api/client";
 import type { IsExternal } from "../api/sources";
 import type { Labels } from "../api/types";
+import { duration } from "../common/format";
 import { withMatcher } from "../query/expression";
 import { conditionOf, narrowed } from "../query/rewrite";
 import { type Panel, queryLink } from "../query/url";
@@ -8,15 +10,20 @@ import type { AlertingRule, Rule } from "./types";
 
 const HOUR = 3_600_000;
 
-/** Links to the graph of a rule, with its thresholds, for the results with some labels. */
-export function ruleLink(rule: Rule, labels: Labels, isExternal?: IsExternal, more: Partial<Panel> = {}): string {
-  const query = Object.entries(labels).reduce((expr, [label, value]) => {
+/** Returns the expression of a rule for the results with some labels. */
+export function queryOf(rule: Rule, labels: Labels, isExternal?: IsExternal): string {
+  return Object.entries(labels).reduce((expr, [label, value]) => {
     const matcher = { label, op: "=", value };
     if (label === "alertname") return expr;
     if (!(label in rule.labels)) return narrowed(expr, matcher);
     // The rule reads only the series of its own server. They do not have labels such as `severity`, which the rule adds.
     return isExternal?.(label, value) ? withMatcher(expr, matcher) : expr;
   }, rule.query);
+}
+
+/** Links to the graph of a rule, with its thresholds, for the results with some labels. */
+export function ruleLink(rule: Rule, labels: Labels, isExternal?: IsExternal, more: Partial<Panel> = {}): string {
+  const query = queryOf(rule, labels, isExternal);
   return queryLink(query, "graph", { ...(rule.type === "alerting" && conditionOf(query)), ...more });
 }
 
@@ -31,6 +38,12 @@ export function causeLink(
   const after = Math.max(HOUR / 4, 1_500 * rule.duration);
   const end = began + after < now ? began + after : undefined;
   return ruleLink(rule, labels, isExternal, { end, range: 4 * after, mark: began, causes: true });
+}
+
+/** Links to the page that shows when a rule would have fired. */
+export function backtestLink({ name, query, duration: hold, keepFiringFor }: AlertingRule): string {
+  const seconds = (count: number) => (count ? duration(count * 1_000) : undefined);
+  return `backtest?${encode({ name, expr: query, for: seconds(hold), keep_firing_for: seconds(keepFiringFor) })}`;
 }
 
 /** Returns the rule from which an alert with these labels comes. Each cluster has its own. */

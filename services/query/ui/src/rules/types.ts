@@ -16,6 +16,8 @@ interface Common {
   labels: Labels;
   health: string;
   lastError?: string;
+  /** The messages about missing data. Only the ruler itself has this field. */
+  missing?: string[];
   evaluationTime: number;
   lastEvaluation: string;
 }
@@ -41,5 +43,7 @@ export interface RuleGroup {
   interval: number;
   evaluationTime: number;
   lastEvaluation: string;
+  /** The member that evaluates the group. Only the ruler itself has this field. */
+  member?: string;
   rules: Rule[];
 }

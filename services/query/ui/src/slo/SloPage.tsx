@@ -13,7 +13,19 @@ import { dayStart, monthStart, time } from "../common/time";
 import { queryLink } from "../query/url";
 import { Days } from "./Days";
 import classes from "./Slo.module.css";
-import { budgetUse, burnRate, errorQuery, hoursOf, OBJECTIVES, type Period, type Slo, slosOf } from "./slo";
+import {
+  type Achievement,
+  achievementOf,
+  budgetUse,
+  burnRate,
+  errorQuery,
+  EVENTS,
+  hoursOf,
+  OBJECTIVES,
+  type Period,
+  type Slo,
+  slosOf,
+} from "./slo";
 
 const HOUR = 3_600_000;
 const DAY = 24 * HOUR;
@@ -25,7 +37,7 @@ export default function SloPage() {
     <Page title="SLOs" state={names}>
       {(all) => {
         const query = errorQuery(all);
-        if (query) return <Slos query={query} hasWarned={lacksData(names.response)} />;
+        if (query) return <Slos query={query} hasEvents={all.includes(EVENTS)} hasWarned={lacksData(names.response)} />;
         return (
           <div class="card">
             <b>{noneOf("service level objectives", names)}</b>
@@ -40,37 +52,44 @@ export default function SloPage() {
   );
 }
 
-/** Returns the current or the previous calendar month, and its quarter. */
-function periodsOf(now: number, zone: string, previous: boolean): { month: Period; quarter: Period } {
-  const shift = previous ? -1 : 0;
+/** Returns a calendar month and its quarter: the current month, the previous one, or the last one of the previous quarter. */
+function periodsOf(now: number, zone: string, when: string): { month: Period; quarter: Period } {
   const month = (offset: number) => monthStart(now, zone, offset);
-  const monthNumber = Number(time(month(shift), zone).slice(5, 7));
-  const quarter = shift - ((monthNumber - 1) % 3);
+  const quarterOf = (shift: number) => shift - ((Number(time(month(shift), zone).slice(5, 7)) - 1) % 3);
+  const shift = when === "quarter" ? quarterOf(0) - 1 : when === "last" ? -1 : 0;
+  const quarter = quarterOf(shift);
   return {
     month: { from: month(shift), to: month(shift + 1) },
     quarter: { from: month(quarter), to: month(quarter + 3) },
   };
 }
 
-function Slos({ query, hasWarned }: { query: string; hasWarned: boolean }) {
+function Slos({ query, hasEvents, hasWarned }: { query: string; hasEvents: boolean; hasWarned: boolean }) {
   const [when, setWhen] = useParam("period", "this");
   const { zone } = useSettings();
   const [now] = useState(Date.now);
-  const { month, quarter } = periodsOf(now, zone, when === "last");
+  const { month, quarter } = periodsOf(now, zone, when);
   const { from, to } = hoursOf(quarter, now);
   const range = { start: from / 1_000, end: to / 1_000, step: HOUR / 1_000 };
   const past = useApi<QueryData>("query_range", { query, max_source_resolution: "auto", ...range });
+  const events = useApi<QueryData>(hasEvents ? "query_range" : undefined, {
+    query: EVENTS,
+    max_source_resolution: "auto",
+    ...range,
+  });
   const current = useApi<QueryData>("query", { query });
   const targets = useApi<QueryData>("query", { query: OBJECTIVES });
-  const error = past.error ?? current.error ?? targets.error;
+  const error = past.error ?? events.error ?? current.error ?? targets.error;
   const slos = useMemo(
     () =>
       slosOf(
         [past, current].flatMap(({ response }) => seriesOf(response?.data)),
         seriesOf(targets.response?.data),
+        seriesOf(events.response?.data),
       ),
-    [past.response, current.response, targets.response],
+    [past.response, current.response, targets.response, events.response],
   );
+  const isLoading = !past.error && (!past.response || (hasEvents && !events.response && !events.error));
   return (
     <div class="card">
       <div class="row">
@@ -81,6 +100,7 @@ function Slos({ query, hasWarned }: { query: string; hasWarned: boolean }) {
           options={[
             { value: "this", label: "This month" },
             { value: "last", label: "Last month" },
+            { value: "quarter", label: "Last quarter" },
           ]}
         />
         <span class="dim">The error budget is that of the whole month or quarter.</span>
@@ -89,8 +109,8 @@ function Slos({ query, hasWarned }: { query: string; hasWarned: boolean }) {
         <MissingData messages={splitMessages(past.response).missing} />
       )}
       {error && <p class="bad">{error.message}</p>}
-      {!past.response && !past.error && <Loading />}
-      {past.response && <Table slos={slos} month={month} quarter={quarter} now={now} zone={zone} />}
+      {isLoading && <Loading />}
+      {past.response && !isLoading && <Table slos={slos} month={month} quarter={quarter} now={now} zone={zone} />}
     </div>
   );
 }
@@ -122,7 +142,7 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
   const [by, setBy] = useState<Column>("month");
   const rows = slos.map((slo) => {
     const [inMonth, inQuarter] = [budgetUse(slo, month), budgetUse(slo, quarter)];
-    return { slo, inMonth, inQuarter, burn: burnRate(slo) };
+    return { slo, inMonth, inQuarter, burn: burnRate(slo), achievement: achievementOf(slo, quarter, now) };
   });
   type Row = (typeof rows)[number];
   // Rows are sorted by these values, the largest first.
@@ -153,6 +173,7 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
             <th>Service</th>
             <th>Objective</th>
             <th hidden={!hasScopes}>Scope</th>
+            <th>Achieved in {quarterName}</th>
             <th>Errors by day</th>
             {header("worst", `Worst hour of ${monthName}`)}
             {header("month", `Budget left in ${monthName}`)}
@@ -163,7 +184,7 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
         <tbody>
           {rows
             .toSorted((a, b) => sortKeys[by](b) - sortKeys[by](a))
-            .map(({ slo, inMonth, inQuarter, burn }) => (
+            .map(({ slo, inMonth, inQuarter, burn, achievement }) => (
               <tr key={slo.key}>
                 <td>
                   <b>{slo.service || slo.name}</b>
@@ -175,6 +196,7 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
                   )}
                 </td>
                 <td hidden={!hasScopes}>{slo.scope}</td>
+                <td data-achieved>{achievement ? <Achieved {...achievement} /> : "–"}</td>
                 <td>
                   <Days slo={slo} days={days} zone={zone} />
                 </td>
@@ -207,6 +229,18 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
     </div>
   );
 }
+
+const TONES = { met: "good", "met so far": "good", "at risk": "warn", missed: "bad" };
+
+/** Numbers are rounded down, so that a missed objective does not look as if it were met. */
+const Achieved = ({ verdict, achieved, coverage }: Achievement) => (
+  <>
+    <Badge tone={TONES[verdict]}>{verdict}</Badge> {Math.floor(1e5 * achieved + 1e-6) / 1e3} %
+    {coverage < 0.99 && (
+      <div class="dim small">data for {coverage < 0.01 ? "under 1" : Math.floor(100 * coverage)} % of the time</div>
+    )}
+  </>
+);
 
 const Remaining = ({ share }: { share?: number }) =>
   share === undefined ? (

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { Sample } from "../api/types";
-import { budgetUse, burnRate, errorQuery, errorsIn, hoursOf, slosOf } from "./slo";
+import { achievementOf, budgetUse, burnRate, errorQuery, errorsIn, hoursOf, slosOf } from "./slo";
 
 const HOUR = 3_600_000;
 const labels = { sloth_id: "shop-availability", sloth_service: "shop", sloth_slo: "availability", cluster: "east" };
@@ -72,4 +72,20 @@ test("an objective whose window was changed stays one objective", () => {
 test("the hours do not depend on the minute of loading", () => {
   for (const now of [5, 5.2, 5.9])
     expect(hoursOf({ from: 0, to: 9 * HOUR }, now * HOUR)).toEqual({ from: 0, to: 5 * HOUR });
+});
+
+test("the objective is achieved if enough of all events were good", () => {
+  const judge = (ratios: number[], events: number[], hours: number, now: number) => {
+    const errors = [{ metric: { ...labels, __name__: "slo:sli_error:ratio_rate1h" }, values: samples(...ratios) }];
+    const objectives = [{ metric: labels, value: [0, "0.99"] as Sample }];
+    const [slo] = slosOf(errors, objectives, [{ metric: labels, values: samples(...events) }]);
+    return achievementOf(slo!, { from: 0, to: hours * HOUR }, now * HOUR);
+  };
+  // The errors were in a quiet hour.
+  expect(judge([0.1, 0], [1, 99], 2, 5)).toEqual({ verdict: "met", achieved: expect.closeTo(0.999, 9), coverage: 1 });
+  expect(judge([0.1, 0], [], 2, 5)).toMatchObject({ verdict: "missed", achieved: 0.95 });
+  expect(judge([0.01, 0.01], [3, 7], 100, 4.5)).toMatchObject({ verdict: "met so far", coverage: 0.5 });
+  expect(judge([0.1, 0], [], 100, 2)?.verdict).toBe("at risk");
+  expect(judge([0.1, 0], [], 5, 2)?.verdict).toBe("missed");
+  expect(judge([], [], 5, 2)).toBeUndefined();
 });

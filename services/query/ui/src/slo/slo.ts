@@ -18,6 +18,8 @@ export interface Slo {
   objective?: number;
   /** Error ratio of each hour, the oldest first: time in ms and value. */
   errors: [number, number][];
+  /** Events per second in each hour, by time in ms. Empty if no rule records them. */
+  events: Map<number, number>;
   /** The latest error ratio. Undefined if it is no longer recorded. */
   current?: number;
   /** Expression for the recorded error ratio. */
@@ -53,6 +55,9 @@ export function errorQuery(names: string[]): string {
 
 export const OBJECTIVES = "slo:objective:ratio or pyrra_objective";
 
+/** The weight of each hour. It has the labels of the error ratio. */
+export const EVENTS = "slo:sli_events:rate1h";
+
 const idOf = ({ sloth_id, sloth_service, sloth_slo, slo }: Labels): string =>
   JSON.stringify([sloth_id ?? [sloth_service, sloth_slo].join("-"), slo]);
 const withoutWindow = ({ __name__: _name, sloth_window: _window, ...labels }: Labels): Labels => labels;
@@ -66,8 +71,9 @@ function objectiveOf(labels: Labels, candidates: Series[] = []): number | undefi
   return targets.size === 1 ? [...targets][0] : undefined;
 }
 
-/** `errors` has the results of `errorQuery` for each hour and for the current time. */
-export function slosOf(errors: Series[], objectives: Series[]): Slo[] {
+/** `errors` has the results of `errorQuery` for each hour and for the current time, and `events` those of `EVENTS`. */
+export function slosOf(errors: Series[], objectives: Series[], events: Series[] = []): Slo[] {
+  const weights = new Map(events.map(({ metric, values = [] }) => [selector(withoutWindow(metric)), values]));
   const targets = groupBy(objectives, (one) => idOf(one.metric));
   const namesakes = groupBy(errors, (one) => idOf(one.metric));
   const all = groupBy(errors, ({ metric }) => familyOf(metric.__name__) + JSON.stringify(withoutWindow(metric)));
@@ -88,6 +94,7 @@ export function slosOf(errors: Series[], objectives: Series[]): Slo[] {
         .map(([t, text]): [number, number] => [t * 1_000, Number(text)])
         .filter(([, value]) => Number.isFinite(value))
         .sort(([a], [b]) => a - b),
+      events: new Map(weights.get(selector(labels))?.map(([t, text]) => [t * 1_000, Number(text)])),
       current: series.map((one) => Number(one.value?.[1])).find(Number.isFinite),
       expr: [...new Set(nearest.map((one) => selector(one.metric)))].join(" or ignoring (sloth_window) "),
     };
@@ -111,27 +118,57 @@ export interface BudgetUse {
   remaining?: number;
   /** Error ratio. */
   ratio?: number;
+  /** The number of hours with data. */
+  hours?: number;
   /** The hour with the highest error ratio. */
   worst?: { at: number; ratio: number };
 }
 
+/** Returns the error ratio of some hours. Hours count by their events if all of these are known, and else equally. */
+function meanOf(hours: [number, number][], events: Slo["events"]): number {
+  const isWeighted = hours.every(([at]) => (events.get(at) ?? 0) > 0);
+  const weight = (at: number) => (isWeighted ? (events.get(at) ?? 0) : 1);
+  const sum = (of: (at: number, ratio: number) => number) => hours.reduce((sum, hour) => sum + of(...hour), 0);
+  return sum((at, ratio) => weight(at) * ratio) / sum(weight);
+}
+
 /** Returns the use of the error budget in a period. The budget is that of the whole period, even if part of it is in the future. */
-export function budgetUse({ errors, objective }: Slo, { from, to }: Period): BudgetUse {
+export function budgetUse({ errors, events, objective }: Slo, { from, to }: Period): BudgetUse {
   const inside = errors.filter(([at]) => at > from && at <= to);
   if (!inside.length) return {};
-  const sum = inside.reduce((sum, [, ratio]) => sum + ratio, 0);
+  const mean = meanOf(inside, events);
   const [at, ratio] = inside.reduce((worst, one) => (one[1] > worst[1] ? one : worst));
-  const hours = (to - from) / HOUR;
-  const remaining = objective === undefined || objective >= 1 ? undefined : 1 - sum / hours / (1 - objective);
-  return { remaining, ratio: sum / inside.length, worst: { at, ratio } };
+  const share = (inside.length * HOUR) / (to - from);
+  const remaining = objective === undefined || objective >= 1 ? undefined : 1 - (mean * share) / (1 - objective);
+  return { remaining, ratio: mean, hours: inside.length, worst: { at, ratio } };
 }
 
 /** Returns the mean error ratio in each period, undefined without data. */
-export const errorsIn = ({ errors }: Slo, periods: Period[]): (number | undefined)[] =>
+export const errorsIn = ({ errors, events }: Slo, periods: Period[]): (number | undefined)[] =>
   periods.map(({ from, to }) => {
     const inside = errors.filter(([at]) => at > from && at <= to);
-    return inside.length ? inside.reduce((sum, [, ratio]) => sum + ratio, 0) / inside.length : undefined;
+    return inside.length ? meanOf(inside, events) : undefined;
   });
+
+export interface Achievement {
+  /** `at risk`: the ratio is below the objective, but the budget of the running period is not used up. */
+  verdict: "met" | "met so far" | "at risk" | "missed";
+  /** Ratio of good events. */
+  achieved: number;
+  /** The share of the past hours of the period that have data. */
+  coverage: number;
+}
+
+/** Returns whether the objective was achieved in a period. Undefined without data or without an objective. */
+export function achievementOf(slo: Slo, period: Period, now: number): Achievement | undefined {
+  const { ratio, remaining = 0, hours = 0 } = budgetUse(slo, period);
+  if (ratio === undefined || slo.objective === undefined) return undefined;
+  const [achieved, isOver, past] = [1 - ratio, now >= period.to, hoursOf(period, now)];
+  // Rounding errors must not decide.
+  const isMet = achieved >= slo.objective - 1e-12;
+  const verdict = isMet ? (isOver ? "met" : "met so far") : isOver || remaining <= 0 ? "missed" : "at risk";
+  return { verdict, achieved, coverage: Math.min(1, (hours * HOUR) / (past.to - past.from)) };
+}
 
 /** Returns the current burn rate. At 1 the budget lasts exactly until the end of the period. */
 export const burnRate = ({ current, objective }: Slo): number | undefined =>

@@ -1,8 +1,8 @@
-import { IconButton } from "../common/controls";
-import { useCopy } from "../common/copy";
+import { IconButton } from "./controls";
+import { useCopy } from "./copy";
 
-/** A command line that can be copied. */
-export function Command({ label, text }: { label: string; text: string }) {
+/** A text that can be copied. `what` names it for the button. */
+export function CopyText({ label, text, what = "command" }: { label: string; text: string; what?: string }) {
   const { copied, copy } = useCopy();
   return (
     <div>
@@ -13,7 +13,7 @@ export function Command({ label, text }: { label: string; text: string }) {
           quiet
           small
           icon={copied ? "check" : "copy"}
-          label={copied ? "Copied" : "Copy the command"}
+          label={copied ? "Copied" : `Copy the ${what}`}
           onClick={() => copy(text)}
         />
       </div>
