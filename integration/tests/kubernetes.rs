@@ -36,6 +36,7 @@ fn with_each_component(dir: &Path) -> Vec<PathBuf> {
         let name = entry.unwrap().file_name().into_string().unwrap();
         let needs = match name.as_str() {
             "external-dns" => "components: [../../../kustomize/components/loadbalancer, ",
+            "mesh-global" => "components: [../../../kustomize/components/rule, ",
             _ => "components: [",
         };
         let overlay = dir.join(&name);
@@ -143,7 +144,7 @@ fn overlays_and_components_render_valid_objects() {
 fn dashboards_match_the_schema_of_grafana() {
     let dashboards = files(&repository().join("kustomize/components/dashboards"));
     let dashboards = dashboards.iter().filter(|file| file.extension().is_some_and(|end| end == "json"));
-    assert_eq!(dashboards.clone().count(), 10);
+    assert_eq!(dashboards.clone().count(), 11);
     run(node("dashboards.mjs").args(dashboards));
 }
 
@@ -165,6 +166,8 @@ fn alerts_fire_only_on_their_faults() {
         std::fs::copy(&file, dir.path().join(file.file_name().unwrap())).unwrap();
         let promtool = Version::Three.promtool().unwrap();
         run(Command::new(promtool).args(["test", "rules"]).arg(file.file_name().unwrap()).current_dir(dir.path()));
+        let farview = farview_integration::binary().unwrap();
+        run(Command::new(farview).args(["promql", "test"]).arg(file.file_name().unwrap()).current_dir(dir.path()));
     }
     assert!(alerts.len() > 20, "{alerts:?}");
     for alert in alerts {
@@ -313,10 +316,11 @@ struct History {
 
 impl History {
     async fn of(cluster: &str, dir: &Path) -> Self {
-        for (cluster, _) in COUNTS {
-            std::fs::create_dir_all(dir.join("s3").join(cluster)).unwrap();
+        for bucket in BUCKETS {
+            std::fs::create_dir_all(dir.join("s3").join(bucket)).unwrap();
         }
         let server = S3Server::start(&dir.join("s3")).await.unwrap();
+        server.create_atomically();
         let metrics = BucketMetrics::register(&mut prometheus_client::registry::Registry::default());
         let bucket = BucketConfig::parse(&server.yaml(cluster), "the test").unwrap().open(metrics).unwrap();
         let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_millis() as i64;
@@ -335,9 +339,7 @@ impl History {
     /// Returns the Secrets of each cluster.
     fn secrets(&self) -> BTreeMap<String, Secrets> {
         let secret = |cluster| BTreeMap::from([("objstore.yaml".to_owned(), self.server.yaml(cluster))]);
-        COUNTS
-            .map(|(cluster, _)| (cluster.to_owned(), BTreeMap::from([("objstore".to_owned(), secret(cluster))])))
-            .into()
+        BUCKETS.map(|cluster| (cluster.to_owned(), BTreeMap::from([("objstore".to_owned(), secret(cluster))]))).into()
     }
 
     /// Waits until the response for that time is complete, and checks every response.
@@ -368,6 +370,9 @@ impl History {
 
 /// The number of targets in each cluster: two Prometheus servers, sidecars, stores, compactors and query services.
 const COUNTS: [(&str, &str); 3] = [("east", "10"), ("north", "10"), ("west", "10")];
+
+/// Each overlay has a bucket with its name.
+const BUCKETS: [&str; 4] = ["east", "global", "north", "west"];
 
 /// The query for [`History`].
 const HISTORY: &str = "sum(mesh_requests_total)";
@@ -505,9 +510,16 @@ async fn overlays_give_a_global_view_that_reports_missing_data() {
         }
     });
     let global = clusters.container("global", "query-0/query").unwrap();
-    // These queries have no data, because nothing fails, nothing is pushed, and no Prometheus runs long enough to finish a block.
-    let quiet =
-        ["code=~\"5..\"", "grpc_code!~", "operation_failures", "last_successful_upload_time", "farview-receive"];
+    // These queries have no data, because nothing fails, nothing is pushed, no Prometheus scrapes the rulers, and none runs long enough to
+    // finish a block.
+    let quiet = [
+        "code=~\"5..\"",
+        "grpc_code!~",
+        "operation_failures",
+        "last_successful_upload_time",
+        "farview-receive",
+        "farview-rule",
+    ];
     dashboards::check_queries(global, "farview-", &quiet).await.unwrap();
     asking.abort();
 

@@ -141,7 +141,7 @@ impl Alertmanager {
         serde_json::json!({"targets": [self.process.http.to_string()], "labels": labels})
     }
 
-    /// Waits for at least `least` alerts with this name, and returns cluster and mesh of each.
+    /// Waits for at least `least` alerts with this name, and returns the cluster or ruler, and the mesh of each.
     async fn wait_for_alerts(&self, name: &str, least: usize) -> anyhow::Result<Vec<String>> {
         let filter = format!("alertname=\"{name}\"");
         let alerts = poll("the alerts are received", async || {
@@ -151,7 +151,9 @@ impl Alertmanager {
             if alerts.len() >= least { Ok(alerts) } else { Err(format!("received only {answer}")) }
         });
         let text = |alert: &serde_json::Value, label: &str| alert["labels"][label].as_str().map(str::to_owned);
-        let both = |alert| Some(format!("{} {}", text(alert, "cluster")?, text(alert, "mesh")?));
+        let both = |alert| {
+            Some(format!("{} {}", text(alert, "cluster").or_else(|| text(alert, "ruler"))?, text(alert, "mesh")?))
+        };
         alerts.await?.iter().map(both).collect::<Option<_>>().context("an alert lacks the label mesh or cluster")
     }
 }
@@ -164,15 +166,22 @@ async fn golden_signals_of_a_mesh_are_visible_across_clusters() {
     let identity = authority.issue("farview").unwrap();
     let secret = (SECRET.to_owned(), tls(&identity, &authority.pem()));
     let mut around = Surroundings::default();
-    around.secrets.insert("global".to_owned(), BTreeMap::from([secret.clone()]));
     let buckets = S3Server::start(&folder(&dir.path().join("s3"))).await.unwrap();
+    buckets.create_atomically();
+    for overlay in ["east", "west", "global"] {
+        folder(&dir.path().join("s3").join(overlay));
+        let bucket = BTreeMap::from([("objstore.yaml".to_owned(), buckets.yaml(overlay))]);
+        around.secrets.insert(overlay.to_owned(), BTreeMap::from([secret.clone(), ("objstore".to_owned(), bucket)]));
+    }
     let alertmanager = Alertmanager::start(dir.path()).await.unwrap();
+    // This Alertmanager has no Service, and no fixed port.
+    let file = overlays.join("global/kustomization.yaml");
+    let flag = format!("--alertmanagers.url={}", alertmanager.process.url());
+    let patch = format!("[{{op: add, path: /spec/template/spec/containers/0/args/-, value: \"{flag}\"}}]");
+    let patch = format!("  - target: {{kind: Deployment, name: rule}}\n    patch: '{patch}'\n");
+    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + &patch).unwrap();
     let mut services = BTreeMap::new();
     for (cluster, _) in FAILURE_INTERVALS {
-        folder(&dir.path().join("s3").join(cluster));
-        let bucket = BTreeMap::from([("objstore.yaml".to_owned(), buckets.yaml(cluster))]);
-        let secrets = BTreeMap::from([secret.clone(), ("objstore".to_owned(), bucket)]);
-        around.secrets.insert(cluster.to_owned(), secrets);
         for component in ["mesh-istio", "mesh-linkerd"] {
             add_component(&overlays.join(cluster), component).unwrap();
         }
@@ -231,6 +240,17 @@ async fn golden_signals_of_a_mesh_are_visible_across_clusters() {
     alerts.sort();
     let wanted = ["east istio", "east linkerd", "west istio", "west linkerd"];
     assert_eq!(alerts, wanted, "alerts of replicas must be deduplicated");
+
+    // Both clusters get the same number of requests, so the global error ratio is their mean.
+    let mean = FAILURE_INTERVALS.iter().map(|(_, every)| 0.5 / *every as f64).sum::<f64>();
+    until(global, "slo:sli_error:ratio_rate5m{ruler='global'}", "the global error ratios", |answer| {
+        let ratios = numbers(answer, ["cluster", "mesh"]);
+        ratios.len() == 2 && ratios.values().all(|ratio| (ratio / mean - 1.0).abs() < 0.2)
+    })
+    .await;
+    let mut alerts = alertmanager.wait_for_alerts("MeshGlobalBurnsBudgetFast", 2).await.unwrap();
+    alerts.sort();
+    assert_eq!(alerts, ["global istio", "global linkerd"]);
 
     // One replica fails under load. The other one must have the exact number of requests.
     for container in ["prometheus-0/prometheus", "prometheus-0/sidecar"] {

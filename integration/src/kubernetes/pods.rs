@@ -408,6 +408,9 @@ impl PodEnvironment<'_> {
             if arguments[0] == "query" {
                 arguments.push("--store.sd-dns-interval=1s".to_owned());
             }
+            if arguments[0] == "rule" {
+                arguments.extend(["--eval-interval=2s", "--query.sd-dns-interval=1s"].map(str::to_owned));
+            }
             (binary.to_owned(), port("http"))
         };
         let name = container["name"].as_str().unwrap_or_default();

@@ -34,21 +34,23 @@ groups:
           summary: "The receivers reject samples with the status {{ $labels.code }}."
           description: The samples are invalid (400), or too old or too new (409). The logs of the senders name the series.
       - alert: FarviewReceiveBehind
-        expr: timestamp(farview_journal_complete_until_timestamp_seconds) - farview_journal_complete_until_timestamp_seconds > 60
+        expr: |
+          timestamp(farview_journal_complete_until_timestamp_seconds{job!="farview-rule"})
+            - farview_journal_complete_until_timestamp_seconds{job!="farview-rule"} > 60
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.pod }} does not read new samples."
           description: If the other owners of its series are behind too, answers have a warning. Check the bucket and the CPU of the pod.
       - alert: FarviewReceiveNoBlocks
-        expr: max(farview_journal_cut_wait_seconds) > 3600
+        expr: max(farview_journal_cut_wait_seconds{job!="farview-rule"}) > 3600
         for: 5m
         labels: {severity: critical}
         annotations:
           summary: "The receivers have not been able to write blocks for an hour."
           description: The samples are safe in the journal, but the memory of the receivers grows. Their logs have the reason.
       - alert: FarviewReceiveDamagedJournal
-        expr: max(farview_journal_damaged_segments) > 0
+        expr: max(farview_journal_damaged_segments{job!="farview-rule"}) > 0
         for: 1m
         labels: {severity: critical}
         annotations:

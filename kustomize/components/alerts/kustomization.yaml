@@ -4,5 +4,5 @@ kind: Component
 configMapGenerator:
   - name: prometheus-rules
     behavior: merge
-    files: [farview-alerts.yaml, farview-receive-alerts.yaml, farview-rules.yaml]
+    files: [farview-alerts.yaml, farview-receive-alerts.yaml, farview-rule-alerts.yaml, farview-rules.yaml]
     options: {disableNameSuffixHash: true}

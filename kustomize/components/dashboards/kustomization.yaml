@@ -15,6 +15,9 @@ configMapGenerator:
   - name: dashboard-farview-receive
     files: [farview-receive.json]
     options: {labels: {grafana_dashboard: "1"}, disableNameSuffixHash: true}
+  - name: dashboard-farview-rule
+    files: [farview-rule.json]
+    options: {labels: {grafana_dashboard: "1"}, disableNameSuffixHash: true}
   - name: dashboard-farview-sidecar
     files: [farview-sidecar.json]
     options: {labels: {grafana_dashboard: "1"}, disableNameSuffixHash: true}

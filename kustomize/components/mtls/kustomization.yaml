@@ -32,8 +32,8 @@ patches:
       - op: add
         path: /spec/template/spec/volumes/-
         value: {name: tls, secret: {secretName: farview-tls}}
-  # Stores and receivers exist if their components come before this one in the overlay.
-  - target: {group: apps, name: store|receive}
+  # Stores, receivers and rulers exist if their components come before this one in the overlay.
+  - target: {group: apps, name: store|receive|rule}
     patch: |-
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --grpc-server-tls-cert=/etc/farview/tls/tls.crt}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --grpc-server-tls-key=/etc/farview/tls/tls.key}
@@ -50,7 +50,10 @@ patches:
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --remote-write.server-tls-key=/etc/farview/tls/tls.key}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --remote-write.server-tls-client-ca=/etc/farview/tls/ca.crt}
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --remote-write.client-server-name=farview}
+  - target: {kind: Deployment, name: rule}
+    patch: |-
+      - {op: add, path: /spec/template/spec/containers/0/args/-, value: --grpc-client-server-name=farview}
   # With TLS, these ports do not use unencrypted HTTP/2 (h2c).
-  - target: {kind: Service, name: sidecar|query-grpc|query-global|store|receive}
+  - target: {kind: Service, name: sidecar|query-grpc|query-global|store|receive|rule}
     patch: |-
       - {op: remove, path: /spec/ports/0/appProtocol}

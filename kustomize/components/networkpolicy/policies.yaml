@@ -117,3 +117,28 @@ spec:
         - {port: http, protocol: TCP}
     - ports:
         - {port: remote-write, protocol: TCP}
+---
+apiVersion: networking.k8s.io/v1
+kind: NetworkPolicy
+metadata:
+  name: rule
+  labels: {app.kubernetes.io/part-of: farview}
+spec:
+  podSelector:
+    matchLabels: {app.kubernetes.io/name: rule}
+  policyTypes: [Ingress]
+  # Outgoing traffic is not restricted, because the addresses of the bucket and of Alertmanager are not known here. Members call each other.
+  ingress:
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: query}
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: rule}
+      ports:
+        - {port: grpc, protocol: TCP}
+    - from:
+        - podSelector:
+            matchLabels: {app.kubernetes.io/name: prometheus}
+          namespaceSelector: {}
+      ports:
+        - {port: http, protocol: TCP}

@@ -5,7 +5,7 @@ components:
   - ../objstore
 patches:
   # Azure's webhook provides tokens only to pods with this label.
-  - target: {group: apps, name: prometheus|store|compact|receive}
+  - target: {group: apps, name: prometheus|store|compact|receive|rule}
     patch: |-
       - {op: add, path: /spec/template/metadata/labels/azure.workload.identity~1use, value: "true"}
   - target: {kind: Prometheus}

@@ -1,0 +1,2 @@
+# Components and overlays add their rule files to this ConfigMap.
+groups: []
