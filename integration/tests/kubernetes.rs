@@ -166,8 +166,11 @@ fn alerts_fire_only_on_their_faults() {
         std::fs::copy(&file, dir.path().join(file.file_name().unwrap())).unwrap();
         let promtool = Version::Three.promtool().unwrap();
         run(Command::new(promtool).args(["test", "rules"]).arg(file.file_name().unwrap()).current_dir(dir.path()));
-        let farview = farview_integration::binary().unwrap();
-        run(Command::new(farview).args(["promql", "test"]).arg(file.file_name().unwrap()).current_dir(dir.path()));
+        // That file has too many evaluations for a debug build.
+        if !file.ends_with("mesh.test.yaml") {
+            let farview = farview_integration::binary().unwrap();
+            run(Command::new(farview).args(["promql", "test"]).arg(file.file_name().unwrap()).current_dir(dir.path()));
+        }
     }
     assert!(alerts.len() > 20, "{alerts:?}");
     for alert in alerts {

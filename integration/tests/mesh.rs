@@ -177,7 +177,7 @@ async fn golden_signals_of_a_mesh_are_visible_across_clusters() {
     // This Alertmanager has no Service, and no fixed port.
     let file = overlays.join("global/kustomization.yaml");
     let flag = format!("--alertmanagers.url={}", alertmanager.process.url());
-    let patch = format!("[{{op: add, path: /spec/template/spec/containers/0/args/-, value: \"{flag}\"}}]");
+    let patch = format!("- {{op: add, path: /spec/template/spec/containers/0/args/-, value: \"{flag}\"}}");
     let patch = format!("  - target: {{kind: Deployment, name: rule}}\n    patch: '{patch}'\n");
     std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + &patch).unwrap();
     let mut services = BTreeMap::new();

@@ -180,14 +180,14 @@ mod tests {
 
     #[test]
     fn all_errors_are_reported_with_their_lines() {
-        let text = "groups:\n- name: g\n  partial_response_strategy: skip\n  rules:\n  - alert: A\n    expr: up ==\n    fr: 5m\n    \
+        let text = "groups:\n- name: g\n  partial_response_strategy: skip\n  rules:\n  - alert: A\n    expr: up ==\n    fo: 5m\n    \
             annotations:\n      a: b\n      c: '{{ nope }}'\n  - record: b\n    expr: up\n    for: 1m\n- name: g\n";
         assert_eq!(
             errors(text),
             [
                 r#"r.yaml:3: group "g": partial_response_strategy: unknown value "skip", valid are abort and warn"#,
                 r#"r.yaml:6: group "g", rule 1, "A": could not parse expression: 1:6: parse error: unexpected end of input"#,
-                r#"r.yaml:7: group "g", rule 1: unknown key fr, did you mean for?"#,
+                r#"r.yaml:7: group "g", rule 1: unknown key fo, did you mean for?"#,
                 r#"r.yaml:10: group "g", rule 1, "A": annotation "c": template: __alert_A:1: function "nope" not defined"#,
                 r#"r.yaml:13: group "g", rule 2, "b": invalid field 'for' in recording rule"#,
                 r#"r.yaml:14: the group name "g" is repeated in the same file"#,
