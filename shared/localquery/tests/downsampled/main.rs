@@ -298,3 +298,14 @@ fn late_samples_are_named_if_the_usual_number_in_a_window_is_unknown() {
         assert!(stored.ask("sum_over_time(x[2h])", 2 * HOUR).infos[0].contains("late samples"));
     }
 }
+
+#[test]
+fn late_samples_are_named_beside_data_of_several_replicas() {
+    let mut points = steady(MINUTE, 7_000);
+    let late: Vec<_> = points.drain(610..630).collect();
+    let merged = Stored::default().with("", HOUR, &points).with("a", 0, &late);
+    let mixed = Stored::default().with("a", HOUR, &points).with("a", 0, &late).with("b", 0, &late[..5]);
+    for stored in [merged, mixed] {
+        assert!(stored.ask("sum_over_time(x[2h])", 11 * HOUR).infos[0].contains("late samples"));
+    }
+}

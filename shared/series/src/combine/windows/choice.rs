@@ -65,7 +65,7 @@ impl Choice {
                 piece.span.maxt == end && own < full.max(count(&best) - 1.0) && !best.contains(piece)
             };
             self.outdated.extend(coarse.iter().filter(is_outdated).map(|piece| (piece.track, end)));
-        } else if count(&best) < full || has_repeated_replica(sources, finer, coarse) {
+        } else if count(&best) < full || full == 0.0 || has_repeated_replica(sources, finer, coarse) {
             add_late(sources, finer, coarse, full, &mut best);
         }
         best.sort_by_key(|piece| piece.span.maxt);
@@ -133,10 +133,26 @@ fn add_late(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece], full: f64,
             {
                 late = omitted;
             }
+        } else if chosen < full || full == 0.0 {
+            is_uncertain |=
+                beside.iter().any(|taken| may_be_one_replica(sources, [taken.track, first.track], finer, coarse));
         }
     }
     best.extend(late);
     best.iter_mut().for_each(|piece| piece.is_uncertain |= is_uncertain);
+}
+
+/// Returns whether one of two tracks is combined from several replicas, which may include that of the other one.
+fn may_be_one_replica(sources: &Sources<'_>, tracks: [usize; 2], finer: &[Piece], coarse: &[Piece]) -> bool {
+    match tracks.map(|track| sources.tracks[track].replica) {
+        // A compactor removes the replica labels from the blocks that it deduplicates.
+        [Some(a), Some(b)] => a.is_empty() || b.is_empty(),
+        // Raw samples of several replicas are not late if they equal the window of one.
+        [Some(_), None] | [None, Some(_)] if tracks.contains(&RAW) => {
+            !coarse.chunk_by(|a, b| a.track == b.track).any(|own| is_copy(sources, own, finer))
+        }
+        _ => false,
+    }
 }
 
 /// Returns whether two tracks together have more samples than were scraped in the window before or after that of `piece`.
