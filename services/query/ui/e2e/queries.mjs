@@ -254,7 +254,8 @@ export default (url) => ({
     await waitForText(page, /one sample every 1m: \[1m\] is too short/);
     await page.getByRole("button", { name: "Use [4m]" }).click();
     await page.locator("[data-result]").waitFor();
-    const tomorrow = new Date(Date.now() + 86_400_000).toISOString().slice(0, 19).replace("T", " ");
+    // The data end between two steps of the search, which are 2 hours apart.
+    const tomorrow = new Date(Date.now() + 25 * 3_600_000).toISOString().slice(0, 19).replace("T", " ");
     await page.goto(queryUrl(url, "mesh_requests_total", { moment_input: tomorrow }));
     await waitForText(page, /mesh_requests_total has data only until about /);
     await page.getByRole("button", { name: "Go to this time" }).click();

@@ -27,15 +27,17 @@ export type Ask = <T>(path: string, params: Params) => Promise<T>;
 
 const querySeries = (path: string, params: Params, ask: Ask) => ask<QueryData>(path, params).then(seriesOf);
 
-/** Returns the time of the last data of a selector before `time`, in ms. It is exact to 2 hours. */
-async function lastDataBefore(time: number, selector: string, ask: Ask): Promise<number | undefined> {
-  const step = 2 * HOUR;
-  const params = { query: `count(last_over_time(${selector}[2h]))`, step: step / 1_000, max_source_resolution: "auto" };
-  const range = { start: (time - SEARCHED) / 1_000, end: time / 1_000 };
-  const [count] = await querySeries("query_range", { ...params, ...range }, ask);
+/** Returns the last step of a range query that has a result. All times are in ms. */
+async function lastStep(query: string, from: number, to: number, step: number, ask: Ask): Promise<number | undefined> {
+  const range = { start: from / 1_000, end: to / 1_000, step: step / 1_000 };
+  const [count] = await querySeries("query_range", { query, ...range, max_source_resolution: "auto" }, ask);
   const last = count?.values?.at(-1);
   return last && last[0] * 1_000;
 }
+
+/** Returns the time of the last data of a selector before `time`, in ms. It is exact to 2 hours. */
+const lastDataBefore = (time: number, selector: string, ask: Ask) =>
+  lastStep(`count(last_over_time(${selector}[2h]))`, time - SEARCHED, time, 2 * HOUR, ask);
 
 /** Returns a hint if the selector contains a label or a value that does not exist. */
 async function checkMatchers(expr: string, selector: Selector, ask: Ask): Promise<Hint | undefined> {
@@ -79,8 +81,10 @@ async function checkSelector(
     return hint ?? { text: `${text} had no data in the 30 days before this time.`, fixes: [] };
   }
   if (last >= time - 3 * HOUR) return undefined;
-  const fixes = [{ label: "Go to this time", change: { end: last } }];
-  return { text: `${text} has data only until about ${brief(last, zone)}.`, fixes };
+  // The data can end at any time in the 2 hours before `last`.
+  const end = (await lastStep(`count(${text})`, last - 2 * HOUR, last, HOUR / 60, ask)) ?? last;
+  const fixes = [{ label: "Go to this time", change: { end } }];
+  return { text: `${text} has data only until about ${brief(end, zone)}.`, fixes };
 }
 
 /** Returns the median distance of the samples of a selector, in ms. */
