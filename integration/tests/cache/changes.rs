@@ -19,6 +19,8 @@ const PODS: [&str; 3] = ["a1", "a2", "b1"];
 const RATES: &str = "sum by (job) (rate(requests_total[5m]))";
 /// Lost endpoints are forgotten at once, so that only the fingerprints show that data are gone.
 const FLAGS: [&str; 2] = ["--farview.expect-for=0s", "--farview.probe-interval=700ms"];
+/// The warning about a Prometheus that has closed the connection during a request.
+const PANIC: &str = "/api/v1/read cannot be reached: connection closed before message completed";
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Change {
@@ -263,8 +265,13 @@ impl World {
             };
             // Prometheus has stopped, and its sidecar has not noticed that yet. Its files are unchanged.
             let is_still_right = |earlier: &Reply| !uncached.is_complete && cached.difference(earlier).is_none();
-            if !earlier.get(replies.len()).is_some_and(is_still_right) {
-                assert_eq!(cached.difference(&uncached), None, "{context}: {request:?} {}", cached.cache);
+            // Prometheus 3.5 panics if a read ends in a chunk after deleted samples. The answer reports that.
+            let has_panicked = |reply: &Reply| reply.json["warnings"].to_string().contains(PANIC);
+            if !earlier.get(replies.len()).is_some_and(is_still_right)
+                && ![&cached, &uncached].into_iter().any(has_panicked)
+            {
+                let warnings = &cached.json["warnings"];
+                assert_eq!(cached.difference(&uncached), None, "{context}: {request:?} {} {warnings}", cached.cache);
             }
             replies.push(cached);
         }
