@@ -44,13 +44,15 @@ impl Ledger {
         let live: Vec<_> = self.present.iter().map(|(address, (_, info))| (address.clone(), info.clone())).collect();
         let live = Announcements::of(&live, Api::Store);
         let (holders, replicas) = (self.holders(&[]), self.holders(&self.replica_labels));
+        let lost_stores = absent.iter().filter(|record| record.is_store() && record.state == State::Expected);
+        let unreadable: HashSet<Labels> = lost_stores.flat_map(|store| store.data.keys().cloned()).collect();
         for record in absent.iter_mut().filter(|record| !matches!(record.state, State::Replaced | State::Gone)) {
             let is_replaced = match &record.shards {
                 Some((group, slots)) => live.serves(group, *slots) || self.is_regrouped(record, &live),
                 None => {
                     self.remove_held_data(record, &holders)
                         || self.is_regrouped(record, &live)
-                        || self.is_past_replica(record, (&holders, &replicas), now)
+                        || self.is_past_replica(record, (&holders, &replicas), &unreadable, now)
                 }
             };
             if is_replaced || !self.is_expected(record, now) {
@@ -248,11 +250,12 @@ impl Ledger {
     }
 
     /// Reports whether a replica has left its name, another one continues, and its own samples are in the bucket or have
-    /// passed the retention.
+    /// passed the retention. `unreadable` has the label sets of the stores that are missing.
     fn is_past_replica(
         &self,
         record: &Record,
         (holders, replicas): (&Holders<'_>, &Holders<'_>),
+        unreadable: &HashSet<Labels>,
         now: SystemTime,
     ) -> bool {
         let Some((labels, range)) = record.scraped() else { return false };
@@ -267,7 +270,7 @@ impl Ledger {
             && holders.get(labels).into_iter().flatten().any(|(_, held)| held.contains(end - CLOCK_TOLERANCE));
         let has_expired = oldest > end && (range.mint <= 0 || record.age(now) > end - range.mint);
         // A replica that uploads its blocks may return with the samples that the bucket lacks, even if a new one has joined.
-        let may_return = holders.contains_key(labels);
+        let may_return = holders.contains_key(labels) || unreadable.contains(labels);
         is_uploaded || has_expired && !may_return
     }
 }

@@ -353,6 +353,15 @@ fn a_store_does_not_replace_a_prometheus_that_accepts_late_samples() {
 }
 
 #[test]
+fn a_removed_replica_stays_expected_during_an_outage_of_the_store() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a", "west/a"), sidecar("b", "west/b")]).set("s", [store("s", &["west/b"], "x")]);
+    service.set("sidecars", [sidecar("a", "west/a")]).set("s", [down("s")]).wait(30 * DAY);
+    service.set("sidecars", [sidecar_from("a", "west/a", START + 28 * DAY)]);
+    assert_eq!(service.set("s", [store("s", &["west/b"], "x")]).named().len(), 1);
+}
+
+#[test]
 fn a_year_of_rollouts_leaves_nothing_behind() {
     let mut service = Service::new();
     for day in 0..365 {
