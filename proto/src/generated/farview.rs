@@ -84,7 +84,7 @@ pub struct EvaluateSummary {
     #[prost(message, optional, tag = "30")]
     pub remainder: ::core::option::Option<Remainder>,
 }
-/// What the caller needs to complete the result of the first replica of a pair.
+/// The data that the caller needs to complete the result of the first replica of a pair.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Remainder {
     /// The hashes of the labels of the evaluated series.

@@ -30,7 +30,7 @@ const RETRY_DELAYS: (i64, i64) = (200, 30_000);
 /// Maximum time for which a group waits for its past, in ms. Then its alerts begin anew.
 const MAX_RESTORE_WAIT: i64 = 5 * 60_000;
 
-/// What all groups use.
+/// The clients and settings that all groups share.
 pub(crate) struct Shared {
     pub(crate) client: Arc<Client>,
     pub(crate) engine: Arc<Engine>,
@@ -49,7 +49,7 @@ pub(crate) struct Shared {
     pub(crate) concurrency: usize,
 }
 
-/// What the rules of one group use.
+/// The context that the rules of one group share.
 pub(crate) struct Scope {
     pub(crate) shared: Arc<Shared>,
     pub(crate) board: Arc<Board>,

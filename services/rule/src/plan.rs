@@ -67,7 +67,7 @@ pub(crate) struct Plan {
     sources: Box<[Source]>,
 }
 
-/// What selections must have in common for a combined query, apart from their filters.
+/// The properties that selections must have in common for a combined query, apart from their filters.
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Family<'a> {
     circle: Circle,

@@ -1,4 +1,4 @@
-//! What the task of a group shows to the API, to other groups and to the task that keeps alerts alive.
+//! The status of a group. The API, other groups and the task that keeps alerts alive read it.
 
 use crate::book::Book;
 use farview_rules::Alert;

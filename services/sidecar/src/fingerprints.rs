@@ -32,7 +32,7 @@ const PRECISION: i64 = 1_000;
 
 type Blocks = BTreeMap<BlockId, Fingerprint>;
 
-/// What is known about the data folder.
+/// The last known state of the data folder.
 #[derive(Debug, Default)]
 struct Folder {
     head: Option<Head>,

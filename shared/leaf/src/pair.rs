@@ -108,7 +108,7 @@ pub fn are_faster(others: &ChunkSeries, first: &ChunkSeries) -> bool {
     intervals.is_some_and(|(others, first)| others.saturating_mul(7) < first.saturating_mul(5))
 }
 
-/// What the caller needs to complete the result of the first replica.
+/// The data that the caller needs to complete the result of the first replica.
 #[derive(Debug)]
 pub struct Remainder {
     /// The hashes of the labels of the evaluated series.

@@ -7,7 +7,7 @@ use super::{MAX_BYTES, MAX_DEPTH, MAX_STEPS, Template, TemplateError, printf, ti
 use crate::QueryFn;
 use std::collections::HashMap;
 
-/// What the functions of templates need. It is shared by the expansions of one evaluation.
+/// The context of template functions. It is shared by the expansions of one evaluation.
 pub(crate) struct Environment<'a, 'q> {
     pub(super) t: i64,
     pub(super) external_url: &'a str,
@@ -42,7 +42,7 @@ impl Template {
     }
 }
 
-/// How a list of nodes has ended.
+/// The control flow after a list of nodes.
 #[derive(PartialEq)]
 enum Flow {
     Done,

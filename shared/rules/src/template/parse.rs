@@ -33,7 +33,7 @@ pub(super) fn parse(
     }
 }
 
-/// What ends a list of nodes.
+/// The terminator of a list of nodes.
 enum Ending {
     Text,
     End,
