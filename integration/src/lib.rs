@@ -6,6 +6,7 @@ pub mod alerts;
 pub mod blocks;
 pub mod counters;
 pub mod differential;
+pub mod doctor;
 pub mod durations;
 pub mod history;
 pub mod kubernetes;

@@ -5,7 +5,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Parser;
 use farview_integration::alerts::{Inbox, start_alertmanager};
 use farview_integration::process::Answer;
-use farview_integration::{World, proof, services, world::Plan};
+use farview_integration::{World, doctor, proof, services, world::Plan};
 use farview_model::time::unix_millis;
 use farview_testkit::poll;
 use std::net::SocketAddr;
@@ -102,6 +102,7 @@ async fn run(args: Args) -> anyhow::Result<()> {
     println!("\nthe global query service listens at {url}. Try:");
     println!("  curl -s '{url}/api/v1/query?query=up'");
     println!("  curl -s '{url}/api/v1/stores'");
+    println!("  {} doctor --url={url}", binary.display());
     println!("  curl -s '{url}/api/v1/query?query=up&completeness=true'");
     if let Some(archive) = &world.archive {
         let query = "query=sum+by+(service)+(rate(mesh_requests_total[1h]))";
@@ -186,6 +187,10 @@ async fn check(world: &mut World, inbox: &Inbox) -> anyhow::Result<()> {
         let [raw, five_minutes, one_hour] = proof::resolutions(world).await?;
         println!("they are also correct when downsampled: {raw} samples raw, {five_minutes} at 5m, {one_hour} at 1h");
     }
+    println!(
+        "farview doctor: {}",
+        doctor::expect(world.binary(), &[&format!("--url={}", world.global.url())], &[]).await?.text.trim()
+    );
     check_rulers(world, inbox).await?;
     check_receivers(world).await?;
     let clusters = cluster_count(world);

@@ -61,6 +61,10 @@ async fn state_survives_moved_rules_renamed_files_and_restarts() {
     query.until(has_changed, &[], "a new and a stale series", |answer| !answer.vector().is_empty()).await.unwrap();
     assert_eq!((reload(&ruler).await.0, pending_since(&ruler).await), (200, since.clone()));
 
+    let loaded = async || ruler.metric("thanos_rule_config_last_reload_success_timestamp_seconds", "").await.unwrap();
+    let before = loaded().await;
+    until("SIGHUP has reloaded the files", async || ruler.signal("HUP").await.is_ok() && loaded().await > before).await;
+
     interrupt(&mut ruler).await;
     arrival(&inbox, "Firing", now(), Received::is_firing).await;
     assert_eq!(pending_since(&ruler).await, since);

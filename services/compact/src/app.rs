@@ -1,6 +1,7 @@
 //! Builds the compactor from its configuration and runs it.
 
 use crate::config::Config;
+use crate::facts::Publisher;
 use crate::lock;
 use crate::members::{self, Members};
 use crate::metrics::Metrics;
@@ -149,8 +150,16 @@ impl farview_bootstrap::App for App {
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
         let bucket = config.bucket.source.open(process.registry.register(BucketMetrics::register))?;
         let members = join_members(&config, &process, &host_name()?)?;
-        let compactor = Arc::new(compactor(&config, &process, bucket, members)?);
-        let routes = web::routes(&config.web, Arc::clone(&compactor))?;
+        let compactor = Arc::new(compactor(&config, &process, bucket.clone(), members)?);
+        let publisher =
+            Publisher::new(&process.facts, &compactor.owner, bucket.purpose(Purpose::Tools), compactor.status.clone());
+        let mut routes = web::routes(&config.web, Arc::clone(&compactor))?;
+        if !config.web.disable {
+            routes = routes.merge(publisher.routes());
+        }
+        if config.schedule.wait {
+            process.tasks.spawn("report", move |stop| publisher.run(stop));
+        }
         let service = config.as_ref();
         let http = HttpServer::bind(&service.http, routes, &process).await?;
         Ok(Self { servers: Servers::new(process, service, http, None), compactor, mode: mode(&config) })

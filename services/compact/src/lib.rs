@@ -16,6 +16,7 @@ mod claim;
 mod config;
 mod downsampling;
 mod expiry;
+mod facts;
 mod group;
 mod lock;
 mod members;

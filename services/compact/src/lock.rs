@@ -32,7 +32,9 @@ pub(crate) async fn exclusively<F: Future<Output = anyhow::Result<()>>>(
             let text = "the compactor waits until it can write and delete objects in the bucket";
             tracing::warn!(error, "{text}");
             compactor.metrics.retries.inc();
-            compactor.status.note(|notes| notes.paused = Some(format!("{text}: {error}")));
+            compactor
+                .status
+                .note(|notes| (notes.paused, notes.refused) = (Some(format!("{text}: {error}")), Some(error)));
         }
         if compactor.stop.run_until_cancelled(compactor.storage.sleep(pause)).await.is_none() {
             return Ok(());
@@ -45,7 +47,9 @@ async fn attempt(
     work: impl Future<Output = anyhow::Result<()>>,
 ) -> anyhow::Result<()> {
     let Some(is_atomic) = compactor.stop.run_until_cancelled(compactor.storage.probe()).await else { return Ok(()) };
-    if is_atomic? {
+    let is_atomic = is_atomic?;
+    compactor.status.note(|notes| (notes.has_conditional_writes, notes.refused) = (Some(is_atomic), None));
+    if is_atomic {
         return work.await;
     }
     let lock = Lock { compactor };

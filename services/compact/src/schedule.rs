@@ -203,7 +203,8 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         }
         self.metrics.foreign_blocks.set(if self.pace.yields { 0 } else { foreign.len() as i64 });
         let is_paused = text.is_some();
-        self.status.note(|notes| notes.paused = text);
+        let foreign = foreign.last().copied().filter(|_| !self.pace.yields);
+        self.status.note(|notes| (notes.paused, notes.foreign) = (text, foreign));
         is_paused
     }
 

@@ -32,6 +32,12 @@ pub(crate) struct Notes {
     pub(crate) obstacles: Vec<Obstacle>,
     /// The reason why compaction is paused.
     pub(crate) paused: Option<String>,
+    /// The error of the last attempt to write and delete an object.
+    pub(crate) refused: Option<String>,
+    /// Whether the bucket creates an object at most once, when that has been tried.
+    pub(crate) has_conditional_writes: Option<bool>,
+    /// The last block of another compactor than Farview's, which is not meant to run.
+    pub(crate) foreign: Option<BlockId>,
     /// Blocks that are kept although they should be deleted.
     pub(crate) kept: Vec<String>,
 }

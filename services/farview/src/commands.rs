@@ -9,7 +9,7 @@ use farview_bootstrap::version;
 use farview_config::nearest;
 
 use crate::services::{Service, bucket_tools, services};
-use crate::{BUILD, docs, promql};
+use crate::{BUILD, docs, doctor, promql};
 
 /// Thanos' subcommands that Farview does not have, each with an explanation.
 const UNSUPPORTED: &[(&str, &str)] = &[(
@@ -28,6 +28,8 @@ pub(crate) enum Invocation {
     },
     /// Run `farview promql` with these arguments.
     Promql(Vec<OsString>),
+    /// Run `farview doctor` with these arguments.
+    Doctor(Vec<OsString>),
     /// Run `farview tools` with these arguments.
     Tools(Vec<OsString>),
     /// Write the man pages to this folder.
@@ -48,6 +50,7 @@ pub(crate) fn parse_command_line(argv: &[OsString]) -> Invocation {
             return parse_command_line(&[rest, &["--help".into()]].concat());
         }
         Some((word, rest)) if word == "promql" => return Invocation::Promql(rest.to_vec()),
+        Some((word, rest)) if word == "doctor" => return Invocation::Doctor(rest.to_vec()),
         Some((word, rest)) if word == "tools" => {
             return Invocation::Tools(rest.to_vec());
         }
@@ -107,6 +110,7 @@ pub(crate) fn command() -> Command {
         .version(BUILD.version);
     let command = services().into_iter().fold(command, |command, s| command.subcommand((s.command)().0));
     command
+        .subcommand((doctor::tool().command)().0)
         .subcommand(promql::command())
         .subcommand(farview_tools::command(&bucket_tools()))
         .subcommand(Command::new("version").about("Prints the version"))

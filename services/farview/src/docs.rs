@@ -22,8 +22,10 @@ pub(crate) fn flags(services: &[Service]) -> String {
     // `plan` has the flags of the compactor.
     let tools = bucket_tools().into_iter().filter(|tool| tool.name != "plan");
     let tools = tools.map(|tool| (format!("tools bucket {}", tool.name), tool.command));
-    for (name, command) in
-        services.chain(tools).chain([("tools rules-check".to_owned(), farview_tools::rules_check().command)])
+    for (name, command) in services
+        .chain([("doctor".to_owned(), crate::doctor::tool().command)])
+        .chain(tools)
+        .chain([("tools rules-check".to_owned(), farview_tools::rules_check().command)])
     {
         let (_, schema) = command();
         let _ = write!(out, "\n## farview {name}\n");

@@ -6,6 +6,7 @@
 mod all;
 mod commands;
 mod docs;
+mod doctor;
 mod promql;
 mod services;
 
@@ -37,6 +38,7 @@ fn main() -> ExitCode {
     match commands::parse_command_line(&argv) {
         Invocation::Service { service, argv } => (service.run)(argv),
         Invocation::Promql(argv) => promql::run(argv),
+        Invocation::Doctor(argv) => (doctor::tool().run)(farview_doctor::arguments(argv), BUILD),
         Invocation::Tools(argv) => farview_tools::run(argv, &services::bucket_tools(), BUILD),
         Invocation::ManPages(folder) => docs::write_man_pages(commands::command(), &folder),
         Invocation::Print(text) => farview_bootstrap::print(&text),

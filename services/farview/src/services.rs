@@ -1,11 +1,12 @@
 //! The services of this binary.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use clap::Command;
 use farview_bootstrap::{App, ToolCommand, run};
-use farview_config::{Flags, Schema};
+use farview_config::{Effective, Error, Flags, Schema};
 
 use crate::{BUILD, all};
 
@@ -17,7 +18,11 @@ pub(crate) struct Service {
     pub(crate) run: fn(Vec<OsString>) -> ExitCode,
     /// Returns the command and its flags.
     pub(crate) command: fn() -> (Command, Schema),
+    /// Loads its flags from arguments and an environment, without running it.
+    pub(crate) flags: LoadFlags,
 }
+
+type LoadFlags = fn(&[String], &BTreeMap<String, String>) -> Result<Effective, Error>;
 
 impl Service {
     fn of<A: App>() -> Self {
@@ -25,6 +30,10 @@ impl Service {
             name: A::Config::SERVICE,
             run: |argv| run::<A>(argv, BUILD),
             command: farview_config::command::<A::Config>,
+            flags: |argv, environment| {
+                farview_config::load::<A::Config>(argv, |name| environment.get(name).cloned())
+                    .map(|loaded| loaded.effective)
+            },
         }
     }
 }

@@ -16,6 +16,7 @@ use std::time::Duration;
 pub(crate) mod about;
 mod absent;
 mod cardinality;
+pub(crate) mod doctor;
 pub(crate) mod error;
 mod federated;
 pub(crate) mod labels;
@@ -38,6 +39,7 @@ pub(crate) struct Api {
     pub(crate) kept: Arc<Kept>,
     pub(crate) endpoints: Arc<Endpoints>,
     pub(crate) federate: Arc<Federate>,
+    pub(crate) doctor: doctor::Doctor,
     pub(crate) settings: Settings,
     pub(crate) effective: Effective,
     pub(crate) build: BuildInfo,
@@ -150,6 +152,8 @@ pub(crate) fn router(api: Arc<Api>, metrics: &HttpMetrics) -> Router {
         .route("/stores", counted("stores", get(stores::stores)))
         .route("/endpoints", counted("endpoints", get(stores::endpoints)))
         .route("/endpoints/gone", counted("endpoints_gone", post(absent::gone)))
+        .route("/doctor", counted("doctor", get(doctor::findings)))
+        .route("/doctor/facts", counted("doctor_facts", get(doctor::facts)))
         .route("/features", counted("features", get(about::features)))
         .route("/openapi.yaml", counted("openapi", get(about::openapi)))
         .route("/notifications", counted("notifications", get(notifications::notifications)))

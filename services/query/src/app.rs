@@ -1,5 +1,6 @@
 //! Builds a query service from its configuration.
 
+use crate::api::doctor::Doctor;
 use crate::api::{self, Api, Settings};
 use crate::config::Config;
 use crate::endpoints::{EndpointCriteria, Endpoints};
@@ -56,7 +57,9 @@ impl farview_bootstrap::App for App {
         let service = config.as_ref();
         let calls = process.registry.register(|r| GrpcMetrics::client(r, &[farview_proto::FILE_DESCRIPTOR_SET]));
         let endpoints = Arc::new(Endpoints::start(&config, &process, calls.clone())?);
-        let metrics = process.registry.register(|registry| Metrics::register(registry, config.query.max_concurrent));
+        let limits = process.facts.limits.clone();
+        let metrics =
+            process.registry.register(|registry| Metrics::register(registry, config.query.max_concurrent, limits));
         let pairs = crate::pairs::Pairs::new(&config, metrics.pair_spared.clone());
         let fanout = Arc::new(Fanout::new(&config, Arc::clone(&endpoints), calls, pairs)?);
         // Tenants may be able to read the metrics of this service, and must not learn what others query.
@@ -64,6 +67,7 @@ impl farview_bootstrap::App for App {
             process.registry.register(|registry| registry.register_collector(Box::new(fanout.usage.clone())));
         }
         let engine = Arc::new(QueryEngine::new(&config, Arc::clone(&fanout), metrics.clone())?);
+        crate::facts::report_to(&process.facts, Arc::clone(&engine));
         let max_message_bytes = config.limits.max_message_bytes.as_usize();
         let federate = Arc::new(Federate { fanout, max_message_bytes });
         let grpc = Grpc::new(&config, Arc::clone(&engine), Arc::clone(&endpoints), Arc::clone(&federate));
@@ -76,6 +80,7 @@ impl farview_bootstrap::App for App {
             kept,
             endpoints: Arc::clone(&endpoints),
             federate,
+            doctor: Doctor::new(process.facts.clone()),
             settings: Settings::new(&config),
             effective: process.flags.clone(),
             build: process.build,

@@ -22,6 +22,7 @@ use farview_discovery::{
     Address, Change, Discovery, DiscoveryConfig, DnsMetrics, FileStatus, HickoryConfig, HickoryLookup, Lookup,
     TargetStatus, Vitals,
 };
+use farview_facts::Limits;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_storeapi::{EndpointInfo, MissingData};
 use farview_telemetry::GrpcMetrics;
@@ -124,6 +125,10 @@ impl Endpoint {
 pub(crate) struct Endpoints {
     configured: Arc<ConfiguredEndpoints>,
     peers: PeerSet<EndpointInfo>,
+    pub(crate) dialer: Arc<Dialer>,
+    pub(crate) lookup: Arc<HickoryLookup>,
+    /// The limits that requests have reached, here and in endpoints.
+    pub(crate) limits: Limits,
     selector: Selector,
     ledger: Arc<RwLock<Ledger>>,
     /// Series that only one of several replicas has.
@@ -139,7 +144,8 @@ impl Endpoints {
     pub(crate) fn start(config: &Config, process: &Process, calls: GrpcMetrics) -> anyhow::Result<Self> {
         let (flags, replica_labels) = (&config.endpoint, &config.query.replica_labels);
         let hickory = HickoryConfig { name_servers: flags.dns_servers.clone(), ..HickoryConfig::default() };
-        let lookup: Arc<dyn Lookup> = Arc::new(HickoryLookup::new(hickory).context("DNS")?);
+        let resolver = Arc::new(HickoryLookup::new(hickory).context("DNS")?);
+        let lookup: Arc<dyn Lookup> = resolver.clone();
         let prefixes = ["thanos_query_endpoints", "thanos_query_store_apis"];
         let metrics = process.registry.register(|registry| DnsMetrics::register(registry, &prefixes));
         let max_message_bytes = config.limits.max_message_bytes.as_usize();
@@ -152,22 +158,33 @@ impl Endpoints {
         let discovery = DiscoveryConfig::every(interval);
         let discovery = Discovery::new(Arc::clone(&lookup), discovery, vitals.clone(), metrics);
         let addresses = discovery.addresses();
-        let configured =
-            ConfiguredEndpoints::start(flags, &process.neighbours, discovery, FlagTls::new(&config.client)?)?;
+        let tls = FlagTls::new(&config.client)?;
+        tls.default.iter().for_each(|client| process.tls_metrics.add("grpc-client", client.state()));
+        let configured = ConfiguredEndpoints::start(flags, &process.neighbours, discovery, tls)?;
         let clients = Arc::clone(&configured);
         let dialer = Arc::new(Dialer::by_address(channel, Box::new(move |address| clients.client(address)), lookup));
         let (probe_interval, identity_timeout) = (flags.probe_interval.into(), flags.info_timeout.into());
         let peer_config = PeerConfig { probe_interval, identity_timeout, ..PeerConfig::default() };
         let comparing = calls.clone();
         let probe = InfoProbe { calls, configured: Arc::clone(&configured), max_message_bytes };
-        let peers = PeerSet::follow(addresses, dialer, probe, peer_config, vitals);
+        let peers = PeerSet::follow(addresses, Arc::clone(&dialer), probe, peer_config, vitals);
         let now = SystemTime::now();
         let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), now);
         ledger.observe(&names(&configured, &peers.peers()), now);
         let ledger = Arc::new(RwLock::new(ledger));
         let selector = Selector::new(flags.selector.parse()?.unwrap_or_default())?;
         let unique_series = Arc::new(UniqueSeries::default());
-        let this = Self { configured, peers, selector, ledger, unique_series: Arc::clone(&unique_series) };
+        let limits = process.facts.limits.clone();
+        let this = Self {
+            configured,
+            peers,
+            dialer,
+            lookup: resolver,
+            limits,
+            selector,
+            ledger,
+            unique_series: Arc::clone(&unique_series),
+        };
         this.keep_ledger();
         if !replica_labels.is_empty() && !Duration::from(flags.expect_for).is_zero() {
             let (set, changes) = (this.peers.watch(), this.changes());
@@ -278,14 +295,23 @@ impl Endpoints {
         &replaceable - &others
     }
 
-    /// Returns all data that are missing in this service and in the query services below it. Sends no requests.
-    pub(crate) fn missing_data(&self, replica_labels: &[String]) -> Vec<MissingData> {
+    /// Returns whether connections to an address use TLS.
+    pub(crate) fn uses_tls(&self, address: &Address) -> bool {
+        self.configured.client(address).tls.is_some()
+    }
+
+    /// Returns all data that are missing in this service. Sends no requests.
+    pub(crate) fn own_missing(&self, replica_labels: &[String]) -> Vec<Missing> {
         // A replica that is down makes no data missing, except for the series that only it has, such as those about
         // itself. No series matches an empty metric name, so that those are ignored.
         let matchers = [Matcher::equal(METRIC_NAME, "")];
         let criteria = EndpointCriteria { matchers: &matchers, replica_labels, ..EndpointCriteria::ALL };
-        let own = self.matching(&criteria).missing;
-        let mut all: Vec<MissingData> = own.iter().map(MissingData::from).collect();
+        self.matching(&criteria).missing
+    }
+
+    /// Returns all data that are missing in this service and in the query services below it. Sends no requests.
+    pub(crate) fn missing_data(&self, replica_labels: &[String]) -> Vec<MissingData> {
+        let mut all: Vec<MissingData> = self.own_missing(replica_labels).iter().map(MissingData::from).collect();
         let key = |missing: &MissingData| (missing.endpoint.clone(), missing.labels.clone());
         let mut known: HashSet<(String, Labels)> = all.iter().map(key).collect();
         for live in self.all().into_iter().filter_map(|endpoint| endpoint.live) {

@@ -294,6 +294,9 @@ impl Fanout {
         endpoint: &Endpoint,
         error: StoreError,
     ) -> Result<(), StoreError> {
+        if error.kind == ErrorKind::LimitExceeded {
+            self.endpoints.limits.hit_in(&endpoint.address, &error.message);
+        }
         let others: Vec<_> = queried
             .into_iter()
             .filter(|other| other.address != endpoint.address && !run.has_failed(&other.address))

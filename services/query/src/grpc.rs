@@ -8,9 +8,9 @@ use crate::endpoints::Endpoints;
 use crate::engine::QueryEngine;
 use crate::federate::{DEFAULT_TSDB_ENTRIES, Federate};
 use crate::run::{QueryRun, Tenancy};
-use crate::siblings::LedgerServer;
+use crate::siblings::LedgerMethod;
 use async_trait::async_trait;
-use farview_bootstrap::{GrpcServer, GrpcServerBuilder};
+use farview_bootstrap::{GrpcServer, GrpcServerBuilder, JsonServer};
 use farview_model::metadata::{ExemplarSeries, MetricMetadata, TsdbStatus};
 use farview_model::rules::{RuleFilter, RuleGroup};
 use farview_model::targets::{TargetState, Targets};
@@ -46,7 +46,7 @@ pub(crate) struct Grpc {
 pub(crate) fn server(grpc: Arc<Grpc>) -> GrpcServerBuilder {
     let (services, federated) = (Services(Arc::clone(&grpc)), FederatedServer::new(grpc.clone()));
     GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
-        .add_service(LedgerServer(Arc::clone(&grpc.endpoints)))
+        .add_service(JsonServer(LedgerMethod(Arc::clone(&grpc.endpoints))))
         .add_service(StoreServer::new(grpc))
         .add_service(InfoServer::new(services.clone()))
         .add_service(thanos::query_server::QueryServer::new(services))

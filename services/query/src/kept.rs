@@ -10,7 +10,7 @@ mod parts;
 pub(crate) mod proof;
 mod range;
 mod reach;
-mod storage;
+pub(crate) mod storage;
 
 use crate::config::Config;
 use crate::engine::QueryEngine;

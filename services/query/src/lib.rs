@@ -16,6 +16,7 @@ mod distribute;
 mod endpoints;
 mod engine;
 mod evaluated;
+mod facts;
 mod fanout;
 mod federate;
 mod frontend;
@@ -39,3 +40,4 @@ mod usage;
 
 pub use app::App;
 pub use config::Config;
+pub use kept::storage::check_cache_config;

@@ -1,6 +1,7 @@
 //! Metrics of the query service. Those that dashboards and alerts of Thanos use have the same names as there.
 
 use crate::query::When;
+use farview_facts::Limits;
 use farview_storeapi::EndpointInfo;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
@@ -25,6 +26,8 @@ pub(crate) struct Metrics {
     missing: Gauge,
     connections: Family<Connections, Gauge>,
     limits_hit: Family<Limit, Counter>,
+    /// The same limits for the doctor.
+    limits: Limits,
     pub(crate) leaf_answers: Counter,
     pub(crate) leaf_failures: Counter,
     pub(crate) pair_spared: Counter,
@@ -53,7 +56,7 @@ impl Drop for RunningGuard {
 }
 
 impl Metrics {
-    pub(crate) fn register(registry: &mut Registry, max_concurrent: usize) -> Self {
+    pub(crate) fn register(registry: &mut Registry, max_concurrent: usize, limits: Limits) -> Self {
         let metrics = Self {
             gate_max: Gauge::default(),
             gate_in_flight: Gauge::default(),
@@ -66,6 +69,7 @@ impl Metrics {
             missing: Gauge::default(),
             connections: Family::default(),
             limits_hit: Family::default(),
+            limits,
             leaf_answers: Counter::default(),
             leaf_failures: Counter::default(),
             pair_spared: Counter::default(),
@@ -132,6 +136,7 @@ impl Metrics {
 
     pub(crate) fn limit_hit(&self, limit: &'static str) {
         self.limits_hit.get_or_create(&Limit { limit }).inc();
+        self.limits.hit(limit);
     }
 
     pub(crate) fn running(&self) -> RunningGuard {

@@ -8,24 +8,17 @@ use crate::endpoints::Endpoints;
 use crate::endpoints::configured::FlagTls;
 use crate::ledger::Expectations;
 use anyhow::Context as _;
-use farview_bootstrap::{CancellationToken, Process};
+use farview_bootstrap::{CancellationToken, JsonMethod, Process};
 use farview_channels::{Channel, ClientTls, Peer, ServicePeers};
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
 use farview_telemetry::Latch;
-use futures::future::{BoxFuture, Ready, join_all, ready};
+use futures::future::join_all;
 use std::collections::HashSet;
-use std::convert::Infallible;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
-use tonic::body::Body;
-use tonic::server::{NamedService, UnaryService};
-use tonic::{Code, Request, Response, Status};
+use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
-/// The gRPC method. Its request is a `google.protobuf.BoolValue` that asks for the records. Its response is a
-/// `google.protobuf.StringValue` with [`Expectations`] as JSON.
-const METHOD: &str = "/farview.Ledger/Expectations";
 /// Maximum interval between requests to a sibling.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// Timeout of a request to a sibling.
@@ -122,7 +115,7 @@ impl Siblings {
 
     async fn ask(&self, channel: Channel, with_records: bool) -> anyhow::Result<Expectations> {
         let mut client = tonic::client::Grpc::new(channel).max_decoding_message_size(self.max_message_bytes);
-        let path = http::uri::PathAndQuery::from_static(METHOD);
+        let path = http::uri::PathAndQuery::from_static(LedgerMethod::PATH);
         let call = client.unary(Request::new(with_records), path, ProstCodec::<bool, String>::default());
         match tokio::time::timeout(TIMEOUT, call).await? {
             // Thanos has no ledger.
@@ -132,46 +125,18 @@ impl Siblings {
     }
 }
 
-/// The gRPC service that answers siblings.
+/// The gRPC method that answers siblings. Its request is a `google.protobuf.BoolValue` that asks for the records.
 #[derive(Clone)]
-pub(crate) struct LedgerServer(pub(crate) Arc<Endpoints>);
+pub(crate) struct LedgerMethod(pub(crate) Arc<Endpoints>);
 
-impl NamedService for LedgerServer {
-    const NAME: &'static str = "farview.Ledger";
-}
+#[async_trait::async_trait]
+impl JsonMethod for LedgerMethod {
+    const SERVICE: &'static str = "farview.Ledger";
+    const PATH: &'static str = "/farview.Ledger/Expectations";
+    type Request = bool;
+    type Response = Expectations;
 
-impl tonic::codegen::Service<http::Request<Body>> for LedgerServer {
-    type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<'static, Result<Self::Response, Infallible>>;
-
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
-        Poll::Ready(Ok(()))
-    }
-
-    fn call(&mut self, request: http::Request<Body>) -> Self::Future {
-        let method = Share(Arc::clone(&self.0));
-        Box::pin(async move {
-            if request.uri().path() != METHOD {
-                return Ok(Status::unimplemented(format!("the only method is {METHOD}")).into_http());
-            }
-            Ok(tonic::server::Grpc::new(ProstCodec::<String, bool>::default()).unary(method, request).await)
-        })
-    }
-}
-
-struct Share(Arc<Endpoints>);
-
-impl UnaryService<bool> for Share {
-    type Response = String;
-    type Future = Ready<Result<Response<String>, Status>>;
-
-    fn call(&mut self, request: Request<bool>) -> Self::Future {
-        let expectations = self.0.ledger().share(request.into_inner(), std::time::SystemTime::now());
-        ready(
-            serde_json::to_string(&expectations)
-                .map(Response::new)
-                .map_err(|error| Status::internal(error.to_string())),
-        )
+    async fn call(&self, with_records: bool) -> Result<Expectations, Status> {
+        Ok(self.0.ledger().share(with_records, std::time::SystemTime::now()))
     }
 }

@@ -160,7 +160,8 @@ impl farview_bootstrap::App for App {
         let (metrics, limits) = (process.registry.register(Metrics::register), &config.limits);
         let rules = rules(config.tenants, &config.write, limits, &metrics)?;
         let series_memory = fit_memory("--farview.journal-memory", limits.series_memory.get(), 50);
-        let receiver = Arc::new(Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory));
+        let receiver =
+            Arc::new(Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory, &process.facts));
         let rules = Arc::clone(&receiver.rules);
         process.tasks.spawn("tenants", move |stop| async move {
             stop.run_until_cancelled(futures::future::join(rules.tenants.watch(), metrics.forget_tenants())).await;

@@ -36,6 +36,7 @@ impl WriteableStore for WriteService {
         let conflict = |outcome: Outcome| Some(Refusal::new(axum::http::StatusCode::CONFLICT, outcome.refusal()?.text));
         let refusals = results.into_iter().filter_map(|result| result.map_or_else(Some, conflict));
         refusals
+            .inspect(|refusal| self.0.note(refusal))
             .max_by_key(|refusal| refusal.status)
             .map_or(Ok(Response::new(WriteResponse {})), |refusal| Err(refusal.into()))
     }

@@ -73,8 +73,9 @@ async fn write(State(receiver): State<Arc<Receiver>>, request: Request) -> Resul
             ));
         }
     };
-    let outcome =
-        accept(&receiver, request, "snappy", move |body, intake| remote_write::decode(version, body, intake)).await?;
+    let outcome = accept(&receiver, request, "snappy", move |body, intake| remote_write::decode(version, body, intake))
+        .await
+        .inspect_err(|refusal| receiver.note(refusal))?;
     let written = [
         ("X-Prometheus-Remote-Write-Samples-Written", outcome.floats),
         ("X-Prometheus-Remote-Write-Histograms-Written", outcome.histograms),
@@ -95,7 +96,9 @@ async fn export(
         _ => return Err(unsupported("Content-Type", &content_type, &format!("{PROTOBUF} or {JSON}"))),
     };
     let outcome =
-        accept(&receiver, request, "identity", move |body, intake| otlp::decode(format, body, &flags, intake)).await?;
+        accept(&receiver, request, "identity", move |body, intake| otlp::decode(format, body, &flags, intake))
+            .await
+            .inspect_err(|refusal| receiver.note(refusal))?;
     Ok(([(header::CONTENT_TYPE, media_type)], otlp::response(format, &outcome)).into_response())
 }
 

@@ -4,6 +4,7 @@ use crate::intake::{Intake, Memory, Outcome, Rules};
 use crate::metrics::Metrics;
 use crate::refusal::Refusal;
 use axum::http::StatusCode;
+use farview_facts::{Limits, Reporter};
 use farview_journal::Journal;
 use futures::future::try_join_all;
 use prometheus_client::metrics::gauge::Gauge;
@@ -18,6 +19,7 @@ pub(crate) struct Receiver {
     /// In bytes.
     max_series_memory: u64,
     decoders: Arc<Semaphore>,
+    limits: Limits,
 }
 
 /// Counts a request until it is dropped.
@@ -40,10 +42,32 @@ pub(crate) fn check_limit(tenant: &str, name: &str, limit: u64, found: u64) -> R
 }
 
 impl Receiver {
-    pub(crate) fn new(journal: Arc<Journal>, rules: Rules, metrics: Metrics, max_series_memory: u64) -> Self {
+    pub(crate) fn new(
+        journal: Arc<Journal>,
+        rules: Rules,
+        metrics: Metrics,
+        max_series_memory: u64,
+        facts: &Reporter,
+    ) -> Self {
+        let (series, flag) = (Arc::clone(&journal), Some("--farview.journal-memory".to_owned()));
+        facts.add_known(move |own| {
+            own.memory.push(farview_facts::Memory {
+                flag: flag.clone(),
+                used: series.memory(),
+                limit: max_series_memory,
+            })
+        });
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let decoders = Arc::new(Semaphore::new(rules.tenants.max_concurrency().unwrap_or(cores).min(cores)));
-        Self { journal, rules: Arc::new(rules), metrics, max_series_memory, decoders }
+        Self { journal, rules: Arc::new(rules), metrics, max_series_memory, decoders, limits: facts.limits.clone() }
+    }
+
+    /// Tells the doctor if a limit is the reason for a refusal.
+    pub(crate) fn note(&self, refusal: &Refusal) {
+        let is_limit = matches!(refusal.status, StatusCode::PAYLOAD_TOO_LARGE | StatusCode::TOO_MANY_REQUESTS);
+        if is_limit || refusal.text.contains("--farview.write-memory") {
+            self.limits.hit_in("", &refusal.text);
+        }
     }
 
     /// Stores the valid samples that `decode` finds, and returns when they are durable. `memory` has the size of the encoded request.

@@ -33,7 +33,7 @@ use serde_json::json;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot, watch};
 use tower_http::cors::CorsLayer;
 
 /// The interval at which a journal in a folder is read. Rules that read the results of others wait for it.
@@ -165,6 +165,11 @@ fn engine_options(config: &Config) -> anyhow::Result<EngineOptions> {
     Ok(options)
 }
 
+/// Requests a reload for each SIGHUP. The manager logs the result.
+async fn reload_on_hangup(mut hangups: watch::Receiver<()>, reloads: mpsc::Sender<Reload>) {
+    while hangups.changed().await.is_ok() && reloads.send(oneshot::channel().0).await.is_ok() {}
+}
+
 /// Writes all stored results as blocks.
 async fn flush(journal: Option<Arc<Journal>>) -> (StatusCode, String) {
     let Some(journal) = journal else {
@@ -254,7 +259,14 @@ impl farview_bootstrap::App for App {
         let (files, shards) = (RuleFiles { patterns: rules.files.clone(), defaults }, membership.shards.clone());
         let manager = Manager::new(shared, files, membership, config.alerts.missing_for.as_millis()).await?;
 
+        let board = manager.board();
+        process.facts.add_known(move |own| own.failed_rules = board.borrow().failed_rules());
         let (requests, reloads) = mpsc::channel(1);
+        let (hangups, on_hangup) = (process.hangups.subscribe(), requests.clone());
+        process.tasks.spawn("SIGHUP", async move |stop: CancellationToken| {
+            stop.run_until_cancelled(reload_on_hangup(hangups, on_hangup)).await;
+            Ok(())
+        });
         let api =
             Api { board: manager.board(), reloads: requests, external: external.clone(), member: shards.info().member };
         let max_age = catch_up.saturating_add(MAX_OFFSET);

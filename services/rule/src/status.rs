@@ -8,6 +8,9 @@ use std::sync::Arc;
 /// The beginning of the error of a rule whose data are incomplete. The web UI looks for it.
 pub(crate) const INCOMPLETE: &str = "incomplete data: ";
 
+/// Maximum number of failed rules in a report for the doctor.
+const MAX_REPORTED: usize = 20;
+
 /// The time and duration of the last attempt to evaluate a rule or group.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Attempt {
@@ -65,6 +68,16 @@ impl Board {
     /// Returns the numbers of the groups that this member evaluates.
     pub(crate) fn own_groups(&self) -> impl Iterator<Item = usize> {
         (0..self.groups.len()).filter(|group| self.groups[*group].is_some())
+    }
+
+    /// Returns the names and errors of the rules whose query or result is refused.
+    pub(crate) fn failed_rules(&self) -> Vec<(String, String)> {
+        let rules = self.own_groups().flat_map(|group| self.rules_of(group));
+        let failed = rules.filter_map(|(rule, status)| match &status.lock().health {
+            Health::Failed(error) => Some((self.book.rules[rule].rule.name.clone(), error.to_string())),
+            _ => None,
+        });
+        failed.take(MAX_REPORTED).collect()
     }
 
     /// Returns the numbers and the status of the rules of a group.

@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::disk::Disk;
+use crate::facts::PrometheusFacts;
 use crate::fingerprints::FolderWatch;
 use crate::finished::{BlockWatch, Finished};
 use crate::heartbeat::Heartbeat;
@@ -22,7 +23,7 @@ use farview_channels::ClientTls;
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
 use farview_leaf::{LeafLimits, LeafService};
 use farview_model::Budget;
-use farview_objstore::{BucketConfig, BucketMetrics, Purpose};
+use farview_objstore::{BucketConfig, BucketMetrics, Purpose, Rights};
 use farview_prometheus::{Auth, HttpClientConfig, Prometheus};
 use farview_proto::thanos::{self, info::info_server::InfoServer};
 use farview_storeapi::federated::FederatedServer;
@@ -75,6 +76,7 @@ fn upload(config: &Config, process: &Process, heartbeat: &Heartbeat) -> anyhow::
     let flags = &config.upload;
     let Some(bucket) = BucketConfig::read(&flags.objstore)? else { return Ok(None) };
     let bucket = bucket.create(process.registry.register(BucketMetrics::register))?;
+    bucket.report_to(&process.facts, Rights::Write);
     let shipper = ShipperConfig {
         folder: flags.tsdb_path.clone(),
         state_file: Some(flags.meta_file_name.clone()),
@@ -199,13 +201,18 @@ impl farview_bootstrap::App for App {
             ready_timeout: config.prometheus.ready_timeout.into(),
         };
         if let Some(siblings) = siblings(&config, &process, &heartbeat, instance_id)? {
+            siblings.peers.report_to(&process.facts);
             process.tasks.spawn("siblings", move |stop| siblings.run(stop));
         }
         let reloader_metrics = process.registry.register(ReloaderMetrics::register);
         if let Some(reloader) = Reloader::new(&config.reloader, heartbeat.prometheus.clone(), reloader_metrics) {
             process.tasks.spawn("reloader", move |stop| reloader.run(stop));
         }
-        if let Some(upload) = upload(&config, &process, &heartbeat)? {
+        let upload = upload(&config, &process, &heartbeat)?;
+        let (prometheus, state) = (heartbeat.prometheus.clone(), Arc::clone(&heartbeat.state));
+        let (folder, is_uploaded) = (config.upload.tsdb_path.clone(), upload.is_some());
+        PrometheusFacts { prometheus, state, folder, is_uploaded }.report_to(&process.facts);
+        if let Some(upload) = upload {
             process.tasks.spawn("upload", move |stop| upload.run(stop));
         }
         process.tasks.spawn("heartbeat", move |stop| heartbeat.run(stop));

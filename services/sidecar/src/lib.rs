@@ -14,6 +14,7 @@ mod aggregate;
 mod app;
 mod config;
 mod disk;
+mod facts;
 mod fingerprints;
 mod finished;
 mod heartbeat;

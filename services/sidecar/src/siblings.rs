@@ -20,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Watches the other sidecars.
 pub(crate) struct Siblings {
-    peers: ServicePeers,
+    pub(crate) peers: ServicePeers,
     own: LocalSidecar,
 }
 

@@ -5,11 +5,12 @@ use crate::state::CurrentSnapshot;
 use anyhow::Context;
 use farview_block::Shipper;
 use farview_bootstrap::CancellationToken;
+use farview_facts::prometheus::waits_for_upload;
 use farview_prometheus::Prometheus;
 use farview_storeapi::StoreError;
 use farview_telemetry::Readiness;
 use std::collections::BTreeMap;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -56,16 +57,14 @@ impl UploadChecks {
         }
         let flag = |name: &str| flags.get(name).map_or("", String::as_str);
         let (min, max) = (flag("storage.tsdb.min-block-duration"), flag("storage.tsdb.max-block-duration"));
-        // Since version 3.9, Prometheus can delay compaction until the shipper's state file lists the block.
         let state_file = Path::new(flag("storage.tsdb.path")).join(&self.state_file);
-        let waits = may_be_same_file(&state_file, Path::new(flag("storage.tsdb.delay-compact-file.path")));
         if min == max && min != "2h" {
             tracing::warn!(
                 storage.tsdb.min_block_duration = min,
                 "the block duration should be 2h, as compactors expect"
             );
         }
-        if min == max || waits {
+        if min == max || waits_for_upload(flags, &self.state_file) {
             return None;
         }
         Some(format!(
@@ -73,12 +72,6 @@ impl UploadChecks {
             state_file.display()
         ))
     }
-}
-
-/// Returns whether two paths in the flags of Prometheus may refer to the same file. The folder that relative paths start from is unknown.
-fn may_be_same_file(a: &Path, b: &Path) -> bool {
-    let parts = |path: &Path| path.components().filter(|part| *part != Component::CurDir).collect::<PathBuf>();
-    if a.is_absolute() == b.is_absolute() { parts(a) == parts(b) } else { a.file_name() == b.file_name() }
 }
 
 impl Upload {

@@ -8,7 +8,7 @@ use crate::info::BucketInfo;
 use crate::metrics::{HeaderMetrics, ReadMetrics};
 use crate::select::BucketStore;
 use crate::sync::Syncer;
-use crate::{pages, siblings};
+use crate::{facts, pages, siblings};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers, fit_memory};
@@ -70,6 +70,7 @@ impl farview_bootstrap::App for App {
             is_leaf: config.limits.leaf_concurrency > 0,
             shards: shards.clone(),
         };
+        facts::report_to(&process.facts, &bucket, Arc::clone(&status), store.limits.clone());
         let syncer = Syncer::new(&config, &process, access, &store, shards)?;
         let limits = LeafLimits {
             concurrency: config.limits.leaf_concurrency,

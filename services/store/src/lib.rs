@@ -14,6 +14,7 @@ mod cache;
 mod config;
 mod downloads;
 mod error;
+mod facts;
 mod fingerprints;
 mod header;
 mod index_cache;
@@ -32,5 +33,6 @@ mod successors;
 mod sync;
 
 pub use app::App;
+pub use cache::config::check_cache_config;
 pub use config::Config;
 pub use stepped::SteppedStore;

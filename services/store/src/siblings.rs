@@ -58,6 +58,7 @@ pub(crate) fn watch(
     let dns = process.registry.register(|registry| DnsMetrics::register(registry, &["farview_store_siblings"]));
     let shards = Shards::with_replica_labels(member, flags.replica_labels.clone());
     let peers = ServicePeers::follow(services, lookup, tls, dns);
+    peers.report_to(&process.facts);
     let members = Members::new(Some(peers), shards.clone(), instance_id.to_owned(), "--farview.store-name");
     Ok(Some((shards, Siblings { members, metrics })))
 }

@@ -1,9 +1,10 @@
 //! The result of the last synchronization with the bucket.
 
-use farview_block::BlockId;
 use farview_block::filter::Excluded;
+use farview_block::{BlockId, Fetched};
 use farview_model::time::rfc3339;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::time::Instant;
 
@@ -27,6 +28,8 @@ pub(crate) struct Status {
     pub(crate) failed_until: Option<i64>,
     /// Blocks that cannot be served, with the reason as text.
     pub(crate) unreadable: Vec<(BlockId, String)>,
+    /// Everything that the listing has found.
+    pub(crate) fetched: Arc<Fetched>,
     /// Blocks that were filtered out.
     pub(crate) excluded: BTreeMap<BlockId, Excluded>,
     /// Blocks without `meta.json`: they are being uploaded or deleted.

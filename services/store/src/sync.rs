@@ -68,7 +68,7 @@ pub(crate) struct Syncer {
     /// Set if the blocks are divided among stores.
     shards: Option<Shards>,
     /// Result of the last listing, to select from again when the slots of this store change.
-    fetched: Fetched,
+    fetched: Arc<Fetched>,
     /// Blocks that disappeared from the bucket unexpectedly.
     vanished: BTreeMap<BlockId, FetchedBlock>,
     /// Number of index headers of new blocks to create concurrently after a sync; 0 to create them when first needed.
@@ -109,7 +109,7 @@ impl Syncer {
             readiness: process.readiness.clone(),
             latch,
             shards,
-            fetched: Fetched::default(),
+            fetched: Arc::default(),
             vanished: BTreeMap::new(),
             interval: flags.sync_interval.get().min(MAX_INTERVAL),
             warm: match cache.header_download {
@@ -178,7 +178,7 @@ impl Syncer {
                 if self.vanished.is_empty() {
                     self.fetcher.tidy(&fetched);
                 }
-                self.fetched = fetched;
+                self.fetched = Arc::new(fetched);
                 let synced_locally = Some((Instant::now(), SystemTime::now()));
                 self.publish(Status { synced: self.access.bucket.now(), synced_locally, ..Status::default() });
                 self.metrics.sync_duration.observe(start.elapsed().as_secs_f64());
@@ -312,6 +312,7 @@ impl Syncer {
             failed.map(|(id, why)| (*id, format!("block {id} is not served yet: cannot read its meta.json: {why}")));
         let status = Status {
             unreadable: corrupt.chain(failed).collect(),
+            fetched: Arc::clone(fetched),
             excluded,
             partial: fetched.partial.keys().copied().collect(),
             ..status

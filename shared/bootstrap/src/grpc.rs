@@ -22,10 +22,10 @@ use tonic_health::ServingStatus;
 use tonic_health::server::HealthReporter;
 use tower::Service;
 
-use crate::Process;
 use crate::flags::GrpcFlags;
 use crate::listener::Listener;
 use crate::parts::SharedListeners;
+use crate::{FactsMethod, JsonServer, Process};
 
 /// Maximum size of the metadata of a call in bytes.
 const MAX_HEADER_LIST: u32 = 16 << 10;
@@ -124,7 +124,7 @@ impl GrpcServerBuilder {
         self
     }
 
-    /// Binds the address in `flags` and adds the health and reflection services.
+    /// Binds the address in `flags` and adds the services for health checks, reflection and the doctor.
     pub async fn bind(mut self, flags: &GrpcFlags, process: &Process) -> anyhow::Result<GrpcServer> {
         let tls = flags.tls()?.map(TlsServerFiles::watch).transpose()?;
         if let Some(tls) = &tls {
@@ -136,6 +136,7 @@ impl GrpcServerBuilder {
         };
         let (health, health_service) = tonic_health::server::health_reporter();
         self.routes.add_service(health_service);
+        self.routes.add_service(JsonServer(FactsMethod(process.facts.clone())));
         let reflection = || {
             tonic_reflection::server::Builder::configure()
                 .register_encoded_file_descriptor_set(self.descriptors)

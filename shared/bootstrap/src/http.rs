@@ -31,6 +31,7 @@ use crate::connections::Connections;
 use crate::flags::HttpFlags;
 use crate::listener::Listener;
 use web_config::WebConfig;
+pub use web_config::check_web_config;
 
 /// Maximum size of the headers of an HTTP/2 request in bytes.
 const MAX_HEADER_LIST: u32 = 16 << 10;

@@ -20,10 +20,12 @@
 //! Only this crate installs signal handlers, a log subscriber, a panic hook or a runtime.
 
 mod connections;
+mod facts;
 mod flags;
 mod grpc;
 mod host;
 mod http;
+mod json_call;
 mod listener;
 mod memory;
 mod parts;
@@ -32,12 +34,14 @@ mod run;
 mod servers;
 mod tasks;
 
+pub use facts::{FactsMethod, flag_facts};
 pub use flags::{
     Compression, GrpcClientFlags, GrpcFlags, HttpFlags, ListenAddress, ServiceFlags, ShutdownFlags, tls_version,
 };
 pub use grpc::{GrpcServer, GrpcServerBuilder};
 pub use host::host_name;
-pub use http::{ClientCertificate, HttpServer, WholeQuery};
+pub use http::{ClientCertificate, HttpServer, WholeQuery, check_web_config};
+pub use json_call::{JsonMethod, JsonServer};
 pub use memory::fit_memory;
 pub use parts::{Part, Parts};
 pub use process::Process;

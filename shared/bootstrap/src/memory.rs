@@ -6,9 +6,16 @@ use std::path::Path;
 const NO_LIMIT: u64 = 1 << 60;
 
 /// Returns the lowest memory limit of the cgroups of this process in bytes, or `None` if there is no limit.
-fn memory_limit() -> Option<u64> {
+pub(crate) fn memory_limit() -> Option<u64> {
     let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
     limit_of(&groups, Path::new("/sys/fs/cgroup"))
+}
+
+/// Returns the resident memory of this process in bytes, without mapped files, which the kernel can drop.
+pub(crate) fn anonymous() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let kib = status.lines().find_map(|line| line.strip_prefix("RssAnon:"))?.trim().strip_suffix("kB")?;
+    Some(kib.trim().parse::<u64>().ok()? << 10)
 }
 
 /// Limits a configured size in bytes to `percent` of the memory limit of this process. Logs a warning if the size is reduced.

@@ -3,11 +3,12 @@
 use std::net::SocketAddr;
 
 use farview_config::Effective;
+use farview_facts::Reporter;
 use farview_telemetry::{BuildInfo, HttpMetrics, Panics, Readiness, RequestLog, RootRegistry, TlsMetrics};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
-use crate::TaskGroup;
 use crate::parts::SharedListeners;
+use crate::{TaskGroup, facts};
 
 /// The argument of [`crate::App::build`]: everything that exists once per process.
 #[derive(Debug)]
@@ -28,6 +29,10 @@ pub struct Process {
     pub flags: Effective,
     /// Metrics about TLS certificates. Components add the certificates that they use.
     pub tls_metrics: TlsMetrics,
+    /// The reporter for the doctor, to which components add their facts.
+    pub facts: Reporter,
+    /// Changes when the process receives SIGHUP.
+    pub hangups: watch::Sender<()>,
     /// The plain-text gRPC addresses of the services in the same process that started before this one.
     pub neighbours: Vec<SocketAddr>,
     /// The listeners of the service, if it shares the process with others.
@@ -48,6 +53,8 @@ impl Process {
         let tls_metrics = registry.register(TlsMetrics::register);
         let (tasks, failed) = TaskGroup::new();
         Self {
+            facts: facts::reporter(&facts::identity(&build, &flags), component, &readiness, &tls_metrics),
+            hangups: watch::Sender::default(),
             component,
             registry,
             readiness,
@@ -77,6 +84,8 @@ impl Process {
         let http_metrics = registry.register(|r| HttpMetrics::register(r, self.request_log.clone()));
         let (tasks, failed) = TaskGroup::new();
         Self {
+            facts: facts::reporter(self.facts.identity(), component, &readiness, &self.tls_metrics),
+            hangups: self.hangups.clone(),
             component,
             registry,
             readiness,

@@ -12,6 +12,7 @@ use farview_telemetry::BuildInfo;
 use farview_telemetry::logs::{self, LogFlags};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use crate::{Process, ServiceFlags};
@@ -164,7 +165,7 @@ async fn run_app<A: App>(loaded: Loaded<A::Config>, build: BuildInfo) -> anyhow:
     let process = Process::new(component, build, effective, flags.request_logging.log()?);
     process.panics.install();
     let shutdown = CancellationToken::new();
-    let signals = watch_signals(shutdown.clone())?;
+    let signals = watch_signals(shutdown.clone(), process.hangups.clone())?;
     let served = async {
         // A signal during the build ends the process immediately, because there are no connections to drain yet.
         let app = tokio::select! {
@@ -189,8 +190,8 @@ async fn run_app<A: App>(loaded: Loaded<A::Config>, build: BuildInfo) -> anyhow:
 /// Signals within this time after the first one are ignored, because a process can receive a signal twice if it is sent to its process group.
 const SAME_SIGNAL: Duration = Duration::from_secs(1);
 
-/// Cancels `shutdown` at the first SIGTERM or SIGINT. The returned future completes at the second one.
-fn watch_signals(shutdown: CancellationToken) -> anyhow::Result<impl Future<Output = ()>> {
+/// Cancels `shutdown` at the first SIGTERM or SIGINT. The returned future completes at the second one. SIGHUP is passed to `hangups`.
+fn watch_signals(shutdown: CancellationToken, hangups: watch::Sender<()>) -> anyhow::Result<impl Future<Output = ()>> {
     let mut term = signal(SignalKind::terminate()).context("listen for SIGTERM")?;
     let mut int = signal(SignalKind::interrupt()).context("listen for SIGINT")?;
     let mut hup = signal(SignalKind::hangup()).context("listen for SIGHUP")?;
@@ -202,7 +203,9 @@ fn watch_signals(shutdown: CancellationToken) -> anyhow::Result<impl Future<Outp
                 _ = int.recv() => "SIGINT",
                 // SIGHUP requests a reload, not a shutdown.
                 _ = hup.recv() => {
-                    tracing::info!("ignoring SIGHUP: files are reloaded automatically when they change");
+                    if hangups.send(()).is_err() {
+                        tracing::info!("ignoring SIGHUP: files are reloaded automatically when they change");
+                    }
                     continue;
                 }
             };

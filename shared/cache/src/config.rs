@@ -337,6 +337,32 @@ pub fn body<T: serde::de::DeserializeOwned + Default, P: PairSpec>(flag: &PathOr
     Ok(flag.parse::<Body<T>>()?.and_then(|body| body.config).unwrap_or_default())
 }
 
+/// Checks that the key `config` of a cache's YAML is a `T`.
+///
+/// # Errors
+/// The first key that is not valid.
+pub fn check_body<T: serde::de::DeserializeOwned>(text: &str, origin: &str) -> anyhow::Result<()> {
+    Ok(farview_config::yaml::from_str::<Body<T>>(text, origin).map(drop)?)
+}
+
+/// Checks the YAML of a cache of the type `MEMCACHED` or `REDIS`, without connecting. `types` are all that the service knows.
+///
+/// # Errors
+/// If the type is another one, or a key or an address is not valid.
+pub fn check_server(kind: &str, types: &[&str], text: &str, origin: &str) -> anyhow::Result<()> {
+    use farview_config::yaml::from_str;
+    let addresses = match kind {
+        "MEMCACHED" => from_str::<Body<Memcached>>(text, origin)?.config.unwrap_or_default().addresses,
+        "REDIS" => {
+            let addr = from_str::<Body<Redis>>(text, origin)?.config.unwrap_or_default().addr;
+            addr.split_terminator(',').map(|one| one.trim().to_owned()).collect()
+        }
+        _ => anyhow::bail!("{origin}: unknown type {kind}, expected one of {}", types.join(", ")),
+    };
+    anyhow::ensure!(!addresses.is_empty(), "{origin}: config has no address of a server");
+    addresses.iter().try_for_each(|address| server(address).map(drop)).map_err(|error| error.context(origin.to_owned()))
+}
+
 /// Parses the address of a server. Names are resolved by DNS, and each of their addresses is a server.
 fn server(text: &str) -> anyhow::Result<Target> {
     let target: Target = text.parse()?;

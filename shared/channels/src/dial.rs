@@ -5,16 +5,24 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 use farview_discovery::{Address, Answer, Lookup};
+use farview_facts::query::Protocol;
 use farview_model::error::with_causes;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use crate::connection::{Connection, ConnectionConfig};
 use crate::silence::Watchdog;
 use crate::tls::{ClientTls, TlsError};
-use crate::{ChannelConfig, Failure};
+use crate::{Channel, ChannelConfig, Failure};
+
+/// The first bytes of an HTTP/2 client, with an empty SETTINGS frame (RFC 9113, 3.4).
+const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+/// The type of the first frame of an HTTP/2 server.
+const SETTINGS_FRAME: u8 = 4;
+/// The type of the TLS record with which a server refuses a client.
+const TLS_ALERT: u8 = 21;
 
 /// The reason why a connection could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -101,6 +109,29 @@ impl Dialer {
         let _slot = self.slots.acquire().await.map_err(|_| DialError::Io(io::Error::other("dialer is closed")))?;
         let limit = self.config.connect_timeout;
         tokio::time::timeout(limit, self.connect(address)).await.map_err(|_| DialError::TimedOut(limit))?
+    }
+
+    /// Opens a connection of its own to any server at an address, without a probe.
+    ///
+    /// # Errors
+    /// If the connection cannot be opened.
+    pub async fn open(&self, address: &Address) -> Result<Channel, DialError> {
+        self.dial(address).await.map(|connection| Channel::bound(Arc::new(connection)))
+    }
+
+    /// Determines the protocol of the server at an address from its response to the preface of HTTP/2. `None` if it sends nothing.
+    pub async fn protocol(&self, address: &Address) -> Option<Protocol> {
+        let ask = async {
+            let (mut tcp, mut start) = (self.tcp(address).await.ok()?, [0; 4]);
+            tcp.write_all(PREFACE).await.ok()?;
+            tcp.read_exact(&mut start).await.ok()?;
+            Some(match start {
+                [TLS_ALERT, 3, ..] => Protocol::Tls,
+                [0, .., SETTINGS_FRAME] => Protocol::Plain,
+                _ => Protocol::Other,
+            })
+        };
+        tokio::time::timeout(self.config.connect_timeout, ask).await.ok()?
     }
 
     async fn connect(&self, address: &Address) -> Result<Connection, DialError> {

@@ -4,6 +4,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use farview_discovery::{Address, Discovery, DiscoveryConfig, DnsMetrics, Lookup, Target, Vitals};
+use farview_facts::{Reporter, Sibling};
 use farview_storeapi::EndpointInfo;
 use tokio::sync::watch;
 use tonic::Status;
@@ -52,6 +53,20 @@ impl ServicePeers {
     /// Returns the current members.
     pub fn peers(&self) -> FanOut<EndpointInfo> {
         self.peers.peers()
+    }
+
+    /// Adds the members that respond to the reports for the doctor.
+    pub fn report_to(&self, reporter: &Reporter) {
+        let peers = self.peers.watch();
+        reporter.add_known(move |own| {
+            let members = peers.borrow().clone();
+            own.siblings.extend(members.peers().iter().filter_map(|peer| {
+                Some(Sibling {
+                    address: peer.address().to_string(),
+                    instance: peer.live()?.identity.instance_id.clone(),
+                })
+            }));
+        });
     }
 
     /// Returns a watch channel that is notified when any member changes, see [`PeerSet::changes`].

@@ -90,6 +90,16 @@ impl HickoryLookup {
         Ok(Self { config, reloading, resolved_names: Mutex::default(), paused: Mutex::default() })
     }
 
+    /// Returns the absolute name that has the records of a relative `name`, and the number of names that were looked up before it. `None` if no
+    /// records have been found.
+    pub async fn expansion(&self, name: &str) -> Option<(String, usize)> {
+        let system = self.system().await;
+        let absolute = self.resolved_names.lock().get(name).cloned()?;
+        let position =
+            expand::candidates(name, &system.search, system.ndots).iter().position(|one| *one == absolute)?;
+        Some((absolute, position))
+    }
+
     async fn system(&self) -> Arc<System> {
         let (system, changed) = self.reloading.current(&self.config).await;
         if changed {

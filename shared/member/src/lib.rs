@@ -7,7 +7,7 @@ use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
 use farview_head::Head;
 use farview_journal::{BucketBlocks, BucketStorage, Catalog, GrpcPeers, Journal, JournalMetrics, Parts, Timing};
 use farview_model::Slots;
-use farview_objstore::{BucketConfig, BucketMetrics};
+use farview_objstore::{BucketConfig, BucketMetrics, Rights};
 use farview_shards::{Division, Member, Members, Shards};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -83,6 +83,7 @@ impl Membership {
         let name = settings.name.clone().unwrap_or(format!("{}:{}", host_name()?, grpc.address.port()));
         let shards = Shards::new(Member { group, name, replicas: OWNERS, hold: settings.hold });
         let peers = (!settings.services.is_empty()).then(|| find_peers(&settings, grpc, process)).transpose()?;
+        peers.iter().for_each(|peers| peers.report_to(&process.facts));
         let members = Members::new(peers, shards.clone(), settings.instance_id, settings.name_flag);
         Ok(Self { shards, members: Arc::new(members) })
     }
@@ -116,6 +117,9 @@ async fn open(
     let bucket_metrics = process.registry.register(BucketMetrics::register);
     let bucket = settings.blocks.create(bucket_metrics.clone())?;
     let own = settings.journal.as_ref().map(|config| config.create(bucket_metrics)).transpose()?;
+    // Members delete only objects of the journal.
+    bucket.report_to(&process.facts, if own.is_some() { Rights::Write } else { Rights::Delete });
+    own.iter().for_each(|own| own.report_to(&process.facts, Rights::Delete));
     let storage =
         BucketStorage::open(own.as_ref().unwrap_or(&bucket), &settings.name).await.context("open the journal")?;
     let catalog = Catalog::open(Arc::new(storage)).await.context("read the journal")?;

@@ -1,10 +1,12 @@
 //! Reads and writes the objects of a bucket.
 
 mod create;
+mod examine;
 mod list;
 mod unfinished;
 mod writer;
 
+pub use examine::Rights;
 pub use writer::ObjectWriter;
 
 use crate::client::Clock;
@@ -403,9 +405,10 @@ impl Bucket {
 /// Reads a range of a file at once. As a stream, it would arrive in pieces of 8 KiB, each through another thread. `GetResult::bytes`
 /// would fill the memory with zeros first.
 async fn read_file(mut file: std::fs::File, range: Range<u64>) -> io::Result<Bytes> {
+    // The allocator keeps freed memory for the thread that allocated it, and there are many more blocking threads than others.
+    let len = range.end - range.start;
+    let mut bytes = Vec::with_capacity(len as usize);
     let read = move || {
-        let len = range.end - range.start;
-        let mut bytes = Vec::with_capacity(len as usize);
         file.seek(SeekFrom::Start(range.start))?;
         file.take(len).read_to_end(&mut bytes)?;
         Ok(bytes.into())

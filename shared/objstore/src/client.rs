@@ -72,11 +72,16 @@ impl Clock {
         self.ahead.store(if ahead.abs() < MAX_IGNORED_DIFFERENCE { 0 } else { ahead }, Ordering::Relaxed);
     }
 
+    /// Returns the difference to the local clock, in ms.
+    pub(crate) fn ahead(&self) -> i64 {
+        self.ahead.load(Ordering::Relaxed)
+    }
+
     /// Returns the time in ms since the epoch.
     pub(crate) fn now(&self) -> i64 {
         match &self.simulated {
             Some(now) => now(),
-            None => jiff::Timestamp::now().as_millisecond() + self.ahead.load(Ordering::Relaxed),
+            None => jiff::Timestamp::now().as_millisecond() + self.ahead(),
         }
     }
 }

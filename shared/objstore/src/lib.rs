@@ -20,11 +20,12 @@ mod metrics;
 mod pace;
 mod purpose;
 mod repeat;
+mod settings;
 mod signing;
 mod standstill;
 mod uploads;
 
-pub use bucket::{Bucket, Object, ObjectWriter};
+pub use bucket::{Bucket, Object, ObjectWriter, Rights};
 pub use config::{BlockSelectorFlag, BucketConfig, BucketFlag, RETRY_TIMEOUT};
 pub use error::BucketError;
 pub use metrics::BucketMetrics;

@@ -1,5 +1,6 @@
 //! Uploads in parts whose ID is known, so that another process can abort them.
 
+use crate::settings::Settings;
 use async_trait::async_trait;
 use object_store::multipart::{MultipartStore, PartId};
 use object_store::path::Path as Key;
@@ -20,17 +21,19 @@ pub(crate) struct Client {
     pub(crate) uploads: Option<Arc<dyn MultipartStore>>,
     /// The path of a bucket that is a local folder.
     pub(crate) folder: Option<PathBuf>,
+    /// The client for the settings of an S3 bucket.
+    pub(crate) settings: Option<Settings>,
 }
 
 impl Client {
     pub(crate) fn in_folder(objects: Arc<dyn ObjectStore>, folder: PathBuf) -> Self {
-        Self { objects, uploads: None, folder: Some(folder) }
+        Self { objects, uploads: None, folder: Some(folder), settings: None }
     }
 
     pub(crate) fn with_uploads(store: impl ObjectStore + MultipartStore) -> Self {
         let store = Arc::new(store);
         let objects = Arc::clone(&store);
-        Self { objects, uploads: Some(store), folder: None }
+        Self { objects, uploads: Some(store), folder: None, settings: None }
     }
 
     /// Starts an upload in parts. Returns its ID too, if the bucket keeps the parts until the upload is aborted.
@@ -56,7 +59,7 @@ impl Deref for Client {
 
 impl From<Arc<dyn ObjectStore>> for Client {
     fn from(objects: Arc<dyn ObjectStore>) -> Self {
-        Self { objects, uploads: None, folder: None }
+        Self { objects, uploads: None, folder: None, settings: None }
     }
 }
 

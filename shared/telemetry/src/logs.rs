@@ -4,6 +4,7 @@
 //! queries use `level`, `msg`, `err` and `caller`.
 
 pub(crate) mod format;
+mod recent;
 
 use std::io;
 
@@ -15,6 +16,7 @@ use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry};
 
 pub use format::Lines;
+pub use recent::recent;
 
 use crate::spans;
 use crate::traces::Tracer;
@@ -82,10 +84,16 @@ pub fn init(flags: &LogFlags, tracer: Option<&Tracer>) {
         .with_ansi(false)
         .with_writer(io::stderr)
         .with_filter(filter);
+    let recent = tracing_subscriber::fmt::layer()
+        .event_format(Lines::new(LogFormat::Logfmt))
+        .fmt_fields(format::Fields)
+        .with_ansi(false)
+        .with_writer(|| recent::Writer)
+        .with_filter(Targets::new().with_default(Level::WARN).with_target(spans::TARGET, LevelFilter::OFF));
     let sent = tracer.map(|t| {
         // Log lines within a span are exported as its events.
         let ours = Targets::new().with_targets([(spans::TARGET, Level::INFO), ("farview", Level::INFO)]);
         t.layer::<Registry>().with_filter(ours)
     });
-    let _ = tracing_subscriber::registry().with(sent).with(lines).try_init();
+    let _ = tracing_subscriber::registry().with(sent).with(lines).with(recent).try_init();
 }

@@ -34,6 +34,11 @@ impl TlsMetrics {
         states.retain(|(known, _)| known != name);
         states.push((name.to_owned(), state));
     }
+
+    /// Returns the uses of all certificates with their states.
+    pub fn states(&self) -> Vec<(String, Arc<TlsState>)> {
+        self.0.lock().clone()
+    }
 }
 
 /// Returns the value of a metric.

@@ -354,11 +354,14 @@ impl Prometheus {
             (true, Version::Two) => ("agent", "--enable-feature=agent"),
             (true, Version::Three) => ("agent", "--agent"),
         };
+        let is_replaced =
+            self.builder.args.iter().any(|arg| arg.split('=').next() == mode.split('=').next() && storage == "tsdb");
         let child = Command::new(binary)
             .arg(format!("--config.file={}", path("prometheus.yml").display()))
             .arg(format!("--storage.{storage}.path={}", path("data").display()))
             .arg(format!("--web.listen-address={}", self.addr()))
-            .args(["--web.enable-lifecycle", mode])
+            .arg("--web.enable-lifecycle")
+            .args((!is_replaced).then_some(mode))
             .args(&self.builder.args)
             .stdin(Stdio::null())
             .stdout(log.try_clone()?)

@@ -48,6 +48,8 @@ pub enum Fault {
     EmptyListing,
     /// Delays the response.
     Delay(Duration),
+    /// Answers correctly, with a clock that is ahead by this time.
+    Ahead(Duration),
     /// Never answers.
     Hang,
     /// Performs the request, but never answers.
@@ -235,6 +237,10 @@ async fn answer(shared: Arc<Shared>, mut request: Request<Incoming>) -> Result<R
     };
     match fault {
         Some(Fault::Mute) => std::future::pending().await,
+        Some(Fault::Ahead(by)) => {
+            let date = (jiff::Timestamp::now() + by).strftime("%a, %d %b %Y %H:%M:%S GMT").to_string();
+            parts.headers.insert("date", date.parse().expect("a date is a header"));
+        }
         Some(Fault::Short(by)) => {
             bytes.truncate(bytes.len().saturating_sub(by));
             parts.headers.insert("content-length", bytes.len().into());

@@ -40,8 +40,23 @@ impl Authority {
     /// # Errors
     /// Fails if the name is invalid.
     pub fn issue(&self, name: &str) -> anyhow::Result<Identity> {
+        self.sign(CertificateParams::new(vec![name.to_owned()])?)
+    }
+
+    /// Issues a certificate that expires at the beginning of a day in UTC.
+    ///
+    /// # Errors
+    /// Fails if the name is invalid.
+    pub fn issue_until(&self, name: &str, day: jiff::civil::Date) -> anyhow::Result<Identity> {
+        let mut params = CertificateParams::new(vec![name.to_owned()])?;
+        params.not_after =
+            rcgen::date_time_ymd(day.year().into(), day.month().unsigned_abs(), day.day().unsigned_abs());
+        self.sign(params)
+    }
+
+    fn sign(&self, params: CertificateParams) -> anyhow::Result<Identity> {
         let key = KeyPair::generate()?;
-        let cert = CertificateParams::new(vec![name.to_owned()])?.signed_by(&key, &self.issuer)?;
+        let cert = params.signed_by(&key, &self.issuer)?;
         Ok(Identity { cert: cert.pem(), key: key.serialize_pem() })
     }
 }

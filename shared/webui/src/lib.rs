@@ -45,7 +45,7 @@ impl Pages {
     }
 }
 
-const QUERY: [&str; 17] = [
+const QUERY: [&str; 19] = [
     "/query",
     "/graph",
     "/endpoints",
@@ -63,6 +63,8 @@ const QUERY: [&str; 17] = [
     "/backtest",
     "/queries",
     "/cardinality",
+    "/health",
+    "/doctor",
 ];
 
 /// Cache control for files whose names change with their content.

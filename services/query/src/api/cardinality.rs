@@ -28,7 +28,7 @@ const ENTRY_BYTES: usize = 160;
 /// A number at the requested time and at the earlier one.
 type Both = [u64; 2];
 
-struct Counts {
+pub(super) struct Counts {
     series: Both,
     /// Series by label and value.
     pairs: HashMap<String, HashMap<String, Both>>,
@@ -61,6 +61,11 @@ impl Counts {
         Ok(())
     }
 
+    /// Returns the numbers of series of a metric.
+    pub(super) fn of_metric(&self, name: &str) -> Both {
+        self.pairs.get(METRIC_NAME).and_then(|metrics| metrics.get(name)).copied().unwrap_or_default()
+    }
+
     fn json(&self, is_compared: bool, limit: usize) -> Json {
         let entry =
             |name, value, [count, before]: Both| Entry { name, value, count, before: is_compared.then_some(before) };
@@ -85,7 +90,7 @@ impl Counts {
 }
 
 /// Counts the series at one or two times. They are streamed: only the distinct label values stay in memory.
-async fn count(
+pub(super) async fn count(
     api: &Api,
     run: &Arc<QueryRun>,
     matchers: &[Matcher],

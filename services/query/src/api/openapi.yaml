@@ -353,6 +353,20 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/success"}
         default: {$ref: "#/components/responses/error"}
+  /doctor:
+    parameters:
+      - {name: max_age, in: query, schema: {type: string, default: 15s}, description: "Maximum age of the facts"}
+    get:
+      summary: Findings about all services behind this one, the most harmful first
+      responses:
+        "200": {$ref: "#/components/responses/success"}
+        default: {$ref: "#/components/responses/error"}
+  /doctor/facts:
+    get:
+      summary: Facts about all services behind this one, with their recent errors. Buckets are tried again
+      responses:
+        "200": {$ref: "#/components/responses/success"}
+        default: {$ref: "#/components/responses/error"}
   /features:
     get:
       summary: Enabled features

@@ -5,6 +5,7 @@ use super::error::ApiError;
 use super::params::Params;
 use super::response::{self, Notes};
 use crate::query::{Query, When};
+use crate::run::QueryRun;
 use crate::usage::{self, COMPLETE, PATTERN, PERIOD, USED};
 use axum::extract::State;
 use axum::response::Response;
@@ -54,29 +55,39 @@ fn unused(engine: &Engine, mut metrics: Vec<String>, mut used: HashSet<String>, 
     metrics
 }
 
-/// `/status/unused_metrics`
-pub(super) async fn unused_metrics(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let (fanout, now) = (&api.engine.fanout, unix_millis(SystemTime::now()));
-    let run = params.run(&api.settings, api.engine.budget())?;
-    let _cancel = run.cancelled.clone().drop_guard();
+/// Returns the time since which all uses are known, in ms.
+pub(super) async fn known_since(api: &Api, params: &Params, now: i64) -> Result<i64, ApiError> {
     // The uses of tenants are not exposed, so only those that this process has seen are known.
-    let scraped = if run.tenant.enforced.is_some() { Vec::new() } else { scraped(&api, &params, now).await? };
-    let since = fanout.usage.known_since(&scraped, now);
+    let is_tenant = params.tenant(&api.settings)?.enforced.is_some();
+    let scraped = if is_tenant { Vec::new() } else { scraped(api, params, now).await? };
+    Ok(api.engine.fanout.usage.known_since(&scraped, now))
+}
+
+/// Returns the metrics without a known use.
+pub(super) async fn find(api: &Api, run: &Arc<QueryRun>, now: i64) -> Result<Vec<String>, ApiError> {
+    let (fanout, _cancel) = (&api.engine.fanout, run.cancelled.clone().drop_guard());
     let values = |label: &str, matchers| {
         let request = LabelsRequest::values(label, TimeRange::new(now - PERIOD, now), matchers);
         fanout.labels(
-            &run,
+            run,
             LabelsRequest { partial_response: run.partial_response, tenant: run.tenant.id.clone(), ..request },
         )
     };
     let (metrics, recorded, groups) = tokio::try_join!(
         values(METRIC_NAME, Vec::new()),
         values(USED.1, vec![Matcher::equal(METRIC_NAME, USED.0)]),
-        api.federate.rules(&run, RuleFilter::default()),
+        api.federate.rules(run, RuleFilter::default()),
     )?;
     let used = recorded.into_iter().chain(fanout.usage.used_since(run.tenant.scope(), now - PERIOD)).collect();
     let engine = Arc::clone(&api.engine.engine);
     let metrics = tokio::task::spawn_blocking(move || unused(&engine, metrics, used, &groups)).await;
-    let metrics = metrics.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
+    Ok(metrics.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic())))
+}
+
+/// `/status/unused_metrics`
+pub(super) async fn unused_metrics(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
+    let (run, now) = (params.run(&api.settings, api.engine.budget())?, unix_millis(SystemTime::now()));
+    let since = known_since(&api, &params, now).await?;
+    let metrics = find(&api, &run, now).await?;
     Ok(response::json(&json!({ "metrics": metrics, "seconds": (now - since) / 1_000 }), &Notes::of(&run)))
 }

@@ -7,7 +7,7 @@ use anyhow::Context;
 use bytes::Bytes;
 use farview_bootstrap::{Process, fit_memory};
 use farview_cache::Outer;
-use farview_cache::config::{Clients, Redis, body};
+use farview_cache::config::{Clients, Redis, body, check_body, check_server};
 use farview_config::{ByteSize, PairSpec, PathOrContent, PromDuration, nearest};
 use farview_model::time::unix_millis;
 use farview_model::{Budget, Reservation};
@@ -37,6 +37,8 @@ const EXPIRATION: PromDuration = PromDuration::from_secs(24 * 3_600);
 /// The first byte of a value in memcached or Redis.
 const PLAIN: u8 = 0;
 const SNAPPY: u8 = 1;
+/// The types of caches.
+const TYPES: [&str; 3] = ["IN-MEMORY", "MEMCACHED", "REDIS"];
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -98,6 +100,17 @@ pub(super) struct Storage {
     metrics: Metrics,
 }
 
+/// Checks the YAML of a response cache, without connecting to a server.
+///
+/// # Errors
+/// The first key or type that is not valid.
+pub fn check_cache_config(text: &str, origin: &str) -> anyhow::Result<()> {
+    match farview_config::yaml::from_str::<Yaml>(text, origin)?.r#type.to_uppercase().as_str() {
+        "IN-MEMORY" => check_body::<InMemory>(text, origin),
+        kind => check_server(kind, &TYPES, text, origin),
+    }
+}
+
 /// Returns the storages for range queries and for labels, unless they are turned off.
 pub(super) fn open(config: &Config, process: &Process) -> anyhow::Result<(Option<Storage>, Option<Storage>)> {
     let flags = &config.frontend;
@@ -128,7 +141,6 @@ impl Storage {
         size: u64,
         clients: &Clients,
     ) -> anyhow::Result<Option<Self>> {
-        const TYPES: [&str; 3] = ["IN-MEMORY", "MEMCACHED", "REDIS"];
         let (mut memory, name) = (InMemory::default(), self.name.tripperware);
         let invalid = || format!("{}: config", flag.origin());
         match flag.parse::<Yaml>()?.map(|yaml| yaml.r#type.to_uppercase()).as_deref() {

@@ -41,6 +41,18 @@ export default (url) => ({
     await waitForText(page, /Cluster west[^]*Check the sidecar at 127\.0\.12\.2/, "[data-notifications]");
   },
 
+  async "a warning leads to its finding, and the header counts the findings"(page) {
+    await page.goto(queryUrl(url, "count by (cluster) (up)"));
+    await status(page, "missing").getByRole("link", { name: "Diagnose" }).first().click();
+    const marked = page.locator("[data-finding][data-marked]");
+    await marked.waitFor();
+    assert.equal(await marked.getAttribute("data-finding"), "prometheus-unreachable");
+    assert.match(await marked.innerText(), /127\.0\.12\.2[^]*Since[^]*Effect[^]*--prometheus\.url=/);
+    const count = await page.locator("[data-finding]").count();
+    await page.locator("[data-health-count]", { hasText: String(count) }).waitFor({ state: "attached" });
+    await checkLooks(page, "health");
+  },
+
   async "missing data are not said to be absent"(page) {
     for (const expr of ['farview_hostile{cluster="west"}', "only_in_the_west"]) {
       await page.goto(queryUrl(url, expr));

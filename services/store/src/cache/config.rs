@@ -7,9 +7,9 @@ use crate::metrics::CacheMetrics;
 use crate::pieces::{Pieces, Read};
 use anyhow::Context;
 use farview_bootstrap::{Process, fit_memory};
-use farview_cache::config::{Clients, Redis, body, fill};
+use farview_cache::config::{Clients, Redis, body, check_body, check_server, fill};
 use farview_cache::{Outer, OuterMetrics};
-use farview_config::{ByteSize, PairSpec, PathOrContent, PromDuration, nearest};
+use farview_config::{ByteSize, PairSpec, PathOrContent, PromDuration, nearest, yaml};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::path::PathBuf;
@@ -93,6 +93,25 @@ impl Default for Disk {
     }
 }
 
+/// The types of caches.
+const TYPES: [&str; 4] = ["IN-MEMORY", "MEMCACHED", "REDIS", "DISK"];
+
+/// Checks the YAML of an index cache or of a caching bucket, without connecting to a server.
+///
+/// # Errors
+/// The first key or type that is not valid.
+pub fn check_cache_config(text: &str, origin: &str) -> anyhow::Result<()> {
+    let kind = match text.contains("chunk_") || text.contains("metafile_") || text.contains("blocks_iter_ttl") {
+        true => yaml::from_str::<CachingBucketYaml>(text, origin)?.r#type,
+        false => yaml::from_str::<IndexCacheYaml>(text, origin)?.r#type,
+    };
+    match kind.to_uppercase().as_str() {
+        "IN-MEMORY" => check_body::<InMemory>(text, origin),
+        "DISK" => check_body::<Disk>(text, origin),
+        kind => check_server(kind, &TYPES, text, origin),
+    }
+}
+
 /// Creates the caches of a store.
 pub(crate) struct Caches<'a> {
     config: &'a Config,
@@ -166,7 +185,6 @@ impl<'a> Caches<'a> {
         ttl: PromDuration,
         (alone, in_front): (u64, u64),
     ) -> anyhow::Result<Cache> {
-        const TYPES: [&str; 4] = ["IN-MEMORY", "MEMCACHED", "REDIS", "DISK"];
         let upper = kind.to_uppercase();
         let (memory, outer) = match upper.as_str() {
             "IN-MEMORY" => {

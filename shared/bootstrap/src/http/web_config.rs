@@ -122,6 +122,14 @@ impl WebConfig {
     }
 }
 
+/// Checks the content of a file for `--http.config`, without reading the files that it names.
+///
+/// # Errors
+/// The first key or password hash that is not valid.
+pub fn check_web_config(text: &str, path: &Path) -> anyhow::Result<()> {
+    Users::new(Settings::parse(text, path)?.users).map(drop)
+}
+
 fn read(path: &Path) -> anyhow::Result<String> {
     read_text(path).with_context(|| format!("read {}", path.display()))
 }

@@ -35,6 +35,12 @@ impl System {
             Err(_) if !overridden.is_empty() => (overridden, Vec::new(), ResolverOpts::default().ndots),
             Err(e) => return Err(error(e.to_string())),
         };
+        // resolv.conf(5): these variables override the file for one process.
+        let domains = std::env::var("LOCALDOMAIN").ok();
+        let search = domains.map_or(search, |domains| domains.split_whitespace().map(str::to_owned).collect());
+        let options = std::env::var("RES_OPTIONS").unwrap_or_default();
+        let ndots =
+            options.split_whitespace().find_map(|option| option.strip_prefix("ndots:")?.parse().ok()).unwrap_or(ndots);
         let mut hosts = Hosts::default();
         if let Err(problem) = hosts.read_hosts_conf(files.hosts.as_slice()) {
             tracing::warn!(path = %config.hosts.display(), error = %problem, "failed to parse hosts file");

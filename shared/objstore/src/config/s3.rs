@@ -2,12 +2,15 @@
 
 use super::{environment, inconsistent, retry};
 use crate::client::{Clock, Connector, HttpConfig};
+use crate::settings::Settings;
 use crate::signing::{Signing, SigningConnector, metadata_header};
 use crate::uploads::{Client, NO_PARTS};
 use base64::Engine;
 use farview_config::{Error, Secret, read_text};
 use http::{HeaderMap, HeaderValue};
+use object_store::ClientOptions;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::client::HttpConnector;
 use serde::Deserialize;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -116,8 +119,11 @@ impl S3 {
             credentials,
         };
         let connector = SigningConnector { connector, signing: Arc::new(signing) };
+        let client = connector.connect(&ClientOptions::default()).map_err(invalid)?;
         let builder = builder.with_skip_signature(true).with_http_connector(connector);
-        Ok(Client::with_uploads(builder.build().map_err(invalid)?))
+        let mut bucket = Client::with_uploads(builder.build().map_err(invalid)?);
+        bucket.settings = Some(Settings { client, bucket_url: self.bucket_url(&address) });
+        Ok(bucket)
     }
 
     /// Creates the settings of the client. The environment only provides settings that are not in the YAML: blocks must not be sent to

@@ -3,6 +3,7 @@ import { base } from "../api/client";
 import { IconButton } from "../common/controls";
 import { Icon } from "../common/icons";
 import { Link } from "../common/Link";
+import { HealthCount } from "../health/HealthCount";
 import classes from "./App.module.css";
 import { BlocksLink } from "./BlocksLink";
 import { Notifications } from "./Notifications";
@@ -43,6 +44,7 @@ export function Header({ currentPage, onHelp }: { currentPage?: Page; onHelp: ()
           {PAGES.filter((page) => !page.isHidden).map((page) => (
             <Link key={page.path} to={page.path} aria-current={page === currentPage ? "page" : undefined}>
               {page.title}
+              {page.path === "health" && <HealthCount />}
             </Link>
           ))}
           {isQuery && <BlocksLink />}

@@ -49,7 +49,7 @@ export function Notifications() {
               <p>{state === "none" ? "This service has no data to query." : "No problems are known."}</p>
             )}
             <p onClick={close}>
-              <Link to="endpoints">Show all endpoints</Link>
+              <Link to="endpoints">Show all endpoints</Link> · <Link to="health">Diagnose</Link>
             </p>
           </div>
         )}

@@ -37,6 +37,13 @@ const QUERY_PAGES: Page[] = [
   },
   { path: "slo", title: "SLOs", key: "o", Content: lazy(() => import("../slo/SloPage")) },
   {
+    path: "health",
+    title: "Health",
+    key: "h",
+    aliases: ["doctor"],
+    Content: lazy(() => import("../health/HealthPage")),
+  },
+  {
     path: "endpoints",
     title: "Endpoints",
     key: "e",

@@ -1,18 +1,21 @@
 import { useState } from "preact/hooks";
 import { ApiError } from "../api/client";
+import { isQuery } from "../app/service";
+import { pathFor } from "../health/findings";
 import { Note, type Tone } from "./controls";
+import { Link } from "./Link";
 
 /** Number of messages that are visible at first. */
 const VISIBLE = 3;
 
-/** The first messages, with a button that shows the others. */
-export function MessageList({ texts }: { texts: string[] }) {
+/** The first messages, with a button that shows the others. If they are about `sources`, each one links to its finding. */
+export function MessageList({ texts, sources }: { texts: string[]; sources?: boolean }) {
   const [all, setAll] = useState(false);
   return (
     <>
       {(all ? texts : texts.slice(0, VISIBLE)).map((text) => (
         <p key={text} class="break">
-          {text}
+          {text} {sources && isQuery && <Link to={pathFor(text)}>Diagnose</Link>}
         </p>
       ))}
       {texts.length > VISIBLE && (

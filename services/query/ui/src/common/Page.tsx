@@ -52,11 +52,16 @@ export const noneOf = (items: string, { response }: ApiState<unknown>): string =
 export function MissingData({ messages }: { messages: string[] }) {
   const { verdict } = useSources();
   const { zone } = useSettings();
-  if (!verdict.missing.length) return <Messages tone="warn" texts={messages} />;
+  if (!verdict.missing.length)
+    return (
+      <Note tone="warn">
+        <MessageList sources texts={messages} />
+      </Note>
+    );
   return (
     <Note tone={verdict.state === "missing" ? "warn" : "info"}>
       <b>{summary(verdict, (millis) => brief(millis, zone))}</b>
-      <MessageList texts={verdict.missing.map(explain)} />
+      <MessageList sources texts={verdict.missing.map(explain)} />
       <details>
         <summary>Details</summary>
         <MessageList texts={messages} />

@@ -80,6 +80,7 @@ export function StatusBar({ state: { phase, since, result, error, cancel }, isCu
       </div>
       {verdict && verdict.state !== "complete" && !open && (
         <MessageList
+          sources
           texts={
             verdict.missing.length
               ? verdict.missing.filter((one) => one.replicaAnswers === (verdict.state === "replica")).map(explain)
@@ -91,7 +92,7 @@ export function StatusBar({ state: { phase, since, result, error, cancel }, isCu
       {failure && <ErrorText error={failure} sources={sources} />}
       {open && verdict && result?.completeness && (
         <>
-          <MessageList texts={verdict.messages} />
+          <MessageList sources texts={verdict.messages} />
           <QueryTrace result={result} completeness={result.completeness} />
         </>
       )}

@@ -1,0 +1,105 @@
+//! `--check`: files and manifests, before anything runs.
+
+use crate::stage::Stage;
+use farview_integration::kubernetes::{Manifests, repository};
+use farview_integration::{binary, doctor};
+
+/// Returns the checks that find something in the files, and the output.
+async fn check(files: &[&str]) -> (Vec<String>, String) {
+    let (code, text) = doctor::run(&binary().unwrap(), &[&["--check"], files].concat()).await.unwrap();
+    let heads = text.lines().filter(|line| line.starts_with(['C', 'W', 'A']));
+    let mut found: Vec<String> =
+        heads.filter_map(|line| Some(line.split_once(" [")?.1.split_once(']')?.0.to_owned())).collect();
+    found.dedup();
+    assert_eq!(code, i32::from(!found.is_empty()), "{text}");
+    (found, text)
+}
+
+fn render(folder: &str) -> String {
+    Manifests::render(&repository().join("kustomize").join(folder)).unwrap().yaml
+}
+
+#[tokio::test]
+async fn the_overlays_and_examples_are_healthy() {
+    let stage = Stage::new();
+    for folder in
+        ["overlays/east", "overlays/west", "overlays/global", "examples/agents", "examples/prometheus-operator"]
+    {
+        let (found, text) = check(&[&stage.file("rendered.yaml", render(folder))]).await;
+        assert!(found.is_empty() && text.contains(" services and 1 file"), "{folder}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn each_fault_in_manifests_is_found() {
+    let (stage, east) = (Stage::new(), render("overlays/east"));
+    let block_duration = "--storage.tsdb.max-block-duration=2h";
+    for (old, new, expected) in [
+        (block_duration, "--log.level=info", "prometheus-compacts"),
+        (block_duration, "--storage.tsdb.max-block-duration=120m", ""),
+        ("retention.time=15d", "retention.time=3h", "prometheus-retention"),
+        ("--web.enable-lifecycle", "--log.level=info", "prometheus-reload"),
+        ("- --web.enable-lifecycle", "- --web.enable-admin-api\n        - --web.enable-lifecycle", "admin-api-open"),
+        ("--tsdb.path=/prometheus", "--tsdb.path=/prometheus/data", "data-folder"),
+        ("localhost:9090", "localhost:9091", "prometheus-unreachable"),
+        ("prometheus_replica: ${POD_NAME}", "prometheus_replica: a", "labels-duplicate"),
+        ("--query.replica-label=prometheus_replica", "--query.replica-label=replica", "replica-label-unknown"),
+        ("--endpoint=dns+store.$(NAMESPACE).svc.$(CLUSTER_DOMAIN).:10901", "--endpoint=dns+store:10902", "ports"),
+        ("--endpoint=dns+sidecar.", "--endpoint=sidecar.", "load-balancer"),
+        ("- --query.max-query-bytes=1GiB", "- --grpc-client-tls-secure", "tls-on-one-side"),
+        ("--query.max-total-bytes=3GiB", "--query.max-total-bytes=8GiB", "memory"),
+        ("--farview.compact-memory=256MiB", "--delete-delay=1h", "deletion-delays"),
+        ("--farview.compact-memory=256MiB", "--retention.resolution-1h=1y", "retention-order"),
+        ("--chunk-pool-size=1GiB", "--chunk-pool-sise=1GiB", "invalid-settings"),
+        ("objstore/objstore.yaml", "objstore/other.yaml", ""),
+        ("prometheus:v3.5.0", "prometheus:v2.12.0", "labels-duplicate prometheus-version"),
+    ] {
+        assert!(east.contains(old), "{old}");
+        let (found, text) = check(&[&stage.file("changed.yaml", east.replace(old, new))]).await;
+        assert_eq!(found.join(" "), expected, "{new}: {text}");
+    }
+}
+
+#[tokio::test]
+async fn each_kind_of_file_is_checked_in_any_usual_spelling() {
+    let stage = Stage::new();
+    for (valid, old, new, words) in [
+        (
+            "type: S3\nconfig:\n  bucket: $(BUCKET)\n  secret_key: hunter2\n",
+            "secret_key",
+            "secret_kei",
+            "did you mean secret_key?",
+        ),
+        ("endpoints:\n- address: dns+store:10901\n", ":10901", "", "port"),
+        ("- targets: ['store:10901']\n", "10901", "x", "store:x"),
+        ("- action: keep\n  source_labels: [cluster]\n  regex: east\n", "keep", "kep", "kep"),
+        (
+            "type: MEMCACHED\nconfig:\n  addresses: ['cache:11211']\n",
+            "addresses",
+            "adresses",
+            "did you mean addresses?",
+        ),
+        ("type: IN-MEMORY\nconfig:\n  max_size: 1GB\n  validity: 1h\n", "1GB", "much", "max_size"),
+        ("http_server_config:\n  http2: true\n", "http2", "http3", "did you mean http2?"),
+        ("groups:\n- name: a\n  rules:\n  - {record: b, expr: sum(up)}\n", "sum(up)", "sum(up", "file.yaml"),
+        ("global:\n  external_labels: {replica: $(POD)}\n", "replica: $(POD)", "", "no external labels"),
+    ] {
+        for text in [valid.to_owned(), format!("\u{feff}---\n{}", valid.replace('\n', "\r\n"))] {
+            let (found, output) = check(&[&stage.file("file.yaml", &text), "--verbose"]).await;
+            assert_eq!((found.len(), output.as_str()), (0, "No problems found in 1 file.\n"), "{text}");
+            let (found, output) = check(&[&stage.file("file.yaml", text.replace(old, new))]).await;
+            assert!(found.len() == 1 && output.contains(words) && !output.contains("hunter2"), "{text}: {output}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn configurations_of_prometheus_are_compared_with_each_other() {
+    let stage = Stage::new();
+    for name in ["a.yml", "b.yml"] {
+        stage.file(name, "global: {external_labels: {cluster: home}}");
+    }
+    stage.file("other.yml", "colour: blue");
+    let (found, text) = check(&[&stage.path().display().to_string(), "--verbose"]).await;
+    assert!(found == ["labels-duplicate"] && text.contains("other.yml: it is not in a format"), "{text}");
+}

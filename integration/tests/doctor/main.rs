@@ -1,0 +1,15 @@
+//! Breaks an installation in one way at a time, and checks that `farview doctor` finds that and nothing else.
+#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
+
+mod buckets;
+mod command;
+mod discovery;
+mod files;
+mod labels;
+mod load;
+mod machines;
+mod prometheus;
+mod stage;
+
+const HOUR: i64 = 3_600_000;
+const DAY: i64 = 24 * HOUR;

@@ -1,0 +1,196 @@
+//! Kubernetes objects: the pods that they describe, with their environment and their mounted files.
+
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+/// Number of pods that are derived from a workload with several replicas.
+const REPLICAS: u64 = 2;
+
+/// All objects of all files.
+#[derive(Default)]
+pub(super) struct Manifests(Vec<Value>);
+
+/// A pod of a workload.
+#[derive(Clone)]
+pub(super) struct Pod<'a> {
+    /// The kind and the name of the workload.
+    pub(super) workload: String,
+    pub(super) name: String,
+    pub(super) namespace: &'a str,
+    pub(super) labels: &'a Value,
+    pub(super) spec: &'a Value,
+    manifests: &'a Manifests,
+}
+
+/// The variables of a container.
+#[derive(Default)]
+pub(super) struct Environment {
+    pub(super) known: BTreeMap<String, String>,
+    /// Whether further variables come from objects that are not in the files.
+    pub(super) is_partial: bool,
+}
+
+/// Returns a scalar as text.
+pub(super) fn text(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Null => String::new(),
+        other => other.to_string(),
+    }
+}
+
+/// Returns the items of a list, or none.
+pub(super) fn items(value: &Value) -> &[Value] {
+    value.as_array().map_or(&[], Vec::as_slice)
+}
+
+pub(super) fn namespace(object: &Value) -> &str {
+    object["metadata"]["namespace"].as_str().unwrap_or("default")
+}
+
+impl Manifests {
+    pub(super) fn add(&mut self, mut object: Value) {
+        match object.get_mut("items").map(Value::take) {
+            Some(Value::Array(objects)) => objects.into_iter().for_each(|object| self.add(object)),
+            _ => self.0.push(object),
+        }
+    }
+
+    pub(super) fn of_kind(&self, kind: &str) -> impl Iterator<Item = &Value> {
+        self.0.iter().filter(move |object| object["kind"] == kind)
+    }
+
+    /// Returns the first pods of each workload.
+    pub(super) fn pods(&self) -> Vec<Pod<'_>> {
+        let pods = self.0.iter().flat_map(|object| {
+            let template = match object["kind"].as_str() {
+                Some("Pod") => object,
+                Some("CronJob") => &object["spec"]["jobTemplate"]["spec"]["template"],
+                _ => &object["spec"]["template"],
+            };
+            let (kind, name) = (text(&object["kind"]), text(&object["metadata"]["name"]));
+            let replicas =
+                if kind == "DaemonSet" { REPLICAS } else { object["spec"]["replicas"].as_u64().unwrap_or(1) };
+            (0..replicas.min(REPLICAS)).filter(|_| template["spec"]["containers"].is_array()).map(move |number| Pod {
+                workload: format!("{kind} {}/{name}", namespace(object)),
+                name: format!("{name}-{number}"),
+                namespace: namespace(object),
+                labels: &template["metadata"]["labels"],
+                spec: &template["spec"],
+                manifests: self,
+            })
+        });
+        pods.collect()
+    }
+
+    /// Returns the content of a ConfigMap or Secret by key.
+    fn data(&self, kind: &str, within: &str, name: &Value) -> Option<BTreeMap<String, String>> {
+        let object =
+            self.of_kind(kind).find(|object| object["metadata"]["name"] == *name && namespace(object) == within)?;
+        let entries = |key: &str, is_encoded: bool| {
+            object[key].as_object().into_iter().flatten().filter_map(move |(name, value)| {
+                let decode =
+                    || super::text(STANDARD.decode(text(value).replace(char::is_whitespace, "")).ok()?.as_slice()).ok();
+                Some((name.clone(), if is_encoded { decode()? } else { text(value) }))
+            })
+        };
+        Some(
+            entries("data", kind == "Secret")
+                .chain(entries("binaryData", true))
+                .chain(entries("stringData", false))
+                .collect(),
+        )
+    }
+}
+
+impl Environment {
+    /// Returns the value of a variable. One that may come from an unknown object gets its name as its value.
+    pub(super) fn get(&self, name: &str) -> Option<String> {
+        self.known.get(name).cloned().or_else(|| self.is_partial.then(|| name.to_owned()))
+    }
+
+    /// Replaces `$(NAME)` as Kubernetes does: unknown references stay, and `$$` is a dollar sign.
+    pub(super) fn expand(&self, text: &str) -> String {
+        let expand =
+            |part: &str| farview_config::expand_env(part, "", |name| self.get(name).or(Some(format!("$({name})"))));
+        text.split("$$").map(|part| expand(part).unwrap_or_default()).collect::<Vec<_>>().join("$")
+    }
+}
+
+impl<'a> Pod<'a> {
+    /// Returns the containers that run at the same time.
+    pub(super) fn containers(&self) -> impl Iterator<Item = &'a Value> + use<'a> {
+        let sidecars =
+            items(&self.spec["initContainers"]).iter().filter(|container| container["restartPolicy"] == "Always");
+        items(&self.spec["containers"]).iter().chain(sidecars)
+    }
+
+    pub(super) fn environment(&self, container: &Value) -> Environment {
+        let mut environment =
+            Environment { known: [("HOSTNAME".to_owned(), self.name.clone())].into(), is_partial: false };
+        let data = |kind, name| self.manifests.data(kind, self.namespace, name);
+        for source in items(&container["envFrom"]) {
+            let found = data("ConfigMap", &source["configMapRef"]["name"])
+                .or_else(|| data("Secret", &source["secretRef"]["name"]));
+            environment.is_partial |= found.is_none();
+            environment
+                .known
+                .extend(found.into_iter().flatten().map(|(name, value)| (text(&source["prefix"]) + &name, value)));
+        }
+        for variable in items(&container["env"]) {
+            let (name, from) = (text(&variable["name"]), &variable["valueFrom"]);
+            let key = |kind, reference: &'static str| {
+                data(kind, &from[reference]["name"])?.remove(from[reference]["key"].as_str()?)
+            };
+            let value = match from["fieldRef"]["fieldPath"].as_str() {
+                _ if from.is_null() => environment.expand(&text(&variable["value"])),
+                Some("metadata.namespace") => self.namespace.to_owned(),
+                Some("status.podIP") => format!("10.0.0.{}", self.name.rsplit('-').next().unwrap_or_default()),
+                // Other fields may differ between pods.
+                Some(_) => self.name.clone(),
+                None => key("ConfigMap", "configMapKeyRef")
+                    .or_else(|| key("Secret", "secretKeyRef"))
+                    .unwrap_or_else(|| name.clone()),
+            };
+            environment.known.insert(name, value);
+        }
+        environment
+    }
+
+    /// Returns the volume of a path in a container, and the path within that volume.
+    pub(super) fn volume_of(&self, container: &Value, path: &str) -> Option<(String, PathBuf)> {
+        let mounts = items(&container["volumeMounts"]).iter().filter_map(|mount| {
+            let rest = Path::new(path).strip_prefix(text(&mount["mountPath"])).ok()?;
+            Some((
+                rest.components().count(),
+                text(&mount["name"]),
+                Path::new(&text(&mount["subPath"])).join(rest).components().collect(),
+            ))
+        });
+        mounts.min().map(|(_, volume, path)| (volume, path))
+    }
+
+    /// Returns the names and contents of the files at a path, in a folder or for a pattern. `None` if their object is not in the manifests.
+    pub(super) fn files(&self, container: &Value, path: &str) -> Option<Vec<(String, String)>> {
+        let (name, within) = self.volume_of(container, path)?;
+        let volume = items(&self.spec["volumes"]).iter().find(|volume| volume["name"] == name)?;
+        let (kind, source, name) = match &volume["configMap"] {
+            Value::Null => ("Secret", &volume["secret"], &volume["secret"]["secretName"]),
+            source => ("ConfigMap", source, &source["name"]),
+        };
+        let (pattern, renamed) = (within.to_string_lossy(), items(&source["items"]));
+        let is_wanted = |file: &str| match pattern.split_once('*') {
+            Some((start, end)) => file.starts_with(start) && file.ends_with(end),
+            None => Path::new(file).starts_with(&*pattern),
+        };
+        let mut data = self.manifests.data(kind, self.namespace, name)?;
+        data.retain(|key, _| match renamed {
+            [] => is_wanted(key),
+            _ => renamed.iter().any(|item| item["key"] == *key && is_wanted(&text(&item["path"]))),
+        });
+        Some(data.into_iter().map(|(key, content)| (format!("{key} in {kind} {}", text(name)), content)).collect())
+    }
+}

@@ -1,0 +1,38 @@
+//! Gives `farview doctor` the parsers of the other services.
+
+use std::collections::BTreeMap;
+
+use farview_bootstrap::ToolCommand;
+use farview_config::{Effective, Error};
+use farview_doctor::Doctor;
+
+use crate::services::services;
+
+#[derive(Debug)]
+struct Services;
+
+impl farview_doctor::Services for Services {
+    fn flags(
+        name: &str,
+        arguments: &[String],
+        environment: &BTreeMap<String, String>,
+    ) -> Option<Result<Effective, Error>> {
+        services()
+            .into_iter()
+            .find(|service| service.name == name)
+            .map(|service| (service.flags)(arguments, environment))
+    }
+
+    fn store_cache(text: &str, origin: &str) -> anyhow::Result<()> {
+        farview_store::check_cache_config(text, origin)
+    }
+
+    fn query_cache(text: &str, origin: &str) -> anyhow::Result<()> {
+        farview_query::check_cache_config(text, origin)
+    }
+}
+
+/// Returns the command.
+pub(crate) fn tool() -> ToolCommand {
+    ToolCommand::tool::<Doctor<Services>>("doctor")
+}

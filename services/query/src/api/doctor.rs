@@ -1,0 +1,90 @@
+//! `/doctor` with the findings about everything behind this service, and `/doctor/facts` with the facts from which they follow.
+
+mod metrics;
+
+use super::error::ApiError;
+use super::params::Params;
+use super::{Api, response};
+use axum::extract::State;
+use axum::response::Response;
+use farview_facts::query::Metrics;
+use farview_facts::{Report, Reporter, Request};
+use farview_model::ErrorKind;
+use serde_json::json;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::Instant;
+
+/// Default of the parameter `max_age`, in ms.
+const MAX_AGE: i64 = 15_000;
+/// Time for which the largest metrics are reported again. Counting their series is a large query.
+const METRICS_MAX_AGE: Duration = Duration::from_secs(3_600);
+
+/// Makes one report at a time, and keeps the last one.
+pub(crate) struct Doctor {
+    reporter: Reporter,
+    last: Mutex<Last>,
+}
+
+#[derive(Default)]
+struct Last {
+    /// The report with the time at which it was begun, and whether it is fresh and has logs.
+    report: Option<(Instant, bool, Arc<Report>)>,
+    metrics: Option<(Instant, Result<Metrics, String>)>,
+}
+
+impl Doctor {
+    pub(crate) fn new(reporter: Reporter) -> Self {
+        Self { reporter, last: Mutex::default() }
+    }
+}
+
+/// Returns a report that was begun at most `max_age` before the request. For a complete one, buckets are tried again and logs are included.
+async fn report(api: Arc<Api>, params: &Params, max_age: Duration, complete: bool) -> Result<Arc<Report>, ApiError> {
+    if params.tenant(&api.settings)?.enforced.is_some() {
+        let text = "the doctor reports on the data of all tenants: ask a query service without --query.enforce-tenancy";
+        return Err(ApiError::new(ErrorKind::Invalid, text));
+    }
+    let asked = Instant::now();
+    // In a task of its own, the work is not lost for other requests if the client disconnects.
+    let examine = tokio::spawn(async move {
+        let mut last = api.doctor.last.lock().await;
+        let is_usable =
+            |(begun, is_complete, _): &(Instant, bool, _)| asked - *begun <= max_age && *is_complete >= complete;
+        if let Some((.., report)) = last.report.clone().filter(is_usable) {
+            return report;
+        }
+        let begun = Instant::now();
+        let request = Request { fresh: complete, with_log: complete, ..Request::default() };
+        let known = last.metrics.clone().filter(|(at, _)| !complete && at.elapsed() < METRICS_MAX_AGE);
+        let metrics = async {
+            match known {
+                Some(known) => known,
+                None => (begun, metrics::largest(&api).await),
+            }
+        };
+        let (mut report, metrics) = tokio::join!(api.doctor.reporter.report(request), metrics);
+        let own = &mut report.services[0];
+        match metrics.1.clone() {
+            Ok(metrics) => own.query.get_or_insert_default().metrics = Some(metrics),
+            Err(error) => own.unknown.push(format!("the largest metrics: {error}")),
+        }
+        let report = Arc::new(report);
+        *last = Last { report: Some((begun, complete, Arc::clone(&report))), metrics: Some(metrics) };
+        report
+    });
+    examine.await.map_err(|error| ApiError::new(ErrorKind::Internal, error.to_string()))
+}
+
+/// `/doctor`
+pub(super) async fn findings(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
+    let max_age = Duration::from_millis(params.duration("max_age")?.unwrap_or(MAX_AGE).max(0).unsigned_abs());
+    let report = report(api, &params, max_age, false).await?;
+    Ok(response::local(&json!(farview_checks::diagnose(&report))))
+}
+
+/// `/doctor/facts`
+pub(super) async fn facts(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
+    Ok(response::local(&json!(*report(api, &params, Duration::ZERO, true).await?)))
+}

@@ -1,0 +1,127 @@
+//! Reports the facts about Prometheus to the doctor.
+
+use crate::state::CurrentSnapshot;
+use farview_facts::prometheus::{self as facts, MAX_TARGETS};
+use farview_facts::{Range, Reporter};
+use farview_model::{Budget, Labels};
+use farview_prometheus::{OwnMetrics, Prometheus};
+use farview_storeapi::StoreError;
+use serde::Deserialize;
+use std::collections::BTreeSet;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Timeout of each request to Prometheus.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// The beginnings of the flags that are reported. Others may contain secrets.
+const FLAGS: [&str; 5] = ["storage.tsdb.", "web.enable-", "web.listen-address", "web.config.file", "config.file"];
+/// Maximum memory for the list of targets, in bytes.
+const MAX_TARGET_BYTES: u64 = 64 << 20;
+/// The usual lookback delta, in ms.
+const LOOKBACK: i64 = 300_000;
+/// Tolerance between the start of Prometheus and the time of a file, which a file server may have set, in ms.
+const FILE_CLOCK_TOLERANCE: i64 = 600_000;
+
+/// Asks Prometheus for the facts.
+pub(crate) struct PrometheusFacts {
+    pub(crate) prometheus: Prometheus,
+    pub(crate) state: Arc<CurrentSnapshot>,
+    /// `--tsdb.path`
+    pub(crate) folder: PathBuf,
+    pub(crate) is_uploaded: bool,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Runtime {
+    start_time: String,
+    reload_config_success: bool,
+}
+
+#[derive(Deserialize)]
+struct Scalar {
+    result: (f64, String),
+}
+
+impl PrometheusFacts {
+    pub(crate) fn report_to(self, reporter: &Reporter) {
+        let this = Arc::new(self);
+        reporter.add("Prometheus", move |inquiry| {
+            let this = Arc::clone(&this);
+            async move {
+                let found = this.read().await.map_err(|error| error.to_string());
+                inquiry.own(|own| own.prometheus = Some(found));
+            }
+        });
+    }
+
+    async fn read(&self) -> Result<facts::Prometheus, StoreError> {
+        let prometheus = &self.prometheus;
+        prometheus.ready(TIMEOUT).await?;
+        let asked = farview_facts::now();
+        let (time, _): (Scalar, _) =
+            prometheus.get("/api/v1/query", &[("query", "time()".to_owned())], TIMEOUT).await?;
+        let (time, answered) = ((time.result.0 * 1_000.0) as i64, farview_facts::now());
+        let (labels, version, mut flags, out_of_order_window, metrics, (runtime, _), targets) = tokio::try_join!(
+            prometheus.external_labels(TIMEOUT),
+            prometheus.version(TIMEOUT),
+            prometheus.flags(TIMEOUT),
+            prometheus.out_of_order_window(TIMEOUT),
+            prometheus.own_metrics(TIMEOUT),
+            prometheus.get::<Runtime>("/api/v1/status/runtimeinfo", &[], TIMEOUT),
+            async { Ok(self.targets(time).await.unwrap_or_default()) },
+        )?;
+        flags.retain(|name, _| FLAGS.iter().any(|start| name.starts_with(start)));
+        let millis = |name| metrics.value(name).map(|seconds| (seconds * 1_000.0) as i64);
+        let started = millis("process_start_time_seconds");
+        let is_cut = metrics.value("prometheus_tsdb_size_retentions_total").is_some_and(|count| count > 0.0);
+        let oldest = millis("prometheus_tsdb_lowest_timestamp_seconds").filter(|_| is_cut);
+        let renamed = self.state.get().renamed.clone().into_iter();
+        let folder = self.folder.clone();
+        let wrong_folder = tokio::task::spawn_blocking(move || wrong_folder(&folder, &metrics, started)).await;
+        Ok(facts::Prometheus {
+            id: runtime.start_time,
+            version,
+            started,
+            labels: farview_facts::labels(&labels),
+            flags,
+            out_of_order_window,
+            reload_failed: !runtime.reload_config_success,
+            clock_ahead: time.saturating_sub(time.clamp(asked, answered.max(asked))),
+            targets,
+            kept_by_size: oldest.map(|oldest| time.saturating_sub(oldest).max(0)),
+            is_uploaded: self.is_uploaded,
+            wrong_folder: wrong_folder.unwrap_or_default(),
+            renamed: renamed
+                .map(|one| (farview_facts::labels(&one.labels), Range(one.range.mint, one.range.maxt)))
+                .collect(),
+        })
+    }
+
+    async fn targets(&self, time: i64) -> Result<Vec<u32>, StoreError> {
+        let mut held = Budget::root("the list of targets", MAX_TARGET_BYTES).reserve(0)?;
+        let up = self.prometheus.query("group by (job, instance) (up)", (time, LOOKBACK), TIMEOUT, &mut held).await?;
+        let is_remote = |labels: &&Labels| {
+            let instance = labels.get("instance").unwrap_or_default();
+            !["localhost:", "127.0.0.1:", "[::1]:"].iter().any(|host| instance.starts_with(host))
+        };
+        let hashes = up.values.iter().map(|(labels, _)| labels).filter(is_remote).map(|labels| labels.hash64() as u32);
+        Ok(hashes.collect::<BTreeSet<_>>().into_iter().take(MAX_TARGETS).collect())
+    }
+}
+
+/// Returns why `folder` is not the data folder of Prometheus, which begins a new segment of its write-ahead log at each start.
+fn wrong_folder(folder: &Path, metrics: &OwnMetrics, started: Option<i64>) -> Option<String> {
+    let segment =
+        folder.join("wal").join(format!("{:08}", metrics.value("prometheus_tsdb_wal_segment_current")? as u64));
+    match std::fs::read_dir(folder).and_then(|_| std::fs::metadata(&segment)?.modified()) {
+        Ok(modified) => (farview_model::time::unix_millis(modified) < started? - FILE_CLOCK_TOLERANCE)
+            .then(|| "its write-ahead log has not changed since Prometheus started".to_owned()),
+        Err(_) if !folder.exists() => Some("it does not exist".to_owned()),
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+            Some("it does not have the write-ahead log of Prometheus".to_owned())
+        }
+        Err(error) => Some(format!("it cannot be read: {error}")),
+    }
+}

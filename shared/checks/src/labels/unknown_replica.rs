@@ -1,0 +1,61 @@
+//! Replicas that a query service does not deduplicate.
+
+use crate::Severity::Critical;
+use crate::installation::{Server, common_targets, have_other_targets, replica_labels, without};
+use crate::{Check, Finding, Installation};
+use farview_facts::Labels;
+use std::collections::{BTreeMap, BTreeSet};
+
+pub(crate) const CHECK: Check = Check { id: "replica-label-unknown", run };
+
+/// Labels for places. Servers in different places may have targets with the same names.
+const PLACES: [&str; 12] = [
+    "cluster",
+    "datacenter",
+    "dc",
+    "env",
+    "environment",
+    "location",
+    "namespace",
+    "region",
+    "site",
+    "stage",
+    "tenant",
+    "zone",
+];
+
+fn are_replicas(label: &str, a: Server<'_>, b: Server<'_>) -> bool {
+    let has_same_targets = || common_targets(a.1, b.1).is_some_and(|share| share >= 0.8);
+    a.1.labels.get(label) != b.1.labels.get(label)
+        && if label.to_lowercase().contains("replica") {
+            !have_other_targets(a.1, b.1)
+        } else {
+            !PLACES.contains(&label) && has_same_targets()
+        }
+}
+
+fn run(installation: &Installation<'_>) -> Vec<Finding> {
+    let mut findings = Vec::new();
+    for (query, _) in installation.queries() {
+        let (known, mut groups) = (replica_labels(query), BTreeMap::<(String, Labels), Vec<Server<'_>>>::new());
+        for server in installation.servers().filter(|(sidecar, _)| installation.reads(query, sidecar)) {
+            let own = without(&server.1.labels, &known);
+            for label in own.keys() {
+                groups.entry((label.clone(), without(&own, &[label.as_str()].into()))).or_default().push(server);
+            }
+        }
+        groups.retain(|(label, _), servers| servers.iter().any(|other| are_replicas(label, servers[0], *other)));
+        findings.extend(groups.keys().map(|(label, _)| label).collect::<BTreeSet<_>>().into_iter().map(|label| {
+            Finding::new(
+                Critical,
+                format!(
+                    "Replicas differ in the label {label}, which the query service does not know as a replica label."
+                ),
+                "Each series is returned once for each replica, so that sums and counts are too high.",
+                format!("Start the query service with `--query.replica-label={label}`."),
+            )
+            .in_flags_of(query)
+        }));
+    }
+    findings
+}
