@@ -142,13 +142,14 @@ impl World {
         }
     }
 
-    /// Returns whether the stores announce different blocks, because one of them cannot list the bucket.
+    /// Returns whether query services may know different blocks of the stores, because one of them cannot list the bucket
+    /// or is unreachable.
     async fn stores_differ(&self) -> bool {
         let mut identities = BTreeSet::new();
         for store in &self.stores {
             identities.insert(store.process.info().await.map(|info| info.data_identity));
         }
-        identities.len() > 1
+        identities.len() > 1 || self.stores.iter().any(|store| store.unreachable_until > self.now())
     }
 
     fn change_queries(&mut self) -> String {

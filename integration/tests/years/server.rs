@@ -145,8 +145,10 @@ impl Server {
         let oldest = self.tsdb.samples().map(|(time, _)| time).min();
         let range = TimeRange::new(oldest.unwrap_or(self.clock()), i64::MAX);
         let tsdbs = vec![TsdbInfo { labels: self.labels(), range }];
-        let open_from = if self.accepts_late { range.mint - LATE_WINDOW } else { range.mint };
-        let extents = vec![Extent::raw(TimeRange::new(open_from, i64::MAX))];
+        let mut extents = Vec::from_iter(self.tsdb.blocks.iter().map(|block| Extent::raw(block.meta.range())));
+        let head = extents.iter().map(|block| block.range.maxt + 1).max().unwrap_or(range.mint);
+        let open_from = if self.accepts_late { range.mint - LATE_WINDOW } else { head };
+        extents.push(Extent::raw(TimeRange::new(open_from, i64::MAX)));
         EndpointInfo {
             leaf: Some(vec![Holding { labels: self.labels(), extents }]),
             label_sets: vec![self.labels()],

@@ -66,6 +66,8 @@ struct SharedRecord {
     identities: Vec<String>,
     #[serde(default)]
     late_from: Option<i64>,
+    #[serde(default)]
+    blocks_until: Option<i64>,
     age: Duration,
     state: State,
     is_present: bool,
@@ -74,25 +76,40 @@ struct SharedRecord {
 impl SharedRecord {
     fn new(record: &Record, is_present: bool, now: SystemTime) -> Self {
         let pairs = |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        let Record { address, names, component, instance, apis, data, shards, identities, late_from, last_seen, state } =
-            record.clone();
-        let data = data.iter().map(|(labels, range)| (pairs(labels), range.mint, range.maxt)).collect();
-        let shards = shards.map(|(group, slots)| (group, slots.to_string()));
-        let (identities, age) = (identities.into_keys().collect(), elapsed(last_seen, now));
-        Self { address, names, component, instance, apis, data, shards, identities, late_from, age, state, is_present }
+        Self {
+            address: record.address.clone(),
+            names: record.names.clone(),
+            component: record.component.clone(),
+            instance: record.instance.clone(),
+            apis: record.apis.clone(),
+            data: record.data.iter().map(|(labels, range)| (pairs(labels), range.mint, range.maxt)).collect(),
+            shards: record.shards.as_ref().map(|(group, slots)| (group.clone(), slots.to_string())),
+            identities: record.identities.keys().cloned().collect(),
+            late_from: record.late_from,
+            blocks_until: record.blocks_until,
+            age: elapsed(record.last_seen, now),
+            state: record.state,
+            is_present,
+        }
     }
 
     fn record(&self, now: SystemTime) -> Record {
-        let Self { address, names, component, instance, apis, data, shards, identities, late_from, age, state, .. } =
-            self.clone();
-        let last_seen = before(now, age);
-        let data = data
-            .into_iter()
-            .map(|(pairs, mint, maxt)| (Labels::from_pairs(pairs), TimeRange::new(mint, maxt)))
-            .collect();
-        let shards = shards.and_then(|(group, slots)| Some((group, slots.parse().ok()?)));
-        let identities = identities.into_iter().map(|identity| (identity, last_seen)).collect();
-        Record { address, names, component, instance, apis, data, shards, identities, late_from, last_seen, state }
+        let last_seen = before(now, self.age);
+        let data = self.data.iter().cloned();
+        Record {
+            address: self.address.clone(),
+            names: self.names.clone(),
+            component: self.component.clone(),
+            instance: self.instance.clone(),
+            apis: self.apis.clone(),
+            data: data.map(|(pairs, mint, maxt)| (Labels::from_pairs(pairs), TimeRange::new(mint, maxt))).collect(),
+            shards: self.shards.as_ref().and_then(|(group, slots)| Some((group.clone(), slots.parse().ok()?))),
+            identities: self.identities.iter().map(|identity| (identity.clone(), last_seen)).collect(),
+            late_from: self.late_from,
+            blocks_until: self.blocks_until,
+            last_seen,
+            state: self.state,
+        }
     }
 }
 

@@ -1,8 +1,9 @@
 //! The record of one endpoint.
 
 use super::{Api, ROLLOUT, elapsed};
+use farview_model::time::unix_millis;
 use farview_model::{Labels, Slots, TimeRange};
-use farview_storeapi::{Component, EndpointInfo};
+use farview_storeapi::{Component, EndpointInfo, Extent};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, SystemTime};
@@ -12,6 +13,8 @@ use std::time::{Duration, SystemTime};
 const REPLICAS_FOR: Duration = Duration::from_secs(15 * 60);
 /// Tolerance for the start and end of time ranges that should be equal, ms.
 pub(super) const CLOCK_TOLERANCE: i64 = 60_000;
+/// Maximum time from the end of the newest block of a Prometheus to its newest sample, ms.
+const HEAD_SPAN: i64 = 3 * 3_600_000;
 
 /// Determines for how long the data of a record are expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -47,6 +50,8 @@ pub(super) struct Record {
     /// The earliest time for which its Prometheus accepts samples, in ms, if it accepts late ones. It can then have samples that the bucket
     /// lacks, although the bucket has blocks of their time.
     pub(super) late_from: Option<i64>,
+    /// The end of the newest finished block of its Prometheus, ms. It is in the future if the clock of that machine is fast.
+    pub(super) blocks_until: Option<i64>,
     pub(super) last_seen: SystemTime,
     pub(super) state: State,
 }
@@ -66,6 +71,7 @@ impl Record {
             shards: info.shards.as_ref().map(|shards| (shards.group.clone(), shards.slots)),
             identities: BTreeMap::new(),
             late_from: late_from(info),
+            blocks_until: blocks_until(info),
             last_seen: now,
             state: State::Expected,
         }
@@ -125,12 +131,18 @@ impl Record {
         i64::try_from(elapsed(self.last_seen, now).as_millis()).unwrap_or(i64::MAX)
     }
 
+    /// Returns the time of its newest sample, as far as it is known, ms.
+    pub(super) fn newest(&self) -> i64 {
+        let seen = unix_millis(self.last_seen);
+        self.blocks_until.filter(|until| *until > seen).map_or(seen, |until| until.saturating_add(HEAD_SPAN))
+    }
+
     /// Returns the data that it would have at `now`: a bucket gets new blocks while its store is unavailable.
     pub(super) fn data_at(&self, now: SystemTime) -> impl Iterator<Item = (&Labels, TimeRange)> {
         let grows = self.state == State::Expected && elapsed(self.last_seen, now) > ROLLOUT;
         let growth = if grows { self.age(now) } else { 0 };
         // Blocks have no samples of the last minutes, so that requests for them do not need the store.
-        let latest = farview_model::time::unix_millis(now) - ROLLOUT.as_millis() as i64;
+        let latest = unix_millis(now) - ROLLOUT.as_millis() as i64;
         self.data.iter().map(move |(labels, range)| {
             let mint = range.mint.min(self.late_from.unwrap_or(i64::MAX));
             (labels, TimeRange::new(mint, range.maxt.saturating_add(growth).min(latest).max(range.maxt)))
@@ -138,12 +150,19 @@ impl Record {
     }
 }
 
+/// Returns the finished blocks and the head of a sidecar's Prometheus.
+fn sidecar_extents(info: &EndpointInfo) -> Option<&[Extent]> {
+    Some(&info.leaf.as_ref().filter(|_| info.component == Component::SIDECAR)?.first()?.extents)
+}
+
+fn blocks_until(info: &EndpointInfo) -> Option<i64> {
+    sidecar_extents(info)?.iter().filter(|extent| !is_open(extent.range)).map(|block| block.range.maxt).max()
+}
+
 /// Returns the start of the time for which a sidecar can still get samples, if it is before the end of a finished block or the oldest sample.
 fn late_from(info: &EndpointInfo) -> Option<i64> {
-    let extents = &info.leaf.as_ref().filter(|_| info.component == Component::SIDECAR)?.first()?.extents;
-    let open = extents.iter().find(|extent| is_open(extent.range))?.range.mint;
-    let blocks = extents.iter().filter(|extent| !is_open(extent.range)).map(|block| block.range.maxt);
-    (open < blocks.max().unwrap_or(info.store.as_ref()?.range.mint)).then_some(open)
+    let open = sidecar_extents(info)?.iter().find(|extent| is_open(extent.range))?.range.mint;
+    (open < blocks_until(info).unwrap_or(info.store.as_ref()?.range.mint)).then_some(open)
 }
 
 /// Reports whether a range has no end, because new samples keep arriving.

@@ -112,7 +112,8 @@ impl Ledger {
         let found = self.absent.iter().position(|old| old.is_vacancy() && self.shows(evidence, old, &new));
         if let Some(mut old) = found.map(|at| self.absent.remove(at)) {
             if evidence == Evidence::Replica {
-                old.data.values_mut().for_each(|range| range.maxt = unix_millis(now));
+                let end = old.newest().max(unix_millis(now));
+                old.data.values_mut().for_each(|range| range.maxt = end);
                 old.apis.retain(|api| *api == Api::Store);
                 self.absent.push(Record { state: State::Ended, ..old });
             } else {
@@ -266,9 +267,12 @@ impl Ledger {
             return false;
         };
         let end = unix_millis(record.last_seen);
+        // With a fast clock, the finished blocks cover `end`, and the head has the samples after them.
+        let head = record.blocks_until.map_or(i64::MIN, |until| until.saturating_add(CLOCK_TOLERANCE));
+        let has_last_samples = |held: &TimeRange| held.contains(end - CLOCK_TOLERANCE) && held.maxt > head;
         let is_uploaded = record.late_from.is_none()
-            && holders.get(labels).into_iter().flatten().any(|(_, held)| held.contains(end - CLOCK_TOLERANCE));
-        let has_expired = oldest > end && (range.mint <= 0 || record.age(now) > end - range.mint);
+            && holders.get(labels).into_iter().flatten().any(|(_, held)| has_last_samples(held));
+        let has_expired = oldest > record.newest() && (range.mint <= 0 || record.age(now) > end - range.mint);
         // A replica that uploads its blocks may return with the samples that the bucket lacks, even if a new one has joined.
         let may_return = holders.contains_key(labels) || unreadable.contains(labels);
         is_uploaded || has_expired && !may_return

@@ -353,6 +353,22 @@ fn a_store_does_not_replace_a_prometheus_that_accepts_late_samples() {
 }
 
 #[test]
+fn a_store_does_not_replace_the_head_of_a_replica_with_a_fast_clock() {
+    let until = START + 2 * DAY;
+    let mut fast = info("sidecar", &["west/b"], START - DAY, i64::MAX);
+    let extents = [TimeRange::new(START - DAY, until), TimeRange::new(until + 1, i64::MAX)].map(Extent::raw).into();
+    fast.leaf = Some(vec![Holding { labels: fast.label_sets[0].clone(), extents }]);
+    let mut service = Service::new();
+    service.set("s", [up("s", info("store", &["west/b"], 0, until))]);
+    service.set("sidecars", [sidecar("a", "west/a"), up("b", fast)]);
+    service.set("sidecars", [sidecar("a", "west/a")]).wait(HOUR);
+    assert_eq!(service.sibling().between(until, until + HOUR), ["(b)"]);
+    service.set("sidecars", [sidecar("a", "west/a"), sidecar_from("c", "west/c", START + HOUR)]);
+    assert_eq!(service.between(until, until + HOUR), ["(b)"]);
+    assert_eq!(service.set("s", [up("s", info("store", &["west/b"], 0, until + HOUR))]).named(), NOTHING);
+}
+
+#[test]
 fn a_removed_replica_stays_expected_during_an_outage_of_the_store() {
     let mut service = Service::new();
     service.set("sidecars", [sidecar("a", "west/a"), sidecar("b", "west/b")]).set("s", [store("s", &["west/b"], "x")]);
