@@ -26,7 +26,9 @@ async fn the_overlays_and_examples_are_healthy() {
         ["overlays/east", "overlays/west", "overlays/global", "examples/agents", "examples/prometheus-operator"]
     {
         let (found, text) = check(&[&stage.file("rendered.yaml", render(folder))]).await;
-        assert!(found.is_empty() && text.contains(" services and 1 file"), "{folder}: {text}");
+        assert!(found.is_empty() && text.contains("1 file"), "{folder}: {text}");
+        // The agents are the only example without a container of Farview.
+        assert_eq!(text.contains(" service"), folder != "examples/agents", "{folder}: {text}");
     }
 }
 

@@ -50,7 +50,7 @@ async fn a_receiver_at_its_memory_limit_is_found() {
 #[tokio::test]
 async fn a_slow_query_that_is_repeated_is_found() {
     let stage = Stage::new();
-    let query = stage.query(&[], &["--query.log-queries-longer-than=1ms"]);
+    let query = stage.query(&[], &["--query.log-longer-than=1ms"]);
     finds(&query, &[]).await;
     for _ in 0..3 {
         assert_eq!(query.query("sum_over_time(vector(time())[6d:1s])", &[]).await.unwrap().status, 200);

@@ -153,8 +153,8 @@ impl Stage {
             series.into_iter().map(|one| (one, chunks.clone())),
         )
         .unwrap();
-        for file in ["meta.json", "index", "chunks/000001"] {
-            let file = std::fs::File::open(folder.join(file)).unwrap();
+        for entry in [&folder, &folder.join("chunks")].into_iter().flat_map(|folder| folder.read_dir().unwrap()) {
+            let file = std::fs::File::open(entry.unwrap().path()).unwrap();
             file.set_modified(SystemTime::now() - Duration::from_millis(age as u64)).unwrap();
         }
         std::fs::rename(folder, self.bucket_folder().join(id.to_string())).unwrap();

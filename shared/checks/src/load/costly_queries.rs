@@ -16,7 +16,7 @@ const MAX_TOTAL: i64 = 15 * MINUTE;
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let costly = installation.queries().flat_map(|(service, query)| query.costly.iter().map(move |one| (service, one)));
     let findings = costly.filter(|(_, one)| one.count >= MIN_COUNT).filter_map(|(service, one)| {
-        let slow = millis(service.flag("query.log-queries-longer-than")).filter(|time| *time > 0);
+        let slow = millis(service.flag("query.log-longer-than")).filter(|time| *time > 0);
         let slow = slow.or(millis(service.flag("query.timeout")).map(|timeout| timeout / 2))?;
         let memory = service.flag("query.max-query-bytes").parse().ok().map(ByteSize::get).filter(|limit| *limit > 0);
         if one.total < MAX_TOTAL
