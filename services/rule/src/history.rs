@@ -143,10 +143,13 @@ impl History {
 impl Recent {
     /// Returns the last sample of each series, from this member and from the owners of the other slots.
     async fn latest(&self, matchers: Vec<Matcher>, range: TimeRange) -> anyhow::Result<Vec<Sample>> {
+        // For an open range, a member reads the journal again before it answers. Otherwise the progress of a group and the state of its
+        // alerts could be from different evaluations, because different members have them.
+        let open = TimeRange::new(range.mint, i64::MAX);
         let request = |slots| SelectRequest {
             slots: Some(slots),
             partial_response: PartialResponse::Abort,
-            ..SelectRequest::new(range, matchers.clone())
+            ..SelectRequest::new(open, matchers.clone())
         };
         let (own, mut frames) = (self.journal.slots(), Vec::new());
         if !own.is_empty() {
