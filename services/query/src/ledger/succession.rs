@@ -261,7 +261,8 @@ impl Ledger {
     ) -> bool {
         let Some((labels, range)) = record.scraped() else { return false };
         let is_down = self.listed.contains_key(&record.address) && !self.present.contains_key(&record.address);
-        let replicas = replicas.get(&without(labels, &self.replica_labels)).into_iter().flatten();
+        let group = without(labels, &self.replica_labels);
+        let replicas = replicas.get(&group).into_iter().flatten();
         let oldest = replicas.filter(|(_, held)| is_open(*held)).map(|(_, held)| held.mint).min();
         let Some(oldest) = oldest.filter(|_| !is_down && elapsed(record.last_seen, now) > ROLLOUT) else {
             return false;
@@ -274,7 +275,8 @@ impl Ledger {
             && holders.get(labels).into_iter().flatten().any(|(_, held)| has_last_samples(held));
         let has_expired = oldest > record.newest() && (range.mint <= 0 || record.age(now) > end - range.mint);
         // A replica that uploads its blocks may return with the samples that the bucket lacks, even if a new one has joined.
-        let may_return = holders.contains_key(labels) || unreadable.contains(labels);
+        // Its blocks have the labels of the group once a compactor has deduplicated them.
+        let may_return = [labels, &group].into_iter().any(|set| holders.contains_key(set) || unreadable.contains(set));
         is_uploaded || has_expired && !may_return
     }
 }

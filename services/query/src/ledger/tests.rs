@@ -369,6 +369,14 @@ fn a_store_does_not_replace_the_head_of_a_replica_with_a_fast_clock() {
 }
 
 #[test]
+fn a_removed_replica_stays_expected_when_its_blocks_are_deduplicated() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a", "west/a"), sidecar("b", "west/b")]).set("s", [store("s", &["west"], "x")]);
+    service.set("sidecars", [sidecar("a", "west/a")]).wait(30 * DAY);
+    assert_eq!(service.set("sidecars", [sidecar_from("a", "west/a", START + 28 * DAY)]).named(), ["(b)"]);
+}
+
+#[test]
 fn a_removed_replica_stays_expected_during_an_outage_of_the_store() {
     let mut service = Service::new();
     service.set("sidecars", [sidecar("a", "west/a"), sidecar("b", "west/b")]).set("s", [store("s", &["west/b"], "x")]);
