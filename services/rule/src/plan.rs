@@ -19,7 +19,7 @@ use crate::client::{Answer, Client};
 use combined::Combined;
 use farview_model::{Matcher, Samples, TimeRange};
 use farview_promql::ast::Node;
-use farview_promql::engine::{Engine, QueryContext};
+use farview_promql::engine::Engine;
 use farview_promql::{Queryable, SampleSource, Select, SeriesStream, SourceError, SourceSeries};
 use farview_rules::Sample;
 use long::Long;
@@ -29,6 +29,8 @@ use std::sync::Arc;
 
 /// Maximum number of different sets of required values in a combined query. It limits the size of the query and of its answer.
 const MAX_VALUES: usize = 128;
+/// A remainder over more series is evaluated on another thread, so that it does not delay other tasks.
+const MAX_SERIES_IN_TASK: usize = 200;
 
 /// The reason why a plan has no result.
 #[derive(Debug, Clone)]
@@ -156,10 +158,13 @@ impl Plan {
         if matches!(self.split.remainder.node, Node::Vector(_)) {
             return Ok(parts.swap_remove(0));
         }
+        let is_small = parts.iter().map(Vec::len).sum::<usize>() <= MAX_SERIES_IN_TASK;
         let (engine, remainder) = (Arc::clone(engine), Arc::clone(&self.split.remainder));
-        let evaluate = move || engine.instant_expr(&QueryContext::default(), &Parts(parts, t), &remainder, t);
+        // The splitter has limited the height of the remainder.
+        let evaluate = move || engine.instant_in_place(&Parts(parts, t), &remainder, t);
+        let answer = if is_small { evaluate() } else { crate::blocking(evaluate).await };
         // After an error, the rule's own query gets the message, which refers to its text.
-        let answer = crate::blocking(evaluate).await.map_err(|_| Unusable::Separately)?;
+        let answer = answer.map_err(|_| Unusable::Separately)?;
         farview_rules::samples_of(answer.value).map_err(|_| Unusable::Separately)
     }
 }

@@ -82,6 +82,15 @@ impl Engine {
         self.evaluate(cx, source, (expr, None), When::instant(t))
     }
 
+    /// Like [`Engine::instant_expr`], but on the calling thread. Starting a thread costs more than evaluating a few samples. The caller
+    /// must limit the height of the tree: each level needs up to 32 KiB of its stack.
+    ///
+    /// # Errors
+    /// [`Error`] if the query fails.
+    pub fn instant_in_place(&self, source: &dyn Queryable, expr: &Expr, t: i64) -> Result<Answer, Error> {
+        self.evaluate_in_place(&QueryContext::default(), source, (expr, None), When::instant(t))
+    }
+
     /// Evaluates `query` at every step from `start` to `end`, both inclusive, in ms. Blocks the thread.
     ///
     /// # Errors
@@ -161,6 +170,16 @@ impl Engine {
         &self,
         cx: &QueryContext,
         source: &dyn Queryable,
+        query: (&Expr, Option<&str>),
+        when: When,
+    ) -> Result<Answer, Error> {
+        self.with_stack(|| self.evaluate_in_place(cx, source, query, when))
+    }
+
+    fn evaluate_in_place(
+        &self,
+        cx: &QueryContext,
+        source: &dyn Queryable,
         (expr, text): (&Expr, Option<&str>),
         when: When,
     ) -> Result<Answer, Error> {
@@ -168,25 +187,23 @@ impl Engine {
         if grid.count > self.options.max_samples {
             return Err(Error::TooManySamples);
         }
-        self.with_stack(|| {
-            let profile = if cx.analyze { Profile::recording(true) } else { Profile::default() };
-            let statistics = plan::statistics_selectors(expr);
-            let run = Run { text, statistics, ..self.run(cx, source, when, profile) };
-            run.check()?;
-            let evaluate = if when.fragment.is_some() { exec::evaluate_fragment } else { exec::evaluate };
-            let value = evaluate(&run, expr, grid)?;
-            run.clock.ended(|timings| &mut timings.sorting);
-            let stats = Stats {
-                total_samples: run.tally.total(),
-                samples_per_step: (0..).map(|k| grid.at(k)).zip(run.tally.steps()).collect(),
-                samples_read: run.counters.samples_read.load(Ordering::Relaxed),
-                samples_read_per_step: (0..).map(|k| grid.at(k)).zip(run.tally.steps_read()).collect(),
-                peak_samples: run.counters.peak.load(Ordering::Relaxed),
-                series: run.counters.series.load(Ordering::Relaxed),
-                timings: run.clock.0.lock().1,
-            };
-            Ok(Answer { value, stats, analysis: run.profile.tree(), annotations: run.annotations })
-        })
+        let profile = if cx.analyze { Profile::recording(true) } else { Profile::default() };
+        let statistics = plan::statistics_selectors(expr);
+        let run = Run { text, statistics, ..self.run(cx, source, when, profile) };
+        run.check()?;
+        let evaluate = if when.fragment.is_some() { exec::evaluate_fragment } else { exec::evaluate };
+        let value = evaluate(&run, expr, grid)?;
+        run.clock.ended(|timings| &mut timings.sorting);
+        let stats = Stats {
+            total_samples: run.tally.total(),
+            samples_per_step: (0..).map(|k| grid.at(k)).zip(run.tally.steps()).collect(),
+            samples_read: run.counters.samples_read.load(Ordering::Relaxed),
+            samples_read_per_step: (0..).map(|k| grid.at(k)).zip(run.tally.steps_read()).collect(),
+            peak_samples: run.counters.peak.load(Ordering::Relaxed),
+            series: run.counters.series.load(Ordering::Relaxed),
+            timings: run.clock.0.lock().1,
+        };
+        Ok(Answer { value, stats, analysis: run.profile.tree(), annotations: run.annotations })
     }
 
     fn run<'r>(&'r self, query: &'r QueryContext, source: &'r dyn Queryable, when: When, profile: Profile) -> Run<'r> {
@@ -213,7 +230,7 @@ impl Engine {
         }
     }
 
-    /// Calls `run` on a new thread, which takes about ten microseconds. The stack of that thread is large enough for
+    /// Calls `run` on a new thread, which takes up to 0.2 ms. The stack of that thread is large enough for
     /// every tree that the parser accepts.
     fn with_stack<T: Send>(&self, run: impl FnOnce() -> Result<T, Error> + Send) -> Result<T, Error> {
         std::thread::scope(|scope| {

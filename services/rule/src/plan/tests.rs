@@ -11,7 +11,7 @@ use axum::routing::post;
 use farview_bootstrap::Process;
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup};
 use farview_model::Labels;
-use farview_promql::engine::{EngineOptions, Value};
+use farview_promql::engine::{EngineOptions, QueryContext, Value};
 use farview_promql::memory::MemoryStorage;
 use parking_lot::Mutex;
 
@@ -128,6 +128,8 @@ async fn rules_with_one_selector_share_one_query() {
         "sum(rate(x{APP, code=''}[5m])) or vector(0)",
         "histogram_quantile(0.3, sum by (le) (rate(x{APP, code!='500'}[5m])))",
         "topk(1, sum by (pod, app) (rate(x{APP}[5m]))) > 0.01",
+        // The highest tree that is split has to fit into the stack of the calling thread.
+        &format!("{}sum(rate(x{{APP}}[5m])){}", "abs(".repeat(24), ")".repeat(24)),
         "scalar(sum(rate(x{APP}[5m])))",
     ]);
     let (queries, separate) = Stage::start().await.compare(&rules, END).await;
