@@ -33,6 +33,13 @@ async fn the_overlays_and_examples_are_healthy() {
 }
 
 #[tokio::test]
+async fn an_empty_input_is_not_healthy() {
+    let stage = Stage::new();
+    let (code, text) = doctor::run(&binary().unwrap(), &["--check", &stage.file("empty.yaml", "\n")]).await.unwrap();
+    assert!(code == 1 && text.contains("the input is empty"), "{code}: {text}");
+}
+
+#[tokio::test]
 async fn each_fault_in_manifests_is_found() {
     let (stage, east) = (Stage::new(), render("overlays/east"));
     let block_duration = "--storage.tsdb.max-block-duration=2h";

@@ -27,10 +27,10 @@ const MAX_DEPTH: usize = 16;
 /// Returns the facts in the files.
 ///
 /// # Errors
-/// If a file cannot be read.
+/// If a file cannot be read, or all are empty.
 pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
     let (mut files, mut manifests) = (Vec::new(), Manifests::default());
-    let mut found = Vec::new();
+    let (mut found, mut has_content) = (Vec::new(), false);
     paths
         .iter()
         .try_for_each(|path| find(path, 0, &mut found).with_context(|| format!("cannot read {}", path.display())))?;
@@ -40,6 +40,7 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
         let text = load(&path).with_context(|| format!("cannot read {name}"))?;
         let mut file = Service { id: name.clone(), process: name.clone(), host: name.clone(), ..Service::default() };
         for document in documents(&text) {
+            has_content = true;
             match yaml::from_str_verbatim::<Value>(&document, &name) {
                 Ok(object) if object["apiVersion"].is_string() => manifests.add(object),
                 Ok(content) => match Format::of(&content) {
@@ -51,6 +52,8 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
         }
         files.push(file);
     }
+    // A command that fails in a pipe leaves an empty input.
+    anyhow::ensure!(has_content, "the input is empty: check the command or the files that --check reads");
     let mut containers = containers::all::<S>(&manifests);
     links::connect(&manifests, &mut containers);
     let (services, now) =
