@@ -3,8 +3,7 @@
 use crate::group::{FIVE_MINUTES, GroupKey, HOUR, WINDOW, labels, sources};
 use crate::overlap::end_of;
 use crate::plan::{Kind, Plan, Planner};
-use farview_block::{BlockId, FetchedBlock};
-use farview_compaction::downsampling_step;
+use farview_block::{BlockId, FetchedBlock, downsampling_step};
 use std::collections::BTreeSet;
 
 /// Returns the resolutions that are coarser than this one, the finest first.

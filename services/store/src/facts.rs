@@ -4,7 +4,7 @@ use crate::select::Limits;
 use crate::status::Status;
 use arc_swap::ArcSwap;
 use farview_block::filter::Excluded;
-use farview_block::{FetchedBlock, is_tombstone};
+use farview_block::{DOWNSAMPLING_STEPS, FetchedBlock, is_tombstone};
 use farview_facts::bucket::{
     COMPACTORS, Inventory, NotDownsampled, Overlap, PROCESSED_WITHIN, REPORT_INTERVAL, Stream, TOLERANCE,
 };
@@ -14,8 +14,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 const HOUR: i64 = 3_600_000;
-/// For each resolution that is downsampled: the length from which a block is, and the next resolution. In ms.
-const STEPS: [(i64, i64, i64); 2] = [(0, 40 * HOUR, 300_000), (300_000, 240 * HOUR, HOUR)];
 /// Maximum size of the report of a compactor, in bytes.
 const MAX_REPORT_BYTES: u64 = 1 << 20;
 /// Maximum number of compactors whose reports are read.
@@ -91,7 +89,7 @@ fn streams(status: &Status, served: Range, now: i64) -> Vec<Stream> {
             meta.compaction.level <= 1 && meta.duration() <= 3 * HOUR && block.objects.no_compact_mark.is_none()
         };
         let uncompacted = blocks.iter().filter(is_due).filter(is_small).map(|block| block.objects.modified);
-        let not_downsampled = STEPS.into_iter().filter_map(|(resolution, length, next)| {
+        let not_downsampled = DOWNSAMPLING_STEPS.into_iter().filter_map(|(resolution, next, length)| {
             let of = |resolution| blocks.iter().filter(move |block| block.meta.resolution() == resolution);
             let coarse = Range::joined(of(next).map(|block| range(block)), TOLERANCE);
             let is_lacking = |block: &&&FetchedBlock| {

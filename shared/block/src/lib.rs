@@ -9,6 +9,7 @@
 mod content;
 mod deletable;
 mod download;
+mod downsampling;
 mod encodings;
 mod error;
 mod fetcher;
@@ -25,6 +26,7 @@ mod transfer;
 pub use content::BlockContent;
 pub use deletable::{DeletionDelays, MAX_UPLOAD_DURATION, deletable};
 pub use download::{copy, download};
+pub use downsampling::{DOWNSAMPLING_STEPS, downsampling_step};
 pub use error::BlockError;
 pub use farview_localblock::{
     BlockFile, BlockId, BlockMeta, Compaction, Downsample, IndexStats, Parent, Source, Stats, ThanosMeta,

@@ -24,4 +24,4 @@ pub use error::CompactionError;
 pub use estimate::{Estimate, estimate};
 pub use merge::merge;
 pub use options::{Input, Options, Overlap, Progress, Written};
-pub use steps::{describe_downsampled, downsampling_step};
+pub use steps::describe_downsampled;

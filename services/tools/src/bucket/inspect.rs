@@ -2,18 +2,12 @@
 
 use super::{BucketFlags, fetch, label, span, time, within};
 use clap::{Args, ValueEnum};
-use farview_block::BlockMeta;
+use farview_block::{BlockMeta, downsampling_step};
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, PromDuration};
-use farview_model::Resolution;
 use farview_telemetry::logs::LogFlags;
 use std::cmp::Ordering;
 use std::io::Write;
-
-/// Minimum duration in ms for which raw blocks are downsampled (Thanos' `downsample.ResLevel1DownsampleRange`).
-const RAW_RANGE: i64 = 40 * 3_600_000;
-/// Minimum duration in ms for which blocks with a resolution of 5 minutes are downsampled again.
-const MIDDLE_RANGE: i64 = 10 * 86_400_000;
 
 const HEADER: [&str; 13] = [
     "ULID",
@@ -126,12 +120,7 @@ fn by_column(column: &str, a: &BlockMeta, b: &BlockMeta) -> Ordering {
 
 /// Returns the additional duration in ms after which a block will be downsampled, or `None` if it will not be.
 fn until_down(meta: &BlockMeta) -> Option<i64> {
-    let covered = meta.duration();
-    match meta.resolution() {
-        0 => Some(RAW_RANGE - covered),
-        resolution if resolution == Resolution::FiveMinutes.millis() => Some(MIDDLE_RANGE - covered),
-        _ => None,
-    }
+    downsampling_step(meta.resolution()).map(|(_, shortest)| shortest - meta.duration())
 }
 
 fn source(meta: &BlockMeta) -> &str {
