@@ -446,9 +446,18 @@ async fn no_sample_is_lost_while_the_bucket_is_away() {
     let dir = tempfile::tempdir().unwrap();
     let server = s3(dir.path()).await;
     let mut cluster = Cluster::start(dir.path(), &server.yaml("bucket"), &[true], Duration::from_secs(1)).await;
-    let Cluster { query, pushes, .. } = &mut cluster;
+    let Cluster { receivers, query, pushes, .. } = &mut cluster;
     for seconds in std::env::var("FARVIEW_RECEIVE_OUTAGES").as_deref().unwrap_or("1").split(',') {
         pushes.send_and_check(query).await;
+        // That answer came from one owner of each series. The other one has to read the samples before the outage too.
+        let sent = now() as f64 / 1000.0;
+        for member in &receivers.members {
+            let has_read = async || match member.metric("farview_journal_complete_until_timestamp_seconds", "").await {
+                Ok(until) if until > sent => Ok(()),
+                other => Err(format!("{other:?}")),
+            };
+            poll("each member has read the samples", has_read).await.unwrap();
+        }
         let (from, length) = (now(), seconds.parse::<i64>().unwrap() * 1000);
         server.inject(|_, _| Some(Fault::Refuse(500, None)));
         while now() - from < length {

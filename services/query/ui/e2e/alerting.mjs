@@ -51,13 +51,15 @@ export default (url) => ({
   },
 
   async "a trial tells a quiet alert from one without data"(page, problems) {
-    const open = (expr) => page.goto(`${url}/backtest?${new URLSearchParams({ expr, range: "1d", for: "10h" })}`);
+    const open = (expr, more) =>
+      page.goto(`${url}/backtest?${new URLSearchParams({ expr, range: "1d", for: "10h", ...more })}`);
     await open(`${RATIO} > 0.1`);
     await waitForText(page, /would not have fired/);
     assert.equal(await page.getByRole("note").count(), 0);
     await open("mesh_erors_total > 1");
     await waitForText(page, /has no data in this time[^]*would not have fired/);
-    await open("up == 0");
+    // The trial ends at a multiple of the interval, and the targets are only known to have been down for 3 s.
+    await open("up == 0", { interval: "3s" });
     await waitForText(page, /has no data before about[^]*pending without firing 2 times/);
     await open("sum(");
     await waitForText(page, /The expression is not valid/);
