@@ -54,6 +54,9 @@ impl World {
             }
             8 => {
                 server.generation += 1;
+                if !server.is_reachable() {
+                    server.addresses_with_old_labels = server.addresses().collect();
+                }
                 "gets other external labels"
             }
             9..15 if !server.accepts_late => return None,
@@ -164,10 +167,12 @@ impl World {
         "a query service starts".to_owned()
     }
 
-    /// Tells the query services that the removed servers are gone for good.
+    /// Declares the endpoints gone for good for which the manual requires it.
     pub(crate) fn confirm_removals(&mut self) {
         let servers = self.servers.iter().filter(|server| server.is_removed()).flat_map(Server::addresses);
-        for address in servers.chain(self.differing_stores.iter().cloned()) {
+        let returned = self.servers.iter().filter(|server| server.is_reachable());
+        let relabelled = returned.flat_map(|server| &server.addresses_with_old_labels);
+        for address in servers.chain(relabelled.chain(&self.differing_stores).cloned()) {
             self.queries.iter_mut().for_each(|query| query.forget(&address, &self.storage));
         }
     }

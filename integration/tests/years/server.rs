@@ -56,6 +56,8 @@ pub(crate) struct Server {
     pub(crate) delayed_until: i64,
     /// Time until which query services cannot reach the sidecar.
     pub(crate) unreachable_until: i64,
+    /// The addresses that it had before its external labels changed during an outage. Query services cannot recognize it at a new address.
+    pub(crate) addresses_with_old_labels: Vec<String>,
     /// All samples that Prometheus has accepted.
     pub(crate) accepted: Sums,
     /// The accepted samples, without those that were deleted before the sidecar could upload them.
@@ -91,6 +93,7 @@ impl Server {
             clock_error: 0,
             delayed_until: 0,
             unreachable_until: 0,
+            addresses_with_old_labels: Vec::new(),
             accepted: Sums::default(),
             required: Sums::default(),
             shipped: Sums::default(),

@@ -295,6 +295,16 @@ fn retention_and_changed_labels_leave_no_warning_behind() {
 }
 
 #[test]
+fn a_server_that_returns_with_other_labels_and_another_address_counts_as_lost() {
+    let mut service = Service::new();
+    service.set("sidecars", [sidecar("a1", "west")]).set("sidecars", [down("a1")]).wait(9 * DAY);
+    service.set("sidecars", [sidecar_from("a2", "renamed", START + 8 * DAY)]);
+    assert_eq!(service.wait(99 * DAY).recent(), ["a1"]);
+    service.forget("a1").unwrap();
+    assert_eq!(service.named(), NOTHING);
+}
+
+#[test]
 fn another_server_at_the_same_address_replaces_nothing() {
     let mut service = Service::new();
     service.set("sidecars", [sidecar("a", "west"), sidecar("b", "east")]);
