@@ -24,6 +24,7 @@ mod reader;
 mod segment;
 #[cfg(test)]
 mod simulation;
+mod sizing;
 mod snapshots;
 mod storage;
 mod store;

@@ -88,9 +88,13 @@ fn start(world: &Arc<World>, member: usize, slots: Slots) -> Process {
 
 /// Sends a sample until a member acknowledges it. The time identifies the sample.
 async fn send(world: Arc<World>, time: i64) {
+    send_in_series(world, time, (time % 7).to_string()).await;
+}
+
+async fn send_in_series(world: Arc<World>, time: i64, series: String) {
     let (mut out, mut points) = (RecordWriter::new(&Labels::from_pairs([("tenant_id", "a")])), Vec::new());
     point::put_sample(&mut points, time, 0, 1.0);
-    out.series(&record::key(&Labels::from_pairs([("n", (time % 7).to_string())])), &points);
+    out.series(&record::key(&Labels::from_pairs([("n", series)])), &points);
     let batch = Batch { records: out.finish(), samples: 1, range: TimeRange::new(time, time) };
     let slot = records(&batch.records).last().unwrap().unwrap().slot();
     loop {

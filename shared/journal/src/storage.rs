@@ -5,11 +5,8 @@ use crate::segment::MAX_SEGMENT_BYTES;
 use async_trait::async_trait;
 use bytes::Bytes;
 use farview_model::time::unix_millis;
-use farview_objstore::{Bucket, BucketError, Purpose};
-use std::time::{Duration, SystemTime};
-
-/// Timeout for a request with one object, including its retries.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
+use farview_objstore::{Bucket, Purpose};
+use std::time::SystemTime;
 
 pub(crate) const CATALOG: &str = "catalog";
 
@@ -71,11 +68,6 @@ impl BucketStorage {
     fn key(&self, key: &str) -> String {
         format!("{}/{key}", self.folder)
     }
-
-    async fn in_time<T>(&self, request: impl Future<Output = Result<T, BucketError>>) -> Result<T> {
-        let late = |_| format!("bucket {} did not complete a request within {REQUEST_TIMEOUT:?}", self.bucket.name());
-        Ok(tokio::time::timeout(REQUEST_TIMEOUT, request).await.map_err(late).map_err(JournalError::Unavailable)??)
-    }
 }
 
 #[async_trait]
@@ -89,14 +81,14 @@ impl Storage for BucketStorage {
     }
 
     async fn get(&self, key: &str) -> Result<Option<Bytes>> {
-        match self.in_time(self.bucket.get(&self.key(key), MAX_SEGMENT_BYTES as u64)).await {
-            Err(JournalError::Bucket(error)) if error.is_not_found() => Ok(None),
-            result => result.map(Some),
+        match self.bucket.get(&self.key(key), MAX_SEGMENT_BYTES as u64).await {
+            Err(error) if error.is_not_found() => Ok(None),
+            result => Ok(Some(result?)),
         }
     }
 
     async fn create(&self, key: &str, bytes: Bytes) -> Result<bool> {
-        self.in_time(self.bucket.create(&self.key(key), bytes)).await
+        Ok(self.bucket.create(&self.key(key), bytes).await?)
     }
 
     async fn list(&self, folder: &str) -> Result<Vec<(u64, i64)>> {
@@ -108,6 +100,25 @@ impl Storage for BucketStorage {
     }
 
     async fn delete(&self, key: &str) -> Result<()> {
-        self.in_time(self.bucket.delete(&self.key(key))).await
+        Ok(self.bucket.delete(&self.key(key)).await?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_objstore::BucketMetrics;
+    use farview_testkit::line::Line;
+    use std::sync::Arc;
+    use std::time::Duration;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_segment_may_take_minutes_to_read() {
+        let folder = tempfile::tempdir().unwrap();
+        let line = Line::to(folder.path(), Duration::from_millis(50), 100_000.0).unwrap();
+        let bucket = Bucket::over("far", Arc::new(line), BucketMetrics::register(&mut Default::default()));
+        let (storage, segment) = (BucketStorage::open(&bucket, "a").await.unwrap(), Bytes::from(vec![1; 8 << 20]));
+        assert!(storage.create("1", segment.clone()).await.unwrap());
+        assert!(storage.get("1").await.unwrap() == Some(segment));
     }
 }

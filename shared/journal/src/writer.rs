@@ -2,6 +2,7 @@
 
 use crate::error::{JournalError, Result};
 use crate::segment::{self, Batch, MAX_BATCH_BYTES};
+use crate::sizing::Sizing;
 use crate::storage::{key, log_folder};
 use crate::timing::{MAX_LAG, elapsed};
 use crate::{Journal, Recent, compute};
@@ -17,8 +18,6 @@ use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-/// Size of waiting records at which a segment is written without delay, in bytes.
-const FULL_BYTES: usize = 8 << 20;
 /// Maximum number of logs of a window to which this member writes at a time.
 const MAX_LOGS: usize = 4;
 /// Time after which further requests do not wait for a running one, and go to another log.
@@ -33,6 +32,7 @@ const NO_ANSWER: &str = "the bucket is slow or unavailable";
 
 struct Request {
     batch: Batch,
+    arrived: Instant,
     written: oneshot::Sender<()>,
 }
 
@@ -75,8 +75,9 @@ struct Queue {
 
 impl Queue {
     /// Returns the time for the next segment.
-    fn due(&self, interval: Duration, now: Instant) -> Option<Instant> {
-        let is_full = self.waiting.iter().map(|request| request.batch.records.len()).sum::<usize>() >= FULL_BYTES;
+    fn due(&self, interval: Duration, sizing: &Sizing, now: Instant) -> Option<Instant> {
+        let is_full =
+            self.waiting.iter().map(|request| request.batch.records.len()).sum::<usize>() >= sizing.full_bytes();
         let due = match self.started {
             Some(started) if !is_full => started + if self.running == 0 { interval } else { interval.max(SLOW) },
             _ => now,
@@ -84,9 +85,11 @@ impl Queue {
         (!self.waiting.is_empty() && self.running < MAX_LOGS).then_some(due)
     }
 
-    fn start_segment(&mut self, now: Instant) -> (Batch, Vec<oneshot::Sender<()>>) {
+    fn start_segment(&mut self, sizing: &Sizing, now: Instant) -> (Batch, Vec<oneshot::Sender<()>>) {
+        // With a backlog, the oldest requests would time out during their upload, and no request would ever succeed.
+        self.waiting.make_contiguous().sort_by_key(|request| !sizing.has_time(now - request.arrived));
         let (mut batch, mut senders) = (Batch::default(), Vec::new());
-        while batch.records.len() < FULL_BYTES
+        while batch.records.len() < sizing.full_bytes()
             && let Some(request) = self.waiting.pop_front()
         {
             batch.append(request.batch);
@@ -157,7 +160,7 @@ impl Journal {
             return Err(JournalError::Unavailable(format!("the samples take more than {MAX_BATCH_BYTES} bytes")));
         }
         let (written, receiver) = oneshot::channel();
-        self.inbox.requests.lock().push((window, Request { batch, written }));
+        self.inbox.requests.lock().push((window, Request { batch, arrived: Instant::now(), written }));
         self.inbox.arrived.notify_one();
         let limit = self.timing.write_timeout;
         if let Ok(Ok(())) = timeout(limit, receiver).await {
@@ -202,7 +205,7 @@ impl Journal {
 
     pub(crate) async fn write_segments(&self) {
         let mut queues: BTreeMap<i64, Queue> = BTreeMap::new();
-        let mut running = FuturesUnordered::new();
+        let (mut running, mut sizing) = (FuturesUnordered::new(), Sizing::new(self.timing.write_timeout));
         loop {
             for (window, request) in self.inbox.requests.lock().drain(..) {
                 queues.entry(window).or_default().waiting.push_back(request);
@@ -214,17 +217,19 @@ impl Journal {
                     queue.idle.extract_if(.., |log| !is_open(log) || elapsed(log.used, self.now()) > MAX_IDLE);
                 unusable.for_each(|log| self.tails.forget(&log));
                 queue.waiting.retain(|request| !request.written.is_closed());
-                while queue.due(self.timing.interval, now).is_some_and(|due| due <= now) {
-                    let (log, (batch, senders)) = (queue.idle.pop(), queue.start_segment(now));
-                    running.push(async move { (window, self.write_segment(window, log, batch, senders).await) });
+                while queue.due(self.timing.interval, &sizing, now).is_some_and(|due| due <= now) {
+                    let (log, (batch, senders)) = (queue.idle.pop(), queue.start_segment(&sizing, now));
+                    let (bytes, write) = (batch.records.len(), self.write_segment(window, log, batch, senders));
+                    running.push(async move { (window, bytes, now, write.await) });
                 }
             }
             queues.retain(|_, queue| queue.running + queue.idle.len() + queue.waiting.len() > 0);
             self.tails.trim();
-            let due = queues.values().filter_map(|queue| queue.due(self.timing.interval, now)).min();
+            let due = queues.values().filter_map(|queue| queue.due(self.timing.interval, &sizing, now)).min();
             tokio::select! {
                 biased;
-                Some((window, log)) = running.next() => {
+                Some((window, bytes, started, log)) = running.next() => {
+                    sizing.record(bytes, started.elapsed());
                     let queue = queues.entry(window).or_default();
                     queue.running -= 1;
                     queue.idle.extend(log);

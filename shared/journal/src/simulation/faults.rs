@@ -1,7 +1,7 @@
 //! Single faults and long times, in the world of the simulation.
 
 use super::world::{START, World, times};
-use super::{MEMBERS, Process, is_tidy, send, share, single, start};
+use super::{MEMBERS, Process, is_tidy, send, send_in_series, share, single, start};
 use crate::storage::CATALOG;
 use crate::{Batch, JournalStore, WINDOW};
 use farview_model::{Matcher, Samples, Slots, TimeRange};
@@ -74,6 +74,27 @@ async fn senders_wait_only_for_a_limited_time() {
         error.to_string(),
         "the samples were not stored within 40s (--farview.journal-timeout): simulated failure"
     );
+}
+
+/// The senders have a backlog of 300 requests with 1 kB each. In one segment, a third of them would take longer than the timeout.
+#[tokio::test(start_paused = true)]
+async fn a_backlog_is_written_at_the_speed_of_a_slow_line_or_bucket() {
+    for (bandwidth, latency, seconds) in [(1_000, 0, 600), (1_000_000, 14, 90)] {
+        let (world, _process) = single().await;
+        world.lock().bandwidth = Some(bandwidth);
+        world.lock().latency = Duration::from_secs(latency);
+        for sender in 0..100 {
+            let world = Arc::clone(&world);
+            tokio::spawn(async move {
+                for request in 0..3 {
+                    let series = (0..240).map(|_| format!("{:08x}", world.below(1 << 32))).collect();
+                    send_in_series(Arc::clone(&world), START + WINDOW + sender * 3 + request, series).await;
+                }
+            });
+        }
+        sleep(Duration::from_secs(seconds)).await;
+        assert_eq!(world.lock().acknowledged.len(), 3 + 300, "{bandwidth} bytes a second");
+    }
 }
 
 /// For a member whose clocks have stopped with it, the samples of an hour appear from one moment to the next.

@@ -67,6 +67,10 @@ pub(super) struct State {
     pub(super) has_faults: bool,
     pub(super) is_away: bool,
     pub(super) refuses_writes: bool,
+    /// Time that the bucket needs for each segment.
+    pub(super) latency: Duration,
+    /// Bandwidth that all uploads of segments share, in bytes per second.
+    pub(super) bandwidth: Option<usize>,
     /// Time that has passed in addition to the simulated one, in ms.
     pub(super) skipped: i64,
     /// By how much the clock of a member is ahead, in ms.
@@ -81,6 +85,8 @@ pub(super) struct State {
     /// For each sample, the time of its first block.
     pub(super) in_blocks: BTreeMap<i64, Instant>,
     pub(super) violation: Option<String>,
+    /// Each running upload has a reference.
+    uploads: Arc<()>,
     blocks: BTreeMap<u64, BTreeSet<i64>>,
     suspended: BTreeMap<usize, Instant>,
 }
@@ -154,6 +160,20 @@ impl Access {
         }
     }
 
+    async fn upload(&self, mut bytes: usize) {
+        let (latency, Some(bandwidth), uploads) = ({
+            let state = self.world.lock();
+            (state.latency, state.bandwidth, Arc::clone(&state.uploads))
+        }) else {
+            return;
+        };
+        sleep(latency).await;
+        while bytes > 0 {
+            sleep(Duration::from_millis(100)).await;
+            bytes = bytes.saturating_sub(bandwidth / 10 / (Arc::strong_count(&uploads) - 1));
+        }
+    }
+
     async fn request<T: 'static>(&self, effect: impl FnOnce(&mut State) -> T + Send + 'static) -> Result<T> {
         self.travel().await;
         if self.world.has_fault(100) || self.world.lock().is_away {
@@ -217,6 +237,9 @@ impl Storage for Access {
         if self.world.lock().refuses_writes {
             self.travel().await;
             return failure();
+        }
+        if !is_entry && !key.starts_with(SNAPSHOTS) {
+            self.upload(bytes.len()).await;
         }
         let looks_first = self.lacks(Safeguard::AtomicCreate);
         if looks_first && let Some(existing) = self.get(key).await? {
