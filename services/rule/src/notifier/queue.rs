@@ -7,6 +7,9 @@ use std::sync::Arc;
 /// Messages with the same key say the same: the labels, the start in ms, and whether the alert is resolved.
 pub(super) type Key = (Labels, i64, bool);
 
+/// Size from which a request takes no more messages, in bytes. At 100 kB/s, it is sent well within the default timeout of 10 s.
+const FULL_BYTES: usize = 256 << 10;
+
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) key: Key,
@@ -66,7 +69,14 @@ impl Queue {
     pub(super) fn read(&self, url: &str, limit: usize, now: i64) -> (Vec<Arc<Message>>, u64) {
         let first = self.readers.get(url).copied().unwrap_or(self.next);
         let mut valid = self.messages.range(first..).filter(|(_, message)| message.expires > now);
-        let batch = valid.by_ref().take(limit).map(|(_, message)| Arc::clone(message)).collect();
+        let (mut batch, mut bytes) = (Vec::new(), 0);
+        while batch.len() < limit
+            && bytes < FULL_BYTES
+            && let Some((_, message)) = valid.next()
+        {
+            bytes += message.json.len();
+            batch.push(Arc::clone(message));
+        }
         (batch, valid.next().map_or(self.next, |(number, _)| *number))
     }
 
@@ -110,6 +120,16 @@ mod tests {
         assert_eq!(send(&mut queue, "new", 0), ["b+", "a+", "b-"]);
         assert_eq!(send(&mut queue, "new", 0), ["c+"]);
         assert_eq!(queue.len(), 0);
+    }
+
+    #[test]
+    fn large_alerts_are_sent_in_small_requests() {
+        let mut queue = Queue::default();
+        queue.set_readers(&["far".to_owned()]);
+        for (name, bytes) in [("a", 2 * FULL_BYTES), ("b", FULL_BYTES / 2), ("c", FULL_BYTES / 2), ("d", 1)] {
+            push(&mut queue, &name.repeat(bytes), false, 100);
+        }
+        assert_eq!([(); 4].map(|()| send(&mut queue, "far", 0).len()), [1, 2, 1, 0]);
     }
 
     #[test]
