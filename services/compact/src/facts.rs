@@ -86,20 +86,51 @@ impl Publisher {
             if now < due && written.as_ref() == Some(&current) {
                 continue;
             }
-            let result = self.write(written.is_none()).await;
+            let result = self.write().await;
             // The other work of the compactor reports a bucket that fails.
             let wait = result.inspect_err(|error| tracing::debug!(%error, "cannot write the report for the doctor"));
             (written, due) = (Some(current), now + wait.map_or(RETRY_INTERVAL, |()| REPORT_INTERVAL));
         }
     }
 
-    async fn write(&self, is_first: bool) -> Result<(), BucketError> {
+    async fn write(&self) -> Result<(), BucketError> {
         let report = self.reporter.report(Request { with_log: true, ..Request::default() }).await;
         self.bucket.put(&self.key, serde_json::to_vec(&report.services[0]).unwrap_or_default().into()).await?;
-        let others = if is_first { self.bucket.list(COMPACTORS).await? } else { Vec::new() };
-        for other in others.iter().filter(|other| self.bucket.now() - other.modified > ABANDONED_AFTER) {
-            self.bucket.delete(&other.key).await?;
+        if let Err(error) = self.delete_abandoned().await {
+            tracing::debug!(%error, "cannot delete the reports of stopped compactors");
         }
         Ok(())
+    }
+
+    async fn delete_abandoned(&self) -> Result<(), BucketError> {
+        let reports = self.bucket.list(COMPACTORS).await?;
+        for report in reports.iter().filter(|report| self.bucket.now() - report.modified > ABANDONED_AFTER) {
+            self.bucket.delete(&report.key).await?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_objstore::{BucketConfig, BucketMetrics};
+    use std::time::SystemTime;
+
+    #[tokio::test]
+    async fn the_report_of_a_killed_compactor_is_deleted_when_it_is_a_day_old() {
+        let folder = tempfile::tempdir().unwrap();
+        let bucket =
+            BucketConfig::folder(folder.path()).open(BucketMetrics::register(&mut Default::default())).unwrap();
+        let start = |name| Publisher::new(&Reporter::new(Default::default()), name, bucket.clone(), Status::default());
+        let (killed, running) = (start("killed"), start("running"));
+        killed.write().await.unwrap();
+        let path = folder.path().join(&killed.key);
+        for (hours, is_kept) in [(23, true), (25, false)] {
+            let modified = SystemTime::now() - Duration::from_hours(hours);
+            std::fs::File::open(&path).unwrap().set_modified(modified).unwrap();
+            running.write().await.unwrap();
+            assert_eq!((path.exists(), folder.path().join(&running.key).exists()), (is_kept, true));
+        }
     }
 }
