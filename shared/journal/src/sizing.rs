@@ -7,6 +7,8 @@ use std::time::Duration;
 
 /// Size of a full segment on a fast connection, in bytes of records.
 const MAX_FULL_BYTES: usize = 8 << 20;
+/// Size of a full segment until larger ones have been fast enough. Four such segments fit through 100 kB/s within the default timeout.
+const FIRST_FULL_BYTES: usize = 256 << 10;
 /// Share of the timeout that a segment may take before the next ones get smaller.
 const TARGET_SHARE: f64 = 0.4;
 
@@ -18,7 +20,7 @@ pub(crate) struct Sizing {
 impl Sizing {
     /// `timeout` is the maximum time that a request waits for its segment.
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self { full_bytes: MAX_FULL_BYTES, timeout }
+        Self { full_bytes: FIRST_FULL_BYTES, timeout }
     }
 
     /// Returns the size at which a segment takes no more requests and is written without delay. It is at least 1.
@@ -52,7 +54,7 @@ mod tests {
         let timeout = Duration::from_secs(20);
         let mut sizing = Sizing::new(timeout);
         sizing.record(1_000, Duration::from_secs(7));
-        assert_eq!(sizing.full_bytes(), MAX_FULL_BYTES);
+        assert_eq!(sizing.full_bytes(), FIRST_FULL_BYTES);
         for _ in 0..100 {
             sizing.record(sizing.full_bytes(), timeout);
         }
