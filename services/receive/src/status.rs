@@ -6,7 +6,7 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::HeaderMap;
 use farview_head::{Stream, statistics};
-use farview_model::metadata::{Count, TsdbStatus};
+use farview_model::metadata::TsdbStatus;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -60,24 +60,9 @@ pub(crate) async fn tsdb(
     }
     let mut data = Vec::new();
     for (tenant, streams) in streams {
-        let status = count(&receiver, streams, params.limit.map(NonZeroU32::get)).await?;
-        let head = status.head_stats.unwrap_or_default();
-        let table =
-            |all: &[Count]| Value::from_iter(all.iter().map(|one| json!({"name": one.name, "value": one.value})));
-        data.push(json!({
-            "tenant": tenant,
-            "headStats": {
-                "numSeries": head.num_series,
-                "numLabelPairs": head.num_label_pairs,
-                "chunkCount": head.chunk_count,
-                "minTime": head.min_time,
-                "maxTime": head.max_time,
-            },
-            "seriesCountByMetricName": table(&status.series_count_by_metric_name),
-            "labelValueCountByLabelName": table(&status.label_value_count_by_label_name),
-            "memoryInBytesByLabelName": table(&status.memory_in_bytes_by_label_name),
-            "seriesCountByLabelValuePair": table(&status.series_count_by_label_value_pair),
-        }));
+        let mut status = json!(count(&receiver, streams, params.limit.map(NonZeroU32::get)).await?);
+        status["tenant"] = tenant.into();
+        data.push(status);
     }
     Ok(Json(json!({"status": "success", "data": data})))
 }

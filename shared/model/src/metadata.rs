@@ -1,7 +1,7 @@
 //! Metric metadata, exemplars and statistics of a TSDB, as Prometheus' HTTP API returns them.
 
 use crate::Labels;
-use serde::{Deserialize, Deserializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 /// Metadata of a metric.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
@@ -49,10 +49,11 @@ fn seconds<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i64, D::Error> 
 }
 
 /// Statistics of the head of a TSDB, with the greatest entries of four tables.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct TsdbStatus {
-    /// Totals.
+    /// Totals. Clients of the HTTP API expect zeros if there are none.
+    #[serde(serialize_with = "zeros_if_absent")]
     pub head_stats: Option<HeadStats>,
     /// Number of series of each metric.
     pub series_count_by_metric_name: Vec<Count>,
@@ -64,8 +65,12 @@ pub struct TsdbStatus {
     pub series_count_by_label_value_pair: Vec<Count>,
 }
 
+fn zeros_if_absent<S: Serializer>(head: &Option<HeadStats>, serializer: S) -> Result<S::Ok, S::Error> {
+    head.unwrap_or_default().serialize(serializer)
+}
+
 /// Totals of the head of a TSDB.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct HeadStats {
     /// Number of series.
@@ -81,7 +86,7 @@ pub struct HeadStats {
 }
 
 /// An entry of a table.
-#[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Count {
     /// The name that is counted.
     pub name: String,

@@ -8,7 +8,6 @@ use crate::federate::DEFAULT_TSDB_ENTRIES;
 use axum::extract::State;
 use axum::response::Response;
 use farview_model::ErrorKind;
-use farview_model::metadata::Count;
 use farview_promql::parse;
 use farview_telemetry::Exposition;
 use serde_json::{Map, Value as Json, json};
@@ -114,23 +113,7 @@ pub(super) async fn tsdb(State(api): State<Arc<Api>>, params: Params) -> Result<
     let matchers = params.one_selector("match[]")?;
     let run = params.run(&api.settings, api.engine.budget())?;
     let status = api.federate.tsdb_status(&run, limit, &matchers).await?;
-    let head = status.head_stats.unwrap_or_default();
-    let table =
-        |all: &[Count]| Json::Array(all.iter().map(|one| json!({ "name": one.name, "value": one.value })).collect());
-    let data = json!({
-        "headStats": {
-            "numSeries": head.num_series,
-            "numLabelPairs": head.num_label_pairs,
-            "chunkCount": head.chunk_count,
-            "minTime": head.min_time,
-            "maxTime": head.max_time,
-        },
-        "seriesCountByMetricName": table(&status.series_count_by_metric_name),
-        "labelValueCountByLabelName": table(&status.label_value_count_by_label_name),
-        "memoryInBytesByLabelName": table(&status.memory_in_bytes_by_label_name),
-        "seriesCountByLabelValuePair": table(&status.series_count_by_label_value_pair),
-    });
-    Ok(response::json(&data, &Notes::of(&run)))
+    Ok(response::json(&json!(status), &Notes::of(&run)))
 }
 
 #[cfg(test)]
