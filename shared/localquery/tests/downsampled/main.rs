@@ -7,7 +7,7 @@ use farview_model::STALE_NAN_BITS;
 use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
-use stored::{HOUR, MINUTE, Stored};
+use stored::{HOUR, MINUTE, Stored, UNKNOWN};
 
 const END: i64 = 30 * HOUR;
 /// Functions that are exact if their range consists of whole windows.
@@ -308,4 +308,28 @@ fn late_samples_are_named_beside_data_of_several_replicas() {
     for stored in [merged, mixed] {
         assert!(stored.ask("sum_over_time(x[2h])", 11 * HOUR).infos[0].contains("late samples"));
     }
+}
+
+#[test]
+fn late_samples_are_added_or_named_beside_a_block_without_a_source() {
+    let all = steady(MINUTE, 7_000);
+    let every_second = |points: &[(i64, f64)]| points.iter().copied().step_by(2).collect::<Vec<_>>();
+    let (query, mut silent) = ("count_over_time(x[2h])", Vec::new());
+    let mut check = |(replica, points), (late_replica, late), expected| {
+        for resolution in [0, 5 * MINUTE, HOUR] {
+            let stored = Stored::default().with(replica, HOUR, points).with(late_replica, resolution, late);
+            let answer = stored.ask(query, 11 * HOUR - 1);
+            if answer.value != Some(expected) && !answer.infos.iter().any(|info| info.contains("late samples")) {
+                silent.push((replica, late_replica, resolution, expected, answer.value));
+            }
+        }
+    };
+    let with_gap = [&all[..610], &all[630..]].concat();
+    for replicas in [(UNKNOWN, ""), (UNKNOWN, "a"), (UNKNOWN, UNKNOWN), ("", UNKNOWN), ("a", UNKNOWN)] {
+        check((replicas.0, &with_gap), (replicas.1, &all[610..630]), 120.0);
+    }
+    // All windows look complete.
+    let (half, late) = (every_second(&all), every_second(&all[611..630]));
+    check((UNKNOWN, &half), ("", &late), 70.0);
+    assert_eq!(silent, []);
 }

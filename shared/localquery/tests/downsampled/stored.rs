@@ -11,6 +11,9 @@ use std::sync::{Arc, LazyLock};
 
 pub(crate) const MINUTE: i64 = 60_000;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
+/// The replica of a block without a source. Stores take a block with many source blocks for one of several replicas, also if late samples
+/// are the cause.
+pub(crate) const UNKNOWN: &str = "unknown";
 
 static ENGINE: LazyLock<Engine> = LazyLock::new(|| {
     Engine::new(EngineOptions { workers: 1, parse: parse::Options::all(), ..EngineOptions::default() }).unwrap()
@@ -66,7 +69,8 @@ impl Stored {
             resolution,
             endpoint: String::new(),
         });
-        self.chunks.extend(chunks.into_iter().map(|chunk| AggrChunk { source: Some(Arc::clone(&source)), ..chunk }));
+        let source = (replica != UNKNOWN).then_some(source);
+        self.chunks.extend(chunks.into_iter().map(|chunk| AggrChunk { source: source.clone(), ..chunk }));
         self.chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
         self
     }

@@ -4,6 +4,7 @@ use super::Sources;
 use super::piece::{FIVE_MINUTES, HOUR, Piece, RAW, window_at};
 use crate::Reading;
 use crate::combine::lane::{MIN_DISTANCES, is_gap};
+use farview_model::Labels;
 
 /// The pieces that represent a series.
 #[derive(Default)]
@@ -86,7 +87,7 @@ fn count(pieces: &[Piece]) -> f64 {
 
 /// Returns whether a replica has pieces in several tracks. Late samples can then be in a window that looks complete.
 fn has_repeated_replica(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece]) -> bool {
-    let is_pair = |a: &Piece, b: &Piece| a.track != b.track && sources.is_same_replica(a.track, b.track);
+    let is_pair = |a: &Piece, b: &Piece| a.track != b.track && is_one_stream(sources, [a.track, b.track]);
     finer.iter().chain(coarse).any(|a| coarse.iter().any(|b| is_pair(a, b)))
 }
 
@@ -121,7 +122,7 @@ fn add_late(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece], full: f64,
         if is_copy(sources, other, best) || is_copy(sources, &omitted, &beside) {
             continue;
         }
-        let own = beside.iter().find(|taken| sources.is_same_replica(taken.track, first.track));
+        let own = beside.iter().find(|taken| is_one_stream(sources, [taken.track, first.track]));
         if matches!(sources.reading, Reading::Min | Reading::Max) {
             // Copies do not change an extreme.
             late.extend(omitted.into_iter().filter(|_| chosen < full || own.is_some()));
@@ -142,16 +143,24 @@ fn add_late(sources: &Sources<'_>, finer: &[Piece], coarse: &[Piece], full: f64,
     best.iter_mut().for_each(|piece| piece.is_uncertain |= is_uncertain);
 }
 
+/// Returns whether two tracks come from blocks with the same labels. Stores send no source for a block without replica labels that has many
+/// source blocks, and late samples are one cause of these.
+fn is_one_stream(sources: &Sources<'_>, [a, b]: [usize; 2]) -> bool {
+    let is_unknown = |track: usize| track != RAW && sources.tracks[track].replica.is_none();
+    let is_unlabelled = |track: usize| sources.tracks[track].replica.is_some_and(Labels::is_empty);
+    sources.is_same_replica(a, b) || is_unknown(a) && is_unlabelled(b) || is_unknown(b) && is_unlabelled(a)
+}
+
 /// Returns whether one of two tracks is combined from several replicas, which may include that of the other one.
 fn may_be_one_replica(sources: &Sources<'_>, tracks: [usize; 2], finer: &[Piece], coarse: &[Piece]) -> bool {
     match tracks.map(|track| sources.tracks[track].replica) {
         // A compactor removes the replica labels from the blocks that it deduplicates.
         [Some(a), Some(b)] => a.is_empty() || b.is_empty(),
         // Raw samples of several replicas are not late if they equal the window of one.
-        [Some(_), None] | [None, Some(_)] if tracks.contains(&RAW) => {
+        _ if tracks.contains(&RAW) => {
             !coarse.chunk_by(|a, b| a.track == b.track).any(|own| is_copy(sources, own, finer))
         }
-        _ => false,
+        _ => true,
     }
 }
 
