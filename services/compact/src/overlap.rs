@@ -1,6 +1,6 @@
 //! Finds overlapping blocks, and tells the overlaps of one server from those of two servers with equal labels.
 
-use crate::group::{extension, sources};
+use crate::group::{HOUR, extension, sources};
 use farview_block::{BlockMeta, FetchedBlock, Source};
 use serde::Deserialize;
 
@@ -9,8 +9,9 @@ const MINUTE: i64 = 60_000;
 const HINTS: [&str; 3] = ["from-out-of-order", "from-stale-series", "from-selected-series"];
 
 /// Returns the end of a block for comparisons with borders and other blocks, ms. Some tools write blocks that end a millisecond after a border.
+/// At other times, the last millisecond is that of a flushed sample, which the next block repeats.
 pub(crate) fn end_of(meta: &BlockMeta) -> i64 {
-    meta.max_time - i64::from(meta.duration() > 1 && meta.max_time.rem_euclid(1_000) == 1)
+    meta.max_time - i64::from(meta.duration() > 1 && meta.max_time.rem_euclid(2 * HOUR) == 1)
 }
 
 /// Divides blocks into clusters, so that blocks of different clusters do not overlap. `blocks` must be sorted by start time.

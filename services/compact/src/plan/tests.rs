@@ -189,6 +189,13 @@ fn blocks_that_end_a_millisecond_late_are_merged_in_the_usual_ranges() {
 }
 
 #[test]
+fn a_flush_overlaps_the_block_that_begins_with_its_last_sample() {
+    let sample = 2 * DAY + 120_000;
+    let blocks = [block(1, 2 * DAY - 2 * HOUR, sample + 1, &[1]), block(2, sample, 2 * DAY + 2 * HOUR, &[2])];
+    assert_eq!(plans(&blocks, &rules(), 3 * DAY), [ids([1, 2])]);
+}
+
+#[test]
 fn a_block_from_the_future_waits_for_its_time() {
     for start in [HOUR, 400 * DAY] {
         let blocks = [hours(0..7), vec![block(100, start, 401 * DAY, &[100])]].concat();
