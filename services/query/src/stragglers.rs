@@ -3,7 +3,8 @@
 //! A frozen process accepts calls but never answers. Its connection detects this after some seconds. If a replica has
 //! answered, an endpoint is given up earlier: when it takes much longer than the replica and than it usually does. For
 //! some seconds, or until it answers again, the following requests wait for it only as long as for the replica. The
-//! answer has an info about it. An endpoint without a replica is given up only at the regular timeouts.
+//! answer has an info about it. An endpoint without a replica is given up only at the regular timeouts, and so is one whose
+//! answer waits behind other data on a slow line.
 
 use crate::endpoints::{Endpoint, EndpointCriteria, Endpoints};
 use farview_model::ErrorKind;
@@ -88,6 +89,11 @@ impl ResponseTimes {
     }
 }
 
+/// Returns whether the answers of an endpoint wait behind other data. Callers ask at each [`CHECK_INTERVAL`], so that it is known in time.
+pub(crate) fn is_congested(endpoint: &Endpoint) -> bool {
+    endpoint.live.as_ref().is_some_and(|live| live.channel.is_congested())
+}
+
 /// Finds the endpoints of a request that take much longer than their replicas.
 #[derive(Debug, Default)]
 pub(crate) struct StragglerWatch {
@@ -120,9 +126,15 @@ impl StragglerWatch {
     }
 
     /// Returns an error if an endpoint that has not answered is given up.
-    pub(crate) fn check(&self, response_times: &ResponseTimes, address: &str, waited: Duration) -> Option<StoreError> {
+    pub(crate) fn check(
+        &self,
+        response_times: &ResponseTimes,
+        endpoint: &Endpoint,
+        waited: Duration,
+    ) -> Option<StoreError> {
+        let address = &endpoint.address;
         let replica = *self.replicas.get(address)?;
-        if waited < response_times.max_wait(address, replica) {
+        if is_congested(endpoint) || waited < response_times.max_wait(address, replica) {
             return None;
         }
         response_times.give_up(address);
@@ -161,7 +173,7 @@ pub(crate) async fn collect_answers<T, F: Future<Output = Result<T, StoreError>>
                 let waited = began.elapsed();
                 watch.update(endpoints, criteria, &answered, waited);
                 for (endpoint, answer) in queried.iter().zip(&mut done).filter(|(_, answer)| answer.is_none()) {
-                    *answer = watch.check(response_times, &endpoint.address, waited).map(Err);
+                    *answer = watch.check(response_times, endpoint, waited).map(Err);
                 }
             }
         }

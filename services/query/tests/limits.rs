@@ -5,6 +5,7 @@
 mod stage;
 
 use farview_storeapi::Frame;
+use farview_testkit::wire::Wire;
 use futures::{StreamExt, stream};
 use stage::{RunningStore, answers, encoded, eventually, info, query, series, store, streams};
 use std::sync::atomic::Ordering;
@@ -126,6 +127,28 @@ async fn a_frozen_replica_delays_answers_briefly_and_is_reported() {
         frozen.iter().all(|store| store.fake.open.load(Ordering::SeqCst) == 0)
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_behind_a_slow_line_is_given_up_only_if_the_line_stands_still() {
+    let start = async |replica, count: usize| {
+        let one = |n: usize| series(&[("__name__", "up"), ("cluster", "a"), ("n", &format!("{n:0200}"))], 1.0);
+        let frames = vec![Frame::Series((0..count).map(one).collect())];
+        store(info(&[("cluster", "a"), ("replica", replica)]), answers(frames)).await
+    };
+    // The answer of the first replica takes 3 s.
+    let (mut far, near) = (start("a", 1_000).await, start("b", 1).await);
+    let wire = Wire::to(far.address.to_string()).await.unwrap();
+    far.address = wire.address;
+    let query = query(&[&far, &near], &["--query.replica-label=replica"]).await;
+    let answer = query.instant("sum(up)", "").await;
+    assert!(answer.is_complete() && answer.json()["data"]["result"][0]["value"][1] == "1000", "{answer:?}");
+    wire.stop_after(0);
+    let answer = query.instant("count(up)", "").await;
+    assert!(
+        !answer.is_complete() && answer.json()["infos"].to_string().contains(&far.address.to_string()),
+        "{answer:?}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -94,6 +94,17 @@ impl Channel {
             Route::Peer(current, _) => &current.address,
         }
     }
+
+    /// Returns whether answers wait behind other data on a slow line. The measurement starts with the first call and takes 200 ms, so a
+    /// caller that waits for an answer asks repeatedly.
+    pub fn is_congested(&self) -> bool {
+        match &self.route {
+            Route::Bound(connection) => connection.is_congested(),
+            Route::Peer(current, _) => {
+                matches!(&*current.in_use.borrow(), InUse::Connection(connection, _) if connection.is_congested())
+            }
+        }
+    }
 }
 
 impl Route {

@@ -14,6 +14,7 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
+use crate::congestion::Congestion;
 use crate::silence::{OpenCall, Watchdog};
 use crate::status::TransportError;
 use crate::{Event, Failure};
@@ -90,6 +91,7 @@ pub(crate) struct Connection {
     reports: OnceLock<mpsc::Sender<Report>>,
     /// Number of open calls.
     calls: watch::Sender<usize>,
+    congestion: Arc<Congestion>,
 }
 
 impl Connection {
@@ -115,10 +117,14 @@ impl Connection {
         let authority = address.to_string().parse().unwrap_or_else(|_| Authority::from_static("endpoint"));
         let scheme = if config.tls { Scheme::HTTPS } else { Scheme::HTTP };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        let calls = watch::Sender::new(0);
-        let (checker, uri) = (sender.clone(), format!("{scheme}://{authority}/grpc.health.v1.Health/Check"));
+        let (calls, congestion) = (watch::Sender::new(0), Arc::clone(&watchdog.congestion));
+        let (checker, uri) = (sender.clone(), health_uri(&scheme, &authority));
         tokio::spawn(watchdog.run(calls.subscribe(), move || check_health(checker.clone(), uri.clone())));
-        Self { id, address, scheme, authority, config, sender, closed, reports: OnceLock::new(), calls }
+        Self { id, address, scheme, authority, config, sender, closed, reports: OnceLock::new(), calls, congestion }
+    }
+
+    pub(crate) fn is_congested(&self) -> bool {
+        self.congestion.is_congested(|| check_health(self.sender.clone(), health_uri(&self.scheme, &self.authority)))
     }
 
     /// Marks the beginning of a call. The server must show signs of life until the result is dropped.
@@ -193,6 +199,10 @@ impl Connection {
     fn status(&self, error: &hyper::Error, unsent: bool) -> tonic::Status {
         TransportError { whom: self.address.to_string(), problem: with_causes(error), unsent }.into_status()
     }
+}
+
+fn health_uri(scheme: &Scheme, authority: &Authority) -> String {
+    format!("{scheme}://{authority}/grpc.health.v1.Health/Check")
 }
 
 /// Sends a health check with an empty message and waits for any answer.

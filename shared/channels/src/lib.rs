@@ -18,6 +18,7 @@
 
 mod channel;
 mod config;
+mod congestion;
 mod connection;
 mod dial;
 mod hedge;

@@ -14,6 +14,8 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::sync::watch;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
+use crate::congestion::Congestion;
+
 /// With this many open calls, a health check may have to wait for a free stream (RFC 9113, 6.5.2), and proves nothing.
 const MAX_CALLS: usize = 100;
 /// The limit is measured in this many steps, so that a pause of this process counts as one step only.
@@ -26,6 +28,7 @@ pub(crate) struct Watchdog {
     limit: Duration,
     has_received: Arc<AtomicBool>,
     frozen: CancellationToken,
+    pub(crate) congestion: Arc<Congestion>,
 }
 
 /// The receiving half of a connection. It fails when the server is considered frozen.
@@ -34,6 +37,7 @@ pub(crate) struct WatchedReader<R> {
     limit: Duration,
     has_received: Arc<AtomicBool>,
     frozen: Pin<Box<WaitForCancellationFutureOwned>>,
+    congestion: Arc<Congestion>,
 }
 
 /// Counts a call as open until it is dropped.
@@ -55,9 +59,15 @@ impl Drop for OpenCall {
 impl Watchdog {
     /// Creates a watchdog that allows a silence of `limit`. Zero disables it.
     pub(crate) fn new<R>(reader: R, limit: Duration) -> (Self, WatchedReader<R>) {
-        let this = Self { limit, has_received: Arc::default(), frozen: CancellationToken::new() };
+        let congestion = Arc::<Congestion>::default();
+        let this = Self {
+            limit,
+            has_received: Arc::default(),
+            frozen: CancellationToken::new(),
+            congestion: Arc::clone(&congestion),
+        };
         let (has_received, frozen) = (Arc::clone(&this.has_received), Box::pin(this.frozen.clone().cancelled_owned()));
-        (this, WatchedReader { reader, limit, has_received, frozen })
+        (this, WatchedReader { reader, limit, has_received, frozen, congestion })
     }
 
     /// Runs until the connection is dropped or frozen. `calls` is the number of open calls. `check` sends a health check.
@@ -92,6 +102,7 @@ impl<R: AsyncRead + Unpin> AsyncRead for WatchedReader<R> {
         let read = Pin::new(&mut self.reader).poll_read(cx, buf);
         if read.is_ready() {
             self.has_received.store(true, Ordering::Relaxed);
+            self.congestion.note_bytes();
             return read;
         }
         std::task::ready!(self.frozen.as_mut().poll(cx));

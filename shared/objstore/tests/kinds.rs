@@ -1,14 +1,13 @@
 //! The same contract for every kind of object store, against real servers: a local folder, two S3 servers, Google and Azure.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-mod wire;
-
 use bytes::Bytes;
 use farview_model::ErrorKind;
 use farview_objstore::{Bucket, BucketConfig, BucketError, BucketMetrics, Purpose};
 use farview_testkit::clouds::{AZURE_ACCOUNT, AZURE_KEY, Cloud};
 use farview_testkit::s3::{Fault, S3Server, SECRET_KEY};
 use farview_testkit::tls::Authority;
+use farview_testkit::wire::Wire;
 use futures::{StreamExt, stream};
 use object_store::azure::{AzureAccessKey, AzureAuthorizer, AzureCredential};
 use std::path::Path;
@@ -350,7 +349,7 @@ async fn objects_are_encrypted_as_configured() {
 /// Checks transfers that take longer than the timeout, and requests on a line that stands still.
 async fn over_a_slow_line(yaml: String, server: String) {
     let through = async |timeout: &str| {
-        let wire = wire::Wire::to(server.clone()).await;
+        let wire = Wire::to(server.clone()).await.unwrap();
         let yaml = yaml.replace(&server, &wire.address.to_string()).replace("  max_retries: 1\n", "");
         (open(&format!("{yaml}  max_retries: 1\n  http_config: {{standstill_timeout: {timeout}}}\n")), wire)
     };

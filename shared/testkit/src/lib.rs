@@ -12,6 +12,7 @@ pub mod s3;
 pub mod signal;
 pub mod tls;
 mod wait;
+pub mod wire;
 
 pub use golden::{corrected, golden, raw_answer};
 pub use wait::{poll, until};

@@ -10,32 +10,38 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
 
 /// Passes 100 kB a second, for all its connections together.
-pub(crate) struct Wire {
-    pub(crate) address: SocketAddr,
+#[derive(Debug)]
+pub struct Wire {
+    /// The address for clients.
+    pub address: SocketAddr,
     /// Number of bytes after which it stands still.
     left: AtomicI64,
     turn: Mutex<()>,
 }
 
 impl Wire {
-    pub(crate) async fn to(server: String) -> Arc<Self> {
-        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let this =
-            Arc::new(Self { address: listener.local_addr().unwrap(), left: i64::MAX.into(), turn: Mutex::new(()) });
+    /// Opens a port that leads to `server`.
+    ///
+    /// # Errors
+    /// Fails if no port is free.
+    pub async fn to(server: String) -> std::io::Result<Arc<Self>> {
+        let listener = TcpListener::bind("127.0.0.1:0").await?;
+        let this = Arc::new(Self { address: listener.local_addr()?, left: i64::MAX.into(), turn: Mutex::new(()) });
         let wire = Arc::clone(&this);
         tokio::spawn(async move {
             while let Ok((mut near, _)) = listener.accept().await {
-                let (wire, mut far) = (Arc::clone(&wire), TcpStream::connect(&server).await.unwrap());
+                let (wire, Ok(mut far)) = (Arc::clone(&wire), TcpStream::connect(&server).await) else { continue };
                 tokio::spawn(async move {
                     let (near, far) = (near.split(), far.split());
                     tokio::try_join!(wire.pass(near.0, far.1), wire.pass(far.0, near.1))
                 });
             }
         });
-        this
+        Ok(this)
     }
 
-    pub(crate) fn stop_after(&self, bytes: i64) {
+    /// Lets the connections stand still after this many further bytes.
+    pub fn stop_after(&self, bytes: i64) {
         self.left.store(bytes, Ordering::Relaxed);
     }
 

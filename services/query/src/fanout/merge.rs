@@ -190,7 +190,7 @@ impl Merger {
             .collect();
         let (criteria, waited) = (criteria(&self.run, &self.request), self.began.elapsed());
         self.watch.update(&self.fanout.endpoints, &criteria, &answered, waited);
-        self.watch.check(&self.fanout.response_times, &self.inputs[input].endpoint.address, waited)
+        self.watch.check(&self.fanout.response_times, &self.inputs[input].endpoint, waited)
     }
 
     async fn feed(&mut self, merge: &mut Merge, input: usize) -> Result<(), StoreError> {

@@ -5,7 +5,7 @@ use super::Leaves;
 use crate::endpoints::Endpoint;
 use crate::fanout::{join, size_bytes};
 use crate::pairs::{Attempt, narrow};
-use crate::stragglers::PING_AFTER;
+use crate::stragglers::{CHECK_INTERVAL, PING_AFTER, is_congested};
 use farview_leaf::pair::{Remainder, are_faster, listing};
 use farview_leaf::series::{select_request, source_series};
 use farview_leaf::{LeafAnswer, LeafRequest};
@@ -21,6 +21,7 @@ use futures::StreamExt;
 use futures::future::try_join_all;
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -111,9 +112,15 @@ async fn watch(leaves: &Leaves, endpoint: &Endpoint, request: &SelectRequest) ->
     tokio::time::sleep(PING_AFTER).await;
     loop {
         let limit = fanout.response_times.max_wait(address, PING_AFTER);
-        let Ok(answer) = tokio::time::timeout(limit, fanout.ping(run, endpoint, request)).await else {
-            fanout.response_times.give_up(address);
-            return Err(StoreError::new(ErrorKind::Timeout, format!("{address} has not answered for {limit:?}")));
+        let (mut ping, began) = (pin!(fanout.ping(run, endpoint, request)), Instant::now());
+        let answer = loop {
+            if let Ok(answer) = tokio::time::timeout(CHECK_INTERVAL, &mut ping).await {
+                break answer;
+            }
+            if !is_congested(endpoint) && began.elapsed() >= limit {
+                fanout.response_times.give_up(address);
+                return Err(StoreError::new(ErrorKind::Timeout, format!("{address} has not answered for {limit:?}")));
+            }
         };
         answer?;
         tokio::time::sleep(PING_INTERVAL).await;
