@@ -136,13 +136,13 @@ async fn a_replica_behind_a_slow_line_is_given_up_only_if_the_line_stands_still(
         let frames = vec![Frame::Series((0..count).map(one).collect())];
         store(info(&[("cluster", "a"), ("replica", replica)]), answers(frames)).await
     };
-    // The answer of the first replica takes 3 s.
-    let (mut far, near) = (start("a", 1_000).await, start("b", 1).await);
+    // The answer of the first replica takes 10 s. Meanwhile, a probe times out and causes a second connection.
+    let (mut far, near) = (start("a", 3_500).await, start("b", 1).await);
     let wire = Wire::to(far.address.to_string()).await.unwrap();
     far.address = wire.address;
     let query = query(&[&far, &near], &["--query.replica-label=replica"]).await;
     let answer = query.instant("sum(up)", "").await;
-    assert!(answer.is_complete() && answer.json()["data"]["result"][0]["value"][1] == "1000", "{answer:?}");
+    assert!(answer.is_complete() && answer.json()["data"]["result"][0]["value"][1] == "3500", "{answer:?}");
     wire.stop_after(0);
     let answer = query.instant("count(up)", "").await;
     assert!(

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use http::{HeaderMap, Request, Response};
 use http_body::{Frame, SizeHint};
 use http_body_util::{BodyExt, Full};
 use hyper::body::Incoming;
+use parking_lot::Mutex;
 use tokio::sync::watch;
 use tonic::body::Body;
 use tonic::{Code, Status};
@@ -49,6 +50,8 @@ enum Route {
 pub(crate) struct Current {
     pub(crate) address: Address,
     pub(crate) in_use: watch::Sender<InUse>,
+    /// This connection and the previous ones that still have calls. A probe that is late on a slow line causes a new connection.
+    pub(crate) open: Mutex<Vec<Weak<Connection>>>,
 }
 
 #[derive(Clone)]
@@ -100,9 +103,7 @@ impl Channel {
     pub fn is_congested(&self) -> bool {
         match &self.route {
             Route::Bound(connection) => connection.is_congested(),
-            Route::Peer(current, _) => {
-                matches!(&*current.in_use.borrow(), InUse::Connection(connection, _) if connection.is_congested())
-            }
+            Route::Peer(current, _) => current.is_congested(),
         }
     }
 }
@@ -121,6 +122,17 @@ impl Route {
 }
 
 impl Current {
+    /// Records a new connection.
+    pub(crate) fn add(&self, connection: &Arc<Connection>) {
+        let mut open = self.open.lock();
+        open.retain(|earlier| earlier.strong_count() > 0);
+        open.push(Arc::downgrade(connection));
+    }
+
+    fn is_congested(&self) -> bool {
+        self.open.lock().iter().filter_map(Weak::upgrade).any(|connection| connection.is_congested())
+    }
+
     async fn connection(&self, generation: Option<u64>, refused: Option<u64>) -> Result<Arc<Connection>, Status> {
         let mut in_use = self.in_use.subscribe();
         // The connection can have ended although `in_use` has not been updated yet.

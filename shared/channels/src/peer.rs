@@ -195,7 +195,7 @@ pub(crate) fn start<P: Probe>(address: Address, common: Arc<Common<P>>) -> Runni
         connects: 0,
     };
     let in_use = watch::Sender::new(InUse::None("connecting".into()));
-    let current = Arc::new(Current { address: address.clone(), in_use });
+    let current = Arc::new(Current { address: address.clone(), in_use, open: Default::default() });
     let shared = Arc::new(Shared {
         current,
         live: ArcSwapOption::empty(),
@@ -335,6 +335,7 @@ impl<P: Probe> PeerTask<P> {
             // Reports about the previous connection do not apply to the new one.
             while self.reports.try_recv().is_ok() {}
             candidate.report_to(self.report.clone());
+            self.shared.current.add(&candidate);
             self.connection = Some(candidate);
         }
         let Some(connection) = &self.connection else { return };
