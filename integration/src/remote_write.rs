@@ -1,22 +1,27 @@
-//! Sends series by remote write 1.0, so that Prometheus and Farview get the same samples.
+//! Sends samples by remote write 1.0, so that Prometheus and Farview get the same ones.
 
 use crate::process::http;
 use anyhow::ensure;
 use farview_model::Series;
-use farview_proto::thanos::WriteRequest;
-use farview_storeapi::query::series_to_proto;
-use prost::Message;
+use farview_workload::remote_write::Request;
 
 /// Sends series in one request.
 ///
 /// # Errors
 /// If they are not accepted.
 pub async fn send(url: &str, series: &[Series]) -> anyhow::Result<()> {
-    let request = WriteRequest { timeseries: series.iter().map(series_to_proto).collect(), ..WriteRequest::default() };
-    let body = snap::raw::Encoder::new().compress_vec(&request.encode_to_vec())?;
-    let request =
-        http().post(url).header("content-type", "application/x-protobuf").header("content-encoding", "snappy");
-    let response = request.body(body).send().await?;
+    post(url, &[], Request::new(series)).await
+}
+
+/// Sends a request with additional headers.
+///
+/// # Errors
+/// If it is not accepted.
+pub async fn post(url: &str, headers: &[(&str, &str)], request: Request) -> anyhow::Result<()> {
+    let usual = [("content-type", "application/x-protobuf"), ("content-encoding", "snappy")];
+    let builder =
+        usual.iter().chain(headers).fold(http().post(url), |builder, (name, value)| builder.header(*name, *value));
+    let response = builder.body(request.body).send().await?;
     ensure!(response.status().is_success(), "{url} answered {}: {}", response.status(), response.text().await?);
     Ok(())
 }

@@ -1,5 +1,4 @@
 //! Runs the example of a cluster with only agents, which push with mutual TLS to the receivers of another cluster.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::kubernetes::balancer::Balancer;
 use farview_integration::kubernetes::pods::{Clusters, Secrets, Surroundings};

@@ -1,5 +1,4 @@
 //! Tests `farview all` with a real Prometheus, as used on a single machine.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::process::{Answer, Farview, http};
 use farview_testkit::ports::free;

@@ -1,5 +1,4 @@
 //! Tests that clients of Prometheus get the same responses as from Prometheus: the exact requests of Grafana's data source, and promtool.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::Farview;
 use farview_testkit::ports::free;

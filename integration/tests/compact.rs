@@ -1,5 +1,4 @@
 //! Tests compactors with a real bucket, while a store is queried.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 use farview_block::{BlockMeta, Fetched, MetaFetcher};
 use farview_integration::process::QUERY_PAUSE;

@@ -1,5 +1,4 @@
 //! Compares the engine with Prometheus over the same data. `./justw fuzz-promql` runs more queries.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::differential::{Difference, Divided, Pair, Questions};
 

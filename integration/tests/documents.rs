@@ -1,5 +1,4 @@
 //! Tests that the documentation refers to existing tests and flags.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::kubernetes::repository;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,12 +1,9 @@
 //! Tests blocks of Prometheus 3.14 with start timestamps (`shared/golden/chunk-encodings` next to the checkout). `farview promql`, a query
 //! service over a store, and another query service above it must return the same as the engine over the samples that Prometheus lists for
 //! these blocks.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 #[allow(dead_code, reason = "shared with the tests of other crates")]
-#[path = "../../shared/tsdb/tests/listed/mod.rs"]
-mod listed;
-
+use crate::listed;
 use farview_block::{BlockMeta, Source, describe};
 use farview_integration::{Farview, binary};
 use farview_model::Labels;

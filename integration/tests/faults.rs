@@ -1,5 +1,4 @@
 //! Injects one fault after another into running clusters that are queried continuously. No response may be silently incomplete.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::oracle::{self, Oracle, Verdict};
 use farview_integration::process::QUERY_PAUSE;

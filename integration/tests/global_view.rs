@@ -1,5 +1,4 @@
 //! Tests the global view over real Prometheus servers found by DNS: responses are complete, or report what is missing.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::Farview;
 use farview_integration::process::Answer;

@@ -1,7 +1,6 @@
 //! Tests that the system recovers quickly after faults, and that unaffected queries are not disturbed.
 //!
 //! The time limits allow for busy machines; `docs/faults.md` states the expected times. The measured times are printed.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 use farview_integration::Farview;
 use farview_integration::history::{self, Metric, SERVICES};

@@ -1,5 +1,4 @@
 //! Tests queries over months of data, of which the older part is in a bucket and the newer part in Prometheus.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::history::{self, Metric, SERVICES};
 use farview_integration::process::{Answer, QUERY_PAUSE};

@@ -1,5 +1,4 @@
 //! Tests the container image: it is built from the static binary by the script of `./justw image`, unpacked, and run as in Kubernetes.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::Farview;
 use farview_integration::kubernetes::{repository, tool};

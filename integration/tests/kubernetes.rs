@@ -1,5 +1,4 @@
 //! Tests the kustomize overlays: they are rendered, strictly validated, and run as processes on this machine.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::history::{self, Metric, SERVICES};
 use farview_integration::kubernetes::dashboards;

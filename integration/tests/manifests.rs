@@ -1,5 +1,4 @@
 //! Tests properties of the rendered overlays that only matter in a real cluster: scheduling, access control and rollouts.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::kubernetes::{Manifests, Pod, copy_overlays, stop_delay};
 

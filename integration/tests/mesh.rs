@@ -1,5 +1,4 @@
 //! Tests the overlays with the mesh components and mTLS: they monitor a service mesh in two clusters.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use anyhow::Context;
 use farview_integration::kubernetes::dashboards;

@@ -1,6 +1,5 @@
 //! Tests how Farview is built and packaged. The Debian package is built from the static binary by the script of `./justw package`, unpacked into
 //! an empty folder, and used as described in the README.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::Farview;
 use farview_integration::kubernetes::repository;

@@ -1,7 +1,6 @@
 //! Tests receivers with real senders, a query service, stores and compactors.
 //!
 //! `FARVIEW_RECEIVE_ROUNDS` sets the number of faults of members, and `FARVIEW_RECEIVE_OUTAGES=1,60,3600` the outages of the bucket in seconds.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::{Answer, http};

@@ -2,7 +2,6 @@
 //! results are those of Thanos over the same blocks. With `--deduplication.func=penalty`, the results are equal for replicas as well. The
 //! default fills gaps of the first replica and then returns to it, while Thanos stays with the second one, so there the results are only
 //! similar.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 use farview_integration::{Farview, binary};
 use farview_testkit::ports::free;

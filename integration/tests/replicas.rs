@@ -1,6 +1,5 @@
 //! Tests deduplication through all services: two replicas of a hundred counters, partly in a bucket and partly in two Prometheus servers.
 //! The result must equal that of deduplicating the samples directly.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 #[path = "../../shared/series/tests/replicas/world.rs"]
 #[allow(dead_code, reason = "its own tests use the rest")]

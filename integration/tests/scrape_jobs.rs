@@ -1,5 +1,4 @@
 //! Tests the relabelling of every scrape job in the components, with a real Prometheus.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::kubernetes::{Manifests, repository};
 use farview_testkit::poll;

@@ -1,5 +1,4 @@
 //! Tests that no output of a process contains its secrets, no matter how they were configured.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::Farview;
 use farview_testkit::poll;

@@ -1,5 +1,4 @@
 //! Tests that all metrics used in rules, alerts and dashboards exist: those of this repository, and the alerts published for Thanos.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::alerts::Inbox;
 use farview_integration::kubernetes::dashboards::{Dashboard, with_default_variables};

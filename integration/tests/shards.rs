@@ -1,5 +1,4 @@
 //! Tests stores that divide the blocks among themselves: when stores are added or removed, responses stay complete and correct.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::Farview;
 use farview_integration::history::{self, Metric, SERVICES};

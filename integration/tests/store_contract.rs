@@ -1,5 +1,4 @@
 //! Tests that all implementations of StoreAPI (sidecar, store and query) interpret requests in the same way.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::process::{Answer, Farview};
 use farview_integration::world::{Plan, World};

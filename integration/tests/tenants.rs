@@ -1,5 +1,4 @@
 //! Tests that a tenant can access only its own data.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::Farview;
 use farview_testkit::ports::free;

@@ -1,5 +1,4 @@
 //! Tests the trace of a query, from the caller through query and sidecar to Prometheus, with an OTLP collector.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::Farview;
 use farview_integration::process::http;

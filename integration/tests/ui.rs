@@ -1,9 +1,4 @@
 //! Tests the web UI in a real browser, with real Prometheus servers and a path prefix. The scripts are in `services/query/ui/e2e`.
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a failed step fails the test, and the duration of each one is printed"
-)]
 
 use farview_integration::kubernetes::repository;
 use farview_integration::process::{Answer, http};

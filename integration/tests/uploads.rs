@@ -1,5 +1,4 @@
 //! Tests a sidecar that is killed during uploads.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_integration::process::Farview;
 use farview_testkit::ports::free;

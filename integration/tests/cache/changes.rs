@@ -2,7 +2,7 @@
 //!
 //! `FARVIEW_CACHE_CHANGES` sets the number of changes, and `FARVIEW_CACHE_SEED` the seed.
 
-use crate::stage::{HOUR, MINUTE, Reply, Request, Stage, counter};
+use super::stage::{HOUR, MINUTE, Reply, Request, Stage, counter};
 use farview_integration::process::http;
 use farview_integration::{Farview, blocks, remote_write};
 use farview_model::time::unix_millis;

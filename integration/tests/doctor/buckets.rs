@@ -1,7 +1,7 @@
 //! Buckets, their blocks and their compactors.
 
-use crate::stage::{Stage, finds, finds_one, now, prometheus};
-use crate::{DAY, HOUR};
+use super::stage::{Stage, finds, finds_one, now, prometheus};
+use super::{DAY, HOUR};
 use farview_block::BlockId;
 use farview_integration::process::http;
 use farview_integration::{binary, doctor};

@@ -1,6 +1,6 @@
 //! The command line, the bundle and the API.
 
-use crate::stage::{Stage, finds, prometheus};
+use super::stage::{Stage, finds, prometheus};
 use farview_integration::{binary, doctor};
 use farview_testkit::ports;
 use farview_testkit::s3::{Fault, SECRET_KEY};

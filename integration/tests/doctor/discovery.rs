@@ -1,6 +1,6 @@
 //! DNS names, ports and load balancers.
 
-use crate::stage::{Stage, finds, finds_one, prometheus};
+use super::stage::{Stage, finds, finds_one, prometheus};
 use farview_integration::kubernetes::balancer::Balancer;
 use farview_integration::{Farview, binary};
 use farview_testkit::dns::{DnsServer, Fault};

@@ -1,6 +1,6 @@
 //! `--check`: files and manifests, before anything runs.
 
-use crate::stage::Stage;
+use super::stage::Stage;
 use farview_integration::kubernetes::{Manifests, repository};
 use farview_integration::{binary, doctor};
 

@@ -1,7 +1,7 @@
 //! External labels and replica labels.
 
-use crate::HOUR;
-use crate::stage::{Stage, finds, finds_one, now, prometheus, scraping};
+use super::HOUR;
+use super::stage::{Stage, finds, finds_one, now, prometheus, scraping};
 use farview_testkit::until;
 
 #[tokio::test]

@@ -1,7 +1,7 @@
 //! Limits, memory, queries, metrics and rules.
 
-use crate::stage::{Stage, finds, finds_one, now, prometheus};
-use crate::{DAY, HOUR};
+use super::stage::{Stage, finds, finds_one, now, prometheus};
+use super::{DAY, HOUR};
 use farview_integration::{Farview, remote_write};
 use farview_model::{Labels, Series};
 use farview_testkit::ports;

@@ -1,6 +1,6 @@
 //! Clocks, TLS and versions.
 
-use crate::stage::{Stage, finds, finds_one, now, prometheus};
+use super::stage::{Stage, finds, finds_one, now, prometheus};
 use axum::extract::Request;
 use farview_integration::process::http;
 use farview_proto::thanos::info::info_server::{Info, InfoServer};

@@ -1,6 +1,6 @@
 //! The flags and the configuration of Prometheus.
 
-use crate::stage::{Stage, finds, finds_one, prometheus};
+use super::stage::{Stage, finds, finds_one, prometheus};
 use farview_testkit::prometheus::{Builder, Prometheus, Version};
 
 const HOME: &[(&str, &str)] = &[("cluster", "home")];

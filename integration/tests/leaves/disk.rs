@@ -1,7 +1,7 @@
 //! Compares a sidecar that reads blocks from their files and lets Prometheus aggregate with one that only uses remote read.
 
-use crate::fleet::{minutes, scrape};
-use crate::stage::{MINUTE, START, Stage, Twins, graph, instant};
+use super::fleet::{minutes, scrape};
+use super::stage::{MINUTE, START, Stage, Twins, graph, instant};
 use farview_integration::Farview;
 use farview_integration::process::http;
 use farview_integration::scrapes::{self, Scrapes};

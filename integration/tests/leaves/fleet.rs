@@ -1,6 +1,6 @@
 //! Scrapes of many targets, and Prometheus servers that have them in blocks and in memory.
 
-use crate::stage::{MINUTE, START, Stage};
+use super::stage::{MINUTE, START, Stage};
 use farview_integration::scrapes::{self, RECEIVER, Scrapes};
 use farview_model::{Labels, STALE_NAN_BITS, TimeRange};
 use farview_testkit::prometheus::{Builder, Prometheus, Version};

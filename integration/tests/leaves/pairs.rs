@@ -1,7 +1,7 @@
 //! Compares the answers over the sidecars of a pair with those from all samples of both replicas.
 
-use crate::fleet::{CODES, TARGETS, scrape};
-use crate::stage::{Stage, Twins, ask, graph, instant};
+use super::fleet::{CODES, TARGETS, scrape};
+use super::stage::{Stage, Twins, ask, graph, instant};
 use farview_integration::Farview;
 use farview_integration::differential::Question;
 use farview_testkit::prometheus::{Prometheus, Version};

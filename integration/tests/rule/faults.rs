@@ -1,6 +1,6 @@
 //! Kills rulers, query services and Alertmanager in turn, while alerts keep firing and resolving.
 
-use crate::{addresses, assert_each_second, now, rule_arguments, start};
+use super::{addresses, assert_each_second, now, rule_arguments, start};
 use farview_integration::alerts::{Inbox, Received, start_alertmanager};
 use farview_integration::binary;
 use farview_integration::blocks::folder_bucket;
@@ -133,7 +133,7 @@ async fn alerts_arrive_once_whatever_is_killed() {
     for n in 0..GROUPS {
         let (mut always, group) = (inbox.named("Always"), n.to_string());
         always.retain(|alert| alert.labels["group"] == group && alert.arrived > began);
-        crate::assert_uninterrupted(&always);
+        super::assert_uninterrupted(&always);
         assert!(always.last().unwrap().ends_at > ended);
         assert_each_second(&queries[0].url(), &format!("clock{{group='{n}'}}"), began).await;
     }

@@ -1,6 +1,6 @@
 //! Tests rules whose data are incomplete.
 
-use crate::{addresses, arrival, assert_each_second, assert_uninterrupted, now, rule_arguments, shown_rule, start};
+use super::{addresses, arrival, assert_each_second, assert_uninterrupted, now, rule_arguments, shown_rule, start};
 use farview_integration::alerts::{Inbox, Received};
 use farview_testkit::prometheus::{Prometheus, ScrapeTarget};
 

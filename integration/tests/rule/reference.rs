@@ -2,7 +2,7 @@
 //!
 //! Prometheus evaluates at some fraction of each second. The samples are at whole seconds, so that both see the same data.
 
-use crate::{addresses, now, rule_arguments, start};
+use super::{addresses, now, rule_arguments, start};
 use farview_integration::alerts::Inbox;
 use farview_integration::process::Answer;
 use farview_integration::{Farview, remote_write};

@@ -1,6 +1,6 @@
 //! Tests that alerts and series go on after reloads and restarts.
 
-use crate::{addresses, arrival, assert_each_second, assert_uninterrupted, now, rule_arguments, shown_rule, start};
+use super::{addresses, arrival, assert_each_second, assert_uninterrupted, now, rule_arguments, shown_rule, start};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received};
 use farview_integration::blocks::folder_bucket;

@@ -1,5 +1,4 @@
 //! Tests that the generated pages match the code. `UPDATE_DOCS=1` updates them (`./justw docs`).
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::path::Path;
 use std::process::Command;

@@ -1,5 +1,4 @@
 //! Tests the commands that check and test rule files.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::process::Command;
 

@@ -1,5 +1,4 @@
 //! Tests the bucket tools on the command line, with blocks written by promtool.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_testkit::prometheus::Version;
 use farview_testkit::s3::{ACCESS_KEY, S3Server, SECRET_KEY};

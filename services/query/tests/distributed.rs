@@ -1,14 +1,12 @@
 //! Tests of `--query.mode=distributed`: query services below evaluate aggregations if the result is correct, and all
 //! answers equal those of a local evaluation.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 #[allow(dead_code, reason = "shared with the other tests")]
-mod stage;
-
+use crate::stage;
+use crate::stage::{Query, RunningStore, TIMES, answers, encoded, eventually, info, query, store};
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};
 use farview_storeapi::Frame;
 use farview_tsdb::Chunk;
-use stage::{Query, RunningStore, TIMES, answers, encoded, eventually, info, query, store};
 
 const REPLICA: &str = "--query.replica-label=replica";
 

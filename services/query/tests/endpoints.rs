@@ -1,15 +1,12 @@
 //! Tests of the configuration of endpoints: groups, files that are reloaded, and the selector.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 #[allow(dead_code, reason = "shared with the other tests")]
-mod stage;
-
 use std::cell::Cell;
 
+use crate::stage::{Query, RunningStore, answers, eventually, info, query, series, store};
 use farview_model::{Labels, Slots, TimeRange};
 use farview_storeapi::{EndpointInfo, Frame, ShardsInfo};
 use farview_testkit::dns::DnsServer;
-use stage::{Query, RunningStore, answers, eventually, info, query, series, store};
 
 const GROUP: &str = "_grpc._tcp.stores.test";
 

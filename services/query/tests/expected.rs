@@ -1,14 +1,11 @@
 //! Tests that configured endpoints are expected, and that restarts do not fail strict requests.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use crate::stage::{Answer, Query, RunningStore, answers, eventually, info, query, series, store, streams};
 #[allow(dead_code, reason = "shared with the other tests")]
-mod stage;
-
 use farview_model::ErrorKind;
 use farview_storeapi::{EndpointInfo, Frame, StoreError};
 use farview_testkit::dns::DnsServer;
 use futures::StreamExt;
-use stage::{Answer, Query, RunningStore, answers, eventually, info, query, series, store, streams};
 use std::sync::atomic::Ordering;
 
 const MEMBERS: &str = "_grpc._tcp.members.test";

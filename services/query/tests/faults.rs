@@ -1,14 +1,12 @@
 //! Tests of faulty stores: how answers report them (rows D7, D15, D16, D20, D23, Q1, Q3 and X1 of `docs/faults.md`).
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-mod stage;
-
+use crate::stage;
+use crate::stage::{RunningStore, answers, eventually, info, query, series, store, streams, verbatim};
 use farview_model::ErrorKind;
 use farview_proto::thanos;
 use farview_series::ChunkSeries;
 use farview_storeapi::{Frame, StoreError, StoreInfo};
 use futures::{StreamExt, stream};
-use stage::{RunningStore, answers, eventually, info, query, series, store, streams, verbatim};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 

@@ -1,15 +1,12 @@
 //! Tests of the flags of Thanos' query frontend.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use crate::stage::{RunningStore, answers, info, query, series, store, streams};
 #[allow(dead_code, reason = "shared with the other tests")]
-mod stage;
-
 use farview_bootstrap::{App as _, Process};
 use farview_model::ErrorKind;
 use farview_query::{App, Config};
 use farview_storeapi::{Frame, StoreError};
 use futures::StreamExt;
-use stage::{RunningStore, answers, info, query, series, store, streams};
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 const WEST: &[(&str, &str)] = &[("cluster", "west")];

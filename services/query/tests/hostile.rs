@@ -1,12 +1,9 @@
 //! Queries and requests that have crashed other engines or exhausted their memory. Each is rejected with a clear error
 //! or answered within the limits, and other queries are not affected.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use crate::stage::{Answer, Query, answers, encoded, info, query, series, store};
 #[allow(dead_code, reason = "shared with the other tests")]
-mod stage;
-
 use farview_storeapi::Frame;
-use stage::{Answer, Query, answers, encoded, info, query, series, store};
 
 /// Expected result of a query.
 #[derive(Debug, Clone, Copy, PartialEq)]

@@ -1,13 +1,10 @@
 //! Tests of resource limits. Each error has the flag and the value of the limit.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use crate::stage::{RunningStore, answers, encoded, eventually, info, query, series, store, streams};
 #[allow(dead_code, reason = "shared with the other tests")]
-mod stage;
-
 use farview_storeapi::Frame;
 use farview_testkit::wire::Wire;
 use futures::{StreamExt, stream};
-use stage::{RunningStore, answers, encoded, eventually, info, query, series, store, streams};
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

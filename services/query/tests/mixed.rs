@@ -1,9 +1,7 @@
 //! Tests of compatibility with Thanos: its sidecars as endpoints, and its query services and rulers as clients.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use crate::stage::{Query, RunningStore, answers, encoded, eventually, info, query, series, store};
 #[allow(dead_code, reason = "shared with the other tests")]
-mod stage;
-
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_client::InfoClient};
@@ -12,7 +10,6 @@ use farview_storeapi::info::labels_to_proto;
 use farview_storeapi::{Component, EndpointInfo, Frame, PartialResponse, SelectRequest};
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
-use stage::{Query, RunningStore, answers, encoded, eventually, info, query, series, store};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tonic::transport::{Channel, Endpoint, Server, server::TcpIncoming};

@@ -1,13 +1,10 @@
 //! Tests of the API for the web UI: growth of series, unused metrics, and the times of missing data.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use crate::stage::{answers, info, query, series, store};
 #[allow(dead_code, reason = "shared with the other tests")]
-mod stage;
-
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Frame, TsdbInfo};
 use serde_json::json;
-use stage::{answers, info, query, series, store};
 use std::sync::Arc;
 
 const WEST: &[(&str, &str)] = &[("cluster", "west")];

@@ -1,5 +1,4 @@
 //! The arguments that kube-thanos and Bitnami's Helm chart create for the query service of Thanos are accepted.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_config::parse;
 use farview_query::Config;

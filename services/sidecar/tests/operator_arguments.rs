@@ -1,5 +1,4 @@
 //! Tests that the arguments which the Prometheus Operator renders for `spec.thanos` are accepted.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_config::parse;
 use farview_sidecar::Config;

@@ -1,8 +1,8 @@
 //! Tests of the sidecar's gRPC APIs against real Prometheus servers.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-mod stage;
-
+use crate::stage::{
+    InterruptingProxy, Stage, add_start_timestamps, proxy_with_changed_chunks, set_unknown_encoding, values,
+};
 use farview_localblock::LocalBlockWriter;
 use farview_model::{ErrorKind, FloatHistogram, Labels, MatchOp, Matcher, Samples, Span, TimeRange};
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};
@@ -11,7 +11,6 @@ use farview_testkit::ports;
 use farview_testkit::prometheus::{Prometheus, ScrapeTarget, Version};
 use farview_testkit::until;
 use futures::StreamExt;
-use stage::{InterruptingProxy, Stage, add_start_timestamps, proxy_with_changed_chunks, set_unknown_encoding, values};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::sync::Arc;

@@ -1,10 +1,8 @@
 //! Tests of caches outside of the process, with real servers and on disk. They reduce reads from the bucket and survive a restart of the
 //! store, and no failure of a cache leads to a wrong response.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use crate::stage::{Stage, blocks};
 #[allow(dead_code, reason = "shared by the tests of this folder")]
-mod stage;
-
 use farview_model::{Matcher, TimeRange};
 use farview_series::ChunkSeries;
 use farview_storeapi::SelectRequest;
@@ -13,7 +11,6 @@ use farview_testkit::dns::DnsServer;
 use farview_testkit::s3::S3Server;
 use farview_testkit::tls::Authority;
 use farview_testkit::until;
-use stage::{Stage, blocks};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,12 +1,9 @@
 //! Tests blocks whose index has series that are out of order, because their labels were written unsorted.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use crate::stage::{Stage, blocks};
 #[allow(dead_code, reason = "shared by the tests of this folder")]
-mod stage;
-
 use farview_model::{Matcher, TimeRange};
 use farview_storeapi::SelectRequest;
-use stage::{Stage, blocks};
 use std::path::Path;
 
 const SERIES: usize = 300;

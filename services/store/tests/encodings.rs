@@ -1,16 +1,10 @@
 //! Tests that chunks with an unknown encoding are missing from a response with a warning, while all other data are returned.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+use crate::renumbered::renumber;
+use crate::stage::{Stage, blocks};
 #[allow(dead_code, reason = "shared by the tests of this folder")]
-mod stage;
-
-#[path = "../../../shared/tsdb/tests/renumbered/mod.rs"]
-mod renumbered;
-
 use farview_model::{Matcher, TimeRange};
 use farview_storeapi::{PartialResponse, SelectRequest};
-use renumbered::renumber;
-use stage::{Stage, blocks};
 
 #[tokio::test]
 async fn chunks_with_an_unknown_encoding_are_left_out_with_a_warning() {

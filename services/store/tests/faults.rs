@@ -1,17 +1,14 @@
 //! Tests faults of a bucket: no response may be wrong or incomplete without a warning or an error.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
+use crate::stage::Stage;
+use crate::stage::blocks::{self, BLOCK};
 #[allow(dead_code, reason = "shared by the tests of this folder")]
-mod stage;
-
 use farview_block::BlockId;
 use farview_model::{Labels, MatchOp, Matcher, TimeRange};
 use farview_series::ChunkSeries;
 use farview_storeapi::{LabelsRequest, PartialResponse, SelectRequest};
 use farview_testkit::s3::{Fault, S3Server};
 use farview_testkit::until;
-use stage::Stage;
-use stage::blocks::{self, BLOCK};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

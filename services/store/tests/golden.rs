@@ -1,10 +1,8 @@
 //! Compares responses with those that Thanos' store gave for the same recorded blocks (`shared/golden` next to the checkout). The blocks
 //! are served from a folder and from S3.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
+use crate::stage::Stage;
 #[allow(dead_code, reason = "shared by the tests of this folder")]
-mod stage;
-
 use bytes::Bytes;
 use farview_proto::thanos::{self, info};
 use farview_series::ChunkSeries;
@@ -12,7 +10,6 @@ use farview_storeapi::{DecodedFrame, EndpointInfo, Frame, LabelsRequest, SelectR
 use farview_testkit::golden;
 use farview_testkit::s3::S3Server;
 use prost::Message;
-use stage::Stage;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 

@@ -1,10 +1,7 @@
 //! Tests the web pages of a store behind reverse proxies, and access from other origins.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 #[allow(dead_code, reason = "shared by the tests of this folder")]
-mod stage;
-
-use stage::{Stage, blocks};
+use crate::stage::{Stage, blocks};
 
 const HEADER: &str = "X-Forwarded-Prefix";
 

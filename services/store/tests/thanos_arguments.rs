@@ -1,5 +1,4 @@
 //! Tests that the arguments which kube-thanos and Bitnami's chart render for Thanos' store are accepted.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_config::{Error, load, parse};
 use farview_store::Config;

@@ -1,5 +1,4 @@
 //! Uploads of blocks that Thanos cannot read: unchanged and counted, or re-encoded.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 use farview_block::{BlockMeta, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_localblock::LocalBlock;

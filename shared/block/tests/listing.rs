@@ -1,5 +1,4 @@
 //! Lists the blocks of a bucket that also contains other objects.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_block::{BlockId, list};
 use farview_objstore::{Bucket, BucketConfig, BucketError, BucketMetrics};

@@ -1,5 +1,4 @@
 //! Uploads the blocks of a real Prometheus server to a real S3-compatible server.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_block::{
     BlockId, BlockMeta, LeftOutReason, MetaFetcher, Parent, Shipper, ShipperConfig, ShipperMetrics, Source, list,

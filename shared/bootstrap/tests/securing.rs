@@ -1,5 +1,4 @@
 //! Tests of TLS and authentication with a service in this process.
-#![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::path::Path;
 use std::sync::Arc;

@@ -1,13 +1,11 @@
 //! Tests of a service in this process through its sockets.
-#![expect(clippy::unwrap_used, reason = "a failed step fails the test")]
-
-mod flood;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use crate::flood::Flood;
 use axum::Router;
 use axum::routing::{get, post};
 use farview_bootstrap::{App, CancellationToken, GrpcServer, HttpServer, Process, Servers, ServiceFlags, WholeQuery};
@@ -15,7 +13,6 @@ use farview_config::{Flags, parse};
 use farview_telemetry::{Latch, Readiness};
 use farview_testkit::prometheus::Version;
 use farview_testkit::until;
-use flood::Flood;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;

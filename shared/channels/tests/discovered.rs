@@ -1,13 +1,10 @@
 //! Tests that healthy endpoints stay in use while DNS lookups or other endpoints fail.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
-mod common;
 
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use common::{InfoProbe, Server, ask, dialer, quick, until, until_healthy};
+use crate::common::{InfoProbe, Server, ask, dialer, quick, until, until_healthy};
 use farview_channels::{ChannelConfig, PeerSet};
 use farview_discovery::{
     Discovery, DiscoveryConfig, DnsMetrics, HickoryConfig, HickoryLookup, HoldConfig, LeaveReason, Movement, Vitals,

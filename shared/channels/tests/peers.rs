@@ -1,12 +1,9 @@
 //! Tests of the states of endpoints with real servers.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
-mod common;
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
-use common::{Feed, Proxy, Server, ask, dialer, only, quick, until, until_healthy};
+use crate::common::{Feed, Proxy, Server, ask, dialer, only, quick, until, until_healthy};
 use farview_channels::{ChannelConfig, Peer, PeerConfig, PeerSet, PeerState, TransportStatus};
 use farview_discovery::Address;
 use tokio::net::TcpListener;

@@ -1,13 +1,11 @@
 //! Tests with many endpoints.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-mod common;
-
+use crate::common;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use common::{Feed, InfoProbe, ManyServers, dialer, quick, until_healthy};
+use crate::common::{Feed, InfoProbe, ManyServers, dialer, quick, until_healthy};
 use farview_channels::{ChannelConfig, ClientTls, ClientTlsConfig, PeerConfig, PeerSet};
 use farview_discovery::{Address, Discovery, DiscoveryConfig, DnsMetrics, HickoryConfig, HickoryLookup, Vitals};
 use farview_testkit::dns::DnsServer;

@@ -1,15 +1,12 @@
 //! Tests of TLS and certificate rotation with a TLS-terminating proxy.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
-mod common;
 
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use crate::common::{Feed, Server, ask, dialer, only, quick, until, until_healthy};
 use arc_swap::ArcSwap;
-use common::{Feed, Server, ask, dialer, only, quick, until, until_healthy};
 use farview_channels::{ChannelConfig, ClientTls, ClientTlsConfig, PeerConfig, PeerState};
 use farview_testkit::tls::{Authority, Identity};
 use rustls::ServerConfig;

@@ -1,9 +1,7 @@
 //! Blocks of known samples, merged and read again.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-mod common;
-
-use common::{Series, chunks, describe_result, input, samples};
+use crate::common;
+use crate::common::{Series, chunks, describe_result, input, samples};
 use farview_block::{BlockId, BlockMeta, ThanosMeta};
 use farview_compaction::{CompactionError, Input, Options, Overlap, merge};
 use farview_model::{ErrorKind, FloatHistogram, Labels, Samples, Span, TimeRange};

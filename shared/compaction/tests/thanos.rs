@@ -1,9 +1,7 @@
 //! The recorded blocks (`shared/golden` beside the checkout): what Thanos' compactor made of them is made again.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
-mod common;
-
-use common::{chunks, describe_result, input, samples};
+use crate::common;
+use crate::common::{chunks, describe_result, input, samples};
 use farview_block::{BlockId, BlockMeta};
 use farview_compaction::{Input, Options, Overlap, describe_downsampled, downsample, merge};
 use farview_series::ChunkData;

@@ -1,7 +1,5 @@
 //! Tests of discovery with a DNS server on loopback, including its failures.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::{Duration, Instant};

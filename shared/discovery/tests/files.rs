@@ -1,7 +1,5 @@
 //! Tests that changes of target files are detected, whatever way the files are changed.
 
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
-
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;

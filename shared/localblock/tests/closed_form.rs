@@ -1,6 +1,5 @@
 //! Compares the recorded blocks with computed values. `shared/golden/gen.py` generates the samples from formulas. These tests compute
 //! every sample and every aggregate from the same formulas, without any other system.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 use farview_localblock::LocalBlock;
 use farview_model::{Labels, Samples, TimeRange};

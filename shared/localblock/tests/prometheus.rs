@@ -1,5 +1,4 @@
 //! Exchanges blocks with real Prometheus servers: reads their blocks, including deletions, and lets them serve blocks written by Farview.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_localblock::{BlockSummary, LocalBlock, LocalBlockWriter};
 use farview_model::{CounterResetHint, FloatHistogram, Labels, Matcher, Samples, Span, TimeRange};

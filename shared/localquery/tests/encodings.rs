@@ -1,12 +1,8 @@
 //! Blocks of Prometheus 3.14 with start timestamps, and chunks with unknown encodings.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
+use crate::listed;
 #[allow(dead_code, reason = "only the folder is used here")]
-#[path = "../../tsdb/tests/listed/mod.rs"]
-mod listed;
-#[path = "../../tsdb/tests/renumbered/mod.rs"]
-mod renumbered;
-
+use crate::renumbered;
 use farview_localblock::LocalBlock;
 use farview_localquery::{LocalBlocks, LocalBlocksConfig};
 use farview_model::{Labels, Samples, TimeRange};

@@ -1,6 +1,5 @@
 //! Queries the recorded blocks (`shared/golden` beside the checkout) with PromQL. The expected answers are those of Thanos' query service
 //! over Thanos' store with the same blocks.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 use farview_localblock::{LocalBlock, LocalBlockError};
 use farview_localquery::{LocalBlocks, LocalBlocksConfig};

@@ -1,5 +1,4 @@
 //! The same contract for every kind of object store, against real servers: a local folder, two S3 servers, Google and Azure.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use bytes::Bytes;
 use farview_model::ErrorKind;

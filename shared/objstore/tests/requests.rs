@@ -1,5 +1,4 @@
 //! Checks what requests to a bucket contain: the region of the signature, and the headers.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use bytes::Bytes;
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics};
@@ -193,7 +192,7 @@ async fn google_credentials_in_the_environment_are_used() {
     );
     std::fs::write(file.path(), account).unwrap();
     let mut again = std::process::Command::new(std::env::current_exe().unwrap());
-    again.args(["--exact", "google_credentials_in_the_environment_are_used"]);
+    again.args(["--exact", "requests::google_credentials_in_the_environment_are_used"]);
     again.env(SERVER, address.to_string()).env("GOOGLE_APPLICATION_CREDENTIALS", file.path());
     let output = tokio::task::spawn_blocking(move || again.output().unwrap()).await.unwrap();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stdout));

@@ -1,5 +1,4 @@
 //! Tests of the engine that Prometheus' scripts do not cover: order of results, limits, statistics, and regressions.
-#![allow(clippy::unwrap_used, reason = "tests")]
 
 use farview_model::downsampled::Window;
 use farview_model::{Budget, ErrorKind, FloatHistogram, Labels, Samples, TimeRange};

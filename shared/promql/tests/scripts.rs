@@ -1,10 +1,4 @@
 //! Runs the test scripts of Prometheus, if they exist next to the checkout, and the scripts of this project.
-#![allow(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a test fails if it cannot read its scripts, and reports if there are none"
-)]
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test reports missing scripts and fails on errors")]
 
 use farview_promql::ast::{Duration, DurationExpr, DurationNode, Expr, Node, Span};
 use farview_promql::parse::{Options, parse};

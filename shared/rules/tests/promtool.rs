@@ -1,7 +1,5 @@
 //! Compares templates, the state of rules and the verdicts about files with those of the real promtool.
 
-#![allow(clippy::unwrap_used)]
-
 use farview_model::{Labels, Samples, is_stale_nan};
 use farview_promql::engine::{Engine, EngineOptions, QueryContext};
 use farview_promql::memory::MemoryStorage;

@@ -1,7 +1,5 @@
 //! The parts of a rule's state that promtool cannot test: notifications, aborted evaluations, restarts and reloads.
 
-#![allow(clippy::unwrap_used)]
-
 use farview_model::rules::AlertState::{Firing, Inactive, Pending};
 use farview_model::{Labels, is_stale_nan};
 use farview_rules::{ALERTS_FOR_STATE, Context, Restore, Rule, RuleState, Sample, carry_over, parse_file};

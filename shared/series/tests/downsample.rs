@@ -1,5 +1,4 @@
 //! Aggregates over all windows, compared with those of the samples.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_model::{CounterResetHint, FloatHistogram, STALE_NAN_BITS, Samples, Span, TimeRange};
 use farview_series::chunk_series::Aggregated;

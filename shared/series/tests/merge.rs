@@ -1,5 +1,4 @@
 //! Compares the merge with a simple implementation that uses a map.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_model::Labels;
 use farview_series::{AggrChunk, ChunkData, ChunkSeries, merge::Merge};

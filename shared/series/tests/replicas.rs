@@ -2,7 +2,6 @@
 //!
 //! `FARVIEW_REPLICA_CASES` sets the number of random cases, `FARVIEW_REPLICA_CASE` runs only the case with this number.
 //! 100,000 cases take two minutes with `--profile ci`.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 #[path = "replicas/world.rs"]
 mod world;

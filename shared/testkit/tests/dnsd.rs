@@ -1,5 +1,4 @@
 //! Tests of `dnsd` as a separate process.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use std::io::{BufRead as _, BufReader};
 use std::net::SocketAddr;

@@ -1,6 +1,5 @@
 //! Reads every block of the recorded buckets completely and checks that its parts are consistent. The blocks were written by Prometheus'
 //! promtool, and compacted, deduplicated and downsampled by Thanos.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 use bytes::Bytes;
 use farview_model::{Labels, Samples, TimeRange};

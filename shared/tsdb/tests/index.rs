@@ -1,6 +1,5 @@
 //! The index: versions 1 and 2, tables that are long enough for more than one recorded position, and arbitrary bytes, which are decoded
 //! or rejected.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use bytes::Bytes;
 use farview_model::{Labels, TimeRange};

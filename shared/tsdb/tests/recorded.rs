@@ -2,7 +2,6 @@
 //!
 //! `data/native_histograms.json` was recorded from a Prometheus 3.5.3 that scraped itself: native histograms (integer counts), their
 //! rates from a recording rule (float counts, gauges), and classic histograms converted to custom buckets.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 use farview_model::{Samples, TimeRange};
 use farview_tsdb::{Chunk, Encoding};

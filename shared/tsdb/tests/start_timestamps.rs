@@ -1,13 +1,11 @@
 //! The encodings with start timestamps: XOR2, HISTOGRAM_ST and FLOAT_HISTOGRAM_ST. Chunks written by Prometheus 3.14 have the expected
 //! samples, written chunks can be read back, and arbitrary bytes are decoded or rejected.
-#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 #[allow(dead_code, reason = "shared with the tests of other crates")]
-mod listed;
-
+use crate::listed;
+use crate::listed::RecordedChunk;
 use farview_model::{CounterResetHint, FloatHistogram, STALE_NAN_BITS, Samples, Span, TimeRange, is_stale_nan};
 use farview_tsdb::{Chunk, Encoding, MAX_SAMPLES};
-use listed::RecordedChunk;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::sync::Arc;

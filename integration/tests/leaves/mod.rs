@@ -1,5 +1,4 @@
 //! Tests that answers with leaves equal those without: values, warnings, completeness, statistics and errors.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod disk;
 mod fleet;

@@ -1,5 +1,4 @@
 //! Tests that answers from the cache equal those without it, and that it is used.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod changes;
 mod stage;

@@ -1,5 +1,4 @@
 //! Compares every function over a range on downsampled data with its result on the raw samples.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod stored;
 

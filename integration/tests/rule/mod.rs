@@ -1,5 +1,4 @@
 //! Tests rulers with real query services, Prometheus servers and an Alertmanager. `FARVIEW_RULE_ROUNDS` sets the number of faults.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod faults;
 mod missing;

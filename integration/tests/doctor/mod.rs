@@ -1,5 +1,4 @@
 //! Breaks an installation in one way at a time, and checks that `farview doctor` finds that and nothing else.
-#![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
 mod buckets;
 mod command;

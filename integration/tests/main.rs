@@ -1,0 +1,38 @@
+//! The end-to-end tests. They are one program, because each program is compiled and linked separately.
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
+
+#[path = "../../shared/tsdb/tests/listed/mod.rs"]
+mod listed;
+
+mod agents;
+mod all;
+mod cache;
+mod clients;
+mod compact;
+mod differential;
+mod doctor;
+mod documents;
+mod encodings;
+mod faults;
+mod global_view;
+mod healing;
+mod history;
+mod image;
+mod kubernetes;
+mod leaves;
+mod manifests;
+mod mesh;
+mod package;
+mod receive;
+mod recorded;
+mod replicas;
+mod rule;
+mod scrape_jobs;
+mod secrets;
+mod self_monitoring;
+mod shards;
+mod store_contract;
+mod tenants;
+mod tracing;
+mod ui;
+mod uploads;

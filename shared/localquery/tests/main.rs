@@ -1,0 +1,11 @@
+//! The tests of the public interface. They are one program, because each program is compiled and linked separately.
+#![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
+
+#[path = "../../tsdb/tests/listed/mod.rs"]
+mod listed;
+#[path = "../../tsdb/tests/renumbered/mod.rs"]
+mod renumbered;
+
+mod downsampled;
+mod encodings;
+mod golden;
