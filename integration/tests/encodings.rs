@@ -2,7 +2,6 @@
 //! service over a store, and another query service above it must return the same as the engine over the samples that Prometheus lists for
 //! these blocks.
 
-#[allow(dead_code, reason = "shared with the tests of other crates")]
 use crate::listed;
 use farview_block::{BlockMeta, Source, describe};
 use farview_integration::{Farview, binary};

@@ -1,6 +1,7 @@
 //! The end-to-end tests. They are one program, because each program is compiled and linked separately.
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
+#[allow(dead_code, reason = "shared with the tests of other crates")]
 #[path = "../../shared/tsdb/tests/listed/mod.rs"]
 mod listed;
 

@@ -1,7 +1,6 @@
 //! Tests of `--query.mode=distributed`: query services below evaluate aggregations if the result is correct, and all
 //! answers equal those of a local evaluation.
 
-#[allow(dead_code, reason = "shared with the other tests")]
 use crate::stage;
 use crate::stage::{Query, RunningStore, TIMES, answers, encoded, eventually, info, query, store};
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};

@@ -1,6 +1,5 @@
 //! Tests of the configuration of endpoints: groups, files that are reloaded, and the selector.
 
-#[allow(dead_code, reason = "shared with the other tests")]
 use std::cell::Cell;
 
 use crate::stage::{Query, RunningStore, answers, eventually, info, query, series, store};

@@ -1,7 +1,6 @@
 //! Tests that configured endpoints are expected, and that restarts do not fail strict requests.
 
 use crate::stage::{Answer, Query, RunningStore, answers, eventually, info, query, series, store, streams};
-#[allow(dead_code, reason = "shared with the other tests")]
 use farview_model::ErrorKind;
 use farview_storeapi::{EndpointInfo, Frame, StoreError};
 use farview_testkit::dns::DnsServer;

@@ -1,7 +1,6 @@
 //! Tests of the flags of Thanos' query frontend.
 
 use crate::stage::{RunningStore, answers, info, query, series, store, streams};
-#[allow(dead_code, reason = "shared with the other tests")]
 use farview_bootstrap::{App as _, Process};
 use farview_model::ErrorKind;
 use farview_query::{App, Config};

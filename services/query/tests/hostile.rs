@@ -2,7 +2,6 @@
 //! or answered within the limits, and other queries are not affected.
 
 use crate::stage::{Answer, Query, answers, encoded, info, query, series, store};
-#[allow(dead_code, reason = "shared with the other tests")]
 use farview_storeapi::Frame;
 
 /// Expected result of a query.

@@ -1,7 +1,6 @@
 //! Tests of resource limits. Each error has the flag and the value of the limit.
 
 use crate::stage::{RunningStore, answers, encoded, eventually, info, query, series, store, streams};
-#[allow(dead_code, reason = "shared with the other tests")]
 use farview_storeapi::Frame;
 use farview_testkit::wire::Wire;
 use futures::{StreamExt, stream};

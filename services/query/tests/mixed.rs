@@ -1,7 +1,6 @@
 //! Tests of compatibility with Thanos: its sidecars as endpoints, and its query services and rulers as clients.
 
 use crate::stage::{Query, RunningStore, answers, encoded, eventually, info, query, series, store};
-#[allow(dead_code, reason = "shared with the other tests")]
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_client::InfoClient};

@@ -1,7 +1,6 @@
 //! Tests of the API for the web UI: growth of series, unused metrics, and the times of missing data.
 
 use crate::stage::{answers, info, query, series, store};
-#[allow(dead_code, reason = "shared with the other tests")]
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Frame, TsdbInfo};
 use serde_json::json;

@@ -2,7 +2,6 @@
 //! store, and no failure of a cache leads to a wrong response.
 
 use crate::stage::{Stage, blocks};
-#[allow(dead_code, reason = "shared by the tests of this folder")]
 use farview_model::{Matcher, TimeRange};
 use farview_series::ChunkSeries;
 use farview_storeapi::SelectRequest;

@@ -1,7 +1,6 @@
 //! Tests blocks whose index has series that are out of order, because their labels were written unsorted.
 
 use crate::stage::{Stage, blocks};
-#[allow(dead_code, reason = "shared by the tests of this folder")]
 use farview_model::{Matcher, TimeRange};
 use farview_storeapi::SelectRequest;
 use std::path::Path;

@@ -2,7 +2,6 @@
 
 use crate::renumbered::renumber;
 use crate::stage::{Stage, blocks};
-#[allow(dead_code, reason = "shared by the tests of this folder")]
 use farview_model::{Matcher, TimeRange};
 use farview_storeapi::{PartialResponse, SelectRequest};
 

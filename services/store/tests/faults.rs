@@ -2,7 +2,6 @@
 
 use crate::stage::Stage;
 use crate::stage::blocks::{self, BLOCK};
-#[allow(dead_code, reason = "shared by the tests of this folder")]
 use farview_block::BlockId;
 use farview_model::{Labels, MatchOp, Matcher, TimeRange};
 use farview_series::ChunkSeries;

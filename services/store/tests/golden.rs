@@ -2,7 +2,6 @@
 //! are served from a folder and from S3.
 
 use crate::stage::Stage;
-#[allow(dead_code, reason = "shared by the tests of this folder")]
 use bytes::Bytes;
 use farview_proto::thanos::{self, info};
 use farview_series::ChunkSeries;

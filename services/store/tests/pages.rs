@@ -1,6 +1,5 @@
 //! Tests the web pages of a store behind reverse proxies, and access from other origins.
 
-#[allow(dead_code, reason = "shared by the tests of this folder")]
 use crate::stage::{Stage, blocks};
 
 const HEADER: &str = "X-Forwarded-Prefix";

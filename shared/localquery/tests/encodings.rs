@@ -1,7 +1,6 @@
 //! Blocks of Prometheus 3.14 with start timestamps, and chunks with unknown encodings.
 
 use crate::listed;
-#[allow(dead_code, reason = "only the folder is used here")]
 use crate::renumbered;
 use farview_localblock::LocalBlock;
 use farview_localquery::{LocalBlocks, LocalBlocksConfig};

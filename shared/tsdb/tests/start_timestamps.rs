@@ -1,7 +1,6 @@
 //! The encodings with start timestamps: XOR2, HISTOGRAM_ST and FLOAT_HISTOGRAM_ST. Chunks written by Prometheus 3.14 have the expected
 //! samples, written chunks can be read back, and arbitrary bytes are decoded or rejected.
 
-#[allow(dead_code, reason = "shared with the tests of other crates")]
 use crate::listed;
 use crate::listed::RecordedChunk;
 use farview_model::{CounterResetHint, FloatHistogram, STALE_NAN_BITS, Samples, Span, TimeRange, is_stale_nan};
