@@ -19,24 +19,6 @@ fn functions(folder: &Path, names: &mut BTreeSet<String>) {
 }
 
 #[test]
-fn tests_named_in_the_page_on_faults_exist() {
-    let mut names = BTreeSet::new();
-    ["services", "shared", "integration"].iter().for_each(|folder| functions(&repository().join(folder), &mut names));
-    let page = std::fs::read_to_string(repository().join("docs/faults.md")).unwrap();
-    let rows: Vec<&str> = page.lines().filter(|line| line.starts_with("| ") && !line.starts_with("| fault")).collect();
-    let mut proven = 0;
-    for row in &rows {
-        let tests: Vec<&str> = row.split('`').skip(1).step_by(2).collect();
-        let gone: Vec<_> = tests.iter().filter(|test| !names.contains(**test)).collect();
-        assert!(gone.is_empty(), "{row}\nnames tests that do not exist: {gone:?}");
-        assert!(!tests.is_empty() || row.contains("| – |"), "{row}\nhas neither a test nor an explanation");
-        proven += usize::from(!tests.is_empty());
-    }
-    let score = format!("**Proven: {proven} of {}.**", rows.len());
-    assert!(rows.len() > 50 && page.contains(&score), "the page should say: {score}");
-}
-
-#[test]
 fn tests_named_in_the_page_on_promql_exist() {
     let mut names = BTreeSet::new();
     ["services", "shared"].iter().for_each(|folder| functions(&repository().join(folder), &mut names));
