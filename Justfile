@@ -35,8 +35,7 @@ demo-parts: prometheus (compile "--bin farview --bin demo")
 # Run all tests, and download what they need
 test: test-parts lint
     @integration/tools/crates save-all
-    FARVIEW_SCORE="$PWD/target/score" .tools/bin/cargo-nextest nextest run --workspace --no-fail-fast
-    @cat target/score; echo; grep -o 'Proven: [0-9]* of [0-9]*' docs/faults.md
+    integration/tools/tests run
 
 [parallel, private]
 test-parts: tools static
@@ -95,8 +94,17 @@ years runs="10" seed="1" days="365":
 # Fuzz targets that build much faster without the crates for network protocols and configuration.
 small_targets := "^(chunk|index|matcher|promql|render|segment|tombstones)"
 
-# Run one of fuzz/targets: `./justw fuzz chunk 60`. Inputs that cause a failure are in target/fuzz
-fuzz target seconds="60":
+# Repeat the random tests with new seeds: `./justw fuzz random 600`. Or run one of fuzz/targets: `./justw fuzz chunk 60`
+fuzz target="random" seconds="60":
+    @"{{ just_executable() }}" {{ if target == "random" { "fuzz-tests" } else { "fuzz-target " + target } }} {{ seconds }}
+
+[private]
+fuzz-tests seconds: test-parts
+    integration/tools/tests fuzz {{ seconds }}
+
+# Inputs that cause a failure are in target/fuzz
+[private]
+fuzz-target target seconds:
     mkdir -p target/fuzz/{{ target }}
     RUSTFLAGS="--cfg fuzzing {{ covered }}" cargo build --release --manifest-path fuzz/Cargo.toml --target-dir target/fuzz \
       --target {{ arch() }}-unknown-linux-gnu {{ if target =~ small_targets { "--no-default-features" } else { "" } }} --bin {{ target }}

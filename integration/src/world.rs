@@ -135,7 +135,8 @@ impl Plan {
             ruler_args: None,
             prometheus_args: Vec::new(),
             rules: None,
-            interval: Duration::from_millis(200),
+            // This is also the timeout of a scrape. Shorter intervals would keep a core busy.
+            interval: Duration::from_secs(1),
             bucket_interval: Duration::from_secs(2),
             has_services: false,
         }
@@ -148,7 +149,6 @@ impl Plan {
             has_compactor: true,
             prometheus_args: vec!["--enable-feature=native-histograms,exemplar-storage".to_owned()],
             rules: Some(services::rules()),
-            interval: Duration::from_secs(1),
             // Listing the bucket costs the S3 server noticeable CPU time.
             bucket_interval: Duration::from_secs(300),
             has_services: true,

@@ -34,6 +34,14 @@ impl Stage {
         query.ready().await.unwrap();
         Self { prometheus, _target: target, _sidecar: sidecar, query }
     }
+
+    /// Returns a time in whole seconds before which Prometheus has stored samples, and will store no more.
+    async fn settled_time(&self) -> f64 {
+        self.prometheus.wait_for("count_over_time(farview_total[1m]) > 1", 3).await.unwrap();
+        let time = now().ceil();
+        self.prometheus.wait_for(&format!("timestamp(farview_linear) > {time}"), 3).await.unwrap();
+        time
+    }
 }
 
 /// Returns the structure of JSON: field names and types of values. Lists have each kind of item once, and external labels are left out.
@@ -76,9 +84,10 @@ type Asked<'a> = (&'a str, Vec<(&'a str, &'a str)>, bool);
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_of_grafana_get_the_same_responses_as_from_prometheus() {
     let dir = tempfile::tempdir().unwrap();
-    let stage = Stage::start(dir.path(), *Version::available().last().unwrap(), &[]).await;
+    let stage = Stage::start(dir.path(), Version::Three, &[]).await;
     let client = Client::new();
-    let (end, start) = (now().floor(), now().floor() - 60.0);
+    let end = stage.settled_time().await;
+    let start = end - 60.0;
     let (millis, later) = (format!("{:.0}", start * 1e3), format!("{:.0}", end * 1e3));
     let (from, to) = (start.to_string(), end.to_string());
     let times = [("start", from.as_str()), ("end", to.as_str())];
@@ -137,7 +146,7 @@ async fn requests_of_grafana_get_the_same_responses_as_from_prometheus() {
 #[tokio::test(flavor = "multi_thread")]
 async fn http_api_has_the_details_that_clients_rely_on() {
     let dir = tempfile::tempdir().unwrap();
-    let stage = Stage::start(dir.path(), Version::available()[0], &["--log.level=info"]).await;
+    let stage = Stage::start(dir.path(), Version::Two, &["--log.level=info"]).await;
     let (client, url) = (Client::new(), format!("{}/api/v1", stage.query.url()));
     let get = async |path: &str| client.get(format!("{url}/{path}")).send().await.unwrap();
 
@@ -192,9 +201,10 @@ fn json_error(kind: &str, text: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 async fn promtool_prints_the_same_results_as_from_prometheus() {
     let dir = tempfile::tempdir().unwrap();
-    for version in Version::available() {
+    for version in Version::ALL {
         let stage = Stage::start(dir.path(), version, &[]).await;
-        let (from, to) = (format!("{:.0}", now() - 20.0), format!("{:.0}", now() - 5.0));
+        let to = stage.settled_time().await;
+        let from = to - 20.0;
         let (start, end) = (format!("--start={from}"), format!("--end={to}"));
         let time = format!("--time={to}");
         let commands: [(&str, &[&str], &[&str]); 4] = [
@@ -216,7 +226,7 @@ async fn promtool_prints_the_same_results_as_from_prometheus() {
                 lines
             };
             let (ours, theirs) = (run(stage.query.url()), run(stage.prometheus.url()));
-            assert!(!ours.is_empty() && ours == theirs, "{command}\nours:   {ours:#?}\ntheirs: {theirs:#?}");
+            assert!(ours.len() >= 3 && ours == theirs, "{command}\nours:   {ours:#?}\ntheirs: {theirs:#?}");
         }
     }
 }

@@ -7,7 +7,9 @@ use farview_model::TimeRange;
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics};
 use farview_testkit::ports::free;
 use farview_testkit::s3::{Fault, S3Server};
-use rand::Rng;
+use farview_testkit::seed;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
@@ -203,8 +205,9 @@ async fn blocks_are_merged_in_a_slow_bucket_with_errors() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ../shared/golden"]
 async fn a_bucket_that_thanos_has_compacted_is_left_as_it_is() {
-    let Some(golden) = farview_testkit::golden() else { return };
+    let golden = farview_testkit::golden();
     let dir = tempfile::tempdir().unwrap();
     let data = Data::folder(dir.path());
     copy(&golden.join("plain/bucket"), &dir.path().join("bucket"));
@@ -332,7 +335,7 @@ fn copy(from: &Path, to: &Path) {
 #[tokio::test(flavor = "multi_thread")]
 async fn samples_stay_complete_while_compactors_are_killed() {
     let dir = tempfile::tempdir().unwrap();
-    kill_compactors(Data::folder(dir.path()), dir.path()).await;
+    kill_compactors(Data::folder(dir.path()), dir.path(), seed()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -341,7 +344,7 @@ async fn samples_stay_complete_while_compactors_are_killed_with_s3() {
     std::fs::create_dir(dir.path().join("blocks")).unwrap();
     let server = S3Server::start(dir.path()).await.unwrap();
     server.create_atomically();
-    kill_compactors(Data::new(server.yaml("blocks"), dir.path()), dir.path()).await;
+    kill_compactors(Data::new(server.yaml("blocks"), dir.path()), dir.path(), seed()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -349,11 +352,11 @@ async fn samples_stay_complete_while_compactors_are_killed_without_atomic_writes
     let dir = tempfile::tempdir().unwrap();
     std::fs::create_dir(dir.path().join("blocks")).unwrap();
     let server = S3Server::start(dir.path()).await.unwrap();
-    kill_compactors(Data::new(server.yaml("blocks"), dir.path()), dir.path()).await;
+    kill_compactors(Data::new(server.yaml("blocks"), dir.path()), dir.path(), seed()).await;
 }
 
 /// Kills or suspends one of two compactors at random moments, while blocks are uploaded and a store is asked for the number of all samples.
-async fn kill_compactors(data: Data, folder: &Path) {
+async fn kill_compactors(data: Data, folder: &Path, seed: u64) {
     let rounds: i32 = std::env::var("FARVIEW_COMPACT_ROUNDS").ok().and_then(|text| text.parse().ok()).unwrap_or(4);
     let flags = ["--wait", "--wait-interval=1s", "--consistency-delay=0s", "--farview.claim-timeout=3s"];
     let mut compactors: Vec<Farview> =
@@ -371,13 +374,13 @@ async fn kill_compactors(data: Data, folder: &Path) {
 
     let wanted = Arc::new(AtomicUsize::new(usize::MAX));
     let asking = tokio::spawn(ask(query, Arc::clone(&wanted)));
-    let mut expected = 0;
+    let (mut expected, mut random) = (0, StdRng::seed_from_u64(seed));
     for round in 0..rounds {
         let cluster = format!("c{}", round / 6);
         let first = i64::from(round % 6) * 4;
         data.upload(&[("cluster", &cluster)], 0, first..first + 4).await;
         expected += 4;
-        let pause = rand::rng().random_range(0..1_500);
+        let pause = random.random_range(0..1_500);
         tokio::time::sleep(Duration::from_millis(pause)).await;
         let victim = &mut compactors[round as usize % 2];
         if round % 4 == 3 {

@@ -1,13 +1,15 @@
 //! Compares the engine with Prometheus over the same data. `./justw fuzz-promql` runs more queries.
 
 use farview_integration::differential::{Difference, Divided, Pair, Questions};
+use farview_testkit::seed;
 
 const QUERIES: usize = 10_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn random_queries_have_the_same_results_as_in_prometheus() {
-    let pair = Pair::start(1).await.unwrap();
-    let differences = pair.run(Questions::new(1).take(QUERIES)).await.unwrap();
+    let seed = seed();
+    let pair = Pair::start(seed).await.unwrap();
+    let differences = pair.run(Questions::new(seed).take(QUERIES)).await.unwrap();
     assert_none(&differences);
 }
 

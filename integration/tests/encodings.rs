@@ -36,9 +36,9 @@ const RANGE: [&str; 9] = [
 const STEP: &str = "37";
 
 /// Copies the recorded blocks into a bucket, with the same external labels.
-fn bucket(into: &Path) -> Option<Vec<String>> {
+fn bucket(into: &Path) -> Vec<String> {
     let mut names = Vec::new();
-    for entry in std::fs::read_dir(listed::folder()?.join("blocks")).unwrap() {
+    for entry in std::fs::read_dir(listed::folder().join("blocks")).unwrap() {
         let from = entry.unwrap().path();
         let name = from.file_name().unwrap().to_str().unwrap().to_owned();
         let folder = into.join(&name);
@@ -54,7 +54,7 @@ fn bucket(into: &Path) -> Option<Vec<String>> {
         names.push(name);
     }
     assert_eq!(names.len(), 3);
-    Some(names)
+    names
 }
 
 /// Returns the samples that Prometheus lists.
@@ -97,10 +97,11 @@ fn compare(place: &str, query: &str, wanted: &[String], got: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ../shared/golden"]
 async fn blocks_with_start_timestamps_give_the_results_for_the_listed_samples() {
     let dir = tempfile::tempdir().unwrap();
     let blocks = dir.path().join("bucket");
-    let Some(names) = bucket(&blocks) else { return };
+    let names = bucket(&blocks);
     let binary = binary().unwrap();
 
     let start = |name: &str, service: &str, args: &[String]| {

@@ -4,8 +4,8 @@ use farview_integration::oracle::{self, Oracle, Verdict};
 use farview_integration::process::QUERY_PAUSE;
 use farview_integration::world::{Plan, World};
 use farview_testkit::dns::Fault;
+use farview_testkit::poll;
 use farview_testkit::prometheus::ScrapeTarget;
-use std::time::{Duration, Instant};
 
 /// A fault of the system.
 #[derive(Debug, Clone, Copy)]
@@ -39,6 +39,9 @@ const INCIDENTS: [Incident; 15] = [
     Incident::QueryUpdated,
 ];
 
+/// Minimum number of answers that are checked during each incident.
+const ANSWERS: usize = 30;
+
 const NAMES: [&str; 4] = ["sidecars.east.test.", "sidecars.west.test.", "query.east.test.", "query.west.test."];
 
 impl Incident {
@@ -55,6 +58,12 @@ impl Incident {
             Self::QueryFrozen => west.query.signal("STOP").await.unwrap(),
             Self::QueryUpdated => west.query.signal("TERM").await.unwrap(),
         }
+    }
+
+    /// Returns whether the services have met the fault. One of DNS needs a lookup of each name.
+    fn has_taken_effect(self, world: &World) -> bool {
+        let asked = world.dns.asked();
+        !matches!(self, Self::Dns(_)) || NAMES.iter().all(|name| asked.iter().any(|asked| asked.name == *name))
     }
 
     async fn end(self, world: &mut World) {
@@ -98,32 +107,23 @@ async fn no_fault_leads_to_a_silently_incomplete_response() {
     };
     world.global.until(oracle::QUERY, &[], "both clusters", whole).await.unwrap();
 
-    let (mut oracle, mut survived) = (Oracle::new(&["east", "west"], 5), 0);
-    for trouble in INCIDENTS {
-        let name = format!("{trouble:?}");
-        trouble.begin(&mut world).await;
-        let until = Instant::now() + Duration::from_secs(2);
-        while Instant::now() < until {
+    let mut oracle = Oracle::new(&["east", "west"], 5);
+    for incident in INCIDENTS {
+        let name = format!("{incident:?}");
+        incident.begin(&mut world).await;
+        world.dns.forget_asked();
+        let mut answers = 0;
+        while answers < ANSWERS || !incident.has_taken_effect(&world) {
             ask(&world, &mut oracle, &name).await;
+            answers += 1;
             tokio::time::sleep(QUERY_PAUSE).await;
         }
-        trouble.end(&mut world).await;
-        let began = Instant::now();
-        while ask(&world, &mut oracle, &name).await != Verdict::Complete {
-            assert!(
-                began.elapsed() < Duration::from_secs(60),
-                "{name}: no complete response since\n{}",
-                world.global.log()
-            );
-            tokio::time::sleep(QUERY_PAUSE).await;
-        }
-        survived += 1;
-        println!("{name}: complete again after {:.1?}", began.elapsed());
+        incident.end(&mut world).await;
+        let is_complete = async || match ask(&world, &mut oracle, &name).await {
+            Verdict::Complete => Ok(()),
+            _ => Err(world.global.log()),
+        };
+        poll(&format!("a response is complete after {name}"), is_complete).await.unwrap();
     }
-    let score = format!("faults survived {survived}/{} · {oracle}", INCIDENTS.len());
-    println!("{score}");
-    // `./justw test` prints it at the end.
-    if let Some(path) = std::env::var_os("FARVIEW_SCORE") {
-        std::fs::write(path, score).unwrap();
-    }
+    println!("{oracle}");
 }

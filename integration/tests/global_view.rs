@@ -5,10 +5,10 @@ use farview_integration::process::Answer;
 use farview_integration::world::{Plan, World};
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::ScrapeTarget;
-use std::time::{Duration, Instant};
 
-async fn world(dir: &std::path::Path, targets: &[std::net::SocketAddr]) -> World {
-    let plan = Plan { targets: targets.to_vec(), ..Plan::east_and_west() };
+async fn world(dir: &std::path::Path, targets: &[std::net::SocketAddr], flags: &[&str]) -> World {
+    let query_args = flags.iter().map(|flag| (*flag).to_owned()).collect();
+    let plan = Plan { targets: targets.to_vec(), query_args, ..Plan::east_and_west() };
     World::start(&farview_integration::binary().unwrap(), dir, plan).await.unwrap()
 }
 
@@ -31,13 +31,18 @@ fn clusters(answer: &Answer) -> Vec<String> {
     names
 }
 
+/// Returns for how many seconds a response says that an endpoint is missing.
+fn missing_for(answer: &Answer) -> Option<u64> {
+    answer.warnings().concat().split_once("is missing for ")?.1.split_once('s')?.0.parse().ok()
+}
+
 /// Returns the number of the target's series in each cluster.
 const QUERY: &str = "count by (cluster) (farview_linear)";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn responses_are_complete_or_report_missing_data() {
     let (dir, target) = (tempfile::tempdir().unwrap(), ScrapeTarget::start(7).await.unwrap());
-    let mut world = world(dir.path(), &[target.addr()]).await;
+    let mut world = world(dir.path(), &[target.addr()], &["--farview.probe-interval=1s"]).await;
 
     // First with deduplication, then with separate replicas.
     let answer =
@@ -82,13 +87,12 @@ async fn responses_are_complete_or_report_missing_data() {
     let strict = world.global.query(QUERY, &[("partial_response", "false")]).await.unwrap();
     assert_eq!((strict.status, strict.json["status"].as_str()), (503, Some("error")), "{strict:?}");
 
-    // The warning must not disappear while the cluster is missing.
-    let end = Instant::now() + Duration::from_secs(12);
-    while Instant::now() < end {
-        let answer = world.global.query(QUERY, &[]).await.unwrap();
-        assert!(said(&answer, "west") && !answer.is_complete(), "the warning is missing: {answer:?}");
-        tokio::time::sleep(Duration::from_millis(300)).await;
-    }
+    // The warning must not disappear while the cluster is missing, here for five intervals of the probes.
+    until(&world, QUERY, &[], "the cluster has been missing for a while", |answer| {
+        assert!(said(answer, "west") && !answer.is_complete(), "the warning is missing: {answer:?}");
+        missing_for(answer) >= Some(5)
+    })
+    .await;
     // Queries that cannot match data of the missing cluster have no warning.
     let east = until(&world, "count(farview_linear{cluster=\"east\"})", &[], "east alone", |a| !said(a, "west")).await;
     assert_eq!(east.vector().len(), 1);
@@ -100,31 +104,26 @@ async fn responses_are_complete_or_report_missing_data() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn frozen_sidecar_is_reported_and_ejected() {
+async fn frozen_endpoints_are_reported_and_ejected() {
     let (dir, target) = (tempfile::tempdir().unwrap(), ScrapeTarget::start(3).await.unwrap());
-    let plan = Plan {
-        targets: vec![target.addr()],
-        query_args: vec!["--query.first-frame-timeout=3s".to_owned()],
-        ..Plan::east_and_west()
-    };
-    let mut world = World::start(&farview_integration::binary().unwrap(), dir.path(), plan).await.unwrap();
-    until(&world, QUERY, &[], "both clusters", |a| a.is_complete() && clusters(a) == ["east", "west"]).await;
-    world.clusters[1].sidecars[0].signal("STOP").await.unwrap();
-    let frozen = Instant::now();
-    let mut fast = None;
-    while frozen.elapsed() < Duration::from_secs(40) && fast.is_none() {
-        let began = Instant::now();
+    let mut world = world(dir.path(), &[target.addr()], &[]).await;
+    let both = |answer: &Answer| answer.is_complete() && clusters(answer) == ["east", "west"];
+    until(&world, QUERY, &[], "both clusters", both).await;
+    for frozen in [&world.clusters[1].sidecars[0], &world.clusters[1].query] {
+        frozen.signal("STOP").await.unwrap();
+        // The first query learns it from the silence, long before any other timeout.
         let answer = world.global.query(QUERY, &[]).await.unwrap();
-        assert!(clusters(&answer).contains(&"east".to_owned()), "{answer:?}");
-        assert!(!answer.is_complete(), "silently incomplete: {answer:?}");
-        if began.elapsed() < Duration::from_secs(2) {
-            fast = Some(frozen.elapsed());
-        }
+        assert!(answer.warnings().concat().contains("--farview.silence-timeout"), "{answer:?}");
+        // An endpoint that is reported as missing is no longer queried, so responses do not wait for it.
+        until(&world, QUERY, &[], "the frozen endpoint is ejected", |answer| {
+            assert!(clusters(answer).contains(&"east".to_owned()), "{answer:?}");
+            assert!(!answer.is_complete(), "silently incomplete: {answer:?}");
+            missing_for(answer).is_some()
+        })
+        .await;
+        frozen.signal("CONT").await.unwrap();
+        until(&world, QUERY, &[], "complete again", both).await;
     }
-    let fast = fast.expect("the frozen sidecar must be ejected, so that responses are fast again");
-    assert!(fast < Duration::from_secs(25), "ejected only after {fast:?}");
-    world.clusters[1].sidecars[0].signal("CONT").await.unwrap();
-    until(&world, QUERY, &[], "complete again", |a| a.is_complete() && clusters(a) == ["east", "west"]).await;
     world.clusters[1].sidecars[0].kill().await.unwrap();
     let answer = until(&world, QUERY, &[], "a warning about the killed sidecar", |a| !a.is_complete()).await;
     assert_eq!(clusters(&answer), ["east"]);

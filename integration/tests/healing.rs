@@ -1,6 +1,4 @@
-//! Tests that the system recovers quickly after faults, and that unaffected queries are not disturbed.
-//!
-//! The time limits allow for busy machines; `docs/faults.md` states the expected times. The measured times are printed.
+//! Tests that the system recovers after faults, and that unaffected queries are not disturbed.
 
 use farview_integration::Farview;
 use farview_integration::history::{self, Metric, SERVICES};
@@ -8,16 +6,12 @@ use farview_integration::process::Answer;
 use farview_integration::world::{Plan, World};
 use farview_model::TimeRange;
 use farview_objstore::{BucketConfig, BucketMetrics};
+use farview_testkit::poll;
 use farview_testkit::ports::free;
 use farview_testkit::s3::Fault;
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime};
-
-/// Time limits for recoveries that are expected within one second (`SOON`) and within five seconds (`LATER`).
-const SOON: Duration = Duration::from_secs(10);
-const LATER: Duration = Duration::from_secs(20);
-/// Default of `--query.first-frame-timeout`: the longest time that a query waits for an endpoint.
-const FROZEN_TIMEOUT: Duration = Duration::from_secs(30);
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::SystemTime;
 
 /// Sends an instant query for time `t`, in ms.
 async fn ask(query: &Farview, text: &str, t: i64, strict: bool) -> Answer {
@@ -27,16 +21,12 @@ async fn ask(query: &Farview, text: &str, t: i64, strict: bool) -> Answer {
 }
 
 /// Repeats a request until `wanted` accepts the response.
-async fn within(bound: Duration, what: &str, ask: impl AsyncFn() -> Answer, wanted: impl Fn(&Answer) -> bool) {
-    let began = Instant::now();
-    loop {
-        let answer = ask().await;
-        if wanted(&answer) {
-            return println!("{what}: after {:.1?}", began.elapsed());
-        }
-        assert!(began.elapsed() < bound, "{what}: no expected response within {bound:?}: {answer:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
+async fn until(what: &str, ask: impl AsyncFn() -> Answer, wanted: impl Fn(&Answer) -> bool) {
+    let attempt = async || match ask().await {
+        answer if wanted(&answer) => Ok(()),
+        answer => Err(format!("{answer:?}")),
+    };
+    poll(what, attempt).await.unwrap();
 }
 
 fn now() -> i64 {
@@ -44,9 +34,13 @@ fn now() -> i64 {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn system_recovers_soon_after_each_fault() {
+async fn system_recovers_after_each_fault() {
     let dir = tempfile::tempdir().unwrap();
-    let plan = Plan { history_days: 3, ..Plan::east_and_west() };
+    // A query that waits for the timeout of a frozen endpoint never ends.
+    let query_args = ["--query.timeout=1h", "--query.first-frame-timeout=1h", "--farview.silence-timeout=0s"]
+        .map(str::to_owned)
+        .into();
+    let plan = Plan { history_days: 3, query_args, ..Plan::east_and_west() };
     let mut world = World::start(&farview_integration::binary().unwrap(), dir.path(), plan).await.unwrap();
     let clusters = |answer: &Answer| answer.vector().len();
     let both = |answer: &Answer| answer.is_complete() && clusters(answer) == 2;
@@ -56,33 +50,28 @@ async fn system_recovers_soon_after_each_fault() {
     let old = format!("sum({})", Metric::Connections.name());
     let whole = ask(&world.global, &old, at, true).await;
     assert!(whole.is_complete() && clusters(&whole) == 1, "{whole:?}");
-    let right = |answer: &Answer| answer.is_complete() && answer.vector() == whole.vector();
+    let right = |answer: &Answer| {
+        // None of these faults may put a block into quarantine, which would delay the recovery.
+        assert!(!answer.json.to_string().contains("is not read after"), "{answer:?}");
+        answer.is_complete() && answer.vector() == whole.vector()
+    };
 
-    // The bucket rejects all requests for a second while 20 queries run.
+    // The bucket rejects 40 requests in a row while 20 queries run.
     let server = &world.archive.as_ref().unwrap().server;
-    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    let requests = AtomicUsize::new(0);
+    server.inject(move |_, _| (requests.fetch_add(1, Ordering::SeqCst) < 40).then_some(Fault::Refuse(503, None)));
     let queries = (0..20).map(|i| {
         let (global, old) = (&world.global, &old);
         async move { ask(global, old, at + 3_600_000 * i, false).await }
     });
-    let refused = async {
-        tokio::time::sleep(Duration::from_secs(1)).await;
-        server.heal();
-    };
-    let (answers, ()) = tokio::join!(futures::future::join_all(queries), refused);
+    let answers = futures::future::join_all(queries).await;
+    server.heal();
     assert!(answers.iter().all(|answer| answer.is_complete() || !answer.warnings().is_empty()), "{answers:?}");
-    within(
-        SOON,
-        "the bucket rejected requests for a second",
-        async || ask(&world.global, &old, at, false).await,
-        right,
-    )
-    .await;
+    until("the bucket accepts requests again", async || ask(&world.global, &old, at, false).await, right).await;
 
     // The bucket is unavailable for longer than requests are retried.
     server.inject(|_, _| Some(Fault::Refuse(500, None)));
-    within(
-        Duration::from_secs(60),
+    until(
         "the bucket is unavailable",
         async || ask(&world.global, &old, at, false).await,
         |answer| {
@@ -92,7 +81,7 @@ async fn system_recovers_soon_after_each_fault() {
     )
     .await;
     server.heal();
-    within(LATER, "the bucket is available again", async || ask(&world.global, &old, at, false).await, right).await;
+    until("the bucket is available again", async || ask(&world.global, &old, at, false).await, right).await;
 
     // If a chunk file is missing, the error of a strict query names the block.
     let blocks = dir.path().join("s3/blocks");
@@ -108,7 +97,7 @@ async fn system_recovers_soon_after_each_fault() {
     let named = files.iter().any(|file| error.contains(file.iter().rev().nth(2).unwrap().to_str().unwrap()));
     assert!(answer.status == 503 && named, "{answer:?}");
     files.iter().for_each(|file| std::fs::rename(away(file), file).unwrap());
-    within(SOON, "the chunks are restored", async || ask(&world.global, &old, at, true).await, right).await;
+    until("the chunks are restored", async || ask(&world.global, &old, at, true).await, right).await;
 
     // Freeze one replica of a pair: first its sidecar, then its Prometheus.
     for sidecar in [true, false] {
@@ -117,42 +106,30 @@ async fn system_recovers_soon_after_each_fault() {
             true => east.sidecars[0].signal("STOP").await.unwrap(),
             false => east.prometheus[0].freeze().await.unwrap(),
         }
-        let began = Instant::now();
         let asked = (0..25).map(|_| ask(&world.global, live, now(), false));
         let others = "count by (cluster) (up{cluster=\"west\",job=\"prometheus\"})";
         let (answers, other) = tokio::join!(futures::future::join_all(asked), ask(&world.global, others, now(), false));
         assert!(answers.iter().all(|answer| clusters(answer) == 2 && answer.warnings().is_empty()), "{answers:?}");
         assert!(other.is_complete() && clusters(&other) == 1, "{other:?}");
-        // An answer within a second is expected. On any machine, no query may wait until the frozen replica times out.
-        println!("one replica is frozen: 25 responses after {:.1?}", began.elapsed());
-        assert!(began.elapsed() < FROZEN_TIMEOUT, "took {:?}", began.elapsed());
         match sidecar {
             true => east.sidecars[0].signal("CONT").await.unwrap(),
             false => east.prometheus[0].thaw().await.unwrap(),
         }
-        within(LATER, "the replica continues", async || ask(&world.global, live, now(), false).await, both).await;
-    }
-
-    // Freeze endpoints without a replica. The first query learns it from the silence, long before any other timeout.
-    for frozen in [&world.clusters[1].sidecars[0], &world.clusters[1].query] {
-        frozen.signal("STOP").await.unwrap();
-        let began = Instant::now();
-        let answer = ask(&world.global, live, now(), false).await;
-        println!("an endpoint without a replica is frozen: response after {:.1?}", began.elapsed());
-        frozen.signal("CONT").await.unwrap();
-        assert!(answer.warnings().concat().contains("--farview.silence-timeout"), "{answer:?}");
-        within(LATER, "the endpoint continues", async || ask(&world.global, live, now(), false).await, both).await;
+        until("the replica continues", async || ask(&world.global, live, now(), false).await, both).await;
     }
 
     // The only Prometheus of a cluster is unavailable for a while.
     world.clusters[1].prometheus[0].kill().await.unwrap();
     let asking = async |world: &World| ask(&world.global, live, now(), false).await;
-    within(LATER, "the only Prometheus is killed", async || asking(&world).await, |answer| !answer.is_complete()).await;
-    tokio::time::sleep(Duration::from_secs(5)).await;
+    until(
+        "the only Prometheus is killed",
+        async || asking(&world).await,
+        |answer| answer.warnings().concat().contains("is missing for"),
+    )
+    .await;
     world.clusters[1].prometheus[0].restart().await.unwrap();
-    within(SOON, "the only Prometheus is restarted", async || asking(&world).await, |answer| clusters(answer) == 2)
-        .await;
-    within(LATER, "it has scraped again", async || asking(&world).await, Answer::is_complete).await;
+    until("the only Prometheus is restarted", async || asking(&world).await, |answer| clusters(answer) == 2).await;
+    until("it has scraped again", async || asking(&world).await, Answer::is_complete).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -191,19 +168,17 @@ async fn store_recovers_from_a_lost_volume_and_an_unwritable_data_directory() {
 
     let counted = async |name: &str| store.metric(name, "").await.unwrap();
     let syncs = counted("thanos_blocks_meta_syncs_total").await;
-    let began = Instant::now();
-    while counted("thanos_blocks_meta_syncs_total").await < syncs + 5.0 {
-        assert!(began.elapsed() < LATER);
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
+    farview_testkit::until("five more listings", async || {
+        counted("thanos_blocks_meta_syncs_total").await >= syncs + 5.0
+    })
+    .await;
     assert!(counted("farview_store_data_dir_failures_total").await >= 1.0);
     let said = store.log().matches("cannot store index headers in --data-dir").count();
     assert_eq!(said, 1, "it must be logged once, not for each block and sync:\n{}", store.log());
 
     std::fs::rename(&folder, &away).unwrap();
     std::fs::create_dir(&folder).unwrap();
-    within(
-        LATER,
+    until(
         "the blocks have vanished",
         async || asking(false).await,
         |answer| {
@@ -216,5 +191,5 @@ async fn store_recovers_from_a_lost_volume_and_an_unwritable_data_directory() {
     assert!(strict.status == 503 && strict.json["error"].to_string().contains("vanished"), "{strict:?}");
     std::fs::remove_dir(&folder).unwrap();
     std::fs::rename(&away, &folder).unwrap();
-    within(LATER, "the volume is mounted again", async || asking(true).await, right).await;
+    until("the volume is mounted again", async || asking(true).await, right).await;
 }

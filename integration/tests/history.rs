@@ -6,8 +6,8 @@ use farview_integration::world::{Plan, World};
 use farview_integration::{Farview, proof};
 use farview_model::TimeRange;
 use farview_objstore::{BucketConfig, BucketMetrics};
+use farview_testkit::poll;
 use farview_testkit::ports::free;
-use std::time::Duration;
 
 /// Returns the number of Series requests to each store.
 async fn requests(world: &World) -> Vec<f64> {
@@ -16,6 +16,18 @@ async fn requests(world: &World) -> Vec<f64> {
         counts.push(store.metric("thanos_bucket_store_series_blocks_queried_count", "").await.unwrap());
     }
     counts
+}
+
+/// Checks the responses to a query until the global query service has ejected `count` endpoints, and 20 more.
+async fn check_while_ejecting(world: &World, count: usize, query: &str, time: &str, check: impl Fn(&Answer)) {
+    let mut left = 20;
+    while left > 0 {
+        let endpoints = world.global.get("/api/v1/endpoints", &[]).await.unwrap().json["data"]["endpoints"].take();
+        let unused = endpoints.as_array().unwrap().iter().filter(|endpoint| endpoint["inUse"] == false);
+        left -= usize::from(unused.count() >= count);
+        check(&world.global.query(query, &[("time", time)]).await.unwrap());
+        tokio::time::sleep(QUERY_PAUSE).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -32,14 +44,17 @@ async fn queries_combine_data_of_buckets_and_prometheus() {
 
     // Both stores have the same blocks, so each query uses only one of them.
     let long_ago = (world.archive.as_ref().unwrap().archived.mint / 1_000 + 86_400).to_string();
-    let before = requests(&world).await;
-    for _ in 0..10 {
-        let answer = world.global.query("count(mesh_requests_total)", &[("time", &long_ago)]).await.unwrap();
-        assert!(answer.is_complete(), "{answer:?}");
-    }
-    let more: Vec<f64> = requests(&world).await.iter().zip(before).map(|(now, before)| now - before).collect();
-    // A slow request may be repeated at the other store.
-    assert!((10.0..=12.0).contains(&more.iter().sum()), "{more:?}");
+    // A slow request is repeated at the other store, so a busy machine may need several attempts.
+    let attempt = async || {
+        let before = requests(&world).await;
+        for _ in 0..10 {
+            let answer = world.global.query("count(mesh_requests_total)", &[("time", &long_ago)]).await.unwrap();
+            assert!(answer.is_complete(), "{answer:?}");
+        }
+        let more: Vec<f64> = requests(&world).await.iter().zip(before).map(|(now, before)| now - before).collect();
+        if more.iter().sum::<f64>() == 10.0 { Ok(()) } else { Err(format!("{more:?}")) }
+    };
+    poll("ten queries cause ten requests", attempt).await.unwrap();
 
     // If one store fails, the other has the same blocks.
     world.archive.as_mut().unwrap().stores[0].kill().await.unwrap();
@@ -48,23 +63,16 @@ async fn queries_combine_data_of_buckets_and_prometheus() {
     let query = format!("sum(rate({}[1h]))", Metric::Requests.name());
     let expected: f64 = (0..2 * SERVICES).map(|i| Metric::Requests.rate(i, at * 1_000, 3_600_000)).sum();
     let at = at.to_string();
-    let params = [("time", at.as_str())];
-    let end = std::time::Instant::now() + Duration::from_secs(5);
-    while std::time::Instant::now() < end {
-        let answer = world.global.query(&query, &params).await.unwrap();
+    check_while_ejecting(&world, 1, &query, &at, |answer| {
         let value: f64 = answer.vector()[0].1.parse().unwrap();
         assert!((value - expected).abs() < 1e-6 * expected, "{answer:?}");
         assert!(answer.is_complete() && answer.warnings().is_empty(), "{answer:?}");
-        tokio::time::sleep(QUERY_PAUSE).await;
-    }
+    })
+    .await;
     // If both fail, responses are incomplete: the sidecars announce the same labels, but not the same time range.
     world.archive.as_mut().unwrap().stores[1].kill().await.unwrap();
-    let end = std::time::Instant::now() + Duration::from_secs(5);
-    while std::time::Instant::now() < end {
-        let answer = world.global.query(&query, &params).await.unwrap();
-        assert!(!answer.is_complete() && !answer.warnings().is_empty(), "{answer:?}");
-        tokio::time::sleep(QUERY_PAUSE).await;
-    }
+    let is_reported = |answer: &Answer| assert!(!answer.is_complete() && !answer.warnings().is_empty(), "{answer:?}");
+    check_while_ejecting(&world, 2, &query, &at, is_reported).await;
     // Queries for data in Prometheus are complete without the stores.
     let answer = world.global.query("count by (cluster) (up)", &[]).await.unwrap();
     assert!(answer.is_complete() && answer.vector().len() == 2, "{answer:?}");

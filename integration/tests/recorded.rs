@@ -63,8 +63,9 @@ fn similarity(wanted: &Matrix, got: &Matrix, steady: bool) -> (usize, usize, usi
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ../shared/golden"]
 async fn recorded_range_queries_have_the_results_of_thanos() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let binary = binary().unwrap();
     let (mut compared, mut differ) = (0, Vec::new());
     for world in ["plain", "dedup"] {

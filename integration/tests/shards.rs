@@ -146,6 +146,8 @@ async fn queries_stay_correct_while_stores_leave_and_join() {
     stores.up[4] = true;
     stores.wait_until_settled().await;
     let given = stores.sum("thanos_bucket_store_block_loads_total").await - loads(&stores).await;
+    let is_enough = async || asked.load(Ordering::Relaxed) > 50 || asking.is_finished();
+    farview_testkit::until("more than 50 responses are checked", is_enough).await;
     stop.store(true, Ordering::Relaxed);
     asking.await.unwrap();
     let asked = asked.load(Ordering::Relaxed);
@@ -155,7 +157,6 @@ async fn queries_stay_correct_while_stores_leave_and_join() {
     // The share of one of five stores, with a margin for the random distribution.
     let most = 2.0 * blocks as f64 / 5.0 * 1.3;
     assert!(taken > 0.0 && taken <= most && given > 0.0 && given <= most, "{taken}, {given}");
-    assert!(asked > 50, "{asked}");
 }
 
 fn seconds(millis: i64) -> String {

@@ -127,9 +127,9 @@ async fn blocks_and_buckets_without_a_store_are_found() {
 
 /// Examines a bucket without a compactor. Each block has its start and length in hours, and was uploaded two days ago.
 async fn with_blocks(blocks: &[(i64, i64)], check: &str, words: &str) {
-    let stage = Stage::new();
+    let (stage, midnight) = (Stage::new(), days_ago(5));
     for (start, length) in blocks {
-        stage.block(days_ago(5) + start * HOUR, length * HOUR, 2 * DAY);
+        stage.block(midnight + start * HOUR, length * HOUR, 2 * DAY);
     }
     let store = stage.store(&stage.bucket(), &[]);
     finds_one(&stage.query(&[&store], &[]), check, words).await;

@@ -13,35 +13,33 @@ mod world;
 
 pub(crate) use choice::Choice;
 use shared::Without;
-use std::time::Instant;
 use world::{Faults, World};
 
 /// Seeds that have caused a failure in the past.
 const FAILED_BEFORE: &[u64] = &[];
 
 /// Returns the number of seeds to try. `FARVIEW_SIMULATION_SEEDS` changes it.
-fn seeds(default: u64) -> u64 {
+fn seed_count(default: u64) -> u64 {
     std::env::var("FARVIEW_SIMULATION_SEEDS").ok().and_then(|text| text.parse().ok()).unwrap_or(default)
 }
 
 #[test]
 fn every_sample_is_always_in_exactly_one_block() {
-    let start = Instant::now();
-    let (count, mut steps, mut failures) = (seeds(20), 0, Vec::new());
-    for seed in FAILED_BEFORE.iter().copied().chain(0..count) {
+    let (count, mut steps, mut failures) = (seed_count(20), 0, Vec::new());
+    for seed in FAILED_BEFORE.iter().copied().chain(farview_testkit::seeds(count)) {
         match World::new(seed, Faults::ALL, Without::Nothing).run() {
             Ok(taken) => steps += taken,
             Err(why) => failures.push(format!("seed {seed}: {why}")),
         }
     }
-    println!("{count} seeds, {steps} steps in {:?}", start.elapsed());
+    println!("{count} seeds, {steps} steps");
     assert!(failures.is_empty(), "{} seeds failed\n{}", failures.len(), failures[..failures.len().min(6)].join("\n"));
 }
 
 /// Checks that the simulation fails without a safeguard. `known` is a seed with a failure. After a change to the compactor, another seed may be
 /// necessary, so others are tried as well.
 fn is_necessary(without: Without, known: u64) {
-    let count = seeds(4_000);
+    let count = seed_count(4_000);
     let failed = std::iter::once(known)
         .chain(0..count)
         .find_map(|seed| Some((seed, World::new(seed, Faults::for_(without), without).run().err()?)));

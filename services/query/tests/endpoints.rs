@@ -180,7 +180,7 @@ async fn a_strict_group_without_members_is_reported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warning_names_the_new_address_of_a_moved_endpoint() {
     let one = store_of("west").await;
-    let unused_address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let unused_address = farview_testkit::ports::free().unwrap();
     let dns = DnsServer::start().await.unwrap();
     dns.set_a("one.test", ["127.0.0.1".parse().unwrap()]);
     dns.set_srv(GROUP, [("one.test", one.address.port())]);

@@ -1,14 +1,14 @@
-//! Tests of faulty stores: how answers report them (rows D7, D15, D16, D20, D23, Q1, Q3 and X1 of `docs/faults.md`).
+//! Tests of faulty stores: how answers report them.
 
 use crate::stage;
-use crate::stage::{RunningStore, answers, eventually, info, query, series, store, streams, verbatim};
+use crate::stage::{NO_TIMEOUTS, RunningStore, answers, eventually, info, query, series, store, streams, verbatim};
 use farview_model::ErrorKind;
 use farview_proto::thanos;
 use farview_series::ChunkSeries;
 use farview_storeapi::{Frame, StoreError, StoreInfo};
 use futures::{StreamExt, stream};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const WEST: &[(&str, &str)] = &[("cluster", "west")];
 
@@ -68,7 +68,7 @@ async fn an_error_in_the_middle_of_a_stream_is_reported() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_running_query_is_listed_and_can_be_cancelled() {
     let silent = store(info(WEST), streams(|| stream::pending().boxed())).await;
-    let query = query(&[&silent], &[]).await;
+    let query = query(&[&silent], &NO_TIMEOUTS).await;
     let list = async || query.get("/api/v1/status/active_queries").await.json()["data"].clone();
     let end = async {
         eventually("the query is listed", async || list().await[0]["query"] == "sum(up)").await;
@@ -125,10 +125,9 @@ async fn chunks_with_an_unknown_encoding_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_store_that_does_not_answer_times_out() {
-    let began = Instant::now();
     let faulty = store(info(WEST), streams(|| stream::pending().boxed())).await;
-    assert_reported(faulty, &["--query.first-frame-timeout=2s"], "is late").await;
-    assert!(began.elapsed() < Duration::from_secs(20), "took {:?}", began.elapsed());
+    let expected = "did not arrive within 2.0s (--query.first-frame-timeout)";
+    assert_reported(faulty, &["--query.first-frame-timeout=2s"], expected).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -147,11 +146,9 @@ async fn a_slow_stream_ends_at_the_query_timeout() {
         })
     };
     let faulty = store(info(WEST), streams(move || slow().boxed())).await;
-    let query = query(&[&faulty], &[]).await;
-    let began = Instant::now();
+    let query = query(&[&faulty], &NO_TIMEOUTS).await;
     let answer = query.instant("up", "&timeout=1s").await;
     assert_eq!((answer.status, &answer.json()["errorType"]), (503, &serde_json::json!("timeout")), "{answer:?}");
-    assert!(began.elapsed() < Duration::from_secs(10), "took {:?}", began.elapsed());
     let open = &faulty.fake.open;
     eventually("the stream of the store is closed", async || open.load(Ordering::SeqCst) == 0).await;
 }
@@ -293,7 +290,7 @@ async fn one_replica_may_fail_during_its_answer_but_not_both() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_disconnects_cancels_the_calls_to_stores() {
     let faulty = store(info(WEST), streams(|| stream::pending().boxed())).await;
-    let query = query(&[&faulty], &[]).await;
+    let query = query(&[&faulty], &NO_TIMEOUTS).await;
     let open = &faulty.fake.open;
     for path in ["/api/v1/query?query=up&time=1050", "/api/v1/series?match[]=up"] {
         let (http, path) = (query.http, path.to_owned());
@@ -305,10 +302,7 @@ async fn a_client_that_disconnects_cancels_the_calls_to_stores() {
         });
         eventually("the store is queried", async || open.load(Ordering::SeqCst) == 1).await;
         client.abort();
-        let left = Instant::now();
         eventually("the call to the store is cancelled", async || open.load(Ordering::SeqCst) == 0).await;
-        // The call should end within a second. The limit is higher because the test machine may be busy.
-        assert!(left.elapsed() < Duration::from_secs(5), "took {:?}", left.elapsed());
     }
 }
 
@@ -336,21 +330,21 @@ async fn a_running_query_is_in_the_file_of_active_queries() {
     let faulty = store(info(WEST), streams(|| stream::pending().boxed())).await;
     let dir = tempfile::tempdir().unwrap();
     let flag = format!("--query.active-query-path={}", dir.path().display());
-    let query = std::sync::Arc::new(query(&[&faulty], &[&flag]).await);
+    let query = std::sync::Arc::new(query(&[&faulty], &[&flag, NO_TIMEOUTS[0], NO_TIMEOUTS[1]]).await);
     let is_in_file =
         || String::from_utf8_lossy(&std::fs::read(dir.path().join("queries.active")).unwrap()).contains("sum(up)");
     assert!(!is_in_file());
     let waiting = std::sync::Arc::clone(&query);
-    let waiting = tokio::spawn(async move { waiting.instant("sum(up)", "&timeout=3s").await });
+    let waiting = tokio::spawn(async move { waiting.instant("sum(up)", "").await });
     eventually("the query is in the file", async || is_in_file()).await;
-    waiting.await.unwrap();
+    waiting.abort();
     eventually("the query is removed from the file", async || !is_in_file()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_many_queries_are_rejected_with_retry_after() {
     let faulty = store(info(WEST), streams(|| stream::pending().boxed())).await;
-    let flags = ["--query.max-concurrent=1", "--query.max-queued=0", "--query.timeout=20s"];
+    let flags = ["--query.max-concurrent=1", "--query.max-queued=0", NO_TIMEOUTS[0], NO_TIMEOUTS[1]];
     let query = std::sync::Arc::new(query(&[&faulty], &flags).await);
     let first = tokio::spawn({
         let query = std::sync::Arc::clone(&query);

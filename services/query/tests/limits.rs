@@ -1,11 +1,12 @@
 //! Tests of resource limits. Each error has the flag and the value of the limit.
 
-use crate::stage::{RunningStore, answers, encoded, eventually, info, query, series, store, streams};
+use crate::stage::{
+    NO_TIMEOUTS, Query, RunningStore, answers, encoded, eventually, info, query, series, store, streams,
+};
 use farview_storeapi::Frame;
 use farview_testkit::wire::Wire;
 use futures::{StreamExt, stream};
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
@@ -17,21 +18,20 @@ async fn store_with_series(cluster: &str, count: usize) -> RunningStore {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_answers_count_as_memory_until_the_connection_is_closed() {
-    const FLAGS: [&str; 2] = ["--query.max-total-bytes=200MiB", "--http.write-timeout=3s"];
     let big = store_with_series("big", 500).await;
-    let query = query(&[&big], &FLAGS).await;
+    let start = async |timeout| query(&[&big], &["--query.max-total-bytes=200MiB", timeout]).await;
     // The answer has about 30 MiB of points and is larger as text, so that it does not fit into the socket buffers.
     let path = "/api/v1/query_range?query=up&start=1000&end=1390&step=0.1";
-    let ask = async || {
+    let ask = async |query: &Query| {
         let mut stream = TcpStream::connect(query.http).await.unwrap();
         stream.write_all(format!("GET {path} HTTP/1.1\r\nHost: x\r\n\r\n").as_bytes()).await.unwrap();
         let mut head = [0; 4_096];
         let read = stream.read(&mut head).await.unwrap();
         (stream, String::from_utf8_lossy(&head[..read]).into_owned())
     };
-    let mut readers = Vec::new();
+    let (query, mut readers) = (start("--http.write-timeout=1h").await, Vec::new());
     let refused = loop {
-        let (stream, head) = ask().await;
+        let (stream, head) = ask(&query).await;
         if !head.starts_with("HTTP/1.1 200 ") {
             break head;
         }
@@ -39,7 +39,13 @@ async fn unread_answers_count_as_memory_until_the_connection_is_closed() {
         assert!(readers.len() < 50, "unread answers do not count as memory");
     };
     assert!(refused.starts_with("HTTP/1.1 422 ") && refused.contains("--query.max-total-bytes"), "{refused}");
-    eventually("connections with unread answers are closed", async || query.get(path).await.status == 200).await;
+    // The same clients would fill the memory of this service, if it did not close their connections.
+    let query = start("--http.write-timeout=1s").await;
+    for reader in &mut readers {
+        *reader = ask(&query).await.0;
+    }
+    eventually("connections with unread answers are closed", async || ask(&query).await.1.starts_with("HTTP/1.1 200 "))
+        .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,7 +105,7 @@ async fn a_matcher_can_list_all_pods_of_a_dashboard() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_frozen_replica_delays_answers_briefly_and_is_reported() {
-    // With several frozen replicas, the time for which each one is waited for must not add up.
+    // The frozen replicas never time out, so the answers of the working ones must end the wait for all of them.
     let (mut frozen, mut working) = (Vec::new(), Vec::new());
     for cluster in ["a", "b", "c", "d"] {
         let up = series(&[("__name__", "up"), ("cluster", cluster), ("replica", "b")], 1.0);
@@ -108,16 +114,13 @@ async fn a_frozen_replica_delays_answers_briefly_and_is_reported() {
         working.push(store(info("b"), answers(vec![Frame::Series(vec![up])])).await);
     }
     let all: Vec<&RunningStore> = frozen.iter().chain(&working).collect();
-    let query = query(&all, &["--query.replica-label=replica"]).await;
+    let query = query(&all, &["--query.replica-label=replica", NO_TIMEOUTS[0], NO_TIMEOUTS[1]]).await;
     for more in ["", "&partial_response=false"] {
-        let began = Instant::now();
         let answer = query.instant("sum(up)", more).await;
         assert_eq!(answer.json()["data"]["result"][0]["value"][1], "4", "{answer:?}");
         let infos = answer.json()["infos"].to_string();
         assert!(frozen.iter().all(|store| infos.contains(&store.address.to_string())), "{answer:?}");
         assert!(!answer.is_complete(), "{answer:?}");
-        // Without a replica, the frozen store would have 30 s.
-        assert!(began.elapsed() < Duration::from_secs(15), "took {:?}", began.elapsed());
     }
     eventually("the calls to the frozen stores are cancelled", async || {
         frozen.iter().all(|store| store.fake.open.load(Ordering::SeqCst) == 0)
@@ -151,7 +154,8 @@ async fn a_replica_behind_a_slow_line_is_given_up_only_if_the_line_stands_still(
 async fn queries_that_wait_for_a_frozen_endpoint_do_not_delay_others() {
     let frozen = store(info(&[("cluster", "west")]), streams(|| stream::pending().boxed())).await;
     let good = store_with_series("good", 1).await;
-    let query = std::sync::Arc::new(query(&[&frozen, &good], &["--query.max-concurrent=1"]).await);
+    let flags = ["--query.max-concurrent=1", NO_TIMEOUTS[0], NO_TIMEOUTS[1]];
+    let query = std::sync::Arc::new(query(&[&frozen, &good], &flags).await);
     let waiting: Vec<_> = (0..3)
         .map(|_| {
             let query = std::sync::Arc::clone(&query);
@@ -160,7 +164,7 @@ async fn queries_that_wait_for_a_frozen_endpoint_do_not_delay_others() {
         .collect();
     let open = &frozen.fake.open;
     eventually("all queries wait for the endpoint", async || open.load(Ordering::SeqCst) == 3).await;
-    let answer = query.instant("up{cluster=\"good\"}", "&timeout=20s").await;
+    let answer = query.instant("up{cluster=\"good\"}", "").await;
     assert!(answer.status == 200 && answer.is_complete(), "{answer:?}");
     assert_eq!(open.load(Ordering::SeqCst), 3, "the queries still wait");
     waiting.iter().for_each(tokio::task::JoinHandle::abort);

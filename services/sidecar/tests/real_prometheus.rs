@@ -63,7 +63,7 @@ fn all() -> TimeRange {
 
 #[tokio::test]
 async fn select_returns_all_samples_sorted_with_external_labels() {
-    for version in Version::available() {
+    for version in Version::ALL {
         let (_prometheus, stage) = with_blocks(version).await;
         let any = vec![Matcher::new(MatchOp::NotEqual, "__name__", "").unwrap()];
         for (batch, without) in [(0, vec![]), (1, vec!["replica"]), (64, vec!["replica", "nothing"]), (2, vec!["a"])] {
@@ -193,7 +193,7 @@ fn samples(series: &[ChunkSeries]) -> Vec<(Labels, Samples)> {
 /// Otherwise it would be announced as holding historical data, and hide that the real source of these data is unavailable.
 #[tokio::test]
 async fn empty_prometheus_announces_no_historical_data() {
-    for version in Version::available() {
+    for version in Version::ALL {
         let now = || std::time::SystemTime::UNIX_EPOCH.elapsed().unwrap().as_millis() as i64;
         let before = now();
         let empty = Prometheus::builder().version(version).external_label("cluster", "a").start().await.unwrap();
@@ -452,7 +452,7 @@ async fn prometheus_that_is_back_is_named_until_it_has_scraped() {
         std::fs::write(&file, &targets).unwrap();
         until("it has scraped", async || !is_named(TimeRange::ALL).await).await;
     };
-    futures::future::join_all(Version::available().into_iter().map(test)).await;
+    futures::future::join_all(Version::ALL.map(test)).await;
 }
 
 #[tokio::test]
@@ -547,7 +547,7 @@ async fn samples_in_memory_are_uploaded_on_shutdown_if_enabled() {
 
 #[tokio::test]
 async fn rejected_configuration_is_retried_while_the_last_valid_one_stays() {
-    for version in Version::available() {
+    for version in Version::ALL {
         let prometheus = Prometheus::builder().version(version).external_label("cluster", "a").start().await.unwrap();
         let folder = tempfile::tempdir().unwrap();
         let template = folder.path().join("prometheus.yml");
@@ -595,9 +595,14 @@ async fn prometheus_can_be_reloaded_by_signal() {
     ];
     let flags: Vec<&str> = flags.iter().map(String::as_str).collect();
     let _sidecar = Stage::start(&prometheus.url(), &flags).await;
+    // The API has this time only in whole seconds, so it can miss a reload.
     let loaded = async || {
-        let info = prometheus.api("/api/v1/status/runtimeinfo").await.unwrap();
-        info["lastConfigTime"].as_str().unwrap().to_owned()
+        let text = reqwest::get(format!("{}/metrics", prometheus.url())).await.unwrap().text().await.unwrap();
+        let mut lines = text.lines();
+        lines
+            .find(|line| line.starts_with("prometheus_config_last_reload_success_timestamp_seconds "))
+            .unwrap()
+            .to_owned()
     };
     let before = loaded().await;
     std::fs::write(rules, "groups: []").unwrap();

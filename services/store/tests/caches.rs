@@ -9,7 +9,7 @@ use farview_testkit::caches::CacheServer;
 use farview_testkit::dns::DnsServer;
 use farview_testkit::s3::S3Server;
 use farview_testkit::tls::Authority;
-use farview_testkit::until;
+use farview_testkit::{ports, until};
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -148,7 +148,8 @@ async fn redis_works_with_password_tls_and_sentinel() {
     let sentinel = write("sentinel.conf", &text);
     let sentinel = CacheServer::sentinel(&sentinel).await.unwrap();
     // One of the sentinels is unreachable.
-    let config = format!("{{addr: '127.0.0.1:1, {}', master_name: mine, prefix: 'a:'}}", sentinel.address());
+    let config =
+        format!("{{addr: '{}, {}', master_name: mine, prefix: 'a:'}}", ports::free().unwrap(), sentinel.address());
     world.wait_until_cached(&format!("{{type: redis, config: {config}}}"), &[]).await;
 }
 

@@ -7,10 +7,9 @@ use farview_model::{Labels, MatchOp, Matcher, TimeRange};
 use farview_series::ChunkSeries;
 use farview_storeapi::{LabelsRequest, PartialResponse, SelectRequest};
 use farview_testkit::s3::{Fault, S3Server};
-use farview_testkit::until;
+use farview_testkit::{seed, until};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 /// Chunks by series.
 type Content = BTreeMap<Labels, Vec<String>>;
@@ -100,7 +99,7 @@ async fn flipped_bit_in_a_block_never_leads_to_a_wrong_sample() {
     let read = |path: &PathBuf| !path.ends_with("meta.json") && !path.ends_with("tombstones");
     let files: Vec<PathBuf> = files_below(&folder).into_iter().filter(read).collect();
     assert_eq!(files.len(), 6);
-    let mut random = Random(0x5eed);
+    let mut random = Random(0x5eed * seed().max(1));
     let mut detected = 0;
     for round in 0..flips() {
         let file = &files[random.below(files.len() as u64) as usize];
@@ -162,7 +161,7 @@ async fn flipped_bit_in_a_cache_is_repaired() {
     })
     .await;
     let mut data = stage.into_data().await;
-    let mut random = Random(0xca5e);
+    let mut random = Random(0xca5e * seed().max(1));
     let mut detected = 0;
     for round in 0..flips() / 3 {
         let mut files = files_below(data.path());
@@ -343,12 +342,13 @@ async fn requests_to_a_hanging_bucket_time_out() {
     bucket(root.path(), 20);
     let server = S3Server::start(root.path()).await.unwrap();
     let stage = Stage::start(&server.yaml("bucket"), &["--store.request-timeout=1s"]).await;
-    let truth = content(stage.select(&everything()).await.unwrap().series);
+    let truth = content(Stage::start(&server.yaml("bucket"), &[]).await.select(&everything()).await.unwrap().series);
     server.inject(|_, path| path.contains("/chunks/").then_some(Fault::Hang));
     let error = stage.select(&everything()).await.unwrap_err();
     assert!(error.message.contains("--store.request-timeout"), "{error:?}");
     server.heal();
-    assert!(is_complete(&stage, &truth, "healed").await);
+    // On a busy machine, a request to a healthy bucket can exceed the timeout too.
+    until("the response is complete", async || is_complete(&stage, &truth, "healed").await).await;
 }
 
 #[tokio::test]
@@ -573,7 +573,7 @@ async fn new_blocks_take_few_requests_and_known_ones_none() {
     until("the store is ready", async || stage.is_ready()).await;
     assert_eq!(stage.metric("thanos_bucket_store_blocks_loaded"), 3.0);
     assert_eq!(server.requests() - requests, 1, "a restart takes one listing");
-    assert!(tokio::time::timeout(Duration::from_secs(30), stage.select(&everything())).await.unwrap().is_ok());
+    stage.select(&everything()).await.unwrap();
 }
 
 #[tokio::test]

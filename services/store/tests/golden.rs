@@ -107,8 +107,9 @@ async fn compare(stage: &Stage, folder: &Path) -> usize {
 }
 
 #[tokio::test]
+#[ignore = "needs ../shared/golden"]
 async fn responses_equal_those_of_thanos() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let server = S3Server::start(&golden.join("plain")).await.unwrap();
     for world in ["plain", "dedup"] {
         let folder = golden.join(world);

@@ -44,8 +44,9 @@ fn same(a: &Samples, b: &Samples) -> bool {
 }
 
 #[tokio::test]
+#[ignore = "needs ../shared/golden"]
 async fn blocks_that_thanos_cannot_read_are_counted_or_reencoded() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("data");
     let mut blocks: Vec<PathBuf> = Vec::new();

@@ -12,7 +12,7 @@ use farview_bootstrap::{App, CancellationToken, GrpcServer, HttpServer, Process,
 use farview_config::{Flags, parse};
 use farview_telemetry::{Latch, Readiness};
 use farview_testkit::prometheus::Version;
-use farview_testkit::until;
+use farview_testkit::{ports, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::task::JoinHandle;
@@ -105,7 +105,9 @@ struct Running {
 }
 
 async fn start(extra: &[&str]) -> Running {
-    let mut argv = vec!["--http-address=127.0.0.1:0", "--grpc-address=127.0.0.1:0"];
+    // The ports are reserved, so that no other test listens on them after the shutdown.
+    let own = ["http", "grpc"].map(|server| format!("--{server}-address={}", ports::free().unwrap()));
+    let mut argv = vec![own[0].as_str(), &own[1]];
     argv.extend(extra);
     let app = Example::build(parse(argv).unwrap(), Process::for_test("example")).await.unwrap();
     let shutdown = CancellationToken::new();
@@ -234,29 +236,29 @@ async fn a_panic_only_fails_its_own_request() {
 
 #[tokio::test]
 async fn slow_idle_and_excessive_clients_are_disconnected() {
-    let running = start(&[
-        "--http.header-timeout=200ms",
-        "--http.body-timeout=200ms",
-        "--http.idle-timeout=400ms",
-        "--http.max-body-size=1KiB",
-    ])
-    .await;
-    let bounded = |bytes: String| async move {
-        tokio::time::timeout(Duration::from_secs(20), talk(running.http, &bytes)).await.expect("disconnected")
+    // Each case has a server on which only the named timeouts can end.
+    let answer = async |short: &[&str], bytes: &str| {
+        let timeouts = ["header", "body", "idle"]
+            .map(|name| format!("--http.{name}-timeout={}", if short.contains(&name) { "400ms" } else { "1h" }));
+        let running = start(&[&timeouts[0], &timeouts[1], &timeouts[2], "--http.max-body-size=1KiB"]).await;
+        talk(running.http, bytes).await
     };
-    let post =
-        |length: usize, body: &str| format!("POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: {length}\r\n\r\n{body}");
-    assert_eq!(bounded(String::new()).await, "", "silent");
-    assert_eq!(bounded("GET / HTTP/1.1\r\nHost".into()).await, "", "slow head");
-    assert!(bounded(post(10, "abc")).await.starts_with("HTTP/1.1 400 "), "slow body");
-    let large = bounded(post(2000, &"x".repeat(2000))).await;
+    let post = |length: usize, body: &str| {
+        format!("POST /echo HTTP/1.1\r\nHost: x\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}")
+    };
+    assert_eq!(answer(&["header", "idle"], "").await, "", "silent");
+    assert_eq!(answer(&["header"], "GET / HTTP/1.1\r\nHost").await, "", "slow head");
+    assert!(answer(&["body"], &post(10, "abc")).await.starts_with("HTTP/1.1 400 "), "slow body");
+    let large = answer(&[], &post(2000, &"x".repeat(2000))).await;
     assert!(large.starts_with("HTTP/1.1 413 ") && large.contains("--http.max-body-size=1KiB"), "large body: {large}");
-    assert!(
-        bounded(format!("GET / HTTP/1.1\r\nHost: x\r\nA: {}\r\n\r\n", "x".repeat(70_000)))
-            .await
-            .starts_with("HTTP/1.1 431 ")
-    );
-    let kept = bounded("GET /slow HTTP/1.1\r\nHost: x\r\n\r\n".into()).await;
+    let head = format!("GET / HTTP/1.1\r\nHost: x\r\nA: {}\r\n\r\n", "x".repeat(70_000));
+    assert!(answer(&[], &head).await.starts_with("HTTP/1.1 431 "));
+
+    // The server runs in this thread, so the request is there before it accepts the connection.
+    let running = start(&["--http.header-timeout=1h", "--http.idle-timeout=400ms"]).await;
+    let mut stream = std::net::TcpStream::connect(running.http).unwrap();
+    std::io::Write::write_all(&mut stream, b"GET /slow HTTP/1.1\r\nHost: x\r\n\r\n").unwrap();
+    let kept = tokio::task::spawn_blocking(|| std::io::read_to_string(stream)).await.unwrap().unwrap();
     assert!(kept.ends_with("slow"), "a connection with a slow response is not idle: {kept}");
 }
 

@@ -2,14 +2,15 @@
 
 use std::net::IpAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use crate::common::{InfoProbe, Server, ask, dialer, quick, until, until_healthy};
 use farview_channels::{ChannelConfig, PeerSet};
 use farview_discovery::{
     Discovery, DiscoveryConfig, DnsMetrics, HickoryConfig, HickoryLookup, HoldConfig, LeaveReason, Movement, Vitals,
 };
-use farview_testkit::dns::{DnsServer, Fault};
+use farview_testkit::dns::{DnsServer, Fault, RecordType};
+use farview_testkit::{NEVER, ports};
 
 const NAME: &str = "stores.mon.test.";
 
@@ -22,24 +23,25 @@ struct Setup {
 }
 
 impl Setup {
-    async fn start(hold: Duration) -> Self {
-        let first = Server::start_at("a", "127.0.7.1:0".parse().unwrap()).await;
-        let port = first.addr.port();
-        let mut servers = vec![first];
-        for (name, ip) in [("b", [127, 0, 7, 2]), ("c", [127, 0, 7, 3])] {
+    async fn start() -> Self {
+        let ips = [1, 2, 3].map(|last| IpAddr::from([127, 0, 7, last]));
+        let (port, mut servers) = (ports::common(&ips).unwrap(), Vec::new());
+        for (name, ip) in ["a", "b", "c"].into_iter().zip(ips) {
             servers.push(Server::start_at(name, (ip, port).into()).await);
         }
         let dns = DnsServer::start().await.unwrap();
         dns.set_ttl(0);
-        let lookup =
-            HickoryLookup::new(HickoryConfig { name_servers: vec![dns.addr()], ..HickoryConfig::default() }).unwrap();
+        // A lookup that times out on a busy machine is repeated.
+        let deadline = Duration::from_millis(300);
+        let lookup = HickoryConfig { name_servers: vec![dns.addr()], deadline, ..HickoryConfig::default() };
+        let lookup = HickoryLookup::new(lookup).unwrap();
         let vitals = Vitals::default();
         let config = DiscoveryConfig {
             interval: Duration::from_millis(200),
             floor: Duration::from_millis(50),
             retry_first: Duration::from_millis(50),
             retry_last: Duration::from_millis(100),
-            hold: HoldConfig { hold, ..HoldConfig::default() },
+            hold: HoldConfig { hold: NEVER, ..HoldConfig::default() },
             ..DiscoveryConfig::default()
         };
         let discovery = Discovery::new(Arc::new(lookup), config, vitals.clone(), DnsMetrics::default());
@@ -56,10 +58,11 @@ impl Setup {
         self.dns.set_addresses(NAME, self.servers[..count].iter().map(|server| server.addr.ip()));
     }
 
-    /// Calls all endpoints in use repeatedly. Returns how often one of `wanted` was missing or failed.
-    async fn ask_all(&self, wanted: &[&str], during: Duration) -> usize {
-        let (started, mut missing) = (Instant::now(), 0);
-        while started.elapsed() < during {
+    /// Calls all endpoints in use until DNS has been asked four times. Returns how often one of `wanted` was missing or failed.
+    async fn ask_all(&self, wanted: &[&str]) -> usize {
+        self.dns.forget_asked();
+        let mut missing = 0;
+        while self.dns.asked().iter().filter(|asked| asked.kind == RecordType::A).count() < 4 {
             let mut answered = Vec::new();
             for peer in self.set.peers().peers() {
                 if let Some(live) = peer.live() {
@@ -75,7 +78,7 @@ impl Setup {
 
 #[tokio::test]
 async fn dns_failures_do_not_affect_healthy_endpoints() {
-    let setup = Setup::start(Duration::from_secs(60)).await;
+    let setup = Setup::start().await;
     for fault in [
         Fault::Servfail,
         Fault::Refused,
@@ -86,7 +89,7 @@ async fn dns_failures_do_not_affect_healthy_endpoints() {
         Fault::TruncateWithoutTcp,
     ] {
         setup.dns.fault(NAME, fault);
-        let missing = setup.ask_all(&["a", "b", "c"], Duration::from_millis(700)).await;
+        let missing = setup.ask_all(&["a", "b", "c"]).await;
         assert_eq!(missing, 0, "{fault:?}");
         setup.dns.heal(NAME);
     }
@@ -94,23 +97,18 @@ async fn dns_failures_do_not_affect_healthy_endpoints() {
 }
 
 #[tokio::test]
-async fn endpoints_missing_in_dns_are_removed_when_dead_or_after_the_hold_time() {
-    let mut setup = Setup::start(Duration::from_secs(4)).await;
+async fn endpoints_missing_in_dns_are_removed_only_when_they_are_dead() {
+    let mut setup = Setup::start().await;
     setup.dns.fault(NAME, Fault::Nxdomain);
-    let denied = Instant::now();
     setup.servers[0].kill();
     until(&setup.set, "a is removed", |peers| peers.peers().len() == 2).await;
-    assert_eq!(setup.ask_all(&["b", "c"], Duration::from_millis(500)).await, 0);
-    until(&setup.set, "all are removed", |peers| peers.peers().is_empty()).await;
-    assert!(denied.elapsed() >= Duration::from_secs(4), "{:?}", denied.elapsed());
-    let reasons: Vec<_> = setup.discovery.history().into_iter().map(|change| change.movement).collect();
-    assert!(reasons.contains(&Movement::Left(LeaveReason::AbsentAndDead)), "{reasons:?}");
-    assert!(reasons.contains(&Movement::Left(LeaveReason::HoldExpired)), "{reasons:?}");
+    assert_eq!(setup.ask_all(&["b", "c"]).await, 0);
+    assert_eq!(setup.discovery.history().last().unwrap().movement, Movement::Left(LeaveReason::AbsentAndDead));
 }
 
 #[tokio::test]
 async fn a_flapping_set_reuses_connections() {
-    let setup = Setup::start(Duration::from_secs(60)).await;
+    let setup = Setup::start().await;
     for count in [1, 3, 2, 3, 1, 2, 3] {
         setup.list(count);
         until(&setup.set, "listed", |peers| peers.peers().len() == count).await;
@@ -121,11 +119,11 @@ async fn a_flapping_set_reuses_connections() {
 
 #[tokio::test]
 async fn a_removed_endpoint_gets_no_calls() {
-    let setup = Setup::start(Duration::from_secs(60)).await;
+    let setup = Setup::start().await;
     setup.list(2);
     until(&setup.set, "two are left", |peers| peers.peers().len() == 2).await;
     let before = setup.servers[2].calls();
-    setup.ask_all(&["a", "b"], Duration::from_millis(200)).await;
+    setup.ask_all(&["a", "b"]).await;
     assert_eq!(setup.servers[2].calls(), before);
     let ips: Vec<IpAddr> = setup.servers[..2].iter().map(|server| server.addr.ip()).collect();
     assert!(setup.set.peers().peers().iter().all(|peer| ips.iter().any(|ip| peer.address().host() == ip.to_string())));

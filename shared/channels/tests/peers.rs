@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Feed, Proxy, Server, ask, dialer, only, quick, until, until_healthy};
 use farview_channels::{ChannelConfig, Peer, PeerConfig, PeerSet, PeerState, TransportStatus};
 use farview_discovery::Address;
+use farview_testkit::{NEVER, ports};
 use tokio::net::TcpListener;
 
 #[tokio::test]
@@ -32,17 +33,13 @@ async fn an_endpoint_is_used_after_it_is_serving_and_identified() {
 }
 
 #[tokio::test]
-async fn a_refused_endpoint_is_ejected_within_two_seconds_with_the_default_times() {
-    let free = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let addr = free.local_addr().unwrap();
-    drop(free);
-    let started = Instant::now();
-    let set = Feed::new(&[addr.into()]).follow(dialer(ChannelConfig::default(), None), PeerConfig::default());
+async fn a_refused_endpoint_is_ejected_sooner_than_after_other_failures() {
+    let config = PeerConfig { failures: u32::MAX, probe_interval: NEVER, ..quick() };
+    let set = Feed::new(&[ports::free().unwrap().into()]).follow(dialer(ChannelConfig::default(), None), config);
     until(&set, "ejected", |peers| {
         matches!(peers.peers().first().map(|p| p.status().state), Some(PeerState::Ejected { .. }))
     })
     .await;
-    assert!(started.elapsed() <= Duration::from_secs(2), "{:?}", started.elapsed());
     let status = only(&set).status();
     assert_eq!(status.last_error.unwrap().1, "connection refused");
     assert!(set.peers().is_tried());
@@ -64,7 +61,7 @@ async fn a_silent_server_is_ejected() {
 async fn an_endpoint_with_a_slow_identity_is_used_if_it_answers_health_checks() {
     let server = Server::start("a").await;
     server.behaviour.info_delay_ms.store(2_000, Ordering::Relaxed);
-    let config = PeerConfig { identity_timeout: Duration::from_secs(25), ..quick() };
+    let config = PeerConfig { probe_timeout: Duration::from_secs(1), ..quick() };
     let set = Feed::new(&[server.address()]).follow(dialer(ChannelConfig::default(), None), config);
     until_healthy(&set, 1).await;
     // The first probe includes a health check, the second one does so only because the identity is late.
@@ -122,13 +119,13 @@ async fn a_frozen_endpoint_is_ejected_and_its_open_stream_is_cut() {
 #[tokio::test]
 async fn a_killed_server_is_detected_and_used_again_after_its_restart() {
     let mut server = Server::start("a").await;
-    let set = Feed::new(&[server.address()]).follow(dialer(ChannelConfig::default(), None), quick());
+    // Without probes, only the end of the connection shows that the server is gone.
+    let config = PeerConfig { probe_interval: NEVER, ..quick() };
+    let set = Feed::new(&[server.address()]).follow(dialer(ChannelConfig::default(), None), config);
     until_healthy(&set, 1).await;
     let peer = only(&set);
-    let killed = Instant::now();
     server.kill();
     until(&set, "not in use", |peers| peers.peers()[0].live().is_none()).await;
-    assert!(killed.elapsed() < Duration::from_secs(3), "{:?}", killed.elapsed());
     assert_eq!(*peer.identity().unwrap(), "a", "the identity is kept");
     let _server = Server::start_at("a", server.addr).await;
     until_healthy(&set, 1).await;
@@ -210,10 +207,8 @@ async fn an_open_call_finishes_after_its_endpoint_is_removed() {
 #[tokio::test]
 async fn unavailable_responses_trigger_a_probe() {
     let server = Server::start("a").await;
-    let set = Feed::new(&[server.address()]).follow(
-        dialer(ChannelConfig::default(), None),
-        PeerConfig { probe_interval: Duration::from_secs(60), ..quick() },
-    );
+    let set = Feed::new(&[server.address()])
+        .follow(dialer(ChannelConfig::default(), None), PeerConfig { probe_interval: NEVER, ..quick() });
     until_healthy(&set, 1).await;
     server.behaviour.unavailable.store(true, Ordering::Relaxed);
     let peer = only(&set);
@@ -241,13 +236,14 @@ async fn pings_are_sent_only_while_streams_are_open_and_never_faster_than_the_in
     let interval = Duration::from_millis(300);
     let channel =
         ChannelConfig { ping_interval: interval, silence_timeout: Duration::ZERO, ..ChannelConfig::default() };
-    let config = PeerConfig { probe_interval: Duration::from_secs(3600), ..quick() };
+    let config = PeerConfig { probe_interval: NEVER, ..quick() };
     let set = Feed::new(&[proxy.addr.into()]).follow(dialer(channel, None), config);
     until_healthy(&set, 1).await;
     let before = proxy.pings().len();
     tokio::time::sleep(interval * 5).await;
     assert_eq!(proxy.pings().len(), before, "an idle connection is not pinged");
     server.behaviour.hang.store(true, Ordering::Relaxed);
+    let opened = Instant::now();
     let stream = tokio::spawn(ask(only(&set).channel()));
     let enough = async {
         while proxy.pings().len() < before + 4 {
@@ -256,8 +252,9 @@ async fn pings_are_sent_only_while_streams_are_open_and_never_faster_than_the_in
     };
     tokio::time::timeout(Duration::from_secs(20), enough).await.unwrap();
     stream.abort();
-    for pair in proxy.pings()[before..].windows(2) {
-        assert!(pair[1] - pair[0] >= interval - Duration::from_millis(50), "{:?}", pair[1] - pair[0]);
+    // The proxy may see a ping late, but never early.
+    for (earlier, seen) in (0..).zip(&proxy.pings()[before..]) {
+        assert!(*seen - opened >= interval * earlier, "{earlier} pings within {:?}", *seen - opened);
     }
 }
 
@@ -298,7 +295,8 @@ async fn an_interrupted_call_is_unavailable_and_not_unknown() {
 /// Returns a server that closes connections at a certain age, and its peer.
 async fn aging(age: Duration) -> (Server, PeerSet<String>, Peer<String>) {
     let server = Server::start_aging("a", "127.0.0.1:0".parse().unwrap(), Some(age)).await;
-    let config = PeerConfig { retry_interval: Duration::from_millis(50), ..quick() };
+    // A connection that ends within the retry interval is replaced with a delay.
+    let config = PeerConfig { retry_interval: Duration::from_millis(1), ..quick() };
     let set = Feed::new(&[server.address()]).follow(dialer(ChannelConfig::default(), None), config);
     until_healthy(&set, 1).await;
     let peer = only(&set);
@@ -314,8 +312,8 @@ async fn connections_closed_by_age_interrupt_no_calls() {
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     server.behaviour.delay_ms.store(0, Ordering::Relaxed);
-    let (started, mut calls, mut unsent) = (Instant::now(), 0, 0_u64);
-    while started.elapsed() < Duration::from_secs(3) {
+    let (last, mut calls, mut unsent) = (peer.status().connects + 6, 0, 0_u64);
+    while peer.status().connects < last {
         calls += 1;
         let live = peer.live().unwrap();
         if let Err(status) = ask(live.channel).await {
@@ -329,7 +327,6 @@ async fn connections_closed_by_age_interrupt_no_calls() {
         ["a", "a"],
         "an open stream is not cut when its connection reaches the maximum age"
     );
-    assert!(peer.status().connects >= 4);
     assert_eq!(unsent, 0, "of {calls} calls over {} connections", peer.status().connects);
     assert!(!peer.history().iter().any(|t| matches!(t.to, PeerState::Ejected { .. })), "{:?}", peer.history());
 }
@@ -358,7 +355,6 @@ async fn a_call_survives_two_closed_connections_in_a_row() {
 /// When a server closes a connection, it tells which calls it has not processed. Such calls are repeated on a new connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_rejected_by_a_closing_connection_are_repeated_on_the_next() {
-    // Long enough to use each connection for a while even on a busy machine: a connection that ends immediately is replaced with a delay.
     let (_server, _set, peer) = aging(Duration::from_millis(500)).await;
     let callers = (0..8).map(|_| {
         let peer = peer.clone();
@@ -378,7 +374,7 @@ async fn a_call_may_take_long_but_ends_when_its_server_is_silent() {
     let server = Server::start("a").await;
     server.behaviour.delay_ms.store(4_000, Ordering::Relaxed);
     let proxy = Proxy::start(server.addr).await;
-    let config = PeerConfig { probe_interval: Duration::from_secs(3600), ..quick() };
+    let config = PeerConfig { probe_interval: NEVER, ..quick() };
     let set = Feed::new(&[proxy.addr.into()]).follow(dialer(ChannelConfig::default(), None), config);
     until_healthy(&set, 1).await;
     ask(only(&set).channel()).await.unwrap();

@@ -3,11 +3,13 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use crate::common::{Feed, Server, ask, dialer, only, quick, until, until_healthy};
 use arc_swap::ArcSwap;
 use farview_channels::{ChannelConfig, ClientTls, ClientTlsConfig, PeerConfig, PeerState};
+use farview_testkit::NEVER;
 use farview_testkit::tls::{Authority, Identity};
 use rustls::ServerConfig;
 use rustls::server::WebPkiClientVerifier;
@@ -39,6 +41,7 @@ struct Terminator {
     addr: SocketAddr,
     config: Arc<ArcSwap<ServerConfig>>,
     cut: watch::Sender<()>,
+    connections: Arc<AtomicUsize>,
 }
 
 impl Terminator {
@@ -47,9 +50,11 @@ impl Terminator {
         let addr = listener.local_addr().unwrap();
         let config = Arc::new(ArcSwap::new(config));
         let cut = watch::Sender::new(());
-        let (current, cutting) = (config.clone(), cut.clone());
+        let connections = Arc::new(AtomicUsize::new(0));
+        let (current, cutting, count) = (config.clone(), cut.clone(), connections.clone());
         tokio::spawn(async move {
             while let Ok((tcp, _)) = listener.accept().await {
+                count.fetch_add(1, Ordering::SeqCst);
                 let (acceptor, mut cut) = (TlsAcceptor::from(current.load_full()), cutting.subscribe());
                 tokio::spawn(async move {
                     let Ok(mut client) = acceptor.accept(tcp).await else { return };
@@ -61,7 +66,7 @@ impl Terminator {
                 });
             }
         });
-        Self { addr, config, cut }
+        Self { addr, config, cut, connections }
     }
 }
 
@@ -149,13 +154,14 @@ async fn a_failed_handshake_reloads_the_files() {
         cert_file: file("cert.pem"),
         key_file: file("key.pem"),
         server_name: Some("stores.test".to_owned()),
-        follow: Duration::from_secs(3600),
+        follow: NEVER,
         ..ClientTlsConfig::default()
     })
     .unwrap();
     write(folder.path(), "ca.pem", &new.pem());
-    let started = Instant::now();
-    let set = Feed::new(&[front.addr.into()]).follow(dialer(ChannelConfig::default(), Some(tls)), quick());
+    let channel = ChannelConfig { connect_timeout: NEVER, ..ChannelConfig::default() };
+    let set = Feed::new(&[front.addr.into()]).follow(dialer(channel, Some(tls)), quick());
     until_healthy(&set, 1).await;
-    assert!(started.elapsed() < farview_config::tls::POLL / 2, "{:?}", started.elapsed());
+    // Until the regular check of the files, many handshakes would fail.
+    assert!(front.connections.load(Ordering::SeqCst) <= 2, "{:?} connections", front.connections);
 }

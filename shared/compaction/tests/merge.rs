@@ -261,7 +261,7 @@ async fn prometheus_reads_a_merged_block() -> anyhow::Result<()> {
     let inputs = metas.iter().map(|meta| input(meta, 0)).collect();
     let written = merge(&common::bucket(folder.path()), inputs, id, &Options::default(), Arc::default()).await?;
     describe_result(folder.path(), id, 0, &written);
-    for version in Version::available() {
+    for version in Version::ALL {
         let mut prometheus = Prometheus::builder().version(version).start().await?;
         prometheus.kill().await?;
         let data = prometheus.dir().join("data").join(id.to_string());

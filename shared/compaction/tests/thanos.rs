@@ -20,8 +20,9 @@ fn copy(from: &Path, to: &Path, id: &str) -> Arc<BlockMeta> {
 }
 
 #[tokio::test]
+#[ignore = "needs ../shared/golden"]
 async fn downsampled_blocks_are_those_of_thanos_byte_for_byte() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let recorded = golden.join("plain/bucket");
     let folder = tempfile::tempdir().unwrap();
     let bucket = common::bucket(folder.path());
@@ -62,8 +63,9 @@ async fn downsampled_blocks_are_those_of_thanos_byte_for_byte() {
 }
 
 #[tokio::test]
+#[ignore = "needs ../shared/golden"]
 async fn replicas_become_one_as_in_thanos() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let folder = tempfile::tempdir().unwrap();
     let bucket = common::bucket(folder.path());
     for (a, b, one) in [
@@ -89,8 +91,9 @@ async fn replicas_become_one_as_in_thanos() {
 }
 
 #[tokio::test]
+#[ignore = "needs ../shared/golden"]
 async fn blocks_of_one_source_are_copied_chunk_by_chunk() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let folder = tempfile::tempdir().unwrap();
     let bucket = common::bucket(folder.path());
     let ids = ["01M830A30E74DHC2W9APKVRBY4", "01M830A0ZEF4RA2F45QFA33R6Y", "01M830A1APE1BZN33X0HJ2JR81"];

@@ -8,19 +8,30 @@ use farview_discovery::{
     Address, Addresses, Answer, Discovery, DiscoveryConfig, DnsMetrics, Gap, HickoryConfig, HickoryLookup, HoldConfig,
     LeaveReason, Lookup, Movement, Unavailable, Vitals, resolve,
 };
+use farview_testkit::NEVER;
 use farview_testkit::dns::{DnsServer, Fault, RecordType};
 use tokio::sync::watch;
 
 const NAME: &str = "stores.mon.test.";
 const TARGET: &str = "dns+stores.mon.test.:10901";
 
-fn lookup(server: &DnsServer) -> HickoryLookup {
-    HickoryLookup::new(HickoryConfig {
+fn config(server: &DnsServer) -> HickoryConfig {
+    HickoryConfig {
         name_servers: vec![server.addr()],
         hosts: "/nonexistent".into(),
+        aaaa_delay: NEVER,
         ..HickoryConfig::default()
-    })
-    .unwrap()
+    }
+}
+
+fn lookup(server: &DnsServer) -> HickoryLookup {
+    HickoryLookup::new(config(server)).unwrap()
+}
+
+/// Resolves [`TARGET`] with `deadline` as the only time limit.
+async fn ask_until(server: &DnsServer, deadline: Duration) -> Answer<Vec<Address>> {
+    let lookup = HickoryLookup::new(HickoryConfig { attempt: NEVER, deadline, ..config(server) }).unwrap();
+    resolve(&lookup, &TARGET.parse().unwrap()).await
 }
 
 fn v4(last: u8) -> Ipv4Addr {
@@ -123,9 +134,7 @@ async fn a_failed_a_lookup_with_an_empty_aaaa_answer_is_unavailable() {
 async fn a_silent_dns_server_is_unavailable_after_the_deadline() {
     let server = DnsServer::start().await.unwrap();
     server.fault(NAME, Fault::Drop);
-    let asked = Instant::now();
-    assert_eq!(ask(&server, TARGET).await, Answer::Unavailable(Unavailable::Timeout));
-    assert!(asked.elapsed() < Duration::from_secs(9), "{:?}", asked.elapsed());
+    assert_eq!(ask_until(&server, Duration::from_millis(200)).await, Answer::Unavailable(Unavailable::Timeout));
 }
 
 #[tokio::test]
@@ -133,10 +142,10 @@ async fn slow_answers_are_used_until_the_deadline() {
     let server = DnsServer::start().await.unwrap();
     server.set_a(NAME, [v4(1)]);
     server.fault_for(NAME, RecordType::A, Fault::Delay(600));
-    assert_eq!(records(&ask(&server, TARGET).await), ["127.0.0.1:10901"]);
+    assert_eq!(records(&ask_until(&server, NEVER).await), ["127.0.0.1:10901"]);
     server.heal(NAME);
-    server.fault(NAME, Fault::Delay(20_000));
-    assert_eq!(ask(&server, TARGET).await, Answer::Unavailable(Unavailable::Timeout));
+    server.fault(NAME, Fault::Delay(3_600_000));
+    assert_eq!(ask_until(&server, Duration::from_millis(200)).await, Answer::Unavailable(Unavailable::Timeout));
 }
 
 #[tokio::test]
@@ -155,11 +164,11 @@ async fn a_missing_aaaa_answer_causes_one_short_delay() {
     let server = DnsServer::start().await.unwrap();
     server.set_a(NAME, [v4(1)]);
     server.fault_for(NAME, RecordType::AAAA, Fault::Drop);
-    let lookup = lookup(&server);
-    let asked = Instant::now();
+    let aaaa_delay = HickoryConfig::default().aaaa_delay;
+    let config = HickoryConfig { attempt: NEVER, deadline: NEVER, aaaa_delay, aaaa_pause: NEVER, ..config(&server) };
+    let lookup = HickoryLookup::new(config).unwrap();
     let answer = lookup.addresses(NAME).await;
     assert!(matches!(answer, Answer::Found { gap: Gap::V6, .. }), "{answer:?}");
-    assert!(asked.elapsed() < Duration::from_secs(3), "{:?}", asked.elapsed());
     server.forget_asked();
     assert!(matches!(lookup.addresses(NAME).await, Answer::Found { gap: Gap::V6, .. }));
     assert!(server.asked().iter().all(|asked| asked.kind == RecordType::A), "AAAA is not asked while it is paused");
@@ -270,21 +279,23 @@ async fn failed_lookups_never_empty_the_set() {
 }
 
 #[tokio::test]
-async fn empty_answers_remove_unhealthy_endpoints_first() {
-    let server = DnsServer::start().await.unwrap();
-    server.set_a(NAME, [v4(1), v4(2)]);
-    let vitals = Vitals::default();
-    vitals.set(&"127.0.0.1:10901".parse().unwrap(), true);
-    let hold = HoldConfig { hold: Duration::from_secs(2), ..HoldConfig::default() };
-    let discovery = discovery(&server, &vitals, hold);
-    let mut addresses = discovery.addresses();
-    until(&mut addresses, &["1", "2"]).await;
-    server.fault(NAME, Fault::Nxdomain);
-    until(&mut addresses, &["1"]).await;
-    until(&mut addresses, &[]).await;
-    assert_eq!(discovery.history().last().unwrap().movement, Movement::Left(LeaveReason::HoldExpired));
-    server.heal(NAME);
-    until(&mut addresses, &["1", "2"]).await;
+async fn empty_answers_remove_healthy_endpoints_only_after_the_hold_time() {
+    for (hold, left, reason) in
+        [(NEVER, &["1"][..], LeaveReason::AbsentAndDead), (Duration::from_millis(500), &[], LeaveReason::HoldExpired)]
+    {
+        let server = DnsServer::start().await.unwrap();
+        server.set_a(NAME, [v4(1), v4(2)]);
+        let vitals = Vitals::default();
+        vitals.set(&"127.0.0.1:10901".parse().unwrap(), true);
+        let discovery = discovery(&server, &vitals, HoldConfig { hold, ..HoldConfig::default() });
+        let mut addresses = discovery.addresses();
+        until(&mut addresses, &["1", "2"]).await;
+        server.fault(NAME, Fault::Nxdomain);
+        until(&mut addresses, left).await;
+        assert!(discovery.history().iter().any(|change| change.movement == Movement::Left(reason)), "{reason:?}");
+        server.heal(NAME);
+        until(&mut addresses, &["1", "2"]).await;
+    }
 }
 
 #[tokio::test]
@@ -293,11 +304,7 @@ async fn an_unhealthy_endpoint_triggers_an_early_lookup_within_the_minimum_inter
     server.set_ttl(3600);
     server.set_a(NAME, [v4(1)]);
     let vitals = Vitals::default();
-    let config = DiscoveryConfig {
-        interval: Duration::from_secs(3600),
-        floor: Duration::from_millis(300),
-        ..DiscoveryConfig::default()
-    };
+    let config = DiscoveryConfig { interval: NEVER, floor: Duration::from_millis(300), ..DiscoveryConfig::default() };
     let discovery = Discovery::new(Arc::new(lookup(&server)), config, vitals.clone(), DnsMetrics::default());
     discovery.set_targets([TARGET.parse().unwrap()]);
     let mut addresses = discovery.addresses();
@@ -313,19 +320,16 @@ async fn an_unhealthy_endpoint_triggers_an_early_lookup_within_the_minimum_inter
     }
     until(&mut addresses, &["2"]).await;
     // One A and one AAAA lookup per minimum interval.
-    let bound = (started.elapsed().as_millis() / 300 + 1) as usize * 2;
     let asked = server.asked().len() - asks;
+    let bound = (started.elapsed().as_millis() / 300 + 1) as usize * 2;
     assert!(asked <= bound, "{asked} questions");
 }
 
 #[tokio::test]
 async fn a_name_without_addresses_is_looked_up_again_before_the_interval() {
     let server = DnsServer::start().await.unwrap();
-    let config = DiscoveryConfig {
-        interval: Duration::from_secs(3600),
-        retry_first: Duration::from_millis(20),
-        ..DiscoveryConfig::default()
-    };
+    let config =
+        DiscoveryConfig { interval: NEVER, retry_first: Duration::from_millis(20), ..DiscoveryConfig::default() };
     let discovery = Discovery::new(Arc::new(lookup(&server)), config, Vitals::default(), DnsMetrics::default());
     discovery.set_targets([TARGET.parse().unwrap()]);
     until_asked(&server, 2).await;

@@ -178,8 +178,8 @@ fn run(seed: u64, without: Option<Safeguard>, members: usize) -> Result<(), Stri
 
 #[test]
 fn no_acknowledged_sample_is_lost_or_hidden() {
-    let seeds = std::env::var("FARVIEW_JOURNAL_SEEDS").map_or(6, |seeds| seeds.parse().unwrap());
-    for seed in 0..seeds {
+    let count = std::env::var("FARVIEW_JOURNAL_SEEDS").map_or(6, |count| count.parse().unwrap());
+    for seed in farview_testkit::seeds(count) {
         assert_eq!(run(seed, None, MEMBERS), Ok(()), "seed {seed}");
     }
 }

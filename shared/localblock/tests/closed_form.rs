@@ -63,12 +63,7 @@ fn value(labels: &Labels, i: i64) -> Option<f64> {
 }
 
 fn blocks() -> Vec<PathBuf> {
-    let here = std::env::current_dir().unwrap();
-    let above = here.ancestors().map(|folder| folder.join("shared/golden/plain/bucket"));
-    let Some(bucket) = above.into_iter().find(|folder| folder.is_dir()) else {
-        println!("no folder shared/golden beside the checkout: the recorded blocks are not compared");
-        return vec![];
-    };
+    let bucket = farview_testkit::golden().join("plain/bucket");
     let folders = std::fs::read_dir(bucket).unwrap().map(|entry| entry.unwrap().path());
     folders.filter(|folder| folder.join("meta.json").exists()).collect()
 }
@@ -98,6 +93,7 @@ fn near(a: f64, b: f64) -> bool {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn raw_blocks_hold_every_sample() {
     let mut compared = 0;
     for block in blocks().iter().map(|folder| LocalBlock::open(folder).unwrap()) {
@@ -110,7 +106,7 @@ fn raw_blocks_hold_every_sample() {
         }
     }
     println!("{compared} samples compared");
-    assert!(compared == 0 || compared > 900_000, "{compared}");
+    assert!(compared > 900_000, "{compared}");
 }
 
 /// The aggregates of one window of downsampled data.
@@ -138,6 +134,7 @@ fn joined(mut list: Vec<Window>, next: Window) -> Vec<Window> {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn downsampled_blocks_hold_the_aggregates_of_every_window() {
     let mut compared = 0;
     for block in blocks().iter().map(|folder| LocalBlock::open(folder).unwrap()) {
@@ -179,10 +176,11 @@ fn downsampled_blocks_hold_the_aggregates_of_every_window() {
         }
     }
     println!("{compared} aggregates compared");
-    assert!(compared == 0 || compared > 100_000, "{compared}");
+    assert!(compared > 100_000, "{compared}");
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn downsampled_counters_have_the_increase_of_the_raw_data() {
     let mut compared = 0;
     for block in blocks().iter().map(|folder| LocalBlock::open(folder).unwrap()) {
@@ -208,5 +206,5 @@ fn downsampled_counters_have_the_increase_of_the_raw_data() {
             compared += samples.timestamps.len();
         }
     }
-    assert!(compared == 0 || compared > 1_000, "{compared}");
+    assert!(compared > 1_000, "{compared}");
 }

@@ -151,7 +151,7 @@ fn damage_is_reported_with_the_path_or_has_no_effect() {
 
 #[tokio::test]
 async fn promtool_and_prometheus_read_written_blocks() -> anyhow::Result<()> {
-    for version in Version::available() {
+    for version in Version::ALL {
         let mut args = Prometheus::builder().version(version);
         if version == Version::Two {
             args = args.arg("--enable-feature=native-histograms");
@@ -196,7 +196,7 @@ async fn promtool_and_prometheus_read_written_blocks() -> anyhow::Result<()> {
 
 #[tokio::test]
 async fn samples_deleted_by_prometheus_are_not_read() -> anyhow::Result<()> {
-    for version in Version::available() {
+    for version in Version::ALL {
         let lines = (0..200)
             .flat_map(|i| ["a", "b", "c"].map(|pod| format!("up{{pod=\"{pod}\"}} {i} {}\n", START / 1000 + 15 * i)));
         let text = format!("# TYPE up gauge\n{}", lines.collect::<String>());

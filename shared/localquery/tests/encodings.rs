@@ -35,8 +35,9 @@ fn samples(folder: &Path) -> BTreeMap<Labels, Samples> {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn deleted_samples_are_left_out_and_the_others_keep_their_start_timestamps() {
-    let Some(folder) = listed::folder() else { return };
+    let folder = listed::folder();
     let dir = tempfile::tempdir().unwrap();
     for entry in std::fs::read_dir(folder.join("blocks")).unwrap() {
         let from = entry.unwrap().path();
@@ -73,8 +74,9 @@ fn deleted_samples_are_left_out_and_the_others_keep_their_start_timestamps() {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn an_unknown_encoding_affects_only_its_series_and_causes_a_warning() {
-    let Some(folder) = listed::folder() else { return };
+    let folder = listed::folder();
     let dir = tempfile::tempdir().unwrap();
     let name = "01MA8YN7G9JR52H9KDYRVW4WBF";
     let block = dir.path().join(name);

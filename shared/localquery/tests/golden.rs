@@ -78,8 +78,9 @@ fn difference(expected: &Matrix, found: &Matrix, tolerance: f64) -> Option<Strin
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn answers_match_those_of_thanos_for_the_same_blocks() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let engine = Engine::new(EngineOptions { workers: 2, ..EngineOptions::default() }).unwrap();
     let (mut compared, mut differ) = (0, Vec::new());
     for bucket in ["plain", "dedup"].map(|bucket| golden.join(bucket)) {
@@ -142,8 +143,9 @@ fn answers_match_those_of_thanos_for_the_same_blocks() {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn resets_of_raw_data_are_counted() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let source = LocalBlocks::new(at_resolution(&golden.join("dedup"), 0), LocalBlocksConfig::default()).unwrap();
     let engine = Engine::new(EngineOptions::default()).unwrap();
     // This counter resets every 2.5 days.
@@ -159,8 +161,9 @@ fn resets_of_raw_data_are_counted() {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn matchers_select_series_of_a_block() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let block = at_resolution(&golden.join("plain"), 0).into_iter().next().unwrap();
     let all = block.series(&[], TimeRange::ALL, 1000).unwrap();
     assert!(all.len() > 20 && all.is_sorted_by(|a, b| a.labels < b.labels));
@@ -185,8 +188,9 @@ fn matchers_select_series_of_a_block() {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn blocks_that_overlap_at_different_resolutions_are_rejected() {
-    let Some(golden) = golden() else { return };
+    let golden = golden();
     let result = LocalBlocks::new(blocks(&golden.join("dedup")), LocalBlocksConfig::default());
     assert!(matches!(result, Err(LocalBlockError::Resolutions { .. })), "{result:?}");
 }

@@ -10,7 +10,7 @@ use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries,
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const MINUTE: i64 = 60_000;
 
@@ -211,14 +211,14 @@ fn aggregation_memory_does_not_grow_with_the_number_of_series() {
 #[test]
 fn queries_with_too_many_steps_are_rejected_before_evaluation() {
     let storage = storage(&[("__name__=m", &[1.0])]);
-    let start = Instant::now();
+    let cx = QueryContext::default();
     for query in ["sum_over_time(m[1y:1ms])", "max_over_time(min_over_time(m[1d:1ms])[100y:1s])"] {
-        let error = instant(&storage, query, 0).unwrap_err();
+        let error = engine(1).instant(&cx, &storage, query, 0).unwrap_err();
         assert_eq!(error.to_string(), "query processing would load too many samples into memory in query execution");
     }
-    let error = engine(1).range(&QueryContext::default(), &storage, "m", i64::MIN / 2, i64::MAX / 2, 1).unwrap_err();
+    let error = engine(1).range(&cx, &storage, "m", i64::MIN / 2, i64::MAX / 2, 1).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::LimitExceeded);
-    assert!(start.elapsed() < Duration::from_secs(10));
+    assert!(cx.budget.peak() < 1 << 20, "an evaluation has used {} bytes", cx.budget.peak());
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Runs the test scripts of Prometheus, if they exist next to the checkout, and the scripts of this project.
+//! Runs the test scripts of Prometheus, which are next to the checkout, and the scripts of this project.
 
 use farview_promql::ast::{Duration, DurationExpr, DurationNode, Expr, Node, Span};
 use farview_promql::parse::{Options, parse};
@@ -27,15 +27,12 @@ const PASSING: [(&str, usize); 17] = [
     ("trig_functions", 19),
 ];
 
-/// Returns the paths of Prometheus' scripts. If the folder does not exist, reports that and returns nothing.
+/// Returns the paths of Prometheus' scripts.
 fn scripts() -> Vec<PathBuf> {
     // The checkout may be a Git worktree in a subfolder, so all parent folders are searched.
     let here = std::env::current_dir().unwrap();
-    let above = here.ancestors().map(|folder| folder.join("shared/promqltest"));
-    let Some(folder) = above.into_iter().find(|folder| folder.is_dir()) else {
-        println!("no folder shared/promqltest next to the checkout: the scripts of Prometheus are skipped");
-        return Vec::new();
-    };
+    let mut above = here.ancestors().map(|folder| folder.join("shared/promqltest"));
+    let folder = above.find(|folder| folder.is_dir()).expect("this test needs the folder ../shared/promqltest");
     let files = std::fs::read_dir(&folder).unwrap();
     let mut paths: Vec<PathBuf> =
         files.map(|file| file.unwrap().path()).filter(|path| path.extension().is_some_and(|e| e == "test")).collect();
@@ -45,6 +42,7 @@ fn scripts() -> Vec<PathBuf> {
 }
 
 #[test]
+#[ignore = "needs ../shared/promqltest"]
 fn prometheus_scripts_pass_the_minimum_number_of_cases() {
     let mut out = Vec::new();
     let score = run_files(&scripts(), |path| std::fs::read_to_string(path), &mut out).unwrap();
@@ -67,6 +65,7 @@ fn all_cases_of_the_project_scripts_pass() {
 }
 
 #[test]
+#[ignore = "needs ../shared/promqltest"]
 fn printed_queries_parse_to_the_same_tree() {
     let mut count = 0;
     for path in scripts() {
@@ -88,7 +87,7 @@ fn printed_queries_parse_to_the_same_tree() {
             count += 1;
         }
     }
-    assert!(count == 0 || count > 1_000, "only {count} queries were found");
+    assert!(count > 1_000, "only {count} queries were found");
 }
 
 /// Removes differences that printing may cause: positions, the order of matchers, and an offset of zero.

@@ -120,7 +120,8 @@ impl DnsServer {
 
     /// Starts a server that only listens on UDP, so that TCP connections are refused.
     pub async fn start_udp_only() -> anyhow::Result<Self> {
-        let socket = std::net::UdpSocket::bind((Ipv4Addr::LOCALHOST, 0))?;
+        // The port is reserved, so that no other test accepts TCP connections on it.
+        let socket = std::net::UdpSocket::bind(crate::ports::free()?)?;
         Self::serve(socket.local_addr()?, socket, None)
     }
 

@@ -9,10 +9,12 @@ pub mod line;
 pub mod ports;
 pub mod prometheus;
 pub mod s3;
+mod seed;
 pub mod signal;
 pub mod tls;
 mod wait;
 pub mod wire;
 
 pub use golden::{corrected, golden, raw_answer};
-pub use wait::{poll, until};
+pub use seed::{seed, seeds};
+pub use wait::{NEVER, poll, until};

@@ -33,9 +33,12 @@ pub enum Version {
 }
 
 impl Version {
-    /// Returns the available versions, oldest first.
+    /// All versions, oldest first. A test that uses them fails if one is not installed.
+    pub const ALL: [Self; 2] = [Self::Two, Self::Three];
+
+    /// Returns the installed versions, oldest first. Tests use [`Version::ALL`], so that they never leave one out.
     pub fn available() -> Vec<Self> {
-        [Self::Two, Self::Three].into_iter().filter(|version| version.binary("PROMETHEUS").is_ok()).collect()
+        Self::ALL.into_iter().filter(|version| version.binary("PROMETHEUS").is_ok()).collect()
     }
 
     /// Returns the path of the `prometheus` binary.

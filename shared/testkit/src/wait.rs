@@ -3,6 +3,10 @@
 use std::time::Duration;
 use tokio::time::Instant;
 
+/// A timeout or interval that does not end during a test. A test gives it to all mechanisms but the one that it
+/// examines, and then needs no measurement of time to tell them apart.
+pub const NEVER: Duration = Duration::from_secs(3_600);
+
 /// Maximum time to wait.
 const LIMIT: Duration = Duration::from_secs(60);
 

@@ -22,6 +22,7 @@ fn start(records: &Path) -> (Dnsd, SocketAddr) {
         .args(["--listen", "127.0.0.1:0", "--records"])
         .arg(records)
         .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
         .spawn()
         .unwrap();
     let mut line = String::new();
@@ -34,7 +35,7 @@ async fn changes_of_the_file_are_applied_unless_invalid() {
     let folder = tempfile::tempdir().unwrap();
     let records = folder.path().join("records.json");
     std::fs::write(&records, r#"{"ttl": 7, "records": {"stores.test": {"a": ["127.0.0.1"]}}}"#).unwrap();
-    let (_dnsd, addr) = start(&records);
+    let (mut dnsd, addr) = start(&records);
     let lookup = HickoryLookup::new(HickoryConfig { name_servers: vec![addr], ..HickoryConfig::default() }).unwrap();
     let until = async |wanted: &str, condition: fn(&Answer<Vec<std::net::IpAddr>>) -> bool| {
         let met = async {
@@ -52,7 +53,8 @@ async fn changes_of_the_file_are_applied_unless_invalid() {
     std::fs::write(&records, r#"{"records": {"stores.test": {"a": ["127.0.0.1", "127.0.0.2"]}}}"#).unwrap();
     until("two records", |a| matches!(a, Answer::Found { records, .. } if records.len() == 2)).await;
     std::fs::write(&records, r#"{"records": {"stores.test": {"a": ["127.0.0"#).unwrap();
-    tokio::time::sleep(Duration::from_millis(500)).await;
+    let mut errors = BufReader::new(dnsd.0.stderr.take().unwrap()).lines();
+    assert!(errors.any(|line| line.unwrap().contains("keeping the previous records")));
     until("still two records", |a| matches!(a, Answer::Found { records, .. } if records.len() == 2)).await;
     std::fs::write(&records, r#"{"records": {"stores.test": {"a": ["127.0.0.1"], "fault": "servfail"}}}"#).unwrap();
     until("SERVFAIL", |a| *a == Answer::Unavailable(Unavailable::ServFail)).await;

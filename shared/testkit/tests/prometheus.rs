@@ -4,7 +4,7 @@ use farview_testkit::prometheus::{Prometheus, ScrapeTarget, Version};
 
 #[tokio::test]
 async fn scraped_samples_are_correct_and_survive_a_kill() {
-    for version in Version::available() {
+    for version in Version::ALL {
         let target = ScrapeTarget::start(3).await.unwrap();
         let started =
             Prometheus::builder().version(version).external_label("cluster", "a").job("linear", [target.addr()]);

@@ -12,14 +12,9 @@ use farview_tsdb::segment::{self, MAX_SEGMENT_LEN, SegmentChunk, SegmentSink, Se
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-/// Returns the folders of the recorded blocks, or none if the recording is not available.
+/// Returns the folders of the recorded blocks.
 fn blocks() -> Vec<PathBuf> {
-    let here = std::env::current_dir().unwrap();
-    let golden = here.ancestors().map(|dir| dir.join("shared/golden"));
-    let Some(golden) = golden.into_iter().find(|golden| golden.is_dir()) else {
-        println!("no folder shared/golden beside the checkout: skipping the recorded blocks");
-        return vec![];
-    };
+    let golden = crate::listed::folder().join("..");
     let subdirs = |dir: PathBuf| std::fs::read_dir(dir).unwrap().map(|entry| entry.unwrap().path());
     let buckets = ["plain", "dedup"].map(|bucket| golden.join(bucket).join("bucket"));
     let blocks: Vec<PathBuf> = buckets.into_iter().flat_map(subdirs).filter(|dir| dir.join("index").exists()).collect();
@@ -64,6 +59,7 @@ impl Index {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn series_postings_and_symbols_agree() {
     for block in blocks() {
         let index = Index::open(&block);
@@ -103,6 +99,7 @@ fn series_postings_and_symbols_agree() {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn an_index_header_has_the_content_of_the_index() {
     for block in blocks() {
         let index = Index::open(&block);
@@ -135,6 +132,7 @@ impl SegmentSink for Memory {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn rewritten_blocks_are_identical() {
     let mut exact = [0, 0];
     for block in blocks() {
@@ -162,10 +160,11 @@ fn rewritten_blocks_are_identical() {
         assert!(written == index.bytes, "{block:?}");
         exact[usize::from(label_indices)] += 1;
     }
-    assert!(blocks().is_empty() || exact.iter().all(|blocks| *blocks > 5), "{exact:?}");
+    assert!(exact.iter().all(|blocks| *blocks > 5), "{exact:?}");
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn all_chunks_are_readable_and_have_the_times_in_the_index() {
     let (mut raw, mut aggregated) = (0, 0);
     for block in blocks() {
@@ -203,5 +202,5 @@ fn all_chunks_are_readable_and_have_the_times_in_the_index() {
         }
         assert_eq!(end, segment.len(), "{block:?}");
     }
-    assert!(blocks().is_empty() || (raw > 1000 && aggregated > 100), "{raw} {aggregated}");
+    assert!(raw > 1000 && aggregated > 100, "{raw} {aggregated}");
 }

@@ -30,6 +30,7 @@ fn decode(chunk: &Chunk, range: TimeRange) -> Samples {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn recorded_chunks_hold_the_samples_that_prometheus_lists() {
     let mut encodings = BTreeMap::new();
     for RecordedChunk { labels, chunk, samples: wanted, .. } in listed::chunks() {
@@ -45,7 +46,7 @@ fn recorded_chunks_hold_the_samples_that_prometheus_lists() {
         assert_eq!(joined.histogram_start_timestamps, wanted.histogram_start_timestamps, "{labels:?}");
         assert_eq!(joined.timestamps, wanted.timestamps);
     }
-    assert!(encodings.is_empty() || encodings.len() == 6, "{encodings:?}");
+    assert_eq!(encodings.len(), 6, "{encodings:?}");
 }
 
 /// Encodes samples with start timestamps.
@@ -60,6 +61,7 @@ fn encode(encoding: Encoding, samples: &Samples) -> Vec<Chunk> {
 }
 
 #[test]
+#[ignore = "needs ../shared/golden"]
 fn encoding_decoded_samples_again_gives_the_same_bits() {
     let mut same = 0;
     for RecordedChunk { labels, chunk, .. } in
@@ -84,7 +86,7 @@ fn encoding_decoded_samples_again_gives_the_same_bits() {
         assert_eq!(again[0].data[1..], chunk.data[1..], "{labels:?}");
         same += 1;
     }
-    assert!(same == 0 || same > 100, "{same}");
+    assert!(same > 100, "{same}");
 }
 
 /// Generates samples with all kinds of intervals, values and start timestamps that a chunk can contain.

@@ -29,6 +29,9 @@ use tonic::{Request, Response, Status};
 pub(crate) const TIMES: [i64; 10] =
     [1_000_000, 1_010_000, 1_020_000, 1_030_000, 1_040_000, 1_050_000, 1_060_000, 1_070_000, 1_080_000, 1_090_000];
 
+/// Flags with which a query waits for an endpoint for longer than any test runs.
+pub(crate) const NO_TIMEOUTS: [&str; 2] = ["--query.timeout=1h", "--query.first-frame-timeout=1h"];
+
 type Script = Arc<dyn Fn(&SelectRequest) -> Result<SelectStream, StoreError> + Send + Sync>;
 
 /// The announcement and answers of a fake store, and the requests that it received.
@@ -194,7 +197,8 @@ fn serve(info: EndpointInfo, script: Script, store: impl FnOnce(Arc<FakeStore>) 
         metrics: Mutex::default(),
         label_ranges: Mutex::default(),
     });
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    // The port is reserved, so that no other test listens on it after the store has stopped.
+    let listener = std::net::TcpListener::bind(farview_testkit::ports::free().unwrap()).unwrap();
     listener.set_nonblocking(true).unwrap();
     let address = listener.local_addr().unwrap();
     let routes = store(Arc::clone(&fake)).add_service(InfoServer::new(FakeService(Arc::clone(&fake))));

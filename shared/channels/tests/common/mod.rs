@@ -22,6 +22,7 @@ use farview_proto::thanos::info::{InfoRequest, InfoResponse};
 use farview_proto::thanos::metadata_client::MetadataClient;
 use farview_proto::thanos::metadata_server::{Metadata, MetadataServer};
 use farview_proto::thanos::{MetricMetadataRequest, MetricMetadataResponse, metric_metadata_response};
+use farview_testkit::{NEVER, ports};
 use futures::{Stream, StreamExt as _};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
@@ -55,7 +56,7 @@ pub struct Behaviour {
 
 impl Server {
     pub async fn start(name: &str) -> Self {
-        Self::start_at(name, "127.0.0.1:0".parse().unwrap()).await
+        Self::start_at(name, ports::free().unwrap()).await
     }
 
     pub async fn start_at(name: &str, addr: SocketAddr) -> Self {
@@ -147,8 +148,8 @@ impl ManyServers {
         let router =
             tonic::transport::Server::builder().add_service(health_service).add_service(InfoServer::new(service));
         let mut addrs: Vec<SocketAddr> = Vec::new();
+        let port = ports::free().unwrap().port();
         for i in 0..count {
-            let port = addrs.first().map_or(0, SocketAddr::port);
             let listener = std::net::TcpListener::bind((std::net::Ipv4Addr::from(0x7f01_0001 + i), port)).unwrap();
             listener.set_nonblocking(true).unwrap();
             addrs.push(listener.local_addr().unwrap());
@@ -283,26 +284,25 @@ impl Feed {
 }
 
 pub fn dialer(config: ChannelConfig, tls: Option<ClientTls>) -> Dialer {
-    let lookup = HickoryLookup::new(HickoryConfig {
-        name_servers: vec!["127.0.0.1:9".parse().unwrap()],
-        ..HickoryConfig::default()
-    });
+    let lookup =
+        HickoryLookup::new(HickoryConfig { name_servers: vec![ports::free().unwrap()], ..HickoryConfig::default() });
     Dialer::new(config, tls.map(Arc::new), Arc::new(lookup.unwrap()))
 }
 
 pub fn dialer_with_hosts(config: ChannelConfig, tls: Option<ClientTls>, hosts: &std::path::Path) -> Dialer {
     let lookup = HickoryLookup::new(HickoryConfig {
-        name_servers: vec!["127.0.0.1:9".parse().unwrap()],
+        name_servers: vec![ports::free().unwrap()],
         hosts: hosts.to_owned(),
         ..HickoryConfig::default()
     });
     Dialer::new(config, tls.map(Arc::new), Arc::new(lookup.unwrap()))
 }
 
-/// The default settings with shorter intervals. The probe timeout stays long enough for a loaded machine.
+/// The default settings with shorter intervals. Probes do not time out, however busy the machine is.
 pub fn quick() -> PeerConfig {
     PeerConfig {
-        probe_timeout: Duration::from_secs(1),
+        probe_timeout: NEVER,
+        identity_timeout: NEVER,
         probe_interval: Duration::from_millis(500),
         retry_interval: Duration::from_millis(100),
         backoff_first: Duration::from_millis(100),

@@ -18,21 +18,16 @@ pub(crate) struct RecordedChunk {
     pub(crate) samples: Samples,
 }
 
-/// Returns the folder of the recording, or `None` if it is not available.
-pub(crate) fn folder() -> Option<PathBuf> {
+/// Returns the folder of the recording. Panics if it does not exist.
+pub(crate) fn folder() -> PathBuf {
     let here = std::env::current_dir().unwrap();
-    let above = here.ancestors().map(|dir| dir.join("shared/golden/chunk-encodings"));
-    let found = above.into_iter().find(|folder| folder.is_dir());
-    if found.is_none() {
-        println!("no folder shared/golden/chunk-encodings beside the checkout: skipping the recorded chunks");
-    }
-    found
+    let mut above = here.ancestors().map(|dir| dir.join("shared/golden/chunk-encodings"));
+    above.find(|folder| folder.is_dir()).expect("this test needs the folder ../shared/golden")
 }
 
-/// Returns all recorded chunks, or none if the recording is not available.
+/// Returns all recorded chunks.
 pub(crate) fn chunks() -> Vec<RecordedChunk> {
-    let Some(folder) = folder() else { return vec![] };
-    let text = std::fs::read_to_string(folder.join("chunks.jsonl")).unwrap();
+    let text = std::fs::read_to_string(folder().join("chunks.jsonl")).unwrap();
     let chunks = text.lines().map(|line| {
         let line: Value = serde_json::from_str(line).unwrap();
         let hex = line["bytes"].as_str().unwrap();
