@@ -86,9 +86,10 @@ fuzz-promql *args: tools
     cargo build --profile ci -p farview-integration --bin fuzz_promql
     target/ci/fuzz_promql {{ args }}
 
-# Operate simulated installations for a year each, and check every sample: `./justw years 1000`
-years runs="10" seed="1" days="365":
-    FARVIEW_YEARS_RUNS={{ runs }} FARVIEW_YEARS_SEED={{ seed }} FARVIEW_YEARS_DAYS={{ days }} \
+# Operate simulated installations for a year each, and check every sample: `./justw years 1000`. The first seed is random by default
+years runs="10" seed="" days="365":
+    seed={{ seed }}; seed=${seed:-$SRANDOM}; echo "first seed: $seed"; \
+      FARVIEW_YEARS_RUNS={{ runs }} FARVIEW_YEARS_SEED=$seed FARVIEW_YEARS_DAYS={{ days }} \
       cargo test --profile ci -p farview-integration --test years -- --nocapture
 
 # Fuzz targets that build much faster without the crates for network protocols and configuration.

@@ -1,6 +1,9 @@
 //! A bucket in memory with the clock of the simulation, and the lines over which processes reach it.
 
+use crate::clock::{Clock, millis};
 use async_trait::async_trait;
+use farview_block::BlockMeta;
+use farview_model::{Labels, TimeRange};
 use farview_objstore::{Bucket, BucketMetrics};
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
@@ -15,30 +18,45 @@ use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::{Duration, SystemTime};
 
-/// The objects and the clock that all processes share.
-#[derive(Debug, Default)]
+/// A block that a sidecar or a receiver has uploaded.
+#[derive(Debug, Clone)]
+pub(crate) struct Upload {
+    pub(crate) time: i64,
+    pub(crate) labels: Labels,
+    pub(crate) range: TimeRange,
+}
+
+/// The objects that all processes share.
+#[derive(Debug)]
 pub(crate) struct Storage {
     objects: InMemory,
     /// The metadata of all objects, with times of the simulation.
     listing: Mutex<BTreeMap<Path, ObjectMeta>>,
-    now: AtomicI64,
+    pub(crate) uploads: Mutex<Vec<Upload>>,
+    clock: Arc<Clock>,
 }
 
 impl Storage {
-    /// Returns the time of the simulation, ms since the epoch.
-    pub(crate) fn now(&self) -> i64 {
-        self.now.load(Ordering::Relaxed)
+    pub(crate) fn new(clock: &Arc<Clock>) -> Self {
+        Self {
+            objects: InMemory::new(),
+            listing: Mutex::default(),
+            uploads: Mutex::default(),
+            clock: Arc::clone(clock),
+        }
     }
 
-    pub(crate) fn time(&self) -> SystemTime {
-        SystemTime::UNIX_EPOCH + Duration::from_millis(self.now() as u64)
+    fn now(&self) -> i64 {
+        self.clock.now()
     }
 
-    pub(crate) fn advance(&self, millis: i64) {
-        self.now.fetch_add(millis, Ordering::Relaxed);
+    fn record_upload(&self, meta: PutPayload) {
+        let meta: BlockMeta = serde_json::from_slice(&meta.iter().flatten().copied().collect::<Vec<u8>>()).unwrap();
+        if meta.thanos.as_ref().is_some_and(|thanos| ["sidecar", "receive"].contains(&thanos.source.0.as_str())) {
+            let labels = meta.external_labels().labels().clone();
+            self.uploads.lock().push(Upload { time: self.now(), labels, range: meta.range() });
+        }
     }
 }
 
@@ -59,6 +77,8 @@ pub(crate) struct Line {
     storage: Arc<Storage>,
     /// The last fault, and the time at which it ends.
     fault: Arc<Mutex<(Fault, i64)>>,
+    /// Whether writes wait on a timer. Those of shippers and compactors let the clock jump instead.
+    waits: bool,
 }
 
 fn failure(reason: &str) -> Error {
@@ -67,7 +87,11 @@ fn failure(reason: &str) -> Error {
 
 impl Line {
     pub(crate) fn new(storage: &Arc<Storage>) -> Self {
-        Self { storage: Arc::clone(storage), fault: Arc::new(Mutex::new((Fault::Down, 0))) }
+        Self { storage: Arc::clone(storage), fault: Arc::new(Mutex::new((Fault::Down, 0))), waits: false }
+    }
+
+    pub(crate) fn of_service(storage: &Arc<Storage>) -> Self {
+        Self { waits: true, ..Self::new(storage) }
     }
 
     pub(crate) fn bucket(&self) -> Bucket {
@@ -77,7 +101,7 @@ impl Line {
     }
 
     pub(crate) fn fail(&self, fault: Fault, duration: i64) {
-        *self.fault.lock() = (fault, self.storage.now() + duration);
+        *self.fault.lock() = (fault, self.storage.now().saturating_add(duration));
     }
 
     pub(crate) fn fault(&self) -> Option<Fault> {
@@ -90,11 +114,12 @@ impl Line {
     }
 
     /// Sends a write. The inner result tells whether its response arrives.
-    fn send(&self) -> Result<Result<()>> {
+    async fn send(&self) -> Result<Result<()>> {
         self.connect()?;
-        self.storage.advance(1);
+        self.storage.clock.jump((!self.waits).into());
         match self.fault() {
-            Some(Fault::Slow(duration)) => self.storage.advance(duration),
+            Some(Fault::Slow(duration)) if self.waits => tokio::time::sleep(millis(duration)).await,
+            Some(Fault::Slow(duration)) => self.storage.clock.jump(duration),
             Some(Fault::Breaks(left)) => self.fault.lock().0 = left.checked_sub(1).map_or(Fault::Down, Fault::Breaks),
             _ => {}
         }
@@ -111,10 +136,13 @@ impl fmt::Display for Line {
 #[async_trait]
 impl ObjectStore for Line {
     async fn put_opts(&self, location: &Path, payload: PutPayload, options: PutOptions) -> Result<PutResult> {
-        let response = self.send()?;
-        let result = self.storage.objects.put_opts(location, payload, options).await?;
+        let response = self.send().await?;
+        let result = self.storage.objects.put_opts(location, payload.clone(), options).await?;
+        if location.filename() == Some("meta.json") {
+            self.storage.record_upload(payload);
+        }
         let meta = self.storage.objects.head(location).await?;
-        let meta = ObjectMeta { last_modified: self.storage.time().into(), ..meta };
+        let meta = ObjectMeta { last_modified: self.storage.clock.time().into(), ..meta };
         self.storage.listing.lock().insert(location.clone(), meta);
         response.map(|()| result)
     }
@@ -134,7 +162,7 @@ impl ObjectStore for Line {
         let delete = move |location: Path| {
             let line = line.clone();
             async move {
-                let response = line.send()?;
+                let response = line.send().await?;
                 line.storage.objects.delete(&location).await?;
                 line.storage.listing.lock().remove(&location);
                 response.map(|()| location)
@@ -149,7 +177,9 @@ impl ObjectStore for Line {
         }
         let prefix = folder.map(|folder| format!("{folder}/")).unwrap_or_default();
         let listing = self.storage.listing.lock();
-        let found = listing.values().filter(|meta| meta.location.as_ref().starts_with(&prefix));
+        let later = listing.range(folder.cloned().unwrap_or_default()..).map(|(_, meta)| meta);
+        let near = later.take_while(|meta| meta.location.as_ref().starts_with(prefix.trim_end_matches('/')));
+        let found = near.filter(|meta| meta.location.as_ref().starts_with(&prefix));
         stream::iter(found.cloned().map(Ok).collect::<Vec<_>>()).boxed()
     }
 

@@ -1,8 +1,10 @@
 //! The compactors of the bucket, and the times that their retention allows them to delete.
 
-use crate::bucket::{Line, Storage};
+use crate::bucket::Line;
+use crate::site::Site;
 use crate::{DAY, HOUR, temporary_folder};
 use farview_compact::SteppedCompactor;
+use farview_model::TimeRange;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom;
 use std::sync::Arc;
@@ -39,12 +41,12 @@ pub(crate) struct Compactors {
     pub(crate) deduplicates: bool,
     /// For each resolution, the latest time until which a retention has allowed deletions.
     expired_until: [i64; 3],
-    storage: Arc<Storage>,
+    site: Arc<Site>,
 }
 
 impl Compactors {
-    pub(crate) fn new(storage: &Arc<Storage>, retention: Retention, deduplicates: bool) -> Self {
-        Self { members: Vec::new(), retention, deduplicates, expired_until: [0; 3], storage: Arc::clone(storage) }
+    pub(crate) fn new(site: &Arc<Site>, retention: Retention, deduplicates: bool) -> Self {
+        Self { members: Vec::new(), retention, deduplicates, expired_until: [0; 3], site: Arc::clone(site) }
     }
 
     /// Replaces all compactors with `count` new ones.
@@ -53,8 +55,9 @@ impl Compactors {
     }
 
     fn new_member(&self) -> Compactor {
-        let (line, folder) = (Line::new(&self.storage), temporary_folder());
-        let mut flags = crate::bucket_flags(&folder);
+        let (line, folder) = (Line::new(&self.site.storage), temporary_folder());
+        let mut flags =
+            vec![self.site.bucket_flag(folder.path(), &line), format!("--data-dir={}", folder.path().display())];
         for (name, period) in ["raw", "5m", "1h"].into_iter().zip(self.retention) {
             flags.push(format!("--retention.resolution-{name}={}h", period / HOUR));
         }
@@ -63,22 +66,30 @@ impl Compactors {
         Compactor { line, process, _folder: folder }
     }
 
-    /// Lets all compactors work at the same time. Over a working line, each has to finish without a problem, because no block is damaged.
+    /// Lets one compactor after the other work. Over a working line, each has to finish without a problem, because no block is damaged.
     pub(crate) async fn run(&mut self, retention_first: bool) -> anyhow::Result<()> {
-        let run = async |member: &Compactor| {
+        self.members.reverse();
+        for member in &self.members {
             let has_fault = member.line.fault().is_some();
             // The loops of a compactor are independent, so retention can come before any downsampling.
             let expired = if retention_first { member.process.expire().await } else { Ok(()) };
-            let result = expired.and(member.process.pass().await);
-            if has_fault { Ok(()) } else { result }
-        };
-        futures::future::try_join_all(self.members.iter().map(run)).await?;
+            expired.and(member.process.pass().await).or_else(|error| if has_fault { Ok(()) } else { Err(error) })?;
+        }
         if !self.members.is_empty() {
             for (until, period) in self.expired_until.iter_mut().zip(self.retention).filter(|(_, period)| *period > 0) {
-                *until = (self.storage.now() - period).max(*until);
+                *until = (self.site.clock.now() - period).max(*until);
             }
         }
         Ok(())
+    }
+
+    /// Returns the part of an uploaded time range that the bucket still has under the labels of its replica.
+    pub(crate) fn recognizable(&self, uploaded: TimeRange) -> TimeRange {
+        if self.deduplicates {
+            TimeRange::EMPTY
+        } else {
+            uploaded.intersect(TimeRange::new(self.kept_from(2), i64::MAX))
+        }
     }
 
     /// Returns the time from which samples must exist in a resolution or a finer one.

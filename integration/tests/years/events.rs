@@ -2,28 +2,28 @@
 
 use crate::bucket::{Fault, Line};
 use crate::compactors::choose_retention;
-use crate::query::Query;
+use crate::notices::Subject;
 use crate::server::{Flags, Server};
-use crate::store::Store;
+use crate::service::{HTTP, Service};
 use crate::world::{CLUSTERS, LONGEST_FAULT, World};
 use crate::{DAY, HOUR, MINUTE};
 use farview_block::{DeletionDelays, MarkFile, NoCompactMark, deletable, delete};
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
-use std::collections::BTreeSet;
 
 impl World {
     /// Lets a random event happen. Returns its description, or `None` if it does not apply to the installation.
     pub(crate) async fn event(&mut self) -> anyhow::Result<Option<String>> {
         let shortest = if self.random.random() { 1_000 } else { HOUR };
-        let duration = self.duration(shortest, LONGEST_FAULT);
-        let event = match self.random.random_range(0..12) {
+        let duration = self.duration(shortest, LONGEST_FAULT).min(self.end + DAY - self.now());
+        let event = match self.random.random_range(0..14) {
             0..5 => self.change_server(duration).await,
             5..7 => Some(self.break_lines(duration)),
             7 => self.scale_servers().await,
             8 => Some(self.change_compactors(duration)),
-            9 => Some(self.change_stores(duration).await),
-            10 => Some(self.change_queries()),
+            9..11 => Some(self.change_members(Subject::Stores, duration).await),
+            11 => Some(self.change_members(Subject::Receivers, duration).await),
+            12 => Some(self.change_queries(duration).await?),
             _ => self.use_tools().await?,
         };
         Ok(event.map(|text| format!("{text} ({} min)", duration / MINUTE)))
@@ -31,7 +31,7 @@ impl World {
 
     async fn change_server(&mut self, duration: i64) -> Option<String> {
         let (now, random) = (self.now(), &mut self.random);
-        let server = self.servers.iter_mut().filter(|server| server.is_running()).choose(random)?;
+        let server = self.servers.iter_mut().filter(|server| server.service.is_some()).choose(random)?;
         let event = match random.random_range(0..20) {
             0..4 => {
                 server.stop(duration).await;
@@ -53,10 +53,7 @@ impl World {
                 "restarts with other flags"
             }
             8 => {
-                server.generation += 1;
-                if !server.is_reachable() {
-                    server.addresses_with_old_labels = server.addresses().collect();
-                }
+                server.relabel();
                 "gets other external labels"
             }
             9..15 if !server.accepts_late => return None,
@@ -74,37 +71,37 @@ impl World {
                 ["has a slow clock", "has the right time", "has a fast clock"][(sign + 1) as usize]
             }
             _ => {
-                server.unreachable_until = now + duration;
+                self.site.network.cut(server.service.as_ref()?.ip, duration);
                 "is unreachable"
             }
         };
-        Some(format!("{} {event}", server.replica))
+        Some(format!("{} {event}", server.record.replica))
     }
 
     async fn scale_servers(&mut self) -> Option<String> {
         let (cluster, number) = (*CLUSTERS.choose(&mut self.random)?, self.servers.len());
-        let members = self.servers.iter_mut().filter(|server| server.cluster == cluster && !server.is_removed());
+        let members = self.servers.iter_mut().filter(|server| server.record.cluster == cluster && !server.is_removed());
         let members: Vec<&mut Server> = members.collect();
         if members.len() == 1 {
-            self.servers.push(Server::new(&self.storage, cluster, number, 0, &mut self.random));
+            self.servers.push(Server::new(&self.site, cluster, number, 0, &mut self.random));
             return Some(format!("r{number} is added to {cluster}"));
         }
-        let server = members.into_iter().filter(|server| server.is_running()).choose(&mut self.random)?;
+        let server = members.into_iter().filter(|server| server.service.is_some()).choose(&mut self.random)?;
         server.stop(i64::MAX).await;
         server.lose_disk(0);
-        Some(format!("{} is removed", server.replica))
+        Some(format!("{} is removed", server.record.replica))
     }
 
     fn break_lines(&mut self, duration: i64) -> String {
         let faults =
             [Fault::Down, Fault::Slow(self.duration(100, MINUTE)), Fault::Breaks(self.random.random_range(0..30))];
         let fault = *faults.choose(&mut self.random).unwrap();
-        let servers = self.servers.iter().map(|server| (server.replica.as_str(), &server.line));
-        let compactors = self.compactors.members.iter().map(|member| ("a compactor", &member.line));
-        let stores = self.stores.iter().map(|store| (store.address.as_str(), &store.line));
+        let servers = self.servers.iter().map(|server| (server.record.replica.clone(), &server.line));
+        let compactors = self.compactors.members.iter().map(|member| ("a compactor".to_owned(), &member.line));
+        let services = self.services.stores.iter().chain(&self.services.receivers).map(|it| (it.address(), &it.line));
         let share = if self.random.random_bool(0.2) { 1.0 } else { 0.4 };
-        let chosen = servers.chain(compactors).chain(stores).filter(|_| self.random.random_bool(share));
-        let names: Vec<&str> = chosen.inspect(|(_, line)| line.fail(fault, duration)).map(|(name, _)| name).collect();
+        let chosen = servers.chain(compactors).chain(services).filter(|_| self.random.random_bool(share));
+        let names: Vec<String> = chosen.inspect(|(_, line)| line.fail(fault, duration)).map(|(name, _)| name).collect();
         format!("lines of {}: {fault:?}", names.join(", "))
     }
 
@@ -120,66 +117,92 @@ impl World {
         format!("compactors restart with retention {hours:?} h and deduplication {}", self.compactors.deduplicates)
     }
 
-    async fn change_stores(&mut self, duration: i64) -> String {
-        let at = self.random.random_range(0..self.stores.len());
-        let address = self.stores[at].address.clone();
-        let change = self.random.random_range(0..3);
-        if change < 2 && self.stores_differ().await {
-            self.differing_stores.push(address.clone());
+    /// Changes the stores or the receivers.
+    async fn change_members(&mut self, subject: Subject, duration: i64) -> String {
+        let is_store = subject == Subject::Stores;
+        let fewest = if is_store && !self.services.has_shards { 1 } else { 2 };
+        let members = if is_store { &mut self.services.stores } else { &mut self.services.receivers };
+        let (at, change) = (self.random.random_range(0..members.len()), self.random.random_range(0..3));
+        let name = format!("{} {}", if is_store { "store" } else { "receiver" }, members[at].address());
+        if change == 2 {
+            self.site.network.cut(members[at].ip, duration);
+            return format!("{name} is unreachable");
         }
-        match change {
-            0 if self.stores.len() == 1 => {
-                self.stores.push(Store::start(&self.storage, None));
-                "a store is added".to_owned()
+        let mut earlier = None;
+        if change == 1 || members.len() > fewest {
+            let member = members.remove(at);
+            self.note_departure(subject.clone(), &member);
+            if change == 0 {
+                return format!("{name} is removed");
             }
-            0 => format!("{} is removed", self.stores.remove(at).address),
-            1 => {
-                let earlier = Some(self.stores.remove(at)).filter(|_| self.random.random());
-                self.stores.push(Store::start(&self.storage, earlier));
-                format!("{address} restarts")
-            }
-            _ => {
-                self.stores[at].unreachable_until = self.now() + duration;
-                format!("{address} is unreachable")
-            }
+            earlier = Some(member).filter(|_| self.random.random());
         }
+        let members = if is_store {
+            self.services.add_store(earlier).await;
+            &self.services.stores
+        } else {
+            self.services.add_receiver(earlier).await;
+            &self.services.receivers
+        };
+        let new = members.last().unwrap();
+        self.doubts.add(subject, new, self.site.clock.uptime());
+        format!("{name} {} {}", if change == 0 { "is joined by" } else { "restarts as" }, new.address())
     }
 
-    /// Returns whether query services may know different blocks of the stores, because one of them cannot list the bucket
-    /// or is unreachable.
-    async fn stores_differ(&self) -> bool {
-        let mut identities = BTreeSet::new();
-        for store in &self.stores {
-            identities.insert(store.process.info().await.map(|info| info.data_identity));
+    fn note_departure(&mut self, subject: Subject, member: &Service) {
+        let uptime = self.site.clock.uptime();
+        if self.doubts.has(&subject, uptime) || self.doubts.has_other(&subject, member, uptime) {
+            self.doubts.undeclared.push((subject.clone(), member.address()));
         }
-        identities.len() > 1 || self.stores.iter().any(|store| store.unreachable_until > self.now())
+        self.doubts.add(subject, member, uptime);
     }
 
-    fn change_queries(&mut self) -> String {
-        if self.random.random() {
-            self.confirm_removals();
-            return "the removed servers are declared gone".to_owned();
+    async fn change_queries(&mut self, duration: i64) -> anyhow::Result<String> {
+        match self.random.random_range(0..5) {
+            0..2 => {
+                self.confirm_removals().await?;
+                return Ok("the removed endpoints are declared gone".to_owned());
+            }
+            2 => {
+                let query = self.services.queries.choose(&mut self.random).unwrap();
+                self.site.network.cut(query.ip, duration);
+                return Ok(format!("query service {} is unreachable", query.address()));
+            }
+            _ => {}
         }
-        self.queries.push(Query::start(self.queries.last(), self.storage.time()));
-        if self.queries.len() > 2 || self.random.random() {
-            self.queries.remove(0);
+        // A query service that starts without a sibling cannot know the endpoints that have left. A rollout waits for the new pod.
+        if self.services.queries.iter().all(Service::is_impaired) {
+            return Ok("the rollout of the query services waits".to_owned());
         }
-        "a query service starts".to_owned()
+        self.services.add_query().await;
+        let new = self.services.queries.last().unwrap();
+        let text = format!("query service {} starts", new.address());
+        self.doubts.add(Subject::Queries, new, self.site.clock.uptime());
+        self.settle().await?;
+        if self.services.queries.len() > 2 || self.random.random() {
+            let old = self.services.queries.remove(0);
+            self.note_departure(Subject::Queries, &old);
+        }
+        Ok(text)
     }
 
     /// Declares the endpoints gone for good for which the manual requires it.
-    pub(crate) fn confirm_removals(&mut self) {
-        let servers = self.servers.iter().filter(|server| server.is_removed()).flat_map(Server::addresses);
-        let returned = self.servers.iter().filter(|server| server.is_reachable());
-        let relabelled = returned.flat_map(|server| &server.addresses_with_old_labels);
-        for address in servers.chain(relabelled.chain(&self.differing_stores).cloned()) {
-            self.queries.iter_mut().for_each(|query| query.forget(&address, &self.storage));
+    pub(crate) async fn confirm_removals(&mut self) -> anyhow::Result<()> {
+        let servers = self.servers.iter_mut().filter(|server| server.is_removed() || server.is_reachable());
+        let mut addresses: Vec<String> = servers.flat_map(|server| std::mem::take(&mut server.undeclared)).collect();
+        addresses.extend(self.doubts.undeclared.drain(..).map(|(_, address)| address));
+        for address in addresses {
+            for query in self.services.queries.iter().chain([&self.services.global]) {
+                // It refuses addresses that it does not miss.
+                query.call(HTTP, &format!("POST /api/v1/endpoints/gone?address={address}"), "", &[]).await?;
+            }
         }
+        Ok(())
     }
 
     /// Does what `farview tools bucket cleanup` or `mark` does.
     async fn use_tools(&mut self) -> anyhow::Result<Option<String>> {
-        let (bucket, fetched) = (Line::new(&self.storage).bucket(), self.blocks().await);
+        let (bucket, fetched) = (Line::new(&self.site.storage).bucket(), self.blocks().await);
         if self.random.random() {
             let delays = DeletionDelays { marked: 2 * DAY, consistency: 30 * MINUTE };
             for (id, _) in deletable(&fetched, self.now(), delays) {

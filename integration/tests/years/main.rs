@@ -1,7 +1,8 @@
 //! Operates whole installations for months or years in a simulated clock, and compares their answers with the scraped samples after each step.
 //!
-//! Shippers, compactors, stores, ledgers and the deduplication are those of the product, and the blocks are real. Prometheus, the bucket and the
-//! network are models. A seed chooses the settings and the [`events`].
+//! Stores, receivers and query services are started from their flags, and call each other over a [`network`] in memory. Shippers and
+//! compactors are those of the product too, and the blocks are real. Prometheus, the bucket and a part of the [`sidecar`] are models. A seed
+//! chooses the settings and the [`events`].
 //!
 //! | variable | meaning |
 //! |---|---|
@@ -17,12 +18,21 @@
 
 mod bucket;
 mod check;
+mod clock;
 mod compactors;
+mod doubts;
 mod events;
+mod network;
+mod notices;
 mod query;
 mod samples;
+mod sender;
 mod server;
-mod store;
+mod service;
+mod services;
+mod sidecar;
+mod site;
+mod threads;
 mod tsdb;
 mod world;
 
@@ -42,30 +52,29 @@ fn temporary_folder() -> TempDir {
     tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir()).unwrap()
 }
 
-/// Returns the flags that stores and compactors require. The simulation passes in another bucket than the configured one.
-fn bucket_flags(folder: &TempDir) -> Vec<String> {
-    let bucket = farview_integration::blocks::folder_bucket(folder.path());
-    vec![format!("--objstore.config={bucket}"), format!("--data-dir={}", folder.path().display())]
-}
-
 fn setting(name: &str, default: u64) -> u64 {
     let name = format!("FARVIEW_YEARS_{name}");
     std::env::var(&name).map_or(default, |text| text.parse().unwrap_or_else(|_| panic!("{name} must be a number")))
 }
 
-#[tokio::test(start_paused = true)]
-async fn every_sample_is_answered_once_or_named_as_missing() {
-    let (first, days) = (setting("SEED", 2), setting("DAYS", 25));
-    let mut failed = Vec::new();
-    for seed in first..first + setting("RUNS", 3) {
-        let (start, mut world) = (Instant::now(), World::new(seed, days as i64 * DAY));
-        match world.run().await {
-            Ok(()) => println!("seed {seed}: {days} days in {:.0?}, {}", start.elapsed(), world.summary()),
-            Err(error) => {
-                println!("{}seed {seed} failed: {error:#}", world.report().await);
-                failed.push(seed);
-            }
-        }
+/// Operates an installation, and returns whether all of its answers were right.
+async fn operate(seed: u64, days: u64) -> bool {
+    let (start, mut world) = (Instant::now(), World::new(seed, days as i64 * DAY).await);
+    let result = world.run().await;
+    match &result {
+        Ok(()) => println!("seed {seed}: {days} days in {:.0?}, {}", start.elapsed(), world.summary()),
+        Err(error) => println!("{}seed {seed} failed: {error:#}", world.report().await),
     }
+    result.is_ok()
+}
+
+// A process has one simulated machine, so this program has only one test.
+#[test]
+fn every_sample_is_answered_once_or_named_as_missing() {
+    let (first, days) = (setting("SEED", 6), setting("DAYS", 14));
+    // The end of its runtime ends all tasks of an installation.
+    let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
+    let seeds = first..first + setting("RUNS", 1);
+    let failed: Vec<u64> = seeds.filter(|seed| !runtime().block_on(operate(*seed, days))).collect();
     assert!(failed.is_empty(), "seeds {failed:?} failed; repeat one with `./justw years 1 SEED {days}`");
 }

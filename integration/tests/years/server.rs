@@ -1,10 +1,13 @@
 //! A Prometheus server with its sidecar, and the record of the samples that it has accepted.
 
-use crate::bucket::{Line, Storage};
-use crate::samples::{INTERVAL, Sample, Sums, next_after};
+use crate::bucket::Line;
+use crate::samples::{INTERVAL, Record, Sample, Sums, next_after};
+use crate::service::Service;
+use crate::sidecar::{Sidecar, View};
+use crate::site::Site;
 use crate::tsdb::Tsdb;
 use crate::{DAY, HOUR};
-use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
+use farview_block::{BlockMeta, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Component, EndpointInfo, Extent, Holding, StoreInfo, TsdbInfo};
 use rand::Rng;
@@ -42,10 +45,9 @@ impl Flags {
 }
 
 pub(crate) struct Server {
-    pub(crate) cluster: &'static str,
-    pub(crate) replica: String,
+    pub(crate) record: Record,
     /// Value of a third external label, which changes now and then.
-    pub(crate) generation: u32,
+    generation: u32,
     pub(crate) flags: Flags,
     /// Whether Prometheus has an `out_of_order_time_window`.
     pub(crate) accepts_late: bool,
@@ -54,14 +56,13 @@ pub(crate) struct Server {
     pub(crate) clock_error: i64,
     /// Time until which the samples of the series `pushed` are held back by their sender.
     pub(crate) delayed_until: i64,
-    /// Time until which query services cannot reach the sidecar.
-    pub(crate) unreachable_until: i64,
-    /// The addresses that it had before its external labels changed during an outage. Query services cannot recognize it at a new address.
-    pub(crate) addresses_with_old_labels: Vec<String>,
-    /// All samples that Prometheus has accepted.
-    pub(crate) accepted: Sums,
-    /// The accepted samples, without those that were deleted before the sidecar could upload them.
-    pub(crate) required: Sums,
+    /// The gRPC server of the sidecar, while the pod runs.
+    pub(crate) service: Option<Service>,
+    /// The addresses that the pod has had. Each start adds one.
+    addresses: Vec<String>,
+    /// The addresses that an operator has to declare gone for good.
+    pub(crate) undeclared: Vec<String>,
+    sidecar: Sidecar,
     /// The samples that were in blocks when the shipper reported that nothing is left to upload.
     shipped: Sums,
     pub(crate) tsdb: Tsdb,
@@ -69,41 +70,32 @@ pub(crate) struct Server {
     delayed: Vec<Sample>,
     next_scrape: i64,
     stopped_until: i64,
-    starts: u32,
-    storage: Arc<Storage>,
+    site: Arc<Site>,
 }
 
 impl Server {
     /// Starts a sidecar beside a Prometheus that has run for `age` ms.
-    pub(crate) fn new(
-        storage: &Arc<Storage>,
-        cluster: &'static str,
-        replica: usize,
-        age: i64,
-        random: &mut StdRng,
-    ) -> Self {
-        let now = storage.now();
+    pub(crate) fn new(site: &Arc<Site>, cluster: &'static str, replica: usize, age: i64, random: &mut StdRng) -> Self {
+        let now = site.clock.now();
         let mut server = Self {
-            cluster,
-            replica: format!("r{replica}"),
+            record: Record::new(cluster, format!("r{replica}")),
             generation: 0,
             flags: Flags::choose(random),
             accepts_late: random.random_bool(0.6),
-            line: Line::new(storage),
+            line: Line::new(&site.storage),
             clock_error: 0,
             delayed_until: 0,
-            unreachable_until: 0,
-            addresses_with_old_labels: Vec::new(),
-            accepted: Sums::default(),
-            required: Sums::default(),
+            service: None,
+            addresses: Vec::new(),
+            undeclared: Vec::new(),
+            sidecar: Sidecar::default(),
             shipped: Sums::default(),
-            tsdb: Tsdb::new(random.random()),
+            tsdb: Tsdb::new(random.random(), &site.pods),
             shipper: None,
             delayed: Vec::new(),
             next_scrape: next_after(now - age),
             stopped_until: 0,
-            starts: 0,
-            storage: Arc::clone(storage),
+            site: Arc::clone(site),
         };
         server.scrape();
         if server.flags.compacts {
@@ -115,20 +107,24 @@ impl Server {
 
     pub(crate) fn labels(&self) -> Labels {
         let generation = self.generation.to_string();
-        Labels::from_pairs([("cluster", self.cluster), ("generation", &generation), ("replica", &self.replica)])
+        Labels::from_pairs([
+            ("cluster", self.record.cluster),
+            ("generation", &generation),
+            ("replica", &self.record.replica),
+        ])
     }
 
-    /// Returns the addresses that the pod has had, the current one first. Each start changes it.
-    pub(crate) fn addresses(&self) -> impl Iterator<Item = String> {
-        (0..=self.starts).rev().map(|start| format!("{}-{}-{start}:10901", self.cluster, self.replica))
+    /// Changes an external label. Query services cannot recognize the server later if they do not see the change.
+    pub(crate) fn relabel(&mut self) {
+        self.generation += 1;
+        if !self.is_reachable() {
+            self.undeclared.clone_from(&self.addresses);
+        }
+        self.publish();
     }
 
-    pub(crate) fn address(&self) -> String {
-        self.addresses().next().unwrap()
-    }
-
-    pub(crate) fn is_running(&self) -> bool {
-        self.storage.now() >= self.stopped_until
+    fn is_running(&self) -> bool {
+        self.site.clock.now() >= self.stopped_until
     }
 
     pub(crate) fn is_removed(&self) -> bool {
@@ -136,19 +132,50 @@ impl Server {
     }
 
     pub(crate) fn is_reachable(&self) -> bool {
-        self.is_running() && self.storage.now() >= self.unreachable_until
+        self.service.as_ref().is_some_and(|service| !service.is_impaired())
+    }
+
+    /// Returns whether query services cannot know all of its samples.
+    pub(crate) fn is_in_doubt(&self) -> bool {
+        !self.undeclared.is_empty() || !self.is_removed() && !self.is_reachable()
+    }
+
+    /// Returns the times of its uploaded blocks, unless it may have late samples for them.
+    pub(crate) fn uploaded_completely(&self) -> TimeRange {
+        let (uploads, labels) = (self.site.storage.uploads.lock(), self.labels());
+        let own = uploads.iter().filter(|upload| upload.labels == labels && !self.accepts_late);
+        own.fold(TimeRange::EMPTY, |range, upload| range.union(upload.range))
+    }
+
+    /// Starts the gRPC server if the pod has started.
+    pub(crate) async fn serve(&mut self) {
+        if self.service.is_none() && self.shipper.is_some() {
+            self.publish();
+            let service = self.sidecar.start(&self.site, self.record.cluster).await;
+            self.addresses.push(service.address());
+            self.sidecar.0.lock().info.instance_id = service.address();
+            self.service = Some(service);
+        }
+    }
+
+    fn publish(&self) {
+        *self.sidecar.0.lock() = View { info: self.info(), series: self.tsdb.series() };
     }
 
     fn clock(&self) -> i64 {
-        self.storage.now() + self.clock_error
+        self.site.clock.now() + self.clock_error
     }
 
     /// Returns the announcement of the sidecar.
-    pub(crate) fn info(&self) -> EndpointInfo {
+    fn info(&self) -> EndpointInfo {
         let oldest = self.tsdb.samples().map(|(time, _)| time).min();
         let range = TimeRange::new(oldest.unwrap_or(self.clock()), i64::MAX);
         let tsdbs = vec![TsdbInfo { labels: self.labels(), range }];
-        let mut extents = Vec::from_iter(self.tsdb.blocks.iter().map(|block| Extent::raw(block.meta.range())));
+        let extent = |meta: &BlockMeta| Extent {
+            sources: meta.compaction.sources.iter().map(ToString::to_string).collect(),
+            ..Extent::raw(meta.range())
+        };
+        let mut extents = Vec::from_iter(self.tsdb.blocks.iter().map(|block| extent(&block.meta)));
         let head = extents.iter().map(|block| block.range.maxt + 1).max().unwrap_or(range.mint);
         let open_from = if self.accepts_late { range.mint - LATE_WINDOW } else { head };
         extents.push(Extent::raw(TimeRange::new(open_from, i64::MAX)));
@@ -157,7 +184,7 @@ impl Server {
             label_sets: vec![self.labels()],
             component: Component::SIDECAR.to_owned(),
             store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs }),
-            instance_id: self.address(),
+            instance_id: self.addresses.last().cloned().unwrap_or_default(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             ..EndpointInfo::default()
         }
@@ -187,6 +214,7 @@ impl Server {
         }
         self.shipper = Some(shipper);
         self.expire();
+        self.publish();
         Ok(())
     }
 
@@ -205,20 +233,21 @@ impl Server {
             for _ in 0..7 {
                 let Some(sample) = self.delayed.pop() else { break };
                 self.accept(sample, Tsdb::append_late);
+                self.record.late.insert(sample);
             }
         }
     }
 
     fn accept(&mut self, sample: Sample, append: fn(&mut Tsdb, Sample)) {
         append(&mut self.tsdb, sample);
-        self.accepted.insert(sample);
-        self.required.insert(sample);
+        self.record.accepted.insert(sample);
+        self.record.required.insert(sample);
     }
 
     /// Lets the sender repeat its samples of the last `duration` ms.
     pub(crate) fn repeat(&mut self, duration: i64) {
         let samples = (1..=duration / INTERVAL).map(|back| (self.next_scrape - back * INTERVAL, 0));
-        self.delayed.extend(samples.filter(|sample| self.accepted.contains(*sample)));
+        self.delayed.extend(samples.filter(|sample| self.record.accepted.contains(*sample)));
     }
 
     /// Records that the bucket has all blocks, except those that the shipper names.
@@ -234,7 +263,7 @@ impl Server {
     }
 
     fn lose(&mut self, samples: impl Iterator<Item = Sample>) {
-        samples.filter(|sample| !self.shipped.contains(*sample)).for_each(|sample| self.required.remove(sample));
+        samples.filter(|sample| !self.shipped.contains(*sample)).for_each(|sample| self.record.required.remove(sample));
     }
 
     fn new_shipper(&self) -> Shipper {
@@ -264,15 +293,17 @@ impl Server {
             }
         }
         self.shipper = None;
-        self.starts += 1;
-        self.stopped_until = self.storage.now().saturating_add(duration);
-        if !self.is_removed() && self.next_scrape < self.clock() + duration {
+        self.service = None;
+        self.stopped_until = self.site.clock.now().saturating_add(duration);
+        if self.is_removed() {
+            self.undeclared.clone_from(&self.addresses);
+        } else if self.next_scrape < self.clock() + duration {
             self.next_scrape = next_after(self.clock() + duration);
         }
     }
 
     pub(crate) fn lose_disk(&mut self, seed: u64) {
-        let old = std::mem::replace(&mut self.tsdb, Tsdb::new(seed));
+        let old = std::mem::replace(&mut self.tsdb, Tsdb::new(seed, &self.site.pods));
         self.lose(old.samples());
     }
 

@@ -1,6 +1,6 @@
 //! A model of the storage of Prometheus, which writes real blocks: it cuts, merges and deletes them as Prometheus does.
 
-use crate::samples::{self, NAMES, Sample};
+use crate::samples::{Pods, Sample};
 use crate::{HOUR, temporary_folder};
 use farview_block::{BlockId, BlockMeta, Parent};
 use farview_integration::blocks;
@@ -10,6 +10,7 @@ use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeSet;
 use std::path::Path;
+use std::sync::Arc;
 use tempfile::TempDir;
 
 const BLOCK: i64 = 2 * HOUR;
@@ -29,12 +30,20 @@ pub(crate) struct Tsdb {
     head: BTreeSet<Sample>,
     late: BTreeSet<Sample>,
     random: StdRng,
+    pods: Arc<Pods>,
 }
 
 impl Tsdb {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, pods: &Arc<Pods>) -> Self {
         let (blocks, head, late) = Default::default();
-        Self { folder: temporary_folder(), blocks, head, late, random: StdRng::seed_from_u64(seed) }
+        Self {
+            folder: temporary_folder(),
+            blocks,
+            head,
+            late,
+            random: StdRng::seed_from_u64(seed),
+            pods: Arc::clone(pods),
+        }
     }
 
     /// Appends a sample in order, and writes a block if the head covers three hours.
@@ -118,7 +127,7 @@ impl Tsdb {
         }
         if let (Some(first), Some(last)) = (self.head.first(), self.head.last()) {
             let id = BlockId::from_parts(now, self.random.random());
-            write(folder.path(), id, TimeRange::new(first.0, last.0), &self.head, |_| {});
+            write(folder.path(), id, TimeRange::new(first.0, last.0), self.pods.encode(&self.head), |_| {});
         }
         (folder, self.head.clone())
     }
@@ -129,12 +138,12 @@ impl Tsdb {
 
     /// Returns the series that remote read returns.
     pub(crate) fn series(&self) -> Vec<ChunkSeries> {
-        samples::encode(&self.samples().collect())
+        self.pods.encode(&self.samples().collect())
     }
 
     fn add(&mut self, range: TimeRange, samples: BTreeSet<Sample>, now: i64, change: impl FnOnce(&mut BlockMeta)) {
         let id = BlockId::from_parts(now, self.random.random());
-        let meta = write(self.folder.path(), id, range, &samples, change);
+        let meta = write(self.folder.path(), id, range, self.pods.encode(&samples), change);
         let at = self.blocks.partition_point(|block| block.meta.min_time <= meta.min_time);
         self.blocks.insert(at, Block { meta, samples });
     }
@@ -153,12 +162,13 @@ fn write(
     root: &Path,
     id: BlockId,
     range: TimeRange,
-    samples: &BTreeSet<Sample>,
+    series: Vec<ChunkSeries>,
     change: impl FnOnce(&mut BlockMeta),
 ) -> BlockMeta {
     let folder = root.join(id.to_string());
-    let symbols = NAMES.into_iter().chain(["__name__"]).map(str::to_owned).collect();
-    let series = samples::encode(samples).into_iter().map(|series| (series.labels, series.chunks));
+    let symbols = series.iter().flat_map(|series| series.labels.iter()).flat_map(<[&str; 2]>::from);
+    let symbols = symbols.map(str::to_owned).collect();
+    let series = series.into_iter().map(|series| (series.labels, series.chunks));
     let mut meta = BlockMeta { thanos: None, ..blocks::write(&folder, id, &[], range, symbols, series).unwrap() };
     change(&mut meta);
     std::fs::write(folder.join("meta.json"), meta.to_json()).unwrap();

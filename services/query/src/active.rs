@@ -87,7 +87,7 @@ impl Drop for Active<'_> {
 
 /// Encodes the record of a query that starts now.
 fn encode(text: &str) -> [u8; RECORD_SIZE] {
-    let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+    let now = farview_host::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
     let mut end = text.len().min(MAX_TEXT_SIZE);
     let mut bytes = [0; RECORD_SIZE];
     loop {

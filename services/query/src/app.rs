@@ -17,7 +17,7 @@ use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers};
 use farview_telemetry::{GrpcMetrics, Latch};
 use farview_webui::Pages;
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tower_http::CompressionLevel;
 use tower_http::compression::CompressionLayer;
 use tower_http::cors::CorsLayer;
@@ -86,7 +86,7 @@ impl farview_bootstrap::App for App {
             build: process.build,
             readiness: process.readiness.clone(),
             registry: process.registry.clone(),
-            started: SystemTime::now(),
+            started: farview_host::now(),
         });
         let http = HttpServer::bind(&service.http, routes(&config, api, &process)?, &process).await?;
 

@@ -176,7 +176,7 @@ impl RemoteQuery {
         let mut last = None;
         for endpoint in replicas {
             let stats = self.run.stats(&endpoint.address);
-            let began = std::time::Instant::now();
+            let began = tokio::time::Instant::now();
             let remaining = self.run.remaining();
             let asked = tokio::time::timeout(remaining, self.ask(endpoint, remaining)).await;
             stats.update(|stats| stats.duration = began.elapsed());
@@ -268,9 +268,7 @@ impl Distributed for RemoteEvaluation {
     }
 
     fn answers(self: Box<Self>) -> Result<Option<Vec<PartAnswer>>, SourceError> {
-        let outcomes = self
-            .answers
-            .blocking_recv()
+        let outcomes = farview_host::wait(self.answers)
             .map_err(|_| source_error(StoreError::new(ErrorKind::Cancelled, "the query was cancelled")))?;
         for outcome in &outcomes {
             if let Outcome::Refused(error) = outcome {
@@ -288,7 +286,9 @@ impl Distributed for RemoteEvaluation {
                         .map_err(source_error)?;
                     answers.push(answer);
                 }
-                Outcome::Missing(endpoint, error) => self.run.add_failure(&endpoint, error).map_err(source_error)?,
+                Outcome::Missing(endpoint, error) => {
+                    self.run.add_failure(&endpoint, error, "").map_err(source_error)?
+                }
                 Outcome::Refused(_) => {}
             }
         }

@@ -30,7 +30,7 @@ use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use selector::Selector;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tonic::Status;
 use unique_series::UniqueSeries;
 
@@ -168,7 +168,7 @@ impl Endpoints {
         let comparing = calls.clone();
         let probe = InfoProbe { calls, configured: Arc::clone(&configured), max_message_bytes };
         let peers = PeerSet::follow(addresses, Arc::clone(&dialer), probe, peer_config, vitals);
-        let now = SystemTime::now();
+        let now = farview_host::now();
         let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), now);
         ledger.observe(&names(&configured, &peers.peers()), now);
         let ledger = Arc::new(RwLock::new(ledger));
@@ -202,7 +202,7 @@ impl Endpoints {
             loop {
                 {
                     let mut ledger = ledger.write();
-                    ledger.observe(&names(&configured, &set.borrow().clone()), SystemTime::now());
+                    ledger.observe(&names(&configured, &set.borrow().clone()), farview_host::now());
                     unique_series.retain(&ledger.addresses().collect());
                 }
                 if let Ok(Err(_)) = tokio::time::timeout(LEDGER_INTERVAL, changes.changed()).await {
@@ -215,7 +215,7 @@ impl Endpoints {
     /// Returns the ledger after an update with the current state of all endpoints.
     pub(crate) fn current_ledger(&self) -> RwLockWriteGuard<'_, Ledger> {
         let mut ledger = self.ledger.write();
-        ledger.observe(&names(&self.configured, &self.peers.peers()), SystemTime::now());
+        ledger.observe(&names(&self.configured, &self.peers.peers()), farview_host::now());
         ledger
     }
 
@@ -227,7 +227,7 @@ impl Endpoints {
     /// Adopts the expectations of another query service.
     pub(crate) fn learn(&self, sibling: &Expectations) {
         let mut ledger = if sibling.has_records() { self.current_ledger() } else { self.ledger.write() };
-        ledger.learn(sibling, SystemTime::now());
+        ledger.learn(sibling, farview_host::now());
     }
 
     /// Returns all endpoints.
@@ -262,7 +262,7 @@ impl Endpoints {
 
     /// Returns the expected label sets and their time ranges, including those that are missing.
     pub(crate) fn expected(&self) -> Vec<(Labels, TimeRange)> {
-        let mut expected = self.ledger.read().expected(SystemTime::now());
+        let mut expected = self.ledger.read().expected(farview_host::now());
         expected.retain(|(labels, _)| self.selector.keeps(labels));
         expected
     }
@@ -285,7 +285,7 @@ impl Endpoints {
     ) -> HashSet<String> {
         // If another endpoint announces the same labels, the ledger reports nothing as missing. That is no proof: it
         // may be a store with other blocks.
-        let missing = self.ledger.read().missing(queried, criteria, SystemTime::now());
+        let missing = self.ledger.read().missing(queried, criteria, farview_host::now());
         let (mut replaceable, mut others) = (HashSet::new(), HashSet::new());
         for missing in missing.into_iter().filter(|missing| !missing.unknown && self.selector.keeps(&missing.labels)) {
             let is_unique = || self.unique_series.may_match(&missing.address, criteria.matchers);
@@ -328,7 +328,7 @@ impl Endpoints {
         let mut all = self.all();
         ignore_failed_probes(&mut all);
         let live: Vec<(String, Arc<EndpointInfo>)> = all.iter().filter_map(Endpoint::announcement).collect();
-        let mut missing = ledger.missing(&live, criteria, SystemTime::now());
+        let mut missing = ledger.missing(&live, criteria, farview_host::now());
         drop(ledger);
         missing.retain(|missing| missing.unknown || self.selector.keeps(&missing.labels));
         for missing in &mut missing {

@@ -19,7 +19,8 @@ use farview_series::DedupFunc;
 use farview_telemetry::spans;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Evaluates queries over all endpoints.
 pub(crate) struct QueryEngine {
@@ -229,7 +230,7 @@ impl QueryEngine {
 
     async fn try_evaluate(&self, run: &Arc<QueryRun>, query: Query) -> Result<ReservedAnswer, QueryError> {
         let waited = Instant::now();
-        let entered = tokio::time::timeout_at(run.deadline.into(), self.gate.enter(&run.tenant.id, query.span())).await;
+        let entered = tokio::time::timeout_at(run.deadline, self.gate.enter(&run.tenant.id, query.span())).await;
         let mut permit = entered.map_err(|_| QueryError::Engine(Error::Timeout))?.map_err(QueryError::Refused)?;
         let queued = waited.elapsed();
         self.metrics.gate_waited(queued);
@@ -240,7 +241,7 @@ impl QueryEngine {
         let lookback = query.lookback_delta.or_else(|| self.lookback(query.max_resolution));
         let context = QueryContext {
             cancelled,
-            deadline: Some(run.deadline),
+            deadline: Some(run.deadline.into_std()),
             budget: Arc::clone(&run.budget),
             lookback_delta: lookback,
             analyze: query.analyze,
@@ -258,7 +259,7 @@ impl QueryEngine {
             span: tracing::info_span!(target: spans::TARGET, "evaluate", query = query.text, when = ?query.when),
         };
         let engine = Arc::clone(&self.engine);
-        let mut evaluated = tokio::task::spawn_blocking(move || match query.when {
+        let mut evaluated = farview_host::spawn_blocking(move || match query.when {
             When::Instant(t) => engine.instant(&context, &source, &query.text, t),
             When::Range { start, end, step } => engine.range(&context, &source, &query.text, start, end, step),
         });
@@ -268,7 +269,7 @@ impl QueryEngine {
                 answer = &mut evaluated => break answer,
                 // The engine checks its deadline only between batches. This also ends queries whose endpoints send
                 // nothing.
-                () = tokio::time::sleep_until(run.deadline.into()) => {
+                () = tokio::time::sleep_until(run.deadline) => {
                     return Err(QueryError::Engine(Error::Timeout));
                 }
                 _ = idle_check.tick() => permit.set_idle(run.has_waited_for_endpoints(IDLE_CHECK_INTERVAL)),

@@ -26,7 +26,7 @@ use farview_model::labels::parse_pair;
 use farview_model::time::unix_millis;
 use farview_model::{BudgetExceeded, ErrorKind, Labels, METRIC_NAME, Matcher, Reservation, TimeRange};
 use farview_series::ChunkSeries;
-use farview_storeapi::{CallOptions, EndpointInfo, PartialResponse, SelectRequest, StoreClient, StoreError};
+use farview_storeapi::{CallOptions, EndpointInfo, PartialResponse, SelectRequest, StoreClient, StoreError, times};
 use farview_telemetry::{GrpcMetrics, GrpcMetricsService};
 use futures::StreamExt;
 use merge::{MergeTask, Merger};
@@ -150,7 +150,7 @@ impl Fanout {
             max_series: limits.max_series,
             calls,
             selector_labels: selector_labels(&config.endpoint.selector_labels)?,
-            usage: Usage::new(config.query.max_used_metrics, unix_millis(std::time::SystemTime::now())),
+            usage: Usage::new(config.query.max_used_metrics, unix_millis(farview_host::now())),
             pairs,
         })
     }
@@ -163,13 +163,13 @@ impl Fanout {
         criteria: &EndpointCriteria<'_>,
     ) -> Result<Matching, StoreError> {
         let matching = self.endpoints.matching(criteria);
-        let now = std::time::SystemTime::now();
+        let now = farview_host::now();
         self.usage.record(run.tenant.scope(), criteria.matchers, unix_millis(now));
         let strict = run.partial_response == PartialResponse::Abort;
         for missing in &matching.missing {
             let mut text = missing.text(now);
-            if criteria.api == Api::Store && !missing.replica_answers {
-                text += &gaps::describe(&missing.gaps, criteria.range);
+            if criteria.api == Api::Store {
+                text += &times::describe(&missing.gaps, criteria.range);
             }
             // A strict query still succeeds if a replica answers. Otherwise, a restart of one Prometheus would fail
             // every rule.
@@ -302,15 +302,17 @@ impl Fanout {
             .filter(|other| other.address != endpoint.address && !run.has_failed(&other.address))
             .filter_map(Endpoint::announcement)
             .collect();
+        let gaps = self.failure_gaps(endpoint, &others, criteria);
+        let times = times::describe(&gaps, criteria.range);
         let is_away = matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout);
         let has_sibling =
             || endpoint.announcement().is_some_and(|own| self.endpoints.ledger().has_sibling(&own, &others));
         if is_away && (has_sibling() || self.endpoints.replaceable(&others, criteria).contains(&endpoint.address)) {
-            run.add_covered_failure(endpoint, &error);
+            run.add_covered_failure(endpoint, &error, &times);
             return Ok(());
         }
-        self.add_failure_gaps(run, endpoint, criteria);
-        run.add_failure(endpoint, error)
+        gaps.iter().for_each(|gap| run.add_gap(&endpoint.address, *gap, criteria.range));
+        run.add_failure(endpoint, error, &times)
     }
 
     /// Returns a channel to an endpoint with metrics and tracing.

@@ -27,7 +27,7 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::registry::Registry;
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use storage::Storage;
 
 /// The kept answers of a query service.
@@ -120,7 +120,7 @@ impl Kept {
 
     /// Records the metrics of selectors as used, which otherwise happens only when they are sent to endpoints.
     fn record_use(&self, run: &QueryRun, selectors: &[Vec<farview_model::Matcher>]) {
-        let now = unix_millis(SystemTime::now());
+        let now = unix_millis(farview_host::now());
         selectors.iter().for_each(|matchers| self.engine.fanout.usage.record(run.tenant.scope(), matchers, now));
     }
 

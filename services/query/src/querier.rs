@@ -91,7 +91,9 @@ struct FanoutStream {
 impl SeriesStream for FanoutStream {
     fn next(&mut self) -> Result<Option<Vec<SourceSeries>>, SourceError> {
         self.held = None;
-        let Some(batch) = self.run.wait_for_endpoints(|| self.batches.blocking_recv()) else { return Ok(None) };
+        let Some(batch) = self.run.wait_for_endpoints(|| farview_host::wait(self.batches.recv())) else {
+            return Ok(None);
+        };
         let batch = batch.map_err(source_error)?;
         self.held = Some(batch.held);
         // Shards are filtered here, because some stores do not support them.

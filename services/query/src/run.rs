@@ -12,7 +12,8 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 /// Configuration of tenancy, for HTTP and gRPC.
@@ -332,11 +333,16 @@ impl QueryRun {
         self.report.lock().skipped.extend(skipped.iter().cloned());
     }
 
-    /// Records that an endpoint failed, with a warning.
+    /// Records that an endpoint failed, with a warning that ends with `times`.
     ///
     /// # Errors
     /// Returns the error of the endpoint if partial answers are not allowed.
-    pub(crate) fn add_failure(&self, endpoint: &Endpoint, mut error: StoreError) -> Result<(), StoreError> {
+    pub(crate) fn add_failure(
+        &self,
+        endpoint: &Endpoint,
+        mut error: StoreError,
+        times: &str,
+    ) -> Result<(), StoreError> {
         // `NotFound` would become HTTP status 404, as if the client had requested an unknown path.
         if error.kind == ErrorKind::NotFound {
             error.kind = ErrorKind::Unavailable;
@@ -349,7 +355,8 @@ impl QueryRun {
         if self.partial_response == PartialResponse::Abort {
             return Err(error.within(format_args!("endpoint {}", endpoint.address)).external());
         }
-        let text = format!("{}, its data are missing or incomplete: {error}", self.describe_failure(endpoint, &error));
+        let text =
+            format!("{}, its data are missing or incomplete: {error}{times}", self.describe_failure(endpoint, &error));
         let missing = self.missing_data_of(endpoint, &error, false);
         let mut report = self.report.lock();
         report.add_failed_endpoint(endpoint, &error);
@@ -359,8 +366,8 @@ impl QueryRun {
     }
 
     /// Records that an endpoint failed although its replica is queried too. This is an info and not a warning.
-    pub(crate) fn add_covered_failure(&self, endpoint: &Endpoint, error: &StoreError) {
-        let text = format!("{}, its replica is queried too: {error}", self.describe_failure(endpoint, error));
+    pub(crate) fn add_covered_failure(&self, endpoint: &Endpoint, error: &StoreError, times: &str) {
+        let text = format!("{}, its replica is queried too: {error}{times}", self.describe_failure(endpoint, error));
         let missing = self.missing_data_of(endpoint, error, true);
         let mut report = self.report.lock();
         report.add_failed_endpoint(endpoint, error);
@@ -380,7 +387,7 @@ impl QueryRun {
             component: endpoint.info.as_ref().map(|info| info.component.clone()).unwrap_or_default(),
             endpoint: endpoint.address.clone(),
             labels: self.common_labels(endpoint),
-            since: unix_millis(SystemTime::now()),
+            since: unix_millis(farview_host::now()),
             problem: error.to_string(),
             replica_answers,
         }
@@ -407,7 +414,7 @@ impl QueryRun {
     /// Returns the warning as an error if partial answers are not allowed: endpoints without a strict mode return a
     /// warning where they should fail.
     pub(crate) fn add_endpoint_warning(&self, address: &str, text: &str) -> Result<(), StoreError> {
-        if let Some(missing) = Missing::parse(text, SystemTime::now()) {
+        if let Some(missing) = Missing::parse(text, farview_host::now()) {
             self.report.lock().add_missing_data((&missing).into());
         }
         if let Notice::Info(info) = Notice::parse(text) {

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use serde::Serialize;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::sync::{Arc, Weak};
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Maximum number of finished queries to keep.
 const MAX_FINISHED: usize = 2_000;
@@ -113,7 +114,7 @@ impl QueryRecord {
             start,
             end,
             step,
-            began: unix_millis(SystemTime::now()),
+            began: unix_millis(farview_host::now()),
             seconds: 0.0,
             asker: truncated(&query.asker, MAX_FIELD_BYTES),
             tenant: run.tenant.id.clone(),

@@ -15,7 +15,8 @@ use farview_telemetry::Latch;
 use futures::future::join_all;
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 use tonic::{Code, Request, Status};
 use tonic_prost::ProstCodec;
 
@@ -137,6 +138,6 @@ impl JsonMethod for LedgerMethod {
     type Response = Expectations;
 
     async fn call(&self, with_records: bool) -> Result<Expectations, Status> {
-        Ok(self.0.ledger().share(with_records, std::time::SystemTime::now()))
+        Ok(self.0.ledger().share(with_records, farview_host::now()))
     }
 }

@@ -11,7 +11,6 @@ use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
 use prometheus_client::metrics::{MetricType, gauge::ConstGauge};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 /// Time for which a use is exposed, ms. A shorter interruption of the scrapes loses no use.
 pub(crate) const EXPOSED_FOR: i64 = 86_400_000;
@@ -118,7 +117,7 @@ impl Usage {
 
 impl Collector for Usage {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> std::fmt::Result {
-        let since = unix_millis(SystemTime::now()) - EXPOSED_FOR;
+        let since = unix_millis(farview_host::now()) - EXPOSED_FOR;
         let is_complete = self.state.lock().lost.is_none_or(|lost| lost < since);
         let help = "Whether all metrics that were used in the last day are recorded (--query.max-used-metrics).";
         ConstGauge::new(i64::from(is_complete)).encode(encoder.encode_descriptor(

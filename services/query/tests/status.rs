@@ -1,8 +1,8 @@
 //! Tests of the API for the web UI: growth of series, unused metrics, and the times of missing data.
 
 use crate::stage::{answers, info, query, series, store};
-use farview_model::{Labels, TimeRange};
-use farview_storeapi::{Frame, TsdbInfo};
+use farview_model::{ErrorKind, Labels, TimeRange};
+use farview_storeapi::{Extent, Frame, Holding, StoreError, TsdbInfo};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -72,5 +72,27 @@ async fn gaps_of_a_sidecar_below_exclude_the_times_that_stores_have() {
         let path = "/api/v1/query_range?query=up&start=600&end=3000&step=60&completeness=true";
         let answer = query(&stores, &[]).await.get(path).await.json();
         assert_eq!(answer["data"]["completeness"]["gaps"][0]["minTime"], from, "{answer}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sidecar_that_fails_during_a_request_names_the_times_that_the_bucket_may_lack() {
+    let (labels, uploaded) = (Labels::from_pairs(WEST.iter().copied()), TimeRange::new(0, 1_799_999));
+    let mut bucket = info(WEST);
+    "store".clone_into(&mut bucket.component);
+    bucket.store.as_mut().unwrap().tsdbs.push(TsdbInfo { labels: labels.clone(), range: uploaded });
+    let bucket = store(bucket, answers(Vec::new())).await;
+    // In the second case, Prometheus accepts late samples for the time of its block.
+    for (open_from, first_gap, end) in
+        [(1_800_000, 1_800_000, "; missing from 1970-01-01T00:30:00Z"), (0, 600_000, "gone")]
+    {
+        let extents = [uploaded, TimeRange::new(open_from, i64::MAX)].map(Extent::raw).into();
+        let mut sidecar = info(WEST);
+        sidecar.leaf = Some(vec![Holding { labels: labels.clone(), extents }]);
+        let sidecar = store(sidecar, Arc::new(|_| Err(StoreError::new(ErrorKind::Unavailable, "gone")))).await;
+        let path = "/api/v1/query_range?query=up&start=600&end=3000&step=60&completeness=true";
+        let answer = query(&[&sidecar, &bucket], &[]).await.get(path).await.json();
+        assert!(answer["warnings"][0].as_str().unwrap().ends_with(end), "{answer}");
+        assert_eq!(answer["data"]["completeness"]["gaps"][0]["minTime"], first_gap, "{answer}");
     }
 }

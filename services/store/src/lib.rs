@@ -28,11 +28,9 @@ mod read;
 mod select;
 mod siblings;
 mod status;
-mod stepped;
 mod successors;
 mod sync;
 
 pub use app::App;
 pub use cache::config::check_cache_config;
 pub use config::Config;
-pub use stepped::SteppedStore;

@@ -28,7 +28,7 @@ use farview_proto::hintspb;
 use farview_storeapi::request::matchers_from_proto;
 use farview_storeapi::{
     AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, Notice, PartialResponse, SelectRequest, SelectStream,
-    Store, StoreError,
+    Store, StoreError, times,
 };
 use futures::{StreamExt, stream};
 use prost::Message;
@@ -37,10 +37,10 @@ use read_ahead::ReadAhead;
 use reading::{Request, read_block};
 use relay::{Input, Relay};
 use resolutions::Resolutions;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
@@ -107,7 +107,7 @@ impl Limits {
 
     /// Returns the time range that is currently served, in ms.
     pub(crate) fn range(&self) -> TimeRange {
-        let now = unix_millis(SystemTime::now());
+        let now = unix_millis(farview_host::now());
         TimeRange::new(self.min_time.millis(now), self.max_time.millis(now))
     }
 }
@@ -174,16 +174,12 @@ impl BucketStore {
         }
         let mut blocks = if range.is_empty() { Vec::new() } else { resolutions.choose(&set, range, matchers, slots) };
         blocks.retain(|(block, _)| matches_block(block, &wanted));
-        blocks.retain(|(block, _)| match block.quarantined() {
-            Some(why) => {
-                // Several blocks may have the same message about the whole bucket.
-                if !missing.contains(&why) {
-                    missing.push(why);
-                }
-                false
-            }
-            None => true,
+        // Several blocks may have the same message about the whole bucket.
+        let mut skipped: BTreeMap<String, Vec<TimeRange>> = BTreeMap::new();
+        blocks.retain(|(block, _)| {
+            block.quarantined().map(|why| skipped.entry(why).or_default().push(block.range)).is_none()
         });
+        missing.extend(skipped.into_iter().map(|(why, gaps)| why + &times::describe(&gaps, range)));
         let coarser = set.coarser_only_range(range, matchers, resolutions.max, slots).filter(|_| !range.is_empty());
         let coarser = coarser.map(|(range, resolution)| {
             let (resolution, from, until) =

@@ -45,7 +45,9 @@ impl Status {
 
     /// Returns the time up to which unknown blocks may have samples if the last listing is outdated, in ms.
     pub(crate) fn unknown_until(&self) -> Option<i64> {
-        let age = self.synced_locally.map(|(steady, wall)| steady.elapsed().max(wall.elapsed().unwrap_or_default()));
+        let age = self
+            .synced_locally
+            .map(|(steady, wall)| steady.elapsed().max(farview_host::now().duration_since(wall).unwrap_or_default()));
         let age = age.map(|age| age.as_millis() as i64).filter(|age| *age > OVERDUE_AFTER);
         self.failed_until.max(age.map(|age| self.synced + age - FRESH_FOR))
     }

@@ -27,7 +27,7 @@ use farview_telemetry::{Latch, Readiness};
 use futures::{StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -169,7 +169,7 @@ impl Syncer {
     }
 
     /// Runs one sync and returns whether it succeeded.
-    pub(crate) async fn sync(&mut self) -> bool {
+    async fn sync(&mut self) -> bool {
         let start = Instant::now();
         self.metrics.syncs.inc();
         match self.fetch().await {
@@ -179,7 +179,7 @@ impl Syncer {
                     self.fetcher.tidy(&fetched);
                 }
                 self.fetched = Arc::new(fetched);
-                let synced_locally = Some((Instant::now(), SystemTime::now()));
+                let synced_locally = Some((Instant::now(), farview_host::now()));
                 self.publish(Status { synced: self.access.bucket.now(), synced_locally, ..Status::default() });
                 self.metrics.sync_duration.observe(start.elapsed().as_secs_f64());
                 self.readiness.note("bucket", None);
@@ -332,7 +332,7 @@ impl Syncer {
         failed: &BTreeMap<BlockId, String>,
     ) {
         self.metrics.blocks_loaded.set(served.len() as i64);
-        self.metrics.last_loaded.set(unix_millis(SystemTime::now()) / 1_000);
+        self.metrics.last_loaded.set(unix_millis(farview_host::now()) / 1_000);
         self.metrics.set_synced("loaded", served.len());
         self.metrics.set_synced("no-meta-json", partial.len());
         self.metrics.set_synced("corrupted-meta-json", corrupt.len());
@@ -394,7 +394,7 @@ mod tests {
         let (data, process) = (format!("--data-dir={}/data", dir.display()), Process::for_test("store"));
         let own = [&data, "--objstore.config={type: FILESYSTEM, config: {directory: unused}}"];
         let config = farview_config::load::<Config>([&own, flags].concat(), |_| None).unwrap().config;
-        let (started, now) = (Instant::now(), unix_millis(SystemTime::now()));
+        let (started, now) = (Instant::now(), unix_millis(farview_host::now()));
         let bucket =
             BucketConfig::folder(dir.join("bucket")).create(process.registry.register(BucketMetrics::register));
         let bucket = bucket.unwrap().with_time(move || now + started.elapsed().as_millis() as i64);
@@ -412,7 +412,7 @@ mod tests {
         tokio::time::sleep(MINUTE).await;
         for source in ["receive", "sidecar"] {
             let (id, labels) =
-                (BlockId::generate_at(unix_millis(SystemTime::now())), Labels::from_pairs([("from", source)]));
+                (BlockId::generate_at(unix_millis(farview_host::now())), Labels::from_pairs([("from", source)]));
             let meta = BlockMeta::new(
                 id,
                 TimeRange::new(0, 1),

@@ -19,6 +19,7 @@ async fn chunks_with_an_unknown_encoding_are_left_out_with_a_warning() {
         let answer = stage.select(&request).await.unwrap();
         let [warning] = &answer.warnings[..] else { panic!("{:?}", answer.warnings) };
         assert!(warning.contains(&id.to_string()) && warning.contains("encoding 7"), "{warning}");
+        assert!(warning.contains("; missing until "), "{warning}");
         assert_eq!(answer.series.len(), 3);
         assert_eq!(answer.series[0].chunks, whole.series[0].chunks[1..]);
         assert_eq!(answer.series[1..], whole.series[1..]);

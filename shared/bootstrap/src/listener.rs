@@ -5,10 +5,9 @@ use std::net::SocketAddr;
 use std::io;
 use std::time::Duration;
 
-use anyhow::Context;
 use farview_config::tls::Reloading;
+use farview_host::Stream;
 use rustls::ServerConfig;
-use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -17,7 +16,7 @@ use crate::flags::ListenAddress;
 /// A bound socket and its address.
 #[derive(Debug)]
 pub(crate) struct Listener {
-    socket: TcpListener,
+    socket: farview_host::Listener,
     pub(crate) address: SocketAddr,
 }
 
@@ -25,11 +24,8 @@ impl Listener {
     pub(crate) async fn bind(what: &str, address: &ListenAddress) -> anyhow::Result<Self> {
         let mut last = None;
         for candidate in address.candidates() {
-            match TcpListener::bind(&candidate).await {
-                Ok(socket) => {
-                    let address = socket.local_addr().context("cannot read the address of a bound socket")?;
-                    return Ok(Self { socket, address });
-                }
+            match farview_host::Listener::bind(&candidate).await {
+                Ok(socket) => return Ok(Self { address: socket.address(), socket }),
                 Err(e) => last = Some(e),
             }
         }
@@ -41,16 +37,13 @@ impl Listener {
         Err(anyhow::Error::from(error).context(format!("cannot listen on {address} for {what}{hint}")))
     }
 
-    /// Accepts the next connection and disables Nagle's algorithm, which would delay small responses by up to 40 ms.
+    /// Accepts the next connection.
     ///
     /// Errors, such as a lack of file descriptors, do not stop the server: it tries again after a short delay.
-    pub(crate) async fn accept(&self) -> (TcpStream, SocketAddr) {
+    pub(crate) async fn accept(&self) -> (Stream, SocketAddr) {
         loop {
             match self.socket.accept().await {
-                Ok((stream, peer)) => {
-                    let _ = stream.set_nodelay(true);
-                    return (stream, peer);
-                }
+                Ok(accepted) => return accepted,
                 Err(e) => {
                     tracing::debug!(error = &e as &dyn std::error::Error, "accept failed");
                     tokio::time::sleep(Duration::from_millis(50)).await;
@@ -64,7 +57,7 @@ impl Listener {
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Performs a TLS handshake with the current certificates.
-pub(crate) async fn handshake(tls: &Reloading<ServerConfig>, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+pub(crate) async fn handshake(tls: &Reloading<ServerConfig>, stream: Stream) -> io::Result<TlsStream<Stream>> {
     let acceptor = TlsAcceptor::from(tls.current());
     tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await?
 }

@@ -6,10 +6,10 @@ use std::sync::Arc;
 
 use farview_discovery::{Address, Answer, Lookup};
 use farview_facts::query::Protocol;
+use farview_host::Stream;
 use farview_model::error::with_causes;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tokio::sync::Semaphore;
 
 use crate::connection::{Connection, ConnectionConfig};
@@ -136,7 +136,6 @@ impl Dialer {
 
     async fn connect(&self, address: &Address) -> Result<Connection, DialError> {
         let tcp = self.tcp(address).await?;
-        tcp.set_nodelay(true).map_err(DialError::Io)?;
         let ClientSettings { tls, snappy } = (self.settings)(address);
         let io: Box<dyn Io> = match &tls {
             None => Box::new(tcp),
@@ -166,9 +165,9 @@ impl Dialer {
     }
 
     /// Connects to an address. If it is a host name, its IP addresses are tried in turn: they count as a single endpoint.
-    async fn tcp(&self, address: &Address) -> Result<TcpStream, DialError> {
+    async fn tcp(&self, address: &Address) -> Result<Stream, DialError> {
         let (name, port) = match address {
-            Address::Socket(addr) => return TcpStream::connect(addr).await.map_err(io_error),
+            Address::Socket(addr) => return farview_host::connect(*addr).await.map_err(io_error),
             Address::Name(name, port) => (name, *port),
         };
         let unresolved = |problem: String| DialError::Resolve { name: name.to_string(), problem };
@@ -179,7 +178,7 @@ impl Dialer {
         };
         let mut last = unresolved("the name has no addresses".to_owned());
         for ip in ips {
-            match TcpStream::connect(SocketAddr::new(ip, port)).await {
+            match farview_host::connect(SocketAddr::new(ip, port)).await {
                 Ok(stream) => return Ok(stream),
                 Err(error) => last = io_error(error),
             }

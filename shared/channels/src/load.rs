@@ -5,6 +5,8 @@ use std::future::{Ready, ready};
 
 use futures::FutureExt;
 use parking_lot::Mutex;
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
 use rand::seq::SliceRandom;
 use std::time::Duration;
 use tower::load::completion::TrackCompletion;
@@ -68,7 +70,7 @@ impl Load {
 /// Sorts replicas by preference: the less loaded of two random replicas comes first ("the power of two choices"). This
 /// avoids slow replicas, but concurrent callers do not all select the same one.
 pub fn less_busy_first<T>(replicas: &mut [T], load: impl Fn(&T) -> &Load) {
-    replicas.shuffle(&mut rand::rng());
+    replicas.shuffle(&mut SmallRng::seed_from_u64(farview_host::seed()));
     if let [one, two, ..] = replicas
         && load(two).cost() < load(one).cost()
     {

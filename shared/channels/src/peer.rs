@@ -185,7 +185,7 @@ pub(crate) struct Common<P> {
 }
 
 pub(crate) fn start<P: Probe>(address: Address, common: Arc<Common<P>>) -> RunningPeer<P::Identity> {
-    let now = SystemTime::now();
+    let now = farview_host::now();
     let status = PeerStatus {
         state: PeerState::Connecting,
         since: now,
@@ -208,7 +208,7 @@ pub(crate) fn start<P: Probe>(address: Address, common: Arc<Common<P>>) -> Runni
     let (report, reports) = mpsc::channel(REPORTS);
     let task_state = PeerTask {
         address,
-        machine: Machine::new(common.config, rand::random(), Instant::now()),
+        machine: Machine::new(common.config, farview_host::seed(), Instant::now()),
         common,
         shared: shared.clone(),
         candidate: None,
@@ -355,7 +355,7 @@ impl<P: Probe> PeerTask<P> {
         self.shared.live.store(Some(Arc::new(live)));
         self.shared.last.store(Some(connection.clone()));
         self.shared.status.send_modify(|status| {
-            status.last_healthy = Some(SystemTime::now());
+            status.last_healthy = Some(farview_host::now());
             status.generation = generation;
         });
         self.on(Event::ProbeSucceeded, "probe succeeded");
@@ -378,7 +378,7 @@ impl<P: Probe> PeerTask<P> {
     }
 
     fn note(&self, problem: String) {
-        self.shared.status.send_modify(|status| status.last_error = Some((SystemTime::now(), problem)));
+        self.shared.status.send_modify(|status| status.last_error = Some((farview_host::now(), problem)));
     }
 
     fn on(&mut self, event: Event, reason: &str) {
@@ -430,7 +430,7 @@ impl<P: Probe> PeerTask<P> {
             }
             _ => tracing::debug!(address = %self.address, %from, %to, reason, "endpoint state"),
         }
-        let at = SystemTime::now();
+        let at = farview_host::now();
         let transition = Transition { at, from, to, reason: reason.to_owned() };
         {
             let mut history = self.shared.history.lock();

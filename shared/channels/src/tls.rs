@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use farview_config::tls::{Reloading, TlsClientFiles, TlsState, TlsVersion};
+use farview_host::Stream;
 use parking_lot::Mutex;
 use rustls::ClientConfig;
 use rustls_pki_types::{InvalidDnsNameError, ServerName};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -99,7 +99,7 @@ impl ClientTls {
         self.files.state()
     }
 
-    pub(crate) async fn connect(&self, host: &str, tcp: TcpStream) -> Result<TlsStream<TcpStream>, TlsError> {
+    pub(crate) async fn connect(&self, host: &str, tcp: Stream) -> Result<TlsStream<Stream>, TlsError> {
         self.check_files(self.follow).await;
         let name = self.server_name.as_deref().unwrap_or(host);
         let server =

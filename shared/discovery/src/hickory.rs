@@ -234,6 +234,11 @@ impl HickoryLookup {
 #[async_trait::async_trait]
 impl Lookup for HickoryLookup {
     async fn addresses(&self, name: &str) -> Answer<Vec<IpAddr>> {
+        match farview_host::simulated_addresses(name) {
+            Some(records) if records.is_empty() => return Answer::Absent,
+            Some(records) => return Answer::Found { records, ttl: Duration::MAX, gap: Gap::None },
+            None => {}
+        }
         let deadline = Instant::now() + self.config.deadline;
         let system = self.system().await;
         self.search(&system, name, |candidate| self.lookup_both_families(&system, candidate, deadline).boxed()).await

@@ -109,7 +109,7 @@ impl Hub {
             }
         }
         entry.last_answer = words;
-        entry.last_lookup = Some(SystemTime::now());
+        entry.last_lookup = Some(farview_host::now());
         if !matches!(answer, Answer::Unavailable(_)) {
             entry.last_success = entry.last_lookup;
         }
@@ -136,7 +136,7 @@ impl Hub {
 
     pub(crate) fn record(&self, target: &Target, address: &Address, movement: Movement) {
         tracing::info!(%target, %address, %movement, "endpoint address changed");
-        let change = Change { at: SystemTime::now(), target: target.to_string(), address: address.clone(), movement };
+        let change = Change { at: farview_host::now(), target: target.to_string(), address: address.clone(), movement };
         self.history.push(change);
     }
 

@@ -3,7 +3,8 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, SystemTime};
 
-use rand::Rng as _;
+use rand::rngs::SmallRng;
+use rand::{Rng as _, SeedableRng as _};
 use tokio::sync::watch;
 use tokio::time::Instant;
 
@@ -64,7 +65,7 @@ impl Poller {
     /// minimum interval, so that a TTL of 0 does not cause a busy loop. After failures, the delay increases
     /// exponentially.
     fn delay(&self, answer: &Answer<Vec<Address>>, failed_attempts: i32) -> Duration {
-        let jitter = rand::rng().random_range(0.8..1.2);
+        let jitter = SmallRng::seed_from_u64(farview_host::seed()).random_range(0.8..1.2);
         let regular = self.config.interval.mul_f64(jitter);
         let retry = || {
             let grown = self.config.retry_first.as_secs_f64() * 1.6_f64.powi(failed_attempts.clamp(1, 64) - 1);

@@ -50,7 +50,7 @@ impl<T: PartialEq + Send + Sync + 'static> WatchedFiles<T> {
         let (notices, noticed) = mpsc::channel(1);
         let watcher = watch_directories(files, notices)?;
         let (value_out, value) = watch::channel(first);
-        let loaded = FileStatus { loaded: Some(SystemTime::now()), error: None };
+        let loaded = FileStatus { loaded: Some(farview_host::now()), error: None };
         let (status_out, status) = watch::channel(loaded);
         let reloader = Reloader { noticed, poll, value: value_out, status: status_out, _watcher: watcher };
         Ok(Self { value, status, task: tokio::spawn(reloader.run(read)) })
@@ -137,7 +137,7 @@ impl<T: PartialEq + Send + Sync + 'static> Reloader<T> {
     fn apply_result(&self, result: Result<T, Error>) {
         match result {
             Ok(new) => {
-                self.status.send_replace(FileStatus { loaded: Some(SystemTime::now()), error: None });
+                self.status.send_replace(FileStatus { loaded: Some(farview_host::now()), error: None });
                 self.value.send_if_modified(|value| {
                     let changed = **value != new;
                     if changed {

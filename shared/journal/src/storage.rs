@@ -6,7 +6,6 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use farview_model::time::unix_millis;
 use farview_objstore::{Bucket, Purpose};
-use std::time::SystemTime;
 
 pub(crate) const CATALOG: &str = "catalog";
 
@@ -77,7 +76,7 @@ impl Storage for BucketStorage {
     }
 
     fn ahead(&self) -> i64 {
-        self.now() - unix_millis(SystemTime::now())
+        self.now() - unix_millis(farview_host::now())
     }
 
     async fn get(&self, key: &str) -> Result<Option<Bytes>> {

@@ -154,7 +154,7 @@ impl LeafService {
             let _ = sender.send(answer);
         };
         // The evaluation waits for reads of files, which need the few blocking threads of the runtime.
-        std::thread::Builder::new().name("leaf".to_owned()).spawn(evaluate).map_err(internal)?;
+        farview_host::spawn_thread("leaf", evaluate).map_err(internal)?;
         let answer = loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, &mut evaluated).await {
                 Ok(answer) => break answer.map_err(internal)?,

@@ -192,7 +192,7 @@ impl SeriesStream for LeafStream {
         self.held = None;
         let Some(batches) = &mut self.batches else { return Ok(None) };
         self.progress.is_waiting.store(true, Ordering::Relaxed);
-        let message = batches.blocking_recv();
+        let message = farview_host::wait(batches.recv());
         self.progress.is_waiting.store(false, Ordering::Relaxed);
         let Some((batch, held)) = message.unwrap_or_else(|| Err(cancelled())).map_err(source_error)? else {
             self.batches = None;

@@ -16,12 +16,14 @@ use s3::S3;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::sync::Arc;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Maximum time during which a request is retried.
 pub const RETRY_TIMEOUT: Duration = Duration::from_secs(60);
+
+static SIMULATED: OnceLock<fn(&Path) -> Bucket> = OnceLock::new();
 
 /// Configuration of a bucket.
 #[derive(Debug, Clone)]
@@ -200,11 +202,19 @@ impl BucketConfig {
         self.open(metrics)
     }
 
+    /// Replaces all buckets in folders with the results of `open`, for simulations. Only the first call in a process has an effect.
+    pub fn simulate(open: fn(&Path) -> Bucket) {
+        SIMULATED.get_or_init(|| open);
+    }
+
     /// Opens the bucket. No requests are sent yet.
     ///
     /// # Errors
     /// [`Error`] if credentials, certificates or addresses are not valid, or if a local folder does not exist: it may not be mounted.
     pub fn open(&self, metrics: BucketMetrics) -> Result<Bucket, Error> {
+        if let (Some(open), Backend::Filesystem(folder)) = (SIMULATED.get(), &self.backend) {
+            return Ok(open(&folder.directory));
+        }
         let clock = Clock::default();
         let (store, part_size): (Client, u64) = match &self.backend {
             Backend::Filesystem(folder) => (Client::in_folder(folder.open()?, folder.directory.clone()), FOLDER_PART),

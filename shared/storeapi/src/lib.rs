@@ -30,6 +30,7 @@ pub mod request;
 pub mod server;
 pub mod status;
 pub mod store;
+pub mod times;
 pub mod wire;
 
 pub use answer::{AnswerLimits, AnswerWriter, Sent, Stop};

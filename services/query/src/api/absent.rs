@@ -10,7 +10,6 @@ use farview_model::ErrorKind;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 /// Returns an entry for each address in `missing`.
 pub(super) fn list(api: &Api, missing: &[Missing]) -> Vec<Json> {
@@ -38,7 +37,7 @@ pub(super) async fn gone(State(api): State<Arc<Api>>, params: Params) -> Result<
         let text = "this request affects the answers of all tenants: send it without a tenant";
         return Err(ApiError::new(ErrorKind::Invalid, text));
     }
-    api.endpoints.current_ledger().forget(address, SystemTime::now()).map_err(|refusal| match refusal {
+    api.endpoints.current_ledger().forget(address, farview_host::now()).map_err(|refusal| match refusal {
         Refusal::NotMissing(_) => ApiError::new(ErrorKind::NotFound, refusal.to_string()),
         Refusal::Configured(_) => ApiError::parameter("address", refusal),
     })?;

@@ -16,7 +16,6 @@ use serde_json::{Value as Json, json};
 use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 /// A series is counted if it has samples within this time, ms.
 const WINDOW: i64 = 15 * 60_000;
@@ -120,7 +119,7 @@ pub(super) async fn count(
 pub(super) async fn cardinality(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let mut matchers = params.one_selector("match[]")?;
     matchers.extend(usage::survey());
-    let time = params.time("time")?.unwrap_or_else(|| unix_millis(SystemTime::now()));
+    let time = params.time("time")?.unwrap_or_else(|| unix_millis(farview_host::now()));
     let earlier = params.duration("offset")?.map(|offset| time.saturating_sub(offset));
     let times: Vec<i64> = [time].into_iter().chain(earlier).collect();
     let limit = params.limit_or(DEFAULT_LIMIT)?;

@@ -16,10 +16,9 @@ use farview_model::{ErrorKind, TimeRange};
 use farview_promql::answer_json;
 use serde_json::json;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 fn range(api: &Api, params: &Params) -> Result<TimeRange, ApiError> {
-    let now = unix_millis(SystemTime::now());
+    let now = unix_millis(farview_host::now());
     let (mint, maxt) = match api.settings.metadata_range {
         0 => (i64::MIN, i64::MAX),
         range => (now - range, now),

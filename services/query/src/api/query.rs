@@ -21,7 +21,7 @@ use farview_promql::answer_json;
 use farview_promql::engine::{Stats, Timings, Value};
 use serde_json::json;
 use std::sync::Arc;
-use std::time::{Instant, SystemTime};
+use tokio::time::Instant;
 
 fn required<'a>(params: &'a Params, name: &str) -> Result<&'a str, ApiError> {
     params.get(name).ok_or_else(|| ApiError::parameter(name, "it is missing"))
@@ -90,13 +90,13 @@ async fn explain(api: &Api, params: &Params, (start, end, step): (i64, i64, i64)
     let (distribution, fanout) = (api.engine.distribution.clone(), Arc::clone(&api.engine.fanout));
     let leaves = Leaves::new(&api.engine, &run, resolution_for(api, params, step)?);
     let plan = ExplainSource { distribution, fanout, leaves, run };
-    let explained = tokio::task::spawn_blocking(move || engine.explain(&plan, &query, start, end, step)).await;
+    let explained = farview_host::spawn_blocking(move || engine.explain(&plan, &query, start, end, step)).await;
     let tree = explained.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
     Ok(response::local(&response::explanation(&tree)))
 }
 
 fn time_of(params: &Params) -> Result<i64, ApiError> {
-    Ok(params.time("time")?.unwrap_or_else(|| unix_millis(SystemTime::now())))
+    Ok(params.time("time")?.unwrap_or_else(|| unix_millis(farview_host::now())))
 }
 
 /// Returns start, end and step of a range query, ms.

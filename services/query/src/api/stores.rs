@@ -118,7 +118,7 @@ pub(super) async fn endpoints(State(api): State<Arc<Api>>, params: Params) -> Re
         .files()
         .into_iter()
         .map(|(flag, status)| json!({ "flag": flag, "loaded": status.loaded.map(rfc3339), "error": status.error }));
-    let now = SystemTime::now();
+    let now = farview_host::now();
     let missing = api.endpoints.matching(&EndpointCriteria::ALL).missing.into_iter();
     let missing: Vec<_> = missing.filter(|missing| tenant.may_see(&missing.labels)).collect();
     // `json!` would copy all of these values.

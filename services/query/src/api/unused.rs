@@ -17,7 +17,6 @@ use farview_storeapi::LabelsRequest;
 use serde_json::json;
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 const HOUR: i64 = 3_600_000;
 
@@ -86,7 +85,7 @@ pub(super) async fn find(api: &Api, run: &Arc<QueryRun>, now: i64) -> Result<Vec
 
 /// `/status/unused_metrics`
 pub(super) async fn unused_metrics(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let (run, now) = (params.run(&api.settings, api.engine.budget())?, unix_millis(SystemTime::now()));
+    let (run, now) = (params.run(&api.settings, api.engine.budget())?, unix_millis(farview_host::now()));
     let since = known_since(&api, &params, now).await?;
     let metrics = find(&api, &run, now).await?;
     Ok(response::json(&json!({ "metrics": metrics, "seconds": (now - since) / 1_000 }), &Notes::of(&run)))

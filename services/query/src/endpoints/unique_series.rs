@@ -18,7 +18,8 @@ use parking_lot::Mutex;
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::{Duration, Instant, SystemTime};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Interval between comparisons. A series that appears after the last comparison is not known to be unique.
 const COMPARISON_INTERVAL: Duration = Duration::from_secs(15);
@@ -231,7 +232,7 @@ fn options() -> CallOptions {
 }
 
 fn recently() -> TimeRange {
-    let now = unix_millis(SystemTime::now());
+    let now = unix_millis(farview_host::now());
     TimeRange::new(now - TARGET_MAX_AGE, now)
 }
 

@@ -2,45 +2,33 @@
 
 use super::Fanout;
 use crate::endpoints::Endpoint;
-use crate::ledger::{Api, EndpointCriteria, Missing};
+use crate::ledger::{Announcement, Api, EndpointCriteria, Missing};
 use crate::run::QueryRun;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::SelectRequest;
-use jiff::Timestamp;
-use std::time::SystemTime;
-
-const FROM: &str = "; missing from ";
-const UNTIL: &str = "; missing until ";
-
-/// Returns the end of a warning that names the missing part of a requested range, for users and query services above.
-pub(super) fn describe(gaps: &[TimeRange], requested: TimeRange) -> String {
-    let from = gaps.iter().map(|gap| gap.mint).min().filter(|from| *from > requested.mint.max(0));
-    let until = gaps.iter().map(|gap| gap.maxt).max().filter(|until| *until < requested.maxt);
-    let text = |(words, t): (&str, Option<i64>)| Some(format!("{words}{}", Timestamp::from_millisecond(t?).ok()?));
-    [(FROM, from), (UNTIL, until)].into_iter().filter_map(text).collect()
-}
-
-/// Returns the times that a warning names in the words of [`describe`], or all times.
-fn parse(warning: &str) -> TimeRange {
-    let time =
-        |words| Some(warning.rsplit_once(words)?.1.split(';').next()?.parse::<Timestamp>().ok()?.as_millisecond());
-    TimeRange::new(time(FROM).unwrap_or(i64::MIN), time(UNTIL).unwrap_or(i64::MAX))
-}
+use farview_storeapi::{SelectRequest, times};
 
 impl Fanout {
-    /// Records the gaps of an endpoint that fails during a request.
-    pub(super) fn add_failure_gaps(&self, run: &QueryRun, endpoint: &Endpoint, criteria: &EndpointCriteria<'_>) {
-        let sidecar = endpoint.info.as_ref().filter(|info| info.component == "sidecar");
-        let labels = sidecar.and_then(|info| info.label_sets.first());
-        for gap in self.not_uploaded(endpoint.announced_range(), labels, criteria) {
-            run.add_gap(&endpoint.address, gap, criteria.range);
-        }
+    /// Returns the times for which an answer lacks data of an endpoint that fails during a request. `others` are queried too.
+    pub(super) fn failure_gaps(
+        &self,
+        endpoint: &Endpoint,
+        others: &[Announcement],
+        criteria: &EndpointCriteria<'_>,
+    ) -> Vec<TimeRange> {
+        let Some(sidecar) = endpoint.info.as_ref().filter(|info| info.component == "sidecar") else {
+            return vec![endpoint.announced_range()];
+        };
+        // The ledger knows whether Prometheus may have late samples that the blocks in the bucket lack.
+        let missing = self.endpoints.ledger().missing(others, criteria, farview_host::now());
+        let own = missing.into_iter().find(|missing| missing.address == endpoint.address);
+        let not_uploaded = || self.not_uploaded(endpoint.announced_range(), sidecar.label_sets.first(), criteria);
+        own.map_or_else(not_uploaded, |missing| missing.gaps)
     }
 
     /// Records the gaps of an endpoint that sends a warning, which may be about a sidecar below it.
     pub(super) fn add_warning_gaps(&self, run: &QueryRun, endpoint: &Endpoint, text: &str, request: &SelectRequest) {
-        let sidecar = Missing::parse(text, SystemTime::now()).filter(|missing| missing.component == "sidecar");
-        let range = endpoint.announced_range().intersect(parse(text));
+        let sidecar = Missing::parse(text, farview_host::now()).filter(|missing| missing.component == "sidecar");
+        let range = endpoint.announced_range().intersect(times::parse(text));
         let criteria = run.criteria(request.range, &request.matchers, Api::Store);
         for gap in self.not_uploaded(range, sidecar.as_ref().map(|missing| &missing.labels), &criteria) {
             run.add_gap(&endpoint.address, gap, request.range);

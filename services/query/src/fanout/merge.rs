@@ -10,8 +10,8 @@ use farview_model::{ErrorKind, Labels, Reservation, Slots};
 use farview_series::{ChunkSeries, Merge};
 use farview_storeapi::{SelectRequest, StoreError};
 use std::sync::Arc;
-use std::time::Instant;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 use tracing::Instrument;
 
 /// Number of series in a batch for the engine.

@@ -14,8 +14,8 @@ use futures::{Stream, StreamExt};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
 use tokio::sync::mpsc;
+use tokio::time::Instant;
 
 /// Words in the remark and the notice of a sidecar whose Prometheus has just restarted.
 const UNSCRAPED: &str = "has not scraped all targets yet";

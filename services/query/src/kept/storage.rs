@@ -22,7 +22,6 @@ use prost::Message;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::sync::Arc;
-use std::time::SystemTime;
 
 /// Approximate memory of an entry in addition to key and value, in bytes.
 const OVERHEAD: usize = 128;
@@ -176,7 +175,7 @@ impl Storage {
 
     /// Returns the latest time that kept answers may have read, in ms.
     pub(super) fn newest(&self) -> i64 {
-        unix_millis(SystemTime::now()).saturating_sub(self.freshness)
+        unix_millis(farview_host::now()).saturating_sub(self.freshness)
     }
 
     /// Returns the entries for which `is_valid` is true, in the order of the keys, and a reservation for their series. Entries for which

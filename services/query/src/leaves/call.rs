@@ -14,8 +14,8 @@ use farview_storeapi::{CallOptions, StoreError};
 use futures::future::try_join_all;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Instant;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 use tracing::Instrument;
 
 /// A request, and the leaves that can answer it.
@@ -108,7 +108,7 @@ impl Distributed for Evaluation {
 
     fn answers(self: Box<Self>) -> Result<Option<Vec<PartAnswer>>, SourceError> {
         let Self { leaves, steps, answers, .. } = *self;
-        let answers = leaves.run.wait_for_endpoints(|| answers.blocking_recv());
+        let answers = leaves.run.wait_for_endpoints(|| farview_host::wait(answers));
         let answers = answers.map_err(|_| SourceError::new(ErrorKind::Cancelled, "the query was cancelled"))?;
         let parts = answers.and_then(|answers| {
             let (answers, rest): (Vec<_>, Vec<_>) = answers.into_iter().unzip();

@@ -23,7 +23,8 @@ use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
+use tokio::time::Instant;
 
 /// Interval for checking that the replicas are not frozen.
 const PING_INTERVAL: Duration = Duration::from_millis(250);

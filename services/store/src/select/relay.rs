@@ -9,7 +9,7 @@ use crate::read::chunks::Batch;
 use farview_model::{ErrorKind, Reservation};
 use farview_proto::hintspb;
 use farview_series::Merge;
-use farview_storeapi::{AnswerWriter, Frame, Notice, Stop, StoreError};
+use farview_storeapi::{AnswerWriter, Frame, Notice, Stop, StoreError, times};
 use prost::Message;
 use prost_types::Any;
 use std::sync::Arc;
@@ -112,7 +112,11 @@ impl Relay {
         };
         held.swap(0, 1);
         held[1] = None;
-        let id = block.id;
+        let (id, range, requested) = (block.id, block.range, self.request.select.range);
+        let with_times = |mut error: StoreError| {
+            error.message += &times::describe(&[range], requested);
+            error
+        };
         match batch {
             Some(Ok(batch)) => {
                 held[1] = Some((batch.held, batch.listed));
@@ -125,10 +129,10 @@ impl Relay {
                     merge.finish(input);
                     let error = ReadError::Corrupt { object: format!("{id}/index"), reason: error.to_string() };
                     block.failed(&error, self.request.started).await;
-                    self.answer.missing(error.of_block(id)).await?;
+                    self.answer.missing(with_times(error.of_block(id))).await?;
                 }
                 for error in unknown {
-                    self.answer.missing(error).await?;
+                    self.answer.missing(with_times(error)).await?;
                 }
             }
             Some(Err(error)) => {
@@ -136,7 +140,7 @@ impl Relay {
                 if error.is_limit() {
                     return Err(error.of_block(id).into());
                 }
-                self.answer.missing(error.of_block(id)).await?;
+                self.answer.missing(with_times(error.of_block(id))).await?;
             }
             None => merge.finish(input),
         }

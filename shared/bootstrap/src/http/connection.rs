@@ -14,6 +14,7 @@ use axum::extract::ConnectInfo;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use farview_config::tls::Reloading;
+use farview_host::Stream;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -21,7 +22,6 @@ use hyper_util::server::conn::auto;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
-use tokio::net::TcpStream;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tower::ServiceExt;
@@ -52,7 +52,7 @@ pub(super) struct Shared {
 }
 
 /// Serves a connection until it ends, after a TLS handshake if TLS is enabled.
-pub(super) async fn serve(shared: &Arc<Shared>, stream: TcpStream, peer: SocketAddr, slot: &Slot) {
+pub(super) async fn serve(shared: &Arc<Shared>, stream: Stream, peer: SocketAddr, slot: &Slot) {
     let Some(tls) = shared.web.as_ref().and_then(|web| web.tls()).or_else(|| shared.tls.clone()) else {
         return serve_http(shared, stream, peer, None, slot).await;
     };
