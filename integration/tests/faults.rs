@@ -10,7 +10,8 @@ use farview_testkit::prometheus::ScrapeTarget;
 /// A fault of the system.
 #[derive(Debug, Clone, Copy)]
 enum Incident {
-    Dns(Fault),
+    /// A fault for the names of each cluster. Two are tested at once, because lookups are seconds apart.
+    Dns([Fault; 2]),
     OneOfAPairKilled,
     PrometheusKilled,
     PrometheusFrozen,
@@ -21,20 +22,18 @@ enum Incident {
     QueryUpdated,
 }
 
-const INCIDENTS: [Incident; 15] = [
-    Incident::Dns(Fault::Servfail),
-    Incident::Dns(Fault::Nxdomain),
-    Incident::Dns(Fault::Nodata),
-    Incident::Dns(Fault::Drop),
-    Incident::Dns(Fault::TruncateWithoutTcp),
-    Incident::Dns(Fault::Garbage),
-    Incident::Dns(Fault::Spoofed),
+/// Faults of DNS alternate with others, because consecutive ones would lengthen the delay between lookups.
+const INCIDENTS: [Incident; 12] = [
+    Incident::Dns([Fault::Servfail, Fault::Nxdomain]),
     Incident::OneOfAPairKilled,
     Incident::PrometheusKilled,
+    Incident::Dns([Fault::Nodata, Fault::Drop]),
     Incident::PrometheusFrozen,
     Incident::SidecarKilled,
+    Incident::Dns([Fault::TruncateWithoutTcp, Fault::Garbage]),
     Incident::SidecarFrozen,
     Incident::QueryKilled,
+    Incident::Dns([Fault::Nxdomain, Fault::Spoofed]),
     Incident::QueryFrozen,
     Incident::QueryUpdated,
 ];
@@ -48,7 +47,9 @@ impl Incident {
     async fn begin(self, world: &mut World) {
         let [east, west] = &mut world.clusters[..] else { panic!("two clusters") };
         match self {
-            Self::Dns(fault) => NAMES.iter().for_each(|name| world.dns.fault(name, fault)),
+            Self::Dns(faults) => {
+                NAMES.iter().zip(faults.repeat(2)).for_each(|(name, fault)| world.dns.fault(name, fault))
+            }
             Self::OneOfAPairKilled => east.prometheus[0].kill().await.unwrap(),
             Self::PrometheusKilled => west.prometheus[0].kill().await.unwrap(),
             Self::PrometheusFrozen => west.prometheus[0].freeze().await.unwrap(),
@@ -112,7 +113,7 @@ async fn no_fault_leads_to_a_silently_incomplete_response() {
         let name = format!("{incident:?}");
         incident.begin(&mut world).await;
         world.dns.forget_asked();
-        let mut answers = 0;
+        let (mut answers, began) = (0, std::time::Instant::now());
         while answers < ANSWERS || !incident.has_taken_effect(&world) {
             ask(&world, &mut oracle, &name).await;
             answers += 1;
@@ -124,6 +125,7 @@ async fn no_fault_leads_to_a_silently_incomplete_response() {
             _ => Err(world.global.log()),
         };
         poll(&format!("a response is complete after {name}"), is_complete).await.unwrap();
+        println!("{name}: {answers} answers, complete again {:.1?} after its start", began.elapsed());
     }
     println!("{oracle}");
 }
