@@ -154,9 +154,10 @@ docs: tools
     cargo build -p farview
     UPDATE_DOCS=1 cargo test -q -p farview-integration --test self_monitoring
 
-# Run the micro-benchmarks
-bench *args:
-    cargo bench {{ args }}
+# Measure Farview beside its peers, and print the tables of docs/performance.md; `--help` lists the options
+bench *args: prometheus (compile "--bin bench")
+    @integration/tools/victoriametrics
+    target/debug/bench {{ args }}
 
 # Check licences, sources and dependencies between crates; `./justw deny advisories` needs access to the advisory database
 deny *what="bans licenses sources":

@@ -4,13 +4,11 @@
 
 pub mod alerts;
 pub mod blocks;
-pub mod counters;
 pub mod differential;
 pub mod doctor;
 pub mod durations;
 pub mod history;
 pub mod kubernetes;
-pub mod measure;
 pub mod oracle;
 pub mod process;
 pub mod proof;
@@ -19,7 +17,6 @@ pub mod remote_write;
 pub mod rulers;
 pub mod scrapes;
 pub mod services;
-pub mod victoria;
 pub mod world;
 
 pub use process::{Farview, binary};

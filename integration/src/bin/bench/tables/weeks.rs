@@ -1,0 +1,54 @@
+//! Queries over weeks of raw and downsampled data in a store, beside VictoriaMetrics.
+
+use super::compactor;
+use crate::data::{self, Replica};
+use crate::questions::{self, Question};
+use crate::subject::{Request, Subject};
+use crate::table::Table;
+use crate::{Run, answers, servers};
+use farview_workload::{DAY, HOUR, MEMORY, REQUESTS};
+use std::path::Path;
+
+pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
+    let (mesh, range) = (run.size.weeks.0, compactor::range(run));
+    let victoria = Replica::new(mesh, 0).victoria(run, dir, range).await?;
+    let (mut subjects, mut running) = (Vec::new(), Vec::new());
+    for build in &run.builds {
+        let bucket = compactor::compacted(run, dir, build).await?;
+        // Each resolution has its own processes, so that their memory can be compared.
+        for (resolution, column, tolerance) in [
+            ("0s", build.column(), answers::ROUNDING),
+            ("5m", build.variant("5m"), answers::DOWNSAMPLED),
+            ("1h", build.variant("1h"), answers::DOWNSAMPLED),
+        ] {
+            let store = servers::store(build, dir, &bucket).await?;
+            let query = servers::query(build, dir, &[&store], &[]).await?;
+            let mut subject = Subject::new(column, [&query, &store]).within(tolerance);
+            subject.params.push(("max_source_resolution", resolution));
+            subjects.push(subject);
+            running.extend([query, store]);
+        }
+    }
+    questions::same_samples(&subjects[0], &Subject::victoria(&victoria), range).await?;
+    subjects.push(Subject::victoria(&victoria));
+
+    // The queries read only complete periods of two weeks, which have all resolutions.
+    let days = (run.size.weeks.1 / (14 * DAY) * 14 - 2).min(40);
+    let (start, end) = (range.mint + DAY, range.mint + (1 + days) * DAY);
+    let whole = |query: &str| Request::range(query, start, end, 6 * HOUR);
+    let increase = |matchers: &str| format!("sum(increase({REQUESTS}{matchers}[{days}d]))");
+    let ratio = format!("{} / {}", increase("{response_code='503'}"), increase(""));
+    // VictoriaMetrics' `rate` divides by the life of a pod instead of the window, which gives much higher sums. Its `increase` is comparable.
+    let over_steps = |query: String| whole(&query.replace("(rate(", "(increase("));
+    let all = [
+        Question::new("traffic", over_steps(questions::traffic("6h"))),
+        Question::new("container memory", whole(&format!("sum by (namespace) ({MEMORY})"))),
+        Question::new("error ratio, instant", Request::instant(&ratio, end)),
+        Question::new("p99", over_steps(questions::p99("6h"))),
+    ];
+    let (mut table, differences) = questions::measure(run, &subjects, &all).await?;
+    table.plain_row("traffic: difference, %", differences[0].iter().copied());
+    table.plain_row("container memory: difference, %", differences[1].iter().copied());
+    table.note = data::describe(mesh, data::before(end, days * DAY));
+    Ok(table)
+}
