@@ -13,7 +13,7 @@ use farview_model::time::rfc3339_seconds;
 use std::fmt::Write;
 use std::time::Duration;
 
-/// Number of input bytes that one core merges and downsamples in a second. docs/performance.md has the measurements.
+/// Number of input bytes that one core merges and downsamples in a second. The benchmark of `farview-compaction` measures them.
 const BYTES_PER_SECOND: [u64; 2] = [250_000_000, 130_000_000];
 
 impl<S: Storage, W: Worker> Compactor<S, W> {

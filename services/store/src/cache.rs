@@ -2,6 +2,9 @@
 //!
 //! A [`Key`] identifies a part of a certain content of a block. Entries therefore never need to be invalidated when blocks change, and
 //! stores can share a cache.
+//!
+//! Chunks are cached as they are stored. Fields of equal width decode twice as fast, but that saves at most a sixth of a query, and
+//! converting a chunk costs more than decoding it.
 
 pub(crate) mod config;
 

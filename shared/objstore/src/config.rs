@@ -270,6 +270,7 @@ impl Filesystem {
             let text = format!("{} is not a folder: create it, mount it or correct the path", self.directory.display());
             return Err(inconsistent("directory", text));
         }
+        // Files are read, not mapped. The copy takes 2 % of a query, and a truncated file or a failed NFS server would end the process.
         let store = LocalFileSystem::new_with_prefix(&self.directory).map_err(|e| inconsistent("directory", e))?;
         // fsync prevents incomplete blocks after a crash. The cleanup removes empty folders, which would look like blocks.
         Ok(Arc::new(store.with_fsync(true).with_automatic_cleanup(true)))

@@ -130,7 +130,7 @@ impl BitWriter {
         self.bytes
     }
 
-    /// Writes the `count` least significant bits of `value`, at most 64.
+    /// Writes the `count` least significant bits of `value`, at most 64. Code without the branch for a full word is no faster.
     #[inline]
     pub(crate) fn bits(&mut self, value: u64, count: u32) {
         if count == 0 {
