@@ -126,6 +126,13 @@ impl Record {
         (is_open(*range) || self.state == State::Ended).then_some((labels, *range))
     }
 
+    /// Returns the data of the tenants of a receiver. Its shortest label set has only the labels that are common to all tenants.
+    pub(super) fn pushed(&self) -> impl Iterator<Item = (&Labels, &TimeRange)> {
+        let is_member = self.component == "receive" && self.shards.is_some();
+        let common = self.data.keys().map(Labels::len).min().filter(|_| is_member).unwrap_or(usize::MAX);
+        self.data.iter().filter(move |(labels, _)| labels.len() > common)
+    }
+
     /// Returns the time since its last announcement, ms.
     pub(super) fn age(&self, now: SystemTime) -> i64 {
         i64::try_from(elapsed(self.last_seen, now).as_millis()).unwrap_or(i64::MAX)

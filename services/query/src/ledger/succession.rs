@@ -165,6 +165,14 @@ impl Ledger {
         {
             self.hand_over(labels, TimeRange::new(before.mint, after.mint - 1));
         }
+        // A receiver drops samples after their upload. They can be as old as the oldest ones that it accepts.
+        let oldest = old.data.values().map(|range| range.mint).min().unwrap_or_default();
+        for (labels, before) in old.pushed() {
+            let from = new.data.get(labels).map_or(unix_millis(new.last_seen), |after| after.mint);
+            if before.mint < from {
+                self.hand_over(labels, TimeRange::new(oldest, from - 1));
+            }
+        }
         // A query service announces all data that it expects, and a sidecar all that its Prometheus has.
         if is_same_process(&old, new) && !old.is_store() {
             return;
@@ -187,7 +195,7 @@ impl Ledger {
         }
     }
 
-    /// Adds data that Prometheus has deleted to the absent stores, whose buckets may have got them in the meantime.
+    /// Adds data that Prometheus or a receiver has deleted to the absent stores, whose buckets may have got them in the meantime.
     fn hand_over(&mut self, labels: &Labels, deleted: TimeRange) {
         for store in self.absent.iter_mut().filter(|record| record.is_store() && record.state == State::Expected) {
             let is_other_bucket =

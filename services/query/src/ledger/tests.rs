@@ -158,6 +158,26 @@ fn a_receiver_stands_in_only_for_the_samples_in_its_memory() {
 }
 
 #[test]
+fn a_lost_store_is_expected_to_have_the_samples_that_a_receiver_has_dropped() {
+    let receiver = |held_from| {
+        let mut info = info("receive", &["", "edge"], held_from - DAY, i64::MAX);
+        let held = TsdbInfo { labels: info.label_sets[1].clone(), range: TimeRange::new(held_from, i64::MAX) };
+        info.store.as_mut().unwrap().tsdbs.push(held);
+        let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
+        up("r", EndpointInfo { shards, ..info })
+    };
+    let mut service = Service::new();
+    service.set("receivers", [receiver(START)]).set("stores", [store("s", &["west"], "1")]).set("stores", [down("s")]);
+    let matchers = [Matcher::equal("cluster", "edge")];
+    let criteria = || EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL };
+    assert_eq!(service.missing(criteria()), []);
+    service.wait(4 * HOUR).set("receivers", [receiver(START + 2 * HOUR)]);
+    let gaps: Vec<_> = service.missing(criteria()).into_iter().map(|one| (one.address, one.gaps)).collect();
+    assert_eq!(gaps, [("s".to_owned(), vec![TimeRange::new(START - DAY, START + 2 * HOUR - 1)])]);
+    assert_eq!(service.set("stores", [store("s", &["edge", "west"], "2")]).named(), NOTHING);
+}
+
+#[test]
 fn a_ruler_does_not_stand_in_for_a_prometheus_with_the_same_labels() {
     let mut service = Service::new();
     service.set("rulers", [up("r", info("rule", &["west"], START - DAY, i64::MAX))]);
