@@ -27,6 +27,11 @@ impl Doubts {
         self.machines.insert(service.ip, (subject, uptime));
     }
 
+    /// Records a change of external labels. Until its next probe, a query service refuses the series of that sidecar.
+    pub(crate) fn add_relabelled(&mut self, replica: &str, uptime: i64) {
+        self.subjects.insert(Subject::Sidecar(replica.to_owned()), uptime);
+    }
+
     pub(crate) fn has(&self, subject: &Subject, uptime: i64) -> bool {
         self.subjects.get(subject).is_some_and(|last| uptime - last <= RECOVERY)
     }

@@ -54,6 +54,7 @@ impl World {
             }
             8 => {
                 server.relabel();
+                self.doubts.add_relabelled(&server.record.replica, self.site.clock.uptime());
                 "gets other external labels"
             }
             9..15 if !server.accepts_late => return None,
