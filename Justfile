@@ -30,7 +30,7 @@ demo *args: demo-parts
     target/debug/demo --farview target/debug/farview {{ args }}
 
 [parallel, private]
-demo-parts: prometheus (compile "--bin farview --bin demo")
+demo-parts: demo-tools (compile "--bin farview --bin demo")
 
 # Run all tests, and download what they need
 test: test-parts lint
@@ -53,7 +53,7 @@ lint: deny ui-check
 
 # Test the Kubernetes manifests: render and validate them, and run the overlays without Kubernetes
 k8s-check: test-parts
-    cargo test --workspace --test kubernetes --test manifests --test scrape_jobs --test mesh --test self_monitoring --test image
+    cargo test --workspace --test integration -- --test-threads=2 kubernetes:: manifests:: scrape_jobs:: mesh:: self_monitoring:: image::
 
 # Build the container image in the OCI layout in target/image, without a container engine
 image: ui
@@ -65,11 +65,11 @@ package: ui
     cargo rustc --release -p farview --bin farview -- {{ linked }}
     packaging/build target/release/farview target/package
 
-# Compiles the workspace, because with `-p` the dependencies have other features and are compiled again
+# With `--workspace` and `--examples`, the dependencies have the same features as for tests, and are compiled only once
 [private]
 compile *what: ui
     @integration/tools/crates restore
-    cargo build --workspace {{ what }}
+    cargo build --workspace --examples {{ what }}
     @integration/tools/crates save
 
 # Builds the binary for tests, without shared libraries as in the image. Packages and images contain a copy without debug information
@@ -120,6 +120,7 @@ build: ui
 tools:
     @integration/tools/prometheus
     @integration/tools/nextest
+    @integration/tools/kustomize
     @integration/tools/kubernetes
     @integration/tools/image
     @integration/tools/envoy
@@ -129,8 +130,9 @@ tools:
     @integration/tools/opentelemetry
 
 [private]
-prometheus:
+demo-tools:
     @integration/tools/prometheus
+    @integration/tools/kustomize
 
 # Build the web UI, which the next build of the binary includes
 ui:
@@ -150,12 +152,11 @@ proto:
 
 # Generate the pages of flags and metrics from the code
 docs: tools
-    UPDATE_DOCS=1 cargo test -q -p farview --test docs
-    cargo build -p farview
-    UPDATE_DOCS=1 cargo test -q -p farview-integration --test self_monitoring
+    UPDATE_DOCS=1 cargo test -q --workspace --test farview docs::
+    UPDATE_DOCS=1 cargo test -q --workspace --test integration self_monitoring::
 
 # Measure Farview beside its peers, and print the tables of docs/performance.md; `--help` lists the options
-bench *args: prometheus (compile "--bin bench")
+bench *args: demo-tools (compile "--bin bench")
     @integration/tools/victoriametrics
     target/debug/bench {{ args }}
 

@@ -1,6 +1,7 @@
-//! Runs complete systems of real processes for the demo and the tests: Prometheus servers with sidecars, a query service per cluster, a
-//! global query service above them, and a DNS server through which they find each other. It also runs the kustomize overlays without
-//! Kubernetes.
+//! Runs systems of real processes for the demo, the benchmarks and the tests.
+//!
+//! [`installation`] is the reference installation with all services, which [`kubernetes`] starts from the manifests. [`world`] starts smaller
+//! systems with flags that a test chooses.
 
 pub mod alerts;
 pub mod blocks;
@@ -8,8 +9,10 @@ pub mod differential;
 pub mod doctor;
 pub mod durations;
 pub mod history;
+pub mod installation;
 pub mod kubernetes;
 pub mod oracle;
+pub mod panels;
 pub mod process;
 pub mod proof;
 pub mod receivers;

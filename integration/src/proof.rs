@@ -7,9 +7,7 @@ use farview_block::Source;
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
-/// Duration of a day, in ms.
-const DAY: i64 = 86_400_000;
-/// Maximum time for the sidecars to upload all blocks, and for the compactor to downsample the history.
+/// Maximum time for the sidecars to upload all blocks.
 const TIMEOUT: Duration = Duration::from_secs(90);
 
 /// Waits until every sidecar has uploaded the blocks of its Prometheus. Returns the number of blocks.
@@ -136,63 +134,6 @@ async fn rates(world: &World, from: i64, until: i64) -> anyhow::Result<usize> {
         }
     }
     Ok(compared)
-}
-
-/// Queries the history at each resolution until the compactor has downsampled it, and checks every value. Returns the numbers of samples that the
-/// queries have read: raw, at 5 minutes and at 1 hour.
-///
-/// # Errors
-/// If a value differs, or if the history is not downsampled in time.
-pub async fn resolutions(world: &World) -> anyhow::Result<[u64; 3]> {
-    let archive = world.archive.as_ref().context("there is no archive")?;
-    let range = (archive.archived.mint + DAY, archive.archived.maxt);
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        let mut samples = [0; 3];
-        for (read, resolution) in samples.iter_mut().zip([("0s", 0), ("5m", 300_000), ("1h", 3_600_000)]) {
-            *read = daily_requests(world, range, resolution).await?;
-        }
-        let [raw, five_minutes, one_hour] = samples;
-        if five_minutes * 2 < raw && one_hour * 2 < five_minutes {
-            return Ok(samples);
-        }
-        let log = || archive.compactor.as_ref().map(crate::process::Farview::log).unwrap_or_default();
-        ensure!(Instant::now() < deadline, "the history is not downsampled: {samples:?} samples\n{}", log());
-        tokio::time::sleep(Duration::from_millis(200)).await;
-    }
-}
-
-/// Checks the number of requests of each day, from samples of at most this resolution. Returns the number of samples read.
-async fn daily_requests(
-    world: &World,
-    (from, until): (i64, i64),
-    (resolution, millis): (&str, i64),
-) -> anyhow::Result<u64> {
-    // The first sample of a day can be late by the resolution, in which the traffic can be up to 1.6 times the average.
-    let tolerance = (1.6 * millis as f64 / DAY as f64).max(1e-6);
-    let query = format!("sum by (cluster) (increase({}[1d]))", Metric::Requests.name());
-    let (start, end) = (seconds(from), seconds(until));
-    let params = [("query", query.as_str()), ("start", &start), ("end", &end), ("step", "1d"), ("stats", "all")];
-    let params = [&params[..], &[("max_source_resolution", resolution)]].concat();
-    let answer = world.global.get("/api/v1/query_range", &params).await?;
-    ensure!(answer.is_complete() && answer.status == 200, "{query}: {} {:?}", answer.status, answer.warnings());
-    let all = answer.json["data"]["result"].as_array().context("no result")?;
-    ensure!(all.len() == world.clusters.len(), "{query} at {resolution}: {} series", all.len());
-    for series in all {
-        let services = services_of(cluster_of(world, series)?);
-        let points = series["values"].as_array().context("no values")?;
-        ensure!(points.len() as i64 == (until - from) / DAY + 1, "{query} at {resolution}: {} points", points.len());
-        for point in points {
-            let value: f64 = point[1].as_str().unwrap_or_default().parse()?;
-            let t = (point[0].as_f64().unwrap_or_default() * 1_000.0) as i64;
-            let expected: f64 = services.clone().map(|i| 86_400.0 * Metric::Requests.rate(i, t, DAY)).sum();
-            ensure!(
-                (value / expected - 1.0).abs() <= tolerance,
-                "{query} at {resolution}: {point}, expected {expected}"
-            );
-        }
-    }
-    answer.json["data"]["stats"]["samples"]["totalQueryableSamples"].as_u64().context("no statistics")
 }
 
 fn seconds(millis: i64) -> String {

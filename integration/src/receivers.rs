@@ -67,24 +67,32 @@ impl Receivers {
         format!("{}/api/v1/receive", self.url)
     }
 
-    /// Waits until the running members see each other, and each slot has exactly two owners.
+    /// See [`settled`].
     ///
     /// # Errors
-    /// After a minute. The error includes the logs.
+    /// After a minute.
     pub async fn settled(&self) -> anyhow::Result<()> {
-        let running: Vec<&Farview> = self.members.iter().filter(|member| member.pid().is_some()).collect();
-        let check = async || {
-            let (mut slots, mut seen) = (0.0, 0.0);
-            for member in &running {
-                slots += member.metric("farview_journal_slots", "").await.unwrap_or(f64::NAN);
-                seen += member.metric("farview_journal_members", "").await.unwrap_or(f64::NAN);
-            }
-            if (slots, seen) == (256.0, running.len().pow(2) as f64) {
-                return Ok(());
-            }
-            tokio::time::sleep(std::time::Duration::from_millis(200)).await;
-            Err(format!("{slots} slots\n{}", self.members.iter().map(Farview::log).collect::<String>()))
-        };
-        poll("each slot has two owners", check).await
+        settled(&self.members).await
     }
+}
+
+/// Waits until the running members see each other, and each slot has exactly two owners.
+///
+/// # Errors
+/// After a minute. The error includes the logs.
+pub async fn settled<'a>(members: impl IntoIterator<Item = &'a Farview>) -> anyhow::Result<()> {
+    let running: Vec<&Farview> = members.into_iter().filter(|member| member.pid().is_some()).collect();
+    let check = async || {
+        let (mut slots, mut seen) = (0.0, 0.0);
+        for member in &running {
+            slots += member.metric("farview_journal_slots", "").await.unwrap_or(f64::NAN);
+            seen += member.metric("farview_journal_members", "").await.unwrap_or(f64::NAN);
+        }
+        if (slots, seen) == (256.0, running.len().pow(2) as f64) {
+            return Ok(());
+        }
+        tokio::time::sleep(std::time::Duration::from_millis(200)).await;
+        Err(format!("{slots} slots\n{}", running.iter().map(|member| member.log()).collect::<String>()))
+    };
+    poll("each slot has two owners", check).await
 }

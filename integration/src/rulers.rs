@@ -48,36 +48,53 @@ impl Rulers {
         self.members.iter().map(|member| format!("{}:\n{}", member.name(), member.log())).collect()
     }
 
-    /// Waits until the running members see each other.
+    /// See [`settled`].
     ///
     /// # Errors
-    /// After a minute. The error includes the logs.
+    /// After a minute.
     pub async fn settled(&self) -> anyhow::Result<()> {
-        let running: Vec<&Farview> = self.members.iter().filter(|member| member.pid().is_some()).collect();
-        for member in &running {
-            let check = async || {
-                tokio::time::sleep(crate::process::QUERY_PAUSE).await;
-                let seen = member.metric("farview_rule_members", "").await.unwrap_or_default();
-                if seen == running.len() as f64 { Ok(()) } else { Err(self.logs()) }
-            };
-            poll("the rulers see each other", check).await?;
-        }
-        Ok(())
+        settled(&self.members).await
     }
 
-    /// Waits until exactly one member evaluates a group, and returns its number.
+    /// See [`owner_of`].
     ///
     /// # Errors
     /// After a minute.
     pub async fn owner_of(&self, group: &str) -> anyhow::Result<usize> {
-        let check = async || {
-            let mut owners = Vec::new();
-            for (n, member) in self.members.iter().enumerate() {
-                let answer = member.get("/api/v1/rules", &[("rule_group[]", group)]).await;
-                owners.extend(answer.is_ok_and(|answer| answer.json["data"]["groups"][0].is_object()).then_some(n));
-            }
-            if let [owner] = owners[..] { Ok(owner) } else { Err(format!("{owners:?}")) }
-        };
-        poll("one ruler evaluates the group", check).await
+        owner_of(&self.members, group).await
     }
+}
+
+/// Waits until the running members see each other.
+///
+/// # Errors
+/// After a minute. The error includes the logs.
+pub async fn settled<'a>(members: impl IntoIterator<Item = &'a Farview>) -> anyhow::Result<()> {
+    let running: Vec<&Farview> = members.into_iter().filter(|member| member.pid().is_some()).collect();
+    for member in &running {
+        let check = async || {
+            tokio::time::sleep(crate::process::QUERY_PAUSE).await;
+            let seen = member.metric("farview_rule_members", "").await.unwrap_or_default();
+            if seen == running.len() as f64 { Ok(()) } else { Err(member.log()) }
+        };
+        poll("the rulers see each other", check).await?;
+    }
+    Ok(())
+}
+
+/// Waits until exactly one member evaluates a group, and returns its number.
+///
+/// # Errors
+/// After a minute.
+pub async fn owner_of<'a>(members: impl IntoIterator<Item = &'a Farview>, group: &str) -> anyhow::Result<usize> {
+    let members = Vec::from_iter(members);
+    let check = async || {
+        let mut owners = Vec::new();
+        for (n, member) in members.iter().enumerate() {
+            let answer = member.get("/api/v1/rules", &[("rule_group[]", group)]).await;
+            owners.extend(answer.is_ok_and(|answer| answer.json["data"]["groups"][0].is_object()).then_some(n));
+        }
+        if let [owner] = owners[..] { Ok(owner) } else { Err(format!("{owners:?}")) }
+    };
+    poll("one ruler evaluates the group", check).await
 }

@@ -91,27 +91,6 @@ pub fn rules() -> String {
     text + ALERTS
 }
 
-/// A rule file for the global view: the objectives over all clusters, and an alert that needs two clusters.
-pub const GLOBAL_RULES: &str = r#"groups:
-- name: global-alerts
-  interval: 2s
-  rules:
-  - alert: TargetDownInSeveralClusters
-    expr: count by (job) (max by (job, cluster) (up) == 0) > 1
-    for: 4s
-    labels: {severity: critical}
-    annotations:
-      summary: 'The job {{ $labels.job }} is down in {{ $value }} clusters'
-- name: global-objectives
-  interval: 15s
-  rules:
-  - record: service:mesh_errors:ratio_rate5m
-    expr: sum by (service) (rate(mesh_errors_total[5m])) / sum by (service) (rate(mesh_requests_total[5m]))
-  - record: slo:period_error:ratio
-    expr: avg_over_time(slo:sli_error:ratio_rate1h[90d])
-    labels: {sloth_window: 90d}
-"#;
-
 const ALERTS: &str = r"- name: alerts
   interval: 5s
   rules:

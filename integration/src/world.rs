@@ -142,8 +142,8 @@ impl Plan {
         }
     }
 
-    /// Returns the plan of the demo: two clusters with services, rules and historical data.
-    pub fn demo(history_days: i64) -> Self {
+    /// Returns a plan for the web UI: two clusters with services, rules and historical data.
+    pub fn with_services(history_days: i64) -> Self {
         Self {
             history_days,
             has_compactor: true,
@@ -288,7 +288,7 @@ impl World {
                 (0..*replicas).map(|r| ports::free_on(address(c + 1, r + 1))).collect::<Result<_, _>>()?;
             let mut servers = Vec::new();
             for r in 0..*replicas {
-                let version = Version::available().into_iter().cycle().nth(r).unwrap_or_default();
+                let version = Version::ALL[r % Version::ALL.len()];
                 let own = ports::free()?;
                 let mut builder = Prometheus::builder();
                 if let Some(archive) = &archive {

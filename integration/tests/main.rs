@@ -19,6 +19,7 @@ mod global_view;
 mod healing;
 mod history;
 mod image;
+mod installation;
 mod kubernetes;
 mod leaves;
 mod manifests;

@@ -132,14 +132,6 @@ impl Alertmanager {
         Ok(Self { process: farview_integration::alerts::start_alertmanager(dir).await? })
     }
 
-    /// Returns the target that service discovery finds.
-    fn target(&self) -> serde_json::Value {
-        let labels = [("service_label_app_kubernetes_io_name", "alertmanager"), ("endpointslice_port_name", "web")];
-        let labels: BTreeMap<_, _> =
-            labels.map(|(name, value)| (format!("__meta_kubernetes_{name}"), value)).into_iter().collect();
-        serde_json::json!({"targets": [self.process.http.to_string()], "labels": labels})
-    }
-
     /// Waits for at least `least` alerts with this name, and returns the cluster or ruler, and the mesh of each.
     async fn wait_for_alerts(&self, name: &str, least: usize) -> anyhow::Result<Vec<String>> {
         let filter = format!("alertname=\"{name}\"");
@@ -173,19 +165,14 @@ async fn golden_signals_of_a_mesh_are_visible_across_clusters() {
         around.secrets.insert(overlay.to_owned(), BTreeMap::from([secret.clone(), ("objstore".to_owned(), bucket)]));
     }
     let alertmanager = Alertmanager::start(dir.path()).await.unwrap();
-    // This Alertmanager has no Service, and no fixed port.
-    let file = overlays.join("global/kustomization.yaml");
-    let flag = format!("--alertmanagers.url={}", alertmanager.process.url());
-    let patch = format!("- {{op: add, path: /spec/template/spec/containers/0/args/-, value: \"{flag}\"}}");
-    let patch = format!("  - target: {{kind: Deployment, name: rule}}\n    patch: '{patch}'\n");
-    std::fs::write(&file, std::fs::read_to_string(&file).unwrap() + &patch).unwrap();
+    around.alertmanager = Some(alertmanager.process.http);
     let mut services = BTreeMap::new();
     for (cluster, _) in FAILURE_INTERVALS {
         for component in ["mesh-istio", "mesh-linkerd"] {
             add_component(&overlays.join(cluster), component).unwrap();
         }
         let service = Service::start(&dir.path().join(format!("{cluster}-mesh"))).await.unwrap();
-        around.targets.insert(cluster.to_owned(), [service.targets(), vec![alertmanager.target()]].concat());
+        around.targets.insert(cluster.to_owned(), service.targets());
         services.insert(cluster, Arc::new(service));
     }
     let folders = ["east", "west", "global"].map(|name| overlays.join(name));

@@ -3,6 +3,7 @@
 //! `FARVIEW_RECEIVE_ROUNDS` sets the number of faults of members, and `FARVIEW_RECEIVE_OUTAGES=1,60,3600` the outages of the bucket in seconds.
 
 use farview_integration::blocks::folder_bucket;
+use farview_integration::installation::Target;
 use farview_integration::process::{Answer, http};
 use farview_integration::receivers::Receivers;
 use farview_integration::{Farview, binary, services};
@@ -15,6 +16,7 @@ use farview_testkit::poll;
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, ScrapeTarget, Version};
 use farview_testkit::s3::{Fault, S3Server};
+use farview_workload::Mesh;
 use futures::TryStreamExt;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -140,7 +142,7 @@ fn protocol(version: Version) -> &'static str {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn samples_exemplars_and_metadata_of_prometheus_arrive_unchanged() {
-    for version in Version::available() {
+    for version in Version::ALL {
         let dir = tempfile::tempdir().unwrap();
         let (all, url) = start_all(dir.path(), &[]).await;
         let (own, target) = (free().unwrap(), ScrapeTarget::openmetrics(|t| services::metrics(0..1, t)).await.unwrap());
@@ -248,14 +250,15 @@ async fn late_samples_form_a_block_that_the_compactor_merges() {
     assert_eq!(samples, [10 * SERIES as u64], "{}", compactor.log());
 }
 
-/// Three members and a query service. Prometheus servers or agents send the same samples to them and to another Prometheus.
+/// Three members and a query service. Prometheus servers or agents send the same samples to them and to another
+/// Prometheus, including those of a mesh whose pods are replaced.
 struct Cluster {
     receivers: Receivers,
     query: Farview,
     reference: Prometheus,
     senders: Vec<Prometheus>,
     pushes: Pushes,
-    _surroundings: (DnsServer, ScrapeTarget),
+    _surroundings: (DnsServer, ScrapeTarget, Target),
 }
 
 /// The requests that the test itself sends.
@@ -302,31 +305,50 @@ impl Cluster {
         let query = start(dir, "query", &args).await;
         let reference = Prometheus::builder().arg("--web.enable-remote-write-receiver").start().await.unwrap();
         let (target, mut senders) = (ScrapeTarget::start(10).await.unwrap(), Vec::new());
-        for version in Version::available() {
+        let mesh = Mesh { workloads: 1, pods: 1, release_interval: 20_000, native: false, ..Mesh::SMALL };
+        let pods = Target::start(mesh).await.unwrap();
+        for version in Version::ALL {
             for &is_agent in are_agents {
                 let sender = Prometheus::builder()
                     .version(version)
                     .interval(interval)
-                    .job(&format!("{version:?}-{is_agent}"), [target.addr()])
+                    .external_label("sender", &format!("{version:?}-{is_agent}"))
+                    .job("plain", [target.addr()])
+                    .scrape_configs(&pods.scrape_config(Duration::from_secs(1)))
                     .remote_write(&receivers.write_url(), &format!("remote_timeout: 3s, {}", protocol(version)))
                     .remote_write(&format!("{}/api/v1/write", reference.url()), "");
                 senders.push(if is_agent { sender.agent() } else { sender }.start().await.unwrap());
             }
         }
         receivers.settled().await.unwrap();
-        query.until("count(up)", &[], "all senders", |answer| count(answer) == senders.len()).await.unwrap();
+        query
+            .until("count(count by (sender, job) (up))", &[], "all senders", |answer| {
+                count(answer) == 2 * senders.len()
+            })
+            .await
+            .unwrap();
         let pushes = Pushes { url: receivers.url.clone(), started: now(), acknowledged: Vec::new() };
-        Self { receivers, query, reference, senders, pushes, _surroundings: (dns, target) }
+        Self { receivers, query, reference, senders, pushes, _surroundings: (dns, target, pods) }
     }
 
     /// Compares all samples until `time`, in seconds, with those that were sent: first in the answers, and then in the blocks.
     async fn compare(&self, dir: &Path, time: i64) {
         let Self { receivers, query, reference, senders, .. } = self;
         // Each sender has delivered all samples until that time when it has delivered a later one.
-        let (later, time) = (format!("count(timestamp(up) > {time} + 1)"), time.to_string());
+        let (later, time) = (format!("count(timestamp(up{{job='plain'}}) > {time} + 1)"), time.to_string());
         query.until(&later, &[], "later samples", |answer| count(answer) == senders.len()).await.unwrap();
         let scraped = [("query", "{job!=''}[1d]"), ("time", time.as_str())];
         assert!(agree(&query.url(), &reference.url(), "/api/v1/query", &scraped).await >= 20 * senders.len());
+        assert!(
+            agree(
+                &query.url(),
+                &reference.url(),
+                "/api/v1/query",
+                &[("query", "istio_requests_total[1d]"), ("time", &time)]
+            )
+            .await
+                > 0
+        );
         flush(&receivers.members[1].url()).await;
         let reader =
             blocks(&dir.join("bucket")).iter().fold(Prometheus::builder(), |reader, block| reader.blocks(block));

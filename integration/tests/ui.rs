@@ -122,7 +122,7 @@ async fn ui_answers_queries_and_shows_missing_data() {
         rules: Some(services::rules() + RULES),
         has_compactor: false,
         // At least the previous month.
-        ..Plan::demo(62)
+        ..Plan::with_services(62)
     };
     let mut world = World::start(&farview_integration::binary().unwrap(), dir.path(), plan).await.unwrap();
     for (query, series) in [
@@ -204,7 +204,7 @@ async fn pages_explain_the_alerts_of_a_ruler_and_try_new_ones() {
     std::fs::write(&rules, GLOBAL_RULES).unwrap();
     let ruler_args = Some(vec![format!("--rule-file={}", rules.display())]);
     // Every four weeks have a bad day.
-    let plan = Plan { ruler_args, has_compactor: false, rules: None, ..Plan::demo(29) };
+    let plan = Plan { ruler_args, has_compactor: false, rules: None, ..Plan::with_services(29) };
     let mut world = World::start(&farview_integration::binary().unwrap(), dir.path(), plan).await.unwrap();
     let firing = |answer: &Answer| answer.is_complete() && answer.vector().len() == 1;
     world.global.until("ALERTS{alertname='DownEverywhere'} offset 3s", &[], "the alert", firing).await.unwrap();

@@ -3,13 +3,14 @@
 //!
 //! Arguments, environment and configuration are those of the manifests, except for what is impossible without containers: `:port` becomes
 //! `address:port`, `localhost` becomes the pod's address, mounted folders are in a folder of the pod, and targets come from a file with the
-//! same Services and meta labels instead of the API server. To save time, intervals are reduced to one or two seconds, and delays to a tenth.
+//! same Services and meta labels instead of the API server. To save time, intervals are reduced to a few seconds, and delays to a tenth.
 
 use super::balancer::Balancer;
 use super::{Manifests, Pod, volume};
 use crate::process::Farview;
 use anyhow::{Context, ensure};
 use farview_testkit::dns::DnsServer;
+use farview_testkit::ports;
 use farview_testkit::prometheus::Version;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
@@ -18,6 +19,8 @@ use std::path::{Path, PathBuf};
 
 /// Factor by which delays are shorter than in a cluster.
 const FASTER: u32 = 10;
+/// The port at which the manifests expect Alertmanager.
+const ALERTMANAGER_PORT: u16 = 9093;
 
 /// Secrets by name: file names and contents.
 pub type Secrets = BTreeMap<String, BTreeMap<String, String>>;
@@ -30,6 +33,12 @@ pub struct Surroundings {
     /// Targets outside of the overlays that service discovery finds, by overlay: entries of a target file with `__meta_kubernetes_*`
     /// labels.
     pub targets: BTreeMap<String, Vec<Value>>,
+    /// URLs that list further targets in the same format, by overlay. These targets can change.
+    pub target_urls: BTreeMap<String, String>,
+    /// Interval of scrapes and rules, in seconds, instead of 2.
+    pub interval: Option<u32>,
+    /// The address of an Alertmanager. In each cluster, the headless Service `alertmanager` leads to it.
+    pub alertmanager: Option<SocketAddr>,
 }
 
 /// A running overlay.
@@ -44,8 +53,9 @@ pub struct Running {
     /// The containers by `pod/container`.
     pub containers: BTreeMap<String, Farview>,
     pods: Vec<Scheduled>,
-    /// Load balancers by the name of their Service.
-    balancers: BTreeMap<String, Balancer>,
+    /// Load balancers with the names of their Services.
+    balancers: Vec<(String, Balancer)>,
+    alertmanager: Option<Balancer>,
     /// First three bytes of the pods' addresses, and the number of addresses used.
     net: [u8; 3],
     given: u8,
@@ -54,6 +64,8 @@ pub struct Running {
     dir: PathBuf,
     secrets: Secrets,
     others: Vec<Value>,
+    target_url: Option<String>,
+    interval: u32,
 }
 
 /// A pod with its address.
@@ -90,8 +102,7 @@ impl Clusters {
         overlays: &[PathBuf],
         mut around: Surroundings,
     ) -> anyhow::Result<Self> {
-        // Tests in other processes also run pods, so each uses another /16 of the loopback network.
-        let net = 64 + (std::process::id() % 128) as u8;
+        let [first, second] = ports::loopback_network()?;
         let mut running = Vec::new();
         for (cluster, overlay) in overlays.iter().enumerate() {
             let name = overlay.file_name().unwrap_or_default().to_string_lossy().into_owned();
@@ -100,14 +111,17 @@ impl Clusters {
                 dns: DnsServer::start().await?,
                 containers: BTreeMap::new(),
                 pods: Vec::new(),
-                balancers: BTreeMap::new(),
-                net: [127, net, 1 + cluster as u8],
+                balancers: Vec::new(),
+                alertmanager: None,
+                net: [first, second, 1 + cluster as u8],
                 given: 0,
                 binary: binary.to_owned(),
                 overlay: overlay.clone(),
                 dir: dir.join(&name),
                 secrets: around.secrets.remove(&name).unwrap_or_default(),
                 others: around.targets.remove(&name).unwrap_or_default(),
+                target_url: around.target_urls.remove(&name),
+                interval: around.interval.unwrap_or(2),
                 name,
             };
             for pod in cluster.manifests.pods() {
@@ -117,7 +131,12 @@ impl Clusters {
             for service in cluster.manifests.clone().kind("Service").filter(|it| it["spec"]["type"] == "LoadBalancer") {
                 let address = (cluster.address(), number(&service["spec"]["ports"][0]["port"]));
                 let name = service["metadata"]["name"].as_str().unwrap_or_default().to_owned();
-                cluster.balancers.insert(name, Balancer::start(address.into()).await?);
+                cluster.balancers.push((name, Balancer::start(address.into()).await?));
+            }
+            if let Some(server) = around.alertmanager {
+                let balancer = Balancer::start((cluster.address(), ALERTMANAGER_PORT).into()).await?;
+                balancer.set_pods(vec![server]);
+                cluster.alertmanager = Some(balancer);
             }
             running.push(cluster);
         }
@@ -136,8 +155,7 @@ impl Clusters {
         for cluster in &self.running {
             for service in cluster.manifests.kind("Service") {
                 let port = number(&service["spec"]["ports"][0]["port"]);
-                if let Some(balancer) = cluster.balancers.get(service["metadata"]["name"].as_str().unwrap_or_default())
-                {
+                for balancer in cluster.balancers_of(service) {
                     balancer.set_pods(
                         cluster.selected_addresses(service).into_iter().map(|address| (address, port).into()).collect(),
                     );
@@ -150,6 +168,23 @@ impl Clusters {
                 cluster.dns.set_addresses(&name, addresses);
             }
         }
+    }
+
+    /// Makes the first port of a Service reachable at `address`, like a port forward that uses all ready pods.
+    ///
+    /// # Errors
+    /// If the overlay does not exist, or the address cannot be bound.
+    pub async fn expose(&mut self, overlay: &str, service: &str, address: SocketAddr) -> anyhow::Result<()> {
+        let balancer = Balancer::start(address).await?;
+        self.cluster(overlay)?.balancers.push((service.to_owned(), balancer));
+        self.publish();
+        Ok(())
+    }
+
+    /// Returns the containers with this name in all pods of an overlay.
+    pub fn containers<'a>(&'a self, overlay: &'a str, name: &'a str) -> impl Iterator<Item = &'a Farview> {
+        let all = self.running.iter().filter(move |cluster| cluster.name == overlay);
+        all.flat_map(|cluster| cluster.containers.values()).filter(move |container| container.name() == name)
     }
 
     fn cluster(&mut self, overlay: &str) -> anyhow::Result<&mut Running> {
@@ -258,6 +293,10 @@ impl Running {
         Ipv4Addr::new(a, b, c, self.given)
     }
 
+    fn balancers_of<'a>(&'a self, service: &'a Value) -> impl Iterator<Item = &'a Balancer> {
+        self.balancers.iter().filter(|(name, _)| service["metadata"]["name"] == *name).map(|(_, balancer)| balancer)
+    }
+
     fn selected_addresses(&self, service: &Value) -> Vec<IpAddr> {
         let from =
             if service["spec"]["publishNotReadyAddresses"] == true { PodState::Started } else { PodState::Ready };
@@ -271,19 +310,21 @@ impl Running {
     fn headless(&self) -> Vec<(String, Vec<IpAddr>)> {
         let domain = &self.manifests.config_map("cluster-env")["CLUSTER_DOMAIN"];
         let headless = self.manifests.kind("Service").filter(|service| service["spec"]["clusterIP"] == "None");
-        headless
-            .map(|service| {
-                let text = |key: &str| service["metadata"][key].as_str().unwrap_or("default").to_owned();
-                (format!("{}.{}.svc.{domain}.", text("name"), text("namespace")), self.selected_addresses(service))
-            })
-            .collect()
+        let own = headless.map(|service| {
+            let text = |key: &str| service["metadata"][key].as_str().unwrap_or("default").to_owned();
+            (format!("{}.{}.svc.{domain}.", text("name"), text("namespace")), self.selected_addresses(service))
+        });
+        let alertmanager = self.alertmanager.iter().zip(&self.pods).map(|(balancer, Scheduled { pod, .. })| {
+            (format!("alertmanager.{}.svc.{domain}.", pod.namespace), vec![balancer.address.ip()])
+        });
+        own.chain(alertmanager).collect()
     }
 
     /// Returns the names and addresses that external-dns would publish for the load balancers.
     fn published(&self) -> Vec<(String, Vec<IpAddr>)> {
         let hostname = |service: &Value| {
             let name = service["metadata"]["annotations"]["external-dns.alpha.kubernetes.io/hostname"].as_str()?;
-            let balancer = self.balancers.get(service["metadata"]["name"].as_str()?)?;
+            let balancer = self.balancers_of(service).next()?;
             Some((format!("{name}."), vec![balancer.address.ip()]))
         };
         self.manifests.kind("Service").filter_map(hostname).collect()
@@ -295,6 +336,8 @@ impl Running {
             address: scheduled.address,
             dns: self.dns.addr(),
             secrets: &self.secrets,
+            target_url: self.target_url.as_deref(),
+            interval: self.interval,
             manifests: &self.manifests,
         }
     }
@@ -335,6 +378,12 @@ impl Running {
     /// Returns the targets that service discovery would find, in the format of `file_sd_configs`.
     fn targets(&self) -> Value {
         let mut targets = self.others.clone();
+        let labels = json!({
+            "__meta_kubernetes_service_label_app_kubernetes_io_name": "alertmanager",
+            "__meta_kubernetes_endpointslice_port_name": "web",
+        });
+        targets
+            .extend(self.alertmanager.iter().map(|it| json!({"targets": [it.address.to_string()], "labels": labels})));
         for service in self.manifests.kind("Service") {
             let gone = |scheduled: &&Scheduled| scheduled.state == PodState::Gone;
             let here = self.pods.iter().filter(|scheduled| scheduled.pod.is_selected_by(service) && !gone(scheduled));
@@ -368,6 +417,8 @@ struct PodEnvironment<'a> {
     address: Ipv4Addr,
     dns: SocketAddr,
     secrets: &'a Secrets,
+    target_url: Option<&'a str>,
+    interval: u32,
     manifests: &'a Manifests,
 }
 
@@ -409,7 +460,8 @@ impl PodEnvironment<'_> {
                 arguments.push("--store.sd-dns-interval=1s".to_owned());
             }
             if arguments[0] == "rule" {
-                arguments.extend(["--eval-interval=2s", "--query.sd-dns-interval=1s"].map(str::to_owned));
+                arguments.push(format!("--eval-interval={}s", self.interval));
+                arguments.extend(["--resend-delay=6s", "--query.sd-dns-interval=1s"].map(str::to_owned));
             }
             (binary.to_owned(), port("http"))
         };
@@ -443,10 +495,7 @@ impl PodEnvironment<'_> {
             }
             if let Some(map) = volume["configMap"]["name"].as_str() {
                 for (file, text) in self.manifests.config_map(map) {
-                    files.insert(
-                        file,
-                        adapt_prometheus_config(&replace_mounted_paths(&text, &mounts), &self.targets())?,
-                    );
+                    files.insert(file, adapt_prometheus_config(&replace_mounted_paths(&text, &mounts), self)?);
                 }
             }
             volume::write(&folder, &files).with_context(|| folder.display().to_string())?;
@@ -480,14 +529,18 @@ fn replace_mounted_paths(text: &str, mounts: &[(String, PathBuf)]) -> String {
     done
 }
 
-/// Replaces Kubernetes' service discovery with a file of targets, and sets all intervals to two seconds.
-fn adapt_prometheus_config(yaml: &str, targets: &Path) -> anyhow::Result<String> {
+/// Replaces Kubernetes' service discovery with a file of targets and their URL, if any, and shortens all intervals.
+fn adapt_prometheus_config(yaml: &str, place: &PodEnvironment<'_>) -> anyhow::Result<String> {
+    let (targets, url) = (place.targets(), place.target_url);
     let mut file: Value = serde_saphyr::from_str(yaml)?;
     for list in ["/scrape_configs", "/alerting/alertmanagers"] {
         for job in file.pointer_mut(list).and_then(Value::as_array_mut).into_iter().flatten() {
             let job = job.as_object_mut().context("a scrape job is not an object")?;
             if job.remove("kubernetes_sd_configs").is_some() {
                 job.insert("file_sd_configs".to_owned(), json!([{"files": [targets]}]));
+                job.extend(
+                    url.map(|url| ("http_sd_configs".to_owned(), json!([{"url": url, "refresh_interval": "5s"}]))),
+                );
             }
             job.remove("scrape_interval");
         }
@@ -497,7 +550,7 @@ fn adapt_prometheus_config(yaml: &str, targets: &Path) -> anyhow::Result<String>
     }
     if let Some(global) = file.get_mut("global").and_then(Value::as_object_mut) {
         for interval in ["scrape_interval", "evaluation_interval"] {
-            global.insert(interval.to_owned(), "2s".into());
+            global.insert(interval.to_owned(), format!("{}s", place.interval).into());
         }
     }
     // JSON is valid YAML.

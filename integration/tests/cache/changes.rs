@@ -1,22 +1,27 @@
 //! Changes the data of a pair with a store at random between two equal requests. The second answer must equal one without the cache.
 //!
-//! `FARVIEW_CACHE_CHANGES` sets the number of changes, and `FARVIEW_CACHE_SEED` the seed.
+//! `FARVIEW_CACHE_CHANGES` sets the number of changes.
 
-use super::stage::{HOUR, MINUTE, Reply, Request, Stage, counter};
+use super::stage::{HOUR, MESH, MINUTE, Reply, Request, Stage, counter};
+use farview_integration::panels::PANELS;
 use farview_integration::process::http;
 use farview_integration::{Farview, blocks, remote_write};
 use farview_model::time::unix_millis;
 use farview_model::{FloatHistogram, Labels, Series, Span, TimeRange};
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::until;
+use farview_workload::Mesh;
+use farview_workload::blocks::windows;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use std::path::PathBuf;
 use std::time::SystemTime;
 
-const PODS: [&str; 3] = ["a1", "a2", "b1"];
-const RATES: &str = "sum by (job) (rate(requests_total[5m]))";
+const RATES: &str = PANELS[0];
+/// Length of the requested ranges. The cache keeps a list only for four whole blocks of two hours that no Prometheus can change any more.
+/// This length has them wherever in a block the test begins.
+const SPAN: i64 = 17 * HOUR;
 /// Lost endpoints are forgotten at once, so that only the fingerprints show that data are gone.
 const FLAGS: [&str; 2] = ["--farview.expect-for=0s", "--farview.probe-interval=700ms"];
 /// The warning about a Prometheus that has closed the connection during a request.
@@ -61,6 +66,13 @@ async fn write(server: &Prometheus, series: &[Series]) {
     remote_write::send(&format!("{}/api/v1/write", server.url()), series).await.unwrap();
 }
 
+/// Returns the samples of the mesh. They are moved in time, so that they are the same relative to `now` in every run.
+fn scraped(replica: usize, range: TimeRange, now: i64) -> Vec<Series> {
+    let mesh = Mesh { pods: 1, release_interval: 3 * HOUR, ..MESH };
+    let all = mesh.series(replica, TimeRange::new(range.mint - now, range.maxt - now));
+    all.map(|one| Series { timestamps: one.timestamps.iter().map(|t| t + now).collect(), ..one }).collect()
+}
+
 struct World {
     stage: Stage,
     rng: StdRng,
@@ -88,9 +100,10 @@ impl World {
                 config += "storage: {tsdb: {out_of_order_time_window: 3h}}";
                 builder = builder.arg("--storage.tsdb.wal-compression-type=zstd");
             }
-            for age in 0..7 {
+            for age in 0..8 {
                 let end = head.mint - age * 2 * HOUR;
-                let block = stage.block(&PODS, replica, TimeRange::new(end - 2 * HOUR, end - 1));
+                let range = TimeRange::new(end - 2 * HOUR, end - 1);
+                let block = stage.block(scraped(replica, range, now), replica, range);
                 if age < 2 {
                     builder = builder.blocks(&block);
                 }
@@ -106,7 +119,10 @@ impl World {
                 .start()
                 .await
                 .unwrap();
-            write(&server, &PODS.map(|pod| counter(pod, replica, head))).await;
+            // Prometheus refuses samples that are an hour older than its newest one.
+            for range in windows(head, 30 * MINUTE) {
+                write(&server, &scraped(replica, range, now)).await;
+            }
             let (url, path) =
                 (format!("--prometheus.url={}", server.url()), format!("--tsdb.path={}/data", server.dir().display()));
             sidecars.push(stage.start("sidecar", &[&url, &path, "--prometheus.get_config_interval=2s"]).await);
@@ -127,19 +143,22 @@ impl World {
 
     /// Returns the requests of a dashboard, with a range that overlaps those of the earlier ones.
     fn requests(&mut self) -> Vec<Request> {
-        let range = TimeRange::new(self.now - 15 * HOUR, self.now - 2 * MINUTE * self.rng.random_range(0..5));
+        let range = TimeRange::new(self.now - SPAN, self.now - 2 * MINUTE * self.rng.random_range(0..5));
         let moved = TimeRange::new(range.mint + 2 * MINUTE * self.rng.random_range(0..70), range.maxt);
-        let texts =
-            ["requests_total offset 7m", "max_over_time(count(requests_total)[9m:2m])", "irate(requests_total[2m])"];
+        let texts = [
+            "istio_requests_total offset 7m",
+            "max_over_time(count(istio_requests_total)[9m:2m])",
+            "irate(istio_requests_total[2m])",
+        ];
         let options =
             [("dedup", "false"), ("lookback_delta", "40s"), ("replicaLabels[]", "cluster"), ("dedup", "true")];
         let (text, (name, value)) = (texts.choose(&mut self.rng).unwrap(), options.choose(&mut self.rng).unwrap());
         vec![
             Request::graph(RATES, moved, 2 * MINUTE),
-            Request::graph("histogram_count(latency) or count by (pod) (requests_total)", moved, 2 * MINUTE)
+            Request::graph("histogram_count(latency) or count by (pod) (istio_requests_total)", moved, 2 * MINUTE)
                 .with("dedup", "false"),
             Request::graph(text, moved, 2 * MINUTE).with(name, value),
-            Request::to("series", range).with("match[]", "requests_total").with("dedup", "false"),
+            Request::to("series", range).with("match[]", "istio_requests_total").with("dedup", "false"),
             Request::to("label/pod/values", range),
         ]
     }
@@ -162,7 +181,7 @@ impl World {
     async fn delete(&mut self, within: TimeRange) {
         let (times, server) = (self.some_time(within), self.servers.choose(&mut self.rng).unwrap());
         let params = [
-            ("match[]", "{job='a'}".to_owned()),
+            ("match[]", "{app='cart'}".to_owned()),
             ("start", (times.mint / 1_000).to_string()),
             ("end", (times.maxt / 1_000).to_string()),
         ];
@@ -206,8 +225,11 @@ impl World {
             }
             Change::Backfill => {
                 let times = self.some_time(self.on_disk);
-                blocks::link(&self.stage.block(&[pod], replica, times), &self.servers[replica].dir().join("data"))
-                    .unwrap();
+                blocks::link(
+                    &self.stage.block([counter(pod, replica, times)], replica, times),
+                    &self.servers[replica].dir().join("data"),
+                )
+                .unwrap();
                 self.servers[replica].restart().await.unwrap();
             }
             Change::LostLog => {
@@ -219,11 +241,11 @@ impl World {
                 server.restart().await.unwrap();
                 // These samples are too recent to change a fingerprint of older times.
                 let last = TimeRange::new(self.now - 2 * MINUTE, self.now);
-                write(server, &PODS.map(|pod| counter(pod, replica, last))).await;
+                write(server, &scraped(replica, last, self.now)).await;
             }
             Change::LateUpload => {
                 let times = self.some_time(TimeRange::new(self.now - 12 * HOUR, self.on_disk.maxt));
-                self.stage.upload(&self.stage.block(&[pod], replica, times));
+                self.stage.upload(&self.stage.block([counter(pod, replica, times)], replica, times));
                 self.until_synced().await;
             }
             Change::DeletionInBucket => {
@@ -285,8 +307,8 @@ impl World {
         })
         .await;
         let settled = Request::graph(
-            "count(requests_total)",
-            TimeRange::new(self.now - 15 * HOUR, self.now - 10 * MINUTE),
+            "count(istio_requests_total)",
+            TimeRange::new(self.now - SPAN, self.now - 10 * MINUTE),
             10 * MINUTE,
         );
         let is_hit = async || settled.until_kept(&self.global).await.cache == "hit";
@@ -301,7 +323,7 @@ impl World {
 #[tokio::test]
 async fn kept_answers_follow_random_changes() {
     let setting = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
-    let (seed, count) = (setting("FARVIEW_CACHE_SEED", 1), setting("FARVIEW_CACHE_CHANGES", CHANGES.len() as u64));
+    let (seed, count) = (farview_testkit::seed(), setting("FARVIEW_CACHE_CHANGES", CHANGES.len() as u64));
     let mut world = World::start(seed).await;
     let (mut changes, mut visible, mut kept_lists) = (Vec::new(), 0, 0);
     for round in 0..count {

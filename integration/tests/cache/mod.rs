@@ -3,17 +3,18 @@
 mod changes;
 mod stage;
 
+use farview_integration::Farview;
 use farview_integration::differential::Questions;
-use farview_integration::{Farview, history};
+use farview_integration::panels::PANELS;
 use farview_model::TimeRange;
-use farview_objstore::{BucketConfig, BucketMetrics};
 use farview_testkit::caches::CacheServer;
 use farview_testkit::until;
-use stage::{HOUR, MINUTE, Request, Stage};
+use farview_workload::{DAY, Mesh, REQUESTS};
+use stage::{HOUR, MESH, MINUTE, Request, Stage, counter};
 
 /// Start of the data, in ms. It is that of the data for random queries.
 const START: i64 = 1_699_999_200_000;
-const RATES: &str = "sum by (job) (rate(requests_total[5m]))";
+const RATES: &str = PANELS[0];
 
 fn minutes(from: i64, until: i64) -> TimeRange {
     TimeRange::new(START + from * MINUTE, START + until * MINUTE)
@@ -24,7 +25,7 @@ fn with_replicas(count: usize) -> Stage {
     let stage = Stage::new();
     for (replica, n) in (0..count).flat_map(|replica| (0..3).map(move |n| (replica, n))) {
         let range = TimeRange::new(START + 2 * n * HOUR, START + 2 * (n + 1) * HOUR - 1);
-        stage.upload(&stage.block(&["a1", "a2", "b1"], replica, range));
+        stage.upload(&stage.block(MESH.series(replica, range), replica, range));
     }
     stage
 }
@@ -44,7 +45,7 @@ async fn a_moved_range_evaluates_only_new_steps_and_the_ends_of_a_pair() {
         let graph = |moved: i64| {
             let range = minutes(10, 300);
             Request::graph(
-                "rate(requests_total[2m])",
+                "rate(istio_requests_total[2m])",
                 TimeRange::new(range.mint + moved * 30_000, range.maxt + moved * 30_000),
                 30_000,
             )
@@ -58,6 +59,22 @@ async fn a_moved_range_evaluates_only_new_steps_and_the_ends_of_a_pair() {
             assert_eq!(graph(moved).same(&query).await.cache, "fwd=partial");
             assert_eq!(evaluated(&query).await - before, per_move);
         }
+    }
+}
+
+#[tokio::test]
+async fn a_refreshed_dashboard_of_a_mesh_has_the_same_answers() {
+    let (stage, mesh) = (Stage::new(), Mesh { workloads: 2, interval: 30_000, ..Mesh::SMALL });
+    for replica in 0..2 {
+        let labels = [("cluster", "east"), ("replica", &replica.to_string())];
+        mesh.write_blocks(&stage.bucket, &labels, replica, minutes(0, 200), 2 * HOUR).unwrap();
+    }
+    let store = stage.store(&[]).await;
+    let query = stage.query(&[&store], &[]).await;
+    for text in PANELS {
+        Request::graph(text, minutes(10, 170), MINUTE).until_kept(&query).await;
+        let moved = Request::graph(text, minutes(25, 185), MINUTE).same(&query).await;
+        assert!(moved.is_kept() && moved.json["data"]["result"][0].is_object(), "{text}: {moved:?}");
     }
 }
 
@@ -92,7 +109,7 @@ async fn query_services_share_entries_only_if_their_settings_are_equal() {
     let stage = with_replicas(2);
     let store = stage.store(&[]).await;
     let (memcached, redis) = (CacheServer::memcached().await.unwrap(), CacheServer::redis(&[]).await.unwrap());
-    let graph = Request::graph("avg_over_time(sum(requests_total)[10m:])", minutes(0, 300), MINUTE);
+    let graph = Request::graph("avg_over_time(sum(istio_requests_total)[10m:])", minutes(0, 300), MINUTE);
     let values = Request::to("label/pod/values", minutes(0, 300));
     for (mut server, yaml) in [
         (memcached, "{type: memcached, config: {addresses: ['ADDRESS'], timeout: 5s, expiration: 1h}}"),
@@ -122,13 +139,13 @@ async fn query_services_share_entries_only_if_their_settings_are_equal() {
 async fn tenants_get_only_their_own_entries() {
     let stage = with_replicas(1);
     let store = stage.store(&[]).await;
-    let query = stage.query(&[&store], &["--query.enforce-tenancy", "--query.tenant-label-name=job"]).await;
-    let series = Request::to("series", minutes(0, 300)).with("match[]", "requests_total");
+    let query = stage.query(&[&store], &["--query.enforce-tenancy", "--query.tenant-label-name=app"]).await;
+    let series = Request::to("series", minutes(0, 300)).with("match[]", "istio_requests_total");
     for request in
         [Request::graph(RATES, minutes(0, 300), MINUTE), series, Request::to("label/pod/values", minutes(0, 300))]
     {
-        let own = request.clone().of_tenant("a").until_kept(&query).await;
-        let other = request.of_tenant("b").same(&query).await;
+        let own = request.clone().of_tenant("cart").until_kept(&query).await;
+        let other = request.of_tenant("checkout").same(&query).await;
         assert!(other.cache == "fwd=miss" && other.difference(&own).is_some(), "{other:?}");
     }
 }
@@ -165,7 +182,7 @@ async fn kept_parts_are_not_used_if_their_endpoint_does_not_confirm_them() {
         "--log.level=debug",
     ];
     let query = stage.start("query", &[&flags[..], &[&endpoint]].concat()).await;
-    let graph = Request::graph("requests_total", minutes(0, 300), MINUTE);
+    let graph = Request::graph("istio_requests_total", minutes(0, 300), MINUTE);
     graph.until_kept(&query).await;
     store.signal("STOP").await.unwrap();
     let reply = graph.cached(&query).await;
@@ -179,7 +196,7 @@ async fn times_for_which_stores_of_a_group_differ_are_not_kept() {
     for block in std::fs::read_dir(&ahead.bucket).unwrap() {
         behind.upload(&block.unwrap().path());
     }
-    ahead.upload(&ahead.block(&["c1"], 0, minutes(250, 270)));
+    ahead.upload(&ahead.block([counter("late", 0, minutes(250, 270))], 0, minutes(250, 270)));
     let (first, second) = (ahead.store(&[]).await, behind.store(&[]).await);
     let dns = farview_testkit::dns::DnsServer::start().await.unwrap();
     dns.set_srv("_grpc._tcp.stores.test.", [("one.test.", first.grpc.port()), ("two.test.", second.grpc.port())]);
@@ -196,20 +213,17 @@ async fn times_for_which_stores_of_a_group_differ_are_not_kept() {
 #[tokio::test]
 async fn queries_that_depend_on_their_range_are_kept_only_as_a_whole() {
     let (stage, days) = (Stage::new(), minutes(0, 3 * 24 * 60));
-    let metrics = BucketMetrics::register(&mut prometheus_client::registry::Registry::default());
-    let yaml = farview_integration::blocks::folder_bucket(&stage.bucket);
-    let bucket = BucketConfig::parse(&yaml, "test").unwrap().create(metrics).unwrap();
-    history::write(&bucket, &stage.folder(), &[("cluster", "east")], 0, days).await.unwrap();
+    let mesh = Mesh { release_interval: DAY / 3, interval: MINUTE, ..MESH };
+    mesh.write_blocks(&stage.bucket, &[("cluster", "east")], 0, days, 2 * DAY).unwrap();
     let mut compact = tokio::process::Command::new(farview_integration::binary().unwrap());
     compact.args(["compact", "--consistency-delay=0s", "--http-address=127.0.0.1:0"]).args(stage.bucket_args());
     assert!(compact.kill_on_drop(true).output().await.unwrap().status.success());
     let store = stage.store(&["--ignore-deletion-marks-delay=0s"]).await;
     let query = stage.query(&[&store], &[]).await;
-    let name = history::Metric::Requests.name();
     for (text, resolution, moved) in [
-        (format!("sum(rate({name}[1h]))"), "5m", "fwd=miss"),
-        (format!("{name} - {name} @ start()"), "0s", "fwd=miss"),
-        (format!("sum(rate({name}[1h]))"), "0s", "fwd=partial"),
+        (format!("sum(rate({REQUESTS}[1h]))"), "5m", "fwd=miss"),
+        (format!("{REQUESTS} - {REQUESTS} @ start()"), "0s", "fwd=miss"),
+        (format!("sum(rate({REQUESTS}[1h]))"), "0s", "fwd=partial"),
     ] {
         let graph = |hours: i64| {
             Request::graph(&text, minutes(60 * hours, 60 * (60 + hours)), HOUR)
@@ -227,7 +241,8 @@ async fn the_cache_stays_within_its_memory() {
     let store = stage.store(&[]).await;
     let yaml = "--query-range.response-cache-config={type: IN-MEMORY, config: {max_size: 64KiB, max_size_items: 0, validity: 0s}}";
     let query = stage.query(&[&store], &[yaml]).await;
-    let graph = |n: usize| Request::graph(&format!("requests_total + {n}"), minutes(0, 300), MINUTE);
+    let graph =
+        |n: usize| Request::graph(&format!("sum by (pod) (istio_requests_total) + {n}"), minutes(0, 300), MINUTE);
     for n in 0..20 {
         graph(n).cached(&query).await;
         assert!(query.metric("farview_query_cache_bytes", "query_range").await.unwrap() <= 65_536.0);

@@ -1,13 +1,12 @@
 //! Services for the tests of the cache, and the comparison of answers with and without it.
 
-use farview_block::BlockId;
 use farview_integration::process::http;
 use farview_integration::{Farview, blocks, differential};
 use farview_model::{Labels, Series, TimeRange};
-use farview_series::{AggrChunk, ChunkData};
 use farview_testkit::poll;
 use farview_testkit::ports::free;
-use farview_tsdb::Chunk;
+use farview_workload::blocks::write_series;
+use farview_workload::{DAY, Mesh, REQUESTS};
 use serde_json::Value;
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -15,18 +14,15 @@ use std::path::{Path, PathBuf};
 pub(crate) const MINUTE: i64 = 60_000;
 pub(crate) const HOUR: i64 = 60 * MINUTE;
 
-/// Returns a counter with a sample every 30 s. Replicas scrape at different times, miss different scrapes, and lag behind each other.
+/// A mesh without histograms, whose replicas miss many scrapes.
+pub(crate) const MESH: Mesh =
+    Mesh { workloads: 2, interval: 30_000, missed_one_in: 8, classic: false, native: false, ..Mesh::SMALL };
+
+/// Returns the requests of an additional pod with this name.
 pub(crate) fn counter(pod: &str, replica: usize, range: TimeRange) -> Series {
-    let labels = Labels::from_pairs([("__name__", "requests_total"), ("job", &pod[..1]), ("pod", pod)]);
-    let noise =
-        |n: i64| labels.hash64().wrapping_add(n as u64 * 2 + replica as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 58;
-    let scrapes = (range.mint / 30_000..=range.maxt / 30_000).filter(|n| noise(*n) > 8);
-    let timestamps: Vec<i64> =
-        scrapes.map(|n| n * 30_000 + 1_000 + 11_000 * replica as i64).filter(|t| range.contains(*t)).collect();
-    let values = timestamps
-        .iter()
-        .map(|t| ((t - 45_000 * replica as i64) % (3 * HOUR) / 1_000) as f64 + noise(t / 30_000) as f64 / 8.0);
-    Series { values: values.collect(), timestamps, labels: labels.clone(), histograms: Vec::new() }
+    let mut all = Mesh { release_interval: 10_000 * DAY, ..MESH }.series(replica, range);
+    let series = all.find(|series| series.labels.metric_name() == REQUESTS).unwrap();
+    Series { labels: series.labels.with(&Labels::from_pairs([("pod", pod)])), ..series }
 }
 
 pub(crate) struct Stage {
@@ -49,23 +45,10 @@ impl Stage {
         folder
     }
 
-    /// Writes a block with the counters of these pods, which must be sorted.
-    pub(crate) fn block(&self, pods: &[&str], replica: usize, range: TimeRange) -> PathBuf {
-        let series: Vec<Series> = pods.iter().map(|pod| counter(pod, replica, range)).collect();
-        let symbols =
-            series.iter().flat_map(|one| one.labels.iter()).flat_map(<[&str; 2]>::from).map(str::to_owned).collect();
-        let chunks = series.iter().map(|one| {
-            let chunks = one.timestamps.chunks(120).zip(one.values.chunks(120)).map(|(times, values)| {
-                let data = ChunkData::Raw(Chunk::encode_xor(times, values));
-                AggrChunk { mint: times[0], maxt: times[times.len() - 1], data, source: None }
-            });
-            (one.labels.clone(), chunks.collect())
-        });
-        let id = BlockId::generate();
-        let block = self.folder().join(id.to_string());
-        blocks::write(&block, id, &[("cluster", "east"), ("replica", &replica.to_string())], range, symbols, chunks)
-            .unwrap();
-        block
+    /// Writes a block of a replica.
+    pub(crate) fn block(&self, series: impl IntoIterator<Item = Series>, replica: usize, range: TimeRange) -> PathBuf {
+        let (folder, labels) = (self.folder(), [("cluster", "east"), ("replica", &replica.to_string())]);
+        folder.join(write_series(&folder, &labels, range, series).unwrap().ulid.to_string())
     }
 
     /// Adds a block to the bucket in one step. Returns its folder there.

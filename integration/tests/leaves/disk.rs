@@ -93,7 +93,7 @@ async fn delete(prometheus: &Prometheus, minute: i64) {
 
 #[tokio::test]
 async fn blocks_have_the_chunks_of_remote_read_also_after_deletions() {
-    for version in Version::available() {
+    for version in Version::ALL {
         let stage = Stage::new();
         let mut prometheus = stage.prometheus((version, "a"), &scrape(0, 15_000), "").await;
         let sidecars = Sidecars::start(&stage, &prometheus).await;
@@ -151,7 +151,7 @@ async fn blocks_have_the_chunks_of_remote_read_also_after_deletions() {
 
 #[tokio::test]
 async fn late_samples_are_read_from_prometheus() {
-    for version in Version::available() {
+    for version in Version::ALL {
         let stage = Stage::new();
         let config = "storage: {tsdb: {out_of_order_time_window: 80m}}";
         let builder = stage.with_blocks((version, "a"), &scrape(0, 60_000), &[-120..30, 30..115, 115..118], config);
@@ -170,7 +170,7 @@ async fn late_samples_are_read_from_prometheus() {
 
 #[tokio::test]
 async fn overlapping_blocks_are_merged() {
-    for version in Version::available() {
+    for version in Version::ALL {
         let stage = Stage::new();
         let backfilled = scrapes::block(&stage.folder(), &scrape(1, 60_000), minutes(20..40)).unwrap();
         let builder = stage.with_blocks((version, "a"), &scrape(0, 60_000), &[0..30, 25..60], "");
@@ -224,7 +224,7 @@ async fn random_queries_have_the_same_answers_from_files() {
 
 #[tokio::test]
 async fn prometheus_3_evaluates_simple_instant_aggregations() {
-    for version in Version::available() {
+    for version in Version::ALL {
         let stage = Stage::new();
         let prometheus = stage.prometheus((version, "a"), &scrape(0, 15_000), "").await;
         let sidecars = Sidecars::start(&stage, &prometheus).await;

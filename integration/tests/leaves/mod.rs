@@ -7,9 +7,10 @@ mod stage;
 
 use farview_integration::blocks;
 use farview_integration::differential::Question;
-use farview_integration::history::Metric;
+use farview_integration::panels::PANELS;
 use farview_model::TimeRange;
 use farview_testkit::poll;
+use farview_workload::REQUESTS;
 use stage::{Stage, ask, graph};
 
 const EAST_A: (&str, &str) = ("east", "a");
@@ -181,7 +182,9 @@ async fn stores_that_divide_the_blocks_count_each_series_once() {
     let all: Vec<_> = streams.map(|(seed, labels)| stage.block(seed, labels, 0..30)).collect();
     let stores = stage.dividing_stores(&stage.bucket(&all.iter().collect::<Vec<_>>())).await;
     let twins = stage.twins(&stores.iter().collect::<Vec<_>>(), &[]).await;
-    for text in ["count(level)", "avg by (job) (rate(requests_total[5m]))", "stddev by (cluster) (level)"] {
+    for text in
+        ["count(level)", "avg by (job) (rate(requests_total[5m]))", "stddev by (cluster) (level)", PANELS[0], PANELS[3]]
+    {
         assert!(twins.same(&graph(text, 0..30), &[]).await.is_complete());
     }
     let (answers, failures) = twins.counts().await;
@@ -195,7 +198,7 @@ async fn a_leaf_reads_the_resolution_of_the_query() {
     let store = stage.store_of(&stage.downsampled(TimeRange::new(days.start, days.end)).await, &[]).await;
     let twins = stage.twins(&[&store], &[]).await;
     for function in ["rate", "avg_over_time", "max_over_time", "count_over_time"] {
-        let question = Question { text: format!("sum({function}({}[1h]))", Metric::Requests.name()), ..days.clone() };
+        let question = Question { text: format!("sum({function}({REQUESTS}[1h]))"), ..days.clone() };
         let samples = async |resolution| {
             let answer = twins.same(&question, &[("max_source_resolution", resolution)]).await;
             answer.json["data"]["stats"]["samples"]["totalQueryableSamples"].as_u64().unwrap()

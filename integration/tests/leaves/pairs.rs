@@ -1,10 +1,12 @@
 //! Compares the answers over the sidecars of a pair with those from all samples of both replicas.
 
-use super::fleet::{CODES, TARGETS, scrape};
-use super::stage::{Stage, Twins, ask, graph, instant};
+use super::fleet::{CODES, TARGETS, minutes, scrape};
+use super::stage::{MESH, Stage, Twins, ask, graph, instant};
 use farview_integration::Farview;
 use farview_integration::differential::Question;
+use farview_integration::panels::PANELS;
 use farview_testkit::prometheus::{Prometheus, Version};
+use farview_workload::Mesh;
 
 const SPARED: &str = "farview_query_pair_spared_series_total";
 
@@ -73,6 +75,22 @@ async fn other_replicas_send_only_the_series_in_which_the_first_has_gaps() {
     assert!(spared(&twins, &few).await > 0);
     let plan = twins.explained(&few).await;
     assert!(plan[0]["reason"].as_str().unwrap().contains("few series"), "{plan:?}");
+}
+
+#[tokio::test]
+async fn a_pair_with_a_mesh_in_blocks_and_in_memory_has_the_same_answers() {
+    let stage = Stage::new();
+    let start = async |version, number: usize| {
+        let all = Mesh { native: false, missed_one_in: 1_000, ..MESH }.series(number, minutes(0..120));
+        let scrapes = all.map(|one| (one.labels, one.timestamps.into_iter().zip(one.values).collect())).collect();
+        let prometheus = stage.prometheus((version, ["a", "b"][number]), &scrapes, "").await;
+        (stage.beside(&prometheus, &[]).await, prometheus)
+    };
+    let ((a, _a), (b, _b)) = tokio::join!(start(Version::Three, 0), start(Version::Two, 1));
+    let twins = stage.twins(&[&a, &b], &[]).await;
+    let of_floats: Vec<&str> = PANELS.into_iter().filter(|text| !text.contains("milliseconds[")).collect();
+    twins.same_panels(&of_floats, 30..120).await;
+    assert!(twins.with.metric(SPARED, "").await.unwrap() > 0.0);
 }
 
 #[tokio::test]

@@ -1,15 +1,16 @@
 //! Endpoints with parts of the data for random queries, and two query services over them: one with leaves and one without.
 
-use farview_block::BlockId;
 use farview_integration::differential::{self, Question, Questions};
+use farview_integration::panels::PANELS;
 use farview_integration::process::Answer;
-use farview_integration::{Farview, blocks, history};
+use farview_integration::{Farview, blocks};
 use farview_localblock::LocalBlock;
 use farview_model::TimeRange;
-use farview_objstore::{BucketConfig, BucketMetrics};
 use farview_testkit::poll;
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, Version};
+use farview_workload::blocks::{pack, write_packed};
+use farview_workload::{DAY, Mesh};
 use serde_json::Value;
 use std::cell::Cell;
 use std::ops::Range;
@@ -18,6 +19,9 @@ use std::path::{Path, PathBuf};
 /// Start of the two hours of data, in ms.
 pub(crate) const START: i64 = 1_699_999_200_000;
 pub(crate) const MINUTE: i64 = 60_000;
+
+/// The mesh of each cluster. Most of its pods end within the two hours.
+pub(crate) const MESH: Mesh = Mesh { workloads: 2, interval: 30_000, ..Mesh::SMALL };
 
 /// Returns a query with steps of a minute.
 pub(crate) fn graph(text: &str, minutes: Range<i64>) -> Question {
@@ -50,7 +54,7 @@ impl Stage {
         folder
     }
 
-    /// Writes a block with some minutes of the data for `seed`. Replicas miss scrapes at different times.
+    /// Writes a block with some minutes of the data for `seed`, and of the mesh. Replicas miss scrapes at different times.
     pub(crate) fn block(&self, seed: u64, (cluster, replica): (&str, &str), minutes: Range<i64>) -> PathBuf {
         let folder = self.folder();
         differential::write_block(&folder, seed).unwrap();
@@ -67,17 +71,10 @@ impl Stage {
             let chunks = whole.chunks(&one).unwrap().into_iter().flat_map(|chunk| chunk.without(&left_out).unwrap());
             (one.labels, chunks.collect::<Vec<_>>())
         });
-        let series: Vec<_> = series.filter(|(_, chunks)| !chunks.is_empty()).collect();
-        let symbols = series
-            .iter()
-            .flat_map(|(labels, _)| labels.iter())
-            .flat_map(<[&str; 2]>::from)
-            .map(str::to_owned)
-            .collect();
-        let id = BlockId::generate();
-        let block = folder.join(id.to_string());
-        blocks::write(&block, id, &[("cluster", cluster), ("replica", replica)], range, symbols, series).unwrap();
-        block
+        let mut series: Vec<_> = series.filter(|(_, chunks)| !chunks.is_empty()).collect();
+        series.extend(MESH.series(usize::from(replica != "a"), range).map(|one| pack(one).unwrap()));
+        let meta = write_packed(&folder, &[("cluster", cluster), ("replica", replica)], range, series).unwrap();
+        folder.join(meta.ulid.to_string())
     }
 
     pub(crate) async fn start(&self, service: &str, args: Vec<String>, flags: &[&str]) -> Farview {
@@ -136,12 +133,9 @@ impl Stage {
     /// Returns a bucket with the raw and downsampled history of a pair.
     pub(crate) async fn downsampled(&self, range: TimeRange) -> PathBuf {
         let folder = self.folder();
-        let metrics = BucketMetrics::register(&mut prometheus_client::registry::Registry::default());
-        let bucket = BucketConfig::parse(&blocks::folder_bucket(&folder), "test").unwrap().create(metrics).unwrap();
+        let mesh = Mesh { classic: false, native: false, release_interval: DAY / 3, interval: MINUTE, ..MESH };
         for (n, replica) in ["a", "b"].into_iter().enumerate() {
-            history::write(&bucket, &self.folder(), &[("cluster", "east"), ("replica", replica)], n, range)
-                .await
-                .unwrap();
+            mesh.write_blocks(&folder, &[("cluster", "east"), ("replica", replica)], n, range, 2 * DAY).unwrap();
         }
         let mut compact = tokio::process::Command::new(farview_integration::binary().unwrap());
         compact
@@ -247,8 +241,19 @@ impl Twins {
         assert!(answers > count / 3 && failures < count / 5, "{answers} answers, {failures} failures");
     }
 
-    /// Compares the answers to random queries with aggregations. Returns their number, which `FARVIEW_LEAF_QUERIES` sets.
+    /// Compares the answers for a dashboard of the mesh, which must have data.
+    pub(crate) async fn same_panels(&self, panels: &[&str], minutes: Range<i64>) {
+        for text in panels {
+            let answer = self.same(&graph(text, minutes.clone()), &[]).await;
+            assert!(answer.is_complete() && answer.json["data"]["result"][0].is_object(), "{text}: {answer:?}");
+            self.same(&instant(text, minutes.end - 1), &[]).await;
+        }
+    }
+
+    /// Compares the answers for the mesh, and to random queries with aggregations. Returns the number of the latter, which
+    /// `FARVIEW_LEAF_QUERIES` sets.
     pub(crate) async fn same_with_seed(&self, seed: u64) -> usize {
+        self.same_panels(&PANELS, 0..120).await;
         let count = std::env::var("FARVIEW_LEAF_QUERIES").map_or(100, |count| count.parse().unwrap());
         let aggregates = |question: &Question| {
             [" by ", " without ", "sum (", "avg (", "k ("].iter().any(|word| question.text.contains(word))

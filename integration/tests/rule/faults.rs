@@ -78,7 +78,7 @@ async fn alerts_arrive_once_whatever_is_killed() {
     }
     assert!(owners.len() > 1, "the groups are not divided");
 
-    let (began, mut random) = (now(), StdRng::seed_from_u64(33));
+    let (began, mut random) = (now(), StdRng::seed_from_u64(farview_testkit::seed()));
     for round in 0..rounds {
         let member = random.random_range(0..3);
         let mut victims: Vec<_> = match round % 5 {

@@ -6,10 +6,11 @@ use super::{addresses, now, rule_arguments, start};
 use farview_integration::alerts::Inbox;
 use farview_integration::process::Answer;
 use farview_integration::{Farview, remote_write};
-use farview_model::{FloatHistogram, Labels, STALE_NAN_BITS, Series, Span};
+use farview_model::{FloatHistogram, Labels, STALE_NAN_BITS, Series, Span, TimeRange};
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::until;
+use farview_workload::Mesh;
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,6 +46,12 @@ const RULES: &str = r#"groups:
   rules:
   - {record: "t:histogram", expr: "sum(latency)"}
   - {record: "t:median", expr: "round(histogram_quantile(0.5, sum(latency)), 1e-9)"}
+- name: mesh
+  rules:
+  - {record: "t:requests", expr: "sum without (pod, instance) (irate(istio_requests_total[3s]))"}
+  - {record: "t:buckets", expr: "sum by (app, le) (istio_request_duration_milliseconds_bucket{le=~'5.0|.Inf'})"}
+  - {record: "t:durations", expr: "histogram_count(sum by (app) (istio_request_duration_milliseconds))"}
+  - {alert: PodHasRequests, expr: "istio_requests_total", for: 1s, annotations: {summary: "{{ $labels.pod }}"}}
 - name: alerts
   rules:
   - alert: High
@@ -60,6 +67,18 @@ const RULES: &str = r#"groups:
 /// Each digit is the value in one second. At a dot, the series is stale.
 const LEVELS: [(&str, &str, &str); 3] =
     [("a", "1", "15678902......"), ("a", "p2", "0055055556700."), ("b", "1", "...909990001..")];
+
+/// Returns the series of a mesh whose pods are replaced every few seconds, with their scrapes moved to whole seconds.
+fn mesh(start: i64) -> impl Iterator<Item = Series> {
+    let mesh =
+        Mesh { workloads: 2, pods: 1, release_interval: 7_000, interval: 1_000, missed_one_in: 10, ..Mesh::SMALL };
+    let moved = move |t: i64| start + t / 1_000 * 1_000;
+    mesh.series(0, TimeRange::new(0, SECONDS * 1_000 - 1)).map(move |one| Series {
+        timestamps: one.timestamps.into_iter().map(moved).collect(),
+        histograms: one.histograms.into_iter().map(|(t, histogram)| (moved(t), histogram)).collect(),
+        ..one
+    })
+}
 
 fn series(start: i64) -> Vec<Series> {
     let level = |(app, pod, digits): (&str, &str, &str)| Series {
@@ -84,7 +103,7 @@ fn series(start: i64) -> Vec<Series> {
         values: Vec::new(),
         histograms: (1..SECONDS).map(|second| (start + second * 1_000, Arc::new(histogram(second)))).collect(),
     };
-    LEVELS.into_iter().map(level).chain(["1", "2"].map(latency)).collect()
+    LEVELS.into_iter().map(level).chain(["1", "2"].map(latency)).chain(mesh(start)).collect()
 }
 
 fn sorted(object: &Value) -> String {

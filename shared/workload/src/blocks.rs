@@ -34,7 +34,8 @@ pub fn windows(range: TimeRange, duration: i64) -> impl Iterator<Item = TimeRang
     numbers.map(move |number| TimeRange::new(number * duration, (number + 1) * duration - 1).intersect(range))
 }
 
-/// Writes series as a new block below `folder`. They can be in any order, and their samples must be within `range`, in ms.
+/// Writes series as a new block below `folder`. They can be in any order, and their samples must be within `range`, in ms. The ID of the
+/// block has the time of its end, so that no consistency delay applies to old data.
 ///
 /// # Errors
 /// If the block cannot be written.
@@ -44,16 +45,33 @@ pub fn write_series(
     range: TimeRange,
     series: impl IntoIterator<Item = Series>,
 ) -> anyhow::Result<BlockMeta> {
-    let mut packed = Vec::new();
-    for Series { labels, timestamps, values, histograms } in series {
-        let (histogram_timestamps, histograms) = histograms.into_iter().unzip();
-        let samples = Samples { timestamps, values, histogram_timestamps, histograms, ..Samples::default() };
-        packed.push((labels, AggrChunk::pack(&samples)?));
-    }
+    write_packed(folder, labels, range, series.into_iter().map(pack).collect::<Result<_, _>>()?)
+}
+
+/// Encodes the samples of a series as chunks.
+///
+/// # Errors
+/// If a histogram is invalid.
+pub fn pack(Series { labels, timestamps, values, histograms }: Series) -> anyhow::Result<(Labels, Vec<AggrChunk>)> {
+    let (histogram_timestamps, histograms) = histograms.into_iter().unzip();
+    let samples = Samples { timestamps, values, histogram_timestamps, histograms, ..Samples::default() };
+    Ok((labels, AggrChunk::pack(&samples)?))
+}
+
+/// Does the same as [`write_series`] for series with chunks.
+///
+/// # Errors
+/// If the block cannot be written.
+pub fn write_packed(
+    folder: &Path,
+    labels: &[(&str, &str)],
+    range: TimeRange,
+    mut packed: Vec<(Labels, Vec<AggrChunk>)>,
+) -> anyhow::Result<BlockMeta> {
     packed.sort_by(|a, b| a.0.cmp(&b.0));
     let mut texts = BTreeSet::new();
     texts.extend(packed.iter().flat_map(|(labels, _)| labels.iter()).flat_map(<[&str; 2]>::from));
-    let (id, symbols) = (BlockId::generate(), texts.into_iter().map(str::to_owned).collect());
+    let (id, symbols) = (BlockId::generate_at(range.maxt), texts.into_iter().map(str::to_owned).collect());
     write(&folder.join(id.to_string()), id, labels, range, symbols, packed)
 }
 

@@ -35,8 +35,6 @@ struct Metric {
     gauge: Option<f64>,
     #[prost(message, optional, tag = "3")]
     counter: Option<f64>,
-    #[prost(int64, tag = "6")]
-    timestamp: i64,
     #[prost(message, optional, tag = "7")]
     histogram: Option<Histogram>,
 }
@@ -70,7 +68,7 @@ impl From<FloatHistogram> for Histogram {
     }
 }
 
-/// Returns the metrics of a pod at time `t`, in ms. The samples have this timestamp, so that each stored value can be verified.
+/// Returns the metrics of a pod at time `t`, in ms.
 ///
 /// The series of a classic histogram are exposed as counters. Prometheus then stores them beside the native histogram of the same name
 /// without further settings.
@@ -81,7 +79,7 @@ pub fn encode(pod: &Pod, t: i64) -> Vec<u8> {
         let (name, labels) =
             (series[index].metric_name(), series[index].iter().filter(|(name, _)| *name != METRIC_NAME));
         let labels = labels.map(|(name, value)| Label { name: name.to_owned(), value: value.to_owned() }).collect();
-        let empty = Metric { labels, timestamp: t, ..Metric::default() };
+        let empty = Metric { labels, ..Metric::default() };
         let (kind, metric) = match value {
             Value::Float(value) if name == MEMORY => (GAUGE, Metric { gauge: Some(value), ..empty }),
             Value::Float(value) => (COUNTER, Metric { counter: Some(value), ..empty }),

@@ -1,0 +1,10 @@
+groups:
+  - name: global-alerts
+    rules:
+      # No single cluster can evaluate this alert.
+      - alert: TargetDownInSeveralClusters
+        expr: count by (app) (max by (app, cluster) (up{job="envoy-stats"}) == 0) > 1
+        for: 4s
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.app }} is down in {{ $value }} clusters"

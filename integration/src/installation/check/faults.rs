@@ -1,0 +1,113 @@
+//! Kills processes of the installation, and checks that answers and alerts stay right.
+
+use super::{PODS, all_clusters, show};
+use crate::installation::{Installation, TENANTS};
+use crate::process::{Answer, Farview};
+use crate::{receivers, rulers};
+use anyhow::ensure;
+use farview_model::time::unix_millis;
+use farview_testkit::poll;
+use std::time::SystemTime;
+
+const ALERT: &str = "TargetDownInSeveralClusters";
+const STRICT: (&str, &str) = ("partial_response", "false");
+
+/// Kills the ruler of the global alert, and checks that the other one continues the alert.
+pub(super) async fn rulers(installation: &mut Installation) -> anyhow::Result<()> {
+    let Installation { clusters, inbox, .. } = installation;
+    let received = async |since: i64| {
+        let has_new = async || {
+            Some(inbox.named(ALERT)).filter(|all| all.iter().any(|it| it.arrived > since)).ok_or(String::new())
+        };
+        poll("Alertmanager has accepted the global alert", has_new).await
+    };
+    rulers::settled(clusters.containers("global", "rule")).await?;
+    let first = received(0).await?.remove(0);
+    println!("Alertmanager has the global alert: {}", first.annotations["summary"]);
+    let owner =
+        format!("rule-{}/rule", rulers::owner_of(clusters.containers("global", "rule"), "global-alerts").await?);
+    clusters.container("global", &owner)?.kill().await?;
+    for pair in received(unix_millis(SystemTime::now())).await?.windows(2) {
+        let is_continued =
+            pair[1].is_firing() && pair[1].arrived < pair[0].ends_at && pair[1].starts_at == first.starts_at;
+        ensure!(is_continued, "the alert was interrupted: {pair:#?}");
+    }
+    println!("without {owner}, the other ruler sends the same alert, with no gap");
+    clusters.container("global", &owner)?.restart()
+}
+
+/// Waits until all tenants have delivered a scrape that starts after now. Returns the time until which all samples have therefore arrived.
+async fn catch_up(global: &Farview) -> anyhow::Result<String> {
+    let now = (unix_millis(SystemTime::now()) / 1_000).to_string();
+    let later = format!("max by (tenant_id) (timestamp(up{{cluster='edge'}})) > {now} + 3");
+    let has_all = |answer: &Answer| answer.is_complete() && answer.vector().len() == TENANTS.len();
+    global.until(&later, &[], "new samples", has_all).await?;
+    Ok(now)
+}
+
+/// Kills each receiver in turn, and checks that old samples stay visible and new ones arrive.
+pub(super) async fn receivers(installation: &mut Installation) -> anyhow::Result<()> {
+    let query = "sum by (tenant_id) (count_over_time(istio_request_duration_milliseconds_bucket{cluster='edge'}[1d]))";
+    for member in (0..3).map(|number| format!("receive-{number}/receive")) {
+        receivers::settled(installation.clusters.containers("edge", "receive")).await?;
+        let time = catch_up(installation.global()).await?;
+        let at = [("time", &*time), STRICT];
+        let before = installation.global().until(query, &at, "a complete answer", Answer::is_complete).await?.vector();
+        ensure!(before.len() == TENANTS.len(), "{query}: {before:?}");
+        installation.clusters.container("edge", &member)?.kill().await?;
+        // The other owners must answer at once, and not only when they have taken over the slots.
+        let first = installation.global().query(query, &at).await?;
+        ensure!(
+            first.is_complete() && first.vector() == before,
+            "without {member}: {}, instead of {before:?}",
+            first.json
+        );
+        catch_up(installation.global()).await?;
+        let after = installation.global().until(query, &at, "a complete answer", Answer::is_complete).await?.vector();
+        ensure!(after == before, "without {member}, {query} is {after:?} instead of {before:?}");
+        println!("without {member}, both tenants have the same old samples, and get new ones");
+        installation.clusters.container("edge", &member)?.restart()?;
+    }
+    Ok(())
+}
+
+fn has_cluster(answer: &Answer, cluster: &str) -> bool {
+    answer.vector().iter().any(|(labels, _)| labels["cluster"] == cluster)
+}
+
+fn names(texts: &[String], cluster: &str) -> bool {
+    texts.iter().any(|text| text.contains(&format!("cluster=\"{cluster}\"")))
+}
+
+/// Kills one Prometheus of a pair and then a whole pair, and checks that answers report what is missing.
+pub(super) async fn prometheus(installation: &mut Installation) -> anyhow::Result<()> {
+    let killed =
+        [("east", "prometheus-0/prometheus"), ("west", "prometheus-0/prometheus"), ("west", "prometheus-1/prometheus")];
+    all_clusters(installation).await?;
+    println!("killing one Prometheus of the pair in east");
+    installation.clusters.container(killed[0].0, killed[0].1)?.kill().await?;
+    let is_covered =
+        |answer: &Answer| answer.status == 200 && answer.vector().len() == 3 && names(&answer.infos(), "east");
+    show(&installation.global().until(PODS, &[STRICT], "an info about east", is_covered).await?);
+
+    println!("killing both Prometheus servers in west");
+    for (cluster, container) in &killed[1..] {
+        installation.clusters.container(cluster, container)?.kill().await?;
+    }
+    let answer = installation.global().query(PODS, &[]).await?;
+    show(&answer);
+    ensure!(
+        has_cluster(&answer, "east") && !answer.is_complete() && names(&answer.warnings(), "west"),
+        "no warning about west"
+    );
+    let strict = installation.global().query(PODS, &[STRICT]).await?;
+    ensure!(strict.status != 200, "a strict query succeeded while a cluster is missing: {}", strict.json);
+    println!("with partial_response=false: {} {}", strict.status, strict.json["error"]);
+
+    println!("starting all three again");
+    for (cluster, container) in killed {
+        installation.clusters.container(cluster, container)?.restart()?;
+    }
+    show(&all_clusters(installation).await?);
+    Ok(())
+}
