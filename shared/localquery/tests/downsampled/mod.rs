@@ -332,3 +332,16 @@ fn late_samples_are_added_or_named_beside_a_block_without_a_source() {
     check((UNKNOWN, &half), ("", &late), 70.0);
     assert_eq!(silent, []);
 }
+
+#[test]
+fn short_series_without_a_source_are_counted_once_beside_finer_data() {
+    let all = steady(MINUTE, 7_000);
+    for (first, length) in (595..602).flat_map(|first| [1, 4, 8, 40, 62, 130].map(|length| (first, length))) {
+        let pod = &all[first..first + length];
+        for finer in [0, 5 * MINUTE] {
+            let stored = Stored::default().with(UNKNOWN, HOUR, pod).with(UNKNOWN, finer, pod);
+            let count = stored.value("count_over_time(x[6h])", 14 * HOUR - 1);
+            assert_eq!(count, Some(length as f64), "from minute {first}, beside a resolution of {finer} ms");
+        }
+    }
+}

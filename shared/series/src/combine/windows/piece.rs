@@ -67,7 +67,11 @@ impl Counts {
         let start = parts.start(times[0]);
         let is_hourly = match start {
             _ if parts.count.is_none() => named >= HOUR,
-            Some(start) => ends_hours && (named >= HOUR || start < window_at(times[0], FIVE_MINUTES).mint),
+            // A series can begin in the last five minutes of an hour, so a late start does not show a finer resolution.
+            Some(start) => {
+                let starts_early = start < window_at(times[0], FIVE_MINUTES).mint;
+                ends_hours && (named >= HOUR || starts_early || chunk.source.is_none() && is_long)
+            }
             None => ends_hours && (named >= HOUR || is_long),
         };
         Ok(Some(Self { times, counts, start, resolution: if is_hourly { HOUR } else { FIVE_MINUTES } }))
