@@ -59,7 +59,9 @@ impl RuleState {
             let mut alert = Alert::pending(labels.clone(), annotations, f64::NAN, active_at);
             let remaining = alerting.hold - (down_at - active_at);
             if remaining <= 0 {
-                (alert.state, alert.fired_at) = (AlertState::Firing, Some(active_at + alerting.hold));
+                // The alert began to fire at the first evaluation after its `for` duration.
+                let waited = alerting.hold + (-alerting.hold).rem_euclid(cx.interval.max(1));
+                (alert.state, alert.fired_at) = (AlertState::Firing, Some(down_at.min(active_at + waited)));
             } else if cx.t - down_at > cx.interval + cx.interval / 2 {
                 // It is unknown whether the condition held during the outage, so this time does not count.
                 alert.active_at = cx.t + remaining.max(options.grace_period).min(alerting.hold) - alerting.hold;

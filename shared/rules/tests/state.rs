@@ -98,6 +98,17 @@ fn an_outage_does_not_count_as_pending_time() {
 }
 
 #[test]
+fn a_restored_alert_keeps_its_start_if_the_interval_does_not_divide_its_for_duration() {
+    for hold in ["10s", "1m", "90s"] {
+        let (mut before, mut after) = (alert(&format!("for: {hold}")), alert(&format!("for: {hold}")));
+        let saved = (0..=4).map(|minute| step(&mut before, minute, true)).fold(Vec::new(), |_, last| last);
+        after.restore(&at(5), &saved, &[], &RESTORE);
+        let [before, after] = [before, after].map(|state| state.alerts().next().unwrap().fired_at.unwrap());
+        assert_eq!(after, before, "for {hold}");
+    }
+}
+
+#[test]
 fn restored_alerts_survive_missing_data_and_are_resolved_only_by_their_own_rule() {
     let settings = "labels: {severity: page}, annotations: {job: '{{ $labels.job }}'}";
     let saved = step(&mut alert(settings), 0, true);
