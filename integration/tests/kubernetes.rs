@@ -4,12 +4,13 @@ use farview_integration::history::{self, Metric, SERVICES};
 use farview_integration::kubernetes::dashboards;
 use farview_integration::kubernetes::pods::{Clusters, Secrets, Surroundings};
 use farview_integration::kubernetes::{Manifests, copy_overlays, repository, tool};
-use farview_integration::process::Answer;
+use farview_integration::process::{Answer, Farview};
 use farview_model::TimeRange;
 use farview_objstore::{BucketConfig, BucketMetrics};
 use farview_testkit::prometheus::Version;
 use farview_testkit::s3::S3Server;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::Arc;
@@ -290,6 +291,18 @@ fn counts(answer: &Answer) -> Vec<(String, String)> {
     counts
 }
 
+/// Waits until a query service uses the endpoint at an address, and knows its data.
+async fn wait_for_endpoint(query: &Farview, address: SocketAddr) {
+    let is_used = async || {
+        let answer = query.get("/api/v1/stores", &[]).await.unwrap().json;
+        let all = answer["data"].as_object().unwrap().values().flat_map(|list| list.as_array().unwrap());
+        let mut own = all.filter(|endpoint| endpoint["name"] == address.to_string());
+        let has_data = own.any(|endpoint| endpoint["lastError"].is_null() && endpoint["labelSets"][0].is_object());
+        has_data.then_some(()).ok_or_else(|| answer.to_string())
+    };
+    farview_testkit::poll("the query service uses the pod", is_used).await.unwrap();
+}
+
 /// Copies `kustomize/` and adds a cluster with the commands in `docs/kubernetes.md`.
 fn with_a_third_cluster(dir: &Path) -> Vec<PathBuf> {
     let overlays = copy_overlays(dir).unwrap();
@@ -493,7 +506,14 @@ async fn overlays_give_a_global_view_that_reports_missing_data() {
     let pods = pods.map(|pod| ("east", pod)).into_iter().chain([("west", "query-0"), ("west", "query-1")]);
     for (cluster, pod) in pods {
         clusters.roll(cluster, pod).await.unwrap();
-        // As a Kubernetes controller does, continue only when other services can reach the pod.
+        // `minReadySeconds` gives the query services time to find the pod. It is shortened here, so wait until they have.
+        if let Some((container, _)) = pod.split_once('-').filter(|(workload, _)| *workload != "query") {
+            let name = format!("{pod}/{}", if container == "store" { container } else { "sidecar" });
+            let address = clusters.container(cluster, &name).unwrap().grpc;
+            for query in clusters.containers(cluster, "query") {
+                wait_for_endpoint(query, address).await;
+            }
+        }
         until(&mut clusters, "count(up)", "the updated pod", Answer::is_complete).await;
     }
     stop.store(true, Ordering::Relaxed);

@@ -25,7 +25,7 @@ fn with_replicas(count: usize) -> Stage {
     let stage = Stage::new();
     for (replica, n) in (0..count).flat_map(|replica| (0..3).map(move |n| (replica, n))) {
         let range = TimeRange::new(START + 2 * n * HOUR, START + 2 * (n + 1) * HOUR - 1);
-        stage.upload(&stage.block(MESH.series(replica, range), replica, range));
+        stage.upload(&stage.block(Mesh { pods: 1, ..MESH }.series(replica, range), replica, range));
     }
     stage
 }

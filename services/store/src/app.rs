@@ -26,7 +26,7 @@ pub struct App {
 }
 
 /// Creates what all blocks share: index headers, caches and the access to the bucket.
-fn access(config: &Config, process: &Process, bucket: &Bucket) -> anyhow::Result<Access> {
+pub(crate) fn access(config: &Config, process: &Process, bucket: &Bucket) -> anyhow::Result<Access> {
     let (cache, limits) = (&config.cache, &config.limits);
     let header_folder = cache.keep_headers.then(|| cache.data_dir.clone());
     let header_memory = fit_memory("--store.index-header-memory", cache.header_memory.get(), 15);

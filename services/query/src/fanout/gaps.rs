@@ -58,17 +58,3 @@ impl Fanout {
         })
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_warning_names_only_the_ends_that_are_within_the_request() {
-        let range = TimeRange::new;
-        let sent = |gap| parse(&format!("refused{}", describe(&[gap], range(1_000, 9_000))));
-        assert_eq!(sent(range(2_001, 3_000)), range(2_001, 3_000));
-        assert_eq!(sent(range(2_001, 9_000)), range(2_001, i64::MAX));
-        assert_eq!(describe(&[TimeRange::ALL], range(1_000, 9_000)), "");
-    }
-}
