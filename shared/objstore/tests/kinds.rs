@@ -372,6 +372,8 @@ async fn over_a_slow_line(yaml: String, server: String) {
         let (bucket, wire) = through("300ms").await;
         wire.stop_after(10_000);
         let started = bucket.get("down", 1 << 20).await.unwrap_err();
+        // On a busy machine, that request can end before it has used these bytes.
+        wire.stop_after(0);
         let (list, range, put) =
             tokio::join!(bucket.list(""), bucket.get_range("down", 0..1), bucket.put("x", content.slice(..70_000)));
         for error in [started, list.unwrap_err(), range.unwrap_err(), put.unwrap_err()] {
