@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 /// The greatest difference between answers from the same samples by the same rules.
 pub(crate) const ROUNDING: f64 = 1e-9;
+/// The same for rates of native histograms. Prometheus 3.5 extrapolates those of a new series below zero, and later versions do not.
+pub(crate) const NATIVE: f64 = 1e-4;
 /// The same if a second replica fills the gaps of the first one.
 pub(crate) const REPLICAS: f64 = 0.02;
 /// The same for VictoriaMetrics, whose `rate` does not extrapolate, and reads the sample before its window. That moves the quantiles of

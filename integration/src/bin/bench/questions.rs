@@ -1,6 +1,6 @@
 //! Measures single queries, after comparing their answers.
 
-use crate::answers::{Points, ROUNDING};
+use crate::answers::{NATIVE, Points, ROUNDING};
 use crate::rounds::{BUDGET, alternate};
 use crate::subject::{Request, Subject};
 use crate::table::Table;
@@ -116,7 +116,8 @@ async fn compare(
         let context = || subject.describe(&question.request);
         let points = Points::parse(&body).with_context(context)?;
         ensure!(!points.is_empty(), "{}: the answer is empty", context());
-        let difference = reference.as_ref().map_or(Ok(0.0), |reference| reference.compare(&points, subject.tolerance));
+        let tolerance = subject.tolerance.max(if question.reads_native_histograms { NATIVE } else { 0.0 });
+        let difference = reference.as_ref().map_or(Ok(0.0), |reference| reference.compare(&points, tolerance));
         differences.push(100.0 * difference.with_context(context)?);
         reference.get_or_insert(points);
         // Empty caches hardly matter for a query that takes this long.
