@@ -20,7 +20,7 @@ use tonic::{Request, Response, Status};
 
 const MEMORY: u64 = 1 << 30;
 
-/// What a sidecar knows about its Prometheus.
+/// The state of a Prometheus as its sidecar sees it.
 #[derive(Default)]
 pub(crate) struct View {
     pub(crate) info: EndpointInfo,
