@@ -3,7 +3,7 @@
 use crate::client::{Client, Query};
 use farview_journal::{Journal, JournalStore};
 use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, Samples, Slots, TimeRange, is_stale_nan};
-use farview_rules::{ALERTS_FOR_STATE, Sample};
+use farview_rules::{ALERT_FIRED, ALERTS_FOR_STATE, Sample};
 use farview_series::{DedupFunc, SeriesReader};
 use farview_shards::Members;
 use farview_storeapi::{CallOptions, Frame, PartialResponse, SelectRequest, Store, StoreClient};
@@ -47,7 +47,7 @@ pub(crate) struct Past {
     pub(crate) evaluated: Option<i64>,
     /// The same for the rules that were behind, by name.
     pub(crate) behind: HashMap<String, i64>,
-    /// The last samples of `ALERTS_FOR_STATE`.
+    /// The last samples of `ALERTS_FOR_STATE` and of the series with the starts of alerts.
     pub(crate) alerts: Vec<Sample>,
 }
 
@@ -88,8 +88,14 @@ impl History {
         }
         let names = alerts.iter().map(|name| regex::escape(name)).collect::<Vec<_>>().join("|");
         let names = Matcher::new(MatchOp::Regex, "alertname", names).ok();
-        let matchers: Vec<Matcher> = [Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE)].into_iter().chain(names).collect();
-        past.alerts = self.latest(source, &matchers, t, max_age).await?;
+        for metric in [ALERTS_FOR_STATE, ALERT_FIRED] {
+            let matchers: Vec<Matcher> =
+                [Matcher::equal(METRIC_NAME, metric)].into_iter().chain(names.clone()).collect();
+            past.alerts.extend(self.latest(source, &matchers, t, max_age).await?);
+            if past.alerts.is_empty() {
+                break;
+            }
+        }
         Ok(past)
     }
 

@@ -9,6 +9,8 @@ use std::collections::BTreeMap;
 pub const ALERTS: &str = "ALERTS";
 /// The series whose value is the time at which an alert became active, in seconds.
 pub const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
+/// The series with the time at which an alert began to fire, in seconds. It exists only if that was not at the end of its `for` duration.
+pub const ALERT_FIRED: &str = "farview_rule_alert_fired_seconds";
 pub(crate) const ALERT_NAME: &str = "alertname";
 
 /// A resolved alert is sent for this long, so that an Alertmanager gets it after an outage too.
@@ -89,6 +91,11 @@ impl Alert {
         let for_state = labels.set(METRIC_NAME, ALERTS_FOR_STATE).build();
         let state = labels.set(METRIC_NAME, ALERTS).set("alertstate", self.state.name()).build();
         [Sample::float(state, t, 1.0), Sample::float(for_state, t, self.active_at.div_euclid(1_000) as f64)]
+    }
+
+    /// Returns the first evaluation time after the `for` duration.
+    pub(crate) fn due_at(&self, rule: &Alerting, interval: i64) -> i64 {
+        self.active_at + rule.hold + (-rule.hold).rem_euclid(interval.max(1))
     }
 
     /// Returns a notification if one is due.

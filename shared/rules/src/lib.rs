@@ -16,7 +16,7 @@ mod state;
 mod template;
 pub mod unit_test;
 
-pub use alert::{ALERTS, ALERTS_FOR_STATE, Alert, Notification};
+pub use alert::{ALERT_FIRED, ALERTS, ALERTS_FOR_STATE, Alert, Notification};
 pub use document::FileError;
 pub use file::{find_files, parse_file, read_file};
 pub use restore::Restore;

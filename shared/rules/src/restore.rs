@@ -5,7 +5,7 @@
 
 use crate::state::Expander;
 use crate::template::Value;
-use crate::{ALERTS_FOR_STATE, Alert, Context, Rule, RuleState, Sample};
+use crate::{ALERT_FIRED, ALERTS_FOR_STATE, Alert, Context, Rule, RuleState, Sample};
 use farview_model::rules::AlertState;
 use farview_model::{Labels, METRIC_NAME};
 use std::collections::BTreeMap;
@@ -23,14 +23,15 @@ pub struct Restore {
 impl RuleState {
     /// Restores the alerts before the first evaluation, which has the context `cx`.
     ///
-    /// `saved` has the last sample of each series `ALERTS_FOR_STATE` with its own timestamp, and without external labels. Samples of other
+    /// `saved` has the last sample of each series `ALERTS_FOR_STATE` and [`ALERT_FIRED`] with its own timestamp, and without external labels. Samples of other
     /// rules are ignored. `namesakes` are the other rules with the same name. An alert that may belong to one of them is only restored if the
     /// first result has it, because it would be resolved otherwise.
     pub fn restore(&mut self, cx: &Context<'_>, saved: &[Sample], namesakes: &[&Rule], options: &Restore) {
         let rule = Arc::clone(&self.rule);
         let Some(alerting) = &rule.alerting else { return };
         let mut latest: BTreeMap<Labels, &Sample> = BTreeMap::new();
-        for sample in saved.iter().filter(|sample| rule.may_have_alert(&sample.labels)) {
+        let (fired, saved): (Vec<_>, Vec<_>) = saved.iter().partition(|one| one.labels.metric_name() == ALERT_FIRED);
+        for sample in saved.into_iter().filter(|sample| rule.may_have_alert(&sample.labels)) {
             // The series has the text of a template whose result was empty.
             let is_template = |name: &str| {
                 let text = rule.labels.get(name).filter(|text| alerting.templates.contains_key(*text));
@@ -59,9 +60,10 @@ impl RuleState {
             let mut alert = Alert::pending(labels.clone(), annotations, f64::NAN, active_at);
             let remaining = alerting.hold - (down_at - active_at);
             if remaining <= 0 {
-                // The alert began to fire at the first evaluation after its `for` duration.
-                let waited = alerting.hold + (-alerting.hold).rem_euclid(cx.interval.max(1));
-                (alert.state, alert.fired_at) = (AlertState::Firing, Some(down_at.min(active_at + waited)));
+                let is_own = |one: &&&Sample| one.t == sample.t && one.labels.without(|n| n == METRIC_NAME) == labels;
+                let late = fired.iter().find(is_own).map(|one| (one.value * 1_000.0).round() as i64);
+                let fired_at = late.unwrap_or(alert.due_at(alerting, cx.interval));
+                (alert.state, alert.fired_at) = (AlertState::Firing, Some(down_at.min(fired_at)));
             } else if cx.t - down_at > cx.interval + cx.interval / 2 {
                 // It is unknown whether the condition held during the outage, so this time does not count.
                 alert.active_at = cx.t + remaining.max(options.grace_period).min(alerting.hold) - alerting.hold;

@@ -2,7 +2,7 @@
 
 use crate::alert::ALERT_NAME;
 use crate::template::{Environment, Value};
-use crate::{Alert, Alerting, Notification, QueryFn, Rule, Sample};
+use crate::{ALERT_FIRED, Alert, Alerting, Notification, QueryFn, Rule, Sample};
 use farview_model::rules::AlertState;
 use farview_model::{ErrorKind, Labels, LabelsBuilder, METRIC_NAME};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -155,6 +155,17 @@ impl RuleState {
     pub fn abort(&mut self, cx: &Context<'_>) -> Output {
         let samples = if self.rule.alerting.is_some() { self.alert_samples(cx) } else { Vec::new() };
         Output { samples, ..Output::default() }
+    }
+
+    /// Returns the samples that a restore needs in addition to those of an evaluation. Prometheus does not have these series.
+    pub fn details(&self, cx: &Context<'_>) -> Vec<Sample> {
+        let Some(alerting) = &self.rule.alerting else { return Vec::new() };
+        let name = Labels::from_pairs([(METRIC_NAME, ALERT_FIRED)]);
+        let late = |alert: &Alert| {
+            let fired_at = alert.fired_at.filter(|time| *time != alert.due_at(alerting, cx.interval))?;
+            Some(Sample::float(alert.labels.with(&name), cx.t - cx.query_offset, fired_at as f64 / 1_000.0))
+        };
+        self.alerts().filter_map(late).collect()
     }
 
     /// Returns the alerts that have changed, or that were last sent longer ago than the resend delay. They count as sent.

@@ -181,3 +181,14 @@ fn templates_know_the_external_url() {
     state.evaluate(&cx, result(true), &mut |_| Ok(Vec::new())).unwrap();
     assert_eq!(state.firing(&cx)[0].annotations["a"], "https://example.org/a/b /a/b");
 }
+
+#[test]
+fn a_restored_alert_keeps_its_start_if_an_evaluation_was_missed_at_the_end_of_its_for_duration() {
+    let (mut before, mut after) = (alert("for: 1m"), alert("for: 1m"));
+    step(&mut before, 0, true);
+    let mut saved = step(&mut before, 3, true);
+    saved.retain(|sample| sample.labels.metric_name() == ALERTS_FOR_STATE);
+    saved.extend(before.details(&at(3)));
+    after.restore(&at(4), &saved, &[], &RESTORE);
+    assert_eq!(after.firing(&at(4))[0].starts_at, at(3).t);
+}

@@ -303,7 +303,7 @@ impl RuleRun {
         notifications.retain(|alert| !is_past || alert.resolved || alert.starts_at >= t);
         shared.notifier.push(notifications, &entry.rule.query, interval.max(shared.resend_delay));
         let count = output.samples.len();
-        shared.output.push(output.samples);
+        shared.output.push([output.samples, self.state.details(&scope.context(t))].concat());
         Ok(count)
     }
 
