@@ -7,6 +7,7 @@ use crate::LeafStore;
 use bytes::BytesMut;
 use farview_model::{Budget, ErrorKind, Labels, Reservation, STALE_NAN_BITS, Samples, Slots, TimeRange};
 use farview_proto::farview;
+use farview_series::combine::is_edge_gap;
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};
 use farview_storeapi::{
     DecodedFrame, Frame, Holding, LabelsAnswer, LabelsRequest, QueryHints, SelectRequest, SelectStream, Store,
@@ -92,8 +93,11 @@ impl Examiner {
         let (Some(first), Some(last)) = (timestamps.first(), timestamps.last()) else { return false };
         let edge = first.saturating_sub(self.range.mint).max(self.range.maxt.saturating_sub(*last));
         let distances = timestamps.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
-        let (least, most) = distances.fold((i64::MAX, edge), |(least, most), one| (least.min(one), most.max(one)));
-        least > 0 && most <= least.saturating_mul(3) / 2 && values.iter().all(|value| value.to_bits() != STALE_NAN_BITS)
+        let (least, most) = distances.fold((i64::MAX, 0), |(least, most), one| (least.min(one), most.max(one)));
+        least > 0
+            && most <= least.saturating_mul(3) / 2
+            && !is_edge_gap(edge, least)
+            && values.iter().all(|value| value.to_bits() != STALE_NAN_BITS)
     }
 }
 

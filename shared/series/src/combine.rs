@@ -27,6 +27,7 @@ use list::List;
 use smallvec::SmallVec;
 use std::ops::Range;
 
+pub use lane::is_edge_gap;
 pub use stored::{combine_replicas, merge_overlaps};
 
 /// Combines decoded samples, given as one list per source with the preferred source first. Appends the samples in

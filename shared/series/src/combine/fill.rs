@@ -58,11 +58,14 @@ impl Filling<'_, '_> {
             let (markers, next) = lane.next(last)?;
             let begin = last.map_or(self.range.mint, |position| lane.columns.time(position.at));
             let end = next.map_or(self.range.maxt, |position| lane.columns.time(position.at));
-            let around = last.or(next).map(|position| position.segment);
-            let is_gap = match around {
-                Some(segment) => !markers.is_empty() || lane.is_gap(segment, begin, end)?,
-                None => true,
-            };
+            let is_gap = !markers.is_empty()
+                || match (last, next) {
+                    (Some(last), Some(_)) => lane.is_gap(last.segment, begin, end)?,
+                    (Some(only), None) | (None, Some(only)) => {
+                        lane.is_edge_gap(only.segment, end.saturating_sub(begin))?
+                    }
+                    (None, None) => true,
+                };
             if is_gap {
                 self.fill_gap(number, (last, next), &markers, window)?;
             }

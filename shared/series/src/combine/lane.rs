@@ -204,6 +204,13 @@ impl<'a> Lane<'a> {
         Ok(is_gap(distance, self.interval(segment)?))
     }
 
+    /// Returns whether a scrape is missing between an end of the requested range and the nearest sample, which is in `segment`.
+    pub(super) fn is_edge_gap(&mut self, segment: usize, distance: i64) -> Result<bool, ChunkError> {
+        let min_distance = self.read(segment, i64::MAX)?.min_distance;
+        Ok(min_distance.is_none_or(|least| is_edge_gap(distance, least))
+            && is_edge_gap(distance, self.interval(segment)?))
+    }
+
     /// Returns the sample after `position`, or the first sample if `position` is `None`.
     fn step(&mut self, position: Option<Position>) -> Result<Option<Position>, ChunkError> {
         let mut segment = 0;
@@ -313,13 +320,21 @@ pub(super) fn is_gap(distance: i64, interval: i64) -> bool {
     distance > interval.saturating_mul(3) / 2
 }
 
+/// Returns whether a scrape is missing between an end of the requested range and the nearest sample.
+///
+/// Prometheus sends no samples outside of the range, so the whole gap is unknown. The limit is below the 1.1 intervals from which `rate`
+/// takes the sample for the start or end of its series.
+pub fn is_edge_gap(distance: i64, interval: i64) -> bool {
+    distance > interval.saturating_add(interval / 20)
+}
+
 /// Returns whether floats are evenly spaced, cover `range` without a gap and have no stale marker among them.
 pub(super) fn is_complete(samples: &Samples, range: TimeRange) -> bool {
     let times = &samples.timestamps;
     let (Some(first), Some(last)) = (times.first(), times.last()) else { return false };
     let Some(least) = min_distance_if_even(times) else { return false };
-    let is_near = |from: i64, to: i64| !is_gap(to.saturating_sub(from), least);
-    is_near(range.mint, *first) && is_near(*last, range.maxt) && are_finite(&samples.values)
+    let edge = first.saturating_sub(range.mint).max(range.maxt.saturating_sub(*last));
+    !is_edge_gap(edge, least) && are_finite(&samples.values)
 }
 
 /// Returns whether no value is NaN or infinite. The loop has no branch, so that it can be vectorized.

@@ -2,7 +2,7 @@
 //!
 //! Replicas usually miss only few scrapes. The general way ([`super::fill`]) copies all samples and takes several times as long.
 
-use super::lane::{MIN_DISTANCES, are_finite, is_gap, median_distance, min_distance_if_even};
+use super::lane::{MIN_DISTANCES, are_finite, is_edge_gap, is_gap, median_distance, min_distance_if_even};
 use super::list::List;
 use crate::{ChunkData, Reading};
 use farview_model::{Samples, TimeRange};
@@ -33,9 +33,9 @@ impl Floats<'_> {
         Some(median_distance(&self.times[enough]))
     }
 
-    /// Returns whether a distance from the first or last sample of a chunk is a gap, or could be one.
-    fn is_gap(&self, number: usize, distance: i64) -> bool {
-        let exceeds = |interval: i64| is_gap(distance, interval);
+    /// Returns whether the distance from a chunk to an end of the requested range is a gap, or could be one.
+    fn is_edge_gap(&self, number: usize, distance: i64) -> bool {
+        let exceeds = |interval: i64| is_edge_gap(distance, interval);
         let least = self.chunk(number).and_then(|chunk| min_distance_if_even(&self.times[chunk]));
         distance > 0 && least.is_none_or(exceeds) && self.interval(number).is_none_or(exceeds)
     }
@@ -84,8 +84,8 @@ pub(super) fn fill_gaps(
     else {
         return Ok(false);
     };
-    if floats.is_gap(0, begin.saturating_sub(range.mint))
-        || floats.is_gap(ends.len() - 1, range.maxt.saturating_sub(*end))
+    if floats.is_edge_gap(0, begin.saturating_sub(range.mint))
+        || floats.is_edge_gap(ends.len() - 1, range.maxt.saturating_sub(*end))
     {
         return Ok(false);
     }

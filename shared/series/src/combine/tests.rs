@@ -167,6 +167,29 @@ fn single_gaps_are_filled_like_others() {
 }
 
 #[test]
+fn a_replica_fills_a_gap_at_an_end_of_the_range() {
+    for start in 380..430 {
+        for range in [
+            TimeRange::new(start * 1_000, start * 1_000 + 120_000),
+            TimeRange::new(start * 1_000 - 120_000, start * 1_000),
+        ] {
+            // Prometheus sends no samples outside of the range.
+            let replica = |name, phase, missed: &[i64]| {
+                let mut all = scrapes(phase, missed);
+                all.retain(|(t, _)| (range.mint..=range.maxt).contains(&(t * 1_000)));
+                chunk(&all, source(name, 0))
+            };
+            let (chunks, mut out) = ([replica("a", 0, &[40]), replica("b", 1, &[])], Samples::default());
+            let mut lists = order::lists(chunks.iter());
+            lists.sort_by_key(|list| list.chunks[0].mint % 10_000);
+            combine_chunks(&lists, true, range, &mut out).unwrap();
+            let edges = [out.timestamps[0] - range.mint, range.maxt - out.timestamps.last().unwrap()];
+            assert!(edges.iter().all(|edge| *edge <= 11_000), "{range:?}: {edges:?}");
+        }
+    }
+}
+
+#[test]
 fn chunks_that_are_not_needed_are_not_decoded() {
     let (a, b) = (scrapes(0, &[32]), scrapes(3, &[]));
     let mut chunks: Vec<_> = a.chunks(20).map(|part| chunk(part, source("a", 0))).collect();
