@@ -117,3 +117,13 @@ tests:
           - {labels: '{alertname="FarviewDNSFailures"}', value: 1}
           - {labels: '{alertname="FarviewCertificateRefused"}', value: 1}
           - {labels: '{alertname="FarviewCertificateExpires"}', value: 1}
+  - name: one of two namespaces loses all of its pods
+    interval: 1m
+    input_series:
+      - {series: 'up{job="farview-query", namespace="a", pod="0"}', values: 1x10 stale}
+      - {series: 'up{job="farview-query", namespace="b", pod="0"}', values: 1x10 stale}
+      - {series: 'up{job="farview-query", namespace="b", pod="1"}', values: _x10 1x20}
+    promql_expr_test:
+      - expr: count by (namespace) (ALERTS{alertname="FarviewQueryDown", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{namespace="a"}', value: 1}]

@@ -99,3 +99,13 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 40m
         exp_samples: [{labels: '{alertname="FarviewRuleReloadFailed"}', value: 1}]
+  - name: one of two namespaces loses all of its pods
+    interval: 1m
+    input_series:
+      - {series: 'up{job="farview-rule", namespace="a", pod="0"}', values: 1x10 stale}
+      - {series: 'up{job="farview-rule", namespace="b", pod="0"}', values: 1x10 stale}
+      - {series: 'up{job="farview-rule", namespace="b", pod="1"}', values: _x10 1x20}
+    promql_expr_test:
+      - expr: count by (namespace) (ALERTS{alertname="FarviewRuleAllDown", alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{labels: '{namespace="a"}', value: 1}]

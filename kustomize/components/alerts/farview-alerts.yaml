@@ -2,11 +2,14 @@ groups:
   - name: farview
     rules:
       - alert: FarviewQueryDown
-        expr: absent(up{job="farview-query"} == 1)
+        # Pods that do not exist have no series `up`. A namespace therefore counts for a day after its last pod.
+        expr: |-
+          max by (namespace) (present_over_time(up{job="farview-query"}[1d])) unless on (namespace) (up{job="farview-query"} == 1)
+          or absent_over_time(up{job="farview-query"}[1d])
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No query is running.
+          summary: "No query is running{{ with $labels.namespace }} in {{ . }}{{ end }}."
           description: This cluster cannot be queried through Farview, and its data are missing in the global query.
       - alert: FarviewSidecarDown
         expr: up{job="farview-sidecar"} == 0

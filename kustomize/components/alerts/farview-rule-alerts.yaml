@@ -10,7 +10,8 @@ groups:
           summary: "The ruler {{ $labels.pod }} is down."
           description: The other members evaluate its groups.
       - alert: FarviewRuleAllDown
-        expr: max by (namespace) (up{job="farview-rule"}) == 0
+        # Pods that do not exist have no series `up`. A namespace therefore counts for a day after its last pod.
+        expr: max by (namespace) (present_over_time(up{job="farview-rule"}[1d])) unless on (namespace) (up{job="farview-rule"} == 1)
         for: 2m
         labels: {severity: critical}
         annotations:
