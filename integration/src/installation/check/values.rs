@@ -112,7 +112,12 @@ async fn daily_requests(
     let (from, until) = (seconds(start), seconds(history.maxt));
     let times = [("start", &*from), ("end", &until), ("step", "1d")];
     let params = [&times[..], &[("query", &query), ("stats", "all"), ("max_source_resolution", resolution)]].concat();
-    let answer = global.get("/api/v1/query_range", &params).await?;
+    // On a busy machine, a store may exceed a timeout while it loads the blocks. The answer then says so.
+    let complete = async || match global.get("/api/v1/query_range", &params).await {
+        Ok(answer) if answer.is_complete() => Ok(answer),
+        other => Err(format!("{other:?}")),
+    };
+    let answer = farview_testkit::poll("a complete answer about the history", complete).await?;
     let points = matrix(&answer)?.into_values().next().unwrap_or_default();
     ensure!(
         points.len() as i64 == (history.maxt - start) / DAY + 1,

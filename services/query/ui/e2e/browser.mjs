@@ -28,7 +28,8 @@ export async function runTests(browser, origin, tests) {
     timezoneId: "UTC",
   });
   const page = await context.newPage();
-  page.setDefaultTimeout(20_000);
+  // This only ends a test that hangs. On a busy machine, a query over months takes long in a build without optimisation.
+  page.setDefaultTimeout(120_000);
   const problems = [];
   page.on("console", (message) => message.type() === "error" && problems.push(message.text()));
   page.on("pageerror", (error) => problems.push(error.message));
