@@ -105,7 +105,11 @@ export function AlertCard({ group, open, history, isExternal }: Props) {
                     Graph
                   </Link>
                 )}
-                {isQuery && <Link to={backtestLink(rule)}>Try over the last weeks</Link>}
+                {isQuery && (
+                  <Link to={backtestLink([rule, ...rules.filter((one) => one.query === rule.query)], isExternal)}>
+                    Try over the last weeks
+                  </Link>
+                )}
                 {rule.duration > 0 && <span class="dim">for {duration(rule.duration * 1_000)}</span>}
                 <span class="dim small end">{lastEvaluation(rule)}</span>
               </p>

@@ -1,6 +1,6 @@
 import { useEffect, useState } from "preact/hooks";
 import { useLoad } from "../api/useLoad";
-import { useParam } from "../app/location";
+import { useListParam, useParam } from "../app/location";
 import { useSettings } from "../app/settings";
 import { Choice, Field, Note, Spinner } from "../common/controls";
 import { CopyText } from "../common/CopyText";
@@ -11,7 +11,7 @@ import { Metric } from "../common/Metric";
 import { Rows } from "../common/Rows";
 import { brief, parseDuration } from "../common/time";
 import { Editor } from "../query/Editor";
-import { backtest, MAX_EVALUATIONS, type Outcome, ruleText, type Trial } from "./backtest";
+import { backtest, MAX_EVALUATIONS, type Outcome, parseScopes, ruleText, scoped, type Trial } from "./backtest";
 import { type Episode, keyOf } from "./history";
 import { HistoryStrip } from "./HistoryStrip";
 import { causeLink } from "./links";
@@ -50,7 +50,9 @@ export default function BacktestPage() {
   const [interval, intervalField] = useDuration("interval", "Interval", "1m", 1_000);
   const [attempt, setAttempt] = useState(0);
   const run = (text: string) => (text === query ? setAttempt(attempt + 1) : setQuery(text));
-  const trial = { query, hold, keepFiringFor, interval, range: parseDuration(range) ?? 0 };
+  const [scopeTexts, setScopes] = useListParam("scope");
+  const scopes = parseScopes(scopeTexts);
+  const trial = { query, scopes, hold, keepFiringFor, interval, range: parseDuration(range) ?? 0 };
   return (
     <div class="stack">
       <h1>Try an alert</h1>
@@ -67,6 +69,17 @@ export default function BacktestPage() {
           {intervalField}
           <Choice label="Time" value={range} options={RANGES} onChange={setRange} />
         </div>
+        {scopes.length > 0 && (
+          <p class="row dim" data-scopes>
+            Evaluated separately for
+            {scopes.map((labels) => (
+              <Metric key={keyOf(labels)} labels={labels} />
+            ))}
+            <button type="button" class="quiet small" onClick={() => setScopes([])}>
+              Use all data together
+            </button>
+          </p>
+        )}
         {!query.trim() ? (
           <p class="dim">Enter the expression of an alert to see when it would have fired.</p>
         ) : !trial.range || trial.range / interval > MAX_EVALUATIONS ? (
@@ -106,7 +119,12 @@ function Firings({ name, trial, outcome }: { name: string; trial: Trial; outcome
   const series = new Set(fired.map((one) => keyOf(one.labels))).size;
   const pending = activations.length - fired.length;
   const rule = { name, type: "alerting", query: trial.query, labels: {}, duration: trial.hold / 1_000 } as AlertingRule;
-  const linkOf = (labels: Episode["labels"], began: number) => causeLink(rule, labels, began);
+  const ruleFor = (labels: Episode["labels"]): AlertingRule => {
+    const scope =
+      trial.scopes?.find((one) => Object.entries(one).every(([name, value]) => labels[name] === value)) ?? {};
+    return { ...rule, labels: scope, query: scoped(trial.query, scope) };
+  };
+  const linkOf = (labels: Episode["labels"], began: number) => causeLink(ruleFor(labels), labels, began);
   return (
     <>
       {warnings.length > 0 && (
@@ -159,7 +177,9 @@ function Firings({ name, trial, outcome }: { name: string; trial: Trial; outcome
                     <button
                       type="button"
                       class="quiet small"
-                      onClick={() => setSubject({ rule, labels: one.labels, began: one.from, isActive: false })}
+                      onClick={() =>
+                        setSubject({ rule: ruleFor(one.labels), labels: one.labels, began: one.from, isActive: false })
+                      }
                     >
                       Why?
                     </button>{" "}

@@ -33,7 +33,7 @@ export function TroubleNote({ rule }: { rule: Rule }) {
   const titles = {
     failed: "The last evaluation failed",
     aborted: `Data were missing, so ${rule.type === "alerting" ? "the alerts keep their state" : "nothing was recorded"}`,
-    partial: "Data were missing, and the rule was evaluated without them",
+    partial: "Data were missing, and the rule was evaluated with the other data",
   };
   return (
     <Note tone={trouble.kind === "failed" ? "bad" : "warn"}>

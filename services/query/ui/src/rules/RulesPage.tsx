@@ -122,7 +122,9 @@ function RuleCard({ rule, isExternal }: { rule: Rule; isExternal?: IsExternal })
           <pre>{rule.query}</pre>
           <p class="row">
             {isQuery && <Link to={ruleLink(rule, rule.labels, isExternal)}>Graph</Link>}
-            {isQuery && rule.type === "alerting" && <Link to={backtestLink(rule)}>Try over the last weeks</Link>}
+            {isQuery && rule.type === "alerting" && (
+              <Link to={backtestLink([rule], isExternal)}>Try over the last weeks</Link>
+            )}
             {isQuery && rule.type === "recording" && (
               <Link to={queryLink(selector({ __name__: rule.name }), "graph")}>Graph of the result</Link>
             )}

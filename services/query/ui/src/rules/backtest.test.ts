@@ -1,6 +1,8 @@
 import { expect, test } from "vitest";
 import type { Sample } from "../api/types";
-import { activationsOf, addRuns, type Runs, ruleText, type Trial } from "./backtest";
+import { activationsOf, addRuns, parseScopes, type Runs, ruleText, scoped, type Trial } from "./backtest";
+import { backtestLink } from "./links";
+import type { AlertingRule } from "./types";
 
 const MINUTE = 60_000;
 const trialOf = (hold: number, keep: number): Trial => ({
@@ -49,4 +51,18 @@ test("alerts fire at the same evaluations as in Prometheus", () => {
 
 test("the rule is written as YAML", () => {
   expect(ruleText("a: b", trialOf(5, 0))).toBe('- alert: "a: b"\n  expr: |\n    up\n    == 0\n  for: 5m');
+});
+
+test("a rule of several Prometheus servers is tried for each of them", () => {
+  const query = "sum(errors) / sum(requests) > 0.05";
+  const rule = (cluster: string) =>
+    ({ name: "A", query, labels: { cluster, severity: "page" } as object }) as AlertingRule;
+  const scopesOf = (link: string) => parseScopes(new URLSearchParams(link.split("?")[1]).getAll("scope"));
+  const scopes = scopesOf(backtestLink([rule("a"), rule("a"), rule("b")], (label) => label === "cluster"));
+  expect(scopes.map((scope) => scoped(query, scope))).toEqual([
+    'sum(errors{cluster="a"}) / sum(requests{cluster="a"}) > 0.05',
+    'sum(errors{cluster="b"}) / sum(requests{cluster="b"}) > 0.05',
+  ]);
+  expect(scopesOf(backtestLink([rule("a")], () => false))).toEqual([]);
+  expect(parseScopes(["{", "null", '{"a":1}'])).toEqual([]);
 });

@@ -3,6 +3,7 @@ import { callApi } from "../api/client";
 import { splitMessages } from "../api/sources";
 import { type Labels, type QueryData, type Series, seriesOf } from "../api/types";
 import { duration } from "../common/format";
+import { withMatcher } from "../query/expression";
 import { conditionOf } from "../query/rewrite";
 import { type Episode, keyOf } from "./history";
 
@@ -16,11 +17,29 @@ const PROBES = 200;
 /** A rule and the time to try it in. All times are in ms. */
 export interface Trial {
   query: string;
+  /** The external labels of each Prometheus that evaluates the rule over its own series. Empty for a rule over all data. */
+  scopes?: Labels[];
   hold: number;
   keepFiringFor: number;
   interval: number;
   range: number;
 }
+
+/** Parses the values of the parameter `scope`, and leaves out invalid ones. */
+export function parseScopes(texts: string[]): Labels[] {
+  return texts.flatMap((text) => {
+    try {
+      const pairs = Object.entries(JSON.parse(text) as object);
+      return pairs.every(([, value]) => typeof value === "string") ? [Object.fromEntries(pairs) as Labels] : [];
+    } catch {
+      return [];
+    }
+  });
+}
+
+/** Restricts an expression to the series of one Prometheus. */
+export const scoped = (query: string, scope: Labels): string =>
+  Object.entries(scope).reduce((expr, [label, value]) => withMatcher(expr, { label, op: "=", value }), query);
 
 /** Consecutive evaluations at which the expression had a result, from the first to the last. */
 type Run = [first: number, last: number];
@@ -100,7 +119,11 @@ export async function backtest(
   };
   for (let from = start; from <= end; from += STEPS * interval) {
     onProgress((from - start) / range);
-    addRuns(runs, await load(query, from, Math.min(end, from + (STEPS - 1) * interval), interval), interval);
+    for (const scope of trial.scopes?.length ? trial.scopes : [{}]) {
+      const series = await load(scoped(query, scope), from, Math.min(end, from + (STEPS - 1) * interval), interval);
+      const alerts = series.map((one) => ({ ...one, metric: { ...scope, ...one.metric } }));
+      addRuns(runs, alerts, interval);
+    }
     if (runs.size >= MAX_SERIES) throw new Error(`The expression has ${MAX_SERIES} or more series. Narrow it down.`);
   }
   const activations = activationsOf(runs, trial);

@@ -40,10 +40,14 @@ export function causeLink(
   return ruleLink(rule, labels, isExternal, { end, range: 4 * after, mark: began, causes: true });
 }
 
-/** Links to the page that shows when a rule would have fired. */
-export function backtestLink({ name, query, duration: hold, keepFiringFor }: AlertingRule): string {
+/** Links to the page that shows when a rule would have fired. `copies` are the same rule in all Prometheus servers that have it. */
+export function backtestLink(copies: [AlertingRule, ...AlertingRule[]], isExternal?: IsExternal): string {
+  const [{ name, query, duration: hold, keepFiringFor }] = copies;
+  const own = ({ labels }: Rule) => Object.entries(labels).filter(([label, value]) => isExternal?.(label, value));
+  const scopes = [...new Set(copies.map((rule) => JSON.stringify(Object.fromEntries(own(rule)))))];
+  const scope = scopes.some((one) => one !== "{}") ? scopes : undefined;
   const seconds = (count: number) => (count ? duration(count * 1_000) : undefined);
-  return `backtest?${encode({ name, expr: query, for: seconds(hold), keep_firing_for: seconds(keepFiringFor) })}`;
+  return `backtest?${encode({ name, expr: query, scope, for: seconds(hold), keep_firing_for: seconds(keepFiringFor) })}`;
 }
 
 /** Returns the rule from which an alert with these labels comes. Each cluster has its own. */

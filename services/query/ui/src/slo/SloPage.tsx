@@ -23,6 +23,7 @@ import {
   hoursOf,
   OBJECTIVES,
   type Period,
+  runsOut,
   type Slo,
   slosOf,
 } from "./slo";
@@ -208,10 +209,10 @@ function Table({ slos, month, quarter, now, zone }: TableProps) {
                   )}
                 </td>
                 <td class="num">
-                  <Remaining share={inMonth.remaining} />
+                  <Remaining share={inMonth.remaining} isBurning={runsOut(slo, month, now)} />
                 </td>
                 <td class="num">
-                  <Remaining share={inQuarter.remaining} />
+                  <Remaining share={inQuarter.remaining} isBurning={runsOut(slo, quarter, now)} />
                 </td>
                 {isCurrent && (
                   <td class="num">
@@ -242,9 +243,12 @@ const Achieved = ({ verdict, achieved, coverage }: Achievement) => (
   </>
 );
 
-const Remaining = ({ share }: { share?: number }) =>
+const Remaining = ({ share, isBurning }: { share?: number; isBurning: boolean }) =>
   share === undefined ? (
     <>–</>
   ) : (
-    <Badge tone={share < 0 ? "bad" : share < 0.25 ? "warn" : "good"}>{percent(share)}</Badge>
+    <>
+      <Badge tone={share < 0 ? "bad" : share < 0.25 || isBurning ? "warn" : "good"}>{percent(share)}</Badge>
+      {isBurning && share > 0 && <div class="dim small">runs out at this rate</div>}
+    </>
   );

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import type { Sample } from "../api/types";
-import { achievementOf, budgetUse, burnRate, errorQuery, errorsIn, hoursOf, slosOf } from "./slo";
+import { achievementOf, budgetUse, burnRate, errorQuery, errorsIn, hoursOf, runsOut, slosOf } from "./slo";
 
 const HOUR = 3_600_000;
 const labels = { sloth_id: "shop-availability", sloth_service: "shop", sloth_slo: "availability", cluster: "east" };
@@ -88,4 +88,17 @@ test("the objective is achieved if enough of all events were good", () => {
   expect(judge([0.1, 0], [], 100, 2)?.verdict).toBe("at risk");
   expect(judge([0.1, 0], [], 5, 2)?.verdict).toBe("missed");
   expect(judge([], [], 5, 2)).toBeUndefined();
+});
+
+test("a budget that burns fast is at risk, although most of it is left", () => {
+  const period = { from: 0, to: 720 * HOUR };
+  const sloAt = (current: number) => {
+    const errors = [{ metric: { ...labels, __name__: "slo:sli_error:ratio_rate1h" }, values: samples(0, 0, 0) }];
+    return { ...slosOf(errors, [{ metric: labels, value: [0, "0.99"] as Sample }])[0]!, current };
+  };
+  expect([0.54, 0.005].map((ratio) => achievementOf(sloAt(ratio), period, 3 * HOUR)?.verdict)).toEqual([
+    "at risk",
+    "met so far",
+  ]);
+  expect([3, 719, 721].map((hours) => runsOut(sloAt(0.54), period, hours * HOUR))).toEqual([true, false, false]);
 });

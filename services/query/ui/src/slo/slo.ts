@@ -166,10 +166,17 @@ export function achievementOf(slo: Slo, period: Period, now: number): Achievemen
   const [achieved, isOver, past] = [1 - ratio, now >= period.to, hoursOf(period, now)];
   // Rounding errors must not decide.
   const isMet = achieved >= slo.objective - 1e-12;
-  const verdict = isMet ? (isOver ? "met" : "met so far") : isOver || remaining <= 0 ? "missed" : "at risk";
+  const soFar = runsOut(slo, period, now) ? "at risk" : "met so far";
+  const verdict = isMet ? (isOver ? "met" : soFar) : isOver || remaining <= 0 ? "missed" : "at risk";
   return { verdict, achieved, coverage: Math.min(1, (hours * HOUR) / (past.to - past.from)) };
 }
 
 /** Returns the current burn rate. At 1 the budget lasts exactly until the end of the period. */
 export const burnRate = ({ current, objective }: Slo): number | undefined =>
   current === undefined || objective === undefined || objective >= 1 ? undefined : current / (1 - objective);
+
+/** Returns whether the current burn rate uses up the remaining budget before the end of the period. */
+export function runsOut(slo: Slo, period: Period, now: number): boolean {
+  const [burn = 0, { remaining = 1 }] = [burnRate(slo), budgetUse(slo, period)];
+  return now < period.to && burn > 1 && (burn * (period.to - now)) / (period.to - period.from) > remaining;
+}
