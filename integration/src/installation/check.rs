@@ -44,5 +44,6 @@ pub async fn run(installation: &mut Installation) -> anyhow::Result<()> {
     println!("farview doctor finds no fault, except that the history lacks metrics of the present");
     faults::rulers(installation).await?;
     faults::receivers(installation).await?;
-    faults::prometheus(installation).await
+    faults::prometheus(installation).await?;
+    faults::each_process(installation).await
 }

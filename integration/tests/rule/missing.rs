@@ -1,4 +1,4 @@
-//! Tests rules whose data are incomplete.
+//! Tests the strategies `abort` and `warn` while data are missing.
 
 use super::{addresses, arrival, assert_each_second, assert_uninterrupted, now, rule_arguments, shown_rule, start};
 use farview_integration::alerts::{Inbox, Received};
@@ -6,11 +6,13 @@ use farview_testkit::prometheus::{Prometheus, ScrapeTarget};
 
 const RULES: &str = r#"groups:
 - name: strict
+  partial_response_strategy: abort
   rules:
   - {record: "west:time", expr: "time() * max(up{cluster='west'})"}
   - {record: "own:time", expr: "vector(time())"}
   - {alert: Up, expr: "up{cluster='west'} == 1", annotations: {value: "{{ $value }}"}}
 - name: derived
+  partial_response_strategy: abort
   rules:
   - {alert: Fresh, expr: "time() - west:time{cluster='global'} < 6"}
 - name: lenient
@@ -32,23 +34,30 @@ async fn missing_data_keep_alerts_as_they_are_and_are_made_up() {
     let mut args = rule_arguments(dir.path(), RULES, &inbox);
     args.extend([format!("--query={}", of_query.0), format!("--data-dir={}", dir.path().display())]);
     args.extend(
-        ["--farview.missing-data-for=5s", "--label=cluster=\"global\"", "--alert.label-drop=cluster"]
-            .map(str::to_owned),
+        [
+            "--farview.missing-data-for=5s",
+            "--farview.missing-data-label=team=\"a\"",
+            "--label=cluster=\"global\"",
+            "--alert.label-drop=cluster",
+        ]
+        .map(str::to_owned),
     );
     let ruler = start(dir.path(), "rule", of_ruler, &args).await;
     let query =
         start(dir.path(), "query", of_query, &[sidecar.grpc, ruler.grpc].map(|at| format!("--endpoint={at}"))).await;
     arrival(&inbox, "Fresh", 0, Received::is_firing).await;
-    assert!(arrival(&inbox, "Up", 0, Received::is_firing).await.link.starts_with("/graph?g0.expr=up%7Bcluster"));
+    let link = arrival(&inbox, "Up", 0, Received::is_firing).await.link;
+    assert!(link.starts_with(&format!("{}/graph?g0.expr=up%7Bcluster", query.url())), "{link}");
 
     let killed = now();
     sidecar.kill().await.unwrap();
-    for (group, rules) in [("strict", "Up, west:time"), ("derived", "Fresh"), ("lenient", "Gone")] {
-        let is_it = |alert: &Received| alert.labels["rule_group"] == group && alert.annotations["rules"] == rules;
-        let missing =
-            arrival(&inbox, "FarviewRuleDataMissing", killed + 3_000, is_it).await.annotations["missing"].to_string();
-        assert!(missing.contains(&sidecar.grpc.to_string()), "{missing}");
-    }
+    let names_all = |alert: &Received| alert.annotations["groups"] == "derived, lenient, strict";
+    let alert = arrival(&inbox, "FarviewRuleDataMissing", killed + 3_000, names_all).await;
+    assert_eq!(
+        (&alert.annotations["rules"], &alert.labels["team"]),
+        (&"Fresh, Gone, Up, west:time".into(), &"a".into())
+    );
+    assert!(alert.annotations["missing"].to_string().contains(&sidecar.grpc.to_string()), "{alert:?}");
     arrival(&inbox, "Gone", killed, Received::is_firing).await;
     assert_eq!(arrival(&inbox, "Up", now(), Received::is_firing).await.annotations["value"], "1");
     assert_each_second(&query.url(), "own:time{cluster='global'}", killed).await;
@@ -60,10 +69,7 @@ async fn missing_data_keep_alerts_as_they_are_and_are_made_up() {
     sidecar.restart().unwrap();
     assert_each_second(&query.url(), "west:time", killed).await;
     arrival(&inbox, "Gone", killed, |alert| !alert.is_firing()).await;
-    arrival(&inbox, "FarviewRuleDataMissing", killed, |alert| {
-        alert.labels["rule_group"] == "derived" && !alert.is_firing()
-    })
-    .await;
+    arrival(&inbox, "FarviewRuleDataMissing", killed, |one| one.labels == alert.labels && !one.is_firing()).await;
     arrival(&inbox, "Fresh", now(), Received::is_firing).await;
     assert_uninterrupted(&inbox.named("Up"));
     assert_uninterrupted(&inbox.named("Fresh"));

@@ -1,9 +1,13 @@
 //! Tests rulers with real query services, Prometheus servers and an Alertmanager. `FARVIEW_RULE_ROUNDS` sets the number of faults.
 
+mod backfill;
+mod doctor;
 mod faults;
 mod missing;
+mod outages;
 mod reference;
 mod restarts;
+mod waiting;
 
 use farview_integration::alerts::{Inbox, Received};
 use farview_integration::process::Answer;

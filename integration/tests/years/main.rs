@@ -2,13 +2,13 @@
 //!
 //! Stores, receivers and query services are started from their flags, and call each other over a [`network`] in memory. Shippers and
 //! compactors are those of the product too, and the blocks are real. Prometheus, the bucket and a part of the [`sidecar`] are models. A seed
-//! chooses the settings and the [`events`].
+//! chooses the settings and the [`events`]. The [`rulers`] have an installation of their own.
 //!
 //! | variable | meaning |
 //! |---|---|
 //! | `FARVIEW_YEARS_RUNS` | number of installations |
 //! | `FARVIEW_YEARS_SEED` | seed of the first one |
-//! | `FARVIEW_YEARS_DAYS` | simulated time of each |
+//! | `FARVIEW_YEARS_DAYS` | simulated time of each. The rulers run for five intervals for each day |
 
 #![allow(
     clippy::unwrap_used,
@@ -25,6 +25,8 @@ mod events;
 mod network;
 mod notices;
 mod query;
+mod rule_model;
+mod rulers;
 mod samples;
 mod sender;
 mod server;
@@ -68,9 +70,36 @@ async fn operate(seed: u64, days: u64) -> bool {
     result.is_ok()
 }
 
-// A process has one simulated machine, so this program has only one test.
+/// Operates the rulers, and returns whether all of their alerts and results were right.
+async fn operate_rulers(seed: u64, days: u64) -> bool {
+    let (start, rounds) = (Instant::now(), 5 * days as i64);
+    let mut rulers = rulers::Rulers::new(seed, rounds).await;
+    let result = rulers.run(rounds).await;
+    match &result {
+        Ok(()) => println!(
+            "seed {seed}: {rounds} intervals of the rulers in {:.0?}, {} events",
+            start.elapsed(),
+            rulers.log.len()
+        ),
+        Err(error) => println!("{}\nseed {seed} failed: {error:#}", rulers.report().await),
+    }
+    result.is_ok()
+}
+
 #[test]
 fn every_sample_is_answered_once_or_named_as_missing() {
+    each_seed(operate);
+}
+
+#[test]
+fn rules_have_the_results_of_the_complete_data() {
+    each_seed(operate_rulers);
+}
+
+fn each_seed(operate: impl AsyncFn(u64, u64) -> bool) {
+    // A process has one simulated machine.
+    static MACHINE: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+    let _machine = MACHINE.lock();
     let (first, days) = (setting("SEED", 6), setting("DAYS", 14));
     // The end of its runtime ends all tasks of an installation.
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();

@@ -18,7 +18,12 @@ pub(crate) struct Services {
     site: Arc<Site>,
 }
 
-async fn start_query(site: &Arc<Site>, name: &'static str, endpoints: &[&str], more: Option<String>) -> Service {
+pub(crate) async fn start_query(
+    site: &Arc<Site>,
+    name: &'static str,
+    endpoints: &[&str],
+    more: Option<String>,
+) -> Service {
     let endpoints = endpoints.iter().map(|name| format!("--endpoint=dns+{name}:{GRPC}"));
     let own = ["--query.replica-label=replica", "--query.workers=1"].map(str::to_owned);
     let flags: Vec<String> = endpoints.chain(own).chain(more).collect();

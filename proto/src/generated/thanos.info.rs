@@ -88,6 +88,9 @@ pub struct FarviewInfo {
     /// Set by endpoints that serve `farview.Leaf`.
     #[prost(message, optional, tag = "7")]
     pub leaf: ::core::option::Option<super::super::farview::LeafInfo>,
+    /// Set by rulers: the names of all metrics that the endpoint has or writes.
+    #[prost(string, repeated, tag = "8")]
+    pub metric_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Set by endpoints that serve `farview.Fingerprints`. It changes with the announced data.
     #[prost(fixed64, tag = "1100")]
     pub data_version: u64,

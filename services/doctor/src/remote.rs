@@ -4,8 +4,8 @@ use anyhow::{Context, bail};
 use farview_checks::{Finding, Place, Severity};
 use farview_config::{Error, redact_url};
 use farview_facts::{Report, now};
+use farview_httpclient::{HttpClient, HttpClientConfig};
 use farview_model::error::with_causes;
-use farview_prometheus::{Auth, HttpClientConfig};
 use serde::Deserialize;
 use std::time::Duration;
 use url::Url;
@@ -38,8 +38,8 @@ pub(crate) async fn ask(urls: &[String], client: HttpClientConfig) -> anyhow::Re
     let mut first_ahead = 0;
     for text in if urls.is_empty() { &default } else { urls } {
         let mut url = parse_url(text)?;
-        let (auth, asked) = (Auth::new(client.clone()).with_user_of(&mut url), now());
-        match (fetch(&url, &auth).await, &mut all) {
+        let (settings, asked) = (client.clone().with_user_of(&mut url), now());
+        match (fetch(&url, settings).await, &mut all) {
             (Ok(report), None) => (first_ahead, all) = (report.sent.saturating_sub(now()), Some(report)),
             (Ok(report), Some(all)) => {
                 all.extend(report.into_services(asked.saturating_add(first_ahead), now().saturating_add(first_ahead)));
@@ -50,10 +50,12 @@ pub(crate) async fn ask(urls: &[String], client: HttpClientConfig) -> anyhow::Re
     Ok((all.unwrap_or_default(), unanswered))
 }
 
-async fn fetch(base: &Url, auth: &Auth) -> anyhow::Result<Report> {
+async fn fetch(base: &Url, settings: HttpClientConfig) -> anyhow::Result<Report> {
     let mut url = base.clone();
     url.set_path(&format!("{}/api/v1/doctor/facts", base.path().trim_end_matches('/')));
-    let request = auth.authorize(auth.clients()?.current().0.get(url).timeout(TIMEOUT))?;
+    let client = HttpClient::new(settings)?;
+    let request = client.request(Default::default(), url).timeout(TIMEOUT);
+    let request = client.authorize(request).await.map_err(anyhow::Error::msg)?;
     let mut response = request.send().await.map_err(|error| anyhow::anyhow!(with_causes(&error.without_url())))?;
     let (status, mut body) = (response.status(), Vec::new());
     while let Some(piece) = response.chunk().await.context("the response was interrupted")? {
@@ -67,7 +69,9 @@ async fn fetch(base: &Url, auth: &Auth) -> anyhow::Result<Report> {
         (200, Ok(Envelope { data: Some(report), .. })) if !report.services.is_empty() => Ok(report),
         (401 | 403, _) => bail!("{status}; put user and password into the URL, or set --http-client-file"),
         (200 | 404, _) => {
-            bail!("it is not a query service or a compactor of this version of Farview, or it has a route prefix")
+            bail!(
+                "it is not a query service, a ruler or a compactor of this version of Farview, or it has a route prefix"
+            )
         }
         (_, envelope) => bail!("{status}: {}", envelope.map(|envelope| envelope.error).unwrap_or_default()),
     }

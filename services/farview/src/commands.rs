@@ -8,7 +8,7 @@ use clap_complete::Shell;
 use farview_bootstrap::version;
 use farview_config::nearest;
 
-use crate::services::{Service, bucket_tools, services};
+use crate::services::{Service, bucket_tools, rule_tools, services};
 use crate::{BUILD, docs, doctor, promql};
 
 /// Thanos' subcommands that Farview does not have, each with an explanation.
@@ -112,7 +112,7 @@ pub(crate) fn command() -> Command {
     command
         .subcommand((doctor::tool().command)().0)
         .subcommand(promql::command())
-        .subcommand(farview_tools::command(&bucket_tools()))
+        .subcommand(farview_tools::command(&bucket_tools(), &rule_tools()))
         .subcommand(Command::new("version").about("Prints the version"))
         .subcommand(
             Command::new("completions").about("Prints a completion script for a shell").arg(clap::arg!(<SHELL>)),

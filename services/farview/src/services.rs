@@ -57,3 +57,8 @@ pub(crate) fn bucket_tools() -> Vec<ToolCommand> {
     tools.extend(farview_compact::bucket_tools());
     tools
 }
+
+/// Returns the tools for rule files. One of them is a part of the ruler.
+pub(crate) fn rule_tools() -> [ToolCommand; 2] {
+    [farview_tools::rules_check(), farview_rule::backfill_tool()]
+}

@@ -9,7 +9,8 @@ use farview_discovery::{Address, Answer, TargetStatus, Unavailable};
 use farview_facts::query::{self as facts, CostlyQuery, Missing, Name, Protocol};
 use farview_facts::{Inquiry, Range, Report, Reporter, Request, Service};
 use farview_model::time::unix_millis;
-use farview_storeapi::{Component, EndpointInfo};
+use farview_model::{METRIC_NAME, Matcher, TimeRange};
+use farview_storeapi::{CallOptions, Component, EndpointInfo, Frame, SelectRequest, StoreClient, StoreError};
 use futures::future::join_all;
 use futures::{FutureExt, StreamExt, stream};
 use std::collections::HashSet;
@@ -27,6 +28,8 @@ const HOP: u64 = 3_000;
 const CONNECTIONS: usize = 7;
 /// A name with more addresses than this is not that of a load balancer.
 const MAX_BALANCER_ADDRESSES: usize = 3;
+/// Range of the request by which an endpoint is tried, in ms.
+const TRIAL_RANGE: i64 = 600_000;
 /// Number of reported queries.
 const COSTLY_QUERIES: usize = 10;
 /// Maximum size of the report of an endpoint, in bytes.
@@ -104,7 +107,9 @@ async fn examine(inquiry: &Inquiry, id: String, endpoints: &Endpoints) {
             timeout_at(deadline, is_balanced(endpoints, address, &live.identity)).await.ok()
         };
         let report = async { timeout_at(deadline, ask(endpoints, &endpoint, request)).await? };
-        let (protocol, balanced, report) = tokio::join!(protocol, balanced, report);
+        let trial = async { timeout_at(deadline, request.fresh.then(|| try_reading(&endpoint))?).await.ok()? };
+        let (protocol, balanced, report, trial) = tokio::join!(protocol, balanced, report, trial);
+        facts.trial = trial;
         (facts.protocol, facts.is_balanced) = (protocol, balanced.unwrap_or_default());
         match report {
             Ok(services) => {
@@ -161,6 +166,34 @@ fn describe(endpoints: &Endpoints, endpoint: &Endpoint) -> facts::Endpoint {
         uses_tls: endpoints.uses_tls(endpoint.peer.address()),
         ..facts::Endpoint::default()
     }
+}
+
+/// Reads one series `up` from the newest data of an endpoint, and returns the number of series. A query service tries its own endpoints.
+async fn try_reading(endpoint: &Endpoint) -> Option<Result<u64, String>> {
+    let live = endpoint.live.as_ref().filter(|live| live.identity.component != Component::QUERY)?;
+    let end = endpoint
+        .info
+        .as_ref()?
+        .store
+        .as_ref()?
+        .tsdbs
+        .iter()
+        .map(|tsdb| tsdb.range.maxt)
+        .max()?
+        .min(farview_facts::now());
+    let range = TimeRange::new(end.saturating_sub(TRIAL_RANGE), end);
+    let request = SelectRequest { limit: 1, ..SelectRequest::new(range, vec![Matcher::equal(METRIC_NAME, "up")]) };
+    let read = async {
+        let (mut frames, mut count) =
+            (StoreClient::new(live.channel.clone()).select(&request, &CallOptions::default()).await?, 0);
+        while let Some(decoded) = frames.next().await.transpose()? {
+            if let Frame::Series(series) = decoded.frame {
+                count += series.len() as u64;
+            }
+        }
+        Ok::<_, StoreError>(count)
+    };
+    Some(read.boxed().await.map_err(|error| error.message))
 }
 
 /// Returns whether new connections reach another process than `known`, with other data. Query services behind a load balancer have the same data.

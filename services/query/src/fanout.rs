@@ -297,6 +297,9 @@ impl Fanout {
         if error.kind == ErrorKind::LimitExceeded {
             self.endpoints.limits.hit_in(&endpoint.address, &error.message);
         }
+        if endpoint.info.as_ref().is_some_and(|info| !criteria.may_select(&info.metric_names)) {
+            return Ok(());
+        }
         let others: Vec<_> = queried
             .into_iter()
             .filter(|other| other.address != endpoint.address && !run.has_failed(&other.address))

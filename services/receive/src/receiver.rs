@@ -4,9 +4,10 @@ use crate::intake::{Intake, Memory, Outcome, Rules};
 use crate::metrics::Metrics;
 use crate::refusal::Refusal;
 use axum::http::StatusCode;
-use farview_facts::{Limits, Reporter};
+use farview_facts::{Limits, Problem, Reporter};
 use farview_journal::Journal;
 use futures::future::try_join_all;
+use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
@@ -20,7 +21,14 @@ pub(crate) struct Receiver {
     max_series_memory: u64,
     decoders: Arc<Semaphore>,
     limits: Limits,
+    refusals: Arc<Mutex<Refusals>>,
 }
+
+/// The time of the last request with refused samples, in ms, and the reason.
+type Refusals = (i64, Option<Problem>);
+
+/// Time for which the doctor is told of refused samples, in ms.
+const REFUSALS_FOR: i64 = 5 * 60_000;
 
 /// Counts a request until it is dropped.
 struct Pending<'a>(&'a Gauge);
@@ -50,7 +58,11 @@ impl Receiver {
         facts: &Reporter,
     ) -> Self {
         let (series, flag) = (Arc::clone(&journal), Some("--farview.journal-memory".to_owned()));
+        let refusals = Arc::new(Mutex::new(Refusals::default()));
+        let reported = Arc::clone(&refusals);
         facts.add_known(move |own| {
+            let (last, problem) = reported.lock().clone();
+            own.refused_samples = problem.filter(|_| farview_facts::now() - last < REFUSALS_FOR);
             own.memory.push(farview_facts::Memory {
                 flag: flag.clone(),
                 used: series.memory(),
@@ -59,15 +71,27 @@ impl Receiver {
         });
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let decoders = Arc::new(Semaphore::new(rules.tenants.max_concurrency().unwrap_or(cores).min(cores)));
-        Self { journal, rules: Arc::new(rules), metrics, max_series_memory, decoders, limits: facts.limits.clone() }
+        Self {
+            journal,
+            rules: Arc::new(rules),
+            metrics,
+            max_series_memory,
+            decoders,
+            limits: facts.limits.clone(),
+            refusals,
+        }
     }
 
-    /// Tells the doctor if a limit is the reason for a refusal.
+    /// Tells the doctor of a refusal.
     pub(crate) fn note(&self, refusal: &Refusal) {
         let is_limit = matches!(refusal.status, StatusCode::PAYLOAD_TOO_LARGE | StatusCode::TOO_MANY_REQUESTS);
         if is_limit || refusal.text.contains("--farview.write-memory") {
-            self.limits.hit_in("", &refusal.text);
+            return self.limits.hit_in("", &refusal.text);
         }
+        let ((last, problem), now) = (&mut *self.refusals.lock(), farview_facts::now());
+        problem.take_if(|_| now - *last >= REFUSALS_FOR);
+        Problem::update(problem, Some(refusal.text.clone()), now);
+        *last = now;
     }
 
     /// Stores the valid samples that `decode` finds, and returns when they are durable. `memory` has the size of the encoded request.
@@ -97,6 +121,7 @@ impl Receiver {
         let status = written.as_ref().err().map(|refusal| &refusal.status).or(outcome.rejected.keys().next());
         metrics.observe(status.unwrap_or(&StatusCode::OK).as_str(), tenant, outcome.sent_series, outcome.sent_samples);
         written?;
+        outcome.refusal().iter().for_each(|refusal| self.note(refusal));
         for (status, (count, _)) in &outcome.rejected {
             metrics.rejected.get_or_create(&[("code", status.as_str().to_owned())]).inc_by(*count);
         }

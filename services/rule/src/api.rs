@@ -52,14 +52,13 @@ impl Api {
         Alert { labels, annotations, state: alert.state, active_at: time(Some(alert.active_at)), value }
     }
 
-    fn rule(&self, rule: &farview_rules::Rule, status: &RuleStatus) -> Rule {
+    fn rule(&self, rule: &farview_rules::Rule, status: &RuleStatus, interval: i64) -> Rule {
         let (health, last_error) = match &status.health {
+            _ if let Some(problem) = status.standstill(interval, crate::now()) => ("err", problem.error),
             Health::Unknown => ("unknown", String::new()),
             Health::Ok => ("ok", String::new()),
             Health::Failed(error) => ("err", error.to_string()),
-            Health::Incomplete(cause) => {
-                (if cause.is_evaluated { "ok" } else { "err" }, format!("{INCOMPLETE}{}", cause.missing.join("; ")))
-            }
+            Health::Incomplete(cause) => ("ok", format!("{INCOMPLETE}{}", cause.texts().join("; "))),
         };
         let alerting = rule.alerting.as_ref().map(|alerting| AlertingRule {
             state: status.alerts.iter().map(|alert| alert.state).max().unwrap_or(AlertState::Inactive),
@@ -109,16 +108,17 @@ impl Api {
             let mut extras = Vec::new();
             for (rule, status) in filter.selects_group(&group).then(|| board.rules_of(number))? {
                 let status = status.lock();
-                let rule = self.rule(&board.book.rules[rule].rule, &status);
+                let rule = self.rule(&board.book.rules[rule].rule, &status, entry.schedule.interval);
                 if is_selected(&rule) {
-                    let missing = if let Health::Incomplete(cause) = &status.health { &cause.missing[..] } else { &[] };
-                    extras.push((missing.to_vec(), status.cursor));
+                    let missing =
+                        if let Health::Incomplete(cause) = &status.health { cause.texts() } else { Vec::new() };
+                    extras.push((missing, status.cursor));
                     group.rules.push(rule);
                 }
             }
             (!group.rules.is_empty() || entry.rules.is_empty()).then_some(Shown {
                 group,
-                strategy: entry.group.strategy,
+                strategy: entry.strategy,
                 extras,
             })
         };

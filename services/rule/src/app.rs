@@ -2,25 +2,28 @@
 
 use crate::api::{Api, success};
 use crate::book::Defaults;
-use crate::client::Client;
-use crate::config::{Config, QueryFlags};
+use crate::config::Config;
+use crate::connect::{connect, query_configs, tls_config};
+use crate::facts::Facts;
 use crate::group::Shared;
-use crate::history::{History, Recent};
+use crate::history::{History, progress_labels};
 use crate::info::RulerInfo;
 use crate::manager::{Manager, Reload, RuleFiles};
 use crate::metrics::Metrics;
+use crate::missing::MissingSources;
 use crate::notifier::Notifier;
 use crate::output::{Destination, Output, RemoteWrite, RemoteWriteFile};
-use crate::servers::{self, FilesConfig, Finder, ServersConfig};
+use crate::recent::Recent;
+use crate::servers::{Finder, ServersConfig};
 use anyhow::Context;
 use axum::Router;
 use axum::http::StatusCode;
 use axum::routing::{get, post};
-use farview_bootstrap::{CancellationToken, GrpcClientFlags, GrpcServer, HttpServer, Process, Servers, fit_memory};
-use farview_channels::{ClientTls, ClientTlsConfig, ServicePeers};
-use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Lookup, Target};
+use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers, fit_memory, host_name};
+use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Lookup};
 use farview_journal::{Journal, JournalService, JournalStore, Timing};
 use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings, Membership};
+use farview_model::Labels;
 use farview_objstore::BucketConfig;
 use farview_promql::engine::{Engine, EngineOptions};
 use farview_proto::farview::journal_server::JournalServer;
@@ -30,16 +33,15 @@ use farview_rules::Restore;
 use farview_storeapi::{AnswerLimits, StoreServer};
 use farview_webui::Pages;
 use serde_json::json;
-use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tower_http::cors::CorsLayer;
 
 /// The interval at which a journal in a folder is read. Rules that read the results of others wait for it.
 const FOLDER_ROUND: Duration = Duration::from_millis(200);
-/// Results may be this much older than `--farview.rule-catch-up`, because of a `query_offset`. In ms.
-const MAX_OFFSET: i64 = 24 * 3_600_000;
+/// Maximum number of groups that fill gaps at a time.
+const FILLERS: usize = 4;
 
 /// A ruler whose listeners are bound but that does not evaluate or serve yet.
 pub struct App {
@@ -47,18 +49,6 @@ pub struct App {
     pub servers: Servers,
     manager: Manager,
     reloads: mpsc::Receiver<Reload>,
-}
-
-fn tls_config(flags: &GrpcClientFlags) -> ClientTlsConfig {
-    ClientTlsConfig {
-        ca_file: flags.ca.clone(),
-        cert_file: flags.cert.clone(),
-        key_file: flags.key.clone(),
-        server_name: flags.server_name.clone(),
-        insecure_skip_verify: flags.skip_verify,
-        min_version: flags.min_version,
-        ..ClientTlsConfig::default()
-    }
 }
 
 /// Joins the other members, and their journal unless the results are sent elsewhere.
@@ -113,46 +103,20 @@ async fn join(
     Ok((Some(journal), membership))
 }
 
-fn query_configs(flags: &QueryFlags, own: Option<SocketAddr>) -> anyhow::Result<Vec<ServersConfig>> {
-    let mut configs: Vec<ServersConfig> = flags.config.parse()?.unwrap_or_default();
-    for address in &flags.addresses {
-        configs.push(ServersConfig::from_flag(address, 10902).context("--query")?);
-    }
-    if !flags.sd_files.is_empty() {
-        let files = FilesConfig { files: flags.sd_files.clone(), refresh_interval: Some(flags.sd_interval) };
-        configs.push(ServersConfig { file_sd_configs: vec![files], ..ServersConfig::default() });
-    }
-    if configs.is_empty() && flags.grpc.is_empty() {
-        let (mut address, prefix) =
-            own.zip(flags.in_process.as_ref()).context("--query.config has no query service")?;
-        if address.ip().is_unspecified() {
-            address.set_ip(Ipv4Addr::LOCALHOST.into());
-        }
-        configs.push(ServersConfig::from_flag(&format!("{address}/{prefix}"), 0)?);
-    }
-    Ok(configs)
-}
-
-fn client(config: &Config, lookup: &Arc<dyn Lookup>, metrics: &Metrics, process: &Process) -> anyhow::Result<Client> {
-    let flags = &config.query;
-    let dns = |prefix| process.registry.register(|registry| DnsMetrics::register(registry, &[prefix]));
-    let finder = Finder {
-        lookup: Arc::clone(lookup),
-        interval: flags.dns_interval.get(),
-        metrics: dns("thanos_rule_query_apis"),
-        connections: flags.max_queries.get(),
+/// Returns the URL of a query service for the links in alerts. Alertmanager and its receivers cannot use a relative one.
+fn external_url(config: &Config, process: &Process) -> anyhow::Result<String> {
+    let own = || {
+        let port = process.shared_http_address().map_or(10902, |address| address.port());
+        let host = config.query.grpc.first().map(|target| target.host().to_owned()).or_else(|| host_name().ok());
+        let prefix = config.query.in_process.as_deref().unwrap_or_default().trim_matches('/');
+        format!("http://{}:{port}/{prefix}", host.as_deref().unwrap_or("localhost"))
     };
-    let (mut http, mut targets) = (Vec::new(), flags.grpc.clone());
-    for mut entry in query_configs(flags, process.shared_http_address())? {
-        for address in entry.grpc_config.take().unwrap_or_default().endpoint_addresses {
-            targets.push(address.parse::<Target>().context("--query.config: endpoint_addresses")?);
-        }
-        http.push(servers::Servers::start(entry, &finder, process).context("query services")?);
-    }
-    let tls = config.grpc_client.secure.then(|| ClientTls::new(tls_config(&config.grpc_client)).map(Arc::new));
-    let tls = tls.transpose().context("--grpc-client-tls-*")?;
-    let follow = |targets| ServicePeers::follow(targets, Arc::clone(lookup), tls, dns("thanos_rule_endpoints"));
-    Ok(Client::new(http, Some(targets).filter(|targets| !targets.is_empty()).map(follow), flags, metrics.clone()))
+    let url = match config.alerts.query_url.trim() {
+        "" => query_configs(&config.query)?.iter().find_map(ServersConfig::link).unwrap_or_else(own),
+        given if given.contains("://") || given.starts_with('/') => given.to_owned(),
+        host => format!("http://{host}"),
+    };
+    Ok(url.trim_end_matches('/').to_owned())
 }
 
 fn engine_options(config: &Config) -> anyhow::Result<EngineOptions> {
@@ -187,10 +151,13 @@ fn routes(config: &Config, api: Api, journal: Option<Arc<Journal>>, process: &Pr
     let flags: serde_json::Map<_, _> = process.flags.0.iter().map(|one| (one.flag.clone(), json!(one.value))).collect();
     let build = process.build;
     let build = json!({"version": build.version, "revision": build.revision, "branch": build.branch, "buildDate": build.build_date});
+    let reporter = process.facts.clone();
+    let facts = async move || success(&json!(reporter.report(Default::default()).await));
     let mut routes = api
         .routes(&process.http_metrics)
         .route("/api/v1/status/flags", get(async move || success(&flags.into())))
         .route("/api/v1/status/buildinfo", get(async move || success(&build)))
+        .route("/api/v1/doctor/facts", get(facts))
         .route("/-/flush", post(move || flush(journal)))
         .merge(farview_webui::router(Pages::Rule));
     if !config.web.disable_cors {
@@ -223,44 +190,77 @@ impl farview_bootstrap::App for App {
 
         let dns = HickoryConfig { name_servers: config.members.dns_servers.clone(), ..HickoryConfig::default() };
         let lookup: Arc<dyn Lookup> = Arc::new(HickoryLookup::new(dns).context("DNS")?);
-        let client = Arc::new(client(&config, &lookup, &metrics, &process)?);
-        let dns = process.registry.register(|registry| DnsMetrics::register(registry, &["thanos_rule_alertmanagers"]));
+        let dns = |prefix| process.registry.register(|registry| DnsMetrics::register(registry, &[prefix]));
+        let flags = (&config.query, &config.grpc_client);
+        let mut client = connect(flags, &lookup, &metrics, dns, (&process.tasks, process.shared_routes()))?;
+        client.ruler = external.clone();
+        let client = Arc::new(client);
+        let dns = dns("thanos_rule_alertmanagers");
         let finder = Finder { lookup, interval: config.alerts.lookup_interval.get(), metrics: dns, connections: 1 };
         let (catch_up, outage_tolerance) = (rules.catch_up.as_millis(), rules.outage_tolerance.as_millis());
-        let members = Arc::clone(&membership.members);
+        let (members, progress) = (Arc::clone(&membership.members), progress_labels("group", ""));
+        let recent = |(journal, store)| Recent {
+            journal,
+            store,
+            members: Arc::clone(&members),
+            is_divided: !config.members.services.is_empty(),
+            caught_up: Default::default(),
+        };
+        // Relabelling may remove external labels, and add others.
+        let stored = destinations.iter().find_map(|(_, destination)| destination.stored_labels(&progress));
         let history = History {
-            recent: journal.clone().zip(store.clone()).map(|(journal, store)| Recent { journal, store, members }),
+            recent: journal.clone().zip(store.clone()).map(recent),
             client: Arc::clone(&client),
-            external: external.clone(),
+            external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
             ignored: rules.ignored_labels.clone(),
-            max_age: outage_tolerance.max(catch_up.saturating_mul(2)),
+            outage_tolerance,
+            max_age: catch_up.saturating_add(outage_tolerance),
         };
         let defaults = Defaults {
             interval: rules.interval.as_millis(),
             query_offset: rules.query_offset.as_millis(),
             sharing: rules.sharing,
             parse: options.parse,
+            strategy: rules.strategy,
+            label_names: external.iter().map(|(name, _)| name.to_owned()).collect(),
         };
         let buffer = fit_memory("--farview.rule-buffer", results.buffer.get(), 25) as usize;
-        let shared = Shared {
+        let external_url = external_url(&config, &process)?;
+        let shared = Arc::new(Shared {
             client,
             engine: Arc::new(Engine::new(options).context("start the engine")?),
             history,
             output: Output::start(destinations, buffer, &metrics, &process),
-            notifier: Notifier::start(&config.alerts, external.clone(), (&finder, metrics.clone()), &process)?,
+            notifier: Notifier::start(
+                &config.alerts,
+                (external.clone(), &external_url),
+                (&finder, metrics.clone()),
+                &process,
+            )?,
             metrics,
             external: external.clone(),
-            external_url: config.alerts.query_url.clone(),
+            external_url,
             restore: Restore { outage_tolerance, grace_period: rules.grace_period.as_millis() },
             resend_delay: config.alerts.resend_delay.as_millis(),
             catch_up,
             concurrency: rules.concurrency,
-        };
+            fillers: Semaphore::new(FILLERS),
+            last_progress: Default::default(),
+        });
         let (files, shards) = (RuleFiles { patterns: rules.files.clone(), defaults }, membership.shards.clone());
-        let manager = Manager::new(shared, files, membership, config.alerts.missing_for.as_millis()).await?;
+        let manager = Manager::new(Arc::clone(&shared), files, membership).await?;
 
-        let board = manager.board();
-        process.facts.add_known(move |own| own.failed_rules = board.borrow().failed_rules());
+        let (board, files, name) = (manager.board(), manager.files_status(), shards.info().member);
+        let facts =
+            Arc::new(Facts { shared: Arc::clone(&shared), board, files, name, unseen_since: Default::default() });
+        facts.report_to(&process.facts);
+        let (missing_for, labels) =
+            (config.alerts.missing_for.as_millis(), Labels::from_pairs(config.alerts.missing_labels.clone()));
+        let missing = MissingSources { shared, board: manager.board(), members, missing_for, labels };
+        process.tasks.spawn("missing data", async move |stop: CancellationToken| {
+            stop.run_until_cancelled(async { tokio::join!(facts.watch_results(), missing.run()) }).await;
+            Ok(())
+        });
         let (requests, reloads) = mpsc::channel(1);
         let (hangups, on_hangup) = (process.hangups.subscribe(), requests.clone());
         process.tasks.spawn("SIGHUP", async move |stop: CancellationToken| {
@@ -269,14 +269,15 @@ impl farview_bootstrap::App for App {
         });
         let api =
             Api { board: manager.board(), reloads: requests, external: external.clone(), member: shards.info().member };
-        let max_age = catch_up.saturating_add(MAX_OFFSET);
         let mut grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(InfoServer::new(RulerInfo {
                 journal: journal.clone(),
                 shards,
                 external,
                 instance_id,
-                max_age,
+                catch_up,
+                board: manager.board(),
+                stored_names: Default::default(),
             }))
             .add_service(RulesServer::new(api.clone()));
         if let Some((journal, store)) = journal.clone().zip(store) {

@@ -1,9 +1,12 @@
 //! The loaded rules: when each group is evaluated, by which member, and which rules read the results of others.
 
+use crate::earlier::without_same_time;
 use crate::plan::{Circle, Part, Split, Splitter};
 use farview_model::{METRIC_NAME, MatchOp, Matcher};
+use farview_promql::ast::Expr;
+use farview_promql::dependence::{KeptLabels, reaches};
 use farview_promql::parse::{Options, parse};
-use farview_rules::{ALERTS, ALERTS_FOR_STATE, Group, Rule};
+use farview_rules::{ALERTS, ALERTS_FOR_STATE, Group, Rule, Strategy};
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
@@ -18,6 +21,9 @@ pub(crate) struct Defaults {
     pub(crate) query_offset: i64,
     pub(crate) sharing: bool,
     pub(crate) parse: Options,
+    pub(crate) strategy: Strategy,
+    /// The names of the ruler's own labels.
+    pub(crate) label_names: Vec<String>,
 }
 
 /// The evaluation times of a group, in ms. They do not depend on its file or on the member that evaluates it.
@@ -37,6 +43,16 @@ impl Schedule {
     pub(crate) fn next(self, t: i64) -> i64 {
         self.latest(t).saturating_add(self.interval)
     }
+
+    /// Returns the last evaluation time before `t`.
+    pub(crate) fn previous(self, t: i64) -> i64 {
+        self.latest(t - 1)
+    }
+
+    /// Returns the evaluation times from `first` to `last`.
+    pub(crate) fn times(self, first: i64, last: i64) -> impl Iterator<Item = i64> {
+        (self.next(first - 1)..=last).step_by(self.interval as usize)
+    }
 }
 
 #[derive(Debug)]
@@ -47,6 +63,7 @@ pub(crate) struct GroupEntry {
     pub(crate) schedule: Schedule,
     /// In ms.
     pub(crate) query_offset: i64,
+    pub(crate) strategy: Strategy,
     /// The member that owns this slot evaluates the group.
     pub(crate) slot: u8,
     /// Its rules in [`Book::rules`].
@@ -61,7 +78,14 @@ pub(crate) struct RuleEntry {
     pub(crate) split: Option<Arc<Split>>,
     /// The rules whose results it waits for: earlier ones in its group, and those of other groups unless they form a cycle.
     pub(crate) producers: Vec<u32>,
-    pub(crate) reads_itself: bool,
+    /// The rules of its group whose previous results it reads: itself and later ones.
+    pub(crate) followers: Vec<u32>,
+    /// The expression for times at which the followers have results already.
+    pub(crate) earlier: Option<String>,
+    /// The time by which its ranges and offsets reach into the past of these rules, in ms.
+    pub(crate) reach: i64,
+    /// The labels in which a result has to differ from a missing source to be independent of it.
+    pub(crate) kept: KeptLabels,
     /// Whether a step of a range query may have another value than an instant query.
     pub(crate) needs_instant_queries: bool,
     /// Whether any rule waits for its results, and whether one of its own group does.
@@ -84,6 +108,18 @@ fn may_write(rule: &Rule, matchers: &[Matcher]) -> bool {
     })
 }
 
+/// Returns the labels that tell which data a result of a rule depends on.
+fn kept_labels(expr: &Expr, rule: &Rule, defaults: &Defaults) -> KeptLabels {
+    let (mut kept, selectors) = (KeptLabels::of(expr), expr.selectors());
+    // If all selectors require a value, all results depend on a source that matches.
+    let is_fixed =
+        |one: &&Matcher| one.op() == MatchOp::Equal && selectors.iter().all(|other| other.matchers.contains(one));
+    let fixed = selectors.first().into_iter().flat_map(|first| first.matchers.iter()).filter(is_fixed);
+    let replaced = rule.labels.keys().chain(&defaults.label_names).cloned();
+    kept.exclude(replaced.chain(fixed.map(|matcher| matcher.name().to_owned())));
+    kept
+}
+
 impl Book {
     pub(crate) fn new(groups: Vec<Group>, defaults: &Defaults) -> Self {
         let (mut book, mut namesakes) = (Self::default(), HashMap::new());
@@ -95,7 +131,10 @@ impl Book {
                 group: book.groups.len(),
                 split: None,
                 producers: Vec::new(),
-                reads_itself: false,
+                followers: Vec::new(),
+                earlier: None,
+                reach: 0,
+                kept: KeptLabels::none(),
                 needs_instant_queries: ["start()", "end()", "step()", "range()"].iter().any(|f| rule.query.contains(f)),
                 is_read: false,
                 is_read_in_group: false,
@@ -107,6 +146,7 @@ impl Book {
                 id: if number == 1 { group.name.clone() } else { format!("{} ({number})", group.name) },
                 schedule: Schedule { interval, phase },
                 query_offset: group.query_offset.unwrap_or(defaults.query_offset),
+                strategy: group.strategy.unwrap_or(defaults.strategy),
                 slot: 0,
                 rules: first..book.rules.len(),
                 group,
@@ -128,22 +168,33 @@ impl Book {
         }
         let mut splitter = Splitter::default();
         for (at, entry) in self.rules.iter_mut().enumerate() {
-            // The query service reports the error if the printed expression is invalid.
-            let Ok(expr) = parse(&entry.rule.query, &defaults.parse) else { continue };
+            let Ok(expr) = parse(&entry.rule.expr, &defaults.parse) else { continue };
             let own = self.groups[entry.group].rules.clone();
-            for selector in expr.selectors() {
+            for (selector, reach) in reaches(&expr) {
                 let name = selector.matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
                 let candidates = match name.map(Matcher::value) {
-                    None | Some(ALERTS | ALERTS_FOR_STATE) => (own.start..=at).collect(),
+                    None | Some(ALERTS | ALERTS_FOR_STATE) => own.clone().collect(),
                     Some(name) => recorders.get(name).cloned().unwrap_or_default(),
                 };
                 for other in candidates.into_iter().filter(|other| may_write(&rules[*other], &selector.matchers)) {
-                    entry.reads_itself |= other == at;
-                    entry.producers.extend((!(at..own.end).contains(&other)).then_some(other as u32));
+                    let list = if (at..own.end).contains(&other) { &mut entry.followers } else { &mut entry.producers };
+                    list.push(other as u32);
+                    entry.reach = entry.reach.max(reach);
                 }
             }
-            entry.producers.sort_unstable();
-            entry.producers.dedup();
+            for list in [&mut entry.producers, &mut entry.followers] {
+                list.sort_unstable();
+                list.dedup();
+            }
+            let writes = |others: &[u32], matchers: &[Matcher]| {
+                others.iter().any(|other| may_write(&rules[*other as usize], matchers))
+            };
+            entry.earlier = without_same_time(&entry.rule.expr, &expr, |selector| {
+                selector.name.is_some()
+                    && writes(&entry.followers, &selector.matchers)
+                    && !writes(&entry.producers, &selector.matchers)
+            });
+            entry.kept = kept_labels(&expr, &entry.rule, defaults);
             entry.split = defaults.sharing.then(|| splitter.split(expr)).flatten().map(Arc::new);
         }
     }
@@ -187,7 +238,8 @@ impl Book {
             let own = self.groups[self.rules[at].group].rules.clone();
             let mut producers = std::mem::take(&mut self.rules[at].producers);
             producers.retain(|producer| is_free[*producer as usize] || own.contains(&(*producer as usize)));
-            for producer in producers.iter().map(|producer| *producer as usize) {
+            let followers = self.rules[at].followers.clone();
+            for producer in producers.iter().chain(&followers).map(|producer| *producer as usize) {
                 self.rules[producer].is_read = true;
                 self.rules[producer].is_read_in_group |= own.contains(&producer);
             }
@@ -209,11 +261,16 @@ impl Book {
         }
     }
 
+    /// Returns the longest `query_offset`, in ms.
+    pub(crate) fn max_offset(&self) -> i64 {
+        self.groups.iter().map(|group| group.query_offset).max().unwrap_or(0)
+    }
+
     /// Returns the rules with which a rule may share queries.
     pub(crate) fn circle(&self, rule: usize) -> Circle {
         let entry = &self.rules[rule];
         let GroupEntry { schedule, query_offset, .. } = &self.groups[entry.group];
-        if entry.reads_itself || !entry.producers.is_empty() {
+        if !entry.followers.is_empty() || !entry.producers.is_empty() {
             return Circle::Alone(rule);
         }
         Circle::Times(schedule.interval, (schedule.phase - query_offset).rem_euclid(schedule.interval))
@@ -225,7 +282,14 @@ pub(crate) mod tests {
     use super::*;
 
     pub(crate) fn book(yaml: &str) -> Book {
-        let defaults = Defaults { interval: 60_000, query_offset: 0, sharing: true, parse: Options::default() };
+        let defaults = Defaults {
+            interval: 60_000,
+            query_offset: 0,
+            sharing: true,
+            parse: Options::default(),
+            strategy: Strategy::Auto,
+            label_names: vec!["ruler".to_owned()],
+        };
         Book::new(farview_rules::parse_file(yaml, "test.yaml", &defaults.parse).unwrap(), &defaults)
     }
 
@@ -239,9 +303,18 @@ pub(crate) mod tests {
         );
         let producers: Vec<&[u32]> = book.rules.iter().map(|entry| &entry.producers[..]).collect();
         assert_eq!(producers, [&[][..], &[0], &[1], &[], &[], &[], &[3]]);
-        assert!(book.rules[4].reads_itself && book.rules[3].is_read && !book.rules[3].is_read_in_group);
+        assert!(book.rules[4].followers == [4, 5] && book.rules[3].is_read && !book.rules[3].is_read_in_group);
         assert_eq!(book.groups[1].slot, book.groups[2].slot);
         assert_ne!(book.groups[0].slot, book.groups[1].slot);
+    }
+
+    #[test]
+    fn labels_that_are_replaced_or_fixed_do_not_tell_results_apart() {
+        let book = book(
+            r#"groups: [{name: a, rules: [{record: r, expr: 'x{zone="a"} / y{zone="a", job="b"}', labels: {team: a}}]}]"#,
+        );
+        let kept = ["cluster", "job", "zone", "team", "ruler"].map(|name| book.rules[0].kept.keeps(name));
+        assert_eq!(kept, [true, true, false, false, false]);
     }
 
     #[test]

@@ -3,17 +3,27 @@
 mod grpc;
 mod histogram;
 mod json;
+mod local;
+
+pub(crate) use local::Local;
 
 use crate::config::QueryFlags;
+use crate::lack::Lack;
 use crate::metrics::Metrics;
-use crate::servers::{Servers, describe};
+use crate::servers::Servers;
 use farview_channels::{Channel, ServicePeers};
+use farview_facts::ruler::UNSEEN_HEADER;
+use farview_httpclient::{describe, root_cause};
+use farview_model::Labels;
 use farview_model::number::push_time;
 use farview_rules::Sample;
+use farview_storeapi::Notice;
 use futures::StreamExt;
+use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
-use reqwest::{Method, StatusCode};
+use reqwest::header::HeaderValue;
+use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -43,11 +53,33 @@ pub(crate) struct Query<'a> {
     pub(crate) resolution: Option<i64>,
     /// Maximum size of the answer in bytes, in addition to `--farview.rule-max-answer`.
     pub(crate) max_bytes: usize,
+    /// The name of this ruler if it does not find its results. The query service tells the doctor.
+    pub(crate) unseen_ruler: Option<&'a str>,
 }
 
 impl<'a> Query<'a> {
     pub(crate) fn instant(kind: &'static str, text: &'a str, t: i64) -> Self {
-        Self { text, kind, start: t, end: t, step: 0, lookback: 0, resolution: None, max_bytes: usize::MAX }
+        Self {
+            text,
+            kind,
+            start: t,
+            end: t,
+            step: 0,
+            lookback: 0,
+            resolution: None,
+            max_bytes: usize::MAX,
+            unseen_ruler: None,
+        }
+    }
+
+    /// Returns a range query over raw data.
+    pub(crate) fn steps(text: &'a str, start: i64, count: usize, step: i64) -> Self {
+        Self {
+            end: start + (count as i64 - 1) * step,
+            step,
+            resolution: Some(0),
+            ..Self::instant("catch_up", text, start)
+        }
     }
 }
 
@@ -55,8 +87,8 @@ impl<'a> Query<'a> {
 #[derive(Debug, Default)]
 pub(crate) struct Answer {
     pub(crate) samples: Vec<Sample>,
-    /// Descriptions of the missing data; empty if the answer is complete.
-    pub(crate) missing: Vec<String>,
+    /// The missing data. A source for which a replica answers is not missing.
+    pub(crate) missing: Vec<Lack>,
     /// The other warnings and infos.
     pub(crate) notes: Vec<String>,
     pub(crate) is_from_farview: bool,
@@ -67,10 +99,13 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
-    /// Adds a warning. Thanos marks only those of PromQL, so all others may mean missing data.
-    fn add_warning(&mut self, text: String) {
-        let is_note = text.starts_with("PromQL ") || text.contains(NOTHING_MATCHED);
-        if is_note { &mut self.notes } else { &mut self.missing }.push(text);
+    /// Adds a warning. Thanos marks only those of PromQL, so all others may mean missing data. Over gRPC, infos arrive as warnings too.
+    fn add_warning(&mut self, text: String, replica_labels: Option<&str>) {
+        let is_note = matches!(Notice::parse(&text), Notice::Info(_))
+            || text.starts_with("PromQL ")
+            || text.contains(NOTHING_MATCHED)
+            || text.ends_with(" annotations omitted");
+        if is_note { self.notes.push(text) } else { self.missing.push(Lack::parse(text, replica_labels)) }
     }
 
     pub(crate) fn has_promql_warnings(&self) -> bool {
@@ -100,6 +135,7 @@ fn too_large(limit: usize) -> Failure {
 
 enum Route<'a> {
     Http(&'a Servers),
+    Local(&'a Local),
     Grpc { channel: Channel, is_farview: bool },
 }
 
@@ -107,6 +143,9 @@ enum Route<'a> {
 pub(crate) struct Client {
     http: Vec<Servers>,
     grpc: Option<ServicePeers>,
+    pub(crate) local: Option<Local>,
+    /// The external labels of this ruler. The results of its replicas never count as missing.
+    pub(crate) ruler: Labels,
     method: Method,
     only_prometheus_params: bool,
     timeout: Duration,
@@ -123,6 +162,8 @@ impl Client {
         Self {
             http,
             grpc,
+            local: None,
+            ruler: Labels::empty(),
             method: if flags.method == "GET" { Method::GET } else { Method::POST },
             only_prometheus_params: flags.only_prometheus_params,
             timeout: flags.timeout.get(),
@@ -149,7 +190,39 @@ impl Client {
         });
         let late = || Failure::Unavailable(format!("no answer within {limit:?} (--farview.rule-query-timeout)"));
         // The future is large, and each group would have room for several.
-        Box::pin(answer).await.map_err(|_| late())?
+        let mut answer = Box::pin(answer).await.map_err(|_| late())??;
+        answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler));
+        Ok(answer)
+    }
+
+    /// Evaluates a range query, and returns an answer for each step.
+    pub(crate) async fn query_steps(&self, query: Query<'_>) -> Result<Vec<Answer>, Failure> {
+        let Answer { samples, missing, .. } = self.query(query).await?;
+        let count = (query.end - query.start) / query.step + 1;
+        let mut steps: Vec<_> = (0..count).map(|_| Answer { missing: missing.clone(), ..Answer::default() }).collect();
+        for sample in samples {
+            let distance = sample.t.checked_sub(query.start).filter(|distance| distance % query.step == 0);
+            let step = distance.and_then(|distance| steps.get_mut(usize::try_from(distance / query.step).ok()?));
+            let moved = || Failure::Rejected("the query service has moved the steps of a range query".to_owned());
+            step.ok_or_else(moved)?.samples.push(sample);
+        }
+        Ok(steps)
+    }
+
+    /// Sends a trivial query to each query service. Returns their addresses with their errors.
+    pub(crate) async fn try_all(&self) -> Vec<(String, Option<String>)> {
+        let query = Query::instant("doctor", "vector(1)", crate::now() / 1_000 * 1_000);
+        let ask = async |(address, route): (String, Route<'_>)| {
+            let answer = timeout(HEDGE_AFTER, self.ask(&address, &route, query)).await;
+            let error = answer
+                .map_or(Some(format!("no answer within {HEDGE_AFTER:?}")), |answer| Some(answer.err()?.to_string()));
+            (address, error)
+        };
+        let mut asked = Vec::new();
+        for route in self.routes(true) {
+            asked.push(ask(route));
+        }
+        join_all(asked).await
     }
 
     /// Returns the query services in the order in which they are tried.
@@ -170,6 +243,7 @@ impl Client {
             list.rotate_left(first);
         }
         routes.append(&mut grpc);
+        routes.extend(self.local.iter().map(|local| ("in this process".to_owned(), Route::Local(local))));
         let mut failed = self.failed.lock();
         failed.retain(|_, time| time.elapsed() < AVOID_FOR);
         routes.sort_by_key(|(address, _)| failed.get(address).copied());
@@ -205,7 +279,14 @@ impl Client {
 
     async fn ask(&self, address: &str, route: &Route<'_>, query: Query<'_>) -> Result<Answer, Failure> {
         match route {
-            Route::Http(servers) => self.ask_by_http(servers, address, query).await,
+            Route::Http(servers) => {
+                let request = self.request(servers.http.request(self.method.clone(), Self::url(address, query)), query);
+                read(servers.http.send(request).await, query).await
+            }
+            Route::Local(local) => {
+                let request = self.request(local.request(self.method.clone(), &Self::url("", query)), query);
+                read(local.send(request).await, query).await
+            }
             Route::Grpc { channel, is_farview } => {
                 let answer = grpc::ask(channel.clone(), query, self.timeout).await?;
                 Ok(Answer { is_from_farview: *is_farview, ..answer })
@@ -222,42 +303,52 @@ impl Client {
         let mut parameters = vec![("query", query.text.to_owned())];
         if !self.only_prometheus_params {
             parameters.extend([("dedup", "true".to_owned()), ("partial_response", "true".to_owned())]);
+            // VictoriaMetrics would answer for a time 30 seconds earlier, and takes the step of an instant query for its lookback.
+            parameters.push(("nocache", "1".to_owned()));
+            times.extend((query.step == 0 && query.lookback > 0).then_some(("step", query.lookback)));
             times.extend(query.resolution.map(|resolution| ("max_source_resolution", resolution)));
         }
         parameters.extend(times.into_iter().map(|(name, millis)| (name, seconds(millis))));
         parameters
     }
 
-    async fn ask_by_http(&self, servers: &Servers, base: &str, query: Query<'_>) -> Result<Answer, Failure> {
-        let url = format!("{base}/api/v1/{}", if query.step == 0 { "query" } else { "query_range" });
-        let parameters = self.parameters(query);
-        let sent = servers.http.send(self.method.clone(), &url, |request| {
-            // Compression would cost more CPU time than the query, and a cache may have older data.
-            let request = request.header("accept-encoding", "identity").header("cache-control", "no-store");
-            if self.method == Method::GET { request.query(&parameters) } else { request.form(&parameters) }
-        });
-        let mut response = sent.await.map_err(Failure::Unavailable)?;
-        let is_rejected = matches!(response.status().as_u16(), 400 | 413 | 414 | 422);
-        if response.status() != StatusCode::OK && !is_rejected {
-            return Err(Failure::Unavailable(describe(response).await));
-        }
-        let is_complete = response.headers().get("x-farview-complete").map(|value| value == "true");
-        let mut body = Vec::new();
-        let interrupted = |error: reqwest::Error| Failure::Unavailable(farview_prometheus::root_cause(&error));
-        while let Some(chunk) = response.chunk().await.map_err(interrupted)? {
-            if body.len() + chunk.len() > query.max_bytes {
-                return Err(too_large(query.max_bytes));
-            }
-            body.extend_from_slice(&chunk);
-        }
-        if is_rejected {
-            return Err(json::rejection(response.status(), &body));
-        }
-        let is_large = body.len() > 64 << 10;
-        let is_range = query.step > 0;
-        let parse = move || json::answer(&body, is_complete, is_range);
-        if is_large { crate::blocking(parse).await } else { parse() }
+    fn url(base: &str, query: Query<'_>) -> String {
+        format!("{base}/api/v1/{}", if query.step == 0 { "query" } else { "query_range" })
     }
+
+    fn request(&self, request: RequestBuilder, query: Query<'_>) -> RequestBuilder {
+        // Compression would cost more CPU time than the query, and a cache may have older data.
+        let request = request.header("accept-encoding", "identity").header("cache-control", "no-store");
+        let name = query.unseen_ruler.and_then(|name| HeaderValue::from_str(name).ok());
+        let request = name.into_iter().fold(request, |request, name| request.header(UNSEEN_HEADER, name));
+        let parameters = self.parameters(query);
+        if self.method == Method::GET { request.query(&parameters) } else { request.form(&parameters) }
+    }
+}
+
+/// Reads the response of the HTTP API.
+async fn read(sent: Result<Response, String>, query: Query<'_>) -> Result<Answer, Failure> {
+    let mut response = sent.map_err(Failure::Unavailable)?;
+    let is_rejected = matches!(response.status().as_u16(), 400 | 413 | 414 | 422);
+    if response.status() != StatusCode::OK && !is_rejected {
+        return Err(Failure::Unavailable(describe(response).await));
+    }
+    let header = |name| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
+    let (is_complete, replica_labels) =
+        (header("x-farview-complete").map(|value| value == "true"), header("x-farview-replica-labels"));
+    let mut body = Vec::new();
+    while let Some(chunk) = response.chunk().await.map_err(|error| Failure::Unavailable(root_cause(&error)))? {
+        if body.len() + chunk.len() > query.max_bytes {
+            return Err(too_large(query.max_bytes));
+        }
+        body.extend_from_slice(&chunk);
+    }
+    if is_rejected {
+        return Err(json::rejection(response.status(), &body));
+    }
+    let (is_large, is_range) = (body.len() > 64 << 10, query.step > 0);
+    let parse = move || json::answer(&body, (is_complete, replica_labels.as_deref()), is_range);
+    if is_large { crate::blocking(parse).await } else { parse() }
 }
 
 /// Formats ms as seconds, without rounding.

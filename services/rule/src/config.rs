@@ -7,6 +7,7 @@ use farview_discovery::Target;
 use farview_model::Labels;
 use farview_model::labels::parse_pair;
 use farview_objstore::BucketFlag;
+use farview_rules::Strategy;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
 
@@ -46,12 +47,9 @@ impl Flags for Config {
 
     fn validate(&self) -> Result<(), Error> {
         let Self { rules, query, alerts, results, members, .. } = self;
-        let has_flags = !(query.addresses.is_empty() && query.sd_files.is_empty() && query.grpc.is_empty());
         let name = &results.journal;
-        let problem = if !has_flags && !query.config.is_set() && query.in_process.is_none() {
-            "no query service is configured; set --query, --query.sd-files, --grpc-query-endpoint or --query.config-file"
-        } else if has_flags && query.config.is_set() {
-            "--query.config cannot be combined with --query, --query.sd-files or --grpc-query-endpoint"
+        let problem = if let Some(problem) = query.problem() {
+            problem
         } else if !alerts.urls.is_empty() && alerts.alertmanagers.is_set() {
             "--alertmanagers.config cannot be combined with --alertmanagers.url"
         } else if rules.interval.is_zero() {
@@ -73,6 +71,11 @@ impl Config {
         let differs = |name: &String| !self.members.services.is_empty() && self.members.member_labels.contains(name);
         Labels::from_pairs(self.results.labels.iter().filter(|(name, _)| !differs(name)).cloned())
     }
+}
+
+/// Parses the value of a flag for a label.
+pub(crate) fn label(text: &str) -> Result<(String, String), &'static str> {
+    parse_pair(text).ok_or("expected name=\"value\"")
 }
 
 /// Flags for the rules and their evaluation.
@@ -101,8 +104,11 @@ pub(crate) struct RuleFlags {
     #[arg(long = "restore-ignored-label", value_name = "LABEL")]
     pub(crate) ignored_labels: Vec<String>,
     /// Maximum age of a missed evaluation that is made up. With 0, none are made up.
-    #[arg(long = "farview.rule-catch-up", default_value = "1h")]
+    #[arg(long = "farview.rule-catch-up", default_value = "36h")]
     pub(crate) catch_up: PromDuration,
+    /// Behaviour of groups without partial_response_strategy while data are missing: auto uses the results that cannot depend on them, abort none, and warn all.
+    #[arg(long = "farview.rule-partial-response", value_name = "STRATEGY", default_value = "auto")]
+    pub(crate) strategy: Strategy,
     /// Combine the queries of rules with similar selectors, and keep the older part of ranges of a day or more.
     #[arg(long = "farview.rule-sharing", default_value_t = true)]
     pub(crate) sharing: bool,
@@ -155,6 +161,21 @@ pub(crate) struct QueryFlags {
     pub(crate) config: PathOrContent<QueryConfigFlag>,
 }
 
+impl QueryFlags {
+    /// Describes a contradiction between the flags.
+    pub(crate) fn problem(&self) -> Option<&'static str> {
+        match (!(self.addresses.is_empty() && self.sd_files.is_empty() && self.grpc.is_empty()), self.config.is_set()) {
+            (false, false) if self.in_process.is_none() => Some(
+                "no query service is configured; set --query, --query.sd-files, --grpc-query-endpoint or --query.config-file",
+            ),
+            (true, true) => {
+                Some("--query.config cannot be combined with --query, --query.sd-files or --grpc-query-endpoint")
+            }
+            _ => None,
+        }
+    }
+}
+
 /// Flags for the alerts and their receivers.
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Alerts")]
@@ -171,7 +192,7 @@ pub(crate) struct AlertFlags {
     /// Minimum time before a firing alert is sent again.
     #[arg(long = "resend-delay", default_value = "1m")]
     pub(crate) resend_delay: PromDuration,
-    /// External URL of a query service, for the links in alerts.
+    /// External URL of a query service, for the links in alerts. Default: the first query service.
     #[arg(long = "alert.query-url", value_name = "URL", default_value = "")]
     pub(crate) query_url: String,
     /// Template for the path of the link in an alert. {{.Expr}} is the expression of its rule.
@@ -180,9 +201,12 @@ pub(crate) struct AlertFlags {
     /// Label that is removed from alerts, such as a replica label. Repeatable.
     #[arg(long = "alert.label-drop", value_name = "LABEL")]
     pub(crate) dropped_labels: Vec<String>,
-    /// Time for which the data of a rule must be incomplete before the alert FarviewRuleDataMissing is sent. With 0, it is never sent.
+    /// Time for which rules must lack the data of a source before the alert FarviewRuleDataMissing is sent. With 0, it is never sent.
     #[arg(long = "farview.missing-data-for", default_value = "2m")]
     pub(crate) missing_for: PromDuration,
+    /// Label of the alert FarviewRuleDataMissing, such as severity="critical". Repeatable.
+    #[arg(long = "farview.missing-data-label", value_name = "NAME=\"VALUE\"", value_parser = label)]
+    pub(crate) missing_labels: Vec<(String, String)>,
     /// Maximum number of alerts that wait for an Alertmanager. Beyond it, the oldest are dropped.
     #[arg(long = "farview.alert-queue", default_value = "50000")]
     pub(crate) queue: NonZeroUsize,
@@ -197,7 +221,7 @@ pub(crate) struct AlertFlags {
 #[command(next_help_heading = "Results of rules")]
 pub(crate) struct ResultFlags {
     /// External label of all series and alerts. Repeatable.
-    #[arg(long = "label", value_name = "NAME=\"VALUE\"", value_parser = |text: &str| parse_pair(text).ok_or("expected name=\"value\""))]
+    #[arg(long = "label", value_name = "NAME=\"VALUE\"", value_parser = label)]
     labels: Vec<(String, String)>,
     /// Folder in which blocks are built before their upload. Without an object store, its subfolder "bucket" has the journal and the blocks.
     #[arg(long = "data-dir", default_value = "data/")]
@@ -345,7 +369,6 @@ impl PairSpec for RemoteWriteFlag {
     const NAME: &'static str = "remote-write.config";
     const ABOUT: &'static str = "YAML with remote write endpoints, which get the results instead of the bucket";
     const GROUP: &'static str = "Results of rules";
-    const VERBATIM: bool = true;
 }
 
 #[cfg(test)]

@@ -1,100 +1,72 @@
 //! The task that evaluates a group.
 //!
 //! Each rule has a cursor: the last time for which it is evaluated. In each interval, the task makes passes over the rules until all
-//! cursors have reached the current time or the interval is over. A rule without complete data keeps its cursor and does not hold up the
-//! others. The task can be dropped at any point and started again with the same rules.
+//! cursors have reached the current time or the interval is over. A rule that waits does not hold up the others.
+//!
+//! Times before the present are evaluated in order for a limited time. What is left of them, and the results that missing data may change,
+//! become [gaps](crate::gaps). These are filled between the evaluations. The task can be dropped at any point and started again with the same rules.
 
-mod probe;
+mod inputs;
+mod past;
+mod resume;
 mod rule;
+mod scope;
+mod visibility;
 
 pub(crate) use rule::RuleRun;
+pub(crate) use scope::{Scope, Shared};
 
-use crate::book::GroupEntry;
-use crate::client::Client;
-use crate::history::{History, Past, progress_labels};
-use crate::metrics::{GroupMetrics, Metrics};
-use crate::notifier::Notifier;
-use crate::output::Output;
-use crate::status::{Attempt, Board};
+use crate::history::Unreadable;
+use crate::lack::{Lack, RESULTS};
 use crate::{duration, now};
-use farview_model::Labels;
-use farview_promql::engine::Engine;
-use farview_rules::{Context, Restore, Sample};
+use farview_rules::Sample;
 use futures::future::join_all;
+use past::{MAX_STEPS, MadeUp};
+use rule::{Pass, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 
 /// The first and the longest delay between two passes, in ms.
 const RETRY_DELAYS: (i64, i64) = (200, 30_000);
-/// Maximum time for which a group waits for its past, in ms. Then its alerts begin anew.
-const MAX_RESTORE_WAIT: i64 = 5 * 60_000;
-
-/// The clients and settings that all groups share.
-pub(crate) struct Shared {
-    pub(crate) client: Arc<Client>,
-    pub(crate) engine: Arc<Engine>,
-    pub(crate) history: History,
-    pub(crate) output: Output,
-    pub(crate) notifier: Notifier,
-    pub(crate) metrics: Metrics,
-    pub(crate) external: Labels,
-    pub(crate) external_url: String,
-    pub(crate) restore: Restore,
-    /// `--resend-delay`, in ms.
-    pub(crate) resend_delay: i64,
-    /// `--farview.rule-catch-up`, in ms.
-    pub(crate) catch_up: i64,
-    /// `--rule-concurrent-evaluation`
-    pub(crate) concurrency: usize,
-}
-
-/// The context that the rules of one group share.
-pub(crate) struct Scope {
-    pub(crate) shared: Arc<Shared>,
-    pub(crate) board: Arc<Board>,
-    /// The number of the group in the book.
-    pub(crate) number: usize,
-    pub(crate) metrics: GroupMetrics,
-}
-
-impl Scope {
-    fn group(&self) -> &GroupEntry {
-        &self.board.book.groups[self.number]
-    }
-
-    fn context(&self, t: i64) -> Context<'_> {
-        context(&self.shared, self.group(), t)
-    }
-}
-
-fn context<'a>(shared: &'a Shared, group: &GroupEntry, t: i64) -> Context<'a> {
-    Context {
-        t,
-        interval: group.schedule.interval,
-        query_offset: group.query_offset,
-        limit: group.group.limit,
-        resend_delay: shared.resend_delay,
-        external_labels: &shared.external,
-        external_url: &shared.external_url,
-    }
-}
+/// Maximum time for which a rule waits for data that have just gone missing, in ms. It is at most half of the interval.
+const MAX_PATIENCE: i64 = 10_000;
+/// Missed times may delay the present by half of the interval, or by this time if that is longer. In ms.
+const MIN_MAKE_UP: i64 = 5_000;
+/// A group is slow after this number of evaluations in a row that took longer than its interval. It then skips missed times, as in Prometheus.
+const SLOW_AFTER: u32 = 3;
+/// Maximum time for which a starting group waits for its past while the journal is loaded, in ms.
+const MAX_LOAD_WAIT: i64 = 60_000;
 
 pub(crate) struct GroupRun {
     pub(crate) scope: Scope,
     pub(crate) rules: Vec<RuleRun>,
+    /// Number of evaluations in a row that took longer than the interval.
+    overruns: u32,
+    /// Whether the last evaluation took so long that missed times have no room before the present. They then become gaps.
+    is_hurried: bool,
+    /// Number of times that are filled at once. It shrinks if they do not fit between two evaluations.
+    steps: i64,
 }
 
 impl GroupRun {
+    pub(crate) fn new(scope: Scope, rules: Vec<RuleRun>) -> Self {
+        Self { scope, rules, overruns: 0, is_hurried: false, steps: MAX_STEPS }
+    }
+
     /// Evaluates the group at each of its times. Does not return.
     pub(crate) async fn run(&mut self) {
         // Boxed, because the task of each group would otherwise keep room for it.
-        Box::pin(self.resume()).await;
+        Box::pin(self.begin()).await;
         let schedule = self.scope.group().schedule;
         loop {
             let t = schedule.latest(now());
             if self.rules.iter().any(|rule| rule.is_due(t)) {
                 self.iterate(t).await;
+            }
+            if self.rules.iter().any(RuleRun::has_work) {
+                let spare = duration((schedule.next(t) - now()).min(schedule.interval));
+                let _ = timeout(spare, Box::pin(self.use_spare_time())).await;
             }
             // The clock of the system may be changed meanwhile.
             while (t..schedule.next(t)).contains(&now()) {
@@ -103,110 +75,209 @@ impl GroupRun {
         }
     }
 
-    /// Continues the rules that are new to this member where any member has left them.
-    async fn resume(&mut self) {
-        let Self { scope, rules } = self;
-        let mut new: Vec<&mut RuleRun> = rules.iter_mut().filter(|rule| rule.cursor().is_none()).collect();
-        if new.is_empty() {
-            return;
-        }
-        let (group, began, mut delay) = (scope.group(), now(), RETRY_DELAYS.0);
-        let alerts = group.group.rules.iter().filter(|rule| rule.alerting.is_some()).map(|rule| rule.name.as_str());
-        let alerts: Vec<&str> = alerts.collect();
-        let past = loop {
-            match scope.shared.history.read(&group.id, &alerts, group.schedule.interval, group.query_offset).await {
-                Ok(past) => break past,
-                Err(error) if now() - began > MAX_RESTORE_WAIT => {
-                    tracing::warn!(
-                        group = group.id,
-                        error,
-                        "cannot restore the state of the group, its alerts begin anew"
-                    );
-                    break Past::default();
-                }
-                Err(error) => {
-                    let missing = vec![format!("the earlier state of the group cannot be read: {error}")];
-                    new.iter_mut().for_each(|rule| rule.set_incomplete(missing.clone(), began, false));
-                    sleep(duration(delay)).await;
-                    delay = (2 * delay).min(group.schedule.interval.clamp(RETRY_DELAYS.0, RETRY_DELAYS.1));
-                }
+    /// Waits a short time for the past of a group that is new to this member. New rules begin without it otherwise.
+    async fn begin(&mut self) {
+        let (began, interval, mut delay) = (now(), self.scope.group().schedule.interval, RETRY_DELAYS.0);
+        while self.rules.iter().all(|rule| rule.cursor().is_none())
+            && let Err(error) = self.restore().await
+        {
+            let patience = match error {
+                // No rule could be evaluated either.
+                Unreadable::Unavailable(_) => i64::MAX,
+                Unreadable::Loading(_) => MAX_LOAD_WAIT,
+                Unreadable::Incomplete(_) => interval.max(MIN_MAKE_UP),
+            };
+            let text = format!("the earlier state of the group cannot be read: {error}");
+            if now() - began > patience {
+                tracing::warn!(group = self.scope.group().id, "{text}; evaluating it meanwhile");
+                break;
             }
-        };
-        // A group without a past begins with its first time after the start of this task.
-        new.into_iter().for_each(|rule| rule.resume(scope, &past, began));
+            self.rules.iter_mut().for_each(|rule| rule.set_incomplete(vec![Lack::of(RESULTS, &text)], began, false));
+            sleep(duration(delay)).await;
+            delay = (2 * delay).min((interval / 3).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1));
+        }
+        self.rules.iter_mut().for_each(|rule| rule.begin(&self.scope));
+    }
+
+    /// Continues the rules that are new to this member where any member has left them.
+    async fn restore(&mut self) -> Result<(), Unreadable> {
+        let Self { scope, rules, .. } = self;
+        let new: Vec<&mut RuleRun> =
+            rules.iter_mut().filter_map(|rule| rule.awaits_past(scope).then_some(rule)).collect();
+        if new.is_empty() {
+            return Ok(());
+        }
+        // Later samples are those of this member.
+        let until = new.iter().filter_map(|rule| rule.first_time).min().map_or(now(), |first| first - 1);
+        let past = scope.shared.history.read(scope.group(), until).await?;
+        new.into_iter().for_each(|rule| rule.resume(scope, &past));
+        Ok(())
+    }
+
+    async fn use_spare_time(&mut self) {
+        drop(self.restore().await);
+        self.confirm_all().await;
+        if self.rules.iter().any(|rule| rule.ready_gap(&self.scope).is_some()) {
+            // The present of other groups needs the connections to the query services too.
+            let shared = Arc::clone(&self.scope.shared);
+            let _turn = shared.fillers.acquire().await;
+            while self.fill().await {}
+        }
     }
 
     async fn iterate(&mut self, t: i64) {
-        let (began, clock, interval) = (now(), Instant::now(), self.scope.group().schedule.interval);
+        let (began, interval) = (now(), self.scope.group().schedule.interval);
+        let is_slow = self.overruns >= SLOW_AFTER;
+        self.rules.iter_mut().for_each(|rule| rule.begin_interval(&self.scope, t, is_slow));
         // Data that have been missing for a whole interval rarely return within moments.
-        let is_lasting = self.rules.iter().any(RuleRun::is_incomplete);
+        let is_lasting = self.rules.iter().any(RuleRun::is_stalled);
         let longest = (interval / 3).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1);
         let mut delay = if is_lasting { longest } else { RETRY_DELAYS.0 };
         let (mut seconds, mut samples) = (None, 0);
         loop {
             // The last pass needs some time too.
             let is_last = now() + delay + interval / 10 >= t.saturating_add(interval);
-            samples += self.pass(t, is_last).await;
-            let seconds = *seconds.get_or_insert(clock.elapsed().as_secs_f64());
+            let is_patient = !is_last && now() + delay - began <= (interval / 2).min(MAX_PATIENCE);
+            let (count, spent) = self.pass(t, Pass { is_last, is_patient, may_make_up: !self.is_hurried }).await;
+            let seconds = *seconds.get_or_insert(spent);
+            samples += count;
             if let Some(attempt) = &self.scope.board.groups[self.scope.number] {
-                *attempt.lock() = Attempt { began: Some(began), seconds };
+                *attempt.lock() = crate::status::Attempt { began: Some(began), seconds };
             }
             if is_last || !self.rules.iter().any(|rule| rule.is_due(t)) {
                 self.scope.metrics.iterated(began, seconds, samples);
+                let has_overrun = seconds * 1_000.0 > interval as f64 && !self.rules.iter().any(|rule| rule.is_due(t));
+                self.is_hurried = has_overrun && seconds * 2_000.0 > MIN_MAKE_UP as f64;
+                self.overruns = if has_overrun { self.overruns.saturating_add(1) } else { 0 };
                 break;
             }
             sleep(duration(delay)).await;
             delay = (2 * delay).min(longest);
         }
-        let Self { scope, rules } = self;
-        rules.iter_mut().filter(|rule| rule.is_due(t)).for_each(|rule| rule.end_interval(scope, t));
+        self.rules.iter_mut().for_each(|rule| rule.end_interval(&self.scope, t));
         self.write_progress();
     }
 
-    /// Tries once to evaluate each rule that is due. Returns the number of samples.
-    async fn pass(&mut self, t: i64, is_last: bool) -> usize {
-        let Self { scope, rules } = self;
-        let (own, entries) = (scope.group().rules.clone(), &scope.board.book.rules);
-        let producers = |at: usize| {
-            let all = entries[own.start + at].producers.iter().map(|producer| *producer as usize);
-            all.filter(|producer| own.contains(producer)).map(|producer| producer - own.start).collect::<Vec<_>>()
-        };
-        let (mut first, mut samples) = (0, 0);
-        while first < rules.len() {
-            let independent = (first + 1..rules.len()).take_while(|at| producers(*at).is_empty());
-            let end = first + 1 + independent.take(scope.shared.concurrency.saturating_sub(1)).count();
-            for producer in producers(first) {
-                rules[producer].confirm(scope).await;
-            }
+    /// Tries once to evaluate each rule that is due. Returns the number of samples, and the duration without missed times in seconds.
+    async fn pass(&mut self, t: i64, mut pass: Pass) -> (usize, f64) {
+        let (mut first, mut samples, mut began) = (0, 0, Instant::now());
+        while first < self.rules.len() {
+            let independent = (first + 1..self.rules.len()).take_while(|at| self.scope.inputs_in_group(*at).is_empty());
+            let end = first + 1 + independent.take(self.scope.shared.concurrency.saturating_sub(1)).count();
+            self.confirm_inputs(first).await;
+            let Self { scope, rules, .. } = self;
             let mut running = Vec::new();
             for rule in rules[first..end].iter_mut().filter(|rule| rule.is_due(t)) {
-                running.push(Box::pin(rule.advance(scope, t, is_last)));
+                running.push(Box::pin(rule.advance(scope, t, pass)));
             }
-            samples += join_all(running).await.into_iter().sum::<usize>();
-            first = end;
+            let mut returned: Option<Vec<Arc<str>>> = None;
+            for step in join_all(running).await {
+                match step {
+                    Step::Done(count) => samples += count,
+                    Step::Later => {}
+                    Step::MakeUp(sources) => returned.get_or_insert_default().extend(sources),
+                }
+            }
+            let Some(returned) = returned else {
+                first = end;
+                continue;
+            };
+            rules.iter_mut().for_each(|rule| rule.forget(&returned));
+            let (clock, limit) = (Instant::now(), duration((scope.group().schedule.interval / 2).max(MIN_MAKE_UP)));
+            let is_answered = timeout(limit, Box::pin(self.make_up(t, clock + limit / 2))).await.unwrap_or(true);
+            began += clock.elapsed();
+            if !is_answered && !pass.is_last {
+                break;
+            }
+            pass.may_make_up = false;
         }
-        for rule in rules {
-            rule.confirm(scope).await;
+        let seconds = began.elapsed().as_secs_f64();
+        self.confirm_all().await;
+        (samples, seconds)
+    }
+
+    /// Evaluates the times before `t` in order, because a remote write endpoint may refuse a sample after a newer one. Other groups are waited for
+    /// until `patience`. Returns false if no query service answers.
+    async fn make_up(&mut self, t: i64, patience: Instant) -> bool {
+        while self.fill().await {}
+        let schedule = self.scope.group().schedule;
+        let mut behind: Vec<usize> = (0..self.rules.len()).collect();
+        loop {
+            behind.retain(|at| self.rules[*at].is_due(schedule.previous(t)));
+            let Some(cursor) = behind.iter().filter_map(|at| self.rules[*at].cursor()).min() else { return true };
+            // One rule after the other for many times gives the same results as one time after the other, unless a rule reads a later one.
+            let has_followers = behind.iter().any(|at| !self.rules[*at].entry(&self.scope).followers.is_empty());
+            let steps = if has_followers { 1 } else { MAX_STEPS };
+            let last = (schedule.latest(cursor) + steps * schedule.interval).min(schedule.previous(t));
+            for at in behind.clone() {
+                self.confirm_inputs(at).await;
+                match self.rules[at].make_up(&self.scope, last, patience).await {
+                    MadeUp::Done => {}
+                    MadeUp::Incomplete => behind.retain(|other| *other != at),
+                    MadeUp::Unavailable => return false,
+                }
+            }
+            self.confirm_all().await;
         }
-        samples
+    }
+
+    /// Fills the oldest times of the gaps whose data have returned. Returns false if there are none.
+    async fn fill(&mut self) -> bool {
+        let Self { scope, rules, .. } = self;
+        let first = rules.iter().filter_map(|rule| rule.ready_gap(scope)).map(|gap| gap.first).min();
+        let Some(first) = first.filter(|_| !scope.shared.output.is_stalled()) else { return false };
+        let (interval, steps) = (scope.group().schedule.interval, self.steps);
+        // A later rule must not get ahead of a reader from which its results cannot be hidden.
+        let with_followers =
+            rules.iter().filter(|rule| !rule.entry(scope).followers.is_empty() && rule.entry(scope).earlier.is_none());
+        let ends = with_followers
+            .flat_map(RuleRun::wanted_gaps)
+            .filter(|gap| gap.last >= first)
+            .map(|gap| gap.first - interval);
+        let last = ends.fold(first + (steps - 1) * interval, i64::min).max(first);
+        self.steps = (steps / 2).max(1);
+        for at in 0..self.rules.len() {
+            self.confirm_inputs(at).await;
+            self.rules[at].fill(&self.scope, last).await;
+        }
+        self.steps = (steps * 2).min(MAX_STEPS);
+        self.confirm_all().await;
+        true
+    }
+
+    async fn confirm_inputs(&mut self, at: usize) {
+        for input in self.scope.inputs_in_group(at) {
+            self.rules[input].confirm(&self.scope).await;
+        }
+    }
+
+    async fn confirm_all(&mut self) {
+        for rule in &mut self.rules {
+            rule.confirm(&self.scope).await;
+        }
     }
 
     /// Records how far the rules are evaluated, so that any member can continue there.
     fn write_progress(&mut self) {
-        let Some(latest) = self.rules.iter().filter_map(RuleRun::cursor).max() else { return };
-        let mut behind: BTreeMap<String, Option<i64>> = BTreeMap::new();
-        for rule in &mut self.rules {
-            let cursor = rule.cursor().filter(|cursor| *cursor < latest);
-            if std::mem::replace(&mut rule.is_marked_behind, cursor.is_some()) || cursor.is_some() {
-                let earliest = behind.entry(rule.state.rule().name.clone()).or_default();
-                *earliest = earliest.iter().copied().chain(cursor).min();
-            }
+        let Self { scope, rules, .. } = self;
+        let Some(latest) = rules.iter().filter(|rule| rule.first_time.is_some()).filter_map(RuleRun::cursor).max()
+        else {
+            return;
+        };
+        let mut marks = BTreeMap::new();
+        // Rules with the same name share their marks.
+        for (labels, time) in rules.iter_mut().flat_map(|rule| rule.marks(scope, latest)) {
+            let earliest: &mut Option<i64> = marks.entry(labels).or_default();
+            *earliest = earliest.iter().copied().chain(time).min();
         }
-        let (group, now) = (&self.scope.group().id, now());
-        let marks = behind.into_iter().chain([(String::new(), Some(latest))]).map(|(rule, cursor)| match cursor {
-            Some(cursor) => Sample::float(progress_labels(group, &rule), now, cursor as f64 / 1_000.0),
-            None => Sample::stale(progress_labels(group, &rule), now),
+        let now = now();
+        let samples = marks.into_iter().map(|(labels, time)| match time {
+            Some(time) => Sample::float(labels, now, time as f64 / 1_000.0),
+            None => Sample::stale(labels, now),
         });
-        self.scope.shared.output.push(marks.collect());
+        let progress =
+            Sample::float(crate::history::progress_labels(&scope.group().id, ""), now, latest as f64 / 1_000.0);
+        let ticket = scope.shared.output.push(samples.chain([progress.clone()]).collect(), false);
+        *scope.shared.last_progress.lock() = ticket.zip(Some(progress));
     }
 }

@@ -1,194 +1,199 @@
 //! Reads what any member has written about a group before: how far it was evaluated, and the state of its alerts.
 
-use crate::client::{Client, Query};
-use farview_journal::{Journal, JournalStore};
-use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, Samples, Slots, TimeRange, is_stale_nan};
-use farview_rules::{ALERT_FIRED, ALERTS_FOR_STATE, Sample};
-use farview_series::{DedupFunc, SeriesReader};
-use farview_shards::Members;
-use farview_storeapi::{CallOptions, Frame, PartialResponse, SelectRequest, Store, StoreClient};
-use futures::TryStreamExt;
+use crate::book::GroupEntry;
+use crate::client::{Client, Failure, Query};
+use crate::lack::parse_labels;
+use crate::recent::Recent;
+use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_nan};
+use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS_FOR_STATE, Pattern, Sample, Saved};
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
 
-/// The series whose value is the last evaluation time of a group in seconds. Rules that are behind their group have one with the label
-/// `rule`.
+/// The series whose value is the last evaluation time of a group in seconds. Rules that are behind their group, or have gaps, have further ones with
+/// the label `rule`.
 pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
-const SIBLING_TIMEOUT: Duration = Duration::from_secs(10);
+/// The labels of [`EVALUATED`] for a gap.
+const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
 
 /// Returns the labels of [`EVALUATED`] for a group, and for one of its rules unless `rule` is empty.
 pub(crate) fn progress_labels(group: &str, rule: &str) -> Labels {
     Labels::from_pairs([(METRIC_NAME, EVALUATED), ("rule", rule), ("rule_group", group)])
 }
 
-/// The journal with the results.
-pub(crate) struct Recent {
-    pub(crate) journal: Arc<Journal>,
-    pub(crate) store: Arc<JournalStore>,
-    pub(crate) members: Arc<Members>,
+/// Returns the labels of [`EVALUATED`] for the results of a rule that wait for a source.
+pub(crate) fn gap_labels(group: &str, rule: &str, pattern: &Pattern) -> Labels {
+    let values = [pattern.source.to_string(), pattern.labels.to_string()];
+    progress_labels(group, rule).with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values)))
 }
 
 pub(crate) struct History {
     /// `None` with remote write.
     pub(crate) recent: Option<Recent>,
     pub(crate) client: Arc<Client>,
+    /// The labels that the stored series of this ruler get.
     pub(crate) external: Labels,
     /// `--restore-ignored-label`
     pub(crate) ignored: Vec<String>,
-    /// Maximum age of the series that are read, in ms.
+    /// `--for-outage-tolerance`, in ms.
+    pub(crate) outage_tolerance: i64,
+    /// Maximum age of the progress that is read, in ms.
     pub(crate) max_age: i64,
 }
 
-/// The state in which a group was left.
+/// The state in which a group was left. Times are in ms.
 #[derive(Debug, Default)]
 pub(crate) struct Past {
-    /// The last evaluation time in ms, if it is known.
+    /// The last evaluation time, if it is known.
     pub(crate) evaluated: Option<i64>,
     /// The same for the rules that were behind, by name.
     pub(crate) behind: HashMap<String, i64>,
-    /// The last samples of `ALERTS_FOR_STATE` and of the series with the starts of alerts.
-    pub(crate) alerts: Vec<Sample>,
+    /// The rules with gaps, each with the results that it lacks and the last time before that.
+    pub(crate) gaps: Vec<(String, Pattern, i64)>,
+    /// The series that have these times.
+    pub(crate) marks: Vec<Labels>,
+    pub(crate) alerts: Saved,
 }
 
-#[derive(Clone, Copy)]
-enum Source<'a> {
-    Journal(&'a Recent),
-    Query { accepts_partial: bool },
+/// The reason why the past of a group is unknown.
+#[derive(Debug)]
+pub(crate) enum Unreadable {
+    /// No query service answers.
+    Unavailable(String),
+    /// The members do not have the whole journal in memory.
+    Loading(String),
+    /// A source that may have it is missing, or the query is refused.
+    Incomplete(String),
+}
+
+impl std::fmt::Display for Unreadable {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let (Self::Unavailable(text) | Self::Loading(text) | Self::Incomplete(text)) = self;
+        f.write_str(text)
+    }
 }
 
 impl History {
-    /// Reads the past of a group with these alerts. The error says why it may be incomplete.
-    pub(crate) async fn read(&self, group: &str, alerts: &[&str], interval: i64, offset: i64) -> Result<Past, String> {
-        let (now, max_age) = (crate::now(), self.max_age.saturating_add(interval));
-        let progress = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule_group", group)];
+    /// Reads the past of a group up to the time `until`.
+    pub(crate) async fn read(&self, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
+        let (interval, offset) = (group.schedule.interval, group.query_offset);
+        let progress = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule_group", &group.id)];
+        let range = TimeRange::new(until.saturating_sub(self.max_age).saturating_sub(interval), until);
         // The journal does not depend on what a query service has discovered. Queries add what is older, or was written by Thanos.
-        let query = Source::Query { accepts_partial: self.recent.is_some() };
-        let mut source = self.recent.as_ref().map_or(query, Source::Journal);
-        let mut marks = self.latest(source, &progress, now, max_age).await?;
-        if marks.is_empty() && self.recent.is_some() {
-            source = query;
-            marks = self.latest(source, &progress, now, max_age).await?;
+        let mut journal = self.recent.as_ref();
+        let mut marks = self.latest(journal, self.own(&progress), range).await?;
+        if marks.is_empty() && journal.take().is_some() {
+            marks = self.latest(None, self.own(&progress), range).await?;
         }
         let mut past = Past::default();
-        for mark in marks {
-            let time = ((mark.value * 1_000.0).round() as i64).clamp(0, now);
-            match mark.labels.get("rule") {
-                Some(rule) => drop(past.behind.insert(rule.to_owned(), time)),
-                None => past.evaluated = past.evaluated.max(Some(time)),
+        for Sample { labels, value, .. } in marks.into_iter().map(|mark| self.without_own_labels(mark)) {
+            let time = ((value * 1_000.0).round() as i64).clamp(0, until);
+            match (labels.get("rule"), GAP_LABELS.map(|name| labels.get(name))) {
+                (None, _) => past.evaluated = past.evaluated.max(Some(time)),
+                (Some(rule), [Some(source), lacking]) => {
+                    let labels = lacking.and_then(parse_labels).unwrap_or_default();
+                    past.gaps.push((rule.to_owned(), Pattern { labels, is_exact: false, source: source.into() }, time));
+                }
+                (Some(rule), _) => drop(past.behind.insert(rule.to_owned(), time)),
             }
+            past.marks.push(labels);
         }
-        if alerts.is_empty() {
+        let alerts = group.group.rules.iter().filter(|rule| rule.alerting.is_some());
+        let names = alerts.map(|rule| regex::escape(&rule.name)).collect::<Vec<_>>().join("|");
+        let Some(names) = Matcher::new(MatchOp::Regex, "alertname", &names).ok().filter(|_| !names.is_empty()) else {
             return Ok(past);
-        }
-        let t = past.evaluated.unwrap_or(now) - offset;
-        let oldest = past.behind.values().copied().chain(past.evaluated).min().unwrap_or(now) - offset;
-        if self.recent.as_ref().is_some_and(|recent| oldest < recent.journal.complete_from()) {
-            source = query;
-        }
-        let names = alerts.iter().map(|name| regex::escape(name)).collect::<Vec<_>>().join("|");
-        let names = Matcher::new(MatchOp::Regex, "alertname", names).ok();
-        for metric in [ALERTS_FOR_STATE, ALERT_FIRED] {
-            let matchers: Vec<Matcher> =
-                [Matcher::equal(METRIC_NAME, metric)].into_iter().chain(names.clone()).collect();
-            past.alerts.extend(self.latest(source, &matchers, t, max_age).await?);
-            if past.alerts.is_empty() {
-                break;
-            }
-        }
+        };
+        let newest = past.evaluated.unwrap_or(until) - offset;
+        let oldest = past.behind.values().copied().chain(past.evaluated).min().unwrap_or(until) - offset;
+        let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
+        let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
+        past.alerts = self.alerts(journal, &names, range).await?;
         Ok(past)
     }
 
-    /// Returns the last sample up to `t` of each of this ruler's series, unless it is a stale marker. External labels are removed.
-    async fn latest(&self, source: Source<'_>, own: &[Matcher], t: i64, max_age: i64) -> Result<Vec<Sample>, String> {
-        let is_ignored = |name: &str| self.ignored.iter().any(|ignored| ignored == name);
-        let external = self.external.iter().filter(|(name, _)| !is_ignored(name));
-        let matchers = own.iter().cloned().chain(external.map(|(name, value)| Matcher::equal(name, value))).collect();
-        let mut samples = match source {
-            Source::Journal(recent) => {
-                let range = TimeRange::new(t.saturating_sub(max_age), t);
-                recent.latest(matchers, range).await.map_err(|error| error.to_string())?
-            }
-            Source::Query { accepts_partial } => self.query(matchers, t, max_age, accepts_partial).await?,
+    async fn alerts(&self, journal: Option<&Recent>, names: &Matcher, range: TimeRange) -> Result<Saved, Unreadable> {
+        let read = async |metric| {
+            let matchers = [Matcher::equal(METRIC_NAME, metric), names.clone()];
+            // In remote write, the labels of an alert take precedence over those of the ruler.
+            let matchers = if self.recent.is_some() { self.own(&matchers) } else { matchers.into() };
+            self.latest(journal, matchers, range).await
         };
-        for sample in &mut samples {
-            sample.labels = sample.labels.without(|name| is_ignored(name) || self.external.get(name).is_some());
-        }
+        let own = self.own(&[]);
+        let is_own = |sample: &Sample| own.iter().all(|one| sample.labels.get(one.name()) == Some(one.value()));
+        let (states, foreign): (Vec<_>, Vec<_>) = read(ALERTS_FOR_STATE).await?.into_iter().partition(is_own);
+        let (values, fired, kept) = match states.is_empty() && foreign.is_empty() {
+            true => Default::default(),
+            false => tokio::try_join!(read(ALERT_VALUE), read(ALERT_FIRED), read(ALERT_KEPT))?,
+        };
+        let [states, foreign_states, values, fired, kept] = [states, foreign, values, fired, kept]
+            .map(|all| all.into_iter().map(|one| self.without_own_labels(one)).collect());
+        let unstored =
+            self.external.iter().map(|(name, _)| name.to_owned()).chain(self.ignored.iter().cloned()).collect();
+        Ok(Saved { states, foreign_states, values, fired, kept, unstored })
+    }
+
+    fn is_ignored(&self, name: &str) -> bool {
+        self.ignored.iter().any(|ignored| ignored == name)
+    }
+
+    /// Adds the matchers for the series of this ruler.
+    fn own(&self, matchers: &[Matcher]) -> Vec<Matcher> {
+        let external = self.external.iter().filter(|(name, _)| !self.is_ignored(name));
+        matchers.iter().cloned().chain(external.map(|(name, value)| Matcher::equal(name, value))).collect()
+    }
+
+    fn without_own_labels(&self, sample: Sample) -> Sample {
+        let labels =
+            sample.labels.without(|name| self.is_ignored(name) || self.external.get(name) == sample.labels.get(name));
+        Sample { labels, ..sample }
+    }
+
+    /// Returns the last sample of each series in the range, unless it is a stale marker. Without a journal, a query service is asked.
+    async fn latest(
+        &self,
+        journal: Option<&Recent>,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+    ) -> Result<Vec<Sample>, Unreadable> {
+        let mut samples = match journal {
+            Some(recent) => {
+                recent.latest(matchers, range).await.map_err(|error| Unreadable::Loading(error.to_string()))?
+            }
+            None => self.query(matchers, range).await?,
+        };
         // Replicas may have written the same series. The newest sample counts.
+        samples.iter_mut().for_each(|sample| sample.labels = sample.labels.without(|name| self.is_ignored(name)));
         samples.sort_by(|a, b| (&a.labels, b.t).cmp(&(&b.labels, a.t)));
         samples.dedup_by(|later, first| later.labels == first.labels);
         samples.retain(|sample| !is_stale_nan(sample.value));
         Ok(samples)
     }
 
-    async fn query(&self, matchers: Vec<Matcher>, t: i64, lookback: i64, partial: bool) -> Result<Vec<Sample>, String> {
+    async fn query(&self, matchers: Vec<Matcher>, range: TimeRange) -> Result<Vec<Sample>, Unreadable> {
         let selector = format!("{{{}}}", matchers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+        let (t, lookback) = (range.maxt, range.maxt - range.mint);
         // Unlike a range, an instant selector respects stale markers.
-        let ask = async |text: &str| {
-            let answer = self.client.query(Query { lookback, ..Query::instant("restore", text, t) }).await;
-            let answer = answer.map_err(|failure| failure.to_string())?;
-            // One source has all series of a group, so the missing ones matter only if nothing was found.
-            if answer.samples.is_empty() && !answer.missing.is_empty() && !partial {
-                return Err(answer.missing.join("; "));
-            }
-            Ok(answer.samples)
+        let ask = async |text: &str| match self
+            .client
+            .query(Query { lookback, ..Query::instant("restore", text, t) })
+            .await
+        {
+            Ok(answer) => Ok(answer),
+            Err(Failure::Unavailable(text)) => Err(Unreadable::Unavailable(text)),
+            Err(Failure::Rejected(text)) => Err(Unreadable::Incomplete(text)),
         };
-        let mut samples = ask(&selector).await?;
-        if !samples.is_empty() {
-            let times = ask(&format!("timestamp({selector})")).await?;
-            let times: HashMap<Labels, f64> = times.into_iter().map(|time| (time.labels, time.value)).collect();
-            for sample in &mut samples {
-                let time = times.get(&sample.labels.without(|name| name == METRIC_NAME));
-                sample.t = time.map_or(t, |seconds| (seconds * 1_000.0).round() as i64);
-            }
+        let mut answer = ask(&selector).await?;
+        if answer.samples.is_empty() {
+            // One source has all series of a group, so the missing ones matter only if nothing was found. Most groups have no alerts.
+            let is_first = self.recent.is_none() && matchers[0].value() == EVALUATED;
+            let missing = answer.missing.pop().filter(|_| is_first);
+            return missing.map_or(Ok(Vec::new()), |lack| Err(Unreadable::Incomplete(lack.text)));
         }
-        Ok(samples)
-    }
-}
-
-impl Recent {
-    /// Returns the last sample of each series, from this member and from the owners of the other slots.
-    async fn latest(&self, matchers: Vec<Matcher>, range: TimeRange) -> anyhow::Result<Vec<Sample>> {
-        // For an open range, a member reads the journal again before it answers. Otherwise the progress of a group and the state of its
-        // alerts could be from different evaluations, because different members have them.
-        let open = TimeRange::new(range.mint, i64::MAX);
-        let request = |slots| SelectRequest {
-            slots: Some(slots),
-            partial_response: PartialResponse::Abort,
-            ..SelectRequest::new(open, matchers.clone())
-        };
-        let (own, mut frames) = (self.journal.slots(), Vec::new());
-        if !own.is_empty() {
-            frames = self.store.select(request(own)).await?.try_collect().await?;
+        let times = ask(&format!("timestamp({selector})")).await?.samples.into_iter();
+        let unnamed = |labels: &Labels| labels.without(|name| name == METRIC_NAME);
+        let times: HashMap<Labels, f64> = times.map(|time| (unnamed(&time.labels), time.value)).collect();
+        for sample in &mut answer.samples {
+            sample.t = times.get(&unnamed(&sample.labels)).map_or(t, |seconds| (seconds * 1_000.0).round() as i64);
         }
-        let mut left = Slots::ALL.difference(own);
-        for sibling in self.members.siblings() {
-            let slots = sibling.slots.intersection(left);
-            if slots.is_empty() {
-                continue;
-            }
-            let read = async {
-                let options = CallOptions { timeout: Some(SIBLING_TIMEOUT), max_message_bytes: None };
-                let stream = StoreClient::new(sibling.channel).select(&request(slots), &options).await?;
-                stream.map_ok(|decoded| decoded.frame).try_collect::<Vec<Frame>>().await
-            };
-            // After an error, the other owner of the slots is asked.
-            if let Ok(Ok(theirs)) = tokio::time::timeout(SIBLING_TIMEOUT, read).await {
-                frames.extend(theirs);
-                left = left.difference(slots);
-            }
-        }
-        anyhow::ensure!(left.is_empty(), "{} of {} parts of the journal are not loaded", left.len(), Slots::COUNT);
-        let (reader, mut latest) = (SeriesReader::new("", DedupFunc::default()), Vec::new());
-        for frame in frames {
-            let Frame::Series(all) = frame else { continue };
-            for series in all {
-                let mut samples = Samples::default();
-                reader.read(&series.chunks, range, &mut samples)?;
-                let last = samples.timestamps.last().zip(samples.values.last());
-                latest.extend(last.map(|(t, value)| Sample::float(series.labels, *t, *value)));
-            }
-        }
-        Ok(latest)
+        Ok(answer.samples)
     }
 }

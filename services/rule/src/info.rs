@@ -1,12 +1,25 @@
 //! The Info API: announces the rules and their results.
 
+use crate::history::EVALUATED;
+use crate::status::Board;
 use farview_journal::{Journal, window_of};
-use farview_model::{Labels, TimeRange};
+use farview_model::{Labels, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
+use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE};
 use farview_shards::Shards;
 use farview_storeapi::{EndpointInfo, StoreInfo, TsdbInfo};
+use parking_lot::Mutex;
+use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::Instant;
 use tonic::{Request, Response, Status, async_trait};
+
+/// Maximum number of metric names that are announced. With more, the ruler may have any metric.
+const MAX_NAMES: usize = 2_000;
+/// Interval at which the names of the series in memory are collected.
+const NAMES_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(crate) struct RulerInfo {
     /// `None` with remote write.
@@ -14,8 +27,31 @@ pub(crate) struct RulerInfo {
     pub(crate) shards: Shards,
     pub(crate) external: Labels,
     pub(crate) instance_id: String,
-    /// Maximum age of the results that may be written, in ms.
-    pub(crate) max_age: i64,
+    /// `--farview.rule-catch-up`, in ms.
+    pub(crate) catch_up: i64,
+    pub(crate) board: watch::Receiver<Arc<Board>>,
+    /// The names of the series in memory, with the time and the slots for which they were collected.
+    pub(crate) stored_names: Mutex<Option<(Instant, Slots, BTreeSet<String>)>>,
+}
+
+impl RulerInfo {
+    /// Returns the names of all metrics that the rules write or that are in memory, so that a query for others does not miss this ruler.
+    fn metric_names(&self, journal: &Journal, board: &Board) -> Vec<String> {
+        let (mut stored, slots) = (self.stored_names.lock(), journal.slots());
+        stored.take_if(|(time, known, _)| time.elapsed() > NAMES_INTERVAL || *known != slots);
+        let (.., stored) = stored.get_or_insert_with(|| {
+            let series =
+                journal.head().streams().into_iter().flat_map(|stream| stream.select(&[], TimeRange::ALL, slots));
+            let series: Vec<_> = series.collect();
+            let names: BTreeSet<&str> = series.iter().map(|one| one.labels.metric_name()).collect();
+            (Instant::now(), slots, names.into_iter().map(str::to_owned).collect())
+        });
+        let recorded =
+            board.book.rules.iter().filter(|entry| entry.rule.alerting.is_none()).map(|entry| &entry.rule.name);
+        let mut names = BTreeSet::from([ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, EVALUATED]);
+        names.extend(recorded.chain(&*stored).map(String::as_str));
+        if names.len() > MAX_NAMES { Vec::new() } else { names.into_iter().map(str::to_owned).collect() }
+    }
 }
 
 #[async_trait]
@@ -38,7 +74,9 @@ impl Info for RulerInfo {
             let streams = journal.head().streams();
             info.label_sets
                 .extend(streams.iter().map(|stream| stream.external().clone()).filter(|l| *l != self.external));
-            let oldest = window_of(journal.now().saturating_sub(self.max_age));
+            let board = Arc::clone(&self.board.borrow());
+            info.metric_names = self.metric_names(journal, &board);
+            let oldest = window_of(journal.now().saturating_sub(self.catch_up).saturating_sub(board.book.max_offset()));
             let range = TimeRange::new(journal.oldest_window().unwrap_or(oldest).min(oldest), i64::MAX);
             let held = TimeRange::new(journal.complete_from(), i64::MAX);
             let tsdbs = info.label_sets.iter().map(|labels| TsdbInfo { labels: labels.clone(), range: held }).collect();

@@ -1,25 +1,24 @@
 //! Runs the groups that belong to this member, and starts them again when the rules or the members change.
 
 mod files;
-mod watchdog;
 
 pub(crate) use files::RuleFiles;
 
-use crate::book::Book;
+use crate::book::{Book, GroupEntry};
 use crate::group::{GroupRun, RuleRun, Scope, Shared};
-use crate::status::Board;
+use crate::status::{Board, Files, Health};
 use crate::{blocking, now, plan};
 use farview_bootstrap::CancellationToken;
 use farview_member::Membership;
 use farview_model::Slots;
-use farview_rules::{Rule, Sample, carry_over};
+use farview_model::rules::AlertState;
+use farview_rules::{Alert, Notification, Rule, Sample, carry_over};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval, timeout};
-use watchdog::Watchdog;
 
 /// Interval at which the members and the alerts are checked.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -43,7 +42,7 @@ pub(crate) struct Manager {
     shared: Arc<Shared>,
     files: Arc<RuleFiles>,
     membership: Membership,
-    watchdog: Watchdog,
+    files_status: watch::Sender<Files>,
     book: Arc<Book>,
     /// The fingerprint of the files at the last attempt to load them.
     loaded: u64,
@@ -60,19 +59,21 @@ fn identity(rule: &Rule) -> (&str, &BTreeMap<String, String>, bool) {
     (&rule.name, &rule.labels, rule.alerting.is_some())
 }
 
+/// The notifier sets the end.
+fn firing(alert: &Alert) -> Notification {
+    let (labels, annotations, starts_at) =
+        (alert.labels.clone(), alert.annotations.clone(), alert.fired_at.unwrap_or(alert.active_at));
+    Notification { labels, annotations, starts_at, ends_at: 0, resolved: false }
+}
+
 impl Manager {
     /// Loads the rules.
-    pub(crate) async fn new(
-        shared: Shared,
-        files: RuleFiles,
-        membership: Membership,
-        missing_for: i64,
-    ) -> anyhow::Result<Self> {
+    pub(crate) async fn new(shared: Arc<Shared>, files: RuleFiles, membership: Membership) -> anyhow::Result<Self> {
         let mut this = Self {
-            shared: Arc::new(shared),
+            shared,
             files: Arc::new(files),
             membership,
-            watchdog: Watchdog::new(missing_for),
+            files_status: watch::Sender::default(),
             book: Arc::default(),
             loaded: 0,
             division: None,
@@ -82,11 +83,17 @@ impl Manager {
             stopped: Vec::new(),
         };
         this.load().await.map_err(anyhow::Error::msg)?;
+        let (groups, rules) = (vec![None; this.book.groups.len()], vec![None; this.book.rules.len()]);
+        this.board.send_replace(Arc::new(Board { book: Arc::clone(&this.book), groups, rules }));
         Ok(this)
     }
 
     pub(crate) fn board(&self) -> watch::Receiver<Arc<Board>> {
         self.board.subscribe()
+    }
+
+    pub(crate) fn files_status(&self) -> watch::Receiver<Files> {
+        self.files_status.subscribe()
     }
 
     pub(crate) async fn run(
@@ -122,14 +129,16 @@ impl Manager {
 
     async fn load(&mut self) -> Result<(), String> {
         let (files, metrics, book) = (Arc::clone(&self.files), &self.shared.metrics, Arc::clone(&self.book));
-        let loaded;
-        (self.loaded, loaded) = blocking(move || (files.fingerprint(), files.load())).await;
+        let (loaded, unmatched);
+        (self.loaded, unmatched, loaded) =
+            blocking(move || (files.fingerprint(), files.unmatched(), files.load())).await;
+        self.files_status.send_replace(Files { unmatched, error: loaded.as_ref().err().cloned() });
         metrics.reload_successful.set(loaded.is_ok().into());
         let loaded = loaded?;
         metrics.reload_time.set(now() / 1_000);
         metrics.loaded_rules.clear();
-        for group in loaded.groups.iter().map(|entry| &entry.group) {
-            let labels = [("file", &*group.file), ("group", &group.name), ("strategy", group.strategy.name())];
+        for GroupEntry { group, strategy, .. } in &loaded.groups {
+            let labels = [("file", &*group.file), ("group", &group.name), ("strategy", strategy.name())];
             metrics.loaded_rules.get_or_create(&labels.map(|(n, v)| (n, v.to_owned()))).set(group.rules.len() as i64);
         }
         if !loaded.groups.iter().map(|entry| &entry.group).eq(book.groups.iter().map(|entry| &entry.group)) {
@@ -165,18 +174,37 @@ impl Manager {
         };
         self.division = Some((others, slots));
         let board = Arc::clone(&self.board.borrow());
-        let is_current =
-            |(group, running): (&crate::book::GroupEntry, &Option<_>)| slots.contains(group.slot) == running.is_some();
+        let is_current = |(group, running): (&GroupEntry, &Option<_>)| slots.contains(group.slot) == running.is_some();
         if !Arc::ptr_eq(&board.book, &self.book) || !self.book.groups.iter().zip(&board.groups).all(is_current) {
             self.stop_groups().await?;
             self.start_groups(slots);
         }
         let now = now();
         for Stopped { run, stale_at: (t, _), .. } in self.stopped.extract_if(.., |stopped| stopped.stale_at.1 <= now) {
-            self.shared.output.push(run.state.series().iter().map(|labels| Sample::stale(labels.clone(), t)).collect());
+            self.shared
+                .output
+                .push(run.state.series().iter().map(|labels| Sample::stale(labels.clone(), t)).collect(), true);
         }
-        self.watchdog.check(&self.board.borrow(), &self.shared, now);
+        self.resend(now);
         Ok(())
+    }
+
+    /// Sends the firing alerts that no evaluation has sent, because their rules lack data or are slow.
+    fn resend(&self, now: i64) {
+        let (board, mut incomplete) = (self.board.borrow(), 0);
+        for number in board.own_groups() {
+            let period = board.book.groups[number].schedule.interval.max(self.shared.resend_delay);
+            for (rule, status) in board.rules_of(number) {
+                let mut status = status.lock();
+                incomplete += i64::from(matches!(status.health, Health::Incomplete(_)));
+                if status.resend_at <= now && !status.alerts.is_empty() {
+                    let alerts = status.alerts.iter().filter(|alert| alert.state == AlertState::Firing);
+                    self.shared.notifier.push(alerts.map(firing).collect(), &board.book.rules[rule].rule.query, period);
+                    status.resend_at = now.saturating_add(period);
+                }
+            }
+        }
+        self.shared.metrics.incomplete_rules.set(incomplete);
     }
 
     async fn stop_groups(&mut self) -> anyhow::Result<()> {
@@ -186,7 +214,7 @@ impl Manager {
             ended.push(group?);
         }
         ended.sort_by_key(|group| group.scope.number);
-        for GroupRun { scope, rules } in ended {
+        for GroupRun { scope, rules, .. } in ended {
             let group = &scope.board.book.groups[scope.number];
             for run in rules {
                 let next = group.schedule.next(run.cursor().unwrap_or_else(now));
@@ -222,6 +250,25 @@ impl Manager {
         found
     }
 
+    /// Hands the series of each remaining stopped rule to a rule with the same name, preferably a new one in the same group.
+    fn replace_namesakes(&mut self, runs: &mut [Option<RuleRun>]) {
+        let book = &self.book;
+        let mut by_name: HashMap<&str, Vec<usize>> = HashMap::new();
+        let own = book.rules.iter().enumerate().filter(|(at, _)| !self.stopped.is_empty() && runs[*at].is_some());
+        own.for_each(|(at, entry)| by_name.entry(&entry.rule.name).or_default().push(at));
+        self.stopped.retain(|old| {
+            let namesakes = by_name.get(old.run.state.rule().name.as_str()).into_iter().flatten().copied();
+            let rank = |at: &usize| {
+                (
+                    book.groups[book.rules[*at].group].id != old.group,
+                    runs[*at].as_ref().is_some_and(|run| run.cursor().is_some()),
+                )
+            };
+            let successor = namesakes.min_by_key(rank).and_then(|at| runs[at].as_mut());
+            successor.map(|run| run.replace(&old.run)).is_none()
+        });
+    }
+
     fn start_groups(&mut self, slots: Slots) {
         let book = Arc::clone(&self.book);
         // The state of a rule that another member takes over is dropped. That member reads it from the results.
@@ -235,6 +282,7 @@ impl Manager {
             Some(run)
         });
         let mut runs: Vec<Option<RuleRun>> = runs.collect();
+        self.replace_namesakes(&mut runs);
         let split = |(number, run): (usize, &Option<RuleRun>)| {
             (book.circle(number), book.rules[number].split.clone().filter(|_| run.is_some()))
         };
@@ -262,7 +310,7 @@ impl Manager {
             let (group, shared) = (&book.groups[number], Arc::clone(&self.shared));
             let scope = Scope { shared, board: Arc::clone(&board), number, metrics: metrics.group(group) };
             let rules = runs[group.rules.clone()].iter_mut().filter_map(Option::take).collect();
-            let (mut group, stop) = (GroupRun { scope, rules }, self.stop_tasks.clone());
+            let (mut group, stop) = (GroupRun::new(scope, rules), self.stop_tasks.clone());
             self.tasks.spawn(async move {
                 stop.run_until_cancelled(group.run()).await;
                 group

@@ -88,7 +88,11 @@ impl ByGroup {
             evaluations: new(r, "evaluations", "Number of evaluations of rules"),
             failures: new(r, "evaluation_failures", "Number of evaluations that failed or lacked data"),
             iterations: new(r, "group_iterations", "Number of evaluations of the group"),
-            missed: new(r, "group_iterations_missed", "Number of evaluation times that were not made up for some rule"),
+            missed: new(
+                r,
+                "group_iterations_missed",
+                "Number of evaluation times that were skipped or given up for some rule",
+            ),
             interval: new(r, "group_interval_seconds", "Interval of the group"),
             rules: new(r, "group_rules", "Number of rules in the group"),
             last_time: new(r, "group_last_evaluation_timestamp_seconds", "Time of the last evaluation of the group"),
@@ -156,8 +160,8 @@ impl Metrics {
         }))
     }
 
-    fn labels(GroupEntry { group, .. }: &GroupEntry) -> [(&'static str, String); 2] {
-        [("rule_group", format!("{};{}", group.file, group.name)), ("strategy", group.strategy.name().to_owned())]
+    fn labels(GroupEntry { group, strategy, .. }: &GroupEntry) -> [(&'static str, String); 2] {
+        [("rule_group", format!("{};{}", group.file, group.name)), ("strategy", strategy.name().to_owned())]
     }
 
     pub(crate) fn group(&self, entry: &GroupEntry) -> GroupMetrics {

@@ -5,9 +5,11 @@ mod queue;
 use crate::config::AlertFlags;
 use crate::metrics::Metrics;
 use crate::now;
-use crate::servers::{Finder, Servers, ServersConfig, describe};
+use crate::servers::{Finder, Servers, ServersConfig};
 use anyhow::{Context, bail};
 use farview_bootstrap::Process;
+use farview_facts::Problem;
+use farview_httpclient::describe;
 use farview_model::time::rfc3339;
 use farview_model::{Labels, RelabelConfig, relabel};
 use farview_rules::{Notification, Template, query_escape};
@@ -55,6 +57,20 @@ struct Inner {
     query_url: String,
     query_template: Template,
     metrics: Metrics,
+    /// The reason why the last alerts were not accepted, by the URL of the Alertmanager.
+    problems: Mutex<HashMap<String, Option<Problem>>>,
+}
+
+impl Set {
+    /// Sends a JSON list of alerts. The error tells whether they were refused for their content.
+    async fn send(&self, base: &str, body: String) -> Result<(), (bool, String)> {
+        let request = self.servers.http.request(Method::POST, format!("{base}{}", self.path));
+        let request = request.header("content-type", "application/json").timeout(self.timeout).body(body);
+        match self.servers.http.send(request).await.map_err(|error| (false, error))? {
+            response if response.status().is_success() => Ok(()),
+            response => Err((matches!(response.status().as_u16(), 400 | 413 | 422), describe(response).await)),
+        }
+    }
 }
 
 pub(crate) struct Notifier(Arc<Inner>);
@@ -70,7 +86,7 @@ fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Resul
             other => bail!("api_version: {other:?} is neither v1 nor v2"),
         };
         let timeout = config.timeout.filter(|time| !time.is_zero()).unwrap_or(flags.send_timeout).get();
-        Ok(Arc::new(Set { servers: Servers::start(config, finder, process)?, path, timeout }))
+        Ok(Arc::new(Set { servers: Servers::start(config, finder, &process.tasks)?, path, timeout }))
     };
     configs.into_iter().map(start).collect::<Result<_, _>>().context("--alertmanagers.config")
 }
@@ -78,7 +94,7 @@ fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Resul
 impl Notifier {
     pub(crate) fn start(
         flags: &AlertFlags,
-        external: Labels,
+        (external, query_url): (Labels, &str),
         (finder, metrics): (&Finder, Metrics),
         process: &Process,
     ) -> anyhow::Result<Self> {
@@ -93,9 +109,10 @@ impl Notifier {
             external,
             dropped_labels: flags.dropped_labels.clone(),
             relabel: flags.relabel.parse()?.unwrap_or_default(),
-            query_url: flags.query_url.trim_end_matches('/').to_owned(),
+            query_url: query_url.to_owned(),
             query_template,
             metrics,
+            problems: Mutex::default(),
         });
         if inner.sets.is_empty() {
             tracing::warn!("no Alertmanager is configured, so alerts are not sent; set --alertmanagers.url");
@@ -117,9 +134,7 @@ impl Notifier {
         let path = this.query_template.expand_fields(&[("Expr", &query_escape(query))]).unwrap_or_default();
         let (link, now) = (format!("{}{path}", this.query_url), now());
         let message = |alert: Notification| {
-            let labels =
-                alert.labels.with(&this.external).without(|name| this.dropped_labels.iter().any(|l| l == name));
-            let labels = relabel(&labels, &this.relabel)?;
+            let labels = self.labels(&alert.labels)?;
             // An alert of an evaluation that is late must last until the next one too.
             let is_late = !alert.resolved && alert.ends_at < now.saturating_add(period.saturating_mul(3));
             let ends_at = if is_late { now.saturating_add(period.saturating_mul(4)) } else { alert.ends_at };
@@ -143,6 +158,31 @@ impl Notifier {
         this.pushed.send_replace(());
     }
 
+    /// Returns the labels with which an alert is sent, unless it is dropped.
+    pub(crate) fn labels(&self, labels: &Labels) -> Option<Labels> {
+        let this = &self.0;
+        relabel(
+            &labels.with(&this.external).without(|name| this.dropped_labels.iter().any(|l| l == name)),
+            &this.relabel,
+        )
+    }
+
+    /// Sends an empty list of alerts to each Alertmanager. Returns their URLs, each with the error of this request or of the last alerts.
+    pub(crate) async fn try_all(&self) -> Vec<(String, Option<Problem>)> {
+        let mut asked = Vec::new();
+        for set in &self.0.sets {
+            for url in set.servers.urls() {
+                asked.push(async move {
+                    let error =
+                        set.send(&url, "[]".to_owned()).await.err().map(|(_, error)| Problem { since: now(), error });
+                    let problem = self.0.problems.lock().get(&url).cloned().flatten().or(error);
+                    (url, problem)
+                });
+            }
+        }
+        futures::future::join_all(asked).await
+    }
+
     /// Waits until some Alertmanager has all alerts.
     pub(crate) async fn drain(&self) {
         while !self.0.queue.lock().is_sent() {
@@ -160,6 +200,7 @@ impl Inner {
             let current: HashMap<String, &Arc<Set>> = sets.collect();
             for (url, task) in running.extract_if(|url, _| !current.contains_key(url)) {
                 task.abort();
+                self.problems.lock().remove(&url);
                 let labels = [("alertmanager", url)];
                 self.metrics.alerts.sent.remove(&labels);
                 self.metrics.alerts.errors.remove(&labels);
@@ -187,24 +228,23 @@ impl Inner {
     async fn serve(self: Arc<Self>, set: Arc<Set>, base: String) {
         let (metrics, labels) = (&self.metrics.alerts, [("alertmanager", base.clone())]);
         let (sent, errors) = (metrics.sent.get_or_create_owned(&labels), metrics.errors.get_or_create_owned(&labels));
-        let (url, mut pushed, mut delay) = (format!("{base}{}", set.path), self.pushed.subscribe(), RETRY_DELAYS.0);
+        let (mut pushed, mut delay) = (self.pushed.subscribe(), RETRY_DELAYS.0);
         loop {
             pushed.mark_unchanged();
             let (batch, until) = self.queue.lock().read(&base, MAX_BATCH, now());
             if batch.is_empty() {
+                // The alerts that it has failed to take have expired.
+                if delay > RETRY_DELAYS.0 {
+                    self.problems.lock().remove(&base);
+                }
                 let _ = pushed.changed().await;
                 continue;
             }
             let body = format!("[{}]", batch.iter().map(|message| message.json.as_str()).collect::<Vec<_>>().join(","));
             let began = Instant::now();
-            let response = set.servers.http.send(Method::POST, &url, |request| {
-                request.header("content-type", "application/json").timeout(set.timeout).body(body)
-            });
-            let failure = match response.await {
-                Ok(response) if response.status().is_success() => None,
-                Ok(response) => Some((matches!(response.status().as_u16(), 400 | 413 | 422), describe(response).await)),
-                Err(error) => Some((false, error)),
-            };
+            let failure = set.send(&base, body).await.err();
+            let error = failure.as_ref().map(|(_, error)| error.clone());
+            Problem::update(self.problems.lock().entry(base.clone()).or_default(), error, now());
             metrics.latency.get_or_create(&labels).observe(began.elapsed().as_secs_f64());
             errors.inc_by(failure.is_some().into());
             match failure {

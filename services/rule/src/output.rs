@@ -6,6 +6,7 @@ pub(crate) use remote_write::{RemoteWrite, RemoteWriteFile};
 
 use crate::metrics::Metrics;
 use farview_bootstrap::Process;
+use farview_facts::Problem;
 use farview_head::point::{put_histogram, put_sample};
 use farview_head::record::{MAX_KEY_BYTES, RecordWriter, put_key};
 use farview_journal::{Batch, Journal, window_of};
@@ -16,17 +17,21 @@ use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use std::collections::{BTreeMap, HashSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
 /// Maximum time for which results wait.
 const MAX_WAIT: Duration = Duration::from_hours(1);
-/// Time after which rules no longer rely on waiting results.
+/// Time after which a destination counts as failed. No gaps are filled while all have.
 const STALLED_AFTER: Duration = Duration::from_mins(1);
 /// Maximum number of samples, and their approximate maximum size in bytes, in one write to the journal.
 const MAX_BATCH: (usize, usize) = (50_000, 8 << 20);
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(5));
 const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Identifies queued samples. Later ones have larger tickets.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Ticket(u64);
 
 pub(crate) enum Destination {
     /// With the external labels.
@@ -50,12 +55,24 @@ struct Queue {
     written: Counter,
     dropped: Counter,
     pending: Gauge,
+    /// The last samples that any queue has finished.
+    stored: watch::Sender<Ticket>,
+    /// The reason why the last write has failed.
+    problem: Mutex<Option<Problem>>,
+}
+
+/// The results of one evaluation.
+#[derive(Clone)]
+struct Entry {
+    samples: Vec<Sample>,
+    arrived: Instant,
+    ticket: Ticket,
+    is_past: bool,
 }
 
 #[derive(Default)]
 struct Waiting {
-    /// The results of each evaluation, with the time at which they arrived.
-    results: VecDeque<(Instant, Vec<Sample>)>,
+    results: VecDeque<Entry>,
     bytes: usize,
     /// The time at which the oldest samples of the running write arrived.
     writing: Option<Instant>,
@@ -67,7 +84,21 @@ fn size(samples: &[Sample]) -> usize {
 }
 
 /// One queue for each destination.
-pub(crate) struct Output(Vec<Arc<Queue>>);
+pub(crate) struct Output {
+    queues: Vec<Arc<Queue>>,
+    last: Mutex<Ticket>,
+    stored: watch::Sender<Ticket>,
+}
+
+impl Destination {
+    /// Returns the labels under which it stores a series, unless it drops the series.
+    pub(crate) fn stored_labels(&self, labels: &Labels) -> Option<Labels> {
+        match self {
+            Self::Journal(_, external) => Some(labels.with(external)),
+            Self::Remote(remote) => remote.labels(labels),
+        }
+    }
+}
 
 impl Output {
     /// Starts a task for each of the named destinations. They share `max_bytes`.
@@ -77,7 +108,7 @@ impl Output {
         metrics: &Metrics,
         process: &Process,
     ) -> Self {
-        let max_bytes = max_bytes / all.len().max(1);
+        let (max_bytes, stored) = (max_bytes / all.len().max(1), watch::Sender::default());
         let start = |(name, destination): (String, Destination)| {
             let labels = [("destination", name.clone())];
             let queue = Arc::new(Queue {
@@ -89,6 +120,8 @@ impl Output {
                 written: metrics.written_samples.get_or_create_owned(&labels),
                 dropped: metrics.dropped_samples.get_or_create_owned(&labels),
                 pending: metrics.pending_bytes.get_or_create_owned(&labels),
+                stored: stored.clone(),
+                problem: Mutex::default(),
             });
             let own = Arc::clone(&queue);
             process.tasks.spawn("results", move |stop| async move {
@@ -97,19 +130,43 @@ impl Output {
             });
             queue
         };
-        Self(all.into_iter().map(start).collect())
+        Self { queues: all.into_iter().map(start).collect(), last: Mutex::default(), stored }
     }
 
-    /// Queues samples. They are written in the order of the calls.
-    pub(crate) fn push(&self, samples: Vec<Sample>) {
-        let Some((last, others)) = self.0.split_last().filter(|_| !samples.is_empty()) else { return };
-        others.iter().for_each(|queue| queue.push(samples.clone()));
-        last.push(samples);
+    /// Queues samples, unless there are none. They are written in the order of the calls.
+    pub(crate) fn push(&self, samples: Vec<Sample>, is_past: bool) -> Option<Ticket> {
+        let ((last, others), mut ticket) =
+            (self.queues.split_last().filter(|_| !samples.is_empty())?, self.last.lock());
+        ticket.0 += 1;
+        let entry = Entry { samples, arrived: Instant::now(), ticket: *ticket, is_past };
+        others.iter().for_each(|queue| queue.push(entry.clone()));
+        last.push(entry);
+        Some(*ticket)
+    }
+
+    /// Waits until a destination has stored or dropped the samples with this ticket.
+    pub(crate) async fn stored(&self, ticket: Ticket) {
+        let _ = self.stored.subscribe().wait_for(|stored| *stored >= ticket).await;
+    }
+
+    /// Returns the last ticket for which [`Output::stored`] does not wait.
+    pub(crate) fn last_stored(&self) -> Ticket {
+        *self.stored.borrow()
+    }
+
+    /// Returns the labels of a series in the first destination that stores it.
+    pub(crate) fn stored_labels(&self, labels: &Labels) -> Option<Labels> {
+        self.queues.iter().find_map(|queue| queue.destination.stored_labels(labels))
+    }
+
+    /// Returns the destinations whose last write has failed.
+    pub(crate) fn problems(&self) -> Vec<(String, Problem)> {
+        self.queues.iter().filter_map(|queue| Some((queue.name.clone(), queue.problem.lock().clone()?))).collect()
     }
 
     /// Returns whether no destination has taken results for a long time.
     pub(crate) fn is_stalled(&self) -> bool {
-        self.0.iter().all(|queue| queue.is_stalled())
+        self.queues.iter().all(|queue| queue.is_stalled())
     }
 
     /// Slows down evaluations that are made up to the speed of the destinations.
@@ -117,7 +174,7 @@ impl Output {
         let is_full = |queue: &Arc<Queue>| {
             !queue.is_stalled() && queue.waiting.lock().bytes > MAX_BATCH.1.min(queue.max_bytes / 2)
         };
-        while self.0.iter().any(is_full) {
+        while self.queues.iter().any(is_full) {
             sleep(CHECK_INTERVAL).await;
         }
     }
@@ -125,19 +182,19 @@ impl Output {
     /// Waits until all results are written.
     pub(crate) async fn drain(&self) {
         let is_busy = |waiting: &Waiting| waiting.writing.is_some() || !waiting.results.is_empty();
-        while self.0.iter().any(|queue| is_busy(&queue.waiting.lock())) {
+        while self.queues.iter().any(|queue| is_busy(&queue.waiting.lock())) {
             sleep(CHECK_INTERVAL).await;
         }
     }
 }
 
 impl Queue {
-    fn push(&self, samples: Vec<Sample>) {
+    fn push(&self, entry: Entry) {
         let mut waiting = self.waiting.lock();
-        waiting.bytes += size(&samples);
-        waiting.results.push_back((Instant::now(), samples));
+        waiting.bytes += size(&entry.samples);
+        waiting.results.push_back(entry);
         while waiting.bytes > self.max_bytes
-            && let Some((_, oldest)) = waiting.results.pop_front()
+            && let Some(Entry { samples: oldest, .. }) = waiting.results.pop_front()
         {
             waiting.bytes -= size(&oldest);
             self.dropped.inc_by(oldest.len() as u64);
@@ -150,25 +207,30 @@ impl Queue {
         self.waiting.lock().writing.is_some_and(|since| since.elapsed() > STALLED_AFTER)
     }
 
-    /// Removes the oldest results, and returns them with the time at which the first arrived.
-    fn take(&self) -> Option<(Instant, Vec<Sample>)> {
-        let (mut waiting, mut batch, mut bytes) = (self.waiting.lock(), Vec::new(), 0);
-        waiting.writing = waiting.results.front().map(|(arrived, _)| *arrived);
-        while batch.len() < MAX_BATCH.0
+    /// Removes the oldest results, and joins them. They have the arrival of the first and the ticket of the last.
+    fn take(&self) -> Option<Entry> {
+        let mut waiting = self.waiting.lock();
+        waiting.writing = waiting.results.front().map(|entry| entry.arrived);
+        let mut batch = waiting.results.pop_front()?;
+        let mut bytes = size(&batch.samples);
+        // Prometheus refuses a whole request if one sample is out of order. That must not cost the current results.
+        let joins_all = matches!(self.destination, Destination::Journal(..));
+        while batch.samples.len() < MAX_BATCH.0
             && bytes < MAX_BATCH.1
-            && let Some((_, samples)) = waiting.results.pop_front()
+            && let Some(next) = waiting.results.pop_front_if(|next| joins_all || next.is_past == batch.is_past)
         {
-            bytes += size(&samples);
-            batch.extend(samples);
+            bytes += size(&next.samples);
+            batch.samples.extend(next.samples);
+            batch.ticket = next.ticket;
         }
         waiting.bytes -= bytes;
         self.pending.set(waiting.bytes as i64);
-        Some((waiting.writing?, batch))
+        Some(batch)
     }
 
     async fn run(&self) {
         loop {
-            let Some((arrived, mut batch)) = self.take() else {
+            let Some(Entry { samples: mut batch, arrived, ticket, .. }) = self.take() else {
                 self.arrived.notified().await;
                 continue;
             };
@@ -181,6 +243,7 @@ impl Queue {
                 let counter = if self.write(samples, arrived).await { &self.written } else { &self.dropped };
                 counter.inc_by(samples.len() as u64);
             }
+            self.stored.send_modify(|stored| *stored = ticket.max(*stored));
         }
     }
 
@@ -192,6 +255,9 @@ impl Queue {
                 Destination::Journal(journal, external) => write_to_journal(journal, external, samples).await,
                 Destination::Remote(remote) => remote.write(samples).await,
             };
+            let error =
+                written.as_ref().err().map(|(WriteError::Temporary(text) | WriteError::Refused(text))| text.clone());
+            Problem::update(&mut self.problem.lock(), error, crate::now());
             match written {
                 Ok(()) => return true,
                 Err(WriteError::Temporary(error)) if arrived.elapsed() < MAX_WAIT => {
@@ -226,7 +292,8 @@ async fn write_to_journal(journal: &Journal, external: &Labels, samples: &[Sampl
     for Sample { labels, t, value, histogram } in samples {
         key.clear();
         points.clear();
-        put_key(&mut key, labels.iter());
+        // The external labels replace these. With them, a restored alert would continue in another series.
+        put_key(&mut key, labels.iter().filter(|(name, _)| external.get(name).is_none()));
         match histogram {
             Some(histogram) => put_histogram(&mut points, *t, 0, histogram),
             None => put_sample(&mut points, *t, 0, *value),

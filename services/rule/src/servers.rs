@@ -1,12 +1,10 @@
 //! Sets of HTTP servers, in the YAML that Thanos uses for query services and Alertmanagers.
 
 use anyhow::{Context, bail};
-use farview_bootstrap::Process;
-use farview_config::tls::Clients;
+use farview_bootstrap::TaskGroup;
 use farview_config::{PromDuration, redact_url};
 use farview_discovery::{Discovery, DiscoveryConfig, DnsMetrics, FileSd, Lookup, Target, Vitals};
-use farview_prometheus::{Auth, HttpClientConfig};
-use reqwest::{Client, Method, RequestBuilder, Response};
+use farview_httpclient::{HttpClient, HttpClientConfig};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -71,6 +69,26 @@ impl ServersConfig {
         Ok(config)
     }
 
+    /// Returns a URL of these servers for people, without the prefix for DNS.
+    pub(crate) fn link(&self) -> Option<String> {
+        let address = self.static_configs.first()?;
+        let host = match address.split_once('+') {
+            Some((kind, name)) if kind.starts_with("dnssrv") => {
+                format!(
+                    "{}:10902",
+                    name.split('.').skip_while(|part| part.starts_with('_')).collect::<Vec<_>>().join(".")
+                )
+            }
+            Some((_, host)) => host.to_owned(),
+            None => address.clone(),
+        };
+        Some(format!(
+            "{}://{host}/{}",
+            self.scheme(),
+            self.path_prefix.as_deref().unwrap_or_default().trim_matches('/')
+        ))
+    }
+
     fn scheme(&self) -> &str {
         self.scheme.as_deref().unwrap_or("http")
     }
@@ -93,38 +111,6 @@ fn has_port(address: &str) -> bool {
     address.contains(':') && !address.ends_with(']')
 }
 
-/// An HTTP client with credentials.
-pub(crate) struct Http {
-    auth: Auth,
-    clients: Clients<(Client, Client)>,
-}
-
-impl Http {
-    /// Creates a client that keeps up to `connections` idle ones to each server. Credentials in `url` are moved to the client.
-    pub(crate) fn new(config: HttpClientConfig, url: Option<&mut Url>, connections: usize) -> anyhow::Result<Self> {
-        let auth = Auth::new(config).with_idle_connections(connections);
-        let auth = if let Some(url) = url { auth.with_user_of(url) } else { auth };
-        Ok(Self { clients: auth.clients()?, auth })
-    }
-
-    /// Sends the request that `build` completes. The error does not contain the URL.
-    pub(crate) async fn send(
-        &self,
-        method: Method,
-        url: &str,
-        build: impl FnOnce(RequestBuilder) -> RequestBuilder,
-    ) -> Result<Response, String> {
-        let request = self.auth.authorize(self.clients.current().0.request(method, url)).map_err(|e| e.to_string())?;
-        build(request).send().await.map_err(|error| farview_prometheus::root_cause(&error.without_url()))
-    }
-}
-
-/// Returns the status of a response with the beginning of its body.
-pub(crate) async fn describe(mut response: Response) -> String {
-    let chunk = response.chunk().await.ok().flatten().unwrap_or_default();
-    format!("{}: {}", response.status(), String::from_utf8_lossy(&chunk[..chunk.len().min(300)]).trim())
-}
-
 /// The settings that all sets of query services, or of Alertmanagers, have in common.
 pub(crate) struct Finder {
     pub(crate) lookup: Arc<dyn Lookup>,
@@ -135,7 +121,7 @@ pub(crate) struct Finder {
 
 /// Servers with the same scheme, path and credentials, whose addresses may change.
 pub(crate) struct Servers {
-    pub(crate) http: Http,
+    pub(crate) http: HttpClient,
     discovery: Arc<Discovery>,
     scheme: String,
     prefix: String,
@@ -143,7 +129,7 @@ pub(crate) struct Servers {
 
 impl Servers {
     /// Starts to follow the names and files of `config`.
-    pub(crate) fn start(mut config: ServersConfig, finder: &Finder, process: &Process) -> anyhow::Result<Self> {
+    pub(crate) fn start(mut config: ServersConfig, finder: &Finder, tasks: &TaskGroup) -> anyhow::Result<Self> {
         let (fixed, scheme) = (config.targets()?, config.scheme().to_owned());
         let every = DiscoveryConfig::every(finder.interval);
         let discovery = Discovery::new(Arc::clone(&finder.lookup), every, Vitals::default(), finder.metrics.clone());
@@ -154,7 +140,7 @@ impl Servers {
             let intervals = config.file_sd_configs.iter().filter_map(|sd| sd.refresh_interval).map(PromDuration::get);
             let poll = intervals.filter(|interval| !interval.is_zero()).min().unwrap_or(Duration::from_mins(5));
             let (files, discovery) = (FileSd::watch(&patterns, poll)?, Arc::clone(&discovery));
-            process.tasks.spawn("files with addresses", move |stop| async move {
+            tasks.spawn("files with addresses", move |stop| async move {
                 let mut changes = files.watch();
                 loop {
                     discovery.set_targets(fixed.iter().cloned().chain(files.get().targets()));
@@ -165,7 +151,8 @@ impl Servers {
             });
         }
         let prefix = format!("/{}", config.path_prefix.unwrap_or_default().trim_matches('/'));
-        let http = Http::new(config.http_config, config.url.as_mut(), finder.connections)?;
+        let settings = config.http_config.with_idle_connections(finder.connections);
+        let http = HttpClient::new(config.url.iter_mut().fold(settings, HttpClientConfig::with_user_of))?;
         Ok(Self { http, discovery, scheme, prefix: prefix.trim_end_matches('/').to_owned() })
     }
 
@@ -199,6 +186,17 @@ mod tests {
             let config = ServersConfig::from_flag(text, 9093).unwrap();
             let (target, path) = (&config.targets().unwrap()[0], config.path_prefix.as_deref().unwrap());
             assert_eq!(format!("{} {target} {path}", config.scheme()), expected);
+        }
+    }
+
+    #[test]
+    fn links_have_no_prefix_for_dns_and_no_password() {
+        for (text, link) in [
+            ("dns+query:10902", "http://query:10902/"),
+            ("https://user:word@query.example.com/thanos/", "https://query.example.com/thanos"),
+            ("dnssrv+_http._tcp.query.monitoring.svc", "http://query.monitoring.svc:10902/"),
+        ] {
+            assert_eq!(ServersConfig::from_flag(text, 10902).unwrap().link().unwrap(), link);
         }
     }
 

@@ -1,6 +1,10 @@
 //! The status of a group. The API, other groups and the task that keeps alerts alive read it.
 
 use crate::book::Book;
+use crate::gaps::Gaps;
+use crate::lack::Lack;
+use farview_facts::Problem;
+use farview_model::time::rfc3339_seconds;
 use farview_rules::Alert;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -10,6 +14,9 @@ pub(crate) const INCOMPLETE: &str = "incomplete data: ";
 
 /// Maximum number of failed rules in a report for the doctor.
 const MAX_REPORTED: usize = 20;
+
+/// A rule stands still if its last evaluation is three intervals and this time ago, in ms.
+const STANDSTILL: i64 = 10_000;
 
 /// The time and duration of the last attempt to evaluate a rule or group.
 #[derive(Debug, Clone, Copy, Default)]
@@ -32,12 +39,29 @@ pub(crate) enum Health {
 
 #[derive(Debug)]
 pub(crate) struct Incomplete {
-    /// Descriptions of the missing data.
-    pub(crate) missing: Vec<String>,
+    pub(crate) lacks: Vec<Lack>,
     /// The first evaluation time that lacked data, in ms.
     pub(crate) since: i64,
-    /// Whether the rule was evaluated with the data that it got.
+    /// Whether some of its results go on as usual.
     pub(crate) is_evaluated: bool,
+}
+
+impl Incomplete {
+    pub(crate) fn texts(&self) -> Vec<String> {
+        self.lacks.iter().map(|lack| lack.text.clone()).collect()
+    }
+}
+
+/// The results of a rule that queries return, for the rules that read them.
+#[derive(Debug, Default)]
+pub(crate) struct Visible {
+    /// The last evaluation time, in ms.
+    pub(crate) until: i64,
+    pub(crate) gaps: Gaps,
+    /// Whether its group takes longer than its interval. Other groups then use what there is.
+    pub(crate) is_slow: bool,
+    /// Whether queries have not returned its stored results for a long time. Nobody waits for them any more.
+    pub(crate) is_unseen: bool,
 }
 
 #[derive(Debug, Default)]
@@ -46,12 +70,41 @@ pub(crate) struct RuleStatus {
     pub(crate) health: Health,
     /// The last time that is evaluated or given up, in ms; `None` until it is known where the previous member has stopped.
     pub(crate) cursor: Option<i64>,
-    /// If queries may lack results of the rule, the time up to which they have them, in ms.
-    pub(crate) visible_until: Option<i64>,
+    pub(crate) visible: Visible,
     /// The pending and firing alerts.
     pub(crate) alerts: Vec<Alert>,
     /// The time at which the firing alerts are sent again unless the rule is evaluated first, in ms.
     pub(crate) resend_at: i64,
+}
+
+impl RuleStatus {
+    /// Returns the reason why the rule makes no progress at time `now`, unless its query is refused.
+    pub(crate) fn standstill(&self, interval: i64, now: i64) -> Option<Problem> {
+        match &self.health {
+            Health::Incomplete(cause) if !cause.is_evaluated => {
+                Some(Problem { since: cause.since, error: format!("{INCOMPLETE}{}", cause.texts().join("; ")) })
+            }
+            Health::Failed(_) => None,
+            _ => {
+                let since = self
+                    .cursor
+                    .filter(|cursor| now - cursor > interval.saturating_mul(3).saturating_add(STANDSTILL))?;
+                let error = format!(
+                    "the last evaluation is that of {}, and the next one has not ended",
+                    rfc3339_seconds(since)
+                );
+                Some(Problem { since, error })
+            }
+        }
+    }
+}
+
+/// The result of the last attempt to load the rule files.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Files {
+    /// The patterns that match no file.
+    pub(crate) unmatched: Vec<String>,
+    pub(crate) error: Option<String>,
 }
 
 /// The groups that this member evaluates.
@@ -78,6 +131,17 @@ impl Board {
             _ => None,
         });
         failed.take(MAX_REPORTED).collect()
+    }
+
+    /// Returns the groups with a rule that stands still at time `now`, each with the oldest reason.
+    pub(crate) fn stalled_groups(&self, now: i64) -> Vec<(String, Problem)> {
+        let stalled = self.own_groups().filter_map(|number| {
+            let group = &self.book.groups[number];
+            let all =
+                self.rules_of(number).filter_map(|(_, status)| status.lock().standstill(group.schedule.interval, now));
+            Some((group.id.clone(), all.min_by_key(|problem| problem.since)?))
+        });
+        stalled.take(MAX_REPORTED).collect()
     }
 
     /// Returns the numbers and the status of the rules of a group.

@@ -21,10 +21,11 @@ use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers};
 use farview_channels::ClientTls;
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
+use farview_httpclient::HttpClientConfig;
 use farview_leaf::{LeafLimits, LeafService};
 use farview_model::Budget;
 use farview_objstore::{BucketConfig, BucketMetrics, Purpose, Rights};
-use farview_prometheus::{Auth, HttpClientConfig, Prometheus};
+use farview_prometheus::Prometheus;
 use farview_proto::thanos::{self, info::info_server::InfoServer};
 use farview_storeapi::federated::FederatedServer;
 use farview_storeapi::{AnswerLimits, StoreServer, fingerprints};
@@ -142,7 +143,7 @@ impl farview_bootstrap::App for App {
 
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
         let client: HttpClientConfig = config.prometheus.http_client.parse()?.unwrap_or_default();
-        let prometheus = Prometheus::new(config.prometheus.url.clone(), Auth::new(client))?;
+        let prometheus = Prometheus::new(config.prometheus.url.clone(), client)?;
         let state = Arc::new(CurrentSnapshot::default());
         let metrics = process.registry.register(Metrics::register);
         let timeout = Duration::from(config.store.request_timeout);

@@ -4,7 +4,6 @@
 //! Each tool implements [`Tool`] and has its own flags. Results are printed to standard output, logs and progress to standard error.
 
 mod bucket;
-mod progress;
 mod rules_check;
 
 use clap::Command;
@@ -33,42 +32,43 @@ pub fn rules_check() -> ToolCommand {
     ToolCommand::tool::<rules_check::RulesCheck>("rules-check")
 }
 
-/// Returns the command with these bucket tools, for help and shell completions.
-pub fn command(tools: &[ToolCommand]) -> Command {
+/// Returns the command with these bucket tools and tools for rules, for help and shell completions.
+pub fn command(tools: &[ToolCommand], rule_tools: &[ToolCommand]) -> Command {
     let mut bucket = Command::new("bucket").about("Inspects, repairs and cleans up a bucket").subcommand_required(true);
     for tool in tools {
         let name = format!("farview tools bucket {}", tool.name);
         bucket = bucket.subcommand((tool.command)().0.name(tool.name).bin_name(name));
     }
-    let check = rules_check();
-    let check = (check.command)().0.name(check.name);
     Command::new("tools")
         .about("Tools for buckets and rule files")
         .subcommand_required(true)
         .subcommand(bucket)
-        .subcommand(check)
+        .subcommands(rule_tools.iter().map(|tool| (tool.command)().0.name(tool.name)))
 }
 
-/// Runs the arguments after `tools` with one of these bucket tools. The exit code is 0 for success, 1 if the tool failed or found faults, and 2 for
+/// Runs the arguments after `tools` with one of these tools. The exit code is 0 for success, 1 if the tool failed or found faults, and 2 for
 /// an invalid command line.
-pub fn run(argv: Vec<OsString>, tools: &[ToolCommand], build: BuildInfo) -> ExitCode {
+pub fn run(argv: Vec<OsString>, tools: &[ToolCommand], rule_tools: &[ToolCommand], build: BuildInfo) -> ExitCode {
     let words: Vec<&str> = argv.iter().filter_map(|word| word.to_str()).collect();
     let asks_for_help = words.iter().any(|word| matches!(*word, "-h" | "--help" | "help"));
     // Flags may precede the subcommand, as in Thanos.
-    let (check, bucket) = (rules_check(), words.iter().position(|word| *word == "bucket"));
-    if let Some(at) =
-        argv.iter().position(|word| word == check.name).filter(|at| bucket.is_none_or(|bucket| *at < bucket))
-    {
-        return (check.run)([&argv[..at], &argv[at + 1..]].concat(), build);
+    let bucket = words.iter().position(|word| *word == "bucket");
+    for tool in rule_tools {
+        if let Some(at) =
+            argv.iter().position(|word| word == tool.name).filter(|at| bucket.is_none_or(|bucket| *at < bucket))
+        {
+            return (tool.run)([&argv[..at], &argv[at + 1..]].concat(), build);
+        }
     }
     let Some(bucket) = bucket else {
         return match words.iter().find(|word| !word.starts_with('-')) {
-            None | Some(&"help") if asks_for_help => farview_bootstrap::print(&help(&mut command(tools))),
+            None | Some(&"help") if asks_for_help => farview_bootstrap::print(&help(&mut command(tools, rule_tools))),
             Some(word) => {
-                let near = if word.contains("rule") { check.name } else { "bucket" };
+                let other = if word.contains("rule") { "rules-check" } else { "bucket" };
+                let near = nearest(word, rule_tools.iter().map(|tool| tool.name)).unwrap_or(other);
                 refuse(&format!("unknown tool {word}, did you mean {near}?"))
             }
-            None => refuse("no tool given, expected: bucket or rules-check"),
+            None => refuse("no tool given, expected: bucket, rules-check or rules-backfill"),
         };
     };
     let named = |(at, word): (usize, &&str)| Some((at, tools.iter().find(|tool| tool.name == *word)?));
@@ -92,7 +92,7 @@ pub fn run(argv: Vec<OsString>, tools: &[ToolCommand], build: BuildInfo) -> Exit
 }
 
 fn bucket_command(tools: &[ToolCommand]) -> Command {
-    let mut tools = command(tools);
+    let mut tools = command(tools, &[]);
     tools.build();
     tools.find_subcommand("bucket").cloned().unwrap_or_default()
 }

@@ -63,7 +63,8 @@ impl std::fmt::Debug for Part {
 pub(crate) struct SharedListeners {
     /// The address of the shared HTTP listener.
     pub(crate) http: SocketAddr,
-    routes: Arc<Mutex<Router>>,
+    /// The routes of all services that have been built, without authentication.
+    pub(crate) routes: Arc<Mutex<Router>>,
     /// `None` for the public service, which binds the configured address itself.
     grpc: Arc<Mutex<Option<Listener>>>,
     public: bool,
@@ -119,7 +120,7 @@ impl Parts {
             neighbours.extend(address.filter(|_| grpc.lock().take().is_none()));
             built.push((name, run));
         }
-        let routes = std::mem::take(&mut *routes.lock());
+        let routes = routes.lock().clone();
         let http = HttpServer::on(http, &flags.http, routes, &process)?;
         Ok(Self { servers: Servers::new(process, flags, http, None), parts: built })
     }

@@ -10,6 +10,9 @@ use tokio::sync::{mpsc, watch};
 use crate::parts::SharedListeners;
 use crate::{TaskGroup, facts};
 
+/// Returns the current HTTP routes of all services in a process.
+pub type SharedRoutes = Box<dyn Fn() -> axum::Router + Send + Sync>;
+
 /// The argument of [`crate::App::build`]: everything that exists once per process.
 #[derive(Debug)]
 pub struct Process {
@@ -105,6 +108,12 @@ impl Process {
     /// Returns the address of the HTTP server that the services of this process share, if there are several.
     pub fn shared_http_address(&self) -> Option<SocketAddr> {
         self.shared_listeners.as_ref().map(|listeners| listeners.http)
+    }
+
+    /// Returns the routes of the services in this process, if there are several. Calls to them need no credentials.
+    pub fn shared_routes(&self) -> Option<SharedRoutes> {
+        let routes = std::sync::Arc::clone(&self.shared_listeners.as_ref()?.routes);
+        Some(Box::new(move || routes.lock().clone()))
     }
 
     /// Creates the state for a service that is started in a test.

@@ -16,7 +16,8 @@ pub struct TaskGroup {
 }
 
 impl TaskGroup {
-    pub(crate) fn new() -> (Self, mpsc::UnboundedReceiver<anyhow::Error>) {
+    /// Creates a group. The receiver gets the errors of its tasks.
+    pub fn new() -> (Self, mpsc::UnboundedReceiver<anyhow::Error>) {
         let (failures, failed) = mpsc::unbounded_channel();
         (Self { tracker: TaskTracker::new(), token: CancellationToken::new(), failures }, failed)
     }

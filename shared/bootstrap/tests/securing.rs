@@ -50,9 +50,9 @@ async fn startup_error(extra: &[String]) -> String {
 }
 
 fn client(dir: &Path, certificate: bool, alpn: &[u8]) -> TlsConnector {
-    let own = |suffix: &str| certificate.then(|| dir.join(format!("client.{suffix}")));
+    let own = |suffix: &str| certificate.then(|| dir.join(format!("client.{suffix}")).into());
     let files = TlsClientFiles {
-        ca: Some(dir.join("ca.crt")),
+        ca: Some(dir.join("ca.crt").into()),
         cert: own("crt"),
         key: own("key"),
         alpn: vec![alpn.to_vec()],

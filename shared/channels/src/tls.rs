@@ -82,12 +82,13 @@ impl ClientTls {
     /// Fails if the files cannot be used.
     pub fn new(config: ClientTlsConfig) -> Result<Self, farview_config::Error> {
         let files = TlsClientFiles {
-            ca: config.ca_file,
-            cert: config.cert_file,
-            key: config.key_file,
+            ca: config.ca_file.map(Into::into),
+            cert: config.cert_file.map(Into::into),
+            key: config.key_file.map(Into::into),
             server_name: None,
             skip_verify: config.insecure_skip_verify,
             min_version: config.min_version,
+            only_1_2: false,
             alpn: vec![b"h2".to_vec()],
         };
         let last_check = Mutex::new(Instant::now());

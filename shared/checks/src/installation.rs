@@ -5,7 +5,8 @@ use farview_config::PromDuration;
 use farview_facts::bucket::{Bucket, Inventory, Stream};
 use farview_facts::prometheus::{MAX_TARGETS, Prometheus};
 use farview_facts::query::{Endpoint, Name, Query};
-use farview_facts::{Labels, Report, Service};
+use farview_facts::ruler::Ruler;
+use farview_facts::{Labels, Problem, Report, Service};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A Prometheus server with its sidecar.
@@ -48,6 +49,15 @@ impl<'a> Installation<'a> {
 
     pub(crate) fn queries(&self) -> impl Iterator<Item = (&'a Service, &'a Query)> + use<'a> {
         self.services.iter().filter_map(|service| Some((service, service.query.as_ref()?)))
+    }
+
+    pub(crate) fn rulers(&self) -> impl Iterator<Item = (&'a Service, &'a Ruler)> + use<'a> {
+        self.services.iter().filter_map(|service| Some((service, service.ruler.as_ref()?)))
+    }
+
+    /// Returns whether a problem is older than the retries after a restart of another service.
+    pub(crate) fn has_lasted(&self, problem: &Problem) -> bool {
+        self.now - problem.since >= 10_000
     }
 
     /// Returns the endpoints of all query services, each with its query service.

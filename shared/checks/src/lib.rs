@@ -57,17 +57,29 @@ mod prometheus {
     pub(crate) mod admin_api;
     pub(crate) mod compaction;
     pub(crate) mod data_folder;
+    pub(crate) mod no_samples;
     pub(crate) mod overlapping_compaction;
     pub(crate) mod reload;
     pub(crate) mod retention;
     pub(crate) mod unreachable;
     pub(crate) mod version;
 }
+mod rules {
+    pub(crate) mod failing;
+    pub(crate) mod files;
+    pub(crate) mod queries;
+    pub(crate) mod stalled;
+    pub(crate) mod twice;
+    pub(crate) mod undelivered;
+    pub(crate) mod unseen;
+    pub(crate) mod unstored;
+}
 mod services {
-    pub(crate) mod failing_rules;
     pub(crate) mod invalid;
     pub(crate) mod missing;
     pub(crate) mod notices;
+    pub(crate) mod reads;
+    pub(crate) mod refused_samples;
 }
 
 use farview_facts::Report;
@@ -98,6 +110,11 @@ pub const CHECKS: &[Check] = &[
     prometheus::data_folder::CHECK,
     prometheus::compaction::CHECK,
     prometheus::unreachable::CHECK,
+    prometheus::no_samples::CHECK,
+    rules::undelivered::CHECK,
+    rules::queries::CHECK,
+    rules::unstored::CHECK,
+    rules::unseen::CHECK,
     labels::duplicate::CHECK,
     labels::shared_name::CHECK,
     labels::not_replicas::CHECK,
@@ -118,7 +135,10 @@ pub const CHECKS: &[Check] = &[
     delays::deletion::CHECK,
     load::memory::CHECK,
     load::limits::CHECK,
-    services::failing_rules::CHECK,
+    services::refused_samples::CHECK,
+    rules::failing::CHECK,
+    rules::files::CHECK,
+    rules::twice::CHECK,
     prometheus::reload::CHECK,
     prometheus::version::CHECK,
     prometheus::overlapping_compaction::CHECK,
@@ -139,7 +159,8 @@ pub const CHECKS: &[Check] = &[
 ];
 
 /// The checks that find symptoms. Their findings are left out for places that have a critical finding of [`CHECKS`].
-pub const SYMPTOMS: &[Check] = &[services::missing::CHECK, services::notices::CHECK];
+pub const SYMPTOMS: &[Check] =
+    &[services::missing::CHECK, services::reads::CHECK, rules::stalled::CHECK, services::notices::CHECK];
 
 /// The result of all checks.
 #[derive(Debug, Clone, Default, Serialize)]

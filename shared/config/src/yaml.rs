@@ -8,7 +8,10 @@
 //! Numbers are parsed as in Go, including `6.7108864e+07`, which is how Helm renders large ones. A second document is
 //! an error: Thanos silently ignores everything after the first one.
 //!
-//! In relabelling rules, quoted strings can be blank on purpose (`separator: " "`, `replacement: ""`). [`from_str_verbatim`] keeps them unchanged.
+//! In relabelling rules, quoted strings can be blank on purpose (`separator: " "`, `replacement: ""`). They stay unchanged below keys that end
+//! with `relabel_configs`, and everywhere with [`from_str_verbatim`].
+//!
+//! A field with `#[serde(rename = "*")]` is read from the keys for which its struct has no field. Unlike `#[serde(flatten)]`, this keeps the rules above.
 
 mod de;
 mod fault;
@@ -40,7 +43,7 @@ pub fn is_blank(text: &str) -> bool {
 }
 
 fn read<T: DeserializeOwned>(text: &str, origin: &str, verbatim: bool) -> Result<T, Error> {
-    let result = tree(text).and_then(|node| T::deserialize(Value { node: &node, verbatim }));
+    let result = tree(text).and_then(|node| T::deserialize(Value { node: &node, verbatim, taken: &[] }));
     result.map_err(|fault| yaml_error(origin, &fault))
 }
 
@@ -50,6 +53,14 @@ fn read<T: DeserializeOwned>(text: &str, origin: &str, verbatim: bool) -> Result
 /// [`Fault`] with the line of a syntax error.
 pub fn tree(text: &str) -> Result<std::rc::Rc<tree::Node>, fault::Fault> {
     tree::parse(text.trim_start_matches('\u{feff}'))?.map_or_else(tree::Node::null, Ok)
+}
+
+/// Like [`tree`], for formats that allow several documents. Empty ones are left out.
+///
+/// # Errors
+/// The same as for [`tree`].
+pub fn trees(text: &str) -> Result<Vec<std::rc::Rc<tree::Node>>, fault::Fault> {
+    tree::parse_all(text.trim_start_matches('\u{feff}'))
 }
 
 pub(crate) fn yaml_error(origin: &str, fault: &fault::Fault) -> Error {
@@ -176,6 +187,23 @@ mod tests {
         }
         let rules: Vec<Rule> = from_str_verbatim("- {separator: ' ', replacement: ''}\n- replacement:\n", "x").unwrap();
         assert_eq!(rules, [Rule { separator: " ".into(), replacement: String::new() }, Rule::default()]);
+    }
+
+    #[test]
+    fn one_mapping_can_fill_two_structs() {
+        #[derive(Debug, Default, serde::Deserialize)]
+        #[serde(default)]
+        struct Outer {
+            url: String,
+            write_relabel_configs: Vec<String>,
+            #[serde(rename = "*")]
+            below: Below,
+        }
+        let read: Outer = from_str("{file: 1.0, url: a, on: '', write_relabel_configs: [' ']}", "x").unwrap();
+        assert_eq!((read.url.as_str(), read.below), ("a", Below { file: Some("1.0".to_owned()), on: None }));
+        assert_eq!(read.write_relabel_configs, [" "]);
+        let error = from_str::<Outer>("url: a\nfil: b", "x").unwrap_err().to_string();
+        assert_eq!(error, "x: line 2: unknown key fil, did you mean file?");
     }
 
     #[test]

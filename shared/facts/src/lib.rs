@@ -11,6 +11,7 @@ mod limits;
 pub mod prometheus;
 pub mod query;
 mod reporter;
+pub mod ruler;
 
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -133,6 +134,10 @@ pub struct Service {
     pub query: Option<query::Query>,
     /// For a ruler, the names and errors of rules that fail.
     pub failed_rules: Vec<(String, String)>,
+    /// For a ruler, the state of each step between its rule files and Alertmanager.
+    pub ruler: Option<ruler::Ruler>,
+    /// For a receiver, the reason why it has refused samples in the last minutes.
+    pub refused_samples: Option<Problem>,
     /// Descriptions of the facts that it could not determine.
     pub unknown: Vec<String>,
     /// Its recent warnings and errors, if they were requested.
@@ -143,6 +148,23 @@ impl Service {
     /// Returns the value of a flag, which is empty if the service does not have it.
     pub fn flag(&self, name: &str) -> &str {
         self.flags.get(name).map_or("", String::as_str)
+    }
+}
+
+/// Something that fails.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct Problem {
+    /// Time of the first failure in a row.
+    pub since: i64,
+    /// The last error.
+    pub error: String,
+}
+
+impl Problem {
+    /// Records a failure at time `now` in `slot`, or a success if `error` is `None`.
+    pub fn update(slot: &mut Option<Self>, error: Option<String>, now: i64) {
+        *slot = error.map(|error| Self { since: slot.as_ref().map_or(now, |known| known.since), error });
     }
 }
 

@@ -17,6 +17,8 @@ pub struct Query {
     pub costly: Vec<CostlyQuery>,
     /// The largest metrics. Only the query service that the doctor asks directly reports them.
     pub metrics: Option<Metrics>,
+    /// The names of the rulers that do not find their results in it. Only the query service that the doctor asks directly reports them.
+    pub unseen_rulers: Vec<String>,
 }
 
 /// A DNS name with the result of a lookup for this report.
@@ -82,6 +84,8 @@ pub struct Endpoint {
     pub protocol: Option<Protocol>,
     /// Whether new connections to the address reach processes with other data.
     pub is_balanced: bool,
+    /// The result of a request for the series `up` of its newest data: their number, or the error.
+    pub trial: Option<Result<u64, String>>,
 }
 
 /// The protocol of a server.

@@ -42,9 +42,14 @@ impl Journal {
             .map_or(Duration::MAX, |until| until.local.elapsed().max(elapsed(until.bucket, self.now())))
     }
 
+    /// Returns the time for which a member answers without acknowledged samples before it waits for them.
+    pub fn usual_lag(&self) -> Duration {
+        2 * self.timing.round
+    }
+
     /// Returns whether the lag is the usual one.
     pub(crate) fn is_current(&self, reader: &Reader) -> bool {
-        self.lag(reader) <= 2 * self.timing.round
+        self.lag(reader) <= self.usual_lag()
     }
 
     pub(crate) fn current_slots(&self) -> Slots {

@@ -4,6 +4,8 @@ mod azure;
 mod gcs;
 mod s3;
 
+pub(crate) use s3::aws_credentials;
+
 use crate::client::Clock;
 use crate::uploads::Client;
 use crate::{Bucket, BucketMetrics};

@@ -10,6 +10,7 @@
 //!
 //! No other crate creates object stores.
 
+pub mod aws;
 mod bucket;
 mod client;
 mod config;

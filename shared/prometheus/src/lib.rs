@@ -1,6 +1,5 @@
 //! A client for one Prometheus server: its HTTP API and remote read.
 
-mod auth;
 mod own_metrics;
 mod query;
 mod remote_read;
@@ -8,7 +7,7 @@ mod series;
 mod storage;
 mod wal;
 
-use farview_config::tls::Clients;
+use farview_httpclient::{HttpClient, HttpClientConfig, root_cause};
 use farview_model::{ErrorKind, Labels, Matcher, Reservation, TimeRange};
 use farview_storeapi::StoreError;
 use farview_telemetry::spans;
@@ -22,7 +21,6 @@ use tokio::sync::Notify;
 use tracing::Span;
 use url::Url;
 
-pub use auth::{Auth, BasicAuth, HttpClientConfig, TransportConfig};
 pub use own_metrics::OwnMetrics;
 pub use query::InstantAnswer;
 pub use remote_read::{ReadRequest, ReadStream, Reader};
@@ -37,12 +35,11 @@ const MAX_ANSWER_BYTES: usize = 256 << 20;
 pub struct Prometheus {
     base: Url,
     /// One client for general use and one for remote read. The connections of the second belong to the thread of `reader`.
-    clients: Arc<Clients<(reqwest::Client, reqwest::Client)>>,
+    clients: Arc<[HttpClient; 2]>,
     /// The thread for remote read.
     pub reader: Arc<Reader>,
     /// Aborts requests that still wait for a response when the heartbeat finds Prometheus unavailable.
     unavailable: Arc<Notify>,
-    auth: Auth,
 }
 
 /// The JSON envelope of every API response.
@@ -86,14 +83,15 @@ impl Prometheus {
     ///
     /// # Errors
     /// [`StoreError`] of kind Invalid if the client settings are invalid, or Internal if the remote-read thread cannot be started.
-    pub fn new(mut base: Url, auth: Auth) -> Result<Self, StoreError> {
-        let auth = auth.with_user_of(&mut base);
-        let clients = auth.clients().map_err(|cause| {
-            error(ErrorKind::Invalid, format!("invalid HTTP client settings for Prometheus: {cause}"))
-        })?;
+    pub fn new(mut base: Url, settings: HttpClientConfig) -> Result<Self, StoreError> {
+        let settings = settings.with_user_of(&mut base);
+        let invalid =
+            |cause| error(ErrorKind::Invalid, format!("invalid HTTP client settings for Prometheus: {cause}"));
+        let clients =
+            [HttpClient::new(settings.clone()).map_err(invalid)?, HttpClient::new(settings).map_err(invalid)?];
         let reader = Reader::start()
             .map_err(|cause| error(ErrorKind::Internal, format!("cannot start the remote-read thread: {cause}")))?;
-        Ok(Self { base, clients: Arc::new(clients), reader: Arc::new(reader), unavailable: Arc::default(), auth })
+        Ok(Self { base, clients: Arc::new(clients), reader: Arc::new(reader), unavailable: Arc::default() })
     }
 
     /// Returns the base URL of the server.
@@ -107,8 +105,8 @@ impl Prometheus {
         self.unavailable.notify_waiters();
     }
 
-    fn client(&self) -> reqwest::Client {
-        self.clients.current().0
+    fn client(&self) -> &HttpClient {
+        &self.clients[0]
     }
 
     fn url(&self, path: &str) -> Url {
@@ -120,7 +118,12 @@ impl Prometheus {
     async fn send(&self, request: reqwest::RequestBuilder, url: &Url) -> Result<reqwest::Response, StoreError> {
         let mut headers = HeaderMap::new();
         spans::add_to_headers(&Span::current(), &mut headers);
-        let request = self.auth.authorize(request)?.headers(headers);
+        let request = self
+            .client()
+            .authorize(request)
+            .await
+            .map_err(|text| error(ErrorKind::Unavailable, text))?
+            .headers(headers);
         let unavailable = std::pin::pin!(self.unavailable.notified());
         let answer = tokio::select! {
             answer = request.send() => answer,
@@ -154,12 +157,15 @@ impl Prometheus {
         held: Option<&mut Reservation>,
     ) -> Result<Success<T>, StoreError> {
         let url = self.url(path);
-        let mut request = self.client().get(url.clone()).timeout(timeout);
+        let mut request = self.client().request(reqwest::Method::GET, url.clone()).timeout(timeout);
         // Long matchers can exceed the maximum URL length, so they are posted to the endpoints that accept it.
         let post = matches!(path, "/api/v1/series" | "/api/v1/labels" | "/api/v1/query")
             && params.iter().map(|p| p.1.len()).sum::<usize>() > 2_000;
-        request =
-            if post { self.client().post(url.clone()).timeout(timeout).form(params) } else { request.query(params) };
+        request = if post {
+            self.client().request(reqwest::Method::POST, url.clone()).timeout(timeout).form(params)
+        } else {
+            request.query(params)
+        };
         let response = self.send(request, &url).await?;
         let status = response.status();
         let body = read_within(response, &url, held).await?;
@@ -189,7 +195,8 @@ impl Prometheus {
     /// Succeeds if Prometheus reports that it is ready.
     pub async fn ready(&self, timeout: Duration) -> Result<(), StoreError> {
         let url = self.url("/-/ready");
-        let response = self.send(self.client().get(url.clone()).timeout(timeout), &url).await?;
+        let response =
+            self.send(self.client().request(reqwest::Method::GET, url.clone()).timeout(timeout), &url).await?;
         if response.status().is_success() {
             return Ok(());
         }
@@ -262,7 +269,8 @@ impl Prometheus {
             name: String,
         }
         let url = self.url("/api/v1/admin/tsdb/snapshot");
-        let response = self.send(self.client().post(url.clone()).timeout(timeout), &url).await?;
+        let response =
+            self.send(self.client().request(reqwest::Method::POST, url.clone()).timeout(timeout), &url).await?;
         let status = response.status();
         let text = response.text().await.unwrap_or_default();
         let made: Result<Made, _> = serde_json::from_str(&text);
@@ -338,7 +346,8 @@ impl Prometheus {
     /// Requests a reload of the configuration.
     pub async fn reload(&self, url: Option<&Url>, timeout: Duration) -> Result<(), StoreError> {
         let url = url.cloned().unwrap_or_else(|| self.url("/-/reload"));
-        let response = self.send(self.client().post(url.clone()).timeout(timeout), &url).await?;
+        let response =
+            self.send(self.client().request(reqwest::Method::POST, url.clone()).timeout(timeout), &url).await?;
         let status = response.status();
         if status.is_success() {
             return Ok(());
@@ -375,16 +384,6 @@ async fn read_within(
         }
         body.extend_from_slice(&chunk);
     }
-}
-
-/// Returns the message of the innermost cause. reqwest's own message only says that the request failed.
-/// Returns the text of the innermost cause of an error.
-pub fn root_cause(error: &dyn std::error::Error) -> String {
-    let mut cause = error;
-    while let Some(inner) = cause.source() {
-        cause = inner;
-    }
-    cause.to_string()
 }
 
 fn times(range: TimeRange) -> Vec<(&'static str, String)> {

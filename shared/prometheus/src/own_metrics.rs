@@ -23,7 +23,8 @@ impl Prometheus {
     /// [`StoreError`] if the request fails.
     pub async fn own_metrics(&self, timeout: Duration) -> Result<OwnMetrics, StoreError> {
         let url = self.url("/metrics");
-        let response = self.send(self.client().get(url.clone()).timeout(timeout), &url).await?;
+        let response =
+            self.send(self.client().request(reqwest::Method::GET, url.clone()).timeout(timeout), &url).await?;
         Ok(OwnMetrics(String::from_utf8_lossy(&read_all(response, &url).await?).into_owned()))
     }
 }

@@ -98,11 +98,8 @@ impl Prometheus {
         let body = snap::raw::Encoder::new()
             .compress_vec(&message)
             .map_err(|cause| error(ErrorKind::Internal, format!("cannot compress the remote-read request: {cause}")))?;
-        let request = self
-            .clients
-            .current()
-            .1
-            .post(url.clone())
+        let request = self.clients[1]
+            .request(reqwest::Method::POST, url.clone())
             .header("Content-Type", "application/x-protobuf")
             .header("Content-Encoding", "snappy")
             .header("X-Prometheus-Remote-Read-Version", "0.1.0")

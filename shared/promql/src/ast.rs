@@ -340,25 +340,29 @@ impl Expr {
         }
     }
 
+    /// Returns the expressions directly below this one, in the order of the text.
+    pub fn operands(&self) -> Vec<&Self> {
+        match &self.node {
+            Node::Number(_) | Node::String(_) | Node::Vector(_) | Node::Matrix(_) => Vec::new(),
+            Node::Subquery(subquery) => vec![&subquery.expr],
+            Node::Unary(unary) => vec![&unary.expr],
+            Node::Binary(binary) => vec![&binary.lhs, &binary.rhs],
+            Node::Aggregate(aggregate) => aggregate.param.as_deref().into_iter().chain([&*aggregate.expr]).collect(),
+            Node::Call(call) => call.args.iter().collect(),
+            Node::Paren(inner) => vec![inner],
+        }
+    }
+
     /// Returns all selectors of the expression in the order of the text.
     pub fn selectors(&self) -> Vec<&VectorSelector> {
         let mut found = Vec::new();
         let mut left = vec![self];
         while let Some(expr) = left.pop() {
-            // The stack returns the last element first, so operands are pushed from right to left.
             match &expr.node {
-                Node::Number(_) | Node::String(_) => {}
                 Node::Vector(selector) => found.push(selector),
                 Node::Matrix(matrix) => found.push(&matrix.selector),
-                Node::Subquery(subquery) => left.push(&subquery.expr),
-                Node::Unary(unary) => left.push(&unary.expr),
-                Node::Binary(binary) => left.extend([&binary.rhs, &binary.lhs]),
-                Node::Aggregate(aggregate) => {
-                    left.push(&aggregate.expr);
-                    left.extend(aggregate.param.as_deref());
-                }
-                Node::Call(call) => left.extend(call.args.iter().rev()),
-                Node::Paren(inner) => left.push(inner),
+                // The stack returns the last element first, so operands are pushed from right to left.
+                _ => left.extend(expr.operands().into_iter().rev()),
             }
         }
         found

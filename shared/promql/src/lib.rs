@@ -8,6 +8,7 @@ pub mod annotations;
 mod answer;
 pub mod answer_json;
 pub mod ast;
+pub mod dependence;
 pub mod distribute;
 pub mod divide;
 pub mod duration;

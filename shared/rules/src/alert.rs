@@ -11,6 +11,12 @@ pub const ALERTS: &str = "ALERTS";
 pub const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 /// The series with the time at which an alert began to fire, in seconds. It exists only if that was not at the end of its `for` duration.
 pub const ALERT_FIRED: &str = "farview_rule_alert_fired_seconds";
+/// The series with the last value of an alert, from which its annotations are restored.
+pub const ALERT_VALUE: &str = "farview_rule_alert_value";
+/// The series with the time since which only `keep_firing_for` holds an alert, in seconds.
+pub const ALERT_KEPT: &str = "farview_rule_alert_kept_since_seconds";
+/// The annotation with the names of the missing sources that may affect an alert.
+const MISSING_DATA: &str = "missing_data";
 pub(crate) const ALERT_NAME: &str = "alertname";
 
 /// A resolved alert is sent for this long, so that an Alertmanager gets it after an outage too.
@@ -36,6 +42,8 @@ pub struct Alert {
     /// The time since which the alert only fires because of `keep_firing_for`.
     pub keep_firing_since: Option<i64>,
     last_sent_at: Option<i64>,
+    /// Whether the labels are from a stored series, which may lack some of them.
+    pub(crate) is_restored: bool,
 }
 
 /// An alert for Alertmanager.
@@ -56,8 +64,28 @@ pub struct Notification {
 impl Alert {
     pub(crate) fn pending(labels: Labels, annotations: BTreeMap<String, String>, value: f64, active_at: i64) -> Self {
         let (fired_at, resolved_at, keep_firing_since, last_sent_at) = (None, None, None, None);
-        let state = AlertState::Pending;
-        Self { labels, annotations, state, value, active_at, fired_at, resolved_at, keep_firing_since, last_sent_at }
+        let (state, is_restored) = (AlertState::Pending, false);
+        Self {
+            labels,
+            annotations,
+            state,
+            value,
+            active_at,
+            fired_at,
+            resolved_at,
+            keep_firing_since,
+            last_sent_at,
+            is_restored,
+        }
+    }
+
+    /// Sets or removes the annotation about missing data.
+    pub(crate) fn set_missing(&mut self, sources: Option<String>, rule: &Alerting) {
+        match sources {
+            _ if rule.annotations.contains_key(MISSING_DATA) => None,
+            Some(sources) => self.annotations.insert(MISSING_DATA.to_owned(), sources),
+            None => self.annotations.remove(MISSING_DATA),
+        };
     }
 
     pub(crate) fn is_active(&self) -> bool {
@@ -67,8 +95,13 @@ impl Alert {
     /// The condition holds at `t`.
     pub(crate) fn holds(&mut self, rule: &Alerting, t: i64) {
         self.keep_firing_since = None;
-        if self.state == AlertState::Pending && t - self.active_at >= rule.hold {
-            (self.state, self.fired_at) = (AlertState::Firing, Some(t));
+        match (self.state, t - self.active_at >= rule.hold) {
+            (AlertState::Pending, true) => (self.state, self.fired_at) = (AlertState::Firing, Some(t)),
+            // A reload has made `for` longer.
+            (AlertState::Firing, false) => {
+                (self.state, self.fired_at, self.last_sent_at) = (AlertState::Pending, None, None)
+            }
+            _ => {}
         }
     }
 
@@ -96,6 +129,17 @@ impl Alert {
     /// Returns the first evaluation time after the `for` duration.
     pub(crate) fn due_at(&self, rule: &Alerting, interval: i64) -> i64 {
         self.active_at + rule.hold + (-rule.hold).rem_euclid(interval.max(1))
+    }
+
+    /// Returns the samples of [`ALERT_VALUE`], [`ALERT_FIRED`] and [`ALERT_KEPT`], as far as a restore needs them.
+    pub(crate) fn details(&self, rule: &Alerting, cx: &Context<'_>) -> impl Iterator<Item = Sample> {
+        let (t, late) = (cx.t - cx.query_offset, self.fired_at.filter(|time| *time != self.due_at(rule, cx.interval)));
+        let fired = late.map(|time| (ALERT_FIRED, time as f64 / 1_000.0));
+        let value = (!rule.templates.is_empty() && !self.value.is_nan()).then_some((ALERT_VALUE, self.value));
+        let kept = self.keep_firing_since.map(|since| (ALERT_KEPT, since as f64 / 1_000.0));
+        let sample =
+            move |(name, value)| Sample::float(self.labels.with(&Labels::from_pairs([(METRIC_NAME, name)])), t, value);
+        value.into_iter().chain(fired).chain(kept).map(sample)
     }
 
     /// Returns a notification if one is due.

@@ -78,11 +78,20 @@ impl<'a> Document<'a> {
         file: &'a str,
         convert: impl FnOnce(&mut Self, &Node) -> T,
     ) -> Result<T, Vec<FileError>> {
-        let root = yaml::tree(text).map_err(|fault| {
+        Self::convert(yaml::tree(text), file, |document, root| convert(document, root))
+    }
+
+    /// Converts the result of the YAML parser.
+    pub(crate) fn convert<Y, T>(
+        parsed: Result<Y, yaml::Fault>,
+        file: &'a str,
+        convert: impl FnOnce(&mut Self, &Y) -> T,
+    ) -> Result<T, Vec<FileError>> {
+        let parsed = parsed.map_err(|fault| {
             vec![FileError { file: file.to_owned(), line: fault.line(), message: fault.text().to_owned() }]
         })?;
         let mut document = Self { file, context: String::new(), errors: Vec::new() };
-        let value = convert(&mut document, &root);
+        let value = convert(&mut document, &parsed);
         document.errors.sort_by_key(|error| error.line);
         if document.errors.is_empty() { Ok(value) } else { Err(document.errors) }
     }
@@ -110,6 +119,14 @@ impl<'a> Document<'a> {
             self.error(entry.line, format!("unknown key {}, {hint}", yaml::redact(&entry.key)));
         }
         Fields { entries, line: node.line }
+    }
+
+    /// Like [`Document::fields`], but other keys are allowed.
+    pub(crate) fn some_fields<'n>(&mut self, node: &'n Node, known: &[&str]) -> Fields<'n> {
+        match &node.kind {
+            Kind::Map(entries) => Fields { entries, line: node.line },
+            _ => self.fields(node, known),
+        }
     }
 
     /// Returns the text of a scalar unchanged. It is empty for null.

@@ -1,8 +1,8 @@
 //! Rule files: the format of Prometheus, and the key `partial_response_strategy` of Thanos.
 
 use crate::document::{self, Document, Fields, FileError};
-use crate::{Alerting, Group, Rule, Strategy, Template};
-use farview_config::yaml::Node;
+use crate::{Alerting, Group, Rule, Template};
+use farview_config::yaml::{self, Node};
 use farview_model::METRIC_NAME;
 use farview_promql::parse::{self, Options};
 use std::collections::{BTreeMap, HashSet};
@@ -40,16 +40,35 @@ pub fn read_file(path: &Path, options: &Options) -> Result<Vec<Group>, Vec<FileE
     parse_file(&text, &path.display().to_string(), options)
 }
 
+/// Like [`read_file`], but a document without the key `groups` has no rules, as in `thanos rule`.
+///
+/// # Errors
+/// All other errors in the file.
+pub fn read_file_leniently(path: &Path, options: &Options) -> Result<Vec<Group>, Vec<FileError>> {
+    let text = document::read(path).map_err(|error| vec![error])?;
+    parse_documents(&text, &path.display().to_string(), options, true)
+}
+
 /// Parses and validates the text of a rule file.
 ///
 /// # Errors
 /// All errors in the text.
 pub fn parse_file(text: &str, file: &str, options: &Options) -> Result<Vec<Group>, Vec<FileError>> {
-    Document::parse(text, file, |document, root| {
-        let fields = document.fields(root, &["groups"]);
-        let mut names = HashSet::new();
-        let mut groups = Vec::new();
-        for node in document.list(fields, "groups") {
+    parse_documents(text, file, options, false)
+}
+
+fn parse_documents(text: &str, file: &str, options: &Options, is_lenient: bool) -> Result<Vec<Group>, Vec<FileError>> {
+    Document::convert(yaml::trees(text), file, |document, roots| {
+        let (mut names, mut groups, mut nodes) = (HashSet::new(), Vec::new(), Vec::new());
+        for root in roots {
+            // Other keys are for other tools, such as Mimir's `namespace`, or hold anchors. Without `groups`, they are probably a mistake.
+            let fields = document.some_fields(root, &["groups"]);
+            if !is_lenient && matches!(root.kind, yaml::Kind::Map(_)) && fields.get("groups").is_none() {
+                document.fields(root, &["groups", "namespace"]);
+            }
+            nodes.extend(document.list(fields, "groups"));
+        }
+        for node in nodes {
             let group = group(document, node, options);
             document.context.clear();
             if group.name.is_empty() {
@@ -74,17 +93,14 @@ fn group(document: &mut Document<'_>, node: &Node, options: &Options) -> Group {
         let number = text.replace('_', "").parse::<f64>().ok().filter(|number| number.fract() == 0.0);
         number.map(|number| number as usize).ok_or_else(|| "expected a whole number, for example 100".to_owned())
     });
-    let strategy = document.value(fields, "partial_response_strategy", |text| {
-        let strategy = [Strategy::Abort, Strategy::Warn].into_iter().find(|one| one.name().eq_ignore_ascii_case(text));
-        strategy.ok_or_else(|| format!("unknown value {text:?}, valid are abort and warn"))
-    });
+    let strategy = document.value(fields, "partial_response_strategy", str::parse);
     let labels = labels(document, fields);
     let mut rules = Vec::new();
     for (index, node) in document.list(fields, "rules").into_iter().enumerate() {
         document.context = format!("group {name:?}, rule {}", index + 1);
         rules.push(Arc::new(rule(document, node, &labels, options)));
     }
-    let (limit, strategy) = (limit.unwrap_or_default(), strategy.unwrap_or_default());
+    let limit = limit.unwrap_or_default();
     Group { name, file: document.file.to_owned(), interval, query_offset, limit, strategy, rules }
 }
 
@@ -113,6 +129,7 @@ fn rule(document: &mut Document<'_>, node: &Node, group_labels: &BTreeMap<String
     if record.contains(['{', '}']) {
         document.error(fields.line_of("record"), "braces present in the recording rule name; should it be in expr?");
     }
+    let expr = document.text(fields, "expr").trim().to_owned();
     let query = match document.text(fields, "expr") {
         "" => Err("field 'expr' must be set in rule".to_owned()),
         text => parse::parse(text, options).map_err(|error| format!("could not parse expression: {error}")),
@@ -124,7 +141,8 @@ fn rule(document: &mut Document<'_>, node: &Node, group_labels: &BTreeMap<String
     let mut all_labels = group_labels.clone();
     all_labels.extend(labels(document, fields));
 
-    let mut rule = Rule { name: name.to_owned(), query: query.unwrap_or_default(), labels: all_labels, alerting: None };
+    let mut rule =
+        Rule { name: name.to_owned(), query: query.unwrap_or_default(), expr, labels: all_labels, alerting: None };
     if alert.is_empty() {
         let given =
             [("for", hold != 0), ("keep_firing_for", keep_firing_for != 0), ("annotations", !annotations.is_empty())];
@@ -168,7 +186,7 @@ mod tests {
             let group = parse_file(&text, "r.yaml", &Options::default()).unwrap().remove(0);
             assert_eq!(
                 (group.interval, group.query_offset, group.limit, group.strategy),
-                (Some(30_000), Some(0), 1_000_000, Strategy::Warn)
+                (Some(30_000), Some(0), 1_000_000, Some(crate::Strategy::Warn))
             );
             assert_eq!(group.rules[0].query, "sum by (job) (up)");
             assert_eq!(format!("{:?}", group.rules[0].labels), r#"{"job": "", "team": "b", "tier": "1"}"#);
@@ -185,7 +203,7 @@ mod tests {
         assert_eq!(
             errors(text),
             [
-                r#"r.yaml:3: group "g": partial_response_strategy: unknown value "skip", valid are abort and warn"#,
+                r#"r.yaml:3: group "g": partial_response_strategy: unknown value "skip", valid are auto, abort and warn"#,
                 r#"r.yaml:6: group "g", rule 1, "A": could not parse expression: 1:6: parse error: unexpected end of input"#,
                 r#"r.yaml:7: group "g", rule 1: unknown key fo, did you mean for?"#,
                 r#"r.yaml:10: group "g", rule 1, "A": annotation "c": template: __alert_A:1: function "nope" not defined"#,
@@ -193,7 +211,15 @@ mod tests {
                 r#"r.yaml:14: the group name "g" is repeated in the same file"#,
             ]
         );
-        assert!(errors("groups: []\n---\ngroups: []\n")[0].starts_with("r.yaml:3: a second document"));
+    }
+
+    #[test]
+    fn other_keys_and_further_documents_are_accepted() {
+        let text = "namespace: a\n.common: &c {interval: 5s}\ngroups: [{name: a, <<: *c}]\n---\ngroups: [{name: b}]\n";
+        let groups = parse_file(text, "r.yaml", &Options::default()).unwrap();
+        assert_eq!(Vec::from_iter(groups.iter().map(|group| group.interval)), [Some(5_000), None]);
+        assert_eq!(errors("group: [{name: a}]"), ["r.yaml:1: unknown key group, did you mean groups?"]);
+        assert_eq!(parse_documents("kind: ConfigMap", "r.yaml", &Options::default(), true), Ok(Vec::new()));
     }
 
     #[test]

@@ -7,6 +7,7 @@
 
 mod alert;
 mod document;
+mod doubt;
 mod file;
 pub mod json;
 mod restore;
@@ -16,10 +17,11 @@ mod state;
 mod template;
 pub mod unit_test;
 
-pub use alert::{ALERT_FIRED, ALERTS, ALERTS_FOR_STATE, Alert, Notification};
+pub use alert::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Alert, Notification};
 pub use document::FileError;
-pub use file::{find_files, parse_file, read_file};
-pub use restore::Restore;
+pub use doubt::{Doubt, Pattern};
+pub use file::{find_files, parse_file, read_file, read_file_leniently};
+pub use restore::{Restore, Saved, Unknown};
 pub use rule::{Alerting, Group, Rule, Strategy};
 pub use sample::{QueryFn, Sample, samples_of};
 pub use state::{Context, EvalError, Output, RuleState, carry_over};

@@ -5,10 +5,10 @@
 
 use crate::state::Expander;
 use crate::template::Value;
-use crate::{ALERT_FIRED, ALERTS_FOR_STATE, Alert, Context, Rule, RuleState, Sample};
+use crate::{ALERTS_FOR_STATE, Alert, Context, Rule, RuleState, Sample};
 use farview_model::rules::AlertState;
 use farview_model::{Labels, METRIC_NAME};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// The limits for restoring alerts.
@@ -20,33 +20,51 @@ pub struct Restore {
     pub grace_period: i64,
 }
 
+/// The last sample of each series that describes an alert, with its own timestamp and without external labels.
+#[derive(Debug, Clone, Default)]
+pub struct Saved {
+    /// The samples of `ALERTS_FOR_STATE`.
+    pub states: Vec<Sample>,
+    /// Those that another ruler may have written.
+    pub foreign_states: Vec<Sample>,
+    /// The samples of [`ALERT_VALUE`](crate::ALERT_VALUE).
+    pub values: Vec<Sample>,
+    /// The samples of [`ALERT_FIRED`](crate::ALERT_FIRED).
+    pub fired: Vec<Sample>,
+    /// The samples of [`ALERT_KEPT`](crate::ALERT_KEPT).
+    pub kept: Vec<Sample>,
+    /// The labels that were removed from the samples. An alert may have had them too, from the series of its expression.
+    pub unstored: Vec<String>,
+}
+
+/// The use of an earlier alert that the current state does not have.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unknown {
+    /// It has ended.
+    Drop,
+    /// It goes on if the next result has it.
+    Offer,
+    /// It goes on until an evaluation ends it.
+    Keep,
+}
+
 impl RuleState {
     /// Restores the alerts before the first evaluation, which has the context `cx`.
     ///
-    /// `saved` has the last sample of each series `ALERTS_FOR_STATE` and [`ALERT_FIRED`] with its own timestamp, and without external labels. Samples of other
-    /// rules are ignored. `namesakes` are the other rules with the same name. An alert that may belong to one of them is only restored if the
-    /// first result has it, because it would be resolved otherwise.
-    pub fn restore(&mut self, cx: &Context<'_>, saved: &[Sample], namesakes: &[&Rule], options: &Restore) {
+    /// Samples of other rules are ignored. `namesakes` are the other rules with the same name. An alert that may belong to one of them, or to
+    /// another ruler, is only restored if the first result has it, because it would be resolved otherwise.
+    pub fn restore(&mut self, cx: &Context<'_>, saved: &Saved, namesakes: &[&Rule], options: &Restore) {
         let rule = Arc::clone(&self.rule);
         let Some(alerting) = &rule.alerting else { return };
-        let mut latest: BTreeMap<Labels, &Sample> = BTreeMap::new();
-        let (fired, saved): (Vec<_>, Vec<_>) = saved.iter().partition(|one| one.labels.metric_name() == ALERT_FIRED);
-        for sample in saved.into_iter().filter(|sample| rule.may_have_alert(&sample.labels)) {
-            // The series has the text of a template whose result was empty.
-            let is_template = |name: &str| {
-                let text = rule.labels.get(name).filter(|text| alerting.templates.contains_key(*text));
-                text.is_some_and(|text| sample.labels.get(name) == Some(text))
-            };
-            let known =
-                latest.entry(sample.labels.without(|name| name == METRIC_NAME || is_template(name))).or_insert(sample);
-            if known.t < sample.t {
-                *known = sample;
-            }
-        }
-
+        self.unstored.clone_from(&saved.unstored);
+        let latest = |samples| latest_by_alert(&rule, samples, &saved.unstored);
+        let (values, fired, kept) = (latest(&saved.values), latest(&saved.fired), latest(&saved.kept));
+        let own = latest(&saved.states).into_iter().map(|state| (state, false));
         let mut no_query = |_: &str| Err("the alert has not been evaluated since it was restored".to_owned());
         let mut expander = Expander::new(alerting, cx, &mut no_query);
-        for (labels, sample) in latest {
+        for ((labels, sample), is_foreign) in
+            own.chain(latest(&saved.foreign_states).into_iter().map(|state| (state, true)))
+        {
             let down_at = sample.t.saturating_add(cx.query_offset);
             // This also excludes stale markers.
             let is_time = (0.0..=down_at as f64 / 1_000.0).contains(&sample.value);
@@ -55,29 +73,128 @@ impl RuleState {
                 continue;
             }
             let active_at = exact_time(sample.value as i64 * 1_000, down_at, cx.interval);
-            let annotations =
-                expander.annotations(&Value::alert_data(&Sample::float(labels.clone(), cx.t, f64::NAN), cx));
-            let mut alert = Alert::pending(labels.clone(), annotations, f64::NAN, active_at);
+            let value = values.get(&labels).map_or(f64::NAN, |sample| sample.value);
+            let annotations = expander.annotations(&Value::alert_data(&Sample::float(labels.clone(), cx.t, value), cx));
+            let mut alert = Alert::pending(labels.clone(), annotations, value, active_at);
+            alert.is_restored = true;
             let remaining = alerting.hold - (down_at - active_at);
             if remaining <= 0 {
-                let is_own = |one: &&&Sample| one.t == sample.t && one.labels.without(|n| n == METRIC_NAME) == labels;
-                let late = fired.iter().find(is_own).map(|one| (one.value * 1_000.0).round() as i64);
-                let fired_at = late.unwrap_or(alert.due_at(alerting, cx.interval));
-                (alert.state, alert.fired_at) = (AlertState::Firing, Some(down_at.min(fired_at)));
+                let time = |all: &BTreeMap<Labels, &Sample>| {
+                    let current = all.get(&labels).filter(|one| one.t == sample.t);
+                    current.map(|one| ((one.value * 1_000.0).round() as i64).clamp(0, down_at))
+                };
+                let fired_at = time(&fired).unwrap_or(down_at.min(alert.due_at(alerting, cx.interval)));
+                (alert.state, alert.fired_at, alert.keep_firing_since) =
+                    (AlertState::Firing, Some(fired_at), time(&kept));
             } else if cx.t - down_at > cx.interval + cx.interval / 2 {
                 // It is unknown whether the condition held during the outage, so this time does not count.
                 alert.active_at = cx.t + remaining.max(options.grace_period).min(alerting.hold) - alerting.hold;
             }
-            if namesakes.iter().any(|other| other.may_have_alert(&labels)) {
-                self.candidates.insert(labels, alert);
+            if is_foreign || namesakes.iter().any(|other| other.may_have_alert(&labels, &saved.unstored)) {
+                self.candidates.entry(labels).or_insert(alert);
             } else {
                 self.series.extend(alert.samples(&rule, cx.t).map(|sample| sample.labels));
                 self.alerts.entry(labels).or_insert(alert);
             }
         }
-        self.series.sort_unstable_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
-        self.series.dedup();
+        self.add_series([]);
     }
+
+    fn stored_part(&self, labels: &Labels) -> Labels {
+        labels.without(|name| self.unstored.iter().any(|unstored| unstored == name))
+    }
+
+    /// Gives restored alerts the labels of the results that differ from them only in labels which are not stored.
+    pub(crate) fn identify_restored<'a>(&mut self, results: impl Iterator<Item = &'a Labels>) {
+        let restored = self.candidates.values().chain(self.alerts.values()).filter(|alert| alert.is_restored);
+        let mut restored: HashMap<Labels, Labels> =
+            restored.map(|alert| (self.stored_part(&alert.labels), alert.labels.clone())).collect();
+        if restored.is_empty() || self.unstored.is_empty() {
+            return;
+        }
+        let results: BTreeSet<&Labels> = results.collect();
+        for &labels in &results {
+            let Some(old) = restored.remove(&self.stored_part(labels)).filter(|old| !results.contains(old)) else {
+                continue;
+            };
+            let renamed = |mut alert: Alert| {
+                alert.labels = labels.clone();
+                alert
+            };
+            if let Some(alert) = self.alerts.remove(&old) {
+                // Both have the same stored series, so the old labels must not get stale markers.
+                let before = alert.samples(&self.rule, 0).map(|sample| sample.labels);
+                let alert = renamed(alert);
+                self.series.retain(|series| !before.contains(series));
+                self.series.extend(alert.samples(&self.rule, 0).map(|sample| sample.labels));
+                self.alerts.entry(labels.clone()).or_insert(alert);
+            } else if let Some(alert) = self.candidates.remove(&old) {
+                self.candidates.insert(labels.clone(), renamed(alert));
+            }
+        }
+        self.add_series([]);
+    }
+
+    /// Returns the times at which the restored alerts were last in a result. `last` is the last evaluation before the restore.
+    pub fn restored_times(&self, last: i64, interval: i64) -> BTreeSet<i64> {
+        let restored = self.alerts().filter(|alert| alert.is_restored);
+        restored.map(|alert| alert.keep_firing_since.map_or(last, |since| since - interval)).collect()
+    }
+
+    /// Gives restored alerts the labels, value and annotations that they have in `earlier`, which was evaluated for one of those times.
+    pub fn refresh(&mut self, earlier: &Self) {
+        self.identify_restored(earlier.alerts.keys());
+        for (labels, then) in &earlier.alerts {
+            if let Some(alert) = self.alerts.get_mut(labels).filter(|alert| alert.is_restored) {
+                (alert.value, alert.annotations) = (then.value, then.annotations.clone());
+            }
+        }
+    }
+
+    /// Continues the alerts of `earlier`, whose next evaluation would be at `next`. Alerts that have been active since then get the earlier start.
+    pub fn continue_from(&mut self, mut earlier: Self, next: i64, unknown: Unknown) {
+        earlier.identify_restored(self.alerts.keys());
+        if !earlier.unstored.is_empty() {
+            self.unstored = earlier.unstored;
+        }
+        let alerts = earlier.alerts.into_values().filter(Alert::is_active).map(|alert| (alert, unknown));
+        for (then, unknown) in alerts.chain(earlier.candidates.into_values().map(|alert| (alert, Unknown::Drop))) {
+            match (self.alerts.get_mut(&then.labels).filter(|alert| alert.is_active()), unknown) {
+                (Some(alert), _) if (then.active_at..=next).contains(&alert.active_at) => {
+                    alert.active_at = then.active_at;
+                    if alert.state == AlertState::Pending {
+                        (alert.state, alert.fired_at) = (then.state, then.fired_at);
+                    }
+                }
+                (Some(_), _) | (None, Unknown::Drop) => {}
+                (None, Unknown::Offer) => drop(self.candidates.insert(then.labels.clone(), then)),
+                (None, Unknown::Keep) => {
+                    self.series.extend(then.samples(&self.rule, next).map(|sample| sample.labels));
+                    self.alerts.entry(then.labels.clone()).or_insert(then);
+                }
+            }
+        }
+        self.add_series([]);
+    }
+}
+
+/// Returns the newest sample for each alert that the rule may have.
+fn latest_by_alert<'a>(rule: &Rule, samples: &'a [Sample], ignored: &[String]) -> BTreeMap<Labels, &'a Sample> {
+    let mut latest: BTreeMap<Labels, &Sample> = BTreeMap::new();
+    for sample in samples.iter().filter(|sample| rule.may_have_alert(&sample.labels, ignored)) {
+        // The series has the text of a template whose result was empty.
+        let is_template = |name: &str| {
+            let templates = rule.alerting.as_ref().map(|alerting| &alerting.templates);
+            let text = rule.labels.get(name).filter(|text| templates.is_some_and(|all| all.contains_key(*text)));
+            text.is_some_and(|text| sample.labels.get(name) == Some(text))
+        };
+        let known =
+            latest.entry(sample.labels.without(|name| name == METRIC_NAME || is_template(name))).or_insert(sample);
+        if known.t < sample.t {
+            *known = sample;
+        }
+    }
+    latest
 }
 
 /// Adds the milliseconds to a saved time, if one of the evaluations up to `last` was in its second.

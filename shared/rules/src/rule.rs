@@ -18,28 +18,42 @@ pub struct Group {
     pub query_offset: Option<i64>,
     /// Maximum number of series or alerts of each rule; 0 for no limit.
     pub limit: usize,
-    /// The behaviour if data are missing.
-    pub strategy: Strategy,
+    /// The behaviour if data are missing; `None` for the default.
+    pub strategy: Option<Strategy>,
     /// The rules.
     pub rules: Vec<Arc<Rule>>,
 }
 
-/// The value of `partial_response_strategy`.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Hash)]
+/// The behaviour of a group while data are missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Strategy {
+    /// Results that cannot depend on the missing data are used. Other alerts may begin, but do not end. Other series are recorded later.
+    Auto,
     /// An incomplete result is not used.
-    #[default]
     Abort,
     /// An incomplete result is used.
     Warn,
 }
 
 impl Strategy {
-    /// Returns the name in rule files.
+    /// Returns the name in metrics and APIs. Thanos has no `auto`, and calls its default `abort`.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Abort => "abort",
+            Self::Auto | Self::Abort => "abort",
             Self::Warn => "warn",
+        }
+    }
+}
+
+impl std::str::FromStr for Strategy {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text.to_ascii_lowercase().as_str() {
+            "auto" => Ok(Self::Auto),
+            "abort" => Ok(Self::Abort),
+            "warn" => Ok(Self::Warn),
+            _ => Err(format!("unknown value {text:?}, valid are auto, abort and warn")),
         }
     }
 }
@@ -51,6 +65,8 @@ pub struct Rule {
     pub name: String,
     /// The expression, printed on one line.
     pub query: String,
+    /// The expression as it is written. Only this text is evaluated, because printing sorts the matchers, which changes the labels of `absent`.
+    pub expr: String,
     /// The labels of the group and of the rule. An empty value removes a label from the result.
     pub labels: BTreeMap<String, String>,
     /// The fields of an alerting rule.
@@ -76,11 +92,12 @@ impl Rule {
         self.alerting.iter().flat_map(|alerting| alerting.templates.values()).any(Template::has_queries)
     }
 
-    /// Returns whether an alert of this rule can have these labels.
-    pub(crate) fn may_have_alert(&self, labels: &Labels) -> bool {
+    /// Returns whether an alert of this rule can have these labels. The names in `ignored` are not compared.
+    pub(crate) fn may_have_alert(&self, labels: &Labels, ignored: &[String]) -> bool {
         let Some(alerting) = &self.alerting else { return false };
         let agrees = |(name, value): (&String, &String)| {
             name == crate::alert::ALERT_NAME
+                || ignored.contains(name)
                 || alerting.templates.contains_key(value)
                 || labels.get(name).unwrap_or_default() == value
         };

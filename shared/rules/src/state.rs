@@ -2,7 +2,7 @@
 
 use crate::alert::ALERT_NAME;
 use crate::template::{Environment, Value};
-use crate::{ALERT_FIRED, Alert, Alerting, Notification, QueryFn, Rule, Sample};
+use crate::{Alert, Alerting, Doubt, Notification, QueryFn, Rule, Sample};
 use farview_model::rules::AlertState;
 use farview_model::{ErrorKind, Labels, LabelsBuilder, METRIC_NAME};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -76,12 +76,14 @@ pub struct RuleState {
     pub(crate) candidates: BTreeMap<Labels, Alert>,
     /// Sorted by their bytes.
     pub(crate) series: Vec<Labels>,
+    /// The labels that restored alerts may lack.
+    pub(crate) unstored: Vec<String>,
 }
 
 impl RuleState {
     /// Creates the state of a rule that has not been evaluated.
     pub fn new(rule: Arc<Rule>) -> Self {
-        Self { rule, alerts: BTreeMap::new(), candidates: BTreeMap::new(), series: Vec::new() }
+        Self { rule, alerts: BTreeMap::new(), candidates: BTreeMap::new(), series: Vec::new(), unstored: Vec::new() }
     }
 
     /// Returns the rule.
@@ -104,6 +106,13 @@ impl RuleState {
         &self.series
     }
 
+    /// Adds series that get a stale marker unless the next result has them.
+    pub fn add_series(&mut self, series: impl IntoIterator<Item = Labels>) {
+        self.series.extend(series);
+        self.series.sort_unstable_by(|a, b| a.as_bytes().cmp(b.as_bytes()));
+        self.series.dedup();
+    }
+
     /// Applies the result of the rule's query. `query` evaluates the queries of templates, once for each text.
     ///
     /// # Errors
@@ -114,8 +123,23 @@ impl RuleState {
         result: Vec<Sample>,
         query: &mut QueryFn<'_>,
     ) -> Result<Output, EvalError> {
+        self.evaluate_partly(cx, result, &Doubt::default(), query)
+    }
+
+    /// Like [`RuleState::evaluate`], while data are missing. An alert that `doubt` affects may begin, but does not end. Such a series is neither
+    /// recorded nor marked stale.
+    ///
+    /// # Errors
+    /// The same as for [`RuleState::evaluate`].
+    pub fn evaluate_partly(
+        &mut self,
+        cx: &Context<'_>,
+        result: Vec<Sample>,
+        doubt: &Doubt,
+        query: &mut QueryFn<'_>,
+    ) -> Result<Output, EvalError> {
         let rule = Arc::clone(&self.rule);
-        let Some(alerting) = &rule.alerting else { return self.record(cx, result) };
+        let Some(alerting) = &rule.alerting else { return self.record(cx, result, doubt) };
         let mut expander = Expander::new(alerting, cx, query);
         let mut found = BTreeMap::new();
         for sample in result {
@@ -132,16 +156,22 @@ impl RuleState {
             }
         }
 
-        self.alerts.retain(|labels, alert| found.contains_key(labels) || alert.lapses(alerting, cx.t));
+        self.identify_restored(found.keys());
+        self.alerts.retain(|labels, alert| {
+            found.contains_key(labels) || alert.is_active() && doubt.affects(labels) || alert.lapses(alerting, cx.t)
+        });
         let mut candidates = std::mem::take(&mut self.candidates);
         for (labels, mut alert) in found {
             let known = self.alerts.remove(&labels).filter(Alert::is_active).or_else(|| candidates.remove(&labels));
             if let Some(mut known) = known {
-                (known.value, known.annotations) = (alert.value, alert.annotations);
+                (known.value, known.annotations, known.is_restored) = (alert.value, alert.annotations, false);
                 alert = known;
             }
             alert.holds(alerting, cx.t);
             self.alerts.insert(labels, alert);
+        }
+        for (labels, alert) in &mut self.alerts {
+            alert.set_missing(doubt.sources_of(labels).filter(|_| alert.is_active()), alerting);
         }
         if let Err(error) = check_limit(cx, self.alerts().count(), "alerts") {
             self.alerts.clear();
@@ -160,12 +190,7 @@ impl RuleState {
     /// Returns the samples that a restore needs in addition to those of an evaluation. Prometheus does not have these series.
     pub fn details(&self, cx: &Context<'_>) -> Vec<Sample> {
         let Some(alerting) = &self.rule.alerting else { return Vec::new() };
-        let name = Labels::from_pairs([(METRIC_NAME, ALERT_FIRED)]);
-        let late = |alert: &Alert| {
-            let fired_at = alert.fired_at.filter(|time| *time != alert.due_at(alerting, cx.interval))?;
-            Some(Sample::float(alert.labels.with(&name), cx.t - cx.query_offset, fired_at as f64 / 1_000.0))
-        };
-        self.alerts().filter_map(late).collect()
+        self.alerts().flat_map(|alert| alert.details(alerting, cx)).collect()
     }
 
     /// Returns the alerts that have changed, or that were last sent longer ago than the resend delay. They count as sent.
@@ -178,7 +203,7 @@ impl RuleState {
         self.alerts().filter_map(|alert| alert.notification(cx)).collect()
     }
 
-    fn record(&mut self, cx: &Context<'_>, mut samples: Vec<Sample>) -> Result<Output, EvalError> {
+    fn record(&mut self, cx: &Context<'_>, mut samples: Vec<Sample>, doubt: &Doubt) -> Result<Output, EvalError> {
         let rule = &self.rule;
         let pairs = rule.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let added = Labels::from_pairs(pairs.chain([(METRIC_NAME, rule.name.as_str())]));
@@ -195,7 +220,12 @@ impl RuleState {
             return Err(EvalError::SameLabels("rule", pair[0].labels.clone()));
         }
         check_limit(cx, samples.len(), "series")?;
+        samples.retain(|sample| !doubt.affects(&sample.labels));
+        let waiting: Vec<Labels> = self.series.extract_if(.., |labels| doubt.affects(labels)).collect();
         self.add_stale_markers(cx, &mut samples);
+        if !waiting.is_empty() {
+            self.add_series(waiting);
+        }
         Ok(Output { samples, ..Output::default() })
     }
 

@@ -137,7 +137,7 @@ impl Run<'_> {
                 external_url: &test.external_url,
             };
             let storage = &self.storage;
-            query(engine, storage, &state.rule().query, t - cx.query_offset)
+            query(engine, storage, &state.rule().expr, t - cx.query_offset)
                 .and_then(|result| {
                     let output = state.evaluate(&cx, result, &mut |text| query(engine, storage, text, t));
                     output.map_err(|error| error.to_string())

@@ -2,7 +2,10 @@
 
 use farview_model::rules::AlertState::{Firing, Inactive, Pending};
 use farview_model::{Labels, is_stale_nan};
-use farview_rules::{ALERTS_FOR_STATE, Context, Restore, Rule, RuleState, Sample, carry_over, parse_file};
+use farview_rules::{
+    ALERT_KEPT, ALERT_VALUE, ALERTS_FOR_STATE, Context, Doubt, Pattern, Restore, Rule, RuleState, Sample, Saved,
+    Unknown, carry_over, parse_file,
+};
 use proptest::prelude::*;
 use std::sync::{Arc, LazyLock};
 
@@ -39,6 +42,10 @@ fn result(holds: bool) -> Vec<Sample> {
 
 fn step(state: &mut RuleState, minute: i64, holds: bool) -> Vec<Sample> {
     state.evaluate(&at(minute), result(holds), &mut |_| Ok(Vec::new())).unwrap().samples
+}
+
+fn states(samples: &[Sample]) -> Saved {
+    Saved { states: samples.to_vec(), ..Saved::default() }
 }
 
 fn text(samples: &[Sample]) -> Vec<String> {
@@ -91,7 +98,7 @@ fn an_outage_does_not_count_as_pending_time() {
         let mut before = alert(&settings);
         let saved = (0..=ran).map(|minute| step(&mut before, minute, true)).fold(Vec::new(), |_, last| last);
         let mut after = alert(&settings);
-        after.restore(&at(restart), &saved, &[], &RESTORE);
+        after.restore(&at(restart), &states(&saved), &[], &RESTORE);
         let fired = (restart..).find(|minute| !step(&mut after, *minute, true).is_empty() && after.state() == Firing);
         assert_eq!(fired, Some(fires), "for {hold}, ran {ran}, restart {restart}");
     }
@@ -102,7 +109,7 @@ fn a_restored_alert_keeps_its_start_if_the_interval_does_not_divide_its_for_dura
     for hold in ["10s", "1m", "90s"] {
         let (mut before, mut after) = (alert(&format!("for: {hold}")), alert(&format!("for: {hold}")));
         let saved = (0..=4).map(|minute| step(&mut before, minute, true)).fold(Vec::new(), |_, last| last);
-        after.restore(&at(5), &saved, &[], &RESTORE);
+        after.restore(&at(5), &states(&saved), &[], &RESTORE);
         let [before, after] = [before, after].map(|state| state.alerts().next().unwrap().fired_at.unwrap());
         assert_eq!(after, before, "for {hold}");
     }
@@ -114,7 +121,7 @@ fn restored_alerts_survive_missing_data_and_are_resolved_only_by_their_own_rule(
     let saved = step(&mut alert(settings), 0, true);
     let restored = |settings: &str, namesakes: &[&Rule]| {
         let mut state = alert(settings);
-        state.restore(&at(1), &saved, namesakes, &RESTORE);
+        state.restore(&at(1), &states(&saved), namesakes, &RESTORE);
         state
     };
     let mut own = restored(settings, &[alert("labels: {severity: ticket}").rule()]);
@@ -164,7 +171,7 @@ proptest! {
         let (mut steady, mut saved) = (alert(&settings), Vec::new());
         for (minute, holds) in (0..).zip(holds) {
             let mut restarted = alert(&settings);
-            restarted.restore(&at(minute), &saved, &[], &RESTORE);
+            restarted.restore(&at(minute), &states(&saved), &[], &RESTORE);
             saved = step(&mut restarted, minute, holds);
             prop_assert_eq!(text(&saved), text(&step(&mut steady, minute, holds)));
             prop_assert_eq!(restarted.firing(&at(minute)), steady.firing(&at(minute)));
@@ -182,13 +189,94 @@ fn templates_know_the_external_url() {
     assert_eq!(state.firing(&cx)[0].annotations["a"], "https://example.org/a/b /a/b");
 }
 
+/// Evaluates a rule with one result for each cluster, while the cluster `edge` is missing or not.
+fn step_in(state: &mut RuleState, minute: i64, clusters: &[&str], lacks_edge: bool) -> Vec<Sample> {
+    let labels = |cluster: &str| Labels::from_pairs([("cluster", cluster)]);
+    let edge = Pattern { labels: labels("edge"), is_exact: true, source: "the edge".into() };
+    let result = clusters.iter().map(|cluster| Sample::float(labels(cluster), 0, minute as f64)).collect();
+    let doubt = Doubt::from_iter(lacks_edge.then_some(edge));
+    state.evaluate_partly(&at(minute), result, &doubt, &mut |_| Ok(Vec::new())).unwrap().samples
+}
+
+#[test]
+fn an_alert_whose_data_are_missing_keeps_its_state_and_the_others_go_on() {
+    let mut state = alert("for: 2m");
+    step_in(&mut state, 0, &["edge", "main"], false);
+    (1..4).for_each(|minute| drop(step_in(&mut state, minute, &[], true)));
+    let held = Vec::from_iter(state.alerts().map(|one| (one.state, one.active_at, &*one.annotations["missing_data"])));
+    assert_eq!(held, [(Pending, START, "the edge")]);
+    step_in(&mut state, 4, &["edge"], false);
+    assert!(state.state() == Firing && state.alerts().all(|alert| alert.annotations.is_empty()));
+    step_in(&mut state, 5, &[], true);
+    assert_eq!(state.state(), Firing);
+    step_in(&mut state, 6, &[], false);
+    assert_eq!(state.state(), Inactive);
+}
+
+#[test]
+fn a_series_whose_data_are_missing_is_neither_recorded_nor_marked_stale() {
+    let mut state = RuleState::new(rules("{record: r, expr: up}").remove(0));
+    let clusters = |samples: Vec<Sample>| {
+        Vec::from_iter(
+            samples.iter().map(|one| (one.labels.get("cluster").unwrap().to_owned(), is_stale_nan(one.value))),
+        )
+    };
+    step_in(&mut state, 0, &["edge", "main"], false);
+    assert_eq!(clusters(step_in(&mut state, 1, &["edge"], true)), [("main".to_owned(), true)]);
+    assert_eq!(clusters(step_in(&mut state, 2, &[], false)), [("edge".to_owned(), true)]);
+}
+
+#[test]
+fn an_alert_that_began_during_an_outage_gets_its_true_start() {
+    let (mut live, mut earlier) = (alert("for: 2m"), alert("for: 2m"));
+    (0..3).for_each(|minute| drop(step_in(&mut earlier, minute, &["edge"], false)));
+    step_in(&mut live, 3, &["edge"], false);
+    live.continue_from(earlier, at(3).t, Unknown::Drop);
+    assert_eq!(Vec::from_iter(live.firing(&at(3)).iter().map(|alert| alert.starts_at)), [at(2).t]);
+}
+
+#[test]
+fn a_longer_for_makes_a_firing_alert_pending() {
+    let mut state = alert("for: 0s");
+    step(&mut state, 0, true);
+    let mut state = carry_over(vec![state], &rules("{alert: A, expr: up, for: 1h}")).0.remove(0);
+    step(&mut state, 1, true);
+    assert!(state.state() == Pending && state.notifications(&at(1)).is_empty());
+}
+
+#[test]
+fn an_alert_with_a_label_that_is_not_stored_is_restored_as_the_same_alert() {
+    let mut stored = step_in(&mut alert(""), 0, &["global"], false);
+    stored.iter_mut().for_each(|sample| sample.labels = sample.labels.without(|name| name == "cluster"));
+    let mut state = alert("");
+    state.restore(&at(1), &Saved { unstored: vec!["cluster".to_owned()], ..states(&stored) }, &[], &RESTORE);
+    assert!(!step_in(&mut state, 1, &["global"], false).iter().any(|sample| is_stale_nan(sample.value)));
+    let sent = Vec::from_iter(state.notifications(&at(1)).iter().map(|alert| (alert.starts_at, alert.resolved)));
+    assert_eq!(sent, [(START, false)]);
+}
+
+#[test]
+fn an_alert_that_only_keep_firing_for_holds_is_restored_with_its_annotations_and_its_end() {
+    let settings = "keep_firing_for: 3m, annotations: {text: '{{ $labels.cluster }} is at {{ $value }}'}";
+    let mut before = alert(settings);
+    step_in(&mut before, 7, &["main"], false);
+    let mut saved = states(&step_in(&mut before, 8, &[], false));
+    let named = |name| before.details(&at(8)).into_iter().filter(move |one| one.labels.metric_name() == name).collect();
+    (saved.values, saved.kept) = (named(ALERT_VALUE), named(ALERT_KEPT));
+    let mut after = alert(settings);
+    after.restore(&at(9), &saved, &[], &RESTORE);
+    step_in(&mut after, 10, &[], false);
+    assert_eq!(after.firing(&at(10))[0].annotations["text"], "main is at 7");
+    step_in(&mut after, 11, &[], false);
+    assert_eq!(after.state(), Inactive);
+}
+
 #[test]
 fn a_restored_alert_keeps_its_start_if_an_evaluation_was_missed_at_the_end_of_its_for_duration() {
     let (mut before, mut after) = (alert("for: 1m"), alert("for: 1m"));
     step(&mut before, 0, true);
     let mut saved = step(&mut before, 3, true);
     saved.retain(|sample| sample.labels.metric_name() == ALERTS_FOR_STATE);
-    saved.extend(before.details(&at(3)));
-    after.restore(&at(4), &saved, &[], &RESTORE);
+    after.restore(&at(4), &Saved { fired: before.details(&at(3)), ..states(&saved) }, &[], &RESTORE);
     assert_eq!(after.firing(&at(4))[0].starts_at, at(3).t);
 }

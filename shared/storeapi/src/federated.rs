@@ -16,7 +16,7 @@ use farview_model::{Matcher, TimeRange};
 use std::collections::BTreeMap;
 
 pub use client::FederatedClient;
-pub use convert::{filter_from_proto, group_to_proto};
+pub use convert::{filter_from_proto, group_from_proto, group_to_proto};
 pub use server::FederatedServer;
 
 /// Data, and warnings about missing data in the format of [`Notice`](crate::Notice).

@@ -61,6 +61,8 @@ pub struct EndpointInfo {
     pub leaf: Option<Vec<Holding>>,
     /// The version of this announcement, if the endpoint has [fingerprints](crate::fingerprints). Otherwise 0.
     pub data_version: u64,
+    /// The names of all metrics that the endpoint has or writes. Empty if it may have any.
+    pub metric_names: Vec<String>,
 }
 
 /// Data that are missing from answers.
@@ -151,6 +153,7 @@ impl EndpointInfo {
             data_identity: farview.data_identity,
             data_version: farview.data_version,
             notices: farview.notices,
+            metric_names: farview.metric_names,
             // If the slots are invalid, the store is treated like one without shards, so that all its data are queried.
             shards: farview.shards.and_then(|shards| {
                 let slots: Slots = shards.slots.parse().ok()?;
@@ -219,6 +222,7 @@ impl EndpointInfo {
                 data_identity: self.data_identity.clone(),
                 data_version: self.data_version,
                 notices: self.notices.clone(),
+                metric_names: self.metric_names.clone(),
                 shards: self.shards.as_ref().map(|shards| info::FarviewShards {
                     group: shards.group.clone(),
                     member: shards.member.clone(),

@@ -8,3 +8,6 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.app }} is down in {{ $value }} clusters"
+      # `demo --check` pushes this series for each process that it stops.
+      - alert: ProcessStopped
+        expr: demo_stopped_process and on () count(up{job="envoy-stats"})

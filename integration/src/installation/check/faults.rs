@@ -2,11 +2,13 @@
 
 use super::{PODS, all_clusters, show};
 use crate::installation::{Installation, TENANTS};
-use crate::process::{Answer, Farview};
+use crate::process::{Answer, Farview, http};
 use crate::{receivers, rulers};
 use anyhow::ensure;
 use farview_model::time::unix_millis;
+use farview_model::{Labels, METRIC_NAME, Series};
 use farview_testkit::poll;
+use farview_workload::remote_write::Request;
 use std::time::SystemTime;
 
 const ALERT: &str = "TargetDownInSeveralClusters";
@@ -109,5 +111,47 @@ pub(super) async fn prometheus(installation: &mut Installation) -> anyhow::Resul
         installation.clusters.container(cluster, container)?.restart()?;
     }
     show(&all_clusters(installation).await?);
+    Ok(())
+}
+
+/// Kills each process in turn, and checks that a new alert over all clusters arrives while it is down.
+pub(super) async fn each_process(installation: &mut Installation) -> anyhow::Result<()> {
+    let all = installation
+        .clusters
+        .running
+        .iter()
+        .flat_map(|it| it.containers.keys().map(|name| (it.name.clone(), name.clone())));
+    let all: Vec<(String, String)> = all.collect();
+    for (cluster, container) in &all {
+        let name = format!("{cluster}/{container}");
+        installation.clusters.container(cluster, container)?.kill().await?;
+        let labels =
+            Labels::from_pairs([(METRIC_NAME, "demo_stopped_process"), ("cluster", "edge"), ("process", &name)]);
+        let series =
+            Series { labels, timestamps: vec![unix_millis(SystemTime::now())], values: vec![1.0], ..Series::default() };
+        let body = Request::new(&[series]).body;
+        let push = async || {
+            let request = http()
+                .post(&installation.write_url)
+                .header("THANOS-TENANT", TENANTS[0].0)
+                .header("content-encoding", "snappy");
+            request
+                .body(body.clone())
+                .send()
+                .await
+                .and_then(reqwest::Response::error_for_status)
+                .map_err(|error| error.to_string())
+        };
+        poll(&format!("a sample is accepted without {name}"), push).await?;
+        let has_arrived = async || {
+            let mut alerts = installation.inbox.named("ProcessStopped").into_iter();
+            alerts.find(|alert| alert.labels["process"] == name && alert.is_firing()).ok_or(String::new())
+        };
+        poll(&format!("a new global alert arrives without {name}"), has_arrived).await?;
+        let process = installation.clusters.container(cluster, container)?;
+        process.restart()?;
+        process.ready().await?;
+    }
+    println!("each of the {} processes was killed in turn, and a new global alert arrived each time", all.len());
     Ok(())
 }

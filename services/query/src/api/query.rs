@@ -139,6 +139,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
     {
         return Err(ApiError::parameter("engine", format_args!("unknown engine {engine:?}: prometheus or thanos")));
     }
+    api.doctor.note_ruler(&params.headers);
     let limit = params.limit()?;
     let largest = params.get("largest").map(str::parse).transpose();
     let largest = largest.map_err(|_| ApiError::parameter("largest", "it must be a number of series"))?;
@@ -212,7 +213,10 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
     }
     end.push('}');
     let pieces = with_reservation(answer_json::pieces(value), memory);
-    let response = response::success(["{".to_owned()].into_iter().chain(pieces).chain([end]), &notes);
+    let mut response = response::success(["{".to_owned()].into_iter().chain(pieces).chain([end]), &notes);
+    if let Some(names) = (!notes.complete).then(|| request.replica_labels.join(",").parse().ok()).flatten() {
+        response.headers_mut().insert(response::REPLICA_LABELS, names);
+    }
     Ok(api.kept.report(op, status, response))
 }
 

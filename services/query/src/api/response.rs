@@ -16,6 +16,10 @@ use std::time::Duration;
 /// Header that tells whether the answer is complete.
 const COMPLETE: HeaderName = HeaderName::from_static("x-farview-complete");
 
+/// Header of an incomplete answer with the labels that deduplication has removed. A ruler needs them to tell which results a missing source
+/// can affect.
+pub(super) const REPLICA_LABELS: HeaderName = HeaderName::from_static("x-farview-replica-labels");
+
 /// Warnings, infos and completeness of an answer.
 #[derive(Debug, Default, Clone)]
 pub(crate) struct Notes {

@@ -87,6 +87,7 @@ impl Ledger {
             self.is_expected(record, now)
                 && record.apis.contains(&criteria.api)
                 && criteria.matches_address(&record.address)
+                && criteria.may_select(&record.metric_names)
                 && !record.shards.as_ref().is_some_and(|(group, slots)| live.serves(group, *slots))
         });
         let mut reported: HashMap<(&Labels, &str), usize> = HashMap::new();

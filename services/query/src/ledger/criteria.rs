@@ -1,6 +1,6 @@
 //! The properties of a request that decide which endpoints it needs.
 
-use farview_model::{Labels, Matcher, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_storeapi::EndpointInfo;
 use serde::{Deserialize, Serialize};
 
@@ -79,6 +79,12 @@ impl EndpointCriteria<'_> {
             return Some("its external labels do not match");
         }
         None
+    }
+
+    /// Reports whether an endpoint that has announced these metric names may have matching series.
+    pub fn may_select(&self, metric_names: &[String]) -> bool {
+        let matchers = || self.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
+        metric_names.is_empty() || metric_names.iter().any(|name| matchers().all(|matcher| matcher.matches(name)))
     }
 
     /// Reports whether series with these external labels may match.

@@ -62,6 +62,8 @@ struct SharedRecord {
     instance: String,
     apis: Vec<Api>,
     data: Vec<(BTreeMap<String, String>, i64, i64)>,
+    #[serde(default)]
+    metric_names: Vec<String>,
     shards: Option<(String, String)>,
     identities: Vec<String>,
     #[serde(default)]
@@ -83,6 +85,7 @@ impl SharedRecord {
             instance: record.instance.clone(),
             apis: record.apis.clone(),
             data: record.data.iter().map(|(labels, range)| (pairs(labels), range.mint, range.maxt)).collect(),
+            metric_names: record.metric_names.clone(),
             shards: record.shards.as_ref().map(|(group, slots)| (group.clone(), slots.to_string())),
             identities: record.identities.keys().cloned().collect(),
             late_from: record.late_from,
@@ -103,6 +106,7 @@ impl SharedRecord {
             instance: self.instance.clone(),
             apis: self.apis.clone(),
             data: data.map(|(pairs, mint, maxt)| (Labels::from_pairs(pairs), TimeRange::new(mint, maxt))).collect(),
+            metric_names: self.metric_names.clone(),
             shards: self.shards.as_ref().and_then(|(group, slots)| Some((group.clone(), slots.parse().ok()?))),
             identities: self.identities.iter().map(|identity| (identity.clone(), last_seen)).collect(),
             late_from: self.late_from,

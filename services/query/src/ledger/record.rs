@@ -43,6 +43,8 @@ pub(super) struct Record {
     pub(super) apis: Vec<Api>,
     /// The empty label set stands for data with any labels.
     pub(super) data: BTreeMap<Labels, TimeRange>,
+    /// The names of its metrics. Empty if it may have any.
+    pub(super) metric_names: Vec<String>,
     /// The group and the slots of a store that divides the blocks with others.
     pub(super) shards: Option<(String, Slots)>,
     /// Its recent values of [`EndpointInfo::data_identity`], with the times of their last announcements.
@@ -68,6 +70,7 @@ impl Record {
             instance: info.instance_id.clone(),
             apis: Api::ALL.into_iter().filter(|api| api.offered_by(info)).collect(),
             data: data.map(|(labels, range)| (labels.clone(), range)).collect(),
+            metric_names: info.metric_names.clone(),
             shards: info.shards.as_ref().map(|shards| (shards.group.clone(), shards.slots)),
             identities: BTreeMap::new(),
             late_from: late_from(info),

@@ -144,8 +144,12 @@ impl<'de> Deserialize<'de> for Items {
     }
 }
 
-/// Reads a successful response. `is_complete` is the header of Farview's query services.
-pub(super) fn answer(body: &[u8], is_complete: Option<bool>, is_range: bool) -> Result<Answer, Failure> {
+/// Reads a successful response. `is_complete` and `replica_labels` are headers of Farview's query services.
+pub(super) fn answer(
+    body: &[u8],
+    (is_complete, replica_labels): (Option<bool>, Option<&str>),
+    is_range: bool,
+) -> Result<Answer, Failure> {
     let invalid = |reason: String| Failure::Unavailable(format!("the response is not that of a query API: {reason}"));
     let envelope: Envelope = serde_json::from_slice(body).map_err(|error| invalid(error.to_string()))?;
     let data = envelope.data.ok_or_else(|| invalid("it has no data".to_owned()))?;
@@ -161,11 +165,10 @@ pub(super) fn answer(body: &[u8], is_complete: Option<bool>, is_range: bool) -> 
         is_from_farview: is_complete.is_some(),
         ..Answer::default()
     };
-    envelope.warnings.into_iter().flatten().for_each(|text| answer.add_warning(text));
-    match is_complete {
-        Some(true) => answer.notes.append(&mut answer.missing),
-        Some(false) if answer.missing.is_empty() => answer.missing.push("the answer is incomplete".to_owned()),
-        _ => {}
+    // An incomplete answer without a warning has only infos, for example about a replica. A request that accepts no partial answer gets it too.
+    envelope.warnings.into_iter().flatten().for_each(|text| answer.add_warning(text, replica_labels));
+    if is_complete == Some(true) {
+        answer.notes.extend(answer.missing.drain(..).map(|lack| lack.text));
     }
     Ok(answer)
 }
@@ -185,7 +188,7 @@ mod tests {
     use super::*;
 
     fn read(data: &str, rest: &str, is_complete: Option<bool>) -> Result<Answer, Failure> {
-        answer(format!(r#"{{"status":"success","data":{{{data}}}{rest}}}"#).as_bytes(), is_complete, false)
+        answer(format!(r#"{{"status":"success","data":{{{data}}}{rest}}}"#).as_bytes(), (is_complete, None), false)
     }
 
     #[test]
@@ -197,15 +200,18 @@ mod tests {
         assert_eq!((sample.labels.len(), sample.t, sample.value), (0, 2_000, 0.5));
         let refused = read(r#""resultType":"string","result":[2,"1"]"#, "", None);
         assert!(matches!(refused, Err(Failure::Rejected(_))));
-        assert!(matches!(answer(b"<html>", None, false), Err(Failure::Unavailable(_))));
+        assert!(matches!(answer(b"<html>", (None, None), false), Err(Failure::Unavailable(_))));
     }
 
     #[test]
     fn only_warnings_about_sources_make_an_answer_incomplete() {
         let empty = r#""resultType":"vector","result":null"#;
         let warnings = r#","warnings":["PromQL info: x","No StoreAPIs matched for this query","store a is down"]"#;
-        assert_eq!(read(empty, warnings, None).unwrap().missing, ["store a is down"]);
-        assert_eq!(read(empty, warnings, Some(true)).unwrap().missing, [""; 0]);
-        assert_eq!(read(empty, "", Some(false)).unwrap().missing.len(), 1);
+        let missing = |rest, is_complete| {
+            Vec::from_iter(read(empty, rest, is_complete).unwrap().missing.into_iter().map(|one| one.text))
+        };
+        assert_eq!(missing(warnings, None), ["store a is down"]);
+        assert_eq!(missing(warnings, Some(true)), [""; 0]);
+        assert_eq!(missing(r#","infos":["its replica answers for it"]"#, Some(false)), [""; 0]);
     }
 }

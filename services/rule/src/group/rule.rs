@@ -1,22 +1,42 @@
-//! Moves one rule forward: evaluates it for the current time, and first for the times that it has missed.
+//! One rule of a running group, and its evaluation for the current time.
 
-use super::probe::Probe;
-use super::{Scope, context};
+use super::inputs;
+use super::scope::Scope;
+use super::visibility::Visibility;
 use crate::book::RuleEntry;
 use crate::client::{Answer, Failure, Query};
-use crate::history::Past;
+use crate::gaps::{Gap, Gaps};
+use crate::lack::{Lack, MISSED, QUERY_SERVICE};
 use crate::now;
 use crate::plan::{Plan, Unusable};
-use crate::status::{Attempt, Health, Incomplete, RuleStatus};
-use farview_rules::{EvalError, Output, Rule, RuleState, Sample, Strategy};
+use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
+use farview_model::Labels;
+use farview_rules::{Doubt, EvalError, Output, Rule, RuleState, Sample, Strategy};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use tokio::time::Instant;
 
-/// Maximum number of missed evaluations in one range query.
-const MAX_STEPS: usize = 120;
-/// Up to this number of missed evaluations, instant queries are used, which rules can share.
-const MAX_INSTANT_STEPS: usize = 2;
+/// Maximum age of the missed times that are evaluated before the present, in ms. Older ones become a gap, and their alerts are not sent.
+pub(super) const MAX_IN_ORDER: i64 = 3_600_000;
+
+/// The circumstances of a pass over the rules.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Pass {
+    /// Whether the interval has no time for another pass.
+    pub(super) is_last: bool,
+    /// Whether there is still time to wait for data that have just gone missing.
+    pub(super) is_patient: bool,
+    pub(super) may_make_up: bool,
+}
+
+/// The outcome of an attempt to evaluate the current time.
+pub(super) enum Step {
+    /// With the number of samples.
+    Done(usize),
+    Later,
+    /// The past comes first. These sources have returned.
+    MakeUp(Vec<Arc<str>>),
+}
 
 pub(crate) struct RuleRun {
     /// Its number in the book.
@@ -24,12 +44,25 @@ pub(crate) struct RuleRun {
     pub(crate) state: RuleState,
     pub(crate) plan: Option<Plan>,
     pub(crate) status: Arc<Mutex<RuleStatus>>,
-    /// Whether the stored progress of the group lists the rule as behind.
-    pub(super) is_marked_behind: bool,
-    /// Whether another process has written the last results, so that it is unknown which series need a stale marker.
-    lacks_series: bool,
-    /// Set until queries are known to have the last results.
-    unconfirmed: Option<Box<Probe>>,
+    pub(super) gaps: Gaps,
+    /// The results that may be wrong in the last evaluation.
+    pub(super) doubt: Doubt,
+    /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
+    pub(super) own_doubt: Doubt,
+    /// The last time that was filled, with the state after it.
+    pub(super) replay: Option<Box<(i64, RuleState)>>,
+    /// The time since which it waits for the state that another process has left, in ms.
+    pub(super) new_since: Option<i64>,
+    /// The first time that this process has evaluated, in ms.
+    pub(super) first_time: Option<i64>,
+    /// Whether another process has made the last evaluation, so that the state lacks what is not stored.
+    pub(super) is_taken_over: bool,
+    /// Whether the last evaluation has not sent its firing alerts, because its time was over.
+    holds_alerts: bool,
+    /// The series about this rule that the stored progress of the group has.
+    pub(super) marks: Vec<Labels>,
+    pub(super) visibility: Visibility,
+    is_slow: bool,
 }
 
 impl RuleRun {
@@ -38,10 +71,26 @@ impl RuleRun {
             number: 0,
             state: RuleState::new(rule),
             plan: None,
-            status: Arc::new(Mutex::new(RuleStatus { visible_until: Some(i64::MIN), ..RuleStatus::default() })),
-            is_marked_behind: false,
-            lacks_series: false,
-            unconfirmed: None,
+            status: Arc::default(),
+            gaps: Gaps::default(),
+            doubt: Doubt::default(),
+            own_doubt: Doubt::default(),
+            replay: None,
+            new_since: Some(now()),
+            first_time: None,
+            is_taken_over: false,
+            holds_alerts: false,
+            marks: Vec::new(),
+            visibility: Visibility::default(),
+            is_slow: false,
+        }
+    }
+
+    /// Takes the place of a rule with the same name and other labels. The old series end when the new ones begin.
+    pub(crate) fn replace(&mut self, old: &Self) {
+        self.state.add_series(old.state.series().iter().cloned());
+        if self.cursor().is_none() && old.cursor().is_some() {
+            (self.status.lock().cursor, self.new_since) = (old.cursor(), None);
         }
     }
 
@@ -53,292 +102,326 @@ impl RuleRun {
         self.cursor().is_some_and(|cursor| cursor < t)
     }
 
-    pub(super) fn is_incomplete(&self) -> bool {
-        matches!(self.status.lock().health, Health::Incomplete(_))
+    /// Returns whether it has something to do between two evaluations.
+    pub(super) fn has_work(&self) -> bool {
+        !self.gaps.is_empty() || self.new_since.is_some() || self.visibility.is_pending()
     }
 
-    fn entry<'a>(&self, scope: &'a Scope) -> &'a RuleEntry {
+    /// Returns whether the last attempt has left the rule behind.
+    pub(super) fn is_stalled(&self) -> bool {
+        let status = self.status.lock();
+        matches!(&status.health, Health::Incomplete(cause) if !cause.is_evaluated && status.cursor < Some(cause.since))
+    }
+
+    pub(super) fn entry<'a>(&self, scope: &'a Scope) -> &'a RuleEntry {
         &scope.board.book.rules[self.number]
     }
 
-    /// Takes over the cursor and the alerts. Without a past, the rule begins after `began`.
-    pub(super) fn resume(&mut self, scope: &Scope, past: &Past, began: i64) {
-        let (schedule, rule) = (scope.group().schedule, Arc::clone(self.state.rule()));
-        let behind = past.behind.get(&rule.name).copied();
-        let evaluated = behind.or(past.evaluated);
-        let cursor = evaluated.unwrap_or(schedule.latest(began));
-        let cursor = cursor.max(schedule.latest(now().saturating_sub(scope.shared.catch_up)) - schedule.interval);
-        if past.alerts.iter().any(|saved| saved.labels.get("alertname") == Some(&rule.name)) {
-            let others = scope.board.book.rules.iter().enumerate().filter(|(number, _)| *number != self.number);
-            let namesakes: Vec<&Rule> = others.map(|(_, other)| &*other.rule).filter(|o| o.name == rule.name).collect();
-            self.state.restore(&scope.context(schedule.next(cursor)), &past.alerts, &namesakes, &scope.shared.restore);
-        }
-        (self.is_marked_behind, self.lacks_series) = (behind.is_some(), evaluated.is_some() && rule.alerting.is_none());
-        let mut status = self.status.lock();
-        (status.cursor, status.visible_until, status.health) = (Some(cursor), Some(cursor), Health::Unknown);
-        status.alerts = self.state.alerts().cloned().collect();
-        // The first evaluation gets some time, because the previous member may have resolved an alert without storing that.
-        status.resend_at = now().saturating_add(schedule.interval.max(scope.shared.resend_delay));
-    }
-
-    pub(super) fn set_incomplete(&mut self, missing: Vec<String>, since: i64, is_evaluated: bool) {
+    pub(super) fn set_incomplete(&mut self, lacks: Vec<Lack>, since: i64, is_evaluated: bool) {
         let mut status = self.status.lock();
         let since = if let Health::Incomplete(before) = &status.health { before.since } else { since };
-        status.health = Health::Incomplete(Arc::new(Incomplete { missing, since, is_evaluated }));
+        status.health = Health::Incomplete(Arc::new(Incomplete { lacks, since, is_evaluated }));
     }
 
-    /// Describes a rule whose results this one reads, if queries lack them for time `t`.
-    fn waits_for(&self, scope: &Scope, t: i64) -> Option<String> {
-        let (board, entry) = (&scope.board, self.entry(scope));
-        if !entry.producers.is_empty() && scope.shared.output.is_stalled() {
-            return Some("the results of the rules that it reads cannot be stored".to_owned());
+    /// Assumes that these sources have returned.
+    pub(super) fn forget(&mut self, sources: &[Arc<str>]) {
+        for doubt in [&mut self.doubt, &mut self.own_doubt].into_iter().filter(|_| !sources.is_empty()) {
+            *doubt = doubt.patterns().iter().filter(|pattern| !sources.contains(&pattern.source)).cloned().collect();
+            self.gaps.wake();
         }
-        entry.producers.iter().find_map(|number| {
-            let (producer, status) = (&board.book.rules[*number as usize], board.rules[*number as usize].as_ref()?);
-            let group = &board.book.groups[producer.group];
-            // Another group may be evaluating the same time.
-            let needed =
-                if producer.group == entry.group { t } else { group.schedule.latest(t) - group.schedule.interval };
-            let status = status.lock();
-            status.visible_until.filter(|until| *until < needed)?;
-            let name = &producer.rule.name;
-            Some(match &status.health {
-                Health::Incomplete(cause) if !cause.is_evaluated => {
-                    format!("the rule {name} is not evaluated: {}", cause.missing.first().map_or("", String::as_str))
-                }
-                _ => format!("the query service does not have the latest results of the rule {name}"),
-            })
-        })
     }
 
-    async fn query(&self, scope: &Scope, t: i64) -> Result<Answer, Failure> {
-        let (shared, t) = (&scope.shared, t - scope.group().query_offset);
-        if let Some(plan) = &self.plan {
+    pub(super) async fn query(&self, scope: &Scope, t: i64) -> Result<Answer, Failure> {
+        let (shared, earlier, t) = (&scope.shared, self.earlier(scope, t), t - scope.group().query_offset);
+        if let Some(plan) = self.plan.as_ref().filter(|_| earlier.is_none()) {
             match plan.evaluate(&shared.client, &shared.engine, t).await {
                 Ok(samples) => return Ok(Answer { samples, ..Answer::default() }),
                 Err(Unusable::Unavailable(text)) => return Err(Failure::Unavailable(text)),
                 Err(Unusable::Separately | Unusable::Lasting) => {}
             }
         }
-        shared.client.query(Query::instant("rule", &self.state.rule().query, t)).await
+        shared.client.query(Query::instant("rule", earlier.unwrap_or(&self.state.rule().expr), t)).await
     }
 
-    /// Tries to evaluate the rule up to time `t`. Returns the number of samples for that time.
-    pub(super) async fn advance(&mut self, scope: &Scope, t: i64, is_last_pass: bool) -> usize {
+    /// Returns the expression to use instead of that of the rule, if a later rule that it reads has been evaluated for the time `t`.
+    pub(super) fn earlier<'a>(&self, scope: &'a Scope, t: i64) -> Option<&'a str> {
+        let entry = &scope.board.book.rules[self.number];
+        let mut followers = entry.followers.iter().filter_map(|number| scope.board.rules[*number as usize].as_ref());
+        entry
+            .earlier
+            .as_deref()
+            .filter(|_| followers.any(|status| status.lock().cursor >= Some(t)) || self.is_taken_over)
+    }
+
+    /// Tries to evaluate the rule for the current time `t`.
+    pub(super) async fn advance(&mut self, scope: &Scope, t: i64, pass: Pass) -> Step {
         let (began, clock) = (now(), Instant::now());
-        let samples = self.try_advance(scope, t, is_last_pass).await;
-        let seconds = clock.elapsed().as_secs_f64();
-        scope.shared.metrics.evaluation_duration.observe(seconds);
-        self.status.lock().attempt = Attempt { began: Some(began), seconds };
-        samples.unwrap_or_else(|missing| {
-            self.keep_state(scope, t, missing);
-            0
+        let step = self.try_advance(scope, t, pass).await;
+        if !matches!(step, Ok(Step::MakeUp(_))) {
+            let seconds = clock.elapsed().as_secs_f64();
+            scope.shared.metrics.evaluation_duration.observe(seconds);
+            self.status.lock().attempt = Attempt { began: Some(began), seconds };
+        }
+        step.unwrap_or_else(|lacks| {
+            self.set_incomplete(lacks, self.cursor().map_or(t, |cursor| scope.group().schedule.next(cursor)), false);
+            Step::Later
         })
     }
 
-    async fn try_advance(&mut self, scope: &Scope, t: i64, is_last_pass: bool) -> Result<usize, Vec<String>> {
+    async fn try_advance(&mut self, scope: &Scope, t: i64, pass: Pass) -> Result<Step, Vec<Lack>> {
+        let (group, entry) = (scope.group(), self.entry(scope));
+        let may_make_up = pass.may_make_up && self.is_due(group.schedule.previous(t));
+        let (is_healthy, was_partial) = match &self.status.lock().health {
+            Health::Incomplete(cause) => (false, cause.is_evaluated),
+            health => (matches!(health, Health::Ok), false),
+        };
+        if may_make_up && is_healthy {
+            return Ok(Step::MakeUp(Vec::new()));
+        }
+        let mut lacks = inputs::lacks(scope, self.number, t, true);
+        if group.strategy == Strategy::Abort && !lacks.is_empty() {
+            return Err(lacks);
+        }
+        let (result, missing, has_warnings) = match self.query(scope, t).await {
+            Err(Failure::Unavailable(text)) => {
+                self.own_doubt = Doubt::total(QUERY_SERVICE);
+                return Err(vec![Lack::of(QUERY_SERVICE, text)]);
+            }
+            Err(Failure::Rejected(text)) => (Err(text), Vec::new(), false),
+            Ok(answer) => {
+                let has_warnings = !answer.missing.is_empty() || answer.has_promql_warnings();
+                (Ok(answer.samples), answer.missing, has_warnings)
+            }
+        };
+        self.own_doubt = self.doubt_of(scope, &missing);
+        lacks.splice(..0, missing);
+        let doubt = self.doubt_of(scope, &lacks);
         // Waiting in each interval of a long outage would only delay the alerts.
-        let was_partial = matches!(&self.status.lock().health, Health::Incomplete(cause) if cause.is_evaluated);
-        let accepts_partial = scope.group().group.strategy == Strategy::Warn && (is_last_pass || was_partial);
-        let waiting = self.waits_for(scope, t);
-        if let Some(reason) = waiting.clone().filter(|_| !accepts_partial) {
-            return Err(vec![reason]);
-        }
-        let check = |answer: Result<Answer, Failure>| match answer {
-            Err(Failure::Unavailable(text)) => Err(vec![text]),
-            Ok(answer) if !answer.missing.is_empty() && !accepts_partial => Err(answer.missing),
-            other => Ok(other),
+        let waits = match group.strategy {
+            Strategy::Auto => pass.is_patient && !self.doubt.covers(&doubt),
+            Strategy::Abort => !lacks.is_empty(),
+            Strategy::Warn => !lacks.is_empty() && !pass.is_last && !was_partial,
         };
-        // The current time comes first: while it lacks data, the earlier ones are not worth a query.
-        let mut answer = check(self.query(scope, t).await)?;
-        let is_late = self.make_up(scope, t).await?;
-        if is_late && self.entry(scope).reads_itself {
-            answer = check(self.query(scope, t).await)?;
+        if waits {
+            return Err(lacks);
         }
-        let mut missing: Vec<String> = waiting.into_iter().collect();
-        if let Ok(answer) = &mut answer {
-            if !answer.missing.is_empty() || answer.has_promql_warnings() {
-                scope.metrics.with_warnings.inc();
-            }
-            missing.append(&mut answer.missing);
+        let sources = self.doubt.patterns().iter().map(|pattern| &pattern.source);
+        let returned: Vec<_> =
+            sources.filter(|source| doubt.patterns().iter().all(|one| one.source != **source)).cloned().collect();
+        if may_make_up || pass.may_make_up && !returned.is_empty() && !self.gaps.is_empty() {
+            return Ok(Step::MakeUp(returned));
         }
-        let result = answer.map(|answer| answer.samples).map_err(|error| error.to_string());
-        let applied = self.apply(scope, t, result, false).await;
-        let interval = scope.group().schedule.interval;
-        self.status.lock().resend_at = match applied {
-            // As in Prometheus, the alerts of a rule that fails are not sent again, and expire.
-            Err(_) => i64::MAX,
-            Ok(_) if is_late => 0,
-            Ok(_) => t.saturating_add(interval).saturating_add(interval / 2),
-        };
-        match applied {
-            Ok(count) if missing.is_empty() => {
-                self.status.lock().health = Health::Ok;
-                Ok(count)
-            }
-            Ok(count) => {
-                self.set_incomplete(missing, t, true);
-                Ok(count)
+        self.forget(&returned);
+        scope.metrics.with_warnings.inc_by(has_warnings.into());
+        let is_late = !pass.may_make_up || self.is_due(group.schedule.previous(t));
+        let applied = self.apply(scope, t, result, &doubt, false).await;
+        self.plan_resend(scope, t, applied.is_ok(), is_late);
+        let unseen = inputs::unseen(scope, self.number, t);
+        let is_evaluated = !doubt.is_total() && unseen.is_empty();
+        lacks.extend(unseen);
+        self.doubt = doubt;
+        match &applied {
+            Ok(_) if lacks.is_empty() => self.status.lock().health = Health::Ok,
+            Ok(_) => {
+                scope.metrics.failures.inc_by((!is_evaluated).into());
+                self.set_incomplete(lacks, t, is_evaluated);
             }
             Err(error) => {
                 let health = std::mem::replace(&mut self.status.lock().health, Health::Failed(error.as_str().into()));
-                if !matches!(health, Health::Failed(before) if *before == *error) {
-                    tracing::warn!(group = scope.group().id, rule = self.state.rule().name, error, "a rule has failed");
-                }
-                Ok(0)
-            }
-        }
-    }
-
-    /// Evaluates the times between the cursor and `t`. Returns whether there were any.
-    async fn make_up(&mut self, scope: &Scope, t: i64) -> Result<bool, Vec<String>> {
-        let (group, entry) = (scope.group(), self.entry(scope));
-        if let Some(cursor) = self.cursor().filter(|_| self.lacks_series) {
-            if let Ok(answer) = self.query(scope, cursor).await {
-                drop(self.state.evaluate(&scope.context(cursor), answer.samples, &mut |_| Ok(Vec::new())));
-            }
-            self.lacks_series = false;
-        }
-        self.give_up(scope, t.saturating_sub(scope.shared.catch_up) - 1);
-        let first = group.schedule.next(self.cursor().unwrap_or(t));
-        let times: Vec<i64> = (first..t).step_by(group.schedule.interval as usize).collect();
-        for times in times.chunks(MAX_STEPS) {
-            scope.shared.output.wait_for_room().await;
-            let has_range = times.len() > MAX_INSTANT_STEPS && !entry.needs_instant_queries && !entry.reads_itself;
-            let mut steps = if has_range { self.query_range(scope, times).await } else { None }.map(Vec::into_iter);
-            for &time in times {
-                let answer = match steps.as_mut().and_then(Iterator::next) {
-                    Some(samples) => Ok(Answer { samples, ..Answer::default() }),
-                    None => self.query(scope, time).await,
-                };
-                let result = match answer {
-                    Err(Failure::Unavailable(text)) => return Err(vec![text]),
-                    Err(Failure::Rejected(text)) => Err(text),
-                    Ok(answer) if answer.missing.is_empty() || group.group.strategy == Strategy::Warn => {
-                        Ok(answer.samples)
-                    }
-                    // Later times have all data, so this one probably never will.
-                    Ok(_) => {
-                        self.give_up(scope, time);
-                        continue;
-                    }
-                };
-                // The status shows only the error of the current time.
-                drop(self.apply(scope, time, result, true).await);
-                scope.shared.metrics.made_up.inc();
-                if entry.reads_itself {
-                    self.confirm(scope).await;
+                if !matches!(health, Health::Failed(before) if *before == **error) {
+                    tracing::warn!(group = group.id, rule = entry.rule.name, error, "a rule has failed");
                 }
             }
         }
-        Ok(!times.is_empty())
+        Ok(Step::Done(applied.unwrap_or(0)))
     }
 
-    /// Returns the samples for each of the times, or `None` if they need instant queries.
-    async fn query_range(&self, scope: &Scope, times: &[i64]) -> Option<Vec<Vec<Sample>>> {
-        let (step, offset) = (scope.group().schedule.interval, scope.group().query_offset);
-        let (start, end) = (times.first()? - offset, times.last()? - offset);
-        let query =
-            Query { end, step, resolution: Some(0), ..Query::instant("catch_up", &self.state.rule().query, start) };
-        let answer = scope.shared.client.query(query).await.ok().filter(|answer| answer.missing.is_empty())?;
-        let mut steps = vec![Vec::new(); times.len()];
-        for sample in answer.samples {
-            // A query frontend may have moved the steps.
-            let distance = sample.t.checked_sub(start).filter(|distance| distance % step == 0)?;
-            steps.get_mut(usize::try_from(distance / step).ok()?)?.push(sample);
+    /// Sets the time at which the firing alerts are sent without an evaluation. `is_late` tells that times before `t` were missed.
+    ///
+    /// The result of a time that is already over is held back for a moment. Another member may have resolved the alert during a handover.
+    fn plan_resend(&mut self, scope: &Scope, t: i64, is_applied: bool, is_late: bool) {
+        let (interval, now) = (scope.group().schedule.interval, now());
+        let (period, is_over) = (interval.max(scope.shared.resend_delay), now - t >= interval);
+        let was_held = std::mem::replace(&mut self.holds_alerts, is_over);
+        let mut status = self.status.lock();
+        status.resend_at = if !is_applied {
+            // As in Prometheus, the alerts of a rule that fails are not sent again, and expire.
+            i64::MAX
+        } else if is_over {
+            now.saturating_add(period / 2).min(if was_held { status.resend_at } else { i64::MAX })
+        } else if is_late || was_held {
+            0
+        } else {
+            t.saturating_add(period).saturating_add(period / 2)
+        };
+    }
+
+    /// Returns the results that the strategy of the group does not use without these data.
+    pub(super) fn doubt_of(&self, scope: &Scope, lacks: &[Lack]) -> Doubt {
+        match (scope.group().strategy, lacks.first()) {
+            (Strategy::Warn, _) | (_, None) => Doubt::default(),
+            (Strategy::Abort, Some(first)) => Doubt::total(&first.pattern.source),
+            (Strategy::Auto, _) => inputs::doubt(self.entry(scope), lacks),
         }
-        Some(steps)
     }
 
-    async fn evaluate(&mut self, scope: &Scope, t: i64, samples: Vec<Sample>) -> Result<Output, EvalError> {
-        if samples.is_empty() || !self.state.rule().has_template_queries() {
-            return self.state.evaluate(&scope.context(t), samples, &mut |_| Ok(Vec::new()));
+    /// Applies the result of the query to `state`.
+    pub(super) async fn evaluate(
+        state: &mut RuleState,
+        scope: &Scope,
+        t: i64,
+        samples: Vec<Sample>,
+        doubt: &Doubt,
+    ) -> Result<Output, EvalError> {
+        if samples.is_empty() || !state.rule().has_template_queries() {
+            return state.evaluate_partly(&scope.context(t), samples, doubt, &mut |_| Ok(Vec::new()));
         }
         let (shared, board, number) = (Arc::clone(&scope.shared), Arc::clone(&scope.board), scope.number);
-        let (mut state, runtime) = (self.state.clone(), tokio::runtime::Handle::current());
+        let (mut copy, doubt, runtime) = (state.clone(), doubt.clone(), tokio::runtime::Handle::current());
         let evaluate = move || {
             let mut query = |text: &str| {
                 let answer = runtime.block_on(shared.client.query(Query::instant("template", text, t)));
                 answer.map(|answer| answer.samples).map_err(|failure| failure.to_string())
             };
-            (state.evaluate(&context(&shared, &board.book.groups[number], t), samples, &mut query), state)
+            (copy.evaluate_partly(&shared.context(&board.book.groups[number], t), samples, &doubt, &mut query), copy)
         };
         let output;
-        (output, self.state) = crate::blocking(evaluate).await;
+        (output, *state) = crate::blocking(evaluate).await;
         output
     }
 
     /// Evaluates the rule with the result of its query, and moves the cursor to `t`. Returns the number of samples.
-    async fn apply(
+    pub(super) async fn apply(
         &mut self,
         scope: &Scope,
         t: i64,
         result: Result<Vec<Sample>, String>,
+        doubt: &Doubt,
         is_past: bool,
     ) -> Result<usize, String> {
+        if self.is_taken_over {
+            Box::pin(self.repeat_last_evaluation(scope)).await;
+        }
         let output = match result {
-            Ok(samples) => self.evaluate(scope, t, samples).await.map_err(|error| error.to_string()),
+            Ok(samples) => {
+                Self::evaluate(&mut self.state, scope, t, samples, doubt).await.map_err(|error| error.to_string())
+            }
             Err(error) => Err(error),
         };
-        let (shared, entry, interval) = (&scope.shared, self.entry(scope), scope.group().schedule.interval);
+        let (shared, entry, schedule) = (&scope.shared, self.entry(scope), scope.group().schedule);
+        self.skip(scope, schedule.previous(t), false);
+        self.add_gap(scope, Gap::new(t, t, doubt.clone()));
+        self.first_time.get_or_insert(t);
         scope.metrics.evaluations.inc();
         let mut status = self.status.lock();
-        let before = status.cursor.replace(t);
-        status.alerts = self.state.alerts().cloned().collect();
-        let samples = output.as_ref().map_or(&[][..], |output| &output.samples);
-        let is_awaited =
-            entry.is_read_in_group || entry.reads_itself || entry.is_read && status.visible_until.is_some();
-        let probe = is_awaited.then(|| Probe::of(samples, &shared.external)).flatten().map(Box::new);
-        self.unconfirmed = probe.or(self.unconfirmed.take());
-        status.visible_until = status.visible_until.or(before).filter(|_| self.unconfirmed.is_some());
+        (status.cursor, status.alerts) = (Some(t), self.state.alerts().cloned().collect());
         drop(status);
-        let output = output.inspect_err(|_| _ = scope.metrics.failures.inc())?;
-        shared.metrics.template_expansions.inc_by(output.template_expansions);
-        shared.metrics.template_failures.inc_by(output.template_errors.len() as u64);
-        if let Some(error) = output.template_errors.first() {
+        let Output { mut samples, template_errors, template_expansions } = output.inspect_err(|_| {
+            scope.metrics.failures.inc();
+            self.publish(scope);
+        })?;
+        shared.metrics.template_expansions.inc_by(template_expansions);
+        shared.metrics.template_failures.inc_by(template_errors.len() as u64);
+        if let Some(error) = template_errors.first() {
             tracing::warn!(group = scope.group().id, rule = entry.rule.name, error, "a template has failed");
         }
         let mut notifications = self.state.notifications(&scope.context(t));
         // Of the past, only changes are sent. The alerts that still fire are sent when the rule has reached the present.
-        notifications.retain(|alert| !is_past || alert.resolved || alert.starts_at >= t);
-        shared.notifier.push(notifications, &entry.rule.query, interval.max(shared.resend_delay));
-        let count = output.samples.len();
-        shared.output.push([output.samples, self.state.details(&scope.context(t))].concat());
+        let is_over = is_past || now() - t >= schedule.interval;
+        notifications.retain(|alert| !is_over || alert.resolved || alert.starts_at >= t);
+        shared.notifier.push(notifications, &entry.rule.query, schedule.interval.max(shared.resend_delay));
+        let count = samples.len();
+        samples.extend(self.state.details(&scope.context(t)));
+        self.store(scope, samples, is_past);
+        self.publish(scope);
         Ok(count)
+    }
+
+    /// Queues samples of one time. Other rules get to know of them when queries have them.
+    pub(super) fn store(&mut self, scope: &Scope, samples: Vec<Sample>, is_past: bool) {
+        let entry = self.entry(scope);
+        if entry.is_read {
+            self.visibility.store(&scope.shared, samples, is_past, is_past || entry.is_read_in_group);
+        } else {
+            scope.shared.output.push(samples, is_past);
+        }
     }
 
     /// Waits until queries have the last results, if other rules need them.
     pub(super) async fn confirm(&mut self, scope: &Scope) {
-        let Some(probe) = &self.unconfirmed else { return };
-        if Box::pin(probe.wait(&scope.shared.client)).await {
-            let mut status = self.status.lock();
-            let is_behind = matches!(&status.health, Health::Incomplete(cause) if !cause.is_evaluated);
-            (self.unconfirmed, status.visible_until) = (None, status.cursor.filter(|_| is_behind));
+        if self.visibility.is_pending() {
+            Box::pin(self.visibility.wait(&scope.shared)).await;
+            self.publish(scope);
         }
     }
 
-    /// Records that the rule lacks data. Its alerts stay as they are.
-    fn keep_state(&mut self, scope: &Scope, t: i64, missing: Vec<String>) {
-        let since = self.cursor().map_or(t, |cursor| scope.group().schedule.next(cursor));
-        self.set_incomplete(missing, since, false);
-        let mut status = self.status.lock();
-        status.visible_until = status.visible_until.or(status.cursor);
+    /// Tells the rules that read the results how far they are, unless queries may lack some.
+    pub(super) fn publish(&self, scope: &Scope) {
+        if self.entry(scope).is_read && !self.visibility.is_pending() {
+            let (mut status, gaps, is_unseen) = (self.status.lock(), self.gaps.clone(), self.visibility.is_unseen());
+            status.visible = Visible { until: status.cursor.unwrap_or(0), gaps, is_slow: self.is_slow, is_unseen };
+        }
     }
 
-    /// Ends an interval in which the rule could not be evaluated.
-    pub(super) fn end_interval(&mut self, scope: &Scope, t: i64) {
-        scope.metrics.evaluations.inc();
-        scope.metrics.failures.inc();
-        self.give_up(scope, t.saturating_sub(scope.shared.catch_up));
+    /// Returns the age up to which gaps are filled, in ms. Those of an alerting rule only tell since when its alerts have been active.
+    fn memory(&self, scope: &Scope) -> i64 {
+        let (catch_up, interval) = (scope.shared.catch_up, scope.group().schedule.interval);
+        match self.state.rule().alerting.as_ref().map(|alerting| alerting.hold) {
+            None => catch_up,
+            Some(0) => 0,
+            Some(hold) => catch_up.min(hold.saturating_add(2 * interval)),
+        }
     }
 
-    /// Gives up the missed evaluations up to `until`. The state of the alerts is stored for the last of them.
-    fn give_up(&mut self, scope: &Scope, until: i64) {
+    pub(super) fn add_gap(&mut self, scope: &Scope, gap: Gap) {
+        let is_alerting = self.state.rule().alerting.is_some();
+        if !is_alerting || self.memory(scope) > 0 && !gap.is_skipped {
+            self.gaps.add(gap, scope.group().schedule.interval);
+        }
+        if is_alerting {
+            self.gaps.limit(1);
+        }
+    }
+
+    /// Moves the cursor to `until` without evaluating the times before. Returns whether there were any.
+    pub(super) fn skip(&mut self, scope: &Scope, until: i64, is_slow: bool) -> bool {
         let schedule = scope.group().schedule;
-        let t = schedule.latest(until.max(0));
-        let Some(cursor) = self.cursor().filter(|cursor| *cursor < t) else { return };
-        scope.shared.output.push(self.state.abort(&scope.context(t)).samples);
-        scope.metrics.missed(schedule.next(cursor), t, schedule.interval);
-        self.status.lock().cursor = Some(t);
+        let last = schedule.latest(until.max(0));
+        let Some(first) = self.cursor().filter(|cursor| *cursor < last).map(|cursor| schedule.next(cursor)) else {
+            return false;
+        };
+        if is_slow {
+            scope.metrics.missed(first, last, schedule.interval);
+        }
+        self.add_gap(scope, Gap { is_skipped: is_slow, ..Gap::new(first, last, Doubt::total(MISSED)) });
+        self.status.lock().cursor = Some(last);
+        true
+    }
+
+    /// Gives up the times that are too old for an evaluation before `t`.
+    pub(super) fn begin_interval(&mut self, scope: &Scope, t: i64, is_slow: bool) {
+        let schedule = scope.group().schedule;
+        let has_changed = std::mem::replace(&mut self.is_slow, is_slow) != is_slow;
+        let oldest = if is_slow { t } else { t - scope.shared.catch_up.min(MAX_IN_ORDER) };
+        let has_skipped = self.skip(scope, oldest - 1, is_slow);
+        if let Some(cursor) = self.cursor().filter(|_| has_skipped && !is_slow) {
+            // The state of the alerts has to be stored, or it would soon be too old for a restore.
+            scope.shared.output.push(self.state.abort(&scope.context(cursor)).samples, true);
+        }
+        let expired = self.gaps.expire(schedule.next(t - self.memory(scope) - 1));
+        for (first, last) in expired.iter().filter(|_| self.state.rule().alerting.is_none()) {
+            scope.metrics.missed(*first, schedule.latest(*last), schedule.interval);
+        }
+        if has_changed || has_skipped || !expired.is_empty() {
+            self.publish(scope);
+        }
+    }
+
+    /// Counts an interval in which the rule could not be evaluated.
+    pub(super) fn end_interval(&self, scope: &Scope, t: i64) {
+        if self.is_due(t) {
+            scope.metrics.evaluations.inc();
+            scope.metrics.failures.inc();
+        }
     }
 }

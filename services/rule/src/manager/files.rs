@@ -24,6 +24,12 @@ impl RuleFiles {
         Ok(paths)
     }
 
+    /// Returns the patterns that match no file.
+    pub(crate) fn unmatched(&self) -> Vec<String> {
+        let is_unmatched = |pattern: &&String| farview_rules::find_files(pattern).is_ok_and(|found| found.is_empty());
+        self.patterns.iter().filter(|pattern| !pattern.is_empty()).filter(is_unmatched).cloned().collect()
+    }
+
     /// Returns a hash of the names and contents of the files.
     pub(crate) fn fingerprint(&self) -> u64 {
         let mut hash = Xxh64::new(0);
@@ -38,7 +44,10 @@ impl RuleFiles {
     pub(crate) fn load(&self) -> Result<Book, String> {
         let (paths, mut groups, mut errors) = (self.paths()?, Vec::new(), Vec::new());
         for path in &paths {
-            match farview_rules::read_file(path, &self.defaults.parse) {
+            match farview_rules::read_file_leniently(path, &self.defaults.parse) {
+                Ok(found) if found.is_empty() => {
+                    tracing::warn!(file = %path.display(), "the file has no rules below a key groups")
+                }
                 Ok(found) => groups.extend(found),
                 Err(found) => errors.extend(found.iter().map(ToString::to_string)),
             }

@@ -1,22 +1,19 @@
 //! Sends results by remote write 1.0 (`--remote-write.config`).
 
 use super::WriteError;
-use crate::servers::{Http, describe};
-use anyhow::{Context, bail};
-use farview_config::tls::TlsClientSection;
+use anyhow::Context;
 use farview_config::{PromDuration, Secret, redact_url};
+use farview_httpclient::{HttpClient, HttpClientConfig, add_header, describe};
 use farview_model::{Labels, RelabelConfig, relabel};
-use farview_prometheus::{BasicAuth, HttpClientConfig};
 use farview_proto::prometheus_copy::{self, TimeSeries};
 use farview_proto::thanos::{Label, WriteRequest};
 use farview_rules::Sample;
 use prost::Message;
 use reqwest::Method;
-use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::HeaderMap;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 use url::Url;
 
@@ -38,30 +35,14 @@ pub(crate) struct Endpoint {
     send_native_histograms: Option<bool>,
     protobuf_message: String,
     queue_config: QueueConfig,
-    basic_auth: Option<BasicAuth>,
-    authorization: Authorization,
-    bearer_token: Option<Secret>,
-    bearer_token_file: Option<PathBuf>,
-    proxy_url: Option<String>,
-    tls_config: TlsClientSection,
+    #[serde(rename = "*")]
+    client: HttpClientConfig,
     #[serde(rename = "send_exemplars")]
     _send_exemplars: IgnoredAny,
     #[serde(rename = "metadata_config")]
     _metadata_config: IgnoredAny,
-    #[serde(rename = "follow_redirects")]
-    _follow_redirects: IgnoredAny,
-    #[serde(rename = "enable_http2")]
-    _enable_http2: IgnoredAny,
     #[serde(rename = "round_robin_dns")]
     _round_robin_dns: IgnoredAny,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, deny_unknown_fields)]
-struct Authorization {
-    r#type: String,
-    credentials: Option<Secret>,
-    credentials_file: Option<PathBuf>,
 }
 
 /// The other fields are about shards and a queue of Prometheus, which the ruler does not have.
@@ -72,7 +53,7 @@ struct QueueConfig {
 }
 
 pub(crate) struct RemoteWrite {
-    http: Http,
+    http: HttpClient,
     url: Url,
     headers: HeaderMap,
     timeout: Duration,
@@ -88,11 +69,7 @@ impl RemoteWrite {
         let url = Url::parse(config.url.trim()).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
         let mut url = url.with_context(|| format!("url: {:?} is not an HTTP URL", redact_url(&config.url)))?;
         if !matches!(config.protobuf_message.as_str(), "" | "prometheus.WriteRequest") {
-            bail!("protobuf_message: only prometheus.WriteRequest is supported");
-        }
-        let Authorization { r#type, credentials, credentials_file } = config.authorization;
-        if !r#type.is_empty() && !r#type.eq_ignore_ascii_case("bearer") {
-            bail!("authorization: only the type Bearer is supported; set others in headers");
+            tracing::warn!("protobuf_message has no effect, the results are sent with remote write 1.0");
         }
         let mut headers = HeaderMap::new();
         let fixed = [
@@ -101,21 +78,10 @@ impl RemoteWrite {
             ("x-prometheus-remote-write-version", "0.1.0"),
         ];
         for (name, value) in config.headers.iter().map(|(name, value)| (name.as_str(), value.expose())).chain(fixed) {
-            let header = name.parse::<HeaderName>().ok().zip(value.trim().parse::<HeaderValue>().ok());
-            let (name, value) = header.with_context(|| format!("headers: {name:?} is not a valid header"))?;
-            headers.insert(name, value);
+            headers.remove(name);
+            add_header(&mut headers, name, value).map_err(anyhow::Error::msg).context("headers")?;
         }
-        let client = HttpClientConfig {
-            basic_auth: config.basic_auth,
-            bearer_token: credentials.or(config.bearer_token).filter(|token| !token.is_empty()),
-            bearer_token_file: credentials_file
-                .or(config.bearer_token_file)
-                .filter(|path| !path.as_os_str().is_empty()),
-            proxy_url: config.proxy_url.filter(|proxy| !proxy.is_empty()),
-            tls_config: config.tls_config,
-            ..HttpClientConfig::default()
-        };
-        let http = Http::new(client, Some(&mut url), 1)?;
+        let http = HttpClient::new(config.client.with_user_of(&mut url))?;
         let name = Some(config.name).filter(|name| !name.is_empty());
         let name = name.unwrap_or_else(|| url[..url::Position::AfterPath].to_owned());
         let max_samples = Some(config.queue_config.max_samples_per_send).filter(|max| *max > 0).unwrap_or(2_000);
@@ -132,9 +98,14 @@ impl RemoteWrite {
         Ok((name, this))
     }
 
-    fn series(&self, sample: &Sample) -> Option<TimeSeries> {
+    /// Returns the labels with which a series is sent, unless it is dropped.
+    pub(super) fn labels(&self, labels: &Labels) -> Option<Labels> {
         // As in Prometheus, the labels of the series take precedence.
-        let labels = relabel(&self.external.with(&sample.labels), &self.relabel)?;
+        relabel(&self.external.with(labels), &self.relabel)
+    }
+
+    fn series(&self, sample: &Sample) -> Option<TimeSeries> {
+        let labels = self.labels(&sample.labels)?;
         let labels = labels.iter().map(|(name, value)| Label { name: name.to_owned(), value: value.to_owned() });
         let mut series = TimeSeries { labels: labels.collect(), ..TimeSeries::default() };
         match &sample.histogram {
@@ -153,9 +124,8 @@ impl RemoteWrite {
         // With only this field, Thanos' message has the same encoding as that of Prometheus.
         let message = WriteRequest { timeseries, ..WriteRequest::default() }.encode_to_vec();
         let body = snap::raw::Encoder::new().compress_vec(&message).map_err(|e| WriteError::Refused(e.to_string()))?;
-        let build =
-            |request: reqwest::RequestBuilder| request.headers(self.headers.clone()).timeout(self.timeout).body(body);
-        let response = self.http.send(Method::POST, self.url.as_str(), build).await.map_err(WriteError::Temporary)?;
+        let request = self.http.request(Method::POST, self.url.clone()).headers(self.headers.clone());
+        let response = self.http.send(request.timeout(self.timeout).body(body)).await.map_err(WriteError::Temporary)?;
         match response.status().as_u16() {
             200..=299 => Ok(()),
             400 | 409 | 413 | 415 | 422 => Err(WriteError::Refused(describe(response).await)),

@@ -70,7 +70,8 @@ impl Stage {
             metrics: process.registry.register(|registry| DnsMetrics::register(registry, &["test"])),
             connections: 1,
         };
-        let servers = Servers::start(ServersConfig::from_flag(&address.to_string(), 0).unwrap(), &finder, &process);
+        let servers =
+            Servers::start(ServersConfig::from_flag(&address.to_string(), 0).unwrap(), &finder, &process.tasks);
         let flags = farview_config::parse::<Config>([format!("--query={address}")]).unwrap().query;
         let client = Client::new(vec![servers.unwrap()], None, &flags, process.registry.register(Metrics::register));
         Self { client, engine, queries }

@@ -1,10 +1,10 @@
 //! `cleanup`: deletes blocks that are marked for deletion, and partial uploads.
 
 use super::{BucketFlags, fetch};
-use crate::progress;
 use clap::Args;
 use farview_block::{BlockId, DeletionDelays, MAX_UPLOAD_DURATION, deletable, delete};
 use farview_bootstrap::Tool;
+use farview_bootstrap::progress;
 use farview_config::{Error, Flags, PromDuration};
 use farview_telemetry::logs::LogFlags;
 use futures::{StreamExt, TryStreamExt, stream};

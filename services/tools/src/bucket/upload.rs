@@ -1,10 +1,10 @@
 //! `upload-blocks`: uploads the blocks of a folder to a bucket.
 
 use super::{BucketFlags, label};
-use crate::progress;
 use clap::Args;
 use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::Tool;
+use farview_bootstrap::progress;
 use farview_config::{Error, Flags};
 use farview_model::Labels;
 use farview_telemetry::logs::LogFlags;

@@ -1,12 +1,12 @@
 //! `verify`: checks the blocks of a bucket for faults, and optionally repairs them.
 
 use super::{BucketFlags, create, fetch, time};
-use crate::progress;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
 use farview_block::{BlockContent, BlockId, BlockObjects, FetchedBlock, copy, delete, download, mark_for_deletion};
 use farview_block::{repair, upload};
 use farview_bootstrap::Tool;
+use farview_bootstrap::progress;
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration};
 use farview_model::Labels;
 use farview_objstore::Bucket;

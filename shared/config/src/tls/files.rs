@@ -135,11 +135,11 @@ pub struct TlsServerFiles {
 #[derive(Debug, Clone, Default)]
 pub struct TlsClientFiles {
     /// CA certificates for verifying servers, in PEM format. The default is the CAs of the system.
-    pub ca: Option<PathBuf>,
+    pub ca: Option<Pem>,
     /// Certificate chain of the client, in PEM format. Requires `key`.
-    pub cert: Option<PathBuf>,
+    pub cert: Option<Pem>,
     /// Private key of the first certificate, in PEM format.
-    pub key: Option<PathBuf>,
+    pub key: Option<Pem>,
     /// The expected name in the server's certificate, if it differs from the host in the URL. Only for HTTP clients:
     /// code that opens connections itself passes the expected name to rustls.
     pub server_name: Option<String>,
@@ -147,6 +147,8 @@ pub struct TlsClientFiles {
     pub skip_verify: bool,
     /// Minimum TLS version.
     pub min_version: TlsVersion,
+    /// Whether TLS 1.2 is also the maximum version.
+    pub only_1_2: bool,
     /// ALPN protocols to offer, in order of preference.
     pub alpn: Vec<Vec<u8>>,
 }
@@ -158,23 +160,38 @@ pub struct TlsClientSection {
     ca_file: Option<PathBuf>,
     cert_file: Option<PathBuf>,
     key_file: Option<PathBuf>,
+    ca: Option<Secret>,
+    cert: Option<Secret>,
+    key: Option<Secret>,
     /// The expected name in the server's certificate, if it differs from the host in the URL.
     pub server_name: Option<String>,
     insecure_skip_verify: bool,
+    min_version: Option<VersionName>,
+    max_version: Option<VersionName>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Deserialize)]
+#[serde(rename_all = "UPPERCASE")]
+enum VersionName {
+    Tls10,
+    Tls11,
+    Tls12,
+    Tls13,
 }
 
 impl TlsClientSection {
     /// Returns the files and settings for an HTTP client that offers the ALPN protocol `alpn`.
     pub fn files(&self, alpn: &[u8]) -> TlsClientFiles {
-        let Self { ca_file: ca, cert_file: cert, key_file: key, server_name, insecure_skip_verify: skip_verify } =
-            self.clone();
+        let pem =
+            |text: &Option<Secret>, file: &Option<PathBuf>| text.clone().map(Pem::Text).or(file.clone().map(Pem::File));
         TlsClientFiles {
-            ca,
-            cert,
-            key,
-            server_name,
-            skip_verify,
-            min_version: TlsVersion::V1_2,
+            ca: pem(&self.ca, &self.ca_file),
+            cert: pem(&self.cert, &self.cert_file),
+            key: pem(&self.key, &self.key_file),
+            server_name: self.server_name.clone(),
+            skip_verify: self.insecure_skip_verify,
+            min_version: if self.min_version == Some(VersionName::Tls13) { TlsVersion::V1_3 } else { TlsVersion::V1_2 },
+            only_1_2: self.max_version.is_some_and(|version| version != VersionName::Tls13),
             alpn: vec![alpn.to_vec()],
         }
     }
@@ -274,16 +291,16 @@ impl TlsClientFiles {
     pub fn load(&self) -> Result<ClientConfig, Error> {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
-            .with_protocol_versions(self.min_version.and_above())
+            .with_protocol_versions(if self.only_1_2 { TLS12_ONLY } else { self.min_version.and_above() })
             .map_err(|e| tls("TLS versions", e))?;
         let name = self.server_name.clone().map(|name| ServerName::try_from(name.clone()).map_err(|e| tls(name, e)));
         let (authorities, trusted) = if self.skip_verify {
             (None, Trusted::default())
         } else {
-            let (roots, certificates) = match self.ca.clone().map(Pem::from) {
+            let (roots, certificates) = match &self.ca {
                 Some(ca) => {
                     let certificates = ca.certificates()?;
-                    (roots(&ca, &certificates)?, certificates)
+                    (roots(ca, &certificates)?, certificates)
                 }
                 None => (system_roots(), Vec::new()),
             };
@@ -295,8 +312,8 @@ impl TlsClientFiles {
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => {
-                let (chain, key) = pair(&cert.clone().into(), &key.clone().into())?;
-                builder.with_client_auth_cert(chain, key).map_err(|e| tls(cert.display(), e))?
+                let (chain, key) = pair(cert, key)?;
+                builder.with_client_auth_cert(chain, key).map_err(|e| tls(cert, e))?
             }
             (None, None) => builder.with_no_client_auth(),
             _ => return Err(Error::Inconsistent("a client certificate and its key must be given together".to_owned())),
@@ -306,7 +323,12 @@ impl TlsClientFiles {
     }
 
     pub(super) fn files(&self) -> Vec<PathBuf> {
-        [self.ca.as_ref(), self.cert.as_ref(), self.key.as_ref()].into_iter().flatten().cloned().collect()
+        [self.ca.as_ref(), self.cert.as_ref(), self.key.as_ref()]
+            .into_iter()
+            .flatten()
+            .filter_map(Pem::file)
+            .cloned()
+            .collect()
     }
 }
 

@@ -72,7 +72,7 @@ impl TlsServerFiles {
 impl TlsClientFiles {
     /// Loads the files and watches them. Needs a Tokio runtime if there are files.
     pub fn watch(self) -> Result<Arc<Reloading<ClientConfig>>, Error> {
-        Reloading::start(self.files(), self.cert.clone().map(Pem::from), move || self.load())
+        Reloading::start(self.files(), self.cert.clone(), move || self.load())
     }
 }
 

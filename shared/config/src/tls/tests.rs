@@ -41,7 +41,7 @@ fn server(dir: &Path) -> TlsServerFiles {
 }
 
 fn client(dir: &Path) -> TlsClientFiles {
-    TlsClientFiles { ca: Some(dir.join("ca.crt")), ..Default::default() }
+    TlsClientFiles { ca: Some(dir.join("ca.crt").into()), ..Default::default() }
 }
 
 /// Performs a handshake in memory.
@@ -78,7 +78,7 @@ fn only_certificates_signed_by_the_ca_are_trusted() {
     handshake_with_files(&client(dir), &server(dir)).unwrap();
 
     std::fs::write(dir.join("other.crt"), ca("other").pem()).unwrap();
-    let stranger = TlsClientFiles { ca: Some(dir.join("other.crt")), ..Default::default() };
+    let stranger = TlsClientFiles { ca: Some(dir.join("other.crt").into()), ..Default::default() };
     assert!(handshake_with_files(&stranger, &server(dir)).unwrap_err().starts_with("client: invalid peer certificate"));
     handshake_with_files(&TlsClientFiles { skip_verify: true, ..stranger }, &server(dir)).unwrap();
 }
@@ -106,8 +106,8 @@ fn mutual_tls_requires_a_certificate_signed_by_the_client_ca() {
         ..server(dir)
     };
     let with_certificate = |name: &str| TlsClientFiles {
-        cert: Some(dir.join(format!("{name}.crt"))),
-        key: Some(dir.join(format!("{name}.key"))),
+        cert: Some(dir.join(format!("{name}.crt")).into()),
+        key: Some(dir.join(format!("{name}.key")).into()),
         ..client(dir)
     };
     handshake_with_files(&with_certificate("client"), &mutual).unwrap();
@@ -137,9 +137,9 @@ fn explicitly_trusted_certificates_can_be_self_signed() {
     own("client", 2040);
     own("other", 2040);
     let trusts = |ca: &str| TlsClientFiles {
-        ca: Some(dir.join(format!("{ca}.crt"))),
-        cert: Some(dir.join("client.crt")),
-        key: Some(dir.join("client.key")),
+        ca: Some(dir.join(format!("{ca}.crt")).into()),
+        cert: Some(dir.join("client.crt").into()),
+        key: Some(dir.join("client.key").into()),
         ..Default::default()
     };
     let mutual = |ca: &str| TlsServerFiles {
@@ -161,8 +161,8 @@ fn clients_can_be_accepted_with_any_certificate_or_by_name() {
     let (dir, _) = setup();
     let dir = dir.path();
     let with = |name: &str| TlsClientFiles {
-        cert: Some(dir.join(format!("{name}.crt"))),
-        key: Some(dir.join(format!("{name}.key"))),
+        cert: Some(dir.join(format!("{name}.crt")).into()),
+        key: Some(dir.join(format!("{name}.key")).into()),
         ..client(dir)
     };
     issue(dir, "stranger", &ca("other"), 2040);
@@ -237,7 +237,11 @@ async fn changed_files_are_reloaded_unless_invalid() {
         client_auth: ClientAuth::RequireAndVerify,
         ..server(dir)
     };
-    let files = TlsClientFiles { cert: Some(dir.join("client.crt")), key: Some(dir.join("client.key")), ..client(dir) };
+    let files = TlsClientFiles {
+        cert: Some(dir.join("client.crt").into()),
+        key: Some(dir.join("client.key").into()),
+        ..client(dir)
+    };
     let (server, client) = (mutual.watch().unwrap(), files.watch().unwrap());
     handshake(client.current(), server.current()).unwrap();
     assert_eq!(server.state().not_after(), Some(2_208_988_800));
@@ -286,7 +290,11 @@ async fn files_are_checked_in_the_background() {
 async fn clients_are_recreated_when_their_files_change() {
     let (dir, first) = setup();
     let dir = dir.path();
-    let files = TlsClientFiles { cert: Some(dir.join("client.crt")), key: Some(dir.join("client.key")), ..client(dir) };
+    let files = TlsClientFiles {
+        cert: Some(dir.join("client.crt").into()),
+        key: Some(dir.join("client.key").into()),
+        ..client(dir)
+    };
     let files = files.watch().unwrap();
     let clients = Clients::new(Arc::clone(&files), |config| Ok(Arc::new(config.clone()))).unwrap();
     let made = clients.current();

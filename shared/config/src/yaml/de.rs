@@ -12,17 +12,22 @@ use super::fault::Fault;
 use super::tree::{KeyValue, Kind, Node};
 use crate::text::trimmed;
 
+/// The name of a field that gets all keys for which its struct has no field.
+const OTHER_KEYS: &str = "*";
+
 /// A value to deserialise.
 #[derive(Clone, Copy)]
 pub(super) struct Value<'a> {
     pub(super) node: &'a Node,
     /// Whether quoted strings are kept unchanged, even if blank.
     pub(super) verbatim: bool,
+    /// The keys of the mapping that another struct has read.
+    pub(super) taken: &'static [&'static str],
 }
 
 impl<'a> Value<'a> {
     fn of(self, node: &'a Node) -> Self {
-        Self { node, ..self }
+        Self { node, taken: &[], ..self }
     }
 
     /// Returns whether the value counts as not given.
@@ -81,7 +86,8 @@ impl<'a> Value<'a> {
             }
             _ => return Err(self.type_mismatch(&visitor)),
         };
-        let map = Map { parent: self, entries: entries.iter(), fields, current: None };
+        let has_others = fields.is_some_and(|fields| fields.contains(&OTHER_KEYS));
+        let map = Map { parent: self, entries: entries.iter(), fields, has_others, current: None };
         visitor.visit_map(map).map_err(|fault| fault.with_line(self.node.line))
     }
 }
@@ -286,6 +292,8 @@ struct Map<'a> {
     entries: std::slice::Iter<'a, KeyValue>,
     /// The valid keys of a struct; `None` for a map with arbitrary keys.
     fields: Option<&'static [&'static str]>,
+    /// Whether the field [`OTHER_KEYS`] is still to be read.
+    has_others: bool,
     current: Option<&'a KeyValue>,
 }
 
@@ -293,20 +301,28 @@ impl<'a> MapAccess<'a> for Map<'a> {
     type Error = Fault;
 
     fn next_key_seed<K: DeserializeSeed<'a>>(&mut self, seed: K) -> Result<Option<K::Value>, Fault> {
-        let (parent, fields) = (self.parent, self.fields);
-        let given = |entry: &&KeyValue| {
-            let is_field = fields.is_some_and(|fields| fields.contains(&entry.key.as_str()));
-            !(is_field && parent.of(&entry.value).is_absent())
+        let (parent, fields, has_others) = (self.parent, self.fields, self.has_others);
+        let given = |entry: &&KeyValue| match fields.is_some_and(|fields| fields.contains(&entry.key.as_str())) {
+            true => !parent.of(&entry.value).is_absent(),
+            false => !has_others && !parent.taken.contains(&entry.key.as_str()),
         };
-        let Some(entry) = self.entries.by_ref().find(given) else { return Ok(None) };
-        self.current = Some(entry);
-        let key: StrDeserializer<'_, Fault> = entry.key.as_str().into_deserializer();
-        seed.deserialize(key).map(Some).map_err(|fault| fault.with_line(entry.line))
+        self.current = self.entries.by_ref().find(given);
+        let (key, line) = match self.current {
+            Some(entry) => (entry.key.as_str(), entry.line),
+            None if std::mem::take(&mut self.has_others) => (OTHER_KEYS, parent.node.line),
+            None => return Ok(None),
+        };
+        let key: StrDeserializer<'_, Fault> = key.into_deserializer();
+        seed.deserialize(key).map(Some).map_err(|fault| fault.with_line(line))
     }
 
     fn next_value_seed<V: DeserializeSeed<'a>>(&mut self, seed: V) -> Result<V::Value, Fault> {
-        let Some(entry) = self.current.take() else { return Err(Fault::new("a value without a key")) };
-        seed.deserialize(self.parent.of(&entry.value)).map_err(|fault| fault.with_line(entry.line).in_key(&entry.key))
+        let Some(entry) = self.current.take() else {
+            return seed.deserialize(Value { taken: self.fields.unwrap_or_default(), ..self.parent });
+        };
+        let verbatim = self.parent.verbatim || entry.key.ends_with("relabel_configs");
+        let value = Value { verbatim, ..self.parent.of(&entry.value) };
+        seed.deserialize(value).map_err(|fault| fault.with_line(entry.line).in_key(&entry.key))
     }
 }
 

@@ -96,6 +96,14 @@ impl Node {
 
 /// Parses a text that contains at most one non-empty document. Returns `None` if there is none.
 pub(crate) fn parse(text: &str) -> Result<Option<Rc<Node>>, Fault> {
+    let mut roots = parse_all(text)?;
+    let text = "a second document begins here, but only one is allowed: remove it or the --- above it";
+    roots.get(1).map_or(Ok(()), |second| Err(Fault::at(second.line, text)))?;
+    Ok(roots.pop())
+}
+
+/// Parses all non-empty documents of a text.
+pub(crate) fn parse_all(text: &str) -> Result<Vec<Rc<Node>>, Fault> {
     let options = granit_parser::options! { emit_comments: false };
     let mut builder = Builder::default();
     for event in Parser::new_from_str_with_options(text, options) {
@@ -105,19 +113,18 @@ pub(crate) fn parse(text: &str) -> Result<Option<Rc<Node>>, Fault> {
         })?;
         builder.handle(event, span.start.line())?;
     }
-    let own = builder.nodes;
-    let root = builder.root;
-    match &root {
-        Some(root) if root.size > own.saturating_add(MAX_ALIASED_NODES) => {
+    let size = builder.roots.iter().fold(0, |sum: u64, root| sum.saturating_add(root.size));
+    match builder.roots.first() {
+        Some(root) if size > builder.nodes.saturating_add(MAX_ALIASED_NODES) => {
             Err(Fault::at(root.line, "the aliases expand to too many values"))
         }
-        _ => Ok(root),
+        _ => Ok(builder.roots),
     }
 }
 
 #[derive(Default)]
 struct Builder {
-    root: Option<Rc<Node>>,
+    roots: Vec<Rc<Node>>,
     open: Vec<Unfinished>,
     anchors: HashMap<usize, Rc<Node>>,
     nodes: u64,
@@ -174,11 +181,7 @@ impl Builder {
         }
         match self.open.last_mut().map(|open| &mut open.items) {
             None if node.is_null() => {}
-            None if self.root.is_some() => {
-                let text = "a second document begins here, but only one is allowed: remove it or the --- above it";
-                return Err(Fault::at(node.line, text));
-            }
-            None => self.root = Some(node),
+            None => self.roots.push(node),
             Some(Items::List(items)) => items.push(node),
             Some(Items::Map { entries, merged, key }) => match (key.take(), &node.kind) {
                 (Some((name, _)), _) if name == "<<" => merged.push(node),

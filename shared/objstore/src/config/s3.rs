@@ -9,7 +9,7 @@ use base64::Engine;
 use farview_config::{Error, Secret, read_text};
 use http::{HeaderMap, HeaderValue};
 use object_store::ClientOptions;
-use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey};
+use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 use object_store::client::HttpConnector;
 use serde::Deserialize;
 use std::collections::BTreeMap;
@@ -321,6 +321,16 @@ impl Sse {
             }
         })
     }
+}
+
+/// Returns the credentials that a bucket without keys in its configuration would have.
+pub(crate) fn aws_credentials(profile: Option<&str>, region: &str) -> Result<AwsCredentialProvider, Error> {
+    let mut env = environment("AWS_");
+    env.extend(profile.map(|profile| ("aws_profile".to_owned(), profile.to_owned())));
+    let settings = S3 { bucket: "none".to_owned(), region: region.to_owned(), ..S3::default() };
+    let connector = Connector::new(&settings.http_config, &Clock::default())?;
+    let store = settings.builder(&env)?.with_http_connector(connector).build();
+    Ok(store.map_err(|error| inconsistent("AWS", error))?.credentials().clone())
 }
 
 /// Credentials of a profile in the shared credentials file.

@@ -5,6 +5,7 @@ use super::histogram;
 use crate::duration;
 use crate::quote::unquote;
 use farview_model::{FloatHistogram, Labels, LabelsBuilder, METRIC_NAME, STALE_NAN_BITS};
+use std::num::IntErrorKind;
 
 /// A value in a sequence.
 #[derive(Debug, Clone, PartialEq)]
@@ -34,7 +35,7 @@ pub struct StartDescription {
 }
 
 /// Maximum number of values in a sequence.
-const MAX_VALUES: usize = 100_000;
+const MAX_VALUES: usize = 5_000_000;
 
 /// Parses a line with a series and its values.
 ///
@@ -142,7 +143,7 @@ impl Cursor<'_> {
                 item(self, &mut out)?;
             }
             if out.len() > MAX_VALUES {
-                return self.error("too many values");
+                return self.too_many_values();
             }
         }
     }
@@ -152,10 +153,15 @@ impl Cursor<'_> {
         if !self.take("x") {
             return Ok(None);
         }
-        match self.take_while(|byte| byte.is_ascii_digit()).parse() {
+        match self.take_while(|byte| byte.is_ascii_digit()).parse::<usize>() {
             Ok(times) if times <= MAX_VALUES => Ok(Some(times)),
-            _ => self.error("expected a number of repetitions"),
+            Err(error) if *error.kind() == IntErrorKind::Empty => self.error("expected a number of repetitions"),
+            _ => self.too_many_values(),
         }
+    }
+
+    fn too_many_values<T>(&self) -> Result<T, String> {
+        self.error(&format!("the series exceeds the limit of {MAX_VALUES} values"))
     }
 
     fn values(&mut self, out: &mut Vec<Option<Value>>) -> Result<(), String> {
@@ -294,6 +300,14 @@ mod tests {
         let start = parse_start(line).unwrap().unwrap();
         assert_eq!(start.offsets, [None, Some(-30_000), Some(-90_000), Some(-150_000), Some(1), Some(0), Some(0)]);
         assert_eq!(parse_start("m{a=\"b\"} 1 2"), Ok(None));
+    }
+
+    #[test]
+    fn long_series_are_parsed_up_to_a_named_limit() {
+        assert_eq!(parse_series("m 1x1000000").unwrap().values.len(), 1_000_001);
+        for line in ["m 1x9999999", "m _x99999999999999999999999"] {
+            assert!(parse_series(line).unwrap_err().contains("limit of 5000000 values"), "{line}");
+        }
     }
 
     #[test]

@@ -60,7 +60,7 @@ where
         let (mut groups, mut warnings) = (Vec::new(), Vec::new());
         for part in receive!(self, thanos::rules_client::RulesClient::new, rules, request) {
             match part {
-                Part::Group(group) => groups.push(convert::group(group)),
+                Part::Group(group) => groups.push(convert::group_from_proto(group)),
                 Part::Warning(text) => warnings.push(text),
             }
         }

@@ -84,7 +84,8 @@ fn state_to_proto(state: AlertState) -> i32 {
     .into()
 }
 
-pub(super) fn group(group: thanos::RuleGroup) -> RuleGroup {
+/// Converts a rule group from its message.
+pub fn group_from_proto(group: thanos::RuleGroup) -> RuleGroup {
     RuleGroup {
         name: group.name,
         file: group.file,
@@ -384,7 +385,7 @@ mod tests {
         };
         let rules = vec![rule(RuleKind::Alerting(alerting)), rule(RuleKind::Recording)];
         let before = RuleGroup { name: "g".to_owned(), rules, interval: 15.0, ..RuleGroup::default() };
-        assert_eq!(group(group_to_proto(before.clone())), before);
+        assert_eq!(group_from_proto(group_to_proto(before.clone())), before);
         let filter_before =
             RuleFilter { rule_type: Some(RuleType::Alerting), names: vec!["n".to_owned()], ..Default::default() };
         assert_eq!(filter_from_proto(filter_to_proto(filter_before.clone(), 0)), filter_before);

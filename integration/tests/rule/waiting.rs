@@ -1,0 +1,123 @@
+//! Tests that the ruler never waits for ever, and that changed rules do not disturb others.
+
+use super::{addresses, arrival, assert_uninterrupted, now, rule_arguments, shown_rule, start};
+use axum::{Form, Json};
+use farview_integration::alerts::{Inbox, Received};
+use farview_integration::process::http;
+use farview_integration::{Farview, binary};
+use farview_testkit::prometheus::{Prometheus, Version};
+use farview_testkit::until;
+use serde_json::json;
+use std::collections::HashMap;
+use std::time::Duration;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alerts_read_results_that_are_stored_under_other_labels() {
+    let builder = Prometheus::builder().version(Version::Three).arg("--web.enable-remote-write-receiver");
+    let prometheus = builder.start().await.unwrap();
+    let drop_label = json!([{"action": "labeldrop", "regex": "ruler_replica"}]);
+    for (name, label, relabel) in [("dropped", "ruler_replica", drop_label), ("kept", "region", json!([]))] {
+        let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+        let rules = json!({"groups": [{"name": name, "rules": [
+            {"record": name, "expr": "vector(7)", "labels": {"region": "north"}},
+            {"alert": "Errors", "expr": format!("{name} > 0")},
+        ]}]});
+        let url = format!("{}/api/v1/write", prometheus.url());
+        // Templates leave values blank, and the Prometheus Operator writes the last three settings.
+        let writes = json!({"remote_write": [{
+            "url": url, "write_relabel_configs": relabel, "bearer_token": "token\n", "basic_auth": {"username": "", "password": ""},
+            "tls_config": {"ca_file": "", "min_version": "TLS12"}, "proxy_from_environment": false, "http_headers": {"X-Team": {"values": ["shop"]}},
+        }]});
+        let mut args = rule_arguments(dir.path(), &rules.to_string(), &inbox);
+        args.extend([format!("--query={}", prometheus.url()), format!("--remote-write.config={writes}")]);
+        args.push(format!("--label={label}=\"central\""));
+        let _ruler = start(dir.path(), "rule", addresses(), &args).await;
+        arrival(&inbox, "Errors", 0, Received::is_firing).await;
+    }
+}
+
+fn rules(owner: u32, hold: &str) -> String {
+    let annotations = json!({"value": "{{ $value }}"});
+    let groups = json!([
+        {"name": "facts", "rules": [{"record": "site:racks", "expr": "vector(10)", "labels": {"owner": owner.to_string()}}]},
+        {"name": "totals", "rules": [
+            {"record": "racks:sum", "expr": "sum(site:racks)"},
+            {"alert": "Recorded", "expr": "racks:sum > 0", "for": "1s", "annotations": annotations},
+            {"alert": "Noisy", "expr": "vector(1)", "for": hold},
+        ]},
+    ]);
+    json!({"groups": groups}).to_string()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_on_a_recorded_series_survives_restarts_and_changed_labels() {
+    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let (of_query, mut args) = (addresses(), rule_arguments(dir.path(), &rules(0, "1s"), &inbox));
+    args.extend([format!("--query={}", of_query.0), format!("--data-dir={}", dir.path().display())]);
+    args.push("--label=ruler=\"global\"".to_owned());
+    let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let query = start(dir.path(), "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    arrival(&inbox, "Recorded", 0, Received::is_firing).await;
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    ruler.restart().unwrap();
+    ruler.ready().await.unwrap();
+    assert_eq!(arrival(&inbox, "Recorded", now(), Received::is_firing).await.annotations["value"], "10");
+
+    for owner in 1..=3 {
+        std::fs::write(dir.path().join("first.rules"), rules(owner, "1h")).unwrap();
+        assert_eq!(http().post(format!("{}/-/reload", ruler.url())).send().await.unwrap().status(), 200);
+        let later = format!("timestamp(racks:sum) > {} and on () site:racks{{owner='{owner}'}}", now() / 1_000 + 2);
+        query.until(&later, &[], "later results", |answer| !answer.vector().is_empty()).await.unwrap();
+    }
+    assert_eq!(query.query("max_over_time(racks:sum[1h])", &[]).await.unwrap().vector()[0].1, "10");
+    assert_uninterrupted(&inbox.named("Recorded"));
+    until("a longer `for` makes the alert pending", async || shown_rule(&ruler, "Noisy").await["state"] == "pending")
+        .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn one_process_needs_no_password_for_its_own_rules() {
+    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let web = dir.path().join("web.yml");
+    std::fs::write(&web, "basic_auth_users: {user: '$2b$04$n3VptnmFgem4kpn5c0E13uRbp2SlnJSj2PPjZtqga6zbRNMpw3/2S'}")
+        .unwrap();
+    // Prometheus takes no label from a name with two matchers, in whatever order they are.
+    let rules = json!({"groups": [{"name": "a", "rules": [{"alert": "Gone", "expr": "absent(m{job='shop', job!~'.*test'})"}]}]});
+    let mut args = rule_arguments(dir.path(), &rules.to_string(), &inbox);
+    args.extend([format!("--http.config={}", web.display()), format!("--data-dir={}", dir.path().display())]);
+    let all = Farview::start(&binary().unwrap(), dir.path(), "all", "all", addresses(), &args).unwrap();
+    assert_eq!(arrival(&inbox, "Gone", 0, Received::is_firing).await.labels.get("job"), None);
+    assert_eq!(http().get(format!("{}/api/v1/rules", all.url())).send().await.unwrap().status(), 401);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_group_skips_times_and_reaches_the_present() {
+    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    // Each time of the costly rule takes three intervals, also as a step of a range query.
+    let answer = async |Form(form): Form<HashMap<String, String>>| {
+        let time = |name: &str| form.get(name).map_or(0.0, |text| text.parse::<f64>().unwrap());
+        if form["query"] == "costly" {
+            tokio::time::sleep(Duration::from_secs_f64(3.0 * (1.0 + time("end") - time("start")))).await;
+        }
+        let sample = json!({"metric": {"at": form.get("time")}, "value": [time("time"), "1"]});
+        let result = Vec::from_iter((form["query"] == "cheap" && form.contains_key("time")).then_some(sample));
+        let kind = if form.contains_key("time") { "vector" } else { "matrix" };
+        Json(json!({"status": "success", "data": {"resultType": kind, "result": result}}))
+    };
+    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
+    let rules = "groups: [{name: a, rules: [{alert: Cheap, expr: cheap}, {record: copy, expr: costly}]}]";
+    let mut args = rule_arguments(dir.path(), rules, &inbox);
+    args.extend([
+        format!("--query={}", listener.local_addr().unwrap()),
+        format!("--data-dir={}", dir.path().display()),
+    ]);
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
+    let ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let missed = async || ruler.metric("prometheus_rule_group_iterations_missed_total", "").await.unwrap_or(0.0);
+    until("times are skipped", async || missed().await > 0.0).await;
+    for _ in 0..3 {
+        let since = now();
+        arrival(&inbox, "Cheap", since, |alert| alert.starts_at > since).await;
+    }
+}

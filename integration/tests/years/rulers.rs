@@ -1,0 +1,256 @@
+//! Three rulers over two clusters, with outages, takeovers and reloads. Their alerts and series are compared with those of the complete data.
+//!
+//! A ruler works in every interval, so this installation runs without jumps, apart from one outage of up to a day.
+
+use crate::clock::millis;
+use crate::rule_model::{CLUSTERS, INTERVAL, Model, RULES};
+use crate::samples::{EPOCH, Pods};
+use crate::service::{GRPC, HTTP, Service};
+use crate::services::start_query;
+use crate::sidecar::Sidecar;
+use crate::site::Site;
+use crate::{DAY, HOUR, MINUTE, temporary_folder};
+use anyhow::{Context, ensure};
+use farview_model::time::rfc3339;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use tempfile::TempDir;
+
+/// Time within which a takeover, or the return of a cluster, must have its effect on alerts, ms.
+const RECOVERY: i64 = 2 * INTERVAL;
+
+pub(crate) struct Rulers {
+    site: Arc<Site>,
+    random: StdRng,
+    model: Model,
+    /// The sidecars by cluster and replica, with the time until which they are cut off.
+    sidecars: Vec<(usize, Service, i64)>,
+    members: Vec<Service>,
+    query: Service,
+    _store: Service,
+    files: TempDir,
+    /// Time of the last event that may delay all rules.
+    disturbed: i64,
+    /// The alerts that fired at the last check, by name and cluster.
+    firing: BTreeSet<(String, String)>,
+    pub(crate) log: Vec<String>,
+}
+
+fn list(json: &Value) -> impl Iterator<Item = &Value> {
+    json.as_array().into_iter().flatten()
+}
+
+impl Rulers {
+    pub(crate) async fn new(seed: u64, rounds: i64) -> Self {
+        let mut random = StdRng::seed_from_u64(seed);
+        let now = EPOCH + random.random_range(1..1_000) * HOUR + random.random_range(0..3_600) * 1_000;
+        let (site, model) = (Site::install(now, Pods::new(seed, DAY, now)), Model { seed });
+        let mut sidecars = Vec::new();
+        for (cluster, replica) in [(0, "a"), (0, "b"), (1, "a")] {
+            let sidecar = Sidecar::default();
+            *sidecar.0.lock() = model.view(cluster, replica, now - HOUR, now + 2 * DAY + 2 * rounds * INTERVAL);
+            sidecars.push((cluster, sidecar.start(&site, CLUSTERS[cluster]).await, 0));
+        }
+        let store = Service::machine(&site, "store");
+        let folder = store.disk.path();
+        let flags = [
+            site.bucket_flag(folder, &store.line),
+            format!("--data-dir={}", folder.display()),
+            "--sync-block-duration=1m".to_owned(),
+        ];
+        let store = store.start::<farview_store::App>("store", &flags).await;
+        let query = start_query(&site, "query", &[CLUSTERS[0], CLUSTERS[1], "rule", "store"], None).await;
+        let (members, firing, log) = Default::default();
+        let mut this = Self {
+            site,
+            random,
+            model,
+            sidecars,
+            members,
+            query,
+            _store: store,
+            files: temporary_folder(),
+            disturbed: now,
+            firing,
+            log,
+        };
+        this.write_rules(0);
+        for _ in 0..3 {
+            this.add_member().await;
+        }
+        this
+    }
+
+    /// Writes the rules. Each version has one more rule, which nothing reads.
+    fn write_rules(&self, version: i64) {
+        let text = format!("{RULES}  - {{record: 'version:{version}', expr: vector(1)}}\n");
+        std::fs::write(self.files.path().join("rules.yaml"), text).unwrap();
+    }
+
+    async fn add_member(&mut self) {
+        let member = Service::machine(&self.site, "rule");
+        let flags = [
+            self.site.bucket_flag(member.disk.path(), &member.line),
+            format!("--data-dir={}", member.disk.path().display()),
+            format!("--rule-file={}/rules.yaml", self.files.path().display()),
+            format!("--grpc-query-endpoint=dns+query:{GRPC}"),
+            format!("--farview.rule-service=dns+rule:{GRPC}"),
+            format!("--farview.rule-name={}", member.member),
+            format!("--eval-interval={INTERVAL}ms"),
+            "--label=ruler=\"global\"".to_owned(),
+        ];
+        self.members.push(member.start::<farview_rule::App>("rule", &flags).await);
+    }
+
+    fn cut(&mut self, at: usize, duration: i64) -> String {
+        let (cluster, sidecar, until) = &mut self.sidecars[at];
+        self.site.network.cut(sidecar.ip, duration);
+        *until = (self.site.clock.now() + duration).max(*until);
+        format!("sidecar {at} of {} is unreachable for {} s", CLUSTERS[*cluster], duration / 1_000)
+    }
+
+    async fn event(&mut self, round: i64) -> String {
+        let (at, now) = (self.random.random_range(0..3), self.site.clock.now());
+        match self.random.random_range(0..7) {
+            0..3 => {
+                let duration = self.random.random_range(7f64..12.0).exp() as i64;
+                self.cut(at, duration)
+            }
+            3 => {
+                self.write_rules(round);
+                "the rules are reloaded".to_owned()
+            }
+            4 => {
+                let delay = self.random.random_range(0..2) * 400;
+                self.site.network.delay(self.sidecars[at].1.ip, delay);
+                format!("the line to sidecar {at} has a delay of {delay} ms")
+            }
+            // Each result is in two members. If both are lost, groups wait until the others have loaded it.
+            _ if now - self.disturbed < MINUTE => "the replacement of a ruler waits".to_owned(),
+            _ => {
+                let address = self.members.remove(at).address();
+                self.add_member().await;
+                self.disturbed = now;
+                format!("ruler {address} is killed and replaced")
+            }
+        }
+    }
+
+    async fn get(&self, path: &str) -> anyhow::Result<Value> {
+        let response = self.query.call(HTTP, &format!("GET /api/v1/{path}"), "", &[]).await?;
+        ensure!(response.is_success(), "{path}: {}", String::from_utf8_lossy(&response.body));
+        Ok(serde_json::from_slice(&response.body)?)
+    }
+
+    /// Returns the evaluation times of the group of a rule that have passed, from `from`.
+    async fn times(&self, stamp: &str, from: i64) -> anyhow::Result<Vec<i64>> {
+        let first = self.samples(stamp, from).await?.into_values().next().and_then(|points| points.into_keys().next());
+        Ok((first.context("no results")?..self.site.clock.now() - RECOVERY).step_by(INTERVAL as usize).collect())
+    }
+
+    /// Returns the samples of a metric since `from`, by cluster.
+    async fn samples(&self, name: &str, from: i64) -> anyhow::Result<BTreeMap<String, BTreeMap<i64, f64>>> {
+        let json = self.get(&format!("query?query={name}%5B{}ms%5D", self.site.clock.now() - from)).await?;
+        let point = |point: &Value| {
+            ((point[0].as_f64().unwrap() * 1_000.0) as i64, point[1].as_str().unwrap().parse().unwrap())
+        };
+        let series = |one: &Value| {
+            (
+                one["metric"]["cluster"].as_str().unwrap_or_default().to_owned(),
+                list(&one["values"]).map(point).collect(),
+            )
+        };
+        Ok(list(&json["data"]["result"]).map(series).collect())
+    }
+
+    /// Compares the firing alerts with those that the complete data give for the last evaluations.
+    async fn check_alerts(&mut self) -> anyhow::Result<()> {
+        let (json, now) = (self.get("alerts").await?, self.site.clock.now());
+        if now - self.disturbed < RECOVERY {
+            return Ok(());
+        }
+        let text = |alert: &Value, name: &str| alert["labels"][name].as_str().unwrap_or_default().to_owned();
+        let firing = list(&json["data"]["alerts"]).filter(|alert| alert["state"] == "firing");
+        let firing: BTreeSet<_> = firing.map(|alert| (text(alert, "alertname"), text(alert, "cluster"))).collect();
+        for (cluster, name) in CLUSTERS.iter().enumerate() {
+            let is_away =
+                self.sidecars.iter().filter(|(of, ..)| *of == cluster).all(|(.., until)| now < until + RECOVERY);
+            for alert in ["Direct", "Recorded"] {
+                let key = (alert.to_owned(), (*name).to_owned());
+                // The last evaluation is up to one interval ago, and may wait for the one before.
+                let expected: BTreeSet<bool> =
+                    (0..=4).map(|step| self.model.fires(cluster, now - step * INTERVAL / 2)).collect();
+                let may_keep_its_state = is_away && self.firing.contains(&key) == firing.contains(&key);
+                let is_right = expected.contains(&firing.contains(&key)) || may_keep_its_state;
+                ensure!(is_right, "at {}, {key:?} should fire: {expected:?}, but the alerts are {json}", rfc3339(now));
+            }
+        }
+        ensure!(
+            firing.contains(&("Both".to_owned(), String::new())),
+            "at {}, the alert over both clusters has ended: {json}",
+            rfc3339(now)
+        );
+        self.firing = firing;
+        Ok(())
+    }
+
+    /// Checks that each rule has the result of the complete data for each of its times since `from`.
+    async fn check_series(&self, from: i64) -> anyhow::Result<()> {
+        for (name, stamp, expected) in self.model.series() {
+            let (times, found) = (self.times(stamp, from).await?, self.samples(name, from).await?);
+            for (cluster, value) in expected {
+                let of = |time: &i64| found.get(cluster).and_then(|points| points.get(time)).copied();
+                let wrong: Vec<_> = times.iter().filter(|time| of(time) != Some(value(**time))).collect();
+                let shown: Vec<_> = wrong
+                    .iter()
+                    .take(8)
+                    .map(|time| format!("{}: {:?}, not {}", rfc3339(**time), of(time), value(**time)))
+                    .collect();
+                ensure!(
+                    wrong.is_empty(),
+                    "{name} {cluster} is wrong at {} of {} times: {shown:#?}",
+                    wrong.len(),
+                    times.len()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the events and the state of the rules, for the analysis of a failure.
+    pub(crate) async fn report(&self) -> String {
+        let json = self.get("rules").await.unwrap_or_default();
+        let rules = list(&json["data"]["groups"]).flat_map(|group| list(&group["rules"]));
+        let rules = rules
+            .map(|rule| ["name", "health", "lastEvaluation", "lastError"].map(|key| rule[key].to_string()).join(" "));
+        self.log.iter().cloned().chain(rules).collect::<Vec<_>>().join("\n")
+    }
+
+    pub(crate) async fn run(&mut self, rounds: i64) -> anyhow::Result<()> {
+        tokio::time::sleep(millis(5 * INTERVAL)).await;
+        let (from, long_outage) = (self.site.clock.now() - INTERVAL, self.random.random_range(0..rounds));
+        for round in 0..rounds {
+            let now = rfc3339(self.site.clock.now());
+            if round == long_outage {
+                let duration = self.random.random_range(14f64..18.3).exp() as i64;
+                let text = self.cut(2, duration + MINUTE);
+                self.log.push(format!("{now} {text}, and all processes are suspended"));
+                tokio::time::sleep(millis(RECOVERY)).await;
+                self.site.clock.jump(duration);
+                self.site.clock.wake().await;
+                self.disturbed = self.site.clock.now();
+            } else if self.random.random_bool(0.2) {
+                let text = self.event(round).await;
+                self.log.push(format!("{now} {text}"));
+            }
+            tokio::time::sleep(millis(self.random.random_range(INTERVAL / 2..3 * INTERVAL / 2))).await;
+            self.check_alerts().await?;
+        }
+        let last = self.sidecars.iter().map(|(.., until)| *until - self.site.clock.now()).max().unwrap_or(0);
+        tokio::time::sleep(millis(last.max(0) + 3 * MINUTE)).await;
+        self.check_series(from).await
+    }
+}

@@ -1,0 +1,129 @@
+//! The past times for which a rule has not stored all of its results. All times are evaluation times in ms.
+
+use farview_rules::Doubt;
+
+/// Maximum number of gaps of a rule. Beyond it, the oldest ones are joined.
+const MAX_GAPS: usize = 256;
+/// Maximum time between two attempts to fill a gap, in ms.
+const MAX_DELAY: i64 = 10 * 60_000;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Gap {
+    pub(crate) first: i64,
+    pub(crate) last: i64,
+    /// The results that are not stored.
+    pub(crate) doubt: Doubt,
+    /// Whether a slow group has skipped these times. Prometheus would lack them too, so rules that read the results do not wait.
+    pub(crate) is_skipped: bool,
+    /// The time before which it is not tried again, and the delay after the last attempt.
+    pub(crate) retry: (i64, i64),
+}
+
+impl Gap {
+    pub(crate) fn new(first: i64, last: i64, doubt: Doubt) -> Self {
+        Self { first, last, doubt, is_skipped: false, retry: (0, 0) }
+    }
+
+    fn join(&mut self, later: &Self) {
+        (self.last, self.doubt) = (later.last, self.doubt.union(&later.doubt));
+        (self.is_skipped, self.retry) = (self.is_skipped && later.is_skipped, self.retry.min(later.retry));
+    }
+}
+
+/// Gaps in order of time. They do not overlap.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Gaps(Vec<Gap>);
+
+impl Gaps {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Gap> {
+        self.0.iter()
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds a gap for times that have none. It is joined with an adjacent one that lacks the same results.
+    pub(crate) fn add(&mut self, gap: Gap, interval: i64) {
+        if gap.first > gap.last || gap.doubt.is_empty() {
+            return;
+        }
+        let at = self.0.partition_point(|other| other.first < gap.first);
+        let is_alike = |other: &&mut Gap| {
+            let is_same = other.doubt.covers(&gap.doubt) && gap.doubt.covers(&other.doubt);
+            other.last + interval >= gap.first && other.is_skipped == gap.is_skipped && is_same
+        };
+        match self.0[..at].last_mut().filter(is_alike) {
+            Some(before) => before.join(&gap),
+            None => self.0.insert(at, gap),
+        }
+        self.limit(MAX_GAPS);
+    }
+
+    /// Joins the oldest gaps until at most `count` are left.
+    pub(crate) fn limit(&mut self, count: usize) {
+        while self.0.len() > count.max(1) {
+            let second = self.0.remove(1);
+            self.0[0].join(&second);
+        }
+    }
+
+    /// Removes the times before `first`, and returns the removed ranges.
+    pub(crate) fn expire(&mut self, first: i64) -> Vec<(i64, i64)> {
+        let old =
+            self.0.iter().filter(|gap| gap.first < first).map(|gap| (gap.first, gap.last.min(first - 1))).collect();
+        self.0.retain(|gap| gap.last >= first);
+        self.0.iter_mut().for_each(|gap| gap.first = gap.first.max(first));
+        old
+    }
+
+    /// Records an attempt at time `now` to fill the beginning of `gap`. `left` has each of its times with the results that are still missing.
+    pub(crate) fn fill(&mut self, gap: &Gap, left: Vec<(i64, Doubt)>, interval: i64, now: i64) {
+        let Some(&(until, _)) = left.last() else { return };
+        self.0.retain(|other| other.first != gap.first);
+        let delay = gap.retry.1.saturating_mul(2).max(interval).min(MAX_DELAY);
+        for (t, doubt) in left {
+            self.add(Gap { first: t, last: t, doubt, retry: (now + delay, delay), ..*gap }, interval);
+        }
+        // The rest stays apart, so that one time that cannot be filled does not hold up the later ones.
+        if until + interval <= gap.last {
+            let at = self.0.partition_point(|other| other.first <= until);
+            self.0.insert(at, Gap { first: until + interval, ..gap.clone() });
+        }
+    }
+
+    /// Lets all gaps be tried again at once.
+    pub(crate) fn wake(&mut self) {
+        self.0.iter_mut().for_each(|gap| gap.retry = (0, 0));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn times(gaps: &Gaps) -> Vec<(i64, i64, i64)> {
+        gaps.iter().map(|gap| (gap.first, gap.last, gap.retry.0)).collect()
+    }
+
+    #[test]
+    fn times_that_cannot_be_filled_are_tried_later_and_the_rest_at_once() {
+        let (mut gaps, all) = (Gaps::default(), Doubt::total("a"));
+        (1..=6).for_each(|n| gaps.add(Gap::new(n * 10, n * 10, all.clone()), 10));
+        gaps.add(Gap::new(70, 70, Doubt::default()), 10);
+        assert_eq!(times(&gaps), [(10, 60, 0)]);
+        let gap = gaps.0[0].clone();
+        gaps.fill(&gap, vec![(10, Doubt::default()), (20, all.clone()), (30, all)], 10, 100);
+        assert_eq!(times(&gaps), [(20, 30, 110), (40, 60, 0)]);
+        assert_eq!(gaps.expire(50), [(20, 30), (40, 49)]);
+        assert_eq!(times(&gaps), [(50, 60, 0)]);
+    }
+
+    #[test]
+    fn a_source_that_comes_and_goes_needs_limited_memory_and_loses_no_time() {
+        let mut gaps = Gaps::default();
+        (0..1_000).for_each(|n| gaps.add(Gap::new(n * 20, n * 20, Doubt::total("a")), 10));
+        assert_eq!(gaps.0.len(), MAX_GAPS);
+        assert!((0..1_000).all(|n| gaps.iter().any(|gap| (gap.first..=gap.last).contains(&(n * 20)))));
+    }
+}

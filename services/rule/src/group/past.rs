@@ -1,0 +1,161 @@
+//! Evaluates a rule for past times: those after its cursor, and those in its gaps.
+
+use super::inputs;
+use super::rule::RuleRun;
+use super::scope::Scope;
+use crate::client::{Answer, Failure, Query};
+use crate::gaps::Gap;
+use crate::now;
+use farview_model::is_stale_nan;
+use farview_rules::{Doubt, RuleState, Strategy, Unknown};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::{Instant, sleep};
+
+/// Maximum number of times in one range query.
+pub(super) const MAX_STEPS: i64 = 120;
+/// Up to this number of times, instant queries are used, which rules can share.
+const MAX_INSTANT_STEPS: usize = 2;
+const CHECK_INTERVAL: Duration = Duration::from_millis(20);
+
+pub(super) enum MadeUp {
+    Done,
+    /// The group does not accept partial answers, and a time lacks data.
+    Incomplete,
+    Unavailable,
+}
+
+impl RuleRun {
+    /// Returns the answer for each time, or the reason why the query is refused. Returns `None` if no query service answers.
+    async fn answers(&self, scope: &Scope, times: &[i64]) -> Option<Vec<Result<Answer, String>>> {
+        let (group, entry) = (scope.group(), self.entry(scope));
+        scope.shared.output.wait_for_room().await;
+        if times.len() > MAX_INSTANT_STEPS && !entry.needs_instant_queries {
+            let query = Query::steps(
+                self.earlier(scope, times[0]).unwrap_or(&entry.rule.expr),
+                times[0] - group.query_offset,
+                times.len(),
+                group.schedule.interval,
+            );
+            if let Ok(steps) = scope.shared.client.query_steps(query).await {
+                return Some(steps.into_iter().map(Ok).collect());
+            }
+        }
+        let mut answers = Vec::new();
+        for time in times {
+            answers.push(match self.query(scope, *time).await {
+                Ok(answer) => Ok(answer),
+                Err(Failure::Rejected(text)) => Err(text),
+                Err(Failure::Unavailable(_)) => return None,
+            });
+        }
+        Some(answers)
+    }
+
+    /// Evaluates the times after the cursor up to `last`. Other groups are waited for until `patience`.
+    pub(super) async fn make_up(&mut self, scope: &Scope, last: i64, patience: Instant) -> MadeUp {
+        let (schedule, aborts) = (scope.group().schedule, scope.group().strategy == Strategy::Abort);
+        let times: Vec<i64> = schedule.times(self.cursor().unwrap_or(last) + 1, last).collect();
+        while !times.is_empty()
+            && !aborts
+            && Instant::now() < patience
+            && inputs::awaits_other_group(scope, self.number, last)
+        {
+            sleep(CHECK_INTERVAL).await;
+        }
+        // Results that become visible during the query may not be in its answer.
+        let lacks: Vec<_> = times.iter().map(|time| inputs::lacks(scope, self.number, *time, false)).collect();
+        if aborts && lacks.first().is_some_and(|first| !first.is_empty()) {
+            return MadeUp::Incomplete;
+        }
+        let Some(answers) = self.answers(scope, &times).await else { return MadeUp::Unavailable };
+        for ((time, answer), mut lacks) in times.into_iter().zip(answers).zip(lacks) {
+            let result = answer.map(|answer| {
+                lacks.extend(answer.missing);
+                answer.samples
+            });
+            if aborts && !lacks.is_empty() {
+                return MadeUp::Incomplete;
+            }
+            // The status shows only the error of the current time.
+            drop(self.apply(scope, time, result, &self.doubt_of(scope, &lacks), true).await);
+            scope.shared.metrics.made_up.inc();
+        }
+        MadeUp::Done
+    }
+
+    /// Returns the gaps whose sources may have returned.
+    pub(super) fn wanted_gaps(&self) -> impl Iterator<Item = &Gap> {
+        let now = now();
+        self.gaps.iter().filter(move |gap| gap.retry.0 <= now && !self.own_doubt.covers(&gap.doubt))
+    }
+
+    fn doubt_of_inputs(&self, scope: &Scope, t: i64) -> Doubt {
+        inputs::doubt(self.entry(scope), &inputs::lacks(scope, self.number, t, false))
+    }
+
+    /// Returns the first of [`Self::wanted_gaps`] that does not wait for other rules.
+    pub(super) fn ready_gap(&self, scope: &Scope) -> Option<&Gap> {
+        self.wanted_gaps().find(|gap| !self.doubt_of_inputs(scope, gap.first).covers(&gap.doubt))
+    }
+
+    /// Fills the times up to `last` of [`Self::ready_gap`].
+    pub(super) async fn fill(&mut self, scope: &Scope, last: i64) {
+        let Some(gap) = self.ready_gap(scope).filter(|gap| gap.first <= last).cloned() else { return };
+        let (rule, schedule, cursor) =
+            (Arc::clone(self.state.rule()), scope.group().schedule, self.cursor().unwrap_or(0));
+        let with_doubt = |time| (time, self.doubt_of_inputs(scope, time));
+        let own = schedule.times(gap.first, gap.last.min(last)).map(with_doubt);
+        let mut steps: Vec<(i64, Doubt)> = own.take_while(|(_, doubt)| !doubt.covers(&gap.doubt)).collect();
+        let (Some(&(first, _)), Some(&(until, _))) = (steps.first(), steps.last()) else {
+            // A reload has changed the times of the group.
+            return self.gaps.fill(
+                &gap,
+                vec![(gap.first, Doubt::default())],
+                schedule.next(gap.first) - gap.first,
+                now(),
+            );
+        };
+        let earlier = self.replay.as_deref().filter(|(time, _)| *time == schedule.previous(first));
+        let (is_recording, ends_gap) = (rule.alerting.is_none(), schedule.next(until) > gap.last);
+        // The times around the gap tell which series end at its first time, and after its last one.
+        let before = (is_recording && earlier.is_none()).then(|| (schedule.previous(first), Doubt::default()));
+        let mut state = earlier.map_or_else(|| RuleState::new(Arc::clone(&rule)), |(_, state)| state.clone());
+        steps.splice(..0, before);
+        steps.extend((is_recording && ends_gap && until < cursor).then(|| with_doubt(schedule.next(until))));
+        let times: Vec<i64> = steps.iter().map(|(time, _)| *time).collect();
+        let Some(answers) = self.answers(scope, &times).await else {
+            let left = schedule.times(first, until).map(|time| (time, gap.doubt.clone())).collect();
+            return self.gaps.fill(&gap, left, schedule.interval, now());
+        };
+        let (mut left, mut results) = (Vec::new(), Vec::new());
+        for ((time, doubt), answer) in steps.into_iter().zip(answers) {
+            let doubt =
+                answer.as_ref().map_or(Doubt::default(), |answer| doubt.union(&self.doubt_of(scope, &answer.missing)));
+            let cx = scope.context(time);
+            let output = answer
+                .ok()
+                .and_then(|answer| state.evaluate_partly(&cx, answer.samples, &doubt, &mut |_| Ok(Vec::new())).ok());
+            let mut samples = output.filter(|_| is_recording && time >= first).unwrap_or_default().samples;
+            samples.retain(|sample| gap.doubt.affects(&sample.labels) && (time <= until || is_stale_nan(sample.value)));
+            results.push(samples);
+            left.extend((first..=until).contains(&time).then(|| (time, gap.doubt.intersection(&doubt))));
+        }
+        scope.shared.metrics.made_up.inc_by(left.len() as u64);
+        self.gaps.fill(&gap, left, schedule.interval, now());
+        self.replay = None;
+        if !ends_gap {
+            self.replay = Some(Box::new((until, state)));
+        } else if !is_recording {
+            self.state.continue_from(
+                state,
+                schedule.next(until),
+                if until == cursor { Unknown::Offer } else { Unknown::Drop },
+            );
+        } else if until == cursor {
+            self.state.add_series(state.series().iter().filter(|labels| gap.doubt.affects(labels)).cloned());
+        }
+        results.into_iter().for_each(|samples| self.store(scope, samples, true));
+        self.publish(scope);
+    }
+}

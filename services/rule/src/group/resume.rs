@@ -1,0 +1,126 @@
+//! Continues a rule where another process has left it, and stores what the next one needs for that.
+
+use super::rule::{MAX_IN_ORDER, RuleRun};
+use super::scope::Scope;
+use crate::gaps::Gap;
+use crate::history::{Past, gap_labels, progress_labels};
+use crate::lack::MISSED;
+use crate::now;
+use crate::status::Health;
+use farview_model::Labels;
+use farview_rules::{Doubt, Rule, RuleState, Unknown};
+use std::sync::Arc;
+
+/// Maximum number of past times at which a rule is evaluated again for the annotations of its restored alerts.
+const MAX_REPEATED: usize = 8;
+
+impl RuleRun {
+    /// Returns whether the stored past of the rule is still worth reading.
+    pub(super) fn awaits_past(&mut self, scope: &Scope) -> bool {
+        let is_over =
+            |since: &mut i64| self.first_time.is_some() && now() - *since > scope.shared.restore.outage_tolerance;
+        self.new_since.take_if(is_over);
+        self.new_since.is_some()
+    }
+
+    /// Lets a rule without a past begin with the first time after its arrival.
+    pub(super) fn begin(&mut self, scope: &Scope) {
+        let cursor = scope.group().schedule.latest(self.new_since.unwrap_or_else(now));
+        self.status.lock().cursor.get_or_insert(cursor);
+        self.publish(scope);
+    }
+
+    /// Takes over the cursor, the gaps and the alerts. If the rule has been evaluated meanwhile, the times in between become a gap.
+    pub(super) fn resume(&mut self, scope: &Scope, past: &Past) {
+        let (schedule, rule) = (scope.group().schedule, Arc::clone(self.state.rule()));
+        let began = self.new_since.take().unwrap_or_else(now);
+        let evaluated = past.behind.get(&rule.name).copied().or(past.evaluated);
+        let cursor = evaluated.unwrap_or(schedule.latest(began));
+        let doubt = self.resume_gaps(scope, past, cursor);
+        let next = if let Some(first) = self.first_time {
+            self.add_gap(scope, Gap::new(schedule.next(cursor), schedule.previous(first), Doubt::total(MISSED)));
+            first
+        } else {
+            self.status.lock().cursor = Some(cursor);
+            let has_skipped =
+                self.skip(scope, schedule.latest(now()) - scope.shared.catch_up.min(MAX_IN_ORDER) - 1, false);
+            (self.is_taken_over, self.own_doubt, self.doubt) =
+                (evaluated.is_some() && !has_skipped, doubt.clone(), doubt);
+            schedule.next(self.cursor().unwrap_or(cursor))
+        };
+        let saved = &past.alerts;
+        if saved.states.iter().chain(&saved.foreign_states).any(|one| one.labels.get("alertname") == Some(&rule.name)) {
+            let others = scope.board.book.rules.iter().enumerate().filter(|(number, _)| *number != self.number);
+            let namesakes: Vec<&Rule> = others.map(|(_, other)| &*other.rule).filter(|o| o.name == rule.name).collect();
+            let restore =
+                |state: &mut RuleState| state.restore(&scope.context(next), saved, &namesakes, &scope.shared.restore);
+            if self.first_time.is_some() {
+                let mut earlier = RuleState::new(Arc::clone(&rule));
+                restore(&mut earlier);
+                self.state.continue_from(earlier, next, Unknown::Keep);
+            } else {
+                restore(&mut self.state);
+            }
+        }
+        self.marks.extend(past.marks.iter().filter(|labels| labels.get("rule") == Some(&rule.name)).cloned());
+        self.publish(scope);
+        let mut status = self.status.lock();
+        status.alerts = self.state.alerts().cloned().collect();
+        if self.first_time.is_none() {
+            // The first evaluation gets some time, because the previous member may have resolved an alert without storing that.
+            (status.health, status.resend_at) =
+                (Health::Unknown, now().saturating_add(schedule.interval.max(scope.shared.resend_delay)));
+        }
+    }
+
+    /// Adds the stored gaps, and returns the results that they lack. Only their first times are stored, so they are taken to last until `cursor`.
+    fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64) -> Doubt {
+        let mut starts: Vec<_> = past.gaps.iter().filter(|(rule, ..)| *rule == self.state.rule().name).collect();
+        starts.sort_by_key(|(.., before)| *before);
+        let (schedule, mut doubt) = (scope.group().schedule, Doubt::default());
+        for (at, (_, pattern, before)) in starts.iter().enumerate() {
+            doubt = doubt.union(&Doubt::from_iter([pattern.clone()]));
+            let last = starts.get(at + 1).map_or(cursor, |(.., next)| *next.min(&cursor));
+            self.add_gap(scope, Gap::new(schedule.next(*before), last, doubt.clone()));
+        }
+        doubt
+    }
+
+    /// Finds out what is not stored about the last evaluation of another process: the series that need stale markers, and the annotations of alerts.
+    pub(super) async fn repeat_last_evaluation(&mut self, scope: &Scope) {
+        let (rule, cursor) = (Arc::clone(self.state.rule()), self.cursor().unwrap_or(0));
+        let times = match &rule.alerting {
+            None => [cursor].into(),
+            Some(alerting) if alerting.annotations.is_empty() => [].into(),
+            Some(_) => self.state.restored_times(cursor, scope.group().schedule.interval),
+        };
+        for time in times.into_iter().rev().take(MAX_REPEATED).rev() {
+            let (Ok(answer), mut then) = (self.query(scope, time).await, RuleState::new(Arc::clone(&rule))) else {
+                break;
+            };
+            drop(Self::evaluate(&mut then, scope, time, answer.samples, &Doubt::default()).await);
+            match rule.alerting {
+                None => self.state.add_series(then.series().iter().cloned()),
+                Some(_) => self.state.refresh(&then),
+            }
+        }
+        self.is_taken_over = false;
+    }
+
+    /// Returns the series that describe what the rule lacks up to `latest`, each with the last time before that. Those that have ended have no time.
+    pub(super) fn marks(&mut self, scope: &Scope, latest: i64) -> Vec<(Labels, Option<i64>)> {
+        let (group, name) = (scope.group(), &self.state.rule().name);
+        let behind = self
+            .cursor()
+            .filter(|cursor| *cursor < latest)
+            .map(|cursor| (progress_labels(&group.id, name), Some(cursor)));
+        let gaps = self.gaps.iter().filter(|gap| !gap.is_skipped).flat_map(|gap| {
+            let before = Some(group.schedule.previous(gap.first));
+            gap.doubt.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
+        });
+        let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
+        let before = std::mem::replace(&mut self.marks, marks.iter().map(|(labels, _)| labels.clone()).collect());
+        marks.extend(before.into_iter().map(|labels| (labels, None)));
+        marks
+    }
+}

@@ -1,0 +1,79 @@
+//! The clients and settings with which the rules of a group are evaluated.
+
+use crate::book::GroupEntry;
+use crate::client::Client;
+use crate::history::History;
+use crate::metrics::{GroupMetrics, Metrics};
+use crate::notifier::Notifier;
+use crate::output::{Output, Ticket};
+use crate::status::Board;
+use farview_model::Labels;
+use farview_promql::engine::Engine;
+use farview_rules::{Context, Restore, Sample};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use tokio::sync::Semaphore;
+
+/// The clients and settings that all groups share.
+pub(crate) struct Shared {
+    pub(crate) client: Arc<Client>,
+    pub(crate) engine: Arc<Engine>,
+    pub(crate) history: History,
+    pub(crate) output: Output,
+    pub(crate) notifier: Notifier,
+    pub(crate) metrics: Metrics,
+    pub(crate) external: Labels,
+    pub(crate) external_url: String,
+    pub(crate) restore: Restore,
+    /// `--resend-delay`, in ms.
+    pub(crate) resend_delay: i64,
+    /// `--farview.rule-catch-up`, in ms.
+    pub(crate) catch_up: i64,
+    /// `--rule-concurrent-evaluation`
+    pub(crate) concurrency: usize,
+    /// One permit for each group that may fill gaps between its evaluations.
+    pub(crate) fillers: Semaphore,
+    /// The newest sample with the progress of any group.
+    pub(crate) last_progress: Mutex<Option<(Ticket, Sample)>>,
+}
+
+impl Shared {
+    pub(super) fn context(&self, group: &GroupEntry, t: i64) -> Context<'_> {
+        Context {
+            t,
+            interval: group.schedule.interval,
+            query_offset: group.query_offset,
+            limit: group.group.limit,
+            resend_delay: self.resend_delay,
+            external_labels: &self.external,
+            external_url: &self.external_url,
+        }
+    }
+}
+
+/// The context that the rules of one group share.
+pub(crate) struct Scope {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) board: Arc<Board>,
+    /// The number of the group in the book.
+    pub(crate) number: usize,
+    pub(crate) metrics: GroupMetrics,
+}
+
+impl Scope {
+    pub(super) fn group(&self) -> &GroupEntry {
+        &self.board.book.groups[self.number]
+    }
+
+    pub(super) fn context(&self, t: i64) -> Context<'_> {
+        self.shared.context(self.group(), t)
+    }
+
+    /// Returns the positions in the group of the rules whose results the rule at a position reads.
+    pub(super) fn inputs_in_group(&self, at: usize) -> Vec<usize> {
+        let own = &self.group().rules;
+        let entry = &self.board.book.rules[own.start + at];
+        let all = entry.producers.iter().chain(&entry.followers).map(|input| *input as usize);
+        all.filter(|input| own.contains(input)).map(|input| input - own.start).collect()
+    }
+}

@@ -1,0 +1,103 @@
+//! Finds out when queries have the results of a rule, so that the rules that read them can go on.
+
+use super::scope::Shared;
+use crate::output::Ticket;
+use crate::probe::{Probe, Sighting};
+use farview_rules::Sample;
+use std::time::Duration;
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// Maximum time to wait for results. Afterwards, each pass asks once.
+const MAX_WAIT: Duration = Duration::from_secs(5);
+/// Time after which rules no longer wait for stored results that queries do not return.
+const MAX_UNSEEN: Duration = Duration::from_secs(20);
+/// Time for which a successful probe shows that the query service reads the destination.
+const TRUSTED_FOR: Duration = Duration::from_mins(5);
+/// Time for which the same results are looked for while nobody waits for them.
+const RENEW_AFTER: Duration = Duration::from_mins(1);
+
+#[derive(Default)]
+pub(super) struct Visibility {
+    pending: Option<Box<Pending>>,
+    /// The time of the last probe that found the results.
+    seen_at: Option<Instant>,
+    is_relabelled: bool,
+    /// The time since which stored results are not found, and a probe for some of them.
+    unseen: Option<Box<(Instant, Probe)>>,
+}
+
+struct Pending {
+    ticket: Ticket,
+    probe: Option<Probe>,
+    queued: Instant,
+    /// Whether a rule reads the results at once. Otherwise it does so an interval later.
+    is_urgent: bool,
+}
+
+impl Visibility {
+    pub(super) fn is_pending(&self) -> bool {
+        self.pending.is_some()
+    }
+
+    pub(super) fn is_unseen(&self) -> bool {
+        self.unseen.as_ref().is_some_and(|unseen| unseen.0.elapsed() > MAX_UNSEEN)
+    }
+
+    /// Queues samples of one time.
+    pub(super) fn store(&mut self, shared: &Shared, samples: Vec<Sample>, is_past: bool, is_urgent: bool) {
+        let is_trusted = self.seen_at.is_some_and(|time| time.elapsed() < TRUSTED_FOR);
+        // The members of a journal tell when they have the samples. A probe would reach only one of the two owners of each series.
+        let needs_probe = !is_trusted || is_urgent && shared.history.recent.is_none();
+        let probe = needs_probe.then(|| Probe::of(&samples, &shared.output)).flatten();
+        if let Some(ticket) = shared.output.push(samples, is_past) {
+            let is_urgent = is_urgent || self.pending.as_ref().is_some_and(|before| before.is_urgent);
+            self.pending = Some(Box::new(Pending { ticket, probe, queued: Instant::now(), is_urgent }));
+        }
+    }
+
+    /// Waits a limited time until queries have the queued samples.
+    pub(super) async fn wait(&mut self, shared: &Shared) {
+        let Some(pending) = self.pending.as_deref() else { return };
+        let (deadline, probe) = (pending.queued + MAX_WAIT, pending.probe.clone());
+        if timeout_at(deadline, shared.output.stored(pending.ticket)).await.is_err() {
+            return;
+        }
+        if let Some(recent) = shared.history.recent.as_ref().filter(|_| pending.is_urgent) {
+            recent.catch_up(pending.ticket, &shared.output).await;
+        }
+        if let Some(probe) = probe
+            && !self.look_for(probe, deadline, shared).await
+        {
+            return;
+        }
+        self.pending = None;
+    }
+
+    /// Returns whether the readers can go on.
+    async fn look_for(&mut self, probe: Probe, deadline: Instant, shared: &Shared) -> bool {
+        loop {
+            // New results would never be found in a destination that is merely slow.
+            let overdue = self.unseen.as_ref().filter(|_| self.is_unseen()).map(|unseen| &unseen.1);
+            let is_renewed = overdue.is_some_and(|overdue| overdue.created.elapsed() > RENEW_AFTER);
+            let is_relabelled = self.is_relabelled && self.seen_at.is_some_and(|time| time.elapsed() < TRUSTED_FOR);
+            match overdue.unwrap_or(&probe).ask(&shared.client, is_relabelled, None).await {
+                sighting @ (Sighting::Found | Sighting::Relabelled) => {
+                    (self.seen_at, self.is_relabelled) = (Some(Instant::now()), sighting == Sighting::Relabelled);
+                    if self.unseen.take().is_none_or(|unseen| unseen.0.elapsed() <= MAX_UNSEEN) {
+                        return true;
+                    }
+                    continue;
+                }
+                Sighting::Absent | Sighting::Unknown => {}
+            }
+            let unseen = self.unseen.get_or_insert_with(|| Box::new((Instant::now(), probe.clone())));
+            if is_renewed {
+                unseen.1 = probe.clone();
+            }
+            if self.is_unseen() || Instant::now() >= deadline {
+                return self.is_unseen();
+            }
+            sleep((probe.created.elapsed() / 2).clamp(Duration::from_millis(30), Duration::from_millis(300))).await;
+        }
+    }
+}

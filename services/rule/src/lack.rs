@@ -1,0 +1,114 @@
+//! Data that an evaluation lacks, and the source that should have them.
+
+use farview_model::Labels;
+use farview_promql::parse::parse_matchers;
+use farview_rules::Pattern;
+use regex::Regex;
+use std::sync::{Arc, LazyLock};
+
+/// The source of a rule's data if no query service answers.
+pub(crate) const QUERY_SERVICE: &str = "query service";
+/// The source of the series that rules read from other rules.
+pub(crate) const RESULTS: &str = "results of rules";
+/// The source of results whose times were not evaluated.
+pub(crate) const MISSED: &str = "missed evaluations";
+
+/// The beginning of a warning of Farview's query service, after the addresses of those that have forwarded it.
+static WARNING: LazyLock<Regex> = LazyLock::new(|| {
+    let known = r"with (?<labels>\{.*?\}) (is missing for \d+s|failed|is late), ";
+    let pattern =
+        format!(r"^(?<via>(\S+: )*)((?<component>\w+) (?<address>\S+) ({known}|has not answered|is still starting))?");
+    Regex::new(&pattern).expect("the pattern is valid")
+});
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Lack {
+    /// The name of the source, and the labels that all of its series have. The name stays the same during an outage, and for its replicas.
+    pub(crate) pattern: Pattern,
+    /// The description.
+    pub(crate) text: String,
+}
+
+impl Lack {
+    /// Creates a lack of data that may have any labels.
+    pub(crate) fn of(source: impl Into<Arc<str>>, text: impl Into<String>) -> Self {
+        Self { pattern: Pattern { labels: Labels::empty(), is_exact: true, source: source.into() }, text: text.into() }
+    }
+
+    /// Reads the warning of a query service. `replica_labels` is `None` if it has not named them.
+    pub(crate) fn parse(text: String, replica_labels: Option<&str>) -> Self {
+        let captures = WARNING.captures(&text);
+        let part = |name| captures.as_ref().and_then(|all| all.name(name)).map_or("", |part| part.as_str());
+        let labels = parse_labels(part("labels")).unwrap_or_default();
+        let labels = labels.without(|name| replica_labels.is_some_and(|all| all.split(',').any(|label| label == name)));
+        let source = match (part("component"), part("via").trim_end_matches(": ").rsplit(' ').next()) {
+            ("", Some(address)) if address.contains(':') => format!("endpoint {address}"),
+            ("", _) => QUERY_SERVICE.to_owned(),
+            (component, _) if labels.is_empty() => format!("{component} {}", part("address")),
+            (component, _) => format!("{component} {labels}"),
+        };
+        Self { pattern: Pattern { labels, is_exact: replica_labels.is_some(), source: source.into() }, text }
+    }
+
+    /// Returns whether the source is a ruler that differs from the one with the labels `own` only in replica labels. It has the same results.
+    pub(crate) fn is_of_replica(&self, own: &Labels) -> bool {
+        let captures = WARNING
+            .captures(&self.text)
+            .filter(|all| all.name("component").is_some_and(|name| name.as_str() == "rule"));
+        let labels = captures.and_then(|all| parse_labels(all.name("labels")?.as_str()));
+        let is_replica_label =
+            |labels: &Labels, name: &str| labels.get(name).is_some() && self.pattern.labels.get(name).is_none();
+        labels.is_some_and(|labels| {
+            labels != *own && own.without(|name| is_replica_label(&labels, name)) == self.pattern.labels
+        })
+    }
+
+    /// Returns the address of the endpoint, or else the description. Other members have it in their texts about the same source.
+    pub(crate) fn mark(&self) -> &str {
+        let address = WARNING.captures(&self.text).and_then(|all| all.name("address"));
+        address.map_or(&self.text, |address| address.as_str())
+    }
+}
+
+/// Parses printed labels.
+pub(crate) fn parse_labels(text: &str) -> Option<Labels> {
+    Some(Labels::from_pairs(parse_matchers(text).ok()?.iter().map(|label| (label.name(), label.value()))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_ruler_with_another_replica_label_is_a_replica() {
+        let own = Labels::from_pairs([("replica", "a"), ("ruler", "global")]);
+        let is_replica = |component: &str, replica: &str, ruler: &str, replica_labels| {
+            let text =
+                format!(r#"{component} r:1 with {{replica="{replica}", ruler="{ruler}"}} is missing for 3s, its data"#);
+            Lack::parse(text, replica_labels).is_of_replica(&own)
+        };
+        assert!(is_replica("rule", "b", "global", Some("replica")));
+        assert!(
+            !is_replica("rule", "a", "global", Some("replica")) && !is_replica("rule", "b", "other", Some("replica"))
+        );
+        assert!(!is_replica("store", "b", "global", Some("replica")) && !is_replica("rule", "b", "global", None));
+    }
+
+    #[test]
+    fn warnings_name_their_source_without_replica_labels() {
+        let edge = r#"sidecar 10.0.0.1:10901 with {cluster="edge", replica="a"}"#;
+        for (text, source, labels) in [
+            (format!("{edge} is missing for 3s, its data are not in this answer: x"), r#"sidecar {cluster="edge"}"#, 1),
+            (format!("q:1: r:2: {edge} failed, its data are missing or incomplete"), r#"sidecar {cluster="edge"}"#, 1),
+            ("endpoint a:1 has not answered yet, so its data may be missing".to_owned(), "endpoint a:1", 0),
+            (r#"store a:1 with {a="1"}, {a="2"} is late, its data are missing"#.to_owned(), "store a:1", 0),
+            (format!("q:1: s:2: block 7 cannot be read: {edge} failed, "), "endpoint s:2", 0),
+            ("no endpoint is known yet".to_owned(), QUERY_SERVICE, 0),
+        ] {
+            let pattern = Lack::parse(text.clone(), Some("rule_replica,replica")).pattern;
+            assert_eq!((&*pattern.source, pattern.labels.len(), pattern.is_exact), (source, labels, true), "{text}");
+        }
+        let pattern = Lack::parse(format!("{edge} is late, its data are missing"), None).pattern;
+        assert_eq!((pattern.labels.len(), pattern.is_exact), (2, false));
+    }
+}

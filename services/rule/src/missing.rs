@@ -1,0 +1,161 @@
+//! The built-in alert for each source whose data rules lack.
+
+use crate::group::Shared;
+use crate::lack::Lack;
+use crate::now;
+use crate::status::{Board, Health, INCOMPLETE};
+use farview_model::Labels;
+use farview_proto::thanos::rules_client::RulesClient;
+use farview_proto::thanos::{RulesRequest, rules_response};
+use farview_rules::Notification;
+use farview_shards::{Members, Sibling};
+use farview_storeapi::federated::group_from_proto;
+use futures::future::join_all;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::watch;
+use tokio::time::{sleep, timeout};
+
+const NAME: &str = "FarviewRuleDataMissing";
+/// Maximum number of groups, of rules and of descriptions in an annotation.
+const MAX_NAMES: usize = 10;
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const SIBLING_TIMEOUT: Duration = Duration::from_secs(3);
+
+pub(crate) struct MissingSources {
+    pub(crate) shared: Arc<Shared>,
+    pub(crate) board: watch::Receiver<Arc<Board>>,
+    pub(crate) members: Arc<Members>,
+    /// `--farview.missing-data-for`, in ms.
+    pub(crate) missing_for: i64,
+    /// `--farview.missing-data-label`
+    pub(crate) labels: Labels,
+}
+
+/// The effect of one missing source.
+#[derive(Default)]
+struct Outage {
+    /// In ms.
+    since: i64,
+    /// The time at which its alert was last sent, in ms.
+    sent_at: Option<i64>,
+    groups: BTreeSet<String>,
+    rules: BTreeSet<String>,
+    /// One for each endpoint, by its [`Lack::mark`].
+    texts: BTreeMap<String, String>,
+}
+
+/// A rule of another member that lacks data: its group, its name and its error.
+type Lacking = (String, String, String);
+
+fn list<'a>(names: impl ExactSizeIterator<Item = &'a String>, separator: &str) -> String {
+    let more = names.len().saturating_sub(MAX_NAMES);
+    let text = names.take(MAX_NAMES).map(String::as_str).collect::<Vec<_>>().join(separator);
+    if more > 0 { format!("{text} and {more} more") } else { text }
+}
+
+async fn lacking_rules(sibling: Sibling) -> Result<Vec<Lacking>, tonic::Status> {
+    let mut client = RulesClient::new(sibling.channel).max_decoding_message_size(usize::MAX);
+    let (mut stream, mut found) = (client.rules(RulesRequest::default()).await?.into_inner(), Vec::new());
+    while let Some(message) = stream.message().await? {
+        let Some(rules_response::Result::Group(group)) = message.result else { continue };
+        let group = group_from_proto(group);
+        let rules = group.rules.into_iter().filter(|rule| rule.last_error.starts_with(INCOMPLETE));
+        found.extend(rules.map(|rule| (group.name.clone(), rule.name, rule.last_error)));
+    }
+    Ok(found)
+}
+
+impl Outage {
+    /// Adds the rules of other members that lack the same source. Returns whether there are any.
+    fn add_others(&mut self, others: &[Lacking]) -> bool {
+        let same: Vec<_> =
+            others.iter().filter(|(.., error)| self.texts.keys().any(|mark| error.contains(mark))).collect();
+        self.groups.extend(same.iter().map(|(group, ..)| group.clone()));
+        self.rules.extend(same.iter().map(|(_, rule, _)| rule.clone()));
+        !same.is_empty()
+    }
+}
+
+impl MissingSources {
+    /// Does not return, unless the alert is disabled.
+    pub(crate) async fn run(self) {
+        if self.missing_for == 0 {
+            return;
+        }
+        let (period, mut known) = (self.shared.resend_delay.max(1_000), BTreeMap::<Arc<str>, Outage>::new());
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let (now, mut current) = (now(), self.outages());
+            for (source, outage) in &mut current {
+                (outage.since, outage.sent_at) =
+                    known.remove(source).map_or((now, None), |before| (before.since, before.sent_at));
+            }
+            known.retain(|_, ended| ended.sent_at.is_some());
+            let is_due = |outage: &Outage| {
+                outage.sent_at.map_or(now - outage.since >= self.missing_for, |sent| now - sent >= period)
+            };
+            let others =
+                if known.is_empty() && !current.values().any(is_due) { Vec::new() } else { self.others().await };
+            for (source, outage) in current.iter_mut().filter(|(_, outage)| is_due(outage)) {
+                outage.add_others(&others);
+                let alert = self.alert(source, outage);
+                if outage.sent_at.replace(now).is_none() {
+                    tracing::warn!("{}", alert.annotations["description"]);
+                }
+                self.send(alert, period);
+            }
+            // The last member that lacks the source resolves its alert.
+            for (source, mut ended) in std::mem::replace(&mut known, current) {
+                if !ended.add_others(&others) {
+                    self.send(Notification { ends_at: now, resolved: true, ..self.alert(&source, &ended) }, period);
+                }
+            }
+        }
+    }
+
+    fn send(&self, alert: Notification, period: i64) {
+        self.shared.notifier.push(vec![alert], "farview_rule_incomplete_rules", period);
+    }
+
+    fn outages(&self) -> BTreeMap<Arc<str>, Outage> {
+        let (board, mut outages) = (Arc::clone(&self.board.borrow()), BTreeMap::<_, Outage>::new());
+        for (entry, status) in board.book.rules.iter().zip(&board.rules) {
+            let Some(Health::Incomplete(cause)) = status.as_ref().map(|status| status.lock().health.clone()) else {
+                continue;
+            };
+            for lack @ Lack { pattern, text } in &cause.lacks {
+                let outage = outages.entry(Arc::clone(&pattern.source)).or_default();
+                outage.groups.insert(board.book.groups[entry.group].group.name.clone());
+                outage.rules.insert(entry.rule.name.clone());
+                outage.texts.entry(lack.mark().to_owned()).or_insert_with(|| text.clone());
+            }
+        }
+        outages
+    }
+
+    async fn others(&self) -> Vec<Lacking> {
+        let asked = self.members.siblings().into_iter().map(|sibling| timeout(SIBLING_TIMEOUT, lacking_rules(sibling)));
+        join_all(asked).await.into_iter().flatten().flatten().flatten().collect()
+    }
+
+    fn alert(&self, source: &str, outage: &Outage) -> Notification {
+        let (groups, missing) = (list(outage.groups.iter(), ", "), list(outage.texts.values(), "; "));
+        let annotations = [
+            ("summary", format!("Rules lack data from: {source}")),
+            ("description", format!("Rules of these groups lack data: {groups}. Missing: {missing}")),
+            ("groups", groups),
+            ("rules", list(outage.rules.iter(), ", ")),
+            ("missing", missing),
+        ];
+        Notification {
+            labels: Labels::from_pairs([("alertname", NAME), ("severity", "warning"), ("source", source)])
+                .with(&self.labels),
+            annotations: annotations.into_iter().map(|(name, text)| (name.to_owned(), text)).collect(),
+            starts_at: outage.since.saturating_add(self.missing_for),
+            ends_at: 0,
+            resolved: false,
+        }
+    }
+}

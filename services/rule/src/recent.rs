@@ -1,0 +1,91 @@
+//! The results in the journal, which this member and the others have in memory.
+
+use crate::output::{Output, Ticket};
+use farview_journal::{Journal, JournalStore};
+use farview_model::{METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use farview_rules::Sample;
+use farview_series::{DedupFunc, SeriesReader};
+use farview_shards::{Members, Sibling};
+use farview_storeapi::{CallOptions, Frame, PartialResponse, SelectRequest, Store, StoreClient, StoreError};
+use futures::TryStreamExt;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep_until, timeout, timeout_at};
+
+const SIBLING_TIMEOUT: Duration = Duration::from_secs(10);
+
+pub(crate) struct Recent {
+    pub(crate) journal: Arc<Journal>,
+    pub(crate) store: Arc<JournalStore>,
+    pub(crate) members: Arc<Members>,
+    /// Whether the ruler is one of several members.
+    pub(crate) is_divided: bool,
+    /// The last results that all members are known to have.
+    pub(crate) caught_up: Mutex<Ticket>,
+}
+
+/// Returns a request that a member answers only after it has read the journal again, because the range has no end.
+fn request(from: i64, matchers: Vec<Matcher>, slots: Slots) -> SelectRequest {
+    let open = TimeRange::new(from, i64::MAX);
+    SelectRequest { slots: Some(slots), partial_response: PartialResponse::Abort, ..SelectRequest::new(open, matchers) }
+}
+
+impl Recent {
+    async fn select(&self, member: Option<Sibling>, request: SelectRequest) -> Result<Vec<Frame>, StoreError> {
+        let Some(sibling) = member else { return self.store.select(request).await?.try_collect().await };
+        let options = CallOptions { timeout: Some(SIBLING_TIMEOUT), max_message_bytes: None };
+        let stream = StoreClient::new(sibling.channel).select(&request, &options).await?;
+        stream.map_ok(|decoded| decoded.frame).try_collect().await
+    }
+
+    /// Waits until all members have the stored results up to `ticket`, so that it does not matter which owner a query reaches.
+    pub(crate) async fn catch_up(&self, ticket: Ticket, output: &Output) {
+        let mut caught_up = self.caught_up.lock().await;
+        if *caught_up >= ticket {
+            return;
+        }
+        // After this time, a member reads the journal before any answer.
+        let (stored, usual) = (output.last_stored(), Instant::now() + self.journal.usual_lag());
+        // A query service may already know a member that this one does not, or a ruler with other labels that shares the journal.
+        let is_alone = !self.is_divided && self.journal.head().streams().len() <= 1;
+        let ping = request(0, vec![Matcher::equal(METRIC_NAME, "farview_ping")], self.journal.slots());
+        if !is_alone || !matches!(timeout_at(usual, self.select(None, ping)).await, Ok(Ok(_))) {
+            sleep_until(usual).await;
+        }
+        *caught_up = stored;
+    }
+
+    /// Returns the last sample of each series, from this member and from the owners of the other slots.
+    pub(crate) async fn latest(&self, matchers: Vec<Matcher>, range: TimeRange) -> anyhow::Result<Vec<Sample>> {
+        // Without a new read of the journal, the progress of a group and the state of its alerts could be from different evaluations.
+        let request = |slots| request(range.mint, matchers.clone(), slots);
+        let (own, mut frames) = (self.journal.slots(), Vec::new());
+        if !own.is_empty() {
+            frames = self.select(None, request(own)).await?;
+        }
+        let mut left = Slots::ALL.difference(own);
+        for sibling in self.members.siblings() {
+            let slots = sibling.slots.intersection(left);
+            // After an error, the other owner of the slots is asked.
+            if !slots.is_empty()
+                && let Ok(Ok(theirs)) = timeout(SIBLING_TIMEOUT, self.select(Some(sibling), request(slots))).await
+            {
+                frames.extend(theirs);
+                left = left.difference(slots);
+            }
+        }
+        anyhow::ensure!(left.is_empty(), "{} of {} parts of the journal are not loaded", left.len(), Slots::COUNT);
+        let (reader, mut latest) = (SeriesReader::new("", DedupFunc::default()), Vec::new());
+        for frame in frames {
+            let Frame::Series(all) = frame else { continue };
+            for series in all {
+                let mut samples = Samples::default();
+                reader.read(&series.chunks, range, &mut samples)?;
+                let last = samples.timestamps.last().zip(samples.values.last());
+                latest.extend(last.map(|(t, value)| Sample::float(series.labels, *t, *value)));
+            }
+        }
+        Ok(latest)
+    }
+}

@@ -1,0 +1,37 @@
+//! Rulers that send the same alerts with different labels.
+
+use crate::Severity::Warning;
+use crate::{Check, Finding, Installation};
+
+pub(crate) const CHECK: Check = Check { id: "alerts-sent-twice", run };
+
+fn run(installation: &Installation<'_>) -> Vec<Finding> {
+    let rulers: Vec<_> = installation.rulers().collect();
+    let mut findings = Vec::new();
+    for (at, (first, a)) in rulers.iter().enumerate() {
+        for (second, b) in &rulers[at + 1..] {
+            let is_same_work = overlap(&a.query_services, &b.query_services)
+                && overlap(&a.alertmanagers, &b.alertmanagers)
+                && a.alerting_rules.iter().any(|rule| b.alerting_rules.binary_search(rule).is_ok())
+                && !installation.are_in_different_clusters(first, second);
+            let differs = |name: &&String| a.alert_labels.get(*name) != b.alert_labels.get(*name);
+            if let Some(name) =
+                a.alert_labels.keys().chain(b.alert_labels.keys()).find(differs).filter(|_| is_same_work)
+            {
+                let finding = Finding::new(
+                    Warning,
+                    format!("Two rulers send the same alerts, with different values of the label {name}."),
+                    "Alertmanager takes them for different alerts, and notifies twice.",
+                    format!("Start the rulers with --alert.label-drop={name}."),
+                );
+                findings.push(finding.in_flags_of(first).at(*second));
+            }
+        }
+    }
+    findings
+}
+
+/// Returns whether two lists have an address in common.
+fn overlap<T>(a: &[(String, T)], b: &[(String, T)]) -> bool {
+    a.iter().any(|(address, _)| b.iter().any(|(other, _)| other == address))
+}
