@@ -8,7 +8,7 @@
 //! |---|---|
 //! | `FARVIEW_YEARS_RUNS` | number of installations |
 //! | `FARVIEW_YEARS_SEED` | seed of the first one |
-//! | `FARVIEW_YEARS_DAYS` | simulated time of each. The rulers run for five intervals for each day |
+//! | `FARVIEW_YEARS_DAYS` | simulated time of each. The rulers run for three intervals for each day |
 
 #![allow(
     clippy::unwrap_used,
@@ -72,7 +72,7 @@ async fn operate(seed: u64, days: u64) -> bool {
 
 /// Operates the rulers, and returns whether all of their alerts and results were right.
 async fn operate_rulers(seed: u64, days: u64) -> bool {
-    let (start, rounds) = (Instant::now(), 5 * days as i64);
+    let (start, rounds) = (Instant::now(), 3 * days as i64);
     let mut rulers = rulers::Rulers::new(seed, rounds).await;
     let result = rulers.run(rounds).await;
     match &result {

@@ -1,5 +1,5 @@
 # Availability of every service of a mesh over all clusters, from the series that the mesh-* components record in each cluster. The names
-# are those of sloth, with the objective global-availability. No rule is evaluated while a cluster is missing, because its result would be wrong.
+# are those of sloth, with the objective global-availability. While a cluster is missing, the results wait, because they would be wrong.
 groups:
   - name: mesh-global-sli
     interval: 30s

@@ -92,6 +92,16 @@ impl Gaps {
         }
     }
 
+    /// Marks the gaps as skipped that `present` does not cover, and returns their ranges.
+    pub(crate) fn give_up(&mut self, present: &Doubt) -> Vec<(i64, i64)> {
+        let own = self.0.iter_mut().filter(|gap| !gap.is_skipped && !present.covers(&gap.doubt));
+        own.map(|gap| {
+            gap.is_skipped = true;
+            (gap.first, gap.last)
+        })
+        .collect()
+    }
+
     /// Lets all gaps be tried again at once.
     pub(crate) fn wake(&mut self) {
         self.0.iter_mut().for_each(|gap| gap.retry = (0, 0));
@@ -125,5 +135,13 @@ mod tests {
         (0..1_000).for_each(|n| gaps.add(Gap::new(n * 20, n * 20, Doubt::total("a")), 10));
         assert_eq!(gaps.0.len(), MAX_GAPS);
         assert!((0..1_000).all(|n| gaps.iter().any(|gap| (gap.first..=gap.last).contains(&(n * 20)))));
+    }
+
+    #[test]
+    fn only_gaps_whose_source_has_returned_are_given_up() {
+        let mut gaps = Gaps::default();
+        gaps.add(Gap::new(10, 30, Doubt::total("a")), 10);
+        assert_eq!(gaps.give_up(&Doubt::total("a")), []);
+        assert_eq!([(); 2].map(|()| gaps.give_up(&Doubt::default())), [vec![(10, 30)], vec![]]);
     }
 }

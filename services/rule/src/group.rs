@@ -43,15 +43,17 @@ pub(crate) struct GroupRun {
     pub(crate) rules: Vec<RuleRun>,
     /// Number of evaluations in a row that took longer than the interval.
     overruns: u32,
-    /// Whether the last evaluation took so long that missed times have no room before the present. They then become gaps.
+    /// Whether the last evaluation took so long that missed times have no room before the present. They are then skipped.
     is_hurried: bool,
+    /// Number of intervals in a row whose rest was too short to fill any gap.
+    starved: u32,
     /// Number of times that are filled at once. It shrinks if they do not fit between two evaluations.
     steps: i64,
 }
 
 impl GroupRun {
     pub(crate) fn new(scope: Scope, rules: Vec<RuleRun>) -> Self {
-        Self { scope, rules, overruns: 0, is_hurried: false, steps: MAX_STEPS }
+        Self { scope, rules, overruns: 0, is_hurried: false, starved: 0, steps: MAX_STEPS }
     }
 
     /// Evaluates the group at each of its times. Does not return.
@@ -66,7 +68,12 @@ impl GroupRun {
             }
             if self.rules.iter().any(RuleRun::has_work) {
                 let spare = duration((schedule.next(t) - now()).min(schedule.interval));
-                let _ = timeout(spare, Box::pin(self.use_spare_time())).await;
+                self.starved = self.starved.saturating_add(1);
+                if timeout(spare, Box::pin(self.use_spare_time())).await.is_ok() {
+                    self.starved = 0;
+                } else if self.starved >= SLOW_AFTER {
+                    self.rules.iter_mut().for_each(|rule| rule.give_up_gaps(&self.scope));
+                }
             }
             // The clock of the system may be changed meanwhile.
             while (t..schedule.next(t)).contains(&now()) {
@@ -121,13 +128,15 @@ impl GroupRun {
             // The present of other groups needs the connections to the query services too.
             let shared = Arc::clone(&self.scope.shared);
             let _turn = shared.fillers.acquire().await;
-            while self.fill().await {}
+            while self.fill().await {
+                self.starved = 0;
+            }
         }
     }
 
     async fn iterate(&mut self, t: i64) {
         let (began, interval) = (now(), self.scope.group().schedule.interval);
-        let is_slow = self.overruns >= SLOW_AFTER;
+        let is_slow = self.overruns >= SLOW_AFTER || self.is_hurried;
         self.rules.iter_mut().for_each(|rule| rule.begin_interval(&self.scope, t, is_slow));
         // Data that have been missing for a whole interval rarely return within moments.
         let is_lasting = self.rules.iter().any(RuleRun::is_stalled);

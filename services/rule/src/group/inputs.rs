@@ -7,6 +7,9 @@ use crate::status::{Health, RuleStatus};
 use farview_rules::{Doubt, Pattern, Strategy};
 use parking_lot::MutexGuard;
 
+/// Time by which the results of another group may be older than its previous evaluation time, in ms.
+const MAX_LAG: i64 = 15_000;
+
 /// A rule whose results another one reads.
 struct Input<'a> {
     name: &'a str,
@@ -27,7 +30,11 @@ fn inputs(scope: &Scope, reader: usize, t: i64, is_present: bool) -> impl Iterat
         let (needed, newest) = if !is_in_group {
             let newest = group.schedule.latest(t.min(t - own.query_offset + group.query_offset));
             // The other group may be evaluating the same time.
-            (if is_present { group.schedule.previous(newest) } else { newest }, newest)
+            let previous = group.schedule.previous(newest);
+            // As in Prometheus, a healthy group that is a little late does not hold up the present.
+            let is_only_late = matches!(status.health, Health::Ok) && previous - status.visible.until <= MAX_LAG;
+            let needed = if is_only_late { previous.min(status.visible.until) } else { previous };
+            (if is_present { needed } else { newest }, newest)
         } else if number < reader {
             (t, t)
         } else {

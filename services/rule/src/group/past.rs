@@ -90,6 +90,14 @@ impl RuleRun {
         self.gaps.iter().filter(move |gap| gap.retry.0 <= now && !self.own_doubt.covers(&gap.doubt))
     }
 
+    /// Lets other rules go on without the gaps that the group has no time to fill. Those whose source is still missing stay as they are.
+    pub(super) fn give_up_gaps(&mut self, scope: &Scope) {
+        for (first, last) in self.gaps.give_up(&self.doubt) {
+            scope.metrics.missed(first, last, scope.group().schedule.interval);
+        }
+        self.publish(scope);
+    }
+
     fn doubt_of_inputs(&self, scope: &Scope, t: i64) -> Doubt {
         inputs::doubt(self.entry(scope), &inputs::lacks(scope, self.number, t, false))
     }
