@@ -7,7 +7,7 @@ export default (url) => ({
     await page.goto(`${url}/rules`);
     await waitForText(page, /the alerts keep their state[^]*cluster="west"/, "[data-rule=DownEverywhere]");
     await waitForText(page, /nothing was recorded/, "[data-rule='global:up:count']");
-    await waitForText(page, /evaluated without them[^]*cluster="west"/, "[data-rule=NoTargets]");
+    await waitForText(page, /evaluated with the other data[^]*cluster="west"/, "[data-rule=NoTargets]");
     await checkLooks(page, "rules-incomplete");
   },
 
