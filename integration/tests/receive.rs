@@ -327,6 +327,9 @@ impl Cluster {
             })
             .await
             .unwrap();
+        // A pod of the mesh has this series only after its first request. The comparison ends at a whole second.
+        let requests = "count(last_over_time(istio_requests_total[1d] offset 1s))";
+        query.until(requests, &[], "a request in the mesh", |answer| count(answer) > 0).await.unwrap();
         let pushes = Pushes { url: receivers.url.clone(), started: now(), acknowledged: Vec::new() };
         Self { receivers, query, reference, senders, pushes, _surroundings: (dns, target, pods) }
     }
