@@ -21,6 +21,7 @@ mod history;
 mod image;
 mod installation;
 mod kubernetes;
+mod layers;
 mod leaves;
 mod manifests;
 mod mesh;

@@ -1,4 +1,5 @@
-//! Changes the data of a pair with a store at random between two equal requests. The second answer must equal one without the cache.
+//! Changes the data of a pair, a store and a receiver at random, between and during requests. The answers must equal those without the
+//! cache, and those of a query service without leaves.
 //!
 //! `FARVIEW_CACHE_CHANGES` sets the number of changes.
 
@@ -15,6 +16,7 @@ use farview_workload::blocks::windows;
 use rand::rngs::StdRng;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::SystemTime;
 
@@ -23,15 +25,16 @@ const RATES: &str = PANELS[0];
 /// This length has them wherever in a block the test begins.
 const SPAN: i64 = 17 * HOUR;
 /// Lost endpoints are forgotten at once, so that only the fingerprints show that data are gone.
-const FLAGS: [&str; 2] = ["--farview.expect-for=0s", "--farview.probe-interval=700ms"];
-/// The warning about a Prometheus that has closed the connection during a request.
-const PANIC: &str = "/api/v1/read cannot be reached: connection closed before message completed";
+const FLAGS: [&str; 3] = ["--farview.expect-for=0s", "--farview.probe-interval=700ms", "--query.small-query-chunks=0"];
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum Change {
     /// Prometheus 2 accepts these without any configuration.
     LateSamples,
     OutOfOrderSamples,
+    /// The window for them is opened before, and closed afterwards.
+    SamplesInOpenedWindow,
+    LatePush,
     LateHistograms,
     DeletionInHead,
     DeletionInBlock,
@@ -44,11 +47,13 @@ enum Change {
     LostSidecar,
 }
 
-const CHANGES: [Change; 12] = {
+const CHANGES: [Change; 14] = {
     use Change::*;
     [
         LateSamples,
         OutOfOrderSamples,
+        SamplesInOpenedWindow,
+        LatePush,
         LateHistograms,
         DeletionInHead,
         DeletionInBlock,
@@ -61,6 +66,23 @@ const CHANGES: [Change; 12] = {
         LostSidecar,
     ]
 };
+
+impl Change {
+    /// Reports whether every query service sees it at once. The others have to be announced.
+    fn is_immediate(self) -> bool {
+        use Change::*;
+        matches!(
+            self,
+            LateSamples
+                | OutOfOrderSamples
+                | SamplesInOpenedWindow
+                | LatePush
+                | LateHistograms
+                | DeletionInHead
+                | DeletionInBlock
+        )
+    }
+}
 
 async fn write(server: &Prometheus, series: &[Series]) {
     remote_write::send(&format!("{}/api/v1/write", server.url()), series).await.unwrap();
@@ -83,12 +105,21 @@ struct World {
     servers: Vec<Prometheus>,
     sidecars: Vec<Farview>,
     store: Farview,
+    /// The URL for remote write.
+    push: String,
+    _journals: [Farview; 2],
+}
+
+/// The query services.
+struct Services {
     query: Farview,
     global: Farview,
+    /// It uses neither leaves nor a cache.
+    plain: Farview,
 }
 
 impl World {
-    async fn start(seed: u64) -> Self {
+    async fn start(seed: u64) -> (Self, Services) {
         let (stage, now) = (Stage::new(), unix_millis(SystemTime::now()) / MINUTE * MINUTE);
         let head = TimeRange::new(now - 80 * MINUTE, now);
         let on_disk = TimeRange::new(head.mint - 4 * HOUR, head.mint - 1);
@@ -129,9 +160,25 @@ impl World {
             servers.push(server);
         }
         let store = stage.store(&["--ignore-deletion-marks-delay=0s"]).await;
-        let query = stage.query(&[&store, &sidecars[0], &sidecars[1]], &FLAGS).await;
-        let global = stage.query(&[&query], &FLAGS).await;
-        Self { stage, rng: StdRng::seed_from_u64(seed), now, on_disk, head, servers, sidecars, store, query, global }
+        let (write, rules) = (farview_testkit::ports::free().unwrap(), stage.folder().join("rules.yml"));
+        let journal = format!("--objstore.config={}", blocks::folder_bucket(&stage.folder()));
+        let (address, folder) =
+            (format!("--remote-write.address={write}"), format!("--tsdb.path={}", stage.folder().display()));
+        let receiver = stage.start("receive", &[&journal, &address, &folder, r#"--label=cluster="edge""#]).await;
+        let push = format!("http://{write}/api/v1/receive");
+        remote_write::send(&push, &scraped(0, TimeRange::new(now - 50 * MINUTE, now), now)).await.unwrap();
+        std::fs::write(&rules, "groups: [{name: g, rules: [{record: one, expr: vector(1)}]}]").unwrap();
+        let (rules, folder) =
+            (format!("--rule-file={}", rules.display()), format!("--data-dir={}", stage.folder().display()));
+        let source = format!("--query={}", servers[0].addr());
+        let ruler = stage.start("rule", &[&journal, &rules, &folder, &source, r#"--label=ruler="global""#]).await;
+        let endpoints = [&store, &sidecars[0], &sidecars[1], &receiver, &ruler];
+        let query = stage.query(&endpoints, &FLAGS).await;
+        let plain =
+            stage.query(&endpoints, &[&FLAGS[..], &["--query.leaves=false", "--query.cache-size=0"]].concat()).await;
+        let services = Services { global: stage.query(&[&query], &FLAGS).await, query, plain };
+        let (rng, _journals) = (StdRng::seed_from_u64(seed), [receiver, ruler]);
+        (Self { stage, rng, now, on_disk, head, servers, sidecars, store, push, _journals }, services)
     }
 
     /// Returns some minutes within a time range.
@@ -179,7 +226,8 @@ impl World {
     }
 
     async fn delete(&mut self, within: TimeRange) {
-        let (times, server) = (self.some_time(within), self.servers.choose(&mut self.rng).unwrap());
+        // Prometheus 3.5 panics if a read ends in a chunk after deleted samples.
+        let (times, server) = (self.some_time(within), &self.servers[1]);
         let params = [
             ("match[]", "{app='cart'}".to_owned()),
             ("start", (times.mint / 1_000).to_string()),
@@ -201,6 +249,25 @@ impl World {
             Change::OutOfOrderSamples => {
                 let series = counter(pod, 0, self.some_time(TimeRange::new(self.now - 170 * MINUTE, self.now - HOUR)));
                 write(&self.servers[0], &[series]).await;
+            }
+            Change::SamplesInOpenedWindow => {
+                let series =
+                    counter(pod, 1, self.some_time(TimeRange::new(self.on_disk.mint, self.on_disk.maxt - 2 * HOUR)));
+                let (server, closed) =
+                    (&self.servers[1], std::fs::read_to_string(self.servers[1].config_file()).unwrap());
+                std::fs::write(
+                    server.config_file(),
+                    format!("{closed}\nstorage: {{tsdb: {{out_of_order_time_window: 1d}}}}"),
+                )
+                .unwrap();
+                server.reload().await.unwrap();
+                write(server, &[series]).await;
+                std::fs::write(server.config_file(), closed).unwrap();
+                server.reload().await.unwrap();
+            }
+            Change::LatePush => {
+                let series = counter(pod, 0, self.some_time(recent));
+                remote_write::send(&self.push, &[series]).await.unwrap();
             }
             Change::LateHistograms => {
                 let (positive_spans, positive_buckets) = (vec![Span { offset: 1, length: 2 }], vec![1.0, 2.0]);
@@ -269,14 +336,27 @@ impl World {
             Change::LostSidecar => self.sidecars[replica].kill().await.unwrap(),
         }
     }
+}
+
+impl Services {
+    /// Returns the requests with the services to which they are sent.
+    fn all<'a>(&'a self, requests: &'a [Request]) -> impl Iterator<Item = (&'a Request, &'a Farview)> {
+        requests.iter().map(|request| (request, &self.query)).chain([(&requests[0], &self.global)])
+    }
+
+    /// Compares answers with those of the service without optimisations.
+    async fn compare_with_plain(&self, requests: &[Request], replies: &[Reply], context: &str) {
+        for ((request, _), reply) in self.all(requests).zip(replies) {
+            let plain = request.uncached(&self.plain).await;
+            assert_eq!(reply.difference(&plain), None, "{context}: {request:?} {}", reply.cache);
+        }
+    }
 
     /// Compares the answers with and without the cache, while the services may still be noticing a change. `earlier` are the answers
     /// before the change. Returns the new ones.
     async fn compare(&self, requests: &[Request], earlier: &[Reply], context: &str) -> Vec<Reply> {
         let mut replies = Vec::new();
-        for (request, service) in
-            requests.iter().map(|request| (request, &self.query)).chain([(&requests[0], &self.global)])
-        {
+        for (request, service) in self.all(requests) {
             let mut before = request.uncached(service).await;
             let (cached, uncached) = loop {
                 let (cached, after) = (request.cached(service).await, request.uncached(service).await);
@@ -287,11 +367,7 @@ impl World {
             };
             // Prometheus has stopped, and its sidecar has not noticed that yet. Its files are unchanged.
             let is_still_right = |earlier: &Reply| !uncached.is_complete && cached.difference(earlier).is_none();
-            // Prometheus 3.5 panics if a read ends in a chunk after deleted samples. The answer reports that.
-            let has_panicked = |reply: &Reply| reply.json["warnings"].to_string().contains(PANIC);
-            if !earlier.get(replies.len()).is_some_and(is_still_right)
-                && ![&cached, &uncached].into_iter().any(has_panicked)
-            {
+            if !earlier.get(replies.len()).is_some_and(is_still_right) {
                 let warnings = &cached.json["warnings"];
                 assert_eq!(cached.difference(&uncached), None, "{context}: {request:?} {} {warnings}", cached.cache);
             }
@@ -301,18 +377,18 @@ impl World {
     }
 
     /// Waits until the data of all endpoints are in kept answers.
-    async fn fill(&self, requests: &[Request]) {
-        until("all endpoints are in use", async || {
-            self.query.metric("farview_query_endpoints_in_use", "").await.unwrap() == 3.0
-        })
-        .await;
-        let settled = Request::graph(
-            "count(istio_requests_total)",
-            TimeRange::new(self.now - SPAN, self.now - 10 * MINUTE),
-            10 * MINUTE,
-        );
+    async fn fill(&self, requests: &[Request], now: i64) {
+        for service in [&self.query, &self.plain] {
+            let is_in_use = async || service.metric("farview_query_endpoints_in_use", "").await.unwrap() == 5.0;
+            until("all endpoints are in use", is_in_use).await;
+        }
+        let settled =
+            Request::graph("count(istio_requests_total)", TimeRange::new(now - SPAN, now - 10 * MINUTE), 10 * MINUTE);
         let is_hit = async || settled.until_kept(&self.global).await.cache == "hit";
         until("all data are settled", is_hit).await;
+        let has_noticed =
+            async || settled.uncached(&self.plain).await.difference(&settled.uncached(&self.query).await).is_none();
+        until("the other service has the announcements too", has_noticed).await;
         for request in &requests[..3] {
             request.until_kept(&self.query).await;
         }
@@ -324,8 +400,8 @@ impl World {
 async fn kept_answers_follow_random_changes() {
     let setting = |name: &str, default: u64| std::env::var(name).map_or(default, |text| text.parse().unwrap());
     let (seed, count) = (farview_testkit::seed(), setting("FARVIEW_CACHE_CHANGES", CHANGES.len() as u64));
-    let mut world = World::start(seed).await;
-    let (mut changes, mut visible, mut kept_lists) = (Vec::new(), 0, 0);
+    let (mut world, services) = World::start(seed).await;
+    let (mut changes, mut earlier, mut visible, mut kept_lists) = (Vec::new(), Vec::new(), 0, 0);
     for round in 0..count {
         if changes.is_empty() {
             changes = CHANGES.to_vec();
@@ -333,17 +409,45 @@ async fn kept_answers_follow_random_changes() {
         }
         let (change, requests) = (changes.pop().unwrap(), world.requests());
         let context = format!("seed {seed}, change {round}, {change:?}");
-        world.fill(&requests).await;
-        world.compare(&requests[..], &[], &format!("{context}, before")).await;
-        let before = world.compare(&requests, &[], &format!("{context}, before")).await;
+        println!("{context}");
+        services.fill(&requests, world.now).await;
+        services.compare(&requests[..], &[], &format!("{context}, before")).await;
+        let before = services.compare(&requests, &[], &format!("{context}, before")).await;
         kept_lists += before[3..5].iter().filter(|reply| reply.is_kept()).count() as u64;
-        world.apply(change, &format!("a9{round}")).await;
-        let after = world.compare(&requests, &before, &context).await;
+        services.compare_with_plain(&requests, &before, &format!("{context}, before")).await;
+        if !earlier.is_empty() {
+            let replies = services.compare(&earlier, &[], &format!("{context}, during the previous one")).await;
+            services.compare_with_plain(&earlier, &replies, &format!("{context}, during the previous one")).await;
+        }
+        // The requests during the change make new entries. The requests after it must not use those that the change has outdated.
+        let (during, pod) = (
+            world.requests().into_iter().map(|one| one.with("lookback_delta", &format!("{}s", 301 + round))),
+            format!("a9{round}"),
+        );
+        let (during, is_applied): (Vec<_>, _) = (during.take(2).collect(), Cell::new(false));
+        let apply = async {
+            world.apply(change, &pod).await;
+            is_applied.set(true);
+        };
+        let ask = async {
+            while !is_applied.get() {
+                futures::future::join_all(services.all(&during).map(|(request, service)| request.cached(service)))
+                    .await;
+            }
+        };
+        tokio::join!(apply, ask);
+        let after = services.compare(&requests, &before, &context).await;
+        if change.is_immediate() {
+            services.compare_with_plain(&requests, &after, &context).await;
+            let replies = services.compare(&during, &[], &format!("{context}, during")).await;
+            services.compare_with_plain(&during, &replies, &format!("{context}, during")).await;
+        }
         visible += u64::from(before.iter().zip(&after).any(|(before, after)| before.difference(after).is_some()));
         for lost in world.sidecars.iter_mut().chain([&mut world.store]).filter(|process| process.pid().is_none()) {
             lost.restart().unwrap();
             lost.ready().await.unwrap();
         }
+        earlier = during;
     }
     assert!(
         visible >= count * 2 / 3 && kept_lists >= count,

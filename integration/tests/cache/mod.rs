@@ -6,7 +6,8 @@ mod stage;
 use farview_integration::Farview;
 use farview_integration::differential::Questions;
 use farview_integration::panels::PANELS;
-use farview_model::TimeRange;
+use farview_model::time::unix_millis;
+use farview_model::{Labels, Series, TimeRange};
 use farview_testkit::caches::CacheServer;
 use farview_testkit::until;
 use farview_workload::{DAY, Mesh, REQUESTS};
@@ -75,6 +76,46 @@ async fn a_refreshed_dashboard_of_a_mesh_has_the_same_answers() {
         Request::graph(text, minutes(10, 170), MINUTE).until_kept(&query).await;
         let moved = Request::graph(text, minutes(25, 185), MINUTE).same(&query).await;
         assert!(moved.is_kept() && moved.json["data"]["result"][0].is_object(), "{text}: {moved:?}");
+    }
+}
+
+#[tokio::test]
+async fn only_the_steps_with_an_info_are_evaluated_again() {
+    let (stage, range) = (Stage::new(), minutes(0, 300));
+    let timestamps: Vec<i64> = (range.mint..range.maxt).step_by(MINUTE as usize).collect();
+    // In two minutes, a bucket has more observations than the next one.
+    let bucket = |le: &str, value: &dyn Fn(i64) -> f64| Series {
+        labels: Labels::from_pairs([("__name__", "h_bucket"), ("le", le)]),
+        values: timestamps.iter().map(|t| value((t - START) / MINUTE)).collect(),
+        timestamps: timestamps.clone(),
+        ..Series::default()
+    };
+    let first = |minute| if (190..192).contains(&minute) { 7.0 } else { 1.0 };
+    stage.upload(&stage.block([bucket("1", &first), bucket("2", &|_| 5.0), bucket("+Inf", &|_| 9.0)], 0, range));
+    let store = stage.store(&[]).await;
+    let query = stage.query(&[&store], &[]).await;
+    let graph = |until| Request::graph("histogram_quantile(0.5, h_bucket)", minutes(10, until), MINUTE);
+    assert!(graph(290).same(&query).await.json["infos"].to_string().contains("over 2 samples"));
+    let before = evaluated(&query).await;
+    assert_eq!(graph(290).same(&query).await.cache, "fwd=partial");
+    assert!(evaluated(&query).await - before <= 64.0);
+    assert_eq!(graph(150).same(&query).await.cache, "hit");
+}
+
+#[tokio::test]
+async fn a_small_panel_of_the_last_hour_takes_the_plain_way() {
+    let (stage, now) = (Stage::new(), unix_millis(std::time::SystemTime::now()) / MINUTE * MINUTE);
+    let range = TimeRange::new(now - HOUR, now);
+    stage.upload(&stage.block(MESH.series(0, range), 0, range));
+    let store = stage.store(&[]).await;
+    for (limit, is_cached) in [(100_000, false), (2, true)] {
+        let query = stage.query(&[&store], &[&format!("--query.small-query-chunks={limit}")]).await;
+        let graph = Request::graph(RATES, range, MINUTE);
+        for _ in 0..2 {
+            graph.cached(&query).await;
+        }
+        assert_eq!(graph.same(&query).await.is_kept(), is_cached);
+        assert_eq!(query.metric("farview_query_cache_steps_total", "").await.unwrap() > 0.0, is_cached);
     }
 }
 

@@ -80,7 +80,7 @@ impl Sidecars {
     }
 }
 
-async fn admin(prometheus: &Prometheus, action: &str, params: &[(&str, &str)]) {
+pub(crate) async fn admin(prometheus: &Prometheus, action: &str, params: &[(&str, &str)]) {
     let request = http().post(format!("{}/api/v1/admin/tsdb/{action}", prometheus.url())).query(params);
     request.send().await.unwrap().error_for_status().unwrap();
 }
@@ -162,9 +162,9 @@ async fn late_samples_are_read_from_prometheus() {
         let (before, _) = sidecars.same(minutes(25..50)).await;
         let late = Scrapes::from([(Labels::from_pairs([("__name__", "level")]), vec![(START + 45 * MINUTE, 1.0)])]);
         scrapes::push(&prometheus.url(), &late, minutes(45..46)).await.unwrap();
-        assert_eq!(sidecars.same(minutes(25..50)).await, (before + 1, false), "{version:?}");
-        sidecars.until_blocks(1).await;
         assert_eq!(sidecars.same(minutes(25..50)).await, (before + 1, true), "{version:?}");
+        assert!(!sidecars.same(minutes(30..50)).await.1, "{version:?}");
+        sidecars.until_blocks(1).await;
     }
 }
 

@@ -2,8 +2,9 @@
 
 mod disk;
 mod fleet;
-mod pairs;
+mod replicas;
 mod stage;
+mod timeline;
 
 use farview_integration::blocks;
 use farview_integration::differential::Question;

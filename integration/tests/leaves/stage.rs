@@ -173,14 +173,17 @@ impl Stage {
         self.twins_over(endpoints, endpoints, flags).await
     }
 
-    /// Starts a query service with leaves and pairs, and one without, each with its endpoints.
+    /// Starts a query service with leaves, and one without, each with its endpoints.
     pub(crate) async fn twins_over(&self, with: &[&Farview], without: &[&Farview], flags: &[&str]) -> Twins {
         let start = async |leaves: bool, endpoints: &[&Farview]| {
             let mut args: Vec<String> = endpoints.iter().map(|one| format!("--endpoint={}", one.grpc)).collect();
-            args.extend([format!("--query.leaves={leaves}"), format!("--query.pairs={leaves}")]);
+            args.extend([format!("--query.leaves={leaves}"), "--query.small-query-chunks=0".to_owned()]);
             args.extend(
                 ["--query.replica-label=replica", "--enable-feature=promql-experimental-functions"].map(str::to_owned),
             );
+            args.retain(|arg| {
+                flags.iter().all(|flag| !arg.starts_with("--query.small") || !flag.starts_with("--query.small"))
+            });
             let query = self.start("query", args, flags).await;
             query.until("nothing", &[("time", "1700000000")], "all endpoints", Answer::is_complete).await.unwrap();
             query

@@ -6,8 +6,7 @@ use crate::samples::Record;
 use crate::sender;
 use anyhow::{Context, bail};
 use farview_model::{Labels, TimeRange};
-use farview_query::ledger::Missing;
-use farview_storeapi::times;
+use farview_storeapi::{Cause, times};
 use jiff::Timestamp;
 
 /// The kind of endpoint that a notice is about.
@@ -71,19 +70,17 @@ fn parse(text: &str, history: &History<'_>) -> anyhow::Result<Option<Named>> {
     let pushed = || Labels::from_pairs([("cluster", sender::CLUSTER)]);
     let any = |subject| Some((subject, vec![(Labels::empty(), times::parse(text))]));
     let has = |words| text.contains(words);
-    if let Some(missing) = Missing::parse(text, farview_host::now()) {
-        let subject = subject(&missing.component, &missing.labels)?;
-        return Ok(Some((subject, vec![(missing.labels, times::parse(text))])));
-    }
-    Ok(if has(" failed, its ") || has(" is late, its ") {
-        // An endpoint with several label sets.
-        let mut words = text.split(' ').filter(|word| !word.ends_with(':'));
-        match subject(words.next().unwrap_or_default(), &Labels::empty())? {
-            Subject::Receivers => Some((Subject::Receivers, vec![(pushed(), times::parse(text))])),
-            other => any(other),
-        }
-    } else if has("so its data may be missing") {
+    Ok(if has("so its data may be missing") {
         any(Subject::Unknown)
+    } else if let Cause::Missing(missing) = farview_storeapi::Notice::parse(text).cause(0)
+        && !has(" is new and ")
+    {
+        // An endpoint with several label sets is named with the labels that they have in common.
+        let has_one_set = has(" with {") && !has("}, {");
+        let labels = if has_one_set { missing.labels } else { Labels::empty() };
+        let subject = subject(&missing.component, &labels)?;
+        let labels = if !has_one_set && matches!(subject, Subject::Receivers) { pushed() } else { labels };
+        Some((subject, vec![(labels, times::parse(text))]))
     } else if let Some(since) = time_after("blocks uploaded since ")? {
         let uploads = history.uploads.iter().filter(|upload| upload.time >= since);
         Some((Subject::Stores, uploads.map(|upload| (upload.labels.clone(), upload.range)).collect()))

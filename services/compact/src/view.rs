@@ -4,7 +4,6 @@ use crate::claim::{self, Aside, Cache, Claim, Claims, Listed};
 use crate::group::{Groups, extension, groups, is_tombstone, labels, without};
 use crate::plan::{Planner, Rules};
 use crate::storage::Storage;
-use crate::work::mark_command;
 use farview_block::filter::{self, Blocks, ExcludedBlocks};
 use farview_block::{BlockError, BlockId, Fetched, FetchedBlock};
 use farview_config::TimeOrDuration;
@@ -162,4 +161,9 @@ impl Selection {
         }
         taken
     }
+}
+
+/// Returns the command by which an operator excludes a block from compaction.
+pub(crate) fn mark_command(block: BlockId, details: &str) -> String {
+    format!("farview tools bucket mark --marker=no-compact-mark.json --id={block} --details={details}")
 }

@@ -14,7 +14,7 @@ use crate::group::{labels, sources};
 use crate::overlap::{common_hints, regular_ranges};
 use crate::plan::{Kind, Plan};
 use crate::storage::Storage;
-use crate::view::{TAKEN_OVER, Vacancy, View};
+use crate::view::{TAKEN_OVER, Vacancy, View, mark_command};
 use bytes::Bytes;
 use farview_block::{
     BlockFile, BlockId, BlockMeta, BlockObjects, Compaction, FetchedBlock, Parent, Source, ThanosMeta,
@@ -314,11 +314,6 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
         }
         outcome
     }
-}
-
-/// Returns the command by which an operator excludes a block from compaction.
-pub(crate) fn mark_command(block: BlockId, details: &str) -> String {
-    format!("farview tools bucket mark --marker=no-compact-mark.json --id={block} --details={details}")
 }
 
 /// Returns the text of the mark of a block whose data is in another one.

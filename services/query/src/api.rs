@@ -1,15 +1,15 @@
-//! Prometheus' HTTP API with the parameters of Thanos.
+//! The APIs of the service. The routes below are Prometheus' HTTP API with the parameters of Thanos, and [`grpc`] has the others.
 
+use crate::cache::Cache;
 use crate::config::Config;
 use crate::endpoints::Endpoints;
-use crate::engine::QueryEngine;
-use crate::federate::Federate;
-use crate::kept::Kept;
-use crate::run::Tenancy;
+use crate::evaluate::QueryEngine;
+use crate::request::Tenancy;
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
 use farview_config::Effective;
 use farview_telemetry::{BuildInfo, HttpMetrics, Readiness, RootRegistry};
+use federate::Federate;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -17,14 +17,18 @@ pub(crate) mod about;
 mod absent;
 mod cardinality;
 pub(crate) mod doctor;
-pub(crate) mod error;
+mod error;
+pub(crate) mod facts;
+pub(crate) mod federate;
 mod federated;
-pub(crate) mod labels;
+pub(crate) mod grpc;
+mod labels;
 mod notifications;
 mod params;
 mod query;
 mod relabel;
-pub(crate) mod response;
+mod response;
+mod retries;
 mod search;
 mod status;
 mod stores;
@@ -36,7 +40,7 @@ pub(crate) const MAX_POINTS: i64 = 11_000;
 /// State that the handlers share.
 pub(crate) struct Api {
     pub(crate) engine: Arc<QueryEngine>,
-    pub(crate) kept: Arc<Kept>,
+    pub(crate) cache: Arc<Cache>,
     pub(crate) endpoints: Arc<Endpoints>,
     pub(crate) federate: Arc<Federate>,
     pub(crate) doctor: doctor::Doctor,

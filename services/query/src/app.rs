@@ -1,16 +1,16 @@
 //! Builds a query service from its configuration.
 
 use crate::api::doctor::Doctor;
+use crate::api::federate::Federate;
+use crate::api::grpc::Grpc;
 use crate::api::{self, Api, Settings};
+use crate::cache::Cache;
 use crate::config::Config;
+use crate::endpoints::siblings::Siblings;
 use crate::endpoints::{EndpointCriteria, Endpoints};
-use crate::engine::QueryEngine;
-use crate::fanout::Fanout;
-use crate::federate::Federate;
-use crate::grpc::Grpc;
-use crate::kept::Kept;
+use crate::evaluate::QueryEngine;
 use crate::metrics::Metrics;
-use crate::siblings::Siblings;
+use crate::select::Fanout;
 use axum::Router;
 use axum::routing::get;
 use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers};
@@ -60,24 +60,22 @@ impl farview_bootstrap::App for App {
         let limits = process.facts.limits.clone();
         let metrics =
             process.registry.register(|registry| Metrics::register(registry, config.query.max_concurrent, limits));
-        let pairs = crate::pairs::Pairs::new(&config, metrics.pair_spared.clone());
-        let fanout = Arc::new(Fanout::new(&config, Arc::clone(&endpoints), calls, pairs)?);
+        let fanout = Arc::new(Fanout::new(&config, Arc::clone(&endpoints), calls)?);
         // Tenants may be able to read the metrics of this service, and must not learn what others query.
         if !config.web.enforce_tenancy && config.query.max_used_metrics > 0 {
             process.registry.register(|registry| registry.register_collector(Box::new(fanout.usage.clone())));
         }
         let engine = Arc::new(QueryEngine::new(&config, Arc::clone(&fanout), metrics.clone())?);
-        crate::facts::report_to(&process.facts, Arc::clone(&engine));
-        let max_message_bytes = config.limits.max_message_bytes.as_usize();
-        let federate = Arc::new(Federate { fanout, max_message_bytes });
-        let grpc = Grpc::new(&config, Arc::clone(&engine), Arc::clone(&endpoints), Arc::clone(&federate));
+        api::facts::report_to(&process.facts, Arc::clone(&engine));
+        let federate = Arc::new(Federate { fanout });
+        let cache = Arc::new(Cache::new(&config, &process, Arc::clone(&engine))?);
+        let grpc =
+            Grpc::new(&config, Arc::clone(&engine), Arc::clone(&endpoints), Arc::clone(&federate), cache.settings);
         Siblings::start(&config, &process, Arc::clone(&endpoints), grpc.instance_id.clone())?;
-        let kept = Arc::new(Kept::new(&config, &process, Arc::clone(&engine))?);
-        let fingerprints = farview_storeapi::fingerprints::server(Arc::<Kept>::clone(&kept));
-        let grpc = crate::grpc::server(Arc::new(grpc)).add_service(fingerprints).bind(&service.grpc, &process).await?;
+        let grpc = api::grpc::server(Arc::new(grpc)).bind(&service.grpc, &process).await?;
         let api = Arc::new(Api {
             engine,
-            kept,
+            cache,
             endpoints: Arc::clone(&endpoints),
             federate,
             doctor: Doctor::new(process.facts.clone()),

@@ -1,9 +1,11 @@
 //! The flags of `farview query`: those of Thanos with the same names, and some that only Farview has.
 
-use crate::frontend::FrontendFlags;
+pub(crate) mod frontend;
+
 use clap::{Args, ValueEnum};
 use farview_bootstrap::{GrpcClientFlags, ServiceFlags};
 use farview_config::{ByteSize, Error, Flags, PairSpec, PathOrContent, PromDuration};
+use frontend::FrontendFlags;
 use std::path::PathBuf;
 
 /// The configuration of a query service.
@@ -195,12 +197,13 @@ pub(crate) struct QueryFlags {
     /// By default, any external label does. Repeatable, or a comma-separated list.
     #[arg(long = "query.partition-label", value_delimiter = ',', value_name = "LABEL")]
     pub(crate) partition_labels: Vec<String>,
-    /// Let stores and sidecars evaluate aggregations over their own series where the answer is the same.
+    /// Let endpoints evaluate aggregations over their own series where the answer is the same.
     #[arg(long = "query.leaves", default_value_t = true)]
     pub(crate) leaves: bool,
-    /// Of sidecars that are replicas, read the samples of the first one, and those of the others only where it has gaps.
-    #[arg(long = "query.pairs", default_value_t = true)]
-    pub(crate) pairs: bool,
+    /// Queries that read fewer chunks are evaluated from their series in one run, because dividing their steps costs more than it saves.
+    /// A chunk has about 120 samples. 0 treats all queries as large.
+    #[arg(long = "query.small-query-chunks", default_value_t = 500)]
+    pub(crate) small_query_chunks: u64,
     /// Maximum age of the sample that an instant selector returns. 5m if not set.
     #[arg(long = "query.lookback-delta")]
     pub(crate) lookback_delta: Option<PromDuration>,
@@ -328,6 +331,9 @@ pub(crate) struct WebFlags {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Accepted")]
 struct AcceptedFlags {
+    /// Accepted for compatibility with earlier versions: all replicas are read.
+    #[arg(long = "query.pairs", default_value_t = true, hide = true)]
+    pairs: bool,
     /// Accepted for compatibility with Thanos: there is no other engine to fall back to.
     #[arg(long = "query.disable-fallback", hide = true)]
     disable_fallback: bool,

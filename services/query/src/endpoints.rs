@@ -7,6 +7,8 @@
 pub(crate) mod changes;
 pub(crate) mod configured;
 pub(crate) mod selector;
+pub(crate) mod siblings;
+pub(crate) mod timeline;
 mod unique_series;
 
 pub(crate) use crate::ledger::{Api, EndpointCriteria};
@@ -106,7 +108,7 @@ impl Endpoint {
 
     /// Returns the time range of its announced data. All times if it has not announced any.
     pub(crate) fn announced_range(&self) -> TimeRange {
-        self.info.as_ref().and_then(|info| info.store.as_ref()).map_or(TimeRange::ALL, |store| store.range)
+        self.info.as_ref().map_or(TimeRange::ALL, |info| info.range())
     }
 
     /// Returns its address and announcement if it is available.

@@ -1,43 +1,37 @@
 //! The query service: evaluates PromQL over many endpoints and serves Prometheus' HTTP API.
 //!
-//! Requests arrive through [`api`] (HTTP) or [`grpc`]. [`engine`] admits and evaluates queries. Each selector of a
-//! query becomes a fan-out ([`querier`], [`fanout`]) over the endpoints that [`endpoints`] tracks. The query's [`run`]
-//! collects warnings about missing data and adds them to the answer. [`distribute`] evaluates aggregations in query
-//! services below this one. [`federate`] merges rules, targets, metadata and exemplars. [`ui`] serves the web UI.
+//! The modules are layers. Each one uses only those below it:
 //!
-//! Between requests, the service keeps the state of its endpoints, a list of recent queries, and parts of answers
-//! ([`kept`]). It stores no samples.
+//! | module | job |
+//! |---|---|
+//! | `app` | builds the service |
+//! | `api` | HTTP, gRPC, the federated APIs and the facts for the doctor |
+//! | `cache` | parts of answers |
+//! | `evaluate` | admits and runs a query |
+//! | `pushdown` | aggregations in other services |
+//! | `select` | series, labels and timelines of all endpoints |
+//! | `call` | a request to an endpoint and its replicas |
+//! | `request` | tenant, deadline, memory budget and the report of missing data |
+//! | `endpoints` | discovery and state of the endpoints |
+//! | `ledger` | the expected data; no I/O |
+//! | `metrics` | the metrics |
+//! | `config` | the flags |
+//!
+//! The service stores no samples.
 
-mod active;
 mod api;
 mod app;
+mod cache;
+mod call;
 mod config;
-mod distribute;
 mod endpoints;
-mod engine;
-mod evaluated;
-mod facts;
-mod fanout;
-mod federate;
-mod frontend;
-mod gate;
-mod grpc;
-mod kept;
-mod leaves;
+mod evaluate;
 pub mod ledger;
-mod listing;
 mod metrics;
-mod pairs;
-mod querier;
-mod query;
-mod replicas;
-mod run;
-mod running;
-mod siblings;
-mod sources;
-mod stragglers;
-mod usage;
+mod pushdown;
+mod request;
+mod select;
 
 pub use app::App;
+pub use cache::storage::check_cache_config;
 pub use config::Config;
-pub use kept::storage::check_cache_config;

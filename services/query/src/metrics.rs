@@ -1,6 +1,5 @@
 //! Metrics of the query service. Those that dashboards and alerts of Thanos use have the same names as there.
 
-use crate::query::When;
 use farview_facts::Limits;
 use farview_storeapi::EndpointInfo;
 use prometheus_client::encoding::EncodeLabelSet;
@@ -30,7 +29,6 @@ pub(crate) struct Metrics {
     limits: Limits,
     pub(crate) leaf_answers: Counter,
     pub(crate) leaf_failures: Counter,
-    pub(crate) pair_spared: Counter,
 }
 
 /// A limit, identified by its flag.
@@ -72,7 +70,6 @@ impl Metrics {
             limits,
             leaf_answers: Counter::default(),
             leaf_failures: Counter::default(),
-            pair_spared: Counter::default(),
         };
         metrics.gate_max.set(max_concurrent as i64);
         let gate = "thanos_query_concurrent_gate_queries";
@@ -113,7 +110,7 @@ impl Metrics {
         );
         registry.register(
             "farview_query_leaf_answers",
-            "Total number of results that stores and sidecars evaluated as leaves",
+            "Total number of results that endpoints evaluated as leaves",
             metrics.leaf_answers.clone(),
         );
         registry.register(
@@ -123,8 +120,8 @@ impl Metrics {
         );
         registry.register(
             "farview_query_pair_spared_series",
-            "Total number of series whose samples were read from only the first replica of a pair",
-            metrics.pair_spared.clone(),
+            "Always 0, because all replicas are read",
+            Counter::<u64>::default(),
         );
         metrics
     }
@@ -144,10 +141,11 @@ impl Metrics {
         RunningGuard(self.gate_in_flight.clone())
     }
 
-    pub(crate) fn observe(&self, when: When, took: Duration) {
+    /// Records an answered query. `length` is the time from start to end of a range query, in ms.
+    pub(crate) fn observe(&self, length: Option<i64>, took: Duration) {
         self.duration.observe(took.as_secs_f64());
-        if let When::Range { start, end, .. } = when {
-            self.timespan.observe((end - start) as f64 / 1_000.0);
+        if let Some(length) = length {
+            self.timespan.observe(length as f64 / 1_000.0);
         }
     }
 

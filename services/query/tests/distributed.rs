@@ -151,11 +151,13 @@ async fn distributed_aggregations_equal_local_ones() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unmatched_duplicates_are_an_error_only_in_local_mode() {
+async fn unmatched_duplicates_are_an_error_only_without_pushdown() {
     let stores = [store_of_replica("a", "0", 1.0).await, store_of_replica("b", "0", 3.0).await];
     let (a, b) = (query_over_stores(&[&stores[0]]).await, query_over_stores(&[&stores[1]]).await);
-    let (local, distributed) =
-        (query_over_queries(&[&a, &b], &[]).await, query_over_queries(&[&a, &b], &[DISTRIBUTED]).await);
+    let (local, distributed) = (
+        query_over_queries(&[&a, &b], &["--query.leaves=false"]).await,
+        query_over_queries(&[&a, &b], &[DISTRIBUTED]).await,
+    );
     // The left side has no series in cluster a, and the right side has none in cluster b.
     let promql = "sum((requests > 40) * on (cluster) group_left () requests{cluster=\"a\"})";
     let answer = local.instant(promql, "").await;

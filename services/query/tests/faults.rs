@@ -2,10 +2,10 @@
 
 use crate::stage;
 use crate::stage::{NO_TIMEOUTS, RunningStore, answers, eventually, info, query, series, store, streams, verbatim};
-use farview_model::ErrorKind;
+use farview_model::{ErrorKind, Labels};
 use farview_proto::thanos;
 use farview_series::ChunkSeries;
-use farview_storeapi::{Frame, StoreError, StoreInfo};
+use farview_storeapi::{EndpointInfo, Frame, StoreError, StoreInfo};
 use futures::{StreamExt, stream};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -400,6 +400,38 @@ async fn missing_data_of_a_lower_query_are_reported() {
     // The lower query service works: strict queries that it cannot answer do not change its health.
     let endpoint = upper.get("/api/v1/endpoints").await.json()["data"]["endpoints"][0].clone();
     assert!(!endpoint["history"].to_string().contains("suspect"), "{endpoint}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_store_with_several_label_sets_is_named_by_a_global_query() {
+    let label_sets = ["a", "b"].map(|replica| Labels::from_pairs([("cluster", "west"), ("replica", replica)])).to_vec();
+    let fails = streams(|| stream::iter([Err(StoreError::new(ErrorKind::Unavailable, "the bucket is gone"))]).boxed());
+    let faulty = store(EndpointInfo { component: "store".to_owned(), label_sets, ..info(WEST) }, fails).await;
+    let lower = query(&[&faulty], &[]).await;
+    let upper = query(&[], &[&format!("--endpoint={}", lower.grpc)]).await;
+    eventually("the lower query service is available", async || {
+        upper.get("/api/v1/endpoints").await.json()["data"]["endpoints"][0]["inUse"] == true
+    })
+    .await;
+    let answer = upper.instant("up", "&completeness=true").await;
+    let missing = &answer.json()["data"]["completeness"]["lacks"][0];
+    assert_eq!(missing["labels"], serde_json::json!({"cluster": "west"}), "{answer:?}");
+    assert_eq!(missing["endpoint"], faulty.address.to_string(), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_for_labels_goes_to_a_second_store_if_the_first_is_frozen() {
+    let same = || EndpointInfo { component: "store".to_owned(), data_identity: "same".to_owned(), ..info(WEST) };
+    let stores = [store(same(), answers(vec![])).await, store(same(), answers(vec![])).await];
+    let query = query(&[&stores[0], &stores[1]], &NO_TIMEOUTS).await;
+    stores[0].fake.is_frozen.store(true, Ordering::SeqCst);
+    let asked = || stores[0].fake.label_ranges.lock().len();
+    eventually("the frozen store is asked first", async || {
+        let (before, answer) = (asked(), query.get("/api/v1/label/job/values").await);
+        assert!(answer.is_complete() && answer.json()["data"][0] == "of job", "{answer:?}");
+        asked() > before
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

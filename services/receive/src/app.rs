@@ -9,26 +9,24 @@ use crate::metrics::Metrics;
 use crate::receiver::Receiver;
 use crate::refusal::Refusal;
 use crate::tenants::Tenants;
-use anyhow::Context;
 use axum::Router;
 use axum::routing::{get, post};
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpFlags, HttpServer, Process, Servers, fit_memory};
 use farview_channels::ClientTlsConfig;
 use farview_config::tls::TlsServerFiles;
-use farview_discovery::Target;
-use farview_journal::{Journal, JournalService, JournalStore, Timing};
+use farview_journal::{Journal, JournalStore, Timing};
 use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings};
 use farview_model::Budget;
 use farview_objstore::BucketConfig;
-use farview_proto::farview::journal_server::JournalServer;
 use farview_proto::thanos::exemplars_server::ExemplarsServer;
 use farview_proto::thanos::info::info_server::InfoServer;
 use farview_proto::thanos::metadata_server::MetadataServer;
 use farview_proto::thanos::status_server::StatusServer;
 use farview_proto::thanos::writeable_store_server::WriteableStoreServer;
 use farview_shards::Shards;
+use farview_siblings::Siblings;
+use farview_storeapi::AnswerLimits;
 use farview_storeapi::federated::FederatedServer;
-use farview_storeapi::{AnswerLimits, StoreServer};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -74,25 +72,23 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
 /// Joins the journal, and starts the tasks of a member.
 async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::Result<(Arc<Journal>, Shards)> {
     let flags = &config.members;
-    let services: Result<Vec<Target>, _> = flags.services.iter().map(|text| text.parse()).collect();
-    let member = MemberSettings {
-        name: flags.name.clone(),
-        name_flag: "--farview.receive-name",
-        instance_id: instance_id.to_owned(),
-        services: services.context("--farview.receive-service")?,
-        hold: flags.hold.get(),
+    let siblings = Siblings {
+        services: farview_siblings::parse_services(&flags.services, "--farview.receive-service")?,
         dns_servers: flags.dns_servers.clone(),
         dns_metrics: "farview_receive_members",
         secure: flags.secure,
-        tls: ClientTlsConfig {
+        tls: Some(ClientTlsConfig {
             cert_file: flags.client_cert.clone(),
             key_file: flags.client_key.clone(),
             ca_file: flags.member_ca.clone(),
             server_name: flags.server_name.clone(),
             insecure_skip_verify: flags.skip_verify,
             ..ClientTlsConfig::default()
-        },
+        }),
     };
+    let (name, instance_id) = (flags.name.clone(), instance_id.to_owned());
+    let member =
+        MemberSettings { name, name_flag: "--farview.receive-name", instance_id, hold: flags.hold.get(), siblings };
     let settings = journal_settings(&config.journal, config.limits.max_exemplars)?;
     let (journal, membership) = farview_member::join(settings, member, &config.as_ref().grpc, process).await?;
     Ok((journal, membership.shards))
@@ -174,14 +170,13 @@ impl farview_bootstrap::App for App {
         );
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes = WriteableStoreServer::new(WriteService(Arc::clone(&receiver)));
-        let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
-            .add_service(StoreServer::new(Arc::new(store)))
+        let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET);
+        let grpc = farview_member::serve(grpc, Arc::new(store), shards.clone())
             .add_service(InfoServer::new(ReceiverInfo { receiver: Arc::clone(&receiver), shards, instance_id }))
             .add_service(ExemplarsServer::new(metadata.clone()))
             .add_service(MetadataServer::new(metadata.clone()))
             .add_service(StatusServer::new(metadata))
             .add_service(writes.max_decoding_message_size(service.http.max_body_size.as_usize()))
-            .add_service(JournalServer::new(JournalService(Arc::clone(&journal))))
             .bind(&service.grpc, &process)
             .await?;
         let http = HttpServer::bind(&service.http, admin_routes(Arc::clone(&receiver)), &process).await?;

@@ -45,7 +45,7 @@ impl Flags for Config {
 
     fn validate(&self) -> Result<(), Error> {
         let (tenants, name) = (&self.tenants, &self.journal.journal_name);
-        let problem = if let Err(reason) = crate::tenants::check_name(&tenants.default_tenant) {
+        let problem = if let Err(reason) = check_tenant(&tenants.default_tenant) {
             format!("--receive.default-tenant-id: {reason}")
         } else if tenants.label_name.is_empty() {
             "--receive.tenant-label-name must not be empty".to_owned()
@@ -302,4 +302,21 @@ impl PairSpec for JournalBucketFlag {
     const NAME: &'static str = "farview.journal-objstore.config";
     const ABOUT: &'static str = "YAML with the object store for the journal, if it is not that of the blocks";
     const GROUP: &'static str = "Journal";
+}
+
+/// Maximum size of the name of a tenant, in bytes.
+const MAX_NAME_BYTES: usize = 255;
+
+/// Checks the name of a tenant. Thanos uses it as the name of a folder, so other names would prevent a move back.
+pub(crate) fn check_tenant(tenant: &str) -> Result<(), String> {
+    let is_invalid = tenant.len() > MAX_NAME_BYTES
+        || ["", ".", ".."].contains(&tenant)
+        || tenant.contains(|c: char| c.is_control() || ['/', '\\', '"'].contains(&c));
+    if is_invalid {
+        return Err(format!(
+            "invalid tenant {:?}: a name has 1 to {MAX_NAME_BYTES} bytes without slashes, double quotes and control characters, and is not . or ..",
+            &tenant[..tenant.floor_char_boundary(MAX_NAME_BYTES)]
+        ));
+    }
+    Ok(())
 }

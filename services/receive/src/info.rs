@@ -1,7 +1,7 @@
 //! The Info API: announces what the receiver serves.
 
 use crate::receiver::Receiver;
-use farview_journal::window_of;
+use farview_journal::{JournalTimeline, window_of};
 use farview_model::{Labels, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
@@ -43,6 +43,7 @@ impl Info for ReceiverInfo {
             instance_id: self.instance_id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             notices: journal.problems(),
+            data_version: JournalTimeline::version(shards.slots),
             shards: Some(shards),
             ..EndpointInfo::default()
         };

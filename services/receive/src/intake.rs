@@ -1,7 +1,8 @@
 //! Checks the series of a request, and converts them to records for each tenant and window.
 
+use crate::config::check_tenant;
 use crate::refusal::Refusal;
-use crate::tenants::{Tenants, check_name};
+use crate::tenants::Tenants;
 use axum::http::StatusCode;
 use farview_head::point;
 use farview_head::record::{MAX_KEY_BYTES, RecordWriter, put_key};
@@ -196,7 +197,7 @@ impl Intake {
         put_key(key, labels.iter().filter(|label| !is_split(label)).copied());
         let fault = match key.len() {
             0 => Some("the series has no labels".to_owned()),
-            1..=MAX_KEY_BYTES => own_tenant.and_then(|name| check_name(name).err()),
+            1..=MAX_KEY_BYTES => own_tenant.and_then(|name| check_tenant(name).err()),
             _ => Some(LONG_LABELS.to_owned()),
         };
         if let Some(fault) = fault {

@@ -1,6 +1,6 @@
 //! The external labels and limits of tenants, from the hashrings and the limits file of Thanos.
 
-use crate::config::TenantFlags;
+use crate::config::{TenantFlags, check_tenant};
 use crate::metrics::{Metrics, Reloads};
 use crate::refusal::Refusal;
 use arc_swap::ArcSwap;
@@ -15,21 +15,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
-const MAX_NAME_BYTES: usize = 255;
-
-/// Checks the name of a tenant. Thanos uses it as the name of a folder, so other names would prevent a move back.
-pub(crate) fn check_name(tenant: &str) -> Result<(), String> {
-    let is_invalid = tenant.len() > MAX_NAME_BYTES
-        || ["", ".", ".."].contains(&tenant)
-        || tenant.contains(|c: char| c.is_control() || ['/', '\\', '"'].contains(&c));
-    if is_invalid {
-        return Err(format!(
-            "invalid tenant {:?}: a name has 1 to {MAX_NAME_BYTES} bytes without slashes, double quotes and control characters, and is not . or ..",
-            &tenant[..tenant.floor_char_boundary(MAX_NAME_BYTES)]
-        ));
-    }
-    Ok(())
-}
 
 /// The fields of a hashring that have an effect.
 #[derive(Default, Deserialize)]
@@ -206,7 +191,8 @@ impl Tenants {
     fn export_limits(&self) {
         self.metrics.series_limit.clear();
         let file = self.limits.content.load();
-        for tenant in file.write.tenants.keys().map(String::as_str).filter(|name| check_name(name).is_ok()).chain([""])
+        for tenant in
+            file.write.tenants.keys().map(String::as_str).filter(|name| check_tenant(name).is_ok()).chain([""])
         {
             let limit = i64::try_from(self.limits(tenant).head_series).unwrap_or(0);
             self.metrics.series_limit.get_or_create(&[("tenant", tenant.to_owned())]).set(limit);
@@ -216,7 +202,7 @@ impl Tenants {
     /// Returns the tenant of a request that names `tenant`, which may be empty.
     pub(crate) fn or_default(&self, tenant: &str) -> Result<String, Refusal> {
         let tenant = if tenant.is_empty() { &self.flags.default_tenant } else { tenant };
-        check_name(tenant).map(|()| tenant.to_owned()).map_err(Refusal::invalid)
+        check_tenant(tenant).map(|()| tenant.to_owned()).map_err(Refusal::invalid)
     }
 
     /// Returns the tenant of a request with these headers.

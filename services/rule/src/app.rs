@@ -3,7 +3,7 @@
 use crate::api::{Api, success};
 use crate::book::Defaults;
 use crate::config::Config;
-use crate::connect::{connect, query_configs, tls_config};
+use crate::connect::{connect, query_configs};
 use crate::facts::Facts;
 use crate::group::Shared;
 use crate::history::{History, progress_labels};
@@ -21,16 +21,16 @@ use axum::http::StatusCode;
 use axum::routing::{get, post};
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers, fit_memory, host_name};
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Lookup};
-use farview_journal::{Journal, JournalService, JournalStore, Timing};
+use farview_journal::{Journal, JournalStore, Timing};
 use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings, Membership};
 use farview_model::Labels;
 use farview_objstore::BucketConfig;
 use farview_promql::engine::{Engine, EngineOptions};
-use farview_proto::farview::journal_server::JournalServer;
 use farview_proto::thanos::info::info_server::InfoServer;
 use farview_proto::thanos::rules_server::RulesServer;
 use farview_rules::Restore;
-use farview_storeapi::{AnswerLimits, StoreServer};
+use farview_siblings::{Siblings, client_tls};
+use farview_storeapi::AnswerLimits;
 use farview_webui::Pages;
 use serde_json::json;
 use std::sync::Arc;
@@ -63,12 +63,14 @@ async fn join(
         name: flags.name.clone(),
         name_flag: "--farview.rule-name",
         instance_id: instance_id.to_owned(),
-        services: flags.services.clone(),
         hold: flags.hold.get(),
-        dns_servers: flags.dns_servers.clone(),
-        dns_metrics: "farview_rule_members",
-        secure: false,
-        tls: tls_config(&config.grpc_client),
+        siblings: Siblings {
+            services: flags.services.clone(),
+            dns_servers: flags.dns_servers.clone(),
+            dns_metrics: "farview_rule_members",
+            secure: false,
+            tls: Some(client_tls(&config.grpc_client)),
+        },
     };
     if !has_journal {
         let membership = Membership::new(format!("rule{}", config.external_labels()), member, grpc, process)?;
@@ -272,7 +274,7 @@ impl farview_bootstrap::App for App {
         let mut grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(InfoServer::new(RulerInfo {
                 journal: journal.clone(),
-                shards,
+                shards: shards.clone(),
                 external,
                 instance_id,
                 catch_up,
@@ -280,8 +282,8 @@ impl farview_bootstrap::App for App {
                 stored_names: Default::default(),
             }))
             .add_service(RulesServer::new(api.clone()));
-        if let Some((journal, store)) = journal.clone().zip(store) {
-            grpc = grpc.add_service(StoreServer::new(store)).add_service(JournalServer::new(JournalService(journal)));
+        if let Some(store) = store {
+            grpc = farview_member::serve(grpc, store, shards);
         }
         let grpc = grpc.bind(&service.grpc, &process).await?;
         let http = HttpServer::bind(&service.http, routes(&config, api, journal, &process)?, &process).await?;

@@ -4,12 +4,12 @@ mod grpc;
 mod histogram;
 mod json;
 mod local;
+mod number;
 
 pub(crate) use local::Local;
 
 use crate::config::QueryFlags;
 use crate::lack::Lack;
-use crate::metrics::Metrics;
 use crate::servers::Servers;
 use farview_channels::{Channel, ServicePeers};
 use farview_facts::ruler::UNSEEN_HEADER;
@@ -17,11 +17,13 @@ use farview_httpclient::{describe, root_cause};
 use farview_model::Labels;
 use farview_model::number::push_time;
 use farview_rules::Sample;
-use farview_storeapi::Notice;
+use farview_storeapi::{Cause, Notice};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
+use prometheus_client::metrics::counter::Counter;
+use prometheus_client::metrics::family::Family;
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use std::collections::HashMap;
@@ -30,12 +32,13 @@ use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
 
+/// The numbers of queries by their purpose.
+pub(crate) type QueryCounts = Family<[(&'static str, String); 1], Counter>;
+
 /// Time after which a second query service gets a query that the first one has not answered.
 const HEDGE_AFTER: Duration = Duration::from_secs(5);
 /// Time for which a query service that has failed is tried last.
 const AVOID_FOR: Duration = Duration::from_secs(15);
-/// A Thanos query service warns of this although nothing is missing.
-const NOTHING_MATCHED: &str = "No StoreAPIs matched for this query";
 
 /// A query. All times are in ms.
 #[derive(Debug, Clone, Copy)]
@@ -101,9 +104,10 @@ pub(crate) struct Answer {
 impl Answer {
     /// Adds a warning. Thanos marks only those of PromQL, so all others may mean missing data. Over gRPC, infos arrive as warnings too.
     fn add_warning(&mut self, text: String, replica_labels: Option<&str>) {
-        let is_note = matches!(Notice::parse(&text), Notice::Info(_))
+        let notice = Notice::parse(&text);
+        let is_note = matches!(notice, Notice::Info(_))
             || text.starts_with("PromQL ")
-            || text.contains(NOTHING_MATCHED)
+            || notice.cause(0) == Cause::NothingMatched
             || text.ends_with(" annotations omitted");
         if is_note { self.notes.push(text) } else { self.missing.push(Lack::parse(text, replica_labels)) }
     }
@@ -154,11 +158,16 @@ pub(crate) struct Client {
     next: AtomicUsize,
     /// The time of the last failure, by address.
     failed: Mutex<HashMap<String, Instant>>,
-    metrics: Metrics,
+    queries: QueryCounts,
 }
 
 impl Client {
-    pub(crate) fn new(http: Vec<Servers>, grpc: Option<ServicePeers>, flags: &QueryFlags, metrics: Metrics) -> Self {
+    pub(crate) fn new(
+        http: Vec<Servers>,
+        grpc: Option<ServicePeers>,
+        flags: &QueryFlags,
+        queries: QueryCounts,
+    ) -> Self {
         Self {
             http,
             grpc,
@@ -171,7 +180,7 @@ impl Client {
             turns: Semaphore::new(flags.max_queries.get().min(Semaphore::MAX_PERMITS)),
             next: AtomicUsize::new(0),
             failed: Mutex::default(),
-            metrics,
+            queries,
         }
     }
 
@@ -179,7 +188,7 @@ impl Client {
     pub(crate) async fn query(&self, query: Query<'_>) -> Result<Answer, Failure> {
         let query = Query { max_bytes: query.max_bytes.min(self.max_bytes), ..query };
         let _turn = self.turns.acquire().await;
-        self.metrics.queries.get_or_create(&[("kind", query.kind.to_owned())]).inc();
+        self.queries.get_or_create(&[("kind", query.kind.to_owned())]).inc();
         let limit = self.timeout;
         let answer = timeout(limit, async {
             let answer = self.first_answer(self.routes(true), query).await?;

@@ -6,21 +6,9 @@ use crate::metrics::Metrics;
 use crate::servers::{FilesConfig, Finder, Servers, ServersConfig};
 use anyhow::Context;
 use farview_bootstrap::{GrpcClientFlags, SharedRoutes, TaskGroup};
-use farview_channels::{ClientTls, ClientTlsConfig, ServicePeers};
+use farview_channels::{ClientTls, ServicePeers};
 use farview_discovery::{DnsMetrics, Lookup, Target};
 use std::sync::Arc;
-
-pub(crate) fn tls_config(flags: &GrpcClientFlags) -> ClientTlsConfig {
-    ClientTlsConfig {
-        ca_file: flags.ca.clone(),
-        cert_file: flags.cert.clone(),
-        key_file: flags.key.clone(),
-        server_name: flags.server_name.clone(),
-        insecure_skip_verify: flags.skip_verify,
-        min_version: flags.min_version,
-        ..ClientTlsConfig::default()
-    }
-}
 
 /// Returns the query services that the flags name, apart from `--grpc-query-endpoint`.
 pub(crate) fn query_configs(flags: &QueryFlags) -> anyhow::Result<Vec<ServersConfig>> {
@@ -56,12 +44,16 @@ pub(crate) fn connect(
         }
         http.push(Servers::start(entry, &finder, tasks).context("query services")?);
     }
-    let tls = grpc.secure.then(|| ClientTls::new(tls_config(grpc)).map(Arc::new));
+    let tls = grpc.secure.then(|| ClientTls::new(farview_siblings::client_tls(grpc)).map(Arc::new));
     let tls = tls.transpose().context("--grpc-client-tls-*")?;
     let follow = |targets| ServicePeers::follow(targets, Arc::clone(lookup), tls, dns("thanos_rule_endpoints"));
     let is_alone = http.is_empty() && targets.is_empty();
-    let mut client =
-        Client::new(http, Some(targets).filter(|targets| !targets.is_empty()).map(follow), flags, metrics.clone());
+    let mut client = Client::new(
+        http,
+        Some(targets).filter(|targets| !targets.is_empty()).map(follow),
+        flags,
+        metrics.queries.clone(),
+    );
     if is_alone {
         let (routes, prefix) = routes.zip(flags.in_process.as_ref()).context("--query.config has no query service")?;
         client.local = Some(Local::new(routes, prefix)?);

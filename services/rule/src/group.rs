@@ -3,8 +3,10 @@
 //! Each rule has a cursor: the last time for which it is evaluated. In each interval, the task makes passes over the rules until all
 //! cursors have reached the current time or the interval is over. A rule that waits does not hold up the others.
 //!
-//! Times before the present are evaluated in order for a limited time. What is left of them, and the results that missing data may change,
-//! become [gaps](crate::gaps). These are filled between the evaluations. The task can be dropped at any point and started again with the same rules.
+//! Missed times are evaluated in order before the current one, but only for a part of the interval. The remaining ones become
+//! [gaps](crate::gaps), and so do results that depend on missing data. Gaps are filled between two evaluations.
+//!
+//! The task can be dropped at any point and started again with the same rules.
 
 mod inputs;
 mod past;

@@ -2,10 +2,10 @@
 
 use crate::book::GroupEntry;
 use crate::client::{Client, Failure, Query};
-use crate::lack::parse_labels;
 use crate::recent::Recent;
 use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_nan};
 use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS_FOR_STATE, Pattern, Sample, Saved};
+use farview_storeapi::notice::take_labels;
 use std::collections::HashMap;
 use std::sync::Arc;
 
@@ -90,7 +90,7 @@ impl History {
             match (labels.get("rule"), GAP_LABELS.map(|name| labels.get(name))) {
                 (None, _) => past.evaluated = past.evaluated.max(Some(time)),
                 (Some(rule), [Some(source), lacking]) => {
-                    let labels = lacking.and_then(parse_labels).unwrap_or_default();
+                    let labels = lacking.and_then(take_labels).unwrap_or_default().0;
                     past.gaps.push((rule.to_owned(), Pattern { labels, is_exact: false, source: source.into() }, time));
                 }
                 (Some(rule), _) => drop(past.behind.insert(rule.to_owned(), time)),

@@ -2,7 +2,7 @@
 
 use crate::history::EVALUATED;
 use crate::status::Board;
-use farview_journal::{Journal, window_of};
+use farview_journal::{Journal, JournalTimeline, window_of};
 use farview_model::{Labels, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE};
@@ -60,6 +60,7 @@ impl Info for RulerInfo {
         let mut shards = self.shards.info();
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
+        let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {
             label_sets: vec![self.external.clone()],
             component: "rule".to_owned(),
@@ -82,7 +83,7 @@ impl Info for RulerInfo {
             let tsdbs = info.label_sets.iter().map(|labels| TsdbInfo { labels: labels.clone(), range: held }).collect();
             info.store =
                 Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs });
-            info.notices = journal.problems();
+            (info.notices, info.data_version) = (journal.problems(), data_version);
         }
         Ok(Response::new(info.to_proto()))
     }

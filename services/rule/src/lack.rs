@@ -1,10 +1,9 @@
 //! Data that an evaluation lacks, and the source that should have them.
 
 use farview_model::Labels;
-use farview_promql::parse::parse_matchers;
 use farview_rules::Pattern;
-use regex::Regex;
-use std::sync::{Arc, LazyLock};
+use farview_storeapi::{Cause, MissingData, Notice, Role};
+use std::sync::Arc;
 
 /// The source of a rule's data if no query service answers.
 pub(crate) const QUERY_SERVICE: &str = "query service";
@@ -13,66 +12,56 @@ pub(crate) const RESULTS: &str = "results of rules";
 /// The source of results whose times were not evaluated.
 pub(crate) const MISSED: &str = "missed evaluations";
 
-/// The beginning of a warning of Farview's query service, after the addresses of those that have forwarded it.
-static WARNING: LazyLock<Regex> = LazyLock::new(|| {
-    let known = r"with (?<labels>\{.*?\}) (is missing for \d+s|failed|is late), ";
-    let pattern =
-        format!(r"^(?<via>(\S+: )*)((?<component>\w+) (?<address>\S+) ({known}|has not answered|is still starting))?");
-    Regex::new(&pattern).expect("the pattern is valid")
-});
-
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Lack {
     /// The name of the source, and the labels that all of its series have. The name stays the same during an outage, and for its replicas.
     pub(crate) pattern: Pattern,
     /// The description.
     pub(crate) text: String,
+    /// The endpoint that is missing, if the description names one.
+    pub(crate) endpoint: Option<Box<MissingData>>,
 }
 
 impl Lack {
     /// Creates a lack of data that may have any labels.
     pub(crate) fn of(source: impl Into<Arc<str>>, text: impl Into<String>) -> Self {
-        Self { pattern: Pattern { labels: Labels::empty(), is_exact: true, source: source.into() }, text: text.into() }
+        Self {
+            pattern: Pattern { labels: Labels::empty(), is_exact: true, source: source.into() },
+            text: text.into(),
+            endpoint: None,
+        }
     }
 
     /// Reads the warning of a query service. `replica_labels` is `None` if it has not named them.
     pub(crate) fn parse(text: String, replica_labels: Option<&str>) -> Self {
-        let captures = WARNING.captures(&text);
-        let part = |name| captures.as_ref().and_then(|all| all.name(name)).map_or("", |part| part.as_str());
-        let labels = parse_labels(part("labels")).unwrap_or_default();
-        let labels = labels.without(|name| replica_labels.is_some_and(|all| all.split(',').any(|label| label == name)));
-        let source = match (part("component"), part("via").trim_end_matches(": ").rsplit(' ').next()) {
-            ("", Some(address)) if address.contains(':') => format!("endpoint {address}"),
-            ("", _) => QUERY_SERVICE.to_owned(),
-            (component, _) if labels.is_empty() => format!("{component} {}", part("address")),
-            (component, _) => format!("{component} {labels}"),
+        let notice = Notice::parse(&text);
+        let endpoint = if let Cause::Missing(data) = notice.cause(0) { Some(Box::new(data)) } else { None };
+        let is_replica = |name: &str| replica_labels.is_some_and(|all| all.split(',').any(|label| label == name));
+        let labels = endpoint.as_ref().map(|data| data.labels.without(is_replica)).unwrap_or_default();
+        let source = match (&endpoint, notice.origin()) {
+            (None, Some(address)) => format!("endpoint {address}"),
+            (None, None) => QUERY_SERVICE.to_owned(),
+            (Some(data), _) if labels.is_empty() => format!("{} {}", data.component, data.endpoint),
+            (Some(data), _) => format!("{} {labels}", data.component),
         };
-        Self { pattern: Pattern { labels, is_exact: replica_labels.is_some(), source: source.into() }, text }
+        Self { pattern: Pattern { labels, is_exact: replica_labels.is_some(), source: source.into() }, text, endpoint }
     }
 
     /// Returns whether the source is a ruler that differs from the one with the labels `own` only in replica labels. It has the same results.
     pub(crate) fn is_of_replica(&self, own: &Labels) -> bool {
-        let captures = WARNING
-            .captures(&self.text)
-            .filter(|all| all.name("component").is_some_and(|name| name.as_str() == "rule"));
-        let labels = captures.and_then(|all| parse_labels(all.name("labels")?.as_str()));
-        let is_replica_label =
-            |labels: &Labels, name: &str| labels.get(name).is_some() && self.pattern.labels.get(name).is_none();
-        labels.is_some_and(|labels| {
-            labels != *own && own.without(|name| is_replica_label(&labels, name)) == self.pattern.labels
+        self.endpoint.as_deref().is_some_and(|MissingData { component, labels, .. }| {
+            let is_replica_label = |name: &str| labels.get(name).is_some() && self.pattern.labels.get(name).is_none();
+            Role::of(component) == Role::Rule
+                && !labels.is_empty()
+                && labels != own
+                && own.without(is_replica_label) == self.pattern.labels
         })
     }
 
     /// Returns the address of the endpoint, or else the description. Other members have it in their texts about the same source.
     pub(crate) fn mark(&self) -> &str {
-        let address = WARNING.captures(&self.text).and_then(|all| all.name("address"));
-        address.map_or(&self.text, |address| address.as_str())
+        self.endpoint.as_ref().map_or(&self.text, |data| &data.endpoint)
     }
-}
-
-/// Parses printed labels.
-pub(crate) fn parse_labels(text: &str) -> Option<Labels> {
-    Some(Labels::from_pairs(parse_matchers(text).ok()?.iter().map(|label| (label.name(), label.value()))))
 }
 
 #[cfg(test)]

@@ -125,7 +125,7 @@ impl MissingSources {
             let Some(Health::Incomplete(cause)) = status.as_ref().map(|status| status.lock().health.clone()) else {
                 continue;
             };
-            for lack @ Lack { pattern, text } in &cause.lacks {
+            for lack @ Lack { pattern, text, .. } in &cause.lacks {
                 let outage = outages.entry(Arc::clone(&pattern.source)).or_default();
                 outage.groups.insert(board.book.groups[entry.group].group.name.clone());
                 outage.rules.insert(entry.rule.name.clone());

@@ -34,7 +34,9 @@ impl PrometheusStore {
             && request.own.contains(&group)
             && !snapshot.label_names.iter().any(|name| is_replaced(name))
             && snapshot.renamed_in(range).chain(snapshot.unscraped_in(range)).next().is_none();
-        if !is_same || self.disk.as_ref().is_some_and(|disk| disk.has_all(range)) {
+        let view = self.timeline.recent();
+        // The engine needs no request to Prometheus for these.
+        if !is_same || self.reads_blocks && range.maxt < view.border() || view.lacks(&reduced.matchers) {
             return None;
         }
         let mut held = self.budget.child("--store.limits.request-bytes", self.limits.request_bytes).reserve(0).ok()?;

@@ -1,10 +1,7 @@
 //! Builds the sidecar from its parts.
 
 use crate::config::Config;
-use crate::disk::Disk;
 use crate::facts::PrometheusFacts;
-use crate::fingerprints::FolderWatch;
-use crate::finished::{BlockWatch, Finished};
 use crate::heartbeat::Heartbeat;
 use crate::info::SidecarInfo;
 use crate::metrics::{Metrics, ReloaderMetrics};
@@ -13,14 +10,11 @@ use crate::reloader::Reloader;
 use crate::siblings::{LocalSidecar, Siblings};
 use crate::state::CurrentSnapshot;
 use crate::store::{Limits, PrometheusStore};
+use crate::timeline::Timeline;
 use crate::upload::{Upload, UploadChecks};
-use anyhow::Context;
-use arc_swap::ArcSwap;
 use axum::Router;
 use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers};
-use farview_channels::ClientTls;
-use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
 use farview_httpclient::HttpClientConfig;
 use farview_leaf::{LeafLimits, LeafService};
 use farview_model::Budget;
@@ -49,27 +43,15 @@ fn siblings(
     if flags.sidecar_services.is_empty() {
         return Ok(None);
     }
-    let services = flags.sidecar_services.iter().map(|text| text.parse::<Target>());
-    let services = services.collect::<Result<Vec<_>, _>>().context("--farview.sidecar-service")?;
-    let hickory = HickoryConfig { name_servers: flags.dns_servers.clone(), ..HickoryConfig::default() };
-    let lookup = Arc::new(HickoryLookup::new(hickory).context("DNS")?);
-    // The connections use this sidecar's own TLS settings. The identities found are only reported, never acted on, so certificates need not
-    // be verified.
-    let grpc = &config.as_ref().grpc;
-    let tls = ClientTls::among_members(grpc.tls_cert.as_ref(), grpc.tls_key.as_ref())?;
-    let dns = process.registry.register(|registry| DnsMetrics::register(registry, &["farview_sidecar_siblings"]));
-    Ok(Some(Siblings::follow(
-        services,
-        lookup,
-        tls,
-        dns,
-        LocalSidecar {
-            state: Arc::clone(&heartbeat.state),
-            metrics: heartbeat.metrics.clone(),
-            readiness: process.readiness.clone(),
-            instance_id,
-        },
-    )))
+    let siblings = farview_siblings::Siblings {
+        services: farview_siblings::parse_services(&flags.sidecar_services, "--farview.sidecar-service")?,
+        dns_servers: flags.dns_servers.clone(),
+        dns_metrics: "farview_sidecar_siblings",
+        ..Default::default()
+    };
+    let (state, metrics) = (Arc::clone(&heartbeat.state), heartbeat.metrics.clone());
+    let own = LocalSidecar { state, metrics, readiness: process.readiness.clone(), instance_id };
+    Ok(Some(Siblings { peers: siblings.follow(&config.as_ref().grpc, process)?, own }))
 }
 
 /// Creates the uploader, if an object store is configured.
@@ -103,38 +85,17 @@ fn upload(config: &Config, process: &Process, heartbeat: &Heartbeat) -> anyhow::
     }))
 }
 
-/// Starts the task that lists the finished blocks of Prometheus.
-fn watch_blocks(config: &Config, process: &Process, prometheus: &Prometheus) -> Arc<ArcSwap<Finished>> {
-    let finished = Arc::default();
-    let watch = BlockWatch {
-        prometheus: prometheus.clone(),
-        folder: config.upload.tsdb_path.clone(),
-        finished: Arc::clone(&finished),
-        interval: config.prometheus.config_interval.into(),
-        timeout: config.prometheus.config_timeout.into(),
-    };
-    process.tasks.spawn("blocks", move |stop| watch.run(stop));
-    finished
-}
-
-/// Starts the task that follows the data folder of Prometheus for its fingerprints.
-fn watch_folder(config: &Config, process: &Process, prometheus: &Prometheus, info: &SidecarInfo) -> FolderWatch {
-    let path = config.store.fingerprints.then(|| config.upload.tsdb_path.clone());
-    let watch = FolderWatch::new(prometheus.clone(), info.clone(), path, config.prometheus.config_timeout.into());
-    if config.store.fingerprints {
-        let watch = watch.clone();
-        process.tasks.spawn("fingerprints", move |stop| watch.run(stop));
-    }
-    watch
-}
-
-/// Starts the task that determines which blocks are read from their files.
-fn watch_disk(config: &Config, process: &Process, prometheus: &Prometheus, metrics: &Metrics) -> Arc<Disk> {
+/// Creates the timeline. It follows the data folder only if something uses the result.
+fn timeline(config: &Config, process: &Process, prometheus: &Prometheus, metrics: &Metrics) -> Arc<Timeline> {
+    let (flags, path) = (&config.store, config.upload.tsdb_path.clone());
     let (interval, timeout) = (config.prometheus.config_interval.into(), config.prometheus.config_timeout.into());
-    let disk = Arc::new(Disk::new(config.upload.tsdb_path.clone(), prometheus.clone(), timeout));
-    let (watched, usable) = (Arc::clone(&disk), metrics.disk_blocks.clone());
-    process.tasks.spawn("disk", move |stop| watched.watch(interval, usable, stop));
-    disk
+    let blocks = if flags.read_blocks { metrics.disk_blocks.clone() } else { Default::default() };
+    let timeline = Timeline::new(prometheus.clone(), timeout, path, flags.fingerprints, blocks);
+    if flags.fingerprints || flags.read_blocks || flags.leaf_concurrency > 0 {
+        let timeline = Arc::clone(&timeline);
+        process.tasks.spawn("timeline", move |stop| timeline.run(interval, stop));
+    }
+    timeline
 }
 
 #[async_trait::async_trait]
@@ -148,6 +109,7 @@ impl farview_bootstrap::App for App {
         let metrics = process.registry.register(Metrics::register);
         let timeout = Duration::from(config.store.request_timeout);
         let min_time = config.store.min_time;
+        let timeline = timeline(&config, &process, &prometheus, &metrics);
         let store = Arc::new(PrometheusStore {
             prometheus: prometheus.clone(),
             state: Arc::clone(&state),
@@ -159,13 +121,14 @@ impl farview_bootstrap::App for App {
             },
             budget: Budget::root("--store.limits.total-bytes", config.store.total_bytes.as_usize() as u64),
             metrics: metrics.clone(),
-            disk: config.store.read_blocks.then(|| watch_disk(&config, &process, &prometheus, &metrics)),
+            timeline: Arc::clone(&timeline),
+            reads_blocks: config.store.read_blocks,
             aggregates: config.store.prometheus_aggregates,
         });
         let instance_id = ulid::Ulid::generate().to_string();
-        let finished = (config.store.leaf_concurrency > 0).then(|| watch_blocks(&config, &process, &prometheus));
-        let info = SidecarInfo { state: Arc::clone(&state), instance_id: instance_id.clone(), min_time, finished };
-        let folder = watch_folder(&config, &process, &prometheus, &info);
+        let is_leaf = config.store.leaf_concurrency > 0;
+        let info =
+            SidecarInfo { state: Arc::clone(&state), timeline, instance_id: instance_id.clone(), min_time, is_leaf };
         let proxy = Proxy { prometheus: prometheus.clone(), state: Arc::clone(&state), timeout };
         let proxy = FederatedServer::new(Arc::new(proxy));
         let service = config.as_ref();
@@ -178,8 +141,8 @@ impl farview_bootstrap::App for App {
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(LeafService::server(Arc::<PrometheusStore>::clone(&store), limits))
             .add_service(StoreServer::new(store))
-            .add_service(InfoServer::new(info))
-            .add_service(fingerprints::server(Arc::new(folder)))
+            .add_service(InfoServer::new(info.clone()))
+            .add_service(fingerprints::server(Arc::new(info)))
             .add_service(thanos::rules_server::RulesServer::new(proxy.clone()))
             .add_service(thanos::targets_server::TargetsServer::new(proxy.clone()))
             .add_service(thanos::metadata_server::MetadataServer::new(proxy.clone()))

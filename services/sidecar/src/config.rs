@@ -113,7 +113,7 @@ pub(crate) struct StoreFlags {
     /// service reads the series. 0 disables the evaluation.
     #[arg(long = "store.leaf.max-concurrency", default_value_t = 20)]
     pub(crate) leaf_concurrency: usize,
-    /// Follow the blocks and the write-ahead log in --tsdb.path, so that query services can keep answers.
+    /// Follow the write-ahead log in --tsdb.path, so that query services can cache answers about the samples in memory.
     #[arg(long = "store.fingerprints", default_value_t = true)]
     pub(crate) fingerprints: bool,
     /// Read the finished blocks in --tsdb.path from their files, and ask Prometheus only for newer samples.

@@ -1,39 +1,85 @@
-//! The Info API: announces what the sidecar serves.
+//! Tells query services what the sidecar serves: the Info API, and the fingerprints.
 
-use crate::finished::Finished;
-use crate::state::CurrentSnapshot;
-use arc_swap::ArcSwap;
+use crate::state::{CurrentSnapshot, Snapshot};
+use crate::timeline::{Timeline, View};
 use farview_config::TimeOrDuration;
-use farview_model::TimeRange;
 use farview_model::time::unix_millis;
+use farview_model::{ErrorKind, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
-use farview_storeapi::{Component, EndpointInfo, StoreError, StoreInfo, TsdbInfo};
+use farview_storeapi::fingerprints::{
+    Fingerprint, FingerprintSource, Fingerprints, FingerprintsRequest, UNSETTLED, hash,
+};
+use farview_storeapi::{Component, EndpointInfo, Holding, StoreError, StoreInfo, TsdbInfo};
 use std::sync::Arc;
 use std::time::SystemTime;
 use tonic::{Request, Response, Status, async_trait};
 
-/// Implements the Info API.
+/// Precision of the time of the oldest sample that Prometheus reports, in ms.
+const PRECISION: i64 = 1_000;
+
+/// Implements the Info API and the fingerprints.
 #[derive(Clone)]
 pub(crate) struct SidecarInfo {
     pub(crate) state: Arc<CurrentSnapshot>,
+    pub(crate) timeline: Arc<Timeline>,
     pub(crate) instance_id: String,
     /// Start of the time range to serve (`--min-time`).
     pub(crate) min_time: TimeOrDuration,
-    /// The blocks of Prometheus, if the sidecar is a leaf.
-    pub(crate) finished: Option<Arc<ArcSwap<Finished>>>,
+    /// Whether the sidecar evaluates aggregations.
+    pub(crate) is_leaf: bool,
+}
+
+/// Returns the version of an announcement. It does not change with a relative `--min-time`.
+fn version(snapshot: &Snapshot, view: &View) -> u64 {
+    hash((&snapshot.external, view.oldest(snapshot.mint), view.version()))
+}
+
+impl SidecarInfo {
+    fn ready(&self) -> Result<Arc<Snapshot>, StoreError> {
+        let snapshot = self.state.get();
+        if snapshot.is_ready() {
+            return Ok(snapshot);
+        }
+        let why = snapshot.down.as_deref().unwrap_or("its external labels are not known yet");
+        Err(StoreError::new(ErrorKind::Unavailable, format!("Prometheus is unavailable: {why}")))
+    }
+
+    fn served(&self) -> TimeRange {
+        TimeRange::new(self.min_time.millis(unix_millis(SystemTime::now())), i64::MAX)
+    }
+}
+
+#[async_trait]
+impl FingerprintSource for SidecarInfo {
+    async fn fingerprints(&self, request: FingerprintsRequest) -> Result<Fingerprints, StoreError> {
+        let (snapshot, view, served) = (self.ready()?, self.timeline.current().await, self.served());
+        let mut all = Fingerprints { data_version: version(&snapshot, &view), ..Fingerprints::default() };
+        let mut add = |range: TimeRange, hash| {
+            all.add(&request, &snapshot.external, Fingerprint::raw(range.intersect(served), hash));
+        };
+        if !request.selectors.iter().all(|matchers| view.lacks(matchers)) {
+            let oldest = view.oldest(snapshot.mint);
+            // A request for these times alone is not sent to this sidecar.
+            let unannounced = TimeRange::new(i64::MIN, oldest.saturating_sub(PRECISION));
+            for Fingerprint { range, hash, .. } in view.fingerprints(request.range, oldest, request.labels_only) {
+                add(range, hash);
+                add(range.intersect(unannounced), UNSETTLED);
+            }
+        }
+        // Answers about these times have remarks.
+        let unscraped = snapshot.scrape_due.map(|from| TimeRange::new(from, i64::MAX));
+        snapshot.renamed.iter().map(|renamed| renamed.range).chain(unscraped).for_each(|range| add(range, UNSETTLED));
+        Ok(all)
+    }
 }
 
 #[async_trait]
 impl Info for SidecarInfo {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
-        let snapshot = self.state.get();
-        if !snapshot.is_ready() {
-            let why = snapshot.down.clone().unwrap_or_else(|| "its external labels are not known yet".to_owned());
-            let text = format!("Prometheus is unavailable: {why}");
-            return Err(StoreError::new(farview_model::ErrorKind::Unavailable, text).into());
-        }
-        let min_time = self.min_time.millis(unix_millis(SystemTime::now()));
-        let range = TimeRange::new(snapshot.range().mint.max(min_time), i64::MAX);
+        let (snapshot, view) = (self.ready()?, self.timeline.recent());
+        // The range has no end, because new samples keep arriving.
+        let range = TimeRange::new(view.oldest(snapshot.mint), i64::MAX).intersect(self.served());
+        let holding = || vec![Holding { labels: snapshot.external.clone(), extents: view.extents(range.mint) }];
         let info = EndpointInfo {
             label_sets: vec![snapshot.external.clone()],
             component: Component::SIDECAR.to_owned(),
@@ -57,10 +103,11 @@ impl Info for SidecarInfo {
                     .chain(snapshot.unscraped_in(TimeRange::ALL))
                     .collect()
             },
-            leaf: self.finished.as_ref().and_then(|finished| finished.load().holdings(&snapshot, range)),
+            // Only a request for series returns the remark about renamed blocks.
+            leaf: (self.is_leaf && snapshot.renamed.is_empty()).then(holding),
+            data_version: version(&snapshot, &view),
             ..EndpointInfo::default()
         };
-        let data_version = crate::fingerprints::version(&info, &snapshot);
-        Ok(Response::new(EndpointInfo { data_version, ..info }.to_proto()))
+        Ok(Response::new(info.to_proto()))
     }
 }

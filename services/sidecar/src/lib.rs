@@ -2,8 +2,9 @@
 //! configuration.
 //!
 //! - [`heartbeat`] polls Prometheus and keeps the [`state`] current: availability, external labels, oldest sample, label names.
+//! - [`timeline`] follows the files of Prometheus, and decides which times are final.
 //! - [`store`] implements StoreAPI. It evaluates matchers on external labels itself, and reads finished blocks from the [`disk`] and newer
-//!   samples from Prometheus over remote read. The [`relay`] adds the external labels to the result in sorted order.
+//!   samples from Prometheus over remote read. Its `relay` adds the external labels to the result in sorted order.
 //! - [`aggregate`] lets Prometheus evaluate simple instant aggregations.
 //! - [`proxy`] serves the other gRPC APIs from Prometheus' HTTP API, and [`info`] announces what the sidecar serves.
 //! - [`siblings`] detects other sidecars that announce the same labels.
@@ -15,18 +16,16 @@ mod app;
 mod config;
 mod disk;
 mod facts;
-mod fingerprints;
-mod finished;
 mod heartbeat;
 mod info;
 mod metrics;
 mod proxy;
-mod relay;
 mod reloader;
 mod restart;
 mod siblings;
 mod state;
 mod store;
+mod timeline;
 mod upload;
 
 pub use app::App;

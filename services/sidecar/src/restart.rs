@@ -49,7 +49,7 @@ impl Restart {
         let started = runtime["startTime"].as_str().unwrap_or_default().parse::<jiff::Timestamp>()?.as_millisecond();
         let last = last_scrape(prometheus, started, timeout).await?;
         let (up, earlier) = ([Matcher::equal(METRIC_NAME, "up")], TimeRange::new(0, started));
-        if last.is_none() && prometheus.series(&up, earlier, 1, timeout, None).await?.0.is_empty() {
+        if last.is_none() && prometheus.series(&up, earlier, 1, timeout).await?.0.is_empty() {
             return Ok(None);
         }
         let interval = file.global.scrape_interval.as_millis();

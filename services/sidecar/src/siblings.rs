@@ -7,9 +7,8 @@
 use crate::metrics::Metrics;
 use crate::state::CurrentSnapshot;
 use farview_bootstrap::CancellationToken;
-use farview_channels::{ClientTls, ServicePeers};
-use farview_discovery::{DnsMetrics, Lookup, Target};
-use farview_storeapi::Component;
+use farview_channels::ServicePeers;
+use farview_storeapi::Role;
 use farview_telemetry::Readiness;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +20,7 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Watches the other sidecars.
 pub(crate) struct Siblings {
     pub(crate) peers: ServicePeers,
-    own: LocalSidecar,
+    pub(crate) own: LocalSidecar,
 }
 
 /// This sidecar's identity, and the places where conflicts are reported.
@@ -33,18 +32,6 @@ pub(crate) struct LocalSidecar {
 }
 
 impl Siblings {
-    /// Starts to watch the sidecars behind `services`. Must be called within a tokio runtime.
-    pub(crate) fn follow(
-        services: Vec<Target>,
-        lookup: Arc<dyn Lookup>,
-        tls: Option<Arc<ClientTls>>,
-        dns: DnsMetrics,
-        own: LocalSidecar,
-    ) -> Self {
-        let peers = ServicePeers::follow(services, lookup, tls, dns);
-        Self { peers, own }
-    }
-
     /// Runs until `stop` is cancelled.
     pub(crate) async fn run(self, stop: CancellationToken) -> anyhow::Result<()> {
         let mut changes = self.peers.changes();
@@ -70,7 +57,7 @@ impl Siblings {
         for peer in self.peers.peers().peers() {
             let Some(live) = peer.live() else { continue };
             let info = &live.identity;
-            let other = info.component == Component::SIDECAR && info.instance_id != self.own.instance_id;
+            let other = info.role() == Role::Sidecar && info.instance_id != self.own.instance_id;
             if other && !own.is_empty() && info.label_sets.contains(&own) {
                 let address = peer.address().to_string();
                 let known_by = if info.instance_id.is_empty() { address.clone() } else { info.instance_id.clone() };

@@ -103,18 +103,9 @@ impl Snapshot {
         })
     }
 
-    /// Returns a message if `range` lacks samples because Prometheus has not scraped since its restart. Query services
-    /// recognise the words "has not scraped all targets yet".
+    /// Returns a message if `range` lacks samples because Prometheus has not scraped since its restart.
     pub(crate) fn unscraped_in(&self, range: TimeRange) -> Option<String> {
         let due = self.scrape_due.filter(|due| *due < range.maxt.min(unix_millis(SystemTime::now())))?;
-        let (labels, due) = (&self.external, rfc3339(due));
-        Some(format!(
-            "Prometheus {labels} has restarted and has not scraped all targets yet: samples after {due} are missing"
-        ))
-    }
-
-    /// Returns the time range to announce. It has no end, because new samples keep arriving.
-    pub(crate) fn range(&self) -> TimeRange {
-        TimeRange::new(self.mint, i64::MAX)
+        Some(farview_storeapi::notice::not_scraped(&self.external, due))
     }
 }

@@ -1,21 +1,24 @@
 //! StoreAPI over the data of one Prometheus.
 
-use crate::disk::Disk;
+mod relay;
+
+use crate::disk;
 use crate::metrics::Metrics;
-use crate::relay::{OpenResponse, Part, Relay, Source};
 use crate::state::{CurrentSnapshot, Snapshot};
+use crate::timeline::Timeline;
 use async_trait::async_trait;
 use farview_config::TimeOrDuration;
-use farview_leaf::{LeafRequest, LeafStore, SimpleAggregation, SimpleAnswer, pair};
+use farview_leaf::{LeafRequest, LeafStore, SimpleAggregation, SimpleAnswer};
 use farview_model::labels::is_legacy_name;
 use farview_model::time::unix_millis;
-use farview_model::{Budget, ErrorKind, Labels, Matcher, Slots, TimeRange, Warnings};
+use farview_model::{Budget, ErrorKind, Labels, Matcher, TimeRange, Warnings};
 use farview_prometheus::{Prometheus, ReadRequest};
 use farview_series::LabelRewriter;
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, Holding, LabelsAnswer, LabelsRequest, SelectRequest, SelectStream, Store, StoreError,
+    AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, SelectRequest, SelectStream, Store, StoreError,
 };
 use futures::future::BoxFuture;
+use relay::{OpenResponse, Part, Relay, Source};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio_util::task::AbortOnDropHandle;
@@ -41,14 +44,12 @@ pub(crate) struct PrometheusStore {
     pub(crate) limits: Limits,
     pub(crate) budget: Arc<Budget>,
     pub(crate) metrics: Metrics,
-    /// Set with `--store.read-blocks`.
-    pub(crate) disk: Option<Arc<Disk>>,
+    pub(crate) timeline: Arc<Timeline>,
+    /// `--store.read-blocks`
+    pub(crate) reads_blocks: bool,
     /// `--store.leaf.prometheus-aggregates`
     pub(crate) aggregates: bool,
 }
-
-/// Maximum memory of a list of series for the first replica of a pair, in bytes.
-const MAX_LISTING_BYTES: u64 = 64 << 20;
 
 /// A request without the matchers on external labels.
 pub(crate) struct ReducedRequest {
@@ -96,46 +97,28 @@ impl PrometheusStore {
         Some(ReducedRequest { matchers: rest, range })
     }
 
-    /// Lists the series, and returns them with the warnings of Prometheus.
-    async fn list(
-        &self,
-        request: &SelectRequest,
-        reduced: &ReducedRequest,
-    ) -> Result<(Source, Vec<String>), StoreError> {
-        let matchers = with_selective_matcher(&reduced.matchers);
-        // For a pair, the query service reads the samples instead of a long list, because they need no buffer.
-        let is_limited = pair::is_listing(request);
-        let mut held = self.budget.child("the list of series for a pair", MAX_LISTING_BYTES).reserve(0)?;
-        let (limit, memory) = if is_limited { (pair::MAX_SERIES + 1, Some(&mut held)) } else { (0, None) };
-        let (mut sets, warnings) =
-            self.prometheus.series(&matchers, reduced.range, limit, self.limits.timeout, memory).await?;
-        if is_limited && sets.len() > pair::MAX_SERIES {
-            let text = format!("the list for a pair has more than {} series", pair::MAX_SERIES);
-            return Err(StoreError::new(ErrorKind::LimitExceeded, text));
-        }
-        sets.sort();
-        Ok((Source::Listed(sets.into_iter(), held), warnings))
-    }
-
     /// Starts to read the series. Returns `None` if no series can match.
-    pub(crate) async fn open(
-        &self,
-        request: &SelectRequest,
-        reads_disk: bool,
-    ) -> Result<Option<OpenResponse>, StoreError> {
+    async fn open(&self, request: &SelectRequest, reads_disk: bool) -> Result<Option<OpenResponse>, StoreError> {
         let snapshot = self.ready()?;
         let Some(reduced) = self.reduce(&snapshot, &request.matchers, request.range) else { return Ok(None) };
         let budget = self.budget.child("--store.limits.request-bytes", self.limits.request_bytes);
         let has_label = |name: &str| snapshot.label_names.contains(name);
         let relabel = || LabelRewriter::new(&snapshot.external, &request.without_replica_labels, has_label, &budget);
         let generation = snapshot.generation;
-        if request.skip_chunks {
-            let (source, warnings) = self.list(request, &reduced).await?;
-            return Ok(Some(OpenResponse { parts: vec![Part::new(source, relabel()?)], warnings, generation }));
-        }
         let (matchers, mut range, mut parts) = (with_selective_matcher(&reduced.matchers), reduced.range, Vec::new());
-        if let Some(disk) = self.disk.as_ref().filter(|_| reads_disk)
-            && let Some((stream, rest)) = disk.read(&matchers, range, &budget).await
+        if self.timeline.lacks(&matchers).await {
+            return Ok(Some(OpenResponse { parts, warnings: Vec::new(), generation }));
+        }
+        if request.skip_chunks {
+            let (mut sets, warnings) = self.prometheus.series(&matchers, range, 0, self.limits.timeout).await?;
+            sets.sort();
+            parts.push(Part::new(Source::Listed(sets.into_iter()), relabel()?));
+            return Ok(Some(OpenResponse { parts, warnings, generation }));
+        }
+        if self.reads_blocks
+            && reads_disk
+            && let Some((stream, rest)) =
+                disk::read(&self.timeline, &self.prometheus.reader, &matchers, range, &budget).await
         {
             self.metrics.disk_reads.inc();
             parts.push(Part::new(Source::Disk(stream), relabel()?));
@@ -210,7 +193,7 @@ impl Store for PrometheusStore {
             // External labels have a value only if at least one series matches.
             if !reduced.matchers.is_empty() {
                 let matchers = with_selective_matcher(&reduced.matchers);
-                let (series, _) = self.prometheus.series(&matchers, reduced.range, 1, timeout, None).await?;
+                let (series, _) = self.prometheus.series(&matchers, reduced.range, 1, timeout).await?;
                 if series.is_empty() {
                     return Ok(LabelsAnswer::default());
                 }
@@ -225,11 +208,6 @@ impl Store for PrometheusStore {
 }
 
 impl LeafStore for PrometheusStore {
-    fn has_blocks(&self, _: &Holding, _: Option<Slots>) -> bool {
-        // Only stores stand in for other endpoints.
-        false
-    }
-
     fn aggregate<'a>(
         &'a self,
         request: &'a LeafRequest,

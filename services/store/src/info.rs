@@ -1,13 +1,16 @@
-//! The Info API: announces what the store serves.
+//! Tells query services what the store serves: the Info API, and a fingerprint for each block.
 
 use crate::block_set::BlockSet;
 use crate::select::Limits;
 use crate::status::Status;
-use crate::{fingerprints, leaf};
+use crate::{announced, leaf};
 use arc_swap::ArcSwap;
 use farview_model::{ErrorKind, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
+use farview_storeapi::fingerprints::{
+    Fingerprint, FingerprintSource, Fingerprints, FingerprintsRequest, UNSETTLED, hash,
+};
 use farview_storeapi::{Component, EndpointInfo, StoreError, StoreInfo, TsdbInfo};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
@@ -70,12 +73,35 @@ impl Info for BucketInfo {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             // Stores with the same blocks and limits return the same data.
             data_identity: format!("blocks-{:016x}", hasher.finish()),
-            data_version: fingerprints::version(&set, slots, served),
+            data_version: announced::version(&set, slots, served),
             notices,
             shards,
             leaf,
             ..EndpointInfo::default()
         };
         Ok(Response::new(info.to_proto()))
+    }
+}
+
+#[async_trait]
+impl FingerprintSource for BucketInfo {
+    async fn fingerprints(&self, request: FingerprintsRequest) -> Result<Fingerprints, StoreError> {
+        // Read the slots first, so that the block set read afterwards has all their blocks.
+        let slots = self.shards.as_ref().map(|shards| shards.info().slots);
+        let (set, status, served) = (self.blocks.load_full(), self.status.load_full(), self.limits.range());
+        let unlisted = (status.synced == 0).then(|| "the bucket has not been listed yet".to_owned());
+        if let Some(why) = unlisted.or_else(|| status.missing_since(request.range.mint).pop()) {
+            return Err(StoreError::new(ErrorKind::Unavailable, why));
+        }
+        if set.has_other_slots() {
+            return Err(StoreError::new(ErrorKind::Unavailable, "blocks are served in several slots during an update"));
+        }
+        let mut all = Fingerprints { data_version: announced::version(&set, slots, served), ..Fingerprints::default() };
+        for block in announced::blocks(&set, slots, served).filter(|block| block.range.overlaps(request.range)) {
+            let hash = if block.quarantined().is_some() { UNSETTLED } else { hash(block.content()) };
+            let fingerprint = Fingerprint { range: block.range.intersect(served), resolution: block.resolution, hash };
+            all.add(&request, block.external.labels(), fingerprint);
+        }
+        Ok(all)
     }
 }

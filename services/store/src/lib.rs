@@ -7,6 +7,7 @@
 //! - [`info`] announces what the store serves, and [`pages`] shows it in a browser.
 //! - [`siblings`] divides the blocks among several stores.
 
+mod announced;
 mod app;
 mod block;
 mod block_set;
@@ -15,7 +16,6 @@ mod config;
 mod downloads;
 mod error;
 mod facts;
-mod fingerprints;
 mod header;
 mod index_cache;
 mod info;

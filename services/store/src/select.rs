@@ -21,8 +21,8 @@ use crate::successors::Successors;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use farview_bootstrap::{Process, fit_memory};
-use farview_config::{PromDuration, TimeOrDuration};
-use farview_model::time::{rfc3339, unix_millis};
+use farview_config::TimeOrDuration;
+use farview_model::time::unix_millis;
 use farview_model::{Budget, BudgetExceeded, ErrorKind, Matcher, Slots, TimeRange};
 use farview_proto::hintspb;
 use farview_storeapi::request::matchers_from_proto;
@@ -181,15 +181,7 @@ impl BucketStore {
         });
         missing.extend(skipped.into_iter().map(|(why, gaps)| why + &times::describe(&gaps, range)));
         let coarser = set.coarser_only_range(range, matchers, resolutions.max, slots).filter(|_| !range.is_empty());
-        let coarser = coarser.map(|(range, resolution)| {
-            let (resolution, from, until) =
-                (PromDuration::from_millis(resolution.unsigned_abs()), rfc3339(range.mint), rfc3339(range.maxt));
-            // The query reads the resolution from this text.
-            Notice::Info(format!(
-                "between {from} and {until} there are only data with a resolution of {resolution}; \
-                 max_source_resolution={resolution} includes them"
-            ))
-        });
+        let coarser = coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution));
         Ok(Plan { blocks, missing, coarser })
     }
 

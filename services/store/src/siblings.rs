@@ -4,10 +4,7 @@ use crate::config::{Config, ShardMode};
 use crate::metrics::ShardMetrics;
 use anyhow::Context;
 use farview_bootstrap::{CancellationToken, Process, host_name};
-use farview_channels::{ClientTls, ServicePeers};
-use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
 use farview_shards::{Division, Member, Members, Shards};
-use std::sync::Arc;
 
 /// Sets up the division of blocks among stores, if it is enabled: this store's shards, and the task that watches the other stores. `bucket`
 /// is the name of the bucket.
@@ -41,8 +38,7 @@ pub(crate) fn watch(
         }
         services => services.to_vec(),
     };
-    let services = services.iter().map(|text| text.parse::<Target>());
-    let services = services.collect::<Result<Vec<_>, _>>().context("--farview.store-service")?;
+    let services = farview_siblings::parse_services(&services, "--farview.store-service")?;
     let name = flags.name.clone().unwrap_or_else(|| format!("{host}:{port}"));
     // Stores with different block selections must not divide the blocks among each other, so the selection is part of the group's identity.
     let selection = config.bucket.selector.read()?.map(|text| text.expose().to_owned()).unwrap_or_default();
@@ -51,13 +47,10 @@ pub(crate) fn watch(
     let group = format!("1-{:016x}", xxhash_rust::xxh64::xxh64(same.as_bytes(), 0));
     tracing::info!(name, group, ?services, "dividing the blocks with the other stores of the service");
     let member = Member { group, name, replicas: flags.replicas, hold: flags.hold.into() };
-    let hickory = HickoryConfig { name_servers: flags.dns_servers.clone(), ..HickoryConfig::default() };
-    let lookup = Arc::new(HickoryLookup::new(hickory).context("DNS")?);
-    // The connections use this store's own TLS settings. Queries, not this store, check what the others announce.
-    let tls = ClientTls::among_members(grpc.tls_cert.as_ref(), grpc.tls_key.as_ref())?;
-    let dns = process.registry.register(|registry| DnsMetrics::register(registry, &["farview_store_siblings"]));
     let shards = Shards::with_replica_labels(member, flags.replica_labels.clone());
-    let peers = ServicePeers::follow(services, lookup, tls, dns);
+    let (dns_servers, dns_metrics) = (flags.dns_servers.clone(), "farview_store_siblings");
+    let peers = farview_siblings::Siblings { services, dns_servers, dns_metrics, ..Default::default() }
+        .follow(grpc, process)?;
     peers.report_to(&process.facts);
     let members = Members::new(Some(peers), shards.clone(), instance_id.to_owned(), "--farview.store-name");
     Ok(Some((shards, Siblings { members, metrics })))

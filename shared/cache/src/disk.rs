@@ -4,7 +4,8 @@
 //! A record contains its key and a value with a checksum from [`outer`](super::outer). Incomplete, foreign or outdated records are treated
 //! as missing.
 
-use super::outer::{Backend, Watch, reason};
+use super::outer::{Backend, Outer, Watch, Writes, reason};
+use crate::SETS_AT_ONCE;
 use async_trait::async_trait;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -246,6 +247,18 @@ fn read(file: &File, place: RecordLocation, name: &str) -> Option<Bytes> {
     let (found, value) = head(&record)?;
     let whole = found == name.as_bytes() && HEAD + found.len() + value == record.len();
     whole.then(|| Bytes::from(record).slice(HEAD + name.len()..))
+}
+
+impl Outer {
+    /// Opens a cache of at most `max_bytes` in a folder.
+    ///
+    /// # Errors
+    /// If the folder cannot be used.
+    pub fn on_disk(folder: &Path, max_bytes: u64, watch: Watch) -> std::io::Result<Self> {
+        // Only one write at a time, because records are appended one after another.
+        let writes = Writes { max_item: 0, waiting: 10_000, at_once: 1, batch: SETS_AT_ONCE };
+        Ok(Self::new(Disk::open(folder, max_bytes, watch.clone())?, writes, watch))
+    }
 }
 
 #[cfg(test)]

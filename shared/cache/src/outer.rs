@@ -3,8 +3,6 @@
 //!
 //! Values are written in the background from a bounded queue. Each has a checksum over itself and its key.
 
-use crate::SETS_AT_ONCE;
-use crate::disk::Disk;
 use async_trait::async_trait;
 use bytes::{BufMut, Bytes, BytesMut};
 use futures::StreamExt;
@@ -14,7 +12,6 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use std::fmt;
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
@@ -82,16 +79,6 @@ impl Outer {
         }));
         let max_item = if writes.max_item == 0 { WAITING_BYTES } else { writes.max_item.min(WAITING_BYTES) };
         Self { backend, queue, room: Arc::new(Semaphore::new(WAITING_BYTES)), max_item, watch }
-    }
-
-    /// Opens a cache of at most `max_bytes` in a folder.
-    ///
-    /// # Errors
-    /// If the folder cannot be used.
-    pub fn on_disk(folder: &Path, max_bytes: u64, watch: Watch) -> std::io::Result<Self> {
-        // Only one write at a time, because records are appended one after another.
-        let writes = Writes { max_item: 0, waiting: 10_000, at_once: 1, batch: SETS_AT_ONCE };
-        Ok(Self::new(Disk::open(folder, max_bytes, watch.clone())?, writes, watch))
     }
 
     /// Returns the valid values of the keys, in the same order.

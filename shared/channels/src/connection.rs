@@ -65,7 +65,8 @@ fn is_retryable(error: &hyper::Error) -> bool {
         }
         cause = error.source();
     }
-    false
+    // hyper cancels the calls that it has queued when the connection ends.
+    error.is_canceled()
 }
 
 /// The settings of a connection that calls depend on.

@@ -1,6 +1,5 @@
 //! The members of a headless service, as seen by one of them.
 
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use farview_discovery::{Address, Discovery, DiscoveryConfig, DnsMetrics, Lookup, Target, Vitals};
@@ -9,7 +8,7 @@ use farview_storeapi::EndpointInfo;
 use tokio::sync::watch;
 use tonic::Status;
 
-use crate::{Channel, ChannelConfig, ClientTls, ClientTlsConfig, Dialer, FanOut, PeerConfig, PeerSet, Probe};
+use crate::{Channel, ChannelConfig, ClientTls, Dialer, FanOut, PeerConfig, PeerSet, Probe};
 
 /// Identifies members by their Info response.
 struct InfoProbe;
@@ -72,27 +71,5 @@ impl ServicePeers {
     /// Returns a watch channel that is notified when any member changes, see [`PeerSet::changes`].
     pub fn changes(&self) -> watch::Receiver<u64> {
         self.peers.changes()
-    }
-}
-
-impl ClientTls {
-    /// Returns the TLS client for connections between members of a service that all use the same certificate: TLS if
-    /// there is a certificate, without verifying the certificates of the others. Do not use it for data that must be
-    /// authenticated.
-    ///
-    /// # Errors
-    /// Fails if the files cannot be used.
-    pub fn among_members(
-        cert: Option<&PathBuf>,
-        key: Option<&PathBuf>,
-    ) -> Result<Option<Arc<Self>>, farview_config::Error> {
-        let Some(cert) = cert else { return Ok(None) };
-        let config = ClientTlsConfig {
-            cert_file: Some(cert.clone()),
-            key_file: key.cloned(),
-            insecure_skip_verify: true,
-            ..ClientTlsConfig::default()
-        };
-        Self::new(config).map(|tls| Some(Arc::new(tls)))
     }
 }

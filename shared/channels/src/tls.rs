@@ -28,6 +28,8 @@ pub struct ClientTlsConfig {
     pub server_name: Option<String>,
     /// Disables verification of the server's certificate, which allows man-in-the-middle attacks.
     pub insecure_skip_verify: bool,
+    /// Accepts a certificate of the CAs for any name.
+    pub any_name: bool,
     /// The minimum TLS version. The default is 1.2.
     pub min_version: TlsVersion,
     /// Maximum time since the last check of the files before a handshake. Default 10 s. After a failed handshake, the
@@ -43,6 +45,7 @@ impl Default for ClientTlsConfig {
             key_file: None,
             server_name: None,
             insecure_skip_verify: false,
+            any_name: false,
             min_version: TlsVersion::V1_2,
             follow: farview_config::tls::POLL,
         }
@@ -87,6 +90,7 @@ impl ClientTls {
             key: config.key_file.map(Into::into),
             server_name: None,
             skip_verify: config.insecure_skip_verify,
+            any_name: config.any_name,
             min_version: config.min_version,
             only_1_2: false,
             alpn: vec![b"h2".to_vec()],

@@ -7,6 +7,7 @@
 //! [`record`] and [`point`] define the encoding that segments of the journal, messages between members and the memory have in common. This
 //! crate does no I/O and reads no clock.
 
+mod changes;
 mod head;
 mod index;
 pub mod point;

@@ -32,11 +32,14 @@ impl Run {
         Self { cut, range: TimeRange::EMPTY, points: Vec::new(), compressed: 0, loose: 0 }
     }
 
-    pub(crate) fn add(&mut self, added: &[u8]) -> Result<(), RecordError> {
+    /// Adds points, and returns their time range.
+    pub(crate) fn add(&mut self, added: &[u8]) -> Result<TimeRange, RecordError> {
+        let mut range = TimeRange::EMPTY;
         for point in points(added) {
-            self.range = self.range.union(point?.range);
+            range = range.union(point?.range);
             self.loose = self.loose.saturating_add(1);
         }
+        self.range = self.range.union(range);
         if self.points.capacity() - self.points.len() < added.len() {
             self.points.reserve_exact(added.len().max(GROWTH).max(self.points.len() / 16));
         }
@@ -50,7 +53,7 @@ impl Run {
             }
             (self.compressed, self.loose) = (u32::try_from(self.points.len()).unwrap_or(u32::MAX), 0);
         }
-        Ok(())
+        Ok(range)
     }
 
     /// Returns the number of chunks. Without any, the points count as one.

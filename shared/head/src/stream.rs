@@ -1,6 +1,7 @@
 //! The series, exemplars and metadata with the same external labels.
 
 use crate::RecordError;
+use crate::changes::Changes;
 use crate::index::Index;
 use crate::record::{self, Kind, Record, RecordWriter};
 use crate::run::{Run, chunks};
@@ -70,6 +71,7 @@ struct Content {
     /// The values are the slots.
     exemplars: BTreeMap<Note, u8>,
     metadata: BTreeMap<Note, u8>,
+    changes: Changes,
     bytes: usize,
 }
 
@@ -103,7 +105,7 @@ impl Content {
         }
         let added = runs[at].add(record.value);
         self.bytes += runs[at].size_bytes();
-        added
+        added.map(|range| self.changes.add(range))
     }
 
     fn add_note(&mut self, cut: u64, record: &Record<'_>, max_exemplars: usize) -> Result<(), RecordError> {
@@ -140,6 +142,7 @@ impl Stream {
 
     fn change<T>(&self, change: impl FnOnce(&mut Content) -> T) -> T {
         let mut content = self.content.write();
+        content.changes.begin();
         let result = change(&mut content);
         *self.usage.lock() = Usage { series: content.series.len(), bytes: content.bytes };
         result
@@ -157,19 +160,23 @@ impl Stream {
     /// Keeps the data for whose cut and slot `keep` returns true.
     pub(crate) fn retain(&self, keep: impl Fn(u64, u8) -> bool) {
         self.change(|content| {
-            let mut freed = 0;
+            let (mut freed, mut removed, mut left) = (0, TimeRange::EMPTY, TimeRange::EMPTY);
             for Series { slot, runs, .. } in &mut content.series {
-                freed += runs.extract_if(.., |run| !keep(run.cut, *slot)).map(|run| run.size_bytes()).sum::<usize>();
+                for run in runs.extract_if(.., |run| !keep(run.cut, *slot)) {
+                    (freed, removed) = (freed + run.size_bytes(), removed.union(run.range));
+                }
+                left = runs.iter().fold(left, |left, run| left.union(run.range));
             }
+            content.changes.remove(removed, left);
             for notes in [&mut content.exemplars, &mut content.metadata] {
                 let removed = notes.extract_if(.., |note, slot| !keep(note.cut, *slot));
                 freed += removed.map(|(note, _)| note.size_bytes()).sum::<usize>();
             }
             content.bytes -= freed;
             if content.series.iter().any(|series| series.runs.is_empty()) {
-                let Content { series, exemplars, metadata, .. } = std::mem::take(content);
+                let Content { series, exemplars, metadata, changes, .. } = std::mem::take(content);
                 let bytes = exemplars.keys().chain(metadata.keys()).map(Note::size_bytes).sum();
-                *content = Content { exemplars, metadata, bytes, ..Content::default() };
+                *content = Content { exemplars, metadata, changes, bytes, ..Content::default() };
                 for series in series.into_iter().filter(|series| !series.runs.is_empty()) {
                     content.insert(series);
                 }
@@ -214,6 +221,11 @@ impl Stream {
             matchers.iter().all(|matcher| matcher.matches(series.labels.get(matcher.name()).unwrap_or_default()))
         });
         found
+    }
+
+    /// Returns the time ranges with samples that overlap `range`. Each has a number that changes with its samples, and is unique in this process.
+    pub fn versions(&self, range: TimeRange) -> Vec<(TimeRange, u64)> {
+        self.content.read().changes.within(range)
     }
 
     /// Returns the labels of the series in `slots`, and the number of chunks and the time range of all of them.

@@ -1,6 +1,5 @@
 //! The settings of an HTTP client. They have the keys of Prometheus' `http_config` and those of Thanos.
 
-use crate::oauth2::OAuth2Config;
 use crate::sigv4::SigV4Config;
 use farview_config::tls::TlsClientSection;
 use farview_config::{Secret, read_secret};
@@ -122,4 +121,20 @@ pub fn add_header(headers: &mut HeaderMap, name: &str, value: &str) -> Result<()
     value.set_sensitive(true);
     headers.append(name, value);
     Ok(())
+}
+
+/// The settings of OAuth 2.0.
+#[derive(Debug, Clone, Default, Deserialize)]
+#[serde(default)]
+pub(crate) struct OAuth2Config {
+    pub(crate) client_id: String,
+    pub(crate) client_secret: Option<Secret>,
+    pub(crate) client_secret_file: Option<PathBuf>,
+    pub(crate) scopes: Vec<String>,
+    pub(crate) token_url: String,
+    pub(crate) endpoint_params: BTreeMap<String, Secret>,
+    pub(crate) grant_type: Option<String>,
+    /// TLS and the proxy for the requests to `token_url`.
+    #[serde(rename = "*")]
+    pub(crate) client: HttpClientConfig,
 }

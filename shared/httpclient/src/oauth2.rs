@@ -1,13 +1,11 @@
 //! Access tokens from the client credentials grant of OAuth 2.0 (RFC 6749, section 4.4).
 
-use crate::config::secret;
-use crate::{HttpClient, HttpClientConfig, TOKEN_TIMEOUT, root_cause, small_body};
+use crate::config::{OAuth2Config, secret};
+use crate::{HttpClient, TOKEN_TIMEOUT, root_cause, small_body};
 use farview_config::{Error, Secret};
 use reqwest::Method;
-use serde::Deserialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::Instant;
@@ -16,21 +14,6 @@ use url::form_urlencoded::byte_serialize;
 
 /// Maximum time for which a token is used, in seconds.
 const MAX_LIFETIME: u64 = 3_600;
-
-#[derive(Debug, Clone, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct OAuth2Config {
-    client_id: String,
-    client_secret: Option<Secret>,
-    client_secret_file: Option<PathBuf>,
-    scopes: Vec<String>,
-    token_url: String,
-    endpoint_params: BTreeMap<String, Secret>,
-    grant_type: Option<String>,
-    /// TLS and the proxy for the requests to `token_url`.
-    #[serde(rename = "*")]
-    client: HttpClientConfig,
-}
 
 #[derive(Debug)]
 pub(crate) struct OAuth2 {

@@ -28,6 +28,7 @@ mod sizing;
 mod snapshots;
 mod storage;
 mod store;
+mod timeline;
 mod timing;
 mod upkeep;
 mod writer;
@@ -42,6 +43,7 @@ pub use peers::{Export, Peers, Recent};
 pub use segment::{Batch, MAX_BATCH_BYTES};
 pub use storage::{BucketStorage, Storage};
 pub use store::JournalStore;
+pub use timeline::JournalTimeline;
 pub use timing::{Timing, WINDOW, window_of};
 
 /// Runs work that needs much CPU time outside of the threads that serve connections.

@@ -132,6 +132,31 @@ impl JournalStore {
         Self { journal, limits, searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)) }
     }
 
+    /// Returns the journal that it serves.
+    pub fn journal(&self) -> &Arc<Journal> {
+        &self.journal
+    }
+
+    /// Returns the streams that have a series for one of the selectors. Fails if samples may be missing.
+    pub(crate) async fn streams_with(
+        &self,
+        selectors: &[Vec<Matcher>],
+        range: TimeRange,
+        slots: Slots,
+    ) -> Result<Vec<Arc<Stream>>, StoreError> {
+        let Scope { progress, missing, .. } = self.scope(Some(slots), range).await?;
+        missing.into_iter().try_for_each(|text| Err(unavailable(text)))?;
+        let mut all = Vec::new();
+        for matchers in selectors {
+            let streams = |found: Vec<(Arc<Stream>, _)>| Vec::from_iter(found.into_iter().map(|(stream, _)| stream));
+            all.extend(self.search((matchers.clone(), range, slots), streams).await);
+        }
+        all.sort_by(|a, b| a.external().cmp(b.external()));
+        all.dedup_by(|a, b| Arc::ptr_eq(a, b));
+        self.journal.check_held(&progress, slots)?;
+        Ok(all)
+    }
+
     async fn scope(&self, requested: Option<Slots>, range: TimeRange) -> Result<Scope, StoreError> {
         let journal = &self.journal;
         journal.catch_up(range.maxt).await;
@@ -215,6 +240,8 @@ impl JournalStore {
         Ok(LabelsAnswer { values, warnings })
     }
 }
+
+impl farview_leaf::LeafStore for JournalStore {}
 
 #[async_trait]
 impl Store for JournalStore {

@@ -1,7 +1,6 @@
 //! Calls a leaf.
 
 use crate::LeafRequest;
-use crate::pair::Remainder;
 use crate::series::memory_size;
 use bytes::Bytes;
 use farview_model::{Budget, ErrorKind, Reservation};
@@ -38,8 +37,6 @@ pub struct LeafAnswer {
     pub messages: u64,
     /// Their size.
     pub bytes: u64,
-    /// Set by the first replica of a pair.
-    pub remainder: Option<Remainder>,
     /// The memory of the result.
     pub held: Reservation,
 }
@@ -96,10 +93,9 @@ impl LeafCall {
             summary = message.summary;
             next = within(self.patience, self.rest.message()).await?;
         }
-        let EvaluateSummary { notes, total_samples, samples_read, peak_samples, series, chunks, remainder } =
+        let EvaluateSummary { notes, total_samples, samples_read, peak_samples, series, chunks, .. } =
             summary.ok_or_else(|| StoreError::new(ErrorKind::Unavailable, "the answer of the leaf ended early"))?;
         let stats = Stats { total_samples, samples_read, peak_samples, series, ..Stats::default() };
-        let remainder = remainder.map(|remainder| Remainder::from_proto(remainder, &mut held)).transpose()?;
-        Ok(LeafAnswer { part: PartAnswer { series: result, notes, stats }, chunks, messages, bytes, remainder, held })
+        Ok(LeafAnswer { part: PartAnswer { series: result, notes, stats }, chunks, messages, bytes, held })
     }
 }

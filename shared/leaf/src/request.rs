@@ -1,6 +1,6 @@
 //! The request to a leaf, and its conversion from and to protobuf.
 
-use farview_model::{Labels, Matcher, Slots};
+use farview_model::{ErrorKind, Labels, Matcher, Slots};
 use farview_promql::divide::{Fragment, Grid};
 use farview_proto::farview::EvaluateRequest;
 use farview_storeapi::info::{labels_from_proto, labels_to_proto};
@@ -25,8 +25,6 @@ pub struct LeafRequest {
     pub foreign: Vec<Labels>,
     /// Blocks of endpoints that are not queried. It is an error if the leaf lacks their samples.
     pub required: Vec<Holding>,
-    /// The replica labels of the leaf, if it is the first replica of a [`pair`](crate::pair). The aggregation must have one selector.
-    pub first_replica: Option<Labels>,
 }
 
 /// The settings of a query. A leaf has none of its own, so that they cannot differ from those of the query service.
@@ -56,6 +54,10 @@ impl LeafRequest {
     pub(crate) fn from_call(call: Request<EvaluateRequest>) -> Result<Self, StoreError> {
         let (tenant, slots) = (server::tenant(call.metadata())?, server::slots(call.metadata())?);
         let message = call.into_inner();
+        if message.first_replica.is_some() {
+            // Earlier versions read the series after this refusal.
+            return Err(StoreError::new(ErrorKind::Execution, "a leaf does not evaluate for the replicas of a pair"));
+        }
         let margins = [message.margin_before, message.margin_after].map(i64::from);
         let grid = Grid {
             start: message.first_step,
@@ -87,7 +89,6 @@ impl LeafRequest {
             own: message.own.iter().map(labels_from_proto).collect(),
             foreign: message.foreign.iter().map(labels_from_proto).collect(),
             required: message.required.into_iter().map(Holding::from_proto).collect(),
-            first_replica: message.first_replica.as_ref().map(labels_from_proto),
         })
     }
 
@@ -115,7 +116,7 @@ impl LeafRequest {
             own: self.own.iter().map(labels_to_proto).collect(),
             foreign: self.foreign.iter().map(labels_to_proto).collect(),
             required: self.required.iter().map(Holding::to_proto).collect(),
-            first_replica: self.first_replica.as_ref().map(labels_to_proto),
+            first_replica: None,
         };
         client::call(message, (&settings.tenant, self.slots), options)
     }

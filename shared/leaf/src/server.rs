@@ -1,18 +1,16 @@
 //! The gRPC service of a leaf.
 
-use crate::pair::Gapless;
 use crate::series::memory_size;
 use crate::source::{LeafSource, Progress};
-use crate::{LeafRequest, SimpleAggregation, SimpleAnswer};
-use farview_model::{Budget, ErrorKind, Slots};
+use crate::{LeafRequest, LeafStore, SimpleAggregation};
+use farview_model::{Budget, ErrorKind};
 use farview_promql::annotations::Severity;
 use farview_promql::engine::{Answer, Engine, EngineOptions, QueryContext, Stats, Value};
 use farview_promql::parse;
 use farview_proto::farview::leaf_server::{Leaf, LeafServer};
-use farview_proto::farview::{EvaluateRequest, EvaluateResponse, EvaluateSummary, Remainder};
+use farview_proto::farview::{EvaluateRequest, EvaluateResponse, EvaluateSummary};
+use farview_storeapi::StoreError;
 use farview_storeapi::query::series_to_proto;
-use farview_storeapi::{Holding, Store, StoreError};
-use futures::future::BoxFuture;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -26,17 +24,6 @@ use tracing::Instrument;
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 /// Approximate size of a message with series, in bytes.
 const MESSAGE_BYTES: u64 = 256 << 10;
-
-/// The data of a leaf.
-pub trait LeafStore: Store {
-    /// Reports whether the store returns all samples of these blocks of Prometheus when `slots` are requested.
-    fn has_blocks(&self, blocks: &Holding, slots: Option<Slots>) -> bool;
-
-    /// Evaluates an aggregation without the engine. Returns `None` if the store cannot do that with the same result.
-    fn aggregate<'a>(&'a self, _: &'a LeafRequest, _: &'a SimpleAggregation) -> BoxFuture<'a, Option<SimpleAnswer>> {
-        Box::pin(async { None })
-    }
-}
 
 /// The limits of a leaf.
 #[derive(Debug, Clone)]
@@ -125,14 +112,12 @@ impl LeafService {
         let budget = budget.child("--query.max-query-bytes", request.settings.max_bytes);
         // The engine allocates a value for each step of a scalar without asking the budget.
         let _steps = budget.reserve((request.fragment.grid.count as u64).min(u32::MAX.into()) * 8)?;
-        let gapless = request.first_replica.clone().map(|first| Gapless::new(Arc::clone(&self.store), first, &budget));
-        let gapless = gapless.transpose()?;
-        let store = gapless.clone().map_or_else(|| Arc::clone(&self.store), |gapless| gapless as _);
+        let store = Arc::clone(&self.store);
         if let Some(simple) = SimpleAggregation::of(&request)
             && let Some(answer) = store.aggregate(&request, &simple).await
             && let Some(answer) = simple.answer(&request, answer)
         {
-            return send(answer, &request.fragment.query, (0, None), &budget, out).await;
+            return send(answer, &request.fragment.query, 0, &budget, out).await;
         }
         let (cancellation, progress) = (Cancellation::default(), Arc::new(Progress::default()));
         let cancelled = Arc::clone(&cancellation.engine);
@@ -163,18 +148,11 @@ impl LeafService {
             }
         };
         let answer = answer.map_err(|error| StoreError::new(error.kind(), error.to_string()))?;
-        let remainder = gapless.as_ref().map(|gapless| gapless.remainder());
-        send(answer, &request.fragment.query, (progress.chunks(), remainder), &budget, out).await
+        send(answer, &request.fragment.query, progress.chunks(), &budget, out).await
     }
 }
 
-async fn send(
-    answer: Answer,
-    query: &str,
-    (chunks, remainder): (u64, Option<Remainder>),
-    budget: &Arc<Budget>,
-    out: &Sender,
-) -> Result<(), StoreError> {
+async fn send(answer: Answer, query: &str, chunks: u64, budget: &Arc<Budget>, out: &Sender) -> Result<(), StoreError> {
     let Value::Matrix(result) = answer.value else { return Err(internal("the result has no series")) };
     let _held = budget.reserve(result.iter().map(memory_size).sum())?;
     let (mut message, mut bytes) = (EvaluateResponse::default(), 0);
@@ -189,7 +167,7 @@ async fn send(
     let notes = [Severity::Warning, Severity::Info].map(|severity| answer.annotations.texts(severity, query)).concat();
     let Stats { total_samples, samples_read, peak_samples, series, .. } = answer.stats;
     message.summary =
-        Some(EvaluateSummary { notes, total_samples, samples_read, peak_samples, series, chunks, remainder });
+        Some(EvaluateSummary { notes, total_samples, samples_read, peak_samples, series, chunks, remainder: None });
     out.send(Ok(message)).await.map_err(internal)
 }
 
@@ -198,7 +176,7 @@ impl Leaf for LeafService {
     type EvaluateStream = ReceiverStream<Result<EvaluateResponse, Status>>;
 
     async fn evaluate(&self, call: Request<EvaluateRequest>) -> Result<Response<Self::EvaluateStream>, Status> {
-        let request = Arc::new(LeafRequest::from_call(call)?);
+        let request = Arc::new(LeafRequest::from_call(call).map_err(refusal)?);
         let (service, (out, messages)) = (self.clone(), mpsc::channel(2));
         let task = async move {
             let timeout = service.limits.timeout;

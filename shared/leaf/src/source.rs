@@ -1,11 +1,12 @@
 //! Provides the series of a leaf to the engine. Chunks stay in the buffers into which the store has read them.
 
-use crate::LeafRequest;
 use crate::series::{select_request, source_error, source_series};
+use crate::{LeafRequest, LeafStore};
 use farview_model::{Budget, ErrorKind, Labels, Reservation};
+use farview_promql::divide::{Divisible, Division};
 use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
 use farview_series::{AggrChunk, ChunkData, ChunkSeries, DedupFunc, Merge, SeriesReader};
-use farview_storeapi::{Frame, SelectRequest, Store, StoreError};
+use farview_storeapi::{Frame, SelectRequest, StoreError};
 use futures::StreamExt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -45,7 +46,7 @@ impl Progress {
 
 #[derive(Clone)]
 pub(crate) struct LeafSource {
-    pub(crate) store: Arc<dyn Store>,
+    pub(crate) store: Arc<dyn LeafStore>,
     pub(crate) request: Arc<LeafRequest>,
     pub(crate) budget: Arc<Budget>,
     pub(crate) progress: Arc<Progress>,
@@ -87,6 +88,11 @@ impl Queryable for LeafSource {
             held: None,
             _task: AbortOnDropHandle::new(self.runtime.spawn(task.instrument(self.span.clone()))),
         }))
+    }
+
+    fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {
+        let _within = (self.runtime.enter(), self.span.enter());
+        Ok(self.store.divide(&self.request, divisible, &self.budget))
     }
 }
 

@@ -1,15 +1,19 @@
 //! Makes a service a member of a journal: opens the buckets, finds the other members, and starts the tasks. Receivers and rulers use it.
 
 use anyhow::Context;
-use farview_bootstrap::{GrpcFlags, Process, host_name};
-use farview_channels::{ClientTls, ClientTlsConfig, ServicePeers};
-use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Target};
+use farview_bootstrap::{GrpcFlags, GrpcServerBuilder, Process, host_name};
 use farview_head::Head;
-use farview_journal::{BucketBlocks, BucketStorage, Catalog, GrpcPeers, Journal, JournalMetrics, Parts, Timing};
-use farview_model::Slots;
+use farview_journal::{
+    BucketBlocks, BucketStorage, Catalog, GrpcPeers, Journal, JournalMetrics, JournalService, JournalStore,
+    JournalTimeline, Parts, Timing,
+};
+use farview_leaf::{LeafLimits, LeafService};
+use farview_model::{Budget, Slots};
 use farview_objstore::{BucketConfig, BucketMetrics, Rights};
+use farview_proto::farview::journal_server::JournalServer;
 use farview_shards::{Division, Member, Members, Shards};
-use std::net::SocketAddr;
+use farview_siblings::Siblings;
+use farview_storeapi::{StoreServer, fingerprints};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,6 +25,13 @@ pub const FOLDER_INTERVAL: Duration = Duration::from_millis(50);
 /// Maximum time for ending the logs at shutdown.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Maximum number of aggregations that a member evaluates at a time. Query services read the series of further ones.
+const LEAF_CONCURRENCY: usize = 8;
+/// Maximum memory of these aggregations, in bytes.
+const LEAF_BYTES: u64 = 64 << 20;
+/// Maximum duration of an aggregation.
+const LEAF_TIMEOUT: Duration = Duration::from_mins(5);
+
 /// Describes how a member finds and calls the others.
 pub struct MemberSettings {
     /// The unique name of the member. Default: host name and gRPC port.
@@ -29,18 +40,10 @@ pub struct MemberSettings {
     pub name_flag: &'static str,
     /// The ID of this process.
     pub instance_id: String,
-    /// The headless services of all members. Without any, the member is alone.
-    pub services: Vec<Target>,
     /// Time to wait for a member that has disappeared before the others take over its series.
     pub hold: Duration,
-    /// DNS servers to use instead of those of the system.
-    pub dns_servers: Vec<SocketAddr>,
-    /// The prefix of the DNS metrics.
-    pub dns_metrics: &'static str,
-    /// Whether calls use TLS even if the gRPC server does not.
-    pub secure: bool,
-    /// The TLS files for calls. Those of the gRPC server replace missing ones.
-    pub tls: ClientTlsConfig,
+    /// The other members. Without any service, the member is alone.
+    pub siblings: Siblings,
 }
 
 /// Describes a journal and its blocks.
@@ -82,30 +85,12 @@ impl Membership {
     pub fn new(group: String, settings: MemberSettings, grpc: &GrpcFlags, process: &Process) -> anyhow::Result<Self> {
         let name = settings.name.clone().unwrap_or(format!("{}:{}", host_name()?, grpc.address.port()));
         let shards = Shards::new(Member { group, name, replicas: OWNERS, hold: settings.hold });
-        let peers = (!settings.services.is_empty()).then(|| find_peers(&settings, grpc, process)).transpose()?;
+        let siblings = Some(settings.siblings).filter(|siblings| !siblings.services.is_empty());
+        let peers = siblings.map(|siblings| siblings.follow(grpc, process)).transpose()?;
         peers.iter().for_each(|peers| peers.report_to(&process.facts));
         let members = Members::new(peers, shards.clone(), settings.instance_id, settings.name_flag);
         Ok(Self { shards, members: Arc::new(members) })
     }
-}
-
-fn find_peers(settings: &MemberSettings, grpc: &GrpcFlags, process: &Process) -> anyhow::Result<ServicePeers> {
-    let own = settings.tls.clone();
-    let tls = ClientTlsConfig {
-        cert_file: own.cert_file.or(grpc.tls_cert.clone()),
-        key_file: own.key_file.or(grpc.tls_key.clone()),
-        ca_file: own.ca_file.or(grpc.tls_client_ca.clone()),
-        ..own
-    };
-    let tls = (settings.secure || grpc.tls_cert.is_some()).then(|| ClientTls::new(tls).map(Arc::new));
-    let lookup =
-        HickoryLookup::new(HickoryConfig { name_servers: settings.dns_servers.clone(), ..HickoryConfig::default() });
-    Ok(ServicePeers::follow(
-        settings.services.clone(),
-        Arc::new(lookup.context("DNS")?),
-        tls.transpose().context("TLS for calls to other members")?,
-        process.registry.register(|registry| DnsMetrics::register(registry, &[settings.dns_metrics])),
-    ))
 }
 
 /// Opens the buckets of the journal and of the blocks.
@@ -173,4 +158,14 @@ pub async fn join(
         Ok(())
     });
     Ok((journal, membership))
+}
+
+/// Adds the gRPC services by which query services and other members read the journal.
+pub fn serve(grpc: GrpcServerBuilder, store: Arc<JournalStore>, shards: Shards) -> GrpcServerBuilder {
+    let budget = Budget::root("the memory for aggregations", LEAF_BYTES);
+    let limits = LeafLimits { concurrency: LEAF_CONCURRENCY, budget, request_bytes: LEAF_BYTES, timeout: LEAF_TIMEOUT };
+    grpc.add_service(JournalServer::new(JournalService(Arc::clone(store.journal()))))
+        .add_service(fingerprints::server(Arc::new(JournalTimeline::new(Arc::clone(&store), shards))))
+        .add_service(LeafService::server(Arc::<JournalStore>::clone(&store), limits))
+        .add_service(StoreServer::new(store))
 }

@@ -219,27 +219,6 @@ impl Prometheus {
         Ok(Labels::from_pairs(file.global.external_labels))
     }
 
-    /// Returns the maximum age of the late samples that Prometheus accepts, in ms; 0 if it accepts none.
-    pub async fn out_of_order_window(&self, timeout: Duration) -> Result<i64, StoreError> {
-        #[derive(Deserialize)]
-        struct File {
-            storage: Option<Storage>,
-        }
-        #[derive(Deserialize)]
-        struct Storage {
-            tsdb: Option<Tsdb>,
-        }
-        #[derive(Deserialize)]
-        struct Tsdb {
-            out_of_order_time_window: Option<farview_config::PromDuration>,
-        }
-        let file: File = self.configuration(timeout).await?;
-        Ok(file
-            .storage
-            .and_then(|storage| storage.tsdb?.out_of_order_time_window)
-            .map_or(0, |window| window.as_millis()))
-    }
-
     /// Reads the loaded configuration file.
     async fn configuration<T: serde::de::DeserializeOwned>(&self, timeout: Duration) -> Result<T, StoreError> {
         #[derive(Deserialize)]

@@ -1,7 +1,7 @@
 //! Lists series without their samples.
 
 use crate::{Prometheus, selector, times};
-use farview_model::{Labels, Matcher, Reservation, TimeRange};
+use farview_model::{Labels, Matcher, TimeRange};
 use farview_storeapi::StoreError;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
@@ -17,14 +17,13 @@ impl Prometheus {
         range: TimeRange,
         limit: usize,
         timeout: Duration,
-        held: Option<&mut Reservation>,
     ) -> Result<(Vec<Labels>, Vec<String>), StoreError> {
         let mut params = vec![("match[]", selector(matchers))];
         params.extend(times(range));
         if limit > 0 {
             params.push(("limit", limit.to_string()));
         }
-        let answer = self.call::<Vec<JsonLabels>>("/api/v1/series", &params, timeout, held).await?;
+        let answer = self.call::<Vec<JsonLabels>>("/api/v1/series", &params, timeout, None).await?;
         Ok((answer.data.into_iter().map(|labels| labels.0).collect(), answer.warnings))
     }
 }

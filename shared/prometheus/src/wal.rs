@@ -1,4 +1,4 @@
-//! Follows the write-ahead log of a running Prometheus, to learn the timestamps of the samples that it accepts.
+//! Follows the write-ahead log of a running Prometheus, to learn the timestamps of the samples that it accepts, and the names of new metrics.
 //!
 //! The format is described in `tsdb/docs/format/wal.md` of Prometheus. Prometheus writes a sample to the log before queries can see it.
 
@@ -20,6 +20,8 @@ const MAX_RECORD: usize = 64 << 20;
 #[derive(Debug)]
 pub struct WalTail {
     folder: PathBuf,
+    /// The segment in which the reader began.
+    first: u32,
     segment: u32,
     file: File,
     offset: u64,
@@ -39,20 +41,40 @@ fn segment_path(folder: &Path, number: u32) -> PathBuf {
     folder.join(format!("{number:08}"))
 }
 
+fn segments(folder: &Path) -> Result<impl Iterator<Item = u32>> {
+    Ok(std::fs::read_dir(folder)?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()))
+}
+
 impl WalTail {
     /// Starts at the end of the log in `folder`.
     ///
     /// # Errors
     /// If the folder has no readable segment.
     pub fn open(folder: &Path) -> Result<Self> {
-        let numbers = std::fs::read_dir(folder)?.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok());
-        let segment = numbers.max().ok_or_else(|| invalid("the log has no segment"))?;
-        let file = File::open(segment_path(folder, segment))?;
-        let offset = file.metadata()?.len() / PAGE * PAGE;
-        let mut this = Self { folder: folder.to_owned(), segment, file, offset, record: None };
+        let mut this = Self::at_segment(folder, segments(folder)?.max())?;
+        this.offset = this.file.metadata()?.len() / PAGE * PAGE;
         // Only the start of a page is known to be that of a fragment.
         this.records(&mut |_| Ok(()))?;
         Ok(this)
+    }
+
+    /// Starts at the beginning of the log in `folder`. The log of out-of-order samples has the same format.
+    ///
+    /// # Errors
+    /// If the folder has no readable segment.
+    pub fn open_at_start(folder: &Path) -> Result<Self> {
+        Self::at_segment(folder, segments(folder)?.min())
+    }
+
+    fn at_segment(folder: &Path, segment: Option<u32>) -> Result<Self> {
+        let segment = segment.ok_or_else(|| Error::new(ErrorKind::NotFound, "the log has no segment"))?;
+        let file = File::open(segment_path(folder, segment))?;
+        Ok(Self { folder: folder.to_owned(), first: segment, segment, file, offset: 0, record: None })
+    }
+
+    /// Reports whether Prometheus has deleted a segment that was read.
+    pub fn is_truncated(&self) -> bool {
+        !segment_path(&self.folder, self.first).exists()
     }
 
     /// Returns the number of the segment that is being read.
@@ -60,13 +82,26 @@ impl WalTail {
         self.segment
     }
 
-    /// Reads to the end of the log, and calls `sample` with the timestamp of each new sample, in ms.
+    /// Reads to the end of the log, and calls `sample` with the timestamp of each new sample, in ms. `metric` gets the name of each new
+    /// series.
     ///
     /// # Errors
     /// If samples may have changed in another way: series were deleted, a record is unknown or damaged, or the log was repaired or
     /// replaced. The reader cannot continue after an error.
-    pub fn read(&mut self, sample: &mut impl FnMut(i64)) -> Result<()> {
-        self.records(&mut |record| timestamps(record, sample))
+    pub fn read(&mut self, sample: &mut impl FnMut(i64), metric: &mut impl FnMut(&[u8])) -> Result<()> {
+        self.records(&mut |record| match record {
+            [1, series @ ..] => metric_names(series, metric).ok_or_else(|| invalid("a record of series is incomplete")),
+            _ => timestamps(record, sample),
+        })
+    }
+
+    /// Reports whether nothing was written since the last read.
+    pub fn is_at_end(&self) -> bool {
+        let is_read = |now: std::fs::Metadata| {
+            now.len() == self.offset && self.file.metadata().is_ok_and(|open| open.ino() == now.ino())
+        };
+        !segment_path(&self.folder, self.segment.saturating_add(1)).exists()
+            && std::fs::metadata(segment_path(&self.folder, self.segment)).is_ok_and(is_read)
     }
 
     fn records(&mut self, each: &mut impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
@@ -149,12 +184,28 @@ impl WalTail {
     }
 }
 
+/// Calls `metric` with the name of each series in a record of series.
+fn metric_names(series: &[u8], metric: &mut impl FnMut(&[u8])) -> Option<()> {
+    let mut fields = Fields(series);
+    while !fields.0.is_empty() {
+        // The number of the series.
+        fields.floats(1)?;
+        for _ in 0..fields.unsigned()? {
+            let (name, value) = (fields.text()?, fields.text()?);
+            if name == farview_model::METRIC_NAME.as_bytes() {
+                metric(value);
+            }
+        }
+    }
+    Some(())
+}
+
 /// Calls `sample` with the timestamps of a record.
 fn timestamps(record: &[u8], sample: &mut impl FnMut(i64)) -> Result<()> {
     let Some((kind, rest)) = record.split_first() else { return Ok(()) };
     let skip_value: fn(&mut Fields<'_>) -> Option<()> = match kind {
-        // Series, exemplars, markers of mapped chunks and metadata.
-        1 | 4..=6 => return Ok(()),
+        // Exemplars, markers of mapped chunks and metadata.
+        4..=6 => return Ok(()),
         2 => |fields| fields.floats(1),
         3 => return Err(invalid("series were deleted")),
         7 | 9 => |fields| fields.histogram(false),
@@ -179,7 +230,12 @@ fn timestamps(record: &[u8], sample: &mut impl FnMut(i64)) -> Result<()> {
 /// The rest of a record. The methods consume fields.
 struct Fields<'a>(&'a [u8]);
 
-impl Fields<'_> {
+impl<'a> Fields<'a> {
+    fn text(&mut self) -> Option<&'a [u8]> {
+        let len = usize::try_from(self.unsigned()?).ok()?;
+        self.0.split_off(..len)
+    }
+
     fn unsigned(&mut self) -> Option<u64> {
         prost::encoding::decode_varint(&mut self.0).ok()
     }
@@ -264,15 +320,19 @@ mod tests {
                 }
                 for piece in bytes.chunks(piece) {
                     file.write_all(piece).unwrap();
-                    tail.read(&mut |t| seen.push(t)).unwrap();
+                    tail.read(&mut |t| seen.push(t), &mut |_| ()).unwrap();
                 }
             }
+            prop_assert_eq!(&seen, &written);
+            seen.clear();
+            WalTail::open_at_start(dir.path()).unwrap().read(&mut |t| seen.push(t), &mut |_| ()).unwrap();
             prop_assert_eq!(seen, written);
         }
 
         #[test]
         fn no_record_causes_a_panic(kind in 0..12u8, rest in prop::collection::vec(any::<u8>(), 0..200)) {
             let _ = timestamps(&[&[kind][..], &rest].concat(), &mut |_| ());
+            metric_names(&rest, &mut |_| ());
         }
     }
 
@@ -282,8 +342,8 @@ mod tests {
         let mut file = File::create(segment_path(dir.path(), 0)).unwrap();
         let mut tail = WalTail::open(dir.path()).unwrap();
         file.write_all(&[&[1, 0, 1][..], &checksum(&[3]).to_be_bytes(), &[3]].concat()).unwrap();
-        assert_eq!(tail.read(&mut |_| ()).unwrap_err().to_string(), "series were deleted");
-        WalTail::open(dir.path()).unwrap().read(&mut |_| ()).unwrap();
+        assert_eq!(tail.read(&mut |_| (), &mut |_| ()).unwrap_err().to_string(), "series were deleted");
+        WalTail::open(dir.path()).unwrap().read(&mut |_| (), &mut |_| ()).unwrap();
     }
 
     #[test]
@@ -309,11 +369,11 @@ mod tests {
         log(&mut bytes, 5, 3);
         std::fs::write(&path, &bytes).unwrap();
         let mut tail = WalTail::open(dir.path()).unwrap();
-        tail.read(&mut |_| ()).unwrap();
+        tail.read(&mut |_| (), &mut |_| ()).unwrap();
         std::fs::remove_file(&path).unwrap();
         bytes[20] ^= 1;
         std::fs::write(&path, &bytes).unwrap();
-        assert_eq!(tail.read(&mut |_| ()).unwrap_err().to_string(), "the log was replaced");
+        assert_eq!(tail.read(&mut |_| (), &mut |_| ()).unwrap_err().to_string(), "the log was replaced");
         let damaged = WalTail::open(dir.path());
         assert_eq!(damaged.unwrap_err().to_string(), "a fragment has a wrong checksum");
     }

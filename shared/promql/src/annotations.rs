@@ -3,6 +3,7 @@
 use crate::ast::Span;
 use crate::parse::line_and_column;
 use crate::quote::quote;
+use farview_model::TimeRange;
 use farview_model::number::{format_g, format_g_rounded};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
@@ -101,6 +102,10 @@ impl Detail {
 /// Maximum number of annotations per severity in a response, as in Prometheus.
 const SHOWN: usize = 10;
 
+fn is_about_the_expression(text: &str) -> bool {
+    ["metric might not be a counter", "sort is ineffective"].iter().any(|start| text.starts_with(start))
+}
+
 impl Annotations {
     /// Adds a warning about the expression at `span`. `text` has no prefix and no position.
     pub fn warn(&self, span: Span, text: impl Into<String>) {
@@ -129,9 +134,33 @@ impl Annotations {
         }
     }
 
+    /// Adds the annotations of other steps of the same query.
+    pub fn absorb(&self, other: Self) {
+        for ((severity, text), Annotation { span, detail }) in other.0.into_inner() {
+            self.add(severity, span, text, detail);
+        }
+    }
+
     /// Returns whether there are no annotations.
     pub fn is_empty(&self) -> bool {
         self.0.lock().is_empty()
+    }
+
+    /// Returns the annotations that are about the expression, and thus hold for any steps.
+    pub fn about_the_expression(&self) -> Self {
+        let mut all = self.0.lock().clone();
+        all.retain(|(_, text), _| is_about_the_expression(text));
+        Self(Mutex::new(all))
+    }
+
+    /// Returns the evaluation times that the other annotations are about, in ms. All times if they do not tell.
+    pub fn times(&self) -> TimeRange {
+        let times = |((_, text), entry): (&(Severity, String), &Annotation)| match entry.detail {
+            Detail::Raised { mint, maxt, .. } => TimeRange::new(mint, maxt),
+            _ if is_about_the_expression(text) => TimeRange::EMPTY,
+            _ => TimeRange::ALL,
+        };
+        self.0.lock().iter().map(times).fold(TimeRange::EMPTY, TimeRange::union)
     }
 
     /// Returns all messages with this severity and their positions in `query`.

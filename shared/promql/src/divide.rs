@@ -2,6 +2,7 @@
 
 use crate::distribute::{Distributable, Distributed};
 pub use crate::grid::Grid;
+pub use crate::profile::Placement;
 use farview_model::TimeRange;
 use std::ops::Range;
 
@@ -55,22 +56,6 @@ pub struct Segment {
     pub steps: Range<usize>,
     /// The evaluation at leaves, or the reason why the steps are computed from series.
     pub leaves: Result<Box<dyn Distributed>, String>,
-}
-
-/// The place where some steps of an aggregation are evaluated, for `explain`.
-#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
-pub struct Placement {
-    /// Time of the first step, in the format of RFC 3339.
-    pub from: String,
-    /// Time of the last step.
-    pub to: String,
-    /// Number of steps.
-    pub steps: usize,
-    /// The leaves. Empty if the steps are computed from series.
-    pub leaves: Vec<String>,
-    /// The reason why they are computed from series.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub reason: Option<String>,
 }
 
 /// The part of a query that a leaf evaluates.

@@ -1,7 +1,7 @@
 //! The query engine: evaluates a query and returns its result.
 
 pub use crate::answer::{Answer, Series, Stats, Timings, Value};
-use crate::ast::{Expr, ValueType};
+use crate::ast::{Expr, Node, ValueType};
 use crate::divide::Fragment;
 pub use crate::error::Error;
 use crate::exec;
@@ -26,6 +26,23 @@ pub struct Engine {
 
 /// Stack size of the thread that evaluates a query. It is sufficient for the highest tree that the parser accepts.
 const STACK_BYTES: usize = 64 << 20;
+/// Expressions below this height fit into the usual stack of a thread, so that they need no thread of their own.
+const MAX_HEIGHT_IN_PLACE: usize = 16;
+
+/// Returns whether the tree of an expression has fewer than `height` levels.
+fn is_lower_than(expr: &Expr, height: usize) -> bool {
+    let is_lower = |inner: &Expr| is_lower_than(inner, height - 1);
+    height > 1
+        && match &expr.node {
+            Node::Number(_) | Node::String(_) | Node::Vector(_) | Node::Matrix(_) => true,
+            Node::Paren(inner) => is_lower(inner),
+            Node::Unary(unary) => is_lower(&unary.expr),
+            Node::Subquery(subquery) => is_lower(&subquery.expr),
+            Node::Binary(binary) => is_lower(&binary.lhs) && is_lower(&binary.rhs),
+            Node::Aggregate(aggregate) => is_lower(&aggregate.expr) && aggregate.param.as_deref().is_none_or(is_lower),
+            Node::Call(call) => call.args.iter().all(is_lower),
+        }
+}
 
 impl Engine {
     /// Creates an engine and starts its worker threads.
@@ -139,7 +156,7 @@ impl Engine {
             return Err(Error::Invalid("expected an instant vector and at least one step".to_owned()));
         }
         let when = if step == 0 { When::instant(start) } else { When::range(&expr, start, end, step)? };
-        self.evaluate(cx, source, (&expr, None), When { fragment: Some(grid), ..when })
+        self.evaluate(cx, source, (&expr, Some(&fragment.query)), When { fragment: Some(grid), ..when })
     }
 
     /// Returns the operators of `query` without evaluating it. A `step` of 0 means an instant query at `start`.
@@ -173,7 +190,8 @@ impl Engine {
         query: (&Expr, Option<&str>),
         when: When,
     ) -> Result<Answer, Error> {
-        self.with_stack(|| self.evaluate_in_place(cx, source, query, when))
+        let evaluate = || self.evaluate_in_place(cx, source, query, when);
+        if is_lower_than(query.0, MAX_HEIGHT_IN_PLACE) { evaluate() } else { self.with_stack(evaluate) }
     }
 
     fn evaluate_in_place(

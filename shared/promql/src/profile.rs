@@ -1,6 +1,5 @@
 //! The operator tree that `explain` and `analyze` return.
 
-use crate::divide::Placement;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -133,4 +132,20 @@ impl Recording {
             children: children.map(|i| self.subtree(i)).collect(),
         }
     }
+}
+
+/// The place where some steps of an aggregation are evaluated, for `explain`.
+#[derive(Debug, Clone, PartialEq, Eq, serde::Serialize)]
+pub struct Placement {
+    /// Time of the first step, in the format of RFC 3339.
+    pub from: String,
+    /// Time of the last step.
+    pub to: String,
+    /// Number of steps.
+    pub steps: usize,
+    /// The leaves. Empty if the steps are computed from series.
+    pub leaves: Vec<String>,
+    /// The reason why they are computed from series.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
 }

@@ -5,6 +5,7 @@
 
 mod builtins;
 mod exec;
+mod function;
 mod functions;
 mod humanize;
 mod lex;
@@ -14,7 +15,7 @@ mod time;
 mod tree;
 mod value;
 
-pub(crate) use exec::Environment;
+pub(crate) use function::Environment;
 pub use functions::query_escape;
 pub(crate) use value::Value;
 
@@ -27,6 +28,11 @@ const MAX_DEPTH: usize = 100;
 const MAX_BYTES: usize = 1 << 20;
 /// Maximum number of actions, function calls and iterations in an expansion.
 const MAX_STEPS: usize = 1_000_000;
+
+/// Returns an error if a string is too long.
+fn check_size(bytes: usize) -> Result<(), String> {
+    if bytes > MAX_BYTES { Err(format!("exceeded the maximum size of {MAX_BYTES} bytes")) } else { Ok(()) }
+}
 
 /// The variables of alerts, and the fields that they refer to.
 const ALERT_VARIABLES: [(&str, &str); 4] = [

@@ -10,6 +10,7 @@ mod columns;
 pub(crate) mod fill;
 pub(crate) mod lane;
 pub(crate) mod list;
+mod nearby;
 pub(crate) mod order;
 mod patch;
 mod schedule;
@@ -27,7 +28,6 @@ use list::List;
 use smallvec::SmallVec;
 use std::ops::Range;
 
-pub use lane::is_edge_gap;
 pub use stored::{combine_replicas, merge_overlaps};
 
 /// Combines decoded samples, given as one list per source with the preferred source first. Appends the samples in

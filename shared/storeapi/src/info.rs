@@ -24,6 +24,47 @@ impl Component {
     pub const QUERY: &'static str = "query";
 }
 
+/// The kind of an endpoint. Its name stays in [`EndpointInfo::component`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// A sidecar of a Prometheus server.
+    Sidecar,
+    /// A store gateway.
+    Store,
+    /// A query service.
+    Query,
+    /// A receiver.
+    Receive,
+    /// A ruler.
+    Rule,
+    /// Any other server of the StoreAPI.
+    Other,
+}
+
+impl Role {
+    /// Returns the role with this name of Thanos.
+    pub fn of(component: &str) -> Self {
+        match component {
+            Component::SIDECAR => Self::Sidecar,
+            Component::STORE => Self::Store,
+            Component::QUERY => Self::Query,
+            "receive" => Self::Receive,
+            "rule" => Self::Rule,
+            _ => Self::Other,
+        }
+    }
+
+    /// Reports whether it is the origin of its samples, and does not serve those of others.
+    pub fn has_own_data(self) -> bool {
+        !matches!(self, Self::Store | Self::Query)
+    }
+
+    /// Reports whether it keeps its samples in a journal if it has slots. Receivers and rulers of Thanos have none.
+    pub fn has_journal(self) -> bool {
+        matches!(self, Self::Receive | Self::Rule)
+    }
+}
+
 /// The information about an endpoint. APIs that are `None` or `false` are not supported by it.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct EndpointInfo {
@@ -120,6 +161,21 @@ pub struct TsdbInfo {
 }
 
 impl EndpointInfo {
+    /// Returns the kind of the endpoint.
+    pub fn role(&self) -> Role {
+        Role::of(&self.component)
+    }
+
+    /// Reports whether it is a receiver or ruler of Farview. The members of a journal divide its series among each other.
+    pub fn is_journal_member(&self) -> bool {
+        self.role().has_journal() && self.shards.is_some()
+    }
+
+    /// Returns the time range of its data. All times if it has not announced any.
+    pub fn range(&self) -> TimeRange {
+        self.store.as_ref().map_or(TimeRange::ALL, |store| store.range)
+    }
+
     /// Converts the protobuf message.
     pub fn from_proto(response: info::InfoResponse) -> Self {
         let farview = response.farview.unwrap_or_default();

@@ -10,7 +10,8 @@
 //! - [`federated`] has client and server for the APIs of rules, targets, metadata, exemplars and TSDB statistics.
 //! - [`query`] has the client for the Query API, which evaluates PromQL.
 //! - [`EndpointInfo`] is the information that an endpoint returns about itself.
-//! - [`fingerprints`] has client and server for the hashes by which query services validate kept answers.
+//! - [`fingerprints`] has client and server for the hashes by which query services validate cached answers.
+//! - [`notice`] writes and reads the messages about missing data.
 //! - [`status`] defines the mapping between kinds of errors and gRPC codes.
 
 mod answer;
@@ -24,7 +25,7 @@ pub mod frame;
 pub mod histogram;
 mod holding;
 pub mod info;
-mod notice;
+pub mod notice;
 pub mod query;
 pub mod request;
 pub mod server;
@@ -38,8 +39,8 @@ pub use client::{CallOptions, FrameStream, StoreClient};
 pub use error::StoreError;
 pub use frame::{DecodedFrame, Frame};
 pub use holding::{Extent, Holding};
-pub use info::{Component, EndpointInfo, MissingData, ShardsInfo, StoreInfo, TsdbInfo};
-pub use notice::Notice;
+pub use info::{Component, EndpointInfo, MissingData, Role, ShardsInfo, StoreInfo, TsdbInfo};
+pub use notice::{Cause, Notice};
 pub use request::{LabelsRequest, PartialResponse, QueryHints, SelectRequest, ShardInfo};
 pub use server::StoreServer;
 pub use store::{LabelsAnswer, SelectStream, Store};

@@ -1,6 +1,18 @@
 //! Messages that accompany an answer.
+//!
+//! The gRPC APIs carry them as text, which Thanos and earlier versions pass on. Only this file writes and reads the texts that have a
+//! [`Cause`]. Their wording is therefore a part of the protocol.
 
+use crate::{MissingData, StoreError, times};
+use farview_model::quote::unquote;
+use farview_model::time::rfc3339;
+use farview_model::{ErrorKind, Labels, TimeRange};
 use std::fmt;
+
+/// Maximum number of label sets in the message about a failed endpoint.
+const MAX_SETS: usize = 3;
+/// The units of a resolution, with their lengths in ms.
+const UNITS: [(&str, i64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
 /// The prefix of infos in protobuf messages. Clients that do not know it show them as warnings.
 const INFO: &str = "info: ";
@@ -24,6 +36,166 @@ impl Notice {
     }
 }
 
+/// The reason for a notice.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Cause {
+    /// A query service lacks the data of an endpoint. The labels are those that all of these data have.
+    Missing(MissingData),
+    /// Some times have only data of this resolution, in ms. It is coarser than the request allows.
+    Coarser(i64),
+    /// Prometheus has restarted and has not scraped yet.
+    NotScraped,
+    /// No store of a Thanos query service matches the request. Nothing is missing.
+    NothingMatched,
+    /// Anything else.
+    Other,
+}
+
+impl Notice {
+    /// Returns the message.
+    pub fn text(&self) -> &str {
+        let (Self::Warning(text) | Self::Info(text)) = self;
+        text
+    }
+
+    /// Returns the times that the message is about.
+    pub fn times(&self) -> TimeRange {
+        times::parse(self.text())
+    }
+
+    /// Returns the address of the endpoint that has sent the message, if a query service has forwarded it.
+    pub fn origin(&self) -> Option<&str> {
+        without_addresses(self.text()).0
+    }
+
+    /// Returns the reason. `now` is in Unix ms.
+    pub fn cause(&self, now: i64) -> Cause {
+        let text = without_addresses(self.text()).1;
+        if let Some(missing) = parse_missing(text, now) {
+            Cause::Missing(missing)
+        } else if let Some(resolution) = parse_coarser(text) {
+            Cause::Coarser(resolution)
+        } else if text.contains("has not scraped all targets yet") {
+            Cause::NotScraped
+        } else if text.contains("No StoreAPIs matched for this query") {
+            Cause::NothingMatched
+        } else {
+            Cause::Other
+        }
+    }
+}
+
+/// Returns the message about an endpoint that is not available. `is_known` tells whether it has ever announced its data.
+pub fn missing(data: &MissingData, is_known: bool, now: i64) -> String {
+    let MissingData { component, endpoint, labels, since, problem, replica_answers } = data;
+    let seconds = now.saturating_sub(*since).max(0) / 1_000;
+    let state = match (is_known, replica_answers) {
+        (false, true) => "is new and has not answered yet".to_owned(),
+        (false, false) if component == "store" => "is still starting, so its data may be missing".to_owned(),
+        (false, false) => "has not answered yet, so its data may be missing".to_owned(),
+        (true, true) => format!("with {labels} is missing for {seconds}s, its replica answers for it"),
+        (true, false) => format!("with {labels} is missing for {seconds}s, its data are not in this answer"),
+    };
+    format!("{} {endpoint} {state}: {problem}", if component.is_empty() { "endpoint" } else { component })
+}
+
+/// Returns the message about an endpoint with the label sets `sets` that has failed during a request.
+pub fn failed<'a>(data: &MissingData, sets: impl Iterator<Item = &'a Labels>, error: &StoreError) -> String {
+    let component = if data.component.is_empty() { "endpoint" } else { &data.component };
+    let sets: Vec<String> = sets.take(MAX_SETS).map(ToString::to_string).collect();
+    let sets = if sets.is_empty() { String::new() } else { format!(" with {}", sets.join(", ")) };
+    let verb = if error.kind == ErrorKind::Timeout { "is late" } else { "failed" };
+    let effect = if data.replica_answers { "its replica is queried too" } else { "its data are missing or incomplete" };
+    format!("{component} {}{sets} {verb}, {effect}: {error}", data.endpoint)
+}
+
+/// Returns the notice about times that have only data of a coarser resolution, in ms.
+pub fn coarser(range: TimeRange, resolution: i64) -> Notice {
+    let (unit, length) = UNITS.into_iter().find(|(_, length)| resolution % length == 0).unwrap_or(UNITS[3]);
+    let (from, until, resolution) =
+        (rfc3339(range.mint), rfc3339(range.maxt), format!("{}{unit}", resolution / length));
+    Notice::Info(format!(
+        "between {from} and {until} there are only data with a resolution of {resolution}; \
+         max_source_resolution={resolution} includes them"
+    ))
+}
+
+/// Returns the message about a Prometheus that has missed its scrapes since the time `due`, in ms.
+pub fn not_scraped(labels: &Labels, due: i64) -> String {
+    let due = rfc3339(due);
+    format!("Prometheus {labels} has restarted and has not scraped all targets yet: samples after {due} are missing")
+}
+
+/// Removes the addresses that query services have put before a message. Returns the last one, and the rest.
+fn without_addresses(mut text: &str) -> (Option<&str>, &str) {
+    let mut last = None;
+    while let Some((address, rest)) =
+        text.split_once(": ").filter(|(word, _)| word.contains(':') && !word.contains(' '))
+    {
+        (last, text) = (Some(address), rest);
+    }
+    (last, text)
+}
+
+fn parse_coarser(text: &str) -> Option<i64> {
+    let text = text.strip_suffix(" includes them")?.rsplit_once("max_source_resolution=")?.1;
+    UNITS.into_iter().find_map(|(unit, length)| text.strip_suffix(unit)?.parse::<i64>().ok()?.checked_mul(length))
+}
+
+fn parse_missing(text: &str, now: i64) -> Option<MissingData> {
+    let (component, rest) = text.split_once(' ')?;
+    let (endpoint, mut rest) = rest.split_once(' ')?;
+    let mut sets = Vec::new();
+    while let Some((labels, after)) =
+        rest.strip_prefix(if sets.is_empty() { "with " } else { ", " }).and_then(take_labels)
+    {
+        sets.push(labels);
+        rest = after;
+    }
+    let (statement, problem) = rest.split_once(": ").unwrap_or((rest, ""));
+    let (state, effect) = statement.trim_start().split_once(", ").unwrap_or((statement, ""));
+    let seconds: i64 = match state {
+        "failed" | "is late" if effect.starts_with("its ") => 0,
+        "has not answered yet" | "is still starting" | "is new and has not answered yet" => 0,
+        _ => state.strip_prefix("is missing for ")?.strip_suffix('s')?.parse().ok()?,
+    };
+    // The message may have left out further label sets.
+    let all = Some(sets).filter(|sets| sets.len() < MAX_SETS).unwrap_or_default().into_iter();
+    let common = all.reduce(|common, set| common.without(|name| common.get(name) != set.get(name)));
+    Some(MissingData {
+        component: component.to_owned(),
+        endpoint: endpoint.to_owned(),
+        labels: common.unwrap_or_default(),
+        since: now.saturating_sub(seconds.saturating_mul(1_000)),
+        problem: problem.to_owned(),
+        replica_answers: effect.contains("replica") || state.starts_with("is new"),
+    })
+}
+
+/// Parses printed labels at the start of a text. Returns them and the rest of the text.
+pub fn take_labels(text: &str) -> Option<(Labels, &str)> {
+    let (mut pairs, mut rest) = (Vec::new(), text.strip_prefix('{')?);
+    while !rest.starts_with('}') {
+        let (name, after) =
+            take_quoted(rest).or_else(|| Some(rest.split_at(rest.find('=')?)).map(|(a, b)| (a.into(), b)))?;
+        let (value, after) = take_quoted(after.strip_prefix('=')?)?;
+        pairs.push((name, value));
+        rest = after.strip_prefix(", ").unwrap_or(after);
+    }
+    Some((Labels::from_pairs(pairs), &rest[1..]))
+}
+
+fn take_quoted(text: &str) -> Option<(String, &str)> {
+    let mut is_escaped = false;
+    let is_end = |letter: char| {
+        let is_end = letter == '"' && !is_escaped;
+        is_escaped = letter == '\\' && !is_escaped;
+        is_end
+    };
+    let (quoted, rest) = text.split_at(text.strip_prefix('"')?.find(is_end)? + 2);
+    Some((String::from_utf8(unquote(quoted).ok()?).ok()?, rest))
+}
+
 /// Formats the notice as a warning of a protobuf message.
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -37,6 +209,67 @@ impl fmt::Display for Notice {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn cause(text: &str) -> Cause {
+        Notice::parse(&format!("q:1: [::1]:2: {text}")).cause(100_000)
+    }
+
+    #[test]
+    fn each_message_keeps_its_wording_and_has_its_cause() {
+        let (east, west) = (r#"{zone="east"}"#, Labels::from_pairs([("team", "a"), ("zone", "west")]));
+        let data = |component: &str, labels: &str, since, replica_answers| MissingData {
+            component: component.to_owned(),
+            endpoint: "s:1".to_owned(),
+            labels: take_labels(labels).unwrap().0,
+            since,
+            problem: "reset: by peer".to_owned(),
+            replica_answers,
+        };
+        for (data, is_known, state) in [
+            (
+                data("sidecar", east, 97_000, false),
+                true,
+                r#"with {zone="east"} is missing for 3s, its data are not in this answer"#,
+            ),
+            (
+                data("sidecar", east, 97_000, true),
+                true,
+                r#"with {zone="east"} is missing for 3s, its replica answers for it"#,
+            ),
+            (data("endpoint", "{}", 100_000, false), false, "has not answered yet, so its data may be missing"),
+            (data("store", "{}", 100_000, false), false, "is still starting, so its data may be missing"),
+            (data("store", "{}", 100_000, true), false, "is new and has not answered yet"),
+        ] {
+            let text = missing(&data, is_known, 100_000);
+            assert_eq!(text, format!("{} s:1 {state}: reset: by peer", data.component));
+            assert_eq!(cause(&text), Cause::Missing(data));
+        }
+        let (store, error) =
+            (data("store", r#"{team="a"}"#, 100_000, false), StoreError::new(ErrorKind::Timeout, "reset: by peer"));
+        let text = failed(&store, [&store.labels, &west].into_iter(), &error);
+        let sets = r#"{team="a"}, {team="a", zone="west"}"#;
+        assert_eq!(text, format!("store s:1 with {sets} is late, its data are missing or incomplete: reset: by peer"));
+        assert_eq!(cause(&text), Cause::Missing(store.clone()));
+        for count in [0, 5] {
+            let text = failed(&store, std::iter::repeat_n(&west, count), &error);
+            assert_eq!(cause(&text), Cause::Missing(MissingData { labels: Labels::empty(), ..store.clone() }));
+        }
+        let notice = coarser(TimeRange::new(0, 1_000), 300_000);
+        assert!(notice.text().ends_with("only data with a resolution of 5m; max_source_resolution=5m includes them"));
+        assert_eq!(cause(notice.text()), Cause::Coarser(300_000));
+        assert_eq!(cause(&not_scraped(&west, 0)), Cause::NotScraped);
+        assert_eq!(cause(&format!("block 7 cannot be read: {text}")), Cause::Other);
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn printed_labels_are_read_back(pairs in proptest::collection::vec((".+", r#"[a-c"\\}{,: \né]+"#), 0..4), rest: String) {
+            let labels = Labels::from_pairs(pairs);
+            let text = format!("{labels}{rest}");
+            proptest::prop_assert_eq!(take_labels(&text), Some((labels, rest.as_str())));
+            cause(&format!("a b with {{{rest}"));
+        }
+    }
 
     #[test]
     fn notices_survive_a_protobuf_message() {

@@ -36,7 +36,7 @@ impl Points {
         }
         for series in result.as_array().into_iter().flatten() {
             let Some(labels) = series["metric"].as_object() else { continue };
-            let labels = labels.iter().filter(|(name, _)| *name != crate::data::SERVER.0);
+            let labels = labels.iter().filter(|(name, _)| *name != crate::servers::SERVER.0);
             let labels = Labels::from_pairs(labels.filter_map(|(name, value)| Some((name, value.as_str()?))));
             let pairs = series["values"].as_array().into_iter().flatten().chain([&series["value"]]);
             all.0.entry(labels).or_default().extend(pairs.filter_map(point));

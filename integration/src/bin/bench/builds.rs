@@ -1,13 +1,10 @@
 //! The binaries with the flags of Thanos that are measured: this checkout, another commit, and Thanos.
 
-use crate::table::{Column, Relation};
+use crate::table::{Column, FARVIEW, Relation};
 use crate::{Args, FOLDER};
 use anyhow::{Context, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-
-/// Name of the first column of each table.
-pub(crate) const FARVIEW: &str = "Farview";
 
 /// A binary.
 pub(crate) struct Build {

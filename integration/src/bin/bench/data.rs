@@ -1,6 +1,6 @@
 //! Puts the samples of the reference workload into blocks and servers.
 
-use crate::servers::{self, Prometheus};
+use crate::servers::{self, Prometheus, SERVER};
 use crate::table::number;
 use crate::{Run, usage};
 use farview_integration::{Farview, remote_write};
@@ -15,9 +15,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::SystemTime;
 
-/// The external label of all Prometheus servers, beside `replica`. It is not `cluster`, because dashboards select by that label and a
-/// plain Prometheus would lack it.
-pub(crate) const SERVER: (&str, &str) = ("prometheus", "mesh");
 /// The time in ms at which data begin that need not be recent. It is the start of one of the compactor's periods of two weeks.
 pub(crate) const PAST: i64 = 1_440 * 14 * DAY;
 /// Number of samples after which a request is sent.

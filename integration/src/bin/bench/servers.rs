@@ -2,7 +2,6 @@
 
 use crate::Run;
 use crate::builds::Build;
-use crate::data::SERVER;
 use farview_integration::Farview;
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::http;
@@ -161,3 +160,7 @@ pub(crate) async fn flush(victoria: &Farview) -> anyhow::Result<()> {
     http().get(format!("{}/internal/force_flush", victoria.url())).send().await?.error_for_status()?;
     Ok(())
 }
+
+/// The external label of all Prometheus servers, beside `replica`. It is not `cluster`, because dashboards select by that label and a
+/// plain Prometheus would lack it.
+pub(crate) const SERVER: (&str, &str) = ("prometheus", "mesh");

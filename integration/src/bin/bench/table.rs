@@ -1,6 +1,5 @@
 //! Formats figures as a Markdown table with a column for each measured system.
 
-use crate::builds::FARVIEW;
 use std::fmt;
 
 /// The ratio that the cells of a column have beside their values.
@@ -84,6 +83,9 @@ impl fmt::Display for Table {
         write!(f, "{}\n\n{}", self.rows.join("\n"), self.note)
     }
 }
+
+/// Name of the first column of each table.
+pub(crate) const FARVIEW: &str = "Farview";
 
 #[cfg(test)]
 mod tests {

@@ -21,7 +21,7 @@ pub(super) fn list(api: &Api, missing: &[Missing]) -> Vec<Json> {
             "address": address,
             "component": all[0].component,
             "labelSets": sets.collect::<Vec<_>>(),
-            "since": super::stores::rfc3339(all[0].since),
+            "since": response::rfc3339(all[0].since),
             "problem": all[0].problem,
             "canBeDeclaredGone": api.endpoints.ledger().refusal(address).is_none(),
         })

@@ -3,9 +3,9 @@
 use super::Api;
 use super::error::ApiError;
 use super::params::Params;
-use super::response::{self, Notes};
-use crate::run::QueryRun;
-use crate::usage;
+use super::response;
+use crate::request::QueryRun;
+use crate::select::usage;
 use axum::extract::State;
 use axum::response::Response;
 use farview_model::time::unix_millis;
@@ -130,7 +130,7 @@ pub(super) async fn cardinality(State(api): State<Arc<Api>>, params: Params) -> 
         // The raw data of the earlier time may have expired.
         match run.coarser_resolution().filter(|coarser| *coarser > resolution) {
             Some(coarser) => resolution = coarser,
-            None => return Ok(response::json(&counts.json(earlier.is_some(), limit), &Notes::of(&run))),
+            None => return Ok(response::json(&counts.json(earlier.is_some(), limit), &run.notes())),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Errors of the HTTP API. Only this module maps kinds of errors to Prometheus' `errorType` and to an HTTP status.
 
-use crate::engine::QueryError;
+use crate::evaluate::QueryError;
 use axum::extract::OriginalUri;
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};

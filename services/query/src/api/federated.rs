@@ -3,7 +3,7 @@
 use super::Api;
 use super::error::ApiError;
 use super::params::Params;
-use super::response::{self, Notes};
+use super::response;
 use axum::extract::State;
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
@@ -91,7 +91,7 @@ pub(super) async fn rules(State(api): State<Arc<Api>>, params: Params) -> Result
     if let Some(next) = next {
         data["groupNextToken"] = json!(next);
     }
-    Ok(response::json(&data, &Notes::of(&run)))
+    Ok(response::json(&data, &run.notes()))
 }
 
 /// `/alerts`
@@ -103,7 +103,7 @@ pub(super) async fn alerts(State(api): State<Arc<Api>>, params: Params) -> Resul
         RuleKind::Alerting(alerting) => Some(alerting.alerts.iter().map(alert)),
         RuleKind::Recording => None,
     });
-    Ok(response::json(&json!({ "alerts": alerts.flatten().collect::<Vec<_>>() }), &Notes::of(&run)))
+    Ok(response::json(&json!({ "alerts": alerts.flatten().collect::<Vec<_>>() }), &run.notes()))
 }
 
 /// `/targets`
@@ -142,7 +142,7 @@ pub(super) async fn targets(State(api): State<Arc<Api>>, params: Params) -> Resu
         "activeTargets": active.collect::<Vec<_>>(),
         "droppedTargets": dropped.collect::<Vec<_>>(),
     });
-    Ok(response::json(&data, &Notes::of(&run)))
+    Ok(response::json(&data, &run.notes()))
 }
 
 /// `/metadata`
@@ -162,7 +162,7 @@ pub(super) async fn metadata(State(api): State<Arc<Api>>, params: Params) -> Res
             metas.into_iter().map(|meta| json!({ "type": meta.metric_type, "help": meta.help, "unit": meta.unit }));
         (name, Json::Array(metas.collect()))
     });
-    Ok(response::json(&Json::Object(data.collect::<Map<_, _>>()), &Notes::of(&run)))
+    Ok(response::json(&Json::Object(data.collect::<Map<_, _>>()), &run.notes()))
 }
 
 /// `/query_exemplars`
@@ -189,5 +189,5 @@ pub(super) async fn exemplars(State(api): State<Arc<Api>>, params: Params) -> Re
         });
         json!({ "seriesLabels": response::labels(&series.series_labels), "exemplars": exemplars.collect::<Vec<_>>() })
     });
-    Ok(response::json(&Json::Array(data.collect()), &Notes::of(&run)))
+    Ok(response::json(&Json::Array(data.collect()), &run.notes()))
 }

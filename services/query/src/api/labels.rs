@@ -3,11 +3,12 @@
 use super::Api;
 use super::error::ApiError;
 use super::params::Params;
-use super::response::{self, Notes};
-use crate::frontend::Retries;
-use crate::kept::Status;
-use crate::listing::{Found, Listing, over_budget};
-use crate::run::with_reservation;
+use super::response;
+use super::retries::Retries;
+use crate::cache::Status;
+use crate::evaluate::listing::{Found, Listing};
+use crate::request::Notes;
+use crate::request::with_reservation;
 use axum::extract::rejection::PathRejection;
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -48,9 +49,9 @@ async fn list(api: &Api, params: &Params, label: Option<&str>, limit: usize) -> 
     let listing = Listing { label: label.map(str::to_owned), selectors, dropped, limit };
     let mut retries = Retries::new(attempts.retries);
     loop {
-        match api.kept.list(&run, &listing, range, params.no_store()).await {
+        match api.cache.list(&run, &listing, range, params.no_store()).await {
             Ok(answer) => return Ok(answer),
-            Err(error) => retries.wait(&run, error).await?,
+            Err(error) => retries.wait(&run, error.into()).await?,
         }
     }
 }
@@ -74,8 +75,8 @@ async fn answer(api: &Api, params: &Params, op: &'static str, label: Option<&str
         }
         data + "]"
     };
-    memory.resize(data.len() as u64).map_err(over_budget)?;
-    Ok(api.kept.report(op, status, response::success(with_reservation(std::iter::once(data), memory), &notes)))
+    memory.resize(data.len() as u64).map_err(farview_storeapi::StoreError::from)?;
+    Ok(api.cache.report(op, status, response::success(with_reservation(std::iter::once(data), memory), &notes)))
 }
 
 /// `/series`

@@ -3,7 +3,7 @@
 use super::error::ApiError;
 use super::params::Params;
 use super::{Api, response};
-use crate::run::Tenant;
+use crate::request::Tenant;
 use axum::extract::State;
 use axum::response::Response;
 use axum::response::sse::{Event, KeepAlive, Sse};

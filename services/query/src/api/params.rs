@@ -1,7 +1,7 @@
 //! Request parameters, from the URL, from a form in the body, or from both.
 
 use super::{Settings, error::ApiError};
-use crate::run::{QueryRun, Tenant};
+use crate::request::{QueryRun, Tenant};
 use axum::extract::{ConnectInfo, FromRequest, Request};
 use axum::http::{HeaderMap, header};
 use farview_bootstrap::WholeQuery;

@@ -5,13 +5,12 @@ mod largest;
 use super::error::ApiError;
 use super::params::{Params, time};
 use super::response;
+use super::retries::Retries;
 use super::{Api, MAX_POINTS, Settings};
-use crate::distribute::ExplainSource;
-use crate::evaluated::{Details, Evaluated};
-use crate::frontend::Retries;
-use crate::leaves::Leaves;
-use crate::query::{Query, When};
-use crate::run::with_reservation;
+use crate::evaluate::evaluated::{Details, Evaluated};
+use crate::evaluate::querier::ExplainSource;
+use crate::evaluate::query::{Query, When};
+use crate::request::with_reservation;
 use axum::extract::State;
 use axum::response::Response;
 use farview_config::PromDuration;
@@ -87,9 +86,9 @@ async fn explain(api: &Api, params: &Params, (start, end, step): (i64, i64, i64)
     let engine = Arc::clone(&api.engine.engine);
     let query = required(params, "query")?.to_owned();
     let run = params.run(&api.settings, api.engine.budget())?;
-    let (distribution, fanout) = (api.engine.distribution.clone(), Arc::clone(&api.engine.fanout));
-    let leaves = Leaves::new(&api.engine, &run, resolution_for(api, params, step)?);
-    let plan = ExplainSource { distribution, fanout, leaves, run };
+    let (distribution, leaves) =
+        (api.engine.distribution.clone(), api.engine.leaves(&run, resolution_for(api, params, step)?));
+    let plan = ExplainSource { distribution, leaves, runtime: tokio::runtime::Handle::current() };
     let explained = farview_host::spawn_blocking(move || engine.explain(&plan, &query, start, end, step)).await;
     let tree = explained.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
     Ok(response::local(&response::explanation(&tree)))
@@ -163,8 +162,8 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
     let request = params.run_with(&api.settings, attempts.partial_response, api.engine.budget())?;
     let (began, mut retries) = (Instant::now(), Retries::new(attempts.retries));
     let may_be_coarser = is_resolution_open(params) && api.settings.request_downsampled;
-    let (Evaluated { mut value, memory, mut notes, coarser, details }, status) = loop {
-        match api.kept.evaluate(&request, &query, bypass).await {
+    let (Evaluated { mut value, memory, notes, annotations, coarser, details }, status) = loop {
+        match api.cache.evaluate(&request, &query, bypass).await {
             // Raw data may have expired. Coarse data are better than none, unless the request excludes them.
             Ok(answer) => match answer.0.coarser.filter(|coarser| *coarser > query.max_resolution) {
                 Some(coarser) if may_be_coarser => query.max_resolution = coarser,
@@ -173,7 +172,9 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
             Err(error) => retries.wait(&request, error.into()).await?,
         }
     };
-    api.engine.metrics.observe(when, began.elapsed());
+    let mut notes = notes.with(&annotations, text);
+    let length = if let When::Range { start, end, .. } = when { Some(end - start) } else { None };
+    api.engine.metrics.observe(length, began.elapsed());
     let duration = |millis: i64| PromDuration::from_millis(millis.unsigned_abs());
     if query.max_resolution > max_resolution {
         let resolution = duration(query.max_resolution);
@@ -217,7 +218,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
     if let Some(names) = (!notes.complete).then(|| request.replica_labels.join(",").parse().ok()).flatten() {
         response.headers_mut().insert(response::REPLICA_LABELS, names);
     }
-    Ok(api.kept.report(op, status, response))
+    Ok(api.cache.report(op, status, response))
 }
 
 fn truncate(value: &mut Value, limit: usize) -> bool {

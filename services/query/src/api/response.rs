@@ -1,11 +1,10 @@
 //! JSON responses. Results are written directly from the engine's columns.
 
-use crate::run::{EndpointStats, MissingSource, QueryRun};
+use crate::request::{EndpointStats, MissingSource, Notes, QueryRun};
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use farview_model::{Labels, TimeRange};
-use farview_promql::annotations::{Annotations, Severity};
 use farview_promql::engine::OperatorNode;
 use farview_storeapi::MissingData;
 use serde_json::{Value as Json, json};
@@ -20,52 +19,20 @@ const COMPLETE: HeaderName = HeaderName::from_static("x-farview-complete");
 /// can affect.
 pub(super) const REPLICA_LABELS: HeaderName = HeaderName::from_static("x-farview-replica-labels");
 
-/// Warnings, infos and completeness of an answer.
-#[derive(Debug, Default, Clone)]
-pub(crate) struct Notes {
-    pub(crate) warnings: Vec<String>,
-    pub(crate) infos: Vec<String>,
-    pub(crate) complete: bool,
+/// Formats a time for JSON.
+pub(super) fn rfc3339(t: std::time::SystemTime) -> String {
+    jiff::Timestamp::try_from(t).map(|t| t.to_string()).unwrap_or_default()
 }
 
-impl Notes {
-    /// Collects the notes of a request.
-    pub(crate) fn of(run: &QueryRun) -> Self {
-        let (warnings, infos) = run.messages();
-        Self { warnings, infos, complete: run.is_complete() }
+/// Returns the headers of an answer with these notes.
+pub(super) fn headers(notes: &Notes) -> HeaderMap {
+    let mut headers = HeaderMap::new();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
+    headers.insert(COMPLETE, HeaderValue::from_static(if notes.complete { "true" } else { "false" }));
+    if !notes.complete {
+        headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     }
-
-    /// Combines the notes of the parts of an answer.
-    pub(crate) fn merged(parts: impl IntoIterator<Item = Self>) -> Self {
-        let mut all = Self { complete: true, ..Self::default() };
-        for part in parts {
-            all.complete &= part.complete;
-            all.warnings.extend(part.warnings);
-            all.infos.extend(part.infos);
-        }
-        for texts in [&mut all.warnings, &mut all.infos] {
-            let mut seen = std::collections::HashSet::new();
-            texts.retain(|text| seen.insert(text.clone()));
-        }
-        all
-    }
-
-    /// Adds the annotations of the evaluation.
-    pub(crate) fn with(mut self, annotations: &Annotations, query: &str) -> Self {
-        self.warnings.extend(annotations.shown(Severity::Warning, query));
-        self.infos.extend(annotations.shown(Severity::Info, query));
-        self
-    }
-
-    pub(crate) fn headers(&self) -> HeaderMap {
-        let mut headers = HeaderMap::new();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
-        headers.insert(COMPLETE, HeaderValue::from_static(if self.complete { "true" } else { "false" }));
-        if !self.complete {
-            headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-        }
-        headers
-    }
+    headers
 }
 
 /// Approximate maximum size of a response that is sent with a known length, in bytes. Larger ones are streamed.
@@ -95,7 +62,7 @@ pub(crate) fn success(data: impl Iterator<Item = String> + Send + 'static, notes
             Body::from_stream(futures::stream::iter(pieces.map(Ok::<_, Infallible>)))
         }
     };
-    (StatusCode::OK, notes.headers(), body).into_response()
+    (StatusCode::OK, headers(notes), body).into_response()
 }
 
 /// Returns a response with `data`.

@@ -7,7 +7,7 @@ use super::Api;
 use super::error::ApiError;
 use super::labels;
 use super::params::Params;
-use super::response::Notes;
+use crate::request::Notes;
 use axum::body::Body;
 use axum::extract::State;
 use axum::http::{HeaderValue, header};
@@ -66,7 +66,7 @@ async fn search(api: &Api, params: &Params, label: &str, key: &'static str) -> R
     let lines = stream::iter(found).chunks(BATCH).map(move |names| results(&names));
     let lines = stream::iter(empty).chain(lines).chain(stream::iter([line(&end)]));
     let body = Body::from_stream(lines.map(Ok::<_, Infallible>));
-    let mut headers = Notes { complete, ..Notes::default() }.headers();
+    let mut headers = super::response::headers(&Notes { complete, ..Notes::default() });
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson; charset=utf-8"));
     Ok((headers, body).into_response())
 }

@@ -3,8 +3,8 @@
 use super::Api;
 use super::error::ApiError;
 use super::params::Params;
-use super::response::{self, Notes};
-use crate::federate::DEFAULT_TSDB_ENTRIES;
+use super::response;
+use crate::api::federate::DEFAULT_TSDB_ENTRIES;
 use axum::extract::State;
 use axum::response::Response;
 use farview_model::ErrorKind;
@@ -113,7 +113,7 @@ pub(super) async fn tsdb(State(api): State<Arc<Api>>, params: Params) -> Result<
     let matchers = params.one_selector("match[]")?;
     let run = params.run(&api.settings, api.engine.budget())?;
     let status = api.federate.tsdb_status(&run, limit, &matchers).await?;
-    Ok(response::json(&json!(status), &Notes::of(&run)))
+    Ok(response::json(&json!(status), &run.notes()))
 }
 
 #[cfg(test)]

@@ -5,19 +5,14 @@ use super::Api;
 use super::error::ApiError;
 use super::params::Params;
 use super::response;
+use super::response::rfc3339;
 use crate::endpoints::{Endpoint, EndpointCriteria};
-use crate::run::Tenant;
+use crate::request::Tenant;
 use axum::extract::State;
 use axum::response::Response;
 use farview_model::{Labels, TimeRange};
-use jiff::Timestamp;
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
-use std::time::SystemTime;
-
-pub(super) fn rfc3339(t: SystemTime) -> String {
-    Timestamp::try_from(t).map(|t| t.to_string()).unwrap_or_default()
-}
 
 fn range(endpoint: &Endpoint) -> TimeRange {
     let store = endpoint.info.as_ref().and_then(|info| info.store.as_ref());

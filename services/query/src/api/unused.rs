@@ -3,10 +3,10 @@
 use super::Api;
 use super::error::ApiError;
 use super::params::Params;
-use super::response::{self, Notes};
-use crate::query::{Query, When};
-use crate::run::QueryRun;
-use crate::usage::{self, COMPLETE, PATTERN, PERIOD, USED};
+use super::response;
+use crate::evaluate::query::{Query, When};
+use crate::request::QueryRun;
+use crate::select::usage::{self, COMPLETE, PATTERN, PERIOD, USED};
 use axum::extract::State;
 use axum::response::Response;
 use farview_model::rules::{RuleFilter, RuleGroup};
@@ -88,5 +88,5 @@ pub(super) async fn unused_metrics(State(api): State<Arc<Api>>, params: Params) 
     let (run, now) = (params.run(&api.settings, api.engine.budget())?, unix_millis(farview_host::now()));
     let since = known_since(&api, &params, now).await?;
     let metrics = find(&api, &run, now).await?;
-    Ok(response::json(&json!({ "metrics": metrics, "seconds": (now - since) / 1_000 }), &Notes::of(&run)))
+    Ok(response::json(&json!({ "metrics": metrics, "seconds": (now - since) / 1_000 }), &run.notes()))
 }

@@ -283,15 +283,7 @@ impl FlagTls {
     /// # Errors
     /// If the files cannot be used.
     pub(crate) fn new(flags: &GrpcClientFlags) -> anyhow::Result<Self> {
-        let settings = ClientTlsConfig {
-            ca_file: flags.ca.clone(),
-            cert_file: flags.cert.clone(),
-            key_file: flags.key.clone(),
-            server_name: flags.server_name.clone(),
-            insecure_skip_verify: flags.skip_verify,
-            min_version: flags.min_version,
-            ..ClientTlsConfig::default()
-        };
+        let settings = farview_siblings::client_tls(flags);
         let default = flags.secure.then(|| ClientTls::new(settings.clone()).context("--grpc-client-tls-*"));
         Ok(Self { default: default.transpose()?.map(Arc::new), settings })
     }
@@ -345,7 +337,7 @@ impl Clients {
                 None if flags.default.is_some() => below.min_version,
                 None => TlsVersion::V1_2,
             },
-            follow: below.follow,
+            ..below
         };
         let tls = Some(Arc::new(ClientTls::new(tls).context("tls_config")?));
         cache.push((config.clone(), tls.clone()));

@@ -10,7 +10,7 @@ use super::changes::Changes;
 use farview_channels::{Channel, FanOut, Peer};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
-use farview_storeapi::{CallOptions, Component, EndpointInfo, Frame, LabelsRequest, SelectRequest, StoreClient};
+use farview_storeapi::{CallOptions, EndpointInfo, Frame, LabelsRequest, SelectRequest, StoreClient};
 use farview_storeapi::{PartialResponse, StoreError};
 use farview_telemetry::GrpcMetrics;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -242,7 +242,7 @@ fn groups(peers: &[Peer<EndpointInfo>], replica_labels: &[String]) -> BTreeMap<L
     for peer in peers {
         let Some(live) = peer.live() else { continue };
         // Stores and query services have data of many sources and report missing data themselves.
-        let holds_its_own = ![Component::STORE, Component::QUERY].contains(&live.identity.component.as_str());
+        let holds_its_own = live.identity.role().has_own_data();
         if let ([labels], true, true) = (&live.identity.label_sets[..], holds_its_own, live.identity.store.is_some()) {
             let common = labels.without(|name| replica_labels.iter().any(|label| label == name));
             if common.len() < labels.len() {

@@ -8,7 +8,7 @@
 use super::record::{CLOCK_TOLERANCE, Record, State, ranges};
 use super::{Announcement, Api, EndpointCriteria, Ledger, Missing, without};
 use farview_model::{Labels, Slots, TimeRange};
-use farview_storeapi::{Component, EndpointInfo};
+use farview_storeapi::{EndpointInfo, Role};
 use std::cell::LazyCell;
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -101,8 +101,7 @@ impl Ledger {
                 if is_outdated || !range.overlaps(criteria.range) || !criteria.may_match(labels) {
                     continue;
                 }
-                let has_late =
-                    |((_, info), _): &&Holder<'_>| record.late_from.is_none() || info.component != Component::STORE;
+                let has_late = |((_, info), _): &&Holder<'_>| record.late_from.is_none() || info.role() != Role::Store;
                 let own = holders.get(labels).into_iter().flatten().filter(has_late);
                 let gaps = self.gaps_of((record, range), own, criteria, now);
                 if gaps.is_empty() {
@@ -180,7 +179,7 @@ impl Ledger {
     fn may_hold(&self, (address, info): &Announcement, record: &Record) -> bool {
         let both_divide = record.shards.is_some() && info.shards.is_some();
         // A ruler may have the labels of a Prometheus, or none, but it has only its own results.
-        let is_unrelated = info.component == "rule" && !matches!(record.component.as_str(), "rule" | "store");
+        let is_unrelated = info.role() == Role::Rule && !matches!(record.role(), Role::Rule | Role::Store);
         !both_divide
             && !is_unrelated
             && !is_receiver(&record.component, &record.shards)
@@ -194,7 +193,7 @@ impl Ledger {
 
 /// Reports whether an endpoint is a member of a journal. Only other members have the same data. Receivers and rulers of Thanos have no slots.
 fn is_receiver<T>(component: &str, shards: &Option<T>) -> bool {
-    matches!(component, "receive" | "rule") && shards.is_some()
+    Role::of(component).has_journal() && shards.is_some()
 }
 
 /// Returns the parts of `needed` that no range covers.

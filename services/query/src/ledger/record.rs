@@ -3,7 +3,7 @@
 use super::{Api, ROLLOUT, elapsed};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, Slots, TimeRange};
-use farview_storeapi::{Component, EndpointInfo, Extent};
+use farview_storeapi::{EndpointInfo, Extent, Role};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, SystemTime};
@@ -101,12 +101,16 @@ impl Record {
         matches!(self.state, State::Expected | State::Replaced)
     }
 
+    pub(super) fn role(&self) -> Role {
+        Role::of(&self.component)
+    }
+
     pub(super) fn is_store(&self) -> bool {
-        self.component == Component::STORE
+        self.role() == Role::Store
     }
 
     pub(super) fn is_query(&self) -> bool {
-        self.component == Component::QUERY
+        self.role() == Role::Query
     }
 
     /// Reports whether both are the same component behind the same name.
@@ -131,7 +135,7 @@ impl Record {
 
     /// Returns the data of the tenants of a receiver. Its shortest label set has only the labels that are common to all tenants.
     pub(super) fn pushed(&self) -> impl Iterator<Item = (&Labels, &TimeRange)> {
-        let is_member = self.component == "receive" && self.shards.is_some();
+        let is_member = self.role() == Role::Receive && self.shards.is_some();
         let common = self.data.keys().map(Labels::len).min().filter(|_| is_member).unwrap_or(usize::MAX);
         self.data.iter().filter(move |(labels, _)| labels.len() > common)
     }
@@ -162,7 +166,7 @@ impl Record {
 
 /// Returns the finished blocks and the head of a sidecar's Prometheus.
 fn sidecar_extents(info: &EndpointInfo) -> Option<&[Extent]> {
-    Some(&info.leaf.as_ref().filter(|_| info.component == Component::SIDECAR)?.first()?.extents)
+    Some(&info.leaf.as_ref().filter(|_| info.role() == Role::Sidecar)?.first()?.extents)
 }
 
 fn blocks_until(info: &EndpointInfo) -> Option<i64> {

@@ -444,14 +444,12 @@ fn a_warning_can_be_parsed() {
     assert_eq!(service.set("sidecars", [sidecar("b:1", "east/b")]).wait(77_000).named(), ["(a:1)", "w:1"]);
     let now = service.now;
     for missing in service.missing(EndpointCriteria::ALL) {
-        let read = Missing::parse(&format!("q:1: {}", missing.text(now)), now).unwrap();
-        assert_eq!(Missing { gaps: missing.gaps.clone(), ..read }, missing);
+        let notice = farview_storeapi::Notice::Warning(format!("q:1: {}", missing.text(now)));
+        assert_eq!(
+            notice.cause(farview_model::time::unix_millis(now)),
+            farview_storeapi::Cause::Missing((&missing).into())
+        );
     }
-    assert!(Missing::parse("half of it is missing", now).is_none());
-    let failed = r#"q:1: sidecar w:1 with {cluster="west"} failed, its data are missing or incomplete: reset: by peer"#;
-    let read = Missing::parse(failed, now).unwrap();
-    assert_eq!((read.labels.get("cluster"), read.since, read.replica_answers), (Some("west"), now, false));
-    assert_eq!(read.problem, "reset: by peer");
 }
 
 /// With quadratic time, this test would take minutes.

@@ -40,6 +40,8 @@ pub(crate) struct FakeStore {
     script: Mutex<Script>,
     /// Whether Info requests fail, so that the probes of the store fail.
     pub(crate) fails_probes: AtomicBool,
+    /// Whether requests for label values get no answer.
+    pub(crate) is_frozen: AtomicBool,
     /// Number of open streams.
     pub(crate) open: Arc<AtomicUsize>,
     pub(crate) requests: Mutex<Vec<SelectRequest>>,
@@ -130,6 +132,9 @@ impl Store for FakeService {
 
     async fn label_values(&self, request: LabelsRequest) -> Result<LabelsAnswer, StoreError> {
         self.0.label_ranges.lock().push(request.range);
+        if self.0.is_frozen.load(Ordering::SeqCst) {
+            return std::future::pending().await;
+        }
         let metrics = self.0.metrics.lock().clone();
         if request.label == "__name__" && !metrics.is_empty() {
             return Ok(LabelsAnswer { values: metrics, ..LabelsAnswer::default() });
@@ -192,6 +197,7 @@ fn serve(info: EndpointInfo, script: Script, store: impl FnOnce(Arc<FakeStore>) 
         info: Mutex::new(info),
         script: Mutex::new(script),
         fails_probes: AtomicBool::new(false),
+        is_frozen: AtomicBool::new(false),
         open: Arc::default(),
         requests: Mutex::default(),
         metrics: Mutex::default(),

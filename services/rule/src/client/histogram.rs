@@ -1,6 +1,6 @@
 //! Rebuilds native histograms from JSON, which has only the bounds and counts of the buckets that are not empty.
 
-use super::json::Number;
+use super::number::Number;
 use farview_model::histogram::{MAX_EXPONENTIAL_SCHEMA, MIN_EXPONENTIAL_SCHEMA, upper_bound};
 use farview_model::{FloatHistogram, Span};
 use serde::Deserialize;

@@ -1,13 +1,14 @@
 //! Reads answers in the JSON format of Prometheus' HTTP API.
 
 use super::histogram::JsonHistogram;
+use super::number::Number;
 use super::{Answer, Failure};
 use farview_model::Labels;
 use farview_model::number::parse_float;
 use farview_rules::Sample;
 use reqwest::StatusCode;
 use serde::de::value::MapAccessDeserializer;
-use serde::de::{Error, MapAccess, Visitor};
+use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
 use std::sync::Arc;
 
@@ -25,17 +26,6 @@ struct Data {
     #[serde(rename = "resultType")]
     kind: String,
     result: Option<Items>,
-}
-
-/// A number in a string.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Number(pub(super) f64);
-
-impl<'de> Deserialize<'de> for Number {
-    fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        let text = <&str>::deserialize(input)?;
-        parse_float(text).map(Self).ok_or_else(|| D::Error::custom(format!("{text:?} is not a number")))
-    }
 }
 
 #[derive(Deserialize)]

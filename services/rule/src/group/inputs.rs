@@ -81,6 +81,7 @@ pub(super) fn lacks(scope: &Scope, reader: usize, t: i64, is_present: bool) -> V
         lacks.extend(doubt.patterns().iter().map(|pattern| Lack {
             text: format!("the rule {name} has results that wait for: {}", pattern.source),
             pattern: pattern.clone(),
+            endpoint: None,
         }));
     }
     lacks

@@ -4,7 +4,6 @@ use super::*;
 use crate::book::tests::book;
 use crate::client::Query;
 use crate::config::Config;
-use crate::metrics::Metrics;
 use crate::servers::{Finder, Servers, ServersConfig};
 use axum::Form;
 use axum::routing::post;
@@ -73,7 +72,7 @@ impl Stage {
         let servers =
             Servers::start(ServersConfig::from_flag(&address.to_string(), 0).unwrap(), &finder, &process.tasks);
         let flags = farview_config::parse::<Config>([format!("--query={address}")]).unwrap().query;
-        let client = Client::new(vec![servers.unwrap()], None, &flags, process.registry.register(Metrics::register));
+        let client = Client::new(vec![servers.unwrap()], None, &flags, Default::default());
         Self { client, engine, queries }
     }
 

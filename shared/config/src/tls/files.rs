@@ -145,6 +145,8 @@ pub struct TlsClientFiles {
     pub server_name: Option<String>,
     /// Disables verification of the server's certificate. Insecure; intended for tests.
     pub skip_verify: bool,
+    /// Accepts a certificate of the CAs for any name.
+    pub any_name: bool,
     /// Minimum TLS version.
     pub min_version: TlsVersion,
     /// Whether TLS 1.2 is also the maximum version.
@@ -190,6 +192,7 @@ impl TlsClientSection {
             key: pem(&self.key, &self.key_file),
             server_name: self.server_name.clone(),
             skip_verify: self.insecure_skip_verify,
+            any_name: false,
             min_version: if self.min_version == Some(VersionName::Tls13) { TlsVersion::V1_3 } else { TlsVersion::V1_2 },
             only_1_2: self.max_version.is_some_and(|version| version != VersionName::Tls13),
             alpn: vec![alpn.to_vec()],
@@ -308,7 +311,8 @@ impl TlsClientFiles {
             let authorities = authorities.build().map_err(|e| tls("the certificates of authorities", e))?;
             (Some(authorities), Trusted(certificates))
         };
-        let verifier = ServerVerifier { provider, name: name.transpose()?, authorities, trusted };
+        let verifier =
+            ServerVerifier { provider, name: name.transpose()?, any_name: self.any_name, authorities, trusted };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match (&self.cert, &self.key) {
             (Some(cert), Some(key)) => {

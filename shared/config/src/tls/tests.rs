@@ -80,6 +80,10 @@ fn only_certificates_signed_by_the_ca_are_trusted() {
     std::fs::write(dir.join("other.crt"), ca("other").pem()).unwrap();
     let stranger = TlsClientFiles { ca: Some(dir.join("other.crt").into()), ..Default::default() };
     assert!(handshake_with_files(&stranger, &server(dir)).unwrap_err().starts_with("client: invalid peer certificate"));
+    let misnamed = TlsClientFiles { server_name: Some("elsewhere".to_owned()), any_name: true, ..client(dir) };
+    handshake_with_files(&misnamed, &server(dir)).unwrap();
+    assert!(handshake_with_files(&TlsClientFiles { any_name: false, ..misnamed }, &server(dir)).is_err());
+    assert!(handshake_with_files(&TlsClientFiles { any_name: true, ..stranger.clone() }, &server(dir)).is_err());
     handshake_with_files(&TlsClientFiles { skip_verify: true, ..stranger }, &server(dir)).unwrap();
 }
 

@@ -46,6 +46,8 @@ pub(super) struct ServerVerifier {
     pub(super) provider: Arc<CryptoProvider>,
     /// The expected name, if it differs from the one that the client connects to.
     pub(super) name: Option<ServerName<'static>>,
+    /// Whether the name in the certificate is ignored.
+    pub(super) any_name: bool,
     /// Verifies certificates signed by a CA. `None` accepts any certificate.
     pub(super) authorities: Option<Arc<WebPkiServerVerifier>>,
     pub(super) trusted: Trusted,
@@ -62,11 +64,18 @@ impl ServerCertVerifier for ServerVerifier {
     ) -> Result<ServerCertVerified, Error> {
         let Some(authorities) = &self.authorities else { return Ok(ServerCertVerified::assertion()) };
         let name = self.name.as_ref().unwrap_or(dialled);
-        if self.trusted.has(certificate, now)? {
-            verify_server_name(&ParsedCertificate::try_from(certificate)?, name)?;
-            return Ok(ServerCertVerified::assertion());
+        // rustls checks the name after the chain.
+        let verified = match self.trusted.has(certificate, now)? {
+            true => verify_server_name(&ParsedCertificate::try_from(certificate)?, name),
+            false => authorities.verify_server_cert(certificate, chain, name, ocsp, now).map(drop),
+        };
+        match verified {
+            Err(Error::InvalidCertificate(
+                CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. },
+            )) if self.any_name => Ok(()),
+            verified => verified,
         }
-        authorities.verify_server_cert(certificate, chain, name, ocsp, now)
+        .map(|()| ServerCertVerified::assertion())
     }
 
     fn verify_tls12_signature(

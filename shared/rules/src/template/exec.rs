@@ -1,26 +1,9 @@
 //! Executes a template.
 
-use super::functions::{ANY, Function, STRING};
+use super::function::{ANY, Environment, Function, STRING};
 use super::tree::{Branch, Call, Command, Constant, Node, Operand, Pipeline, Place, Term};
 use super::value::{DURATION, IntType, Value};
-use super::{MAX_BYTES, MAX_DEPTH, MAX_STEPS, Template, TemplateError, printf, time};
-use crate::QueryFn;
-use std::collections::HashMap;
-
-/// The context of template functions. It is shared by the expansions of one evaluation.
-pub(crate) struct Environment<'a, 'q> {
-    pub(super) t: i64,
-    pub(super) external_url: &'a str,
-    pub(super) query: &'a mut QueryFn<'q>,
-    pub(super) results: HashMap<String, Result<Value, String>>,
-    pub(super) patterns: HashMap<String, regex::Regex>,
-}
-
-impl<'a, 'q> Environment<'a, 'q> {
-    pub(crate) fn new(t: i64, external_url: &'a str, query: &'a mut QueryFn<'q>) -> Self {
-        Self { t, external_url, query, results: HashMap::new(), patterns: HashMap::new() }
-    }
-}
+use super::{MAX_DEPTH, MAX_STEPS, Template, TemplateError, check_size, printf, time};
 
 impl Template {
     pub(crate) fn expand(&self, data: &Value, environment: &mut Environment<'_, '_>) -> Result<String, TemplateError> {
@@ -74,11 +57,6 @@ struct Run<'t, 'a, 'q> {
     depth: usize,
     steps: usize,
     out: String,
-}
-
-/// Returns an error if a string is too long.
-pub(super) fn check_size(bytes: usize) -> Result<(), String> {
-    if bytes > MAX_BYTES { Err(format!("exceeded the maximum size of {MAX_BYTES} bytes")) } else { Ok(()) }
 }
 
 impl<'t> Run<'t, '_, '_> {

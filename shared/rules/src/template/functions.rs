@@ -1,49 +1,18 @@
 //! The table of functions, and those of Prometheus for queries and strings.
 
-use super::exec::{Environment, check_size};
+use super::function::{ANY, Environment, Function, STRING, fixed, variadic};
 use super::value::{SAMPLE, VECTOR, Value};
-use super::{builtins, humanize, printf, time};
+use super::{builtins, check_size, humanize, printf, time};
 use crate::Sample;
 use farview_model::pattern::{self, Template as Replacement};
 use farview_promql::duration;
 use regex::Regex;
 use std::rc::Rc;
 
-/// The type of a parameter that accepts all values.
-pub(super) const ANY: &str = "any";
-pub(super) const STRING: &str = "string";
-
 /// Maximum number of values in the result of `args`, including nested ones.
 const MAX_VALUES: usize = 10_000;
 /// Maximum number of results and of compiled patterns that an evaluation keeps.
 const MAX_CACHED: usize = 64;
-
-type Run = fn(&mut Environment<'_, '_>, &[Value]) -> Result<Value, String>;
-
-/// A function or method. The caller checks the number and the types of the arguments.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Function {
-    pub(super) name: &'static str,
-    /// The names of the types in Go.
-    pub(super) parameters: &'static [&'static str],
-    /// Whether any number of arguments of any type may follow.
-    pub(super) is_variadic: bool,
-    pub(super) run: Run,
-}
-
-impl PartialEq for Function {
-    fn eq(&self, other: &Self) -> bool {
-        self.name == other.name
-    }
-}
-
-pub(super) const fn fixed(name: &'static str, parameters: &'static [&'static str], run: Run) -> Function {
-    Function { name, parameters, is_variadic: false, run }
-}
-
-const fn variadic(name: &'static str, parameters: &'static [&'static str], run: Run) -> Function {
-    Function { name, parameters, is_variadic: true, run }
-}
 
 pub(super) fn find(name: &str) -> Option<&'static Function> {
     GO.iter().chain(PROMETHEUS).find(|function| function.name == name)

@@ -1,8 +1,7 @@
 //! Formats values like Go's package `fmt`, including its notes about wrong formats.
 
-use super::exec::check_size;
-use super::time;
 use super::value::Value;
+use super::{check_size, time};
 use farview_model::number::{format_g, format_g_rounded};
 use farview_model::quote::{quote, quote_char};
 
@@ -255,5 +254,17 @@ impl Spec {
             _ => precision.map_or_else(|| format_g(magnitude), |digits| format_g_rounded(magnitude, digits)),
         };
         Some(self.signed(number.is_sign_negative(), &if verb.is_uppercase() { digits.to_uppercase() } else { digits }))
+    }
+}
+
+impl Value {
+    /// Returns the text that an action prints.
+    pub(super) fn printed(&self) -> String {
+        match self {
+            Self::Nil => "<no value>".to_owned(),
+            // An action dereferences the pointer.
+            Self::Sample(_) => plain(self).split_off(1),
+            _ => plain(self),
+        }
     }
 }

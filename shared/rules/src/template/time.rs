@@ -1,7 +1,6 @@
 //! Go's `time.Time` and `time.Duration` in templates. Times are always in UTC.
 
-use super::functions::{Function, STRING, fixed};
-use super::printf;
+use super::function::{Function, STRING, fixed};
 use super::value::{DURATION, IntType, TIME, Value};
 use farview_model::number::format_g;
 use jiff::civil::DateTime;
@@ -40,7 +39,7 @@ pub(super) fn string(value: &Value) -> Option<String> {
     }
 }
 
-static STRING_METHOD: Function = fixed("String", &[], |_, a| Ok(printf::plain(&a[0]).into()));
+static STRING_METHOD: Function = fixed("String", &[], |_, a| Ok(string(&a[0]).unwrap_or_default().into()));
 
 static TIME_METHODS: &[Function] = &[
     fixed("Format", &[STRING], |_, a| Ok(format(civil(&a[0]), a[1].text()).into())),

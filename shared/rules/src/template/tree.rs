@@ -1,6 +1,6 @@
 //! The syntax tree of a template. Nodes are printed as in Go, for error messages.
 
-use super::functions::Function;
+use super::function::Function;
 use std::fmt::{self, Display, Formatter};
 
 #[derive(Debug, Clone, PartialEq)]

@@ -1,6 +1,5 @@
 //! The values of templates. Each one stands for a type of Go.
 
-use super::printf;
 use crate::{Context, Sample};
 use farview_model::{FloatHistogram, Labels};
 use std::borrow::Cow;
@@ -152,15 +151,5 @@ impl Value {
             Self::Vector(samples) => (0_i64..).map(Self::int).zip(samples.iter().cloned().map(Self::Sample)).collect(),
             _ => return None,
         })
-    }
-
-    /// Returns the text that an action prints.
-    pub(super) fn printed(&self) -> String {
-        match self {
-            Self::Nil => "<no value>".to_owned(),
-            // An action dereferences the pointer.
-            Self::Sample(_) => printf::plain(self).split_off(1),
-            _ => printf::plain(self),
-        }
     }
 }

@@ -60,10 +60,8 @@ impl Filling<'_, '_> {
             let end = next.map_or(self.range.maxt, |position| lane.columns.time(position.at));
             let is_gap = !markers.is_empty()
                 || match (last, next) {
-                    (Some(last), Some(_)) => lane.is_gap(last.segment, begin, end)?,
-                    (Some(only), None) | (None, Some(only)) => {
-                        lane.is_edge_gap(only.segment, end.saturating_sub(begin))?
-                    }
+                    (Some(last), Some(_)) => lane.is_gap(last, end)?,
+                    (Some(only), None) | (None, Some(only)) => lane.is_edge_gap(only, end.saturating_sub(begin))?,
                     (None, None) => true,
                 };
             if is_gap {
@@ -85,11 +83,11 @@ impl Filling<'_, '_> {
         markers: &[Position],
         window: Window,
     ) -> Result<(), ChunkError> {
-        let lane = &mut self.lanes[number];
         let near = match last.or(next) {
-            Some(position) => lane.interval(position.segment)? / 2,
+            Some(position) => self.interval(number, position)? / 2,
             None => 0,
         };
+        let lane = &mut self.lanes[number];
         let time = |position: Position| lane.columns.time(position.at);
         let (last, next) = (last.map(time), next.map(time));
         let markers: Vec<(Position, i64)> = markers.iter().map(|position| (*position, time(*position))).collect();
@@ -107,6 +105,26 @@ impl Filling<'_, '_> {
             }
         }
         self.fill(number + 1, Window { from, to })
+    }
+
+    /// Returns the scrape interval at a sample of source `number`, in ms. For a source with few samples, it is that of the next source at
+    /// this time. The mean of all chunks would depend on the time range.
+    fn interval(&mut self, number: usize, position: Position) -> Result<i64, ChunkError> {
+        let least = match self.lanes[number].own_interval(position)? {
+            Ok(interval) => return Ok(interval),
+            Err(least) => least,
+        };
+        let t = self.lanes[number].columns.time(position.at);
+        for lane in &mut self.lanes[number + 1..] {
+            let nearest = match lane.before(t)? {
+                None => lane.next(None)?.1,
+                before => before,
+            };
+            if let Some(Ok(interval)) = nearest.map(|nearest| lane.own_interval(nearest)).transpose()? {
+                return Ok(interval.min(least));
+            }
+        }
+        self.lanes[number].interval(position)
     }
 
     /// Returns whether the sources from `number` on still have the target at `t`: their last sample is recent and not a
@@ -131,7 +149,7 @@ impl Filling<'_, '_> {
             return Ok(false);
         }
         match lane.before(last.saturating_add(1))? {
-            Some(position) => Ok(!lane.is_gap(position.segment, last, t)?),
+            Some(position) => Ok(!lane.is_gap(position, t)?),
             None => Ok(false),
         }
     }

@@ -1,14 +1,12 @@
 //! The samples of one source in order of time, decoded when they are needed.
 
 use super::columns::{Columns, is_stale_marker};
+use super::nearby::{self, MAX_DISTANCES, MIN_DISTANCES, Times, is_gap};
 use crate::{AggrChunk, Reading};
 use farview_model::{Samples, TimeRange};
 use farview_tsdb::ChunkError;
 use smallvec::{SmallVec, smallvec};
 use std::ops::Range;
-
-/// Minimum number of distances from which the scrape interval of a segment can be determined.
-pub(super) const MIN_DISTANCES: usize = 4;
 
 /// The samples of one source.
 #[derive(Debug)]
@@ -40,10 +38,10 @@ struct Decoded {
     range: Range<usize>,
     /// Samples up to this time have been decoded.
     until: i64,
-    /// Median distance of the samples, if it has been computed.
-    interval: Option<i64>,
     /// A lower bound of the distances, set only if the samples are evenly spaced and contain no stale marker.
     min_distance: Option<i64>,
+    /// The shortest distance, set only if the samples are not evenly spaced and enough to show the scrape interval.
+    shortest: Option<i64>,
 }
 
 /// The position of a sample in a lane.
@@ -151,40 +149,47 @@ impl<'a> Lane<'a> {
         Ok(read.as_mut().expect("the segment has been decoded"))
     }
 
-    /// Returns the median distance of samples, including stale markers, around a segment, in ms.
-    pub(super) fn interval(&mut self, segment: usize) -> Result<i64, ChunkError> {
-        if let Some(interval) = self.read(segment, i64::MAX)?.interval {
-            return Ok(interval);
-        }
-        let interval = match self.median_near(segment)? {
-            Some(interval) => interval,
-            // With so few distances, any of them may be a gap.
-            None => {
-                let least = self.times(segment)?.windows(2).map(|pair| pair[1] - pair[0]).min();
-                least.map_or(self.default_interval, |least| least.min(self.default_interval))
+    /// Returns the times of the samples around a position, including stale markers, and the index of its own time among them.
+    fn around(&mut self, position: Position) -> Result<(Times, usize), ChunkError> {
+        let (t, mut times) = (self.columns.time(position.at), Times::new());
+        for segment in (0..=position.segment).rev() {
+            let all = self.times(segment)?;
+            let earlier = &all[..all.partition_point(|time| *time < t)];
+            times.insert_from_slice(0, &earlier[earlier.len().saturating_sub(MAX_DISTANCES - times.len())..]);
+            if times.len() == MAX_DISTANCES {
+                break;
             }
-        };
-        self.read(segment, i64::MAX)?.interval = Some(interval);
-        Ok(interval)
+        }
+        let (at, end) = (times.len(), times.len() + 2 + MAX_DISTANCES);
+        for segment in position.segment..self.segments.len() {
+            let all = self.times(segment)?;
+            let later = &all[all.partition_point(|time| *time < t)..];
+            times.extend_from_slice(&later[..later.len().min(end - times.len())]);
+            if times.len() == end {
+                break;
+            }
+        }
+        Ok((times, at))
     }
 
-    /// Returns the median distance of samples in a segment, or else in the one before or after it; `None` if all have too few.
-    fn median_near(&mut self, segment: usize) -> Result<Option<i64>, ChunkError> {
-        let count = self.segments.len();
-        let near = [Some(segment), segment.checked_sub(1), Some(segment + 1)].into_iter().flatten();
-        for segment in near.filter(|near| *near < count) {
-            let times = self.times(segment)?;
-            if times.len() > MIN_DISTANCES {
-                return Ok(Some(median_distance(times)));
-            }
-        }
-        Ok(None)
+    /// Returns the scrape interval at a sample, in ms.
+    pub(super) fn interval(&mut self, position: Position) -> Result<i64, ChunkError> {
+        let (times, at) = self.around(position)?;
+        // With so few distances, any of them may be a gap.
+        let least = || times.windows(2).map(|pair| pair[1] - pair[0]).fold(self.default_interval, i64::min);
+        Ok(nearby::interval(&times, at).unwrap_or_else(least))
+    }
+
+    /// Returns the scrape interval at a sample if there are enough samples to show it, and otherwise their shortest distance, in ms.
+    pub(super) fn own_interval(&mut self, position: Position) -> Result<Result<i64, i64>, ChunkError> {
+        let (times, at) = self.around(position)?;
+        let least = || times.windows(2).map(|pair| pair[1] - pair[0]).fold(i64::MAX, i64::min);
+        Ok(nearby::interval(&times, at).ok_or_else(least))
     }
 
     /// Returns the scrape interval at `t`, in ms; `None` if the source begins later.
     pub(super) fn interval_at(&mut self, t: i64) -> Result<Option<i64>, ChunkError> {
-        let position = self.before(t.saturating_add(1))?;
-        position.map(|position| self.interval(position.segment)).transpose()
+        self.before(t.saturating_add(1))?.map(|position| self.interval(position)).transpose()
     }
 
     /// Returns the timestamps of a segment.
@@ -193,22 +198,18 @@ impl<'a> Lane<'a> {
         Ok(&self.columns.samples.timestamps[range])
     }
 
-    /// Returns whether the distance between two samples is more than 1.5 scrape intervals. The first sample is in
-    /// `segment`.
-    pub(super) fn is_gap(&mut self, segment: usize, begin: i64, end: i64) -> Result<bool, ChunkError> {
-        let distance = end.saturating_sub(begin);
-        let min_distance = self.read(segment, i64::MAX)?.min_distance;
-        if min_distance.is_some_and(|least| !is_gap(distance, least)) {
-            return Ok(false);
-        }
-        Ok(is_gap(distance, self.interval(segment)?))
+    /// Returns whether the time from a sample until `end` is more than 1.5 scrape intervals.
+    pub(super) fn is_gap(&mut self, position: Position, end: i64) -> Result<bool, ChunkError> {
+        let distance = end.saturating_sub(self.columns.time(position.at));
+        let min_distance = self.read(position.segment, i64::MAX)?.min_distance;
+        Ok(min_distance.is_none_or(|least| is_gap(distance, least)) && is_gap(distance, self.interval(position)?))
     }
 
-    /// Returns whether a scrape is missing between an end of the requested range and the nearest sample, which is in `segment`.
-    pub(super) fn is_edge_gap(&mut self, segment: usize, distance: i64) -> Result<bool, ChunkError> {
-        let min_distance = self.read(segment, i64::MAX)?.min_distance;
+    /// Returns whether a scrape is missing between an end of the requested range and the nearest sample.
+    pub(super) fn is_edge_gap(&mut self, nearest: Position, distance: i64) -> Result<bool, ChunkError> {
+        let min_distance = self.read(nearest.segment, i64::MAX)?.min_distance;
         Ok(min_distance.is_none_or(|least| is_edge_gap(distance, least))
-            && is_edge_gap(distance, self.interval(segment)?))
+            && is_edge_gap(distance, self.interval(nearest)?))
     }
 
     /// Returns the sample after `position`, or the first sample if `position` is `None`.
@@ -267,19 +268,28 @@ impl<'a> Lane<'a> {
     /// stale marker.
     pub(super) fn run(&mut self, position: Position, to: i64) -> Result<Range<usize>, ChunkError> {
         let read = self.read(position.segment, i64::MAX)?;
-        let (end, is_even) = (read.range.end, read.min_distance.is_some());
+        let (Range { start: begin, end }, is_even, shortest) =
+            (read.range.clone(), read.min_distance.is_some(), read.shortest);
         let times = &self.columns.samples.timestamps[position.at..end];
         if is_even {
             let wanted = if times[times.len() - 1] <= to { times.len() } else { times.partition_point(|t| *t <= to) };
             return Ok(position.at..position.at + wanted);
         }
-        let interval = self.interval(position.segment)?;
         let mut at = position.at + 1;
-        while at < end
-            && self.columns.time(at) <= to
-            && !is_stale_marker(self.columns.value(at))
-            && !is_gap(self.columns.time(at) - self.columns.time(at - 1), interval)
-        {
+        while at < end && self.columns.time(at) <= to && !is_stale_marker(self.columns.value(at)) {
+            let (times, t) = (&self.columns.samples.timestamps[begin..end], self.columns.time(at));
+            let (before, distance) = (at - 1 - begin, t - self.columns.time(at - 1));
+            let is_inside = before >= MAX_DISTANCES && at + MAX_DISTANCES < end;
+            let ends_run = if shortest.is_some_and(|shortest| !is_gap(distance, shortest)) {
+                false
+            } else if is_inside {
+                nearby::is_gap_at(times, before, distance) == Some(true)
+            } else {
+                self.is_gap(Position { at: at - 1, ..position }, t)?
+            };
+            if ends_run {
+                break;
+            }
             at += 1;
         }
         Ok(position.at..at)
@@ -311,21 +321,22 @@ impl Decoded {
         let values = &columns.samples.values[range.clone()];
         let min_distance =
             min_distance_if_even(times).filter(|_| are_finite(values) || !values.iter().copied().any(is_stale_marker));
-        Self { range, until, interval: None, min_distance }
+        let shortest = if min_distance.is_none() { shortest_distance(times) } else { None };
+        Self { range, until, min_distance, shortest }
     }
-}
-
-/// Returns whether a distance between two samples is a gap: more than 1.5 scrape intervals.
-pub(super) fn is_gap(distance: i64, interval: i64) -> bool {
-    distance > interval.saturating_mul(3) / 2
 }
 
 /// Returns whether a scrape is missing between an end of the requested range and the nearest sample.
 ///
 /// Prometheus sends no samples outside of the range, so the whole gap is unknown. The limit is below the 1.1 intervals from which `rate`
 /// takes the sample for the start or end of its series.
-pub fn is_edge_gap(distance: i64, interval: i64) -> bool {
+pub(super) fn is_edge_gap(distance: i64, interval: i64) -> bool {
     distance > interval.saturating_add(interval / 20)
+}
+
+/// Returns the shortest distance between `times`, if they are enough to show the scrape interval.
+pub(super) fn shortest_distance(times: &[i64]) -> Option<i64> {
+    times.windows(2).map(|pair| pair[1] - pair[0]).min().filter(|_| times.len() > MAX_DISTANCES)
 }
 
 /// Returns whether floats are evenly spaced, cover `range` without a gap and have no stale marker among them.

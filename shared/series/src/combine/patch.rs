@@ -2,8 +2,9 @@
 //!
 //! Replicas usually miss only few scrapes. The general way ([`super::fill`]) copies all samples and takes several times as long.
 
-use super::lane::{MIN_DISTANCES, are_finite, is_edge_gap, is_gap, median_distance, min_distance_if_even};
+use super::lane::{are_finite, is_edge_gap, min_distance_if_even, shortest_distance};
 use super::list::List;
+use super::nearby::{self, is_gap};
 use crate::{ChunkData, Reading};
 use farview_model::{Samples, TimeRange};
 use farview_tsdb::ChunkError;
@@ -25,19 +26,11 @@ impl Floats<'_> {
         self.ends.get(number).map(|end| begin..*end)
     }
 
-    /// Returns the median distance of the samples in a chunk. If there are too few, those of the chunk before or after it are used.
-    fn interval(&self, number: usize) -> Option<i64> {
-        let chunks = [Some(number), number.checked_sub(1), Some(number + 1)];
-        let mut chunks = chunks.into_iter().flatten().filter_map(|number| self.chunk(number));
-        let enough = chunks.find(|chunk| chunk.len() > MIN_DISTANCES)?;
-        Some(median_distance(&self.times[enough]))
-    }
-
-    /// Returns whether the distance from a chunk to an end of the requested range is a gap, or could be one.
-    fn is_edge_gap(&self, number: usize, distance: i64) -> bool {
+    /// Returns whether the distance from the sample `at` of a chunk to an end of the requested range is a gap, or could be one.
+    fn is_edge_gap(&self, number: usize, at: usize, distance: i64) -> bool {
         let exceeds = |interval: i64| is_edge_gap(distance, interval);
         let least = self.chunk(number).and_then(|chunk| min_distance_if_even(&self.times[chunk]));
-        distance > 0 && least.is_none_or(exceeds) && self.interval(number).is_none_or(exceeds)
+        distance > 0 && least.is_none_or(exceeds) && nearby::interval(self.times, at).is_none_or(exceeds)
     }
 
     /// Returns the indices of the samples before a gap, each with the scrape interval. Returns `None` if an interval is unknown or there are too many
@@ -52,14 +45,17 @@ impl Floats<'_> {
             if min_distance_if_even(times).is_some() {
                 continue;
             }
-            let interval = self.interval(number)?;
+            let shortest = shortest_distance(times);
             for at in chunk.start..end - 1 {
-                if is_gap(self.times[at + 1] - self.times[at], interval) {
-                    gaps.push((at, interval));
+                let distance = self.times[at + 1] - self.times[at];
+                if shortest.is_none_or(|shortest| is_gap(distance, shortest))
+                    && nearby::is_gap_at(self.times, at, distance)?
+                {
+                    gaps.push((at, nearby::interval(self.times, at)?));
                 }
-            }
-            if gaps.len() > MAX_GAPS {
-                return None;
+                if gaps.len() > MAX_GAPS {
+                    return None;
+                }
             }
         }
         Some(gaps)
@@ -84,8 +80,8 @@ pub(super) fn fill_gaps(
     else {
         return Ok(false);
     };
-    if floats.is_edge_gap(0, begin.saturating_sub(range.mint))
-        || floats.is_edge_gap(ends.len() - 1, range.maxt.saturating_sub(*end))
+    if floats.is_edge_gap(0, 0, begin.saturating_sub(range.mint))
+        || floats.is_edge_gap(ends.len() - 1, floats.times.len() - 1, range.maxt.saturating_sub(*end))
     {
         return Ok(false);
     }

@@ -1,6 +1,7 @@
 //! The times at which a replica scrapes a target. They distinguish replicas of unknown origin.
 
-use super::lane::{MIN_DISTANCES, median_distance};
+use super::lane::median_distance;
+use super::nearby::MIN_DISTANCES;
 use std::f64::consts::TAU;
 
 /// The times at which a replica scrapes a target.

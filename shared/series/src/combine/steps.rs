@@ -6,7 +6,8 @@
 
 use super::columns::{Columns, is_stale_marker, without_hint};
 use super::fill::Run;
-use super::lane::{Lane, Position, is_gap};
+use super::lane::{Lane, Position};
+use super::nearby::is_gap;
 use farview_model::{CounterResetHint, FloatHistogram, Samples};
 use farview_tsdb::ChunkError;
 use std::ops::Range;

@@ -190,6 +190,48 @@ fn a_replica_fills_a_gap_at_an_end_of_the_range() {
 }
 
 #[test]
+fn irregular_replicas_give_the_same_samples_in_any_range() {
+    // cAdvisor exposes the times of its measurements, which are 10 to 20 s apart.
+    let next = |t: &i64| Some(t + 10 + t * t * 7_919 % 1_009 % 11).filter(|t| *t < 7_200);
+    let measured: Vec<i64> = std::iter::successors(Some(0), next).collect();
+    let read = |range: TimeRange| {
+        let replica = |name: &str, phase: i64| {
+            let seen = (phase..7_000).step_by(30).map(|t| measured[measured.partition_point(|at| *at <= t) - 1]);
+            let all: Vec<_> = seen.map(|t| (t, t as f64)).collect();
+            let parts = all.chunks(120).map(|part| part.iter().copied().filter(|(t, _)| range.contains(t * 1_000)));
+            let parts = parts.map(Vec::from_iter).filter(|part| !part.is_empty());
+            parts.map(|part| chunk(&part, source(name, 0))).collect::<Vec<_>>()
+        };
+        let (mut chunks, mut out) = ([replica("a", 0), replica("b", 17)].concat(), Samples::default());
+        chunks.sort_by_key(|chunk| chunk.mint);
+        combine_chunks(&order::lists(chunks.iter()), true, range, &mut out).unwrap();
+        pairs(&out)
+    };
+    let whole = read(TimeRange::new(0, 7_000_000));
+    for start in (0..6_000).step_by(70) {
+        let inner =
+            |all: &[(i64, f64)]| Vec::from_iter(all.iter().copied().filter(|(t, _)| (300..600).contains(&(t - start))));
+        assert_eq!(inner(&read(TimeRange::new(start * 1_000, (start + 900) * 1_000))), inner(&whole), "{start}");
+    }
+}
+
+#[test]
+fn the_end_of_a_short_series_is_filled_alike_in_any_range() {
+    // The second replica scrapes half an interval later. Its last chunk has a shorter mean interval.
+    let first = [(0, 0.0), (40, 40.0), (80, 80.0), (120, 120.0)];
+    let second: Vec<_> = (0..20).map(|n| 20 + 40 * n).map(|t| (t, t as f64)).collect();
+    let later: Vec<_> = (0..5).map(|n| 820 + 38 * n).map(|t| (t, t as f64)).collect();
+    let read = |until: i64| {
+        let chunks = [chunk(&first, source("a", 0)), chunk(&second, source("b", 0)), chunk(&later, source("b", 0))];
+        let (range, mut out) = (TimeRange::new(0, until * 1_000), Samples::default());
+        combine_chunks(&order::lists(chunks.iter().filter(|one| one.mint <= range.maxt)), true, range, &mut out)
+            .unwrap();
+        pairs(&out)[..6].to_vec()
+    };
+    assert_eq!(read(1_000), read(600));
+}
+
+#[test]
 fn chunks_that_are_not_needed_are_not_decoded() {
     let (a, b) = (scrapes(0, &[32]), scrapes(3, &[]));
     let mut chunks: Vec<_> = a.chunks(20).map(|part| chunk(part, source("a", 0))).collect();

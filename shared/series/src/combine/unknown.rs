@@ -3,7 +3,7 @@
 //! Prometheus scrapes a target at a fixed offset within the scrape interval. This offset distinguishes the replicas.
 
 use super::columns::{is_stale_marker, without_hint};
-use super::lane::Lane;
+use super::lane::{Lane, Position};
 use super::list::List;
 use super::schedule::Schedule;
 use super::steps::max_lag;
@@ -92,13 +92,13 @@ pub(super) fn smooth(lane: &mut Lane<'_>, is_mixed: bool) -> Result<(), ChunkErr
             let t = lane.columns.time(at);
             if value < lane.columns.value(before) && hold.is_none() {
                 let distance = t - lane.columns.time(before);
-                let interval = lane.interval(segment)?;
+                let interval = lane.interval(Position { segment, at })?;
                 if is_mixed || phase_difference(distance, interval) > interval / 100 * JITTER {
                     hold = Some((lane.columns.time(before), before));
                 }
             }
             let Some((since, before)) = hold else { continue };
-            let (held, most) = (lane.columns.value(before), max_lag(lane.interval(segment)?));
+            let (held, most) = (lane.columns.value(before), max_lag(lane.interval(Position { segment, at })?));
             if held / 2.0 <= value && value < held && t - since <= most {
                 lane.columns.samples.values[at] = held;
                 if let Some(histogram) = lane.columns.histogram(before).map(without_hint) {

@@ -79,7 +79,7 @@ async fn arrangements(build: &Build, dir: &Path, sources: &Sources) -> anyhow::R
     let usual = servers::query(build, dir, &endpoints, &[CACHE]).await?;
     let [beside, ruler] = servers::query_and_ruler(build, dir, &endpoints, &[CACHE], &rules).await?;
     let global = servers::query(build, dir, &[&usual], &[CACHE]).await?;
-    let plain = servers::query(build, dir, &endpoints, &["--query.leaves=false", "--query.pairs=false"]).await?;
+    let plain = servers::query(build, dir, &endpoints, &["--query.leaves=false"]).await?;
     let subjects = vec![
         subject(build.column(), &[&usual]),
         subject(build.variant("ruler"), &[&beside, &ruler]),

@@ -3,7 +3,7 @@
 use crate::api::error::ApiError;
 use crate::api::params::Params;
 use crate::api::{Api, cardinality, unused};
-use crate::usage::{self, PERIOD};
+use crate::select::usage::{self, PERIOD};
 use farview_facts::query::{Metric, Metrics};
 use farview_model::{METRIC_NAME, MatchOp, Matcher};
 use std::time::Duration;

@@ -8,7 +8,8 @@ import { NoEndpoints } from "./Notifications";
 import { PAGES, type Page, pageAt } from "./pages";
 import { isQuery } from "./service";
 import { useTheme } from "./settings";
-import { ShortcutHelp, useShortcuts } from "./shortcuts";
+import { ShortcutHelp } from "./ShortcutHelp";
+import { useShortcuts } from "./shortcuts";
 
 /** Focuses the query editor, or the search field on other pages. */
 const focusInput = () => document.querySelector<HTMLElement>("[data-editor] [contenteditable], main input")?.focus();

@@ -3,7 +3,6 @@
 import { type ApiResponse, base, callApi, encode, type Params } from "../api/client";
 import type { QueryData } from "../api/types";
 import { type Grid, gridOf } from "./grid";
-import { type Result, resultOf } from "./result";
 import type { Panel } from "./url";
 
 /** What requests depend on besides the panel. */
@@ -98,14 +97,6 @@ export function requestsOf(panel: Panel, context: QueryContext): Requests {
     grid,
     ask: (path, params, signal) => callApi(path, { ...options, ...params }, { headers, signal }),
   };
-}
-
-export async function evaluate(panel: Panel, context: QueryContext, signal?: AbortSignal): Promise<Result> {
-  const all = requestsOf(panel, context);
-  const responses = await Promise.all(
-    all.requests.map(({ path, params, headers }) => callApi<QueryData>(path, params, { headers, signal })),
-  );
-  return resultOf(panel, all, responses);
 }
 
 const shellQuote = (text: string): string => `'${text.replaceAll("'", "'\\''")}'`;

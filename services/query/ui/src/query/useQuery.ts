@@ -1,6 +1,7 @@
 import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError } from "../api/client";
-import { evaluate, keyOf, type QueryContext } from "./request";
+import { evaluate } from "./evaluate";
+import { keyOf, type QueryContext } from "./request";
 import type { Result } from "./result";
 import type { Panel } from "./url";
 

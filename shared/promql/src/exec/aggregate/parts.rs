@@ -55,8 +55,11 @@ impl Plan {
 pub(super) fn plans(query: &str, expr: &Expr, aggregate: &Aggregate) -> Vec<Plan> {
     let mut below = Vec::new();
     let divisible = groupings(&aggregate.expr, &mut below) && aggregate.param.as_deref().is_none_or(is_plain);
-    let own = Grouping::of(aggregate);
-    let whole_groups = divisible.then(|| below.iter().cloned().chain([own]).collect());
+    // count_values may overwrite the label that distinguishes the parts.
+    let overwritten =
+        aggregate.param.as_deref().and_then(text).map(|label| Grouping { labels: vec![label], without: true });
+    let own = [Grouping::of(aggregate)].into_iter().chain(overwritten);
+    let whole_groups = divisible.then(|| below.iter().cloned().chain(own).collect());
     let span = expr.span;
     let whole = || Rewritten::new(query, [(None, span)]);
     let mut plans = vec![Plan { merge: Merge::None, text: whole(), apart_in: whole_groups }];
@@ -78,7 +81,8 @@ pub(super) fn plans(query: &str, expr: &Expr, aggregate: &Aggregate) -> Vec<Plan
             let one_more = [(None, before), (Some("("), k.span), own, plus, own, end, (None, after)];
             (Merge::Best, Rewritten::new(query, one_more))
         }
-        (AggregateOp::Avg, _) => {
+        // The sums must not have the label that marks the counts.
+        (AggregateOp::Avg, _) if !aggregate.grouping.iter().any(|label| label == PART_LABEL) => {
             let rest = Span { start: span.start + AggregateOp::Avg.text().len() as u32, ..span };
             let end = format!(", \"{PART_LABEL}\", \"count\", \"\", \"\")");
             let both = [
@@ -227,7 +231,8 @@ pub(super) fn join<'a>(
         Merge::Mean => {
             let (counts, sums): (Vec<Column>, Vec<Column>) =
                 columns.into_iter().partition(|column| column.labels.get(PART_LABEL).is_some());
-            if sums.iter().any(has_infinite) {
+            // With `without`, a series may bring the label of the counts itself. Its sum then has no count.
+            if sums.iter().any(has_infinite) || sums.len() != counts.len() {
                 return Ok(None);
             }
             let (sums, counts) = (collect(&mut sum(sums), run)?, collect(&mut sum(counts), run)?);
@@ -342,6 +347,8 @@ mod tests {
             ("sum(hour())", "", ""),
             ("sum(clamp_max(a, scalar(b)))", "", ""),
             ("sum(count_values(\"cluster\", a))", "", ""),
+            ("count_values without (pod) (\"cluster\", a)", "le", "cluster pod le"),
+            ("avg by (__part__, pod) (a)", "pod", ""),
         ] {
             assert_eq!(dividing(query), (whole.to_owned(), merged.to_owned()), "{query}");
         }

@@ -3,7 +3,7 @@
 use super::Sources;
 use super::piece::{FIVE_MINUTES, HOUR, Piece, RAW, window_at};
 use crate::Reading;
-use crate::combine::lane::{MIN_DISTANCES, is_gap};
+use crate::combine::nearby::{MIN_DISTANCES, is_gap};
 use farview_model::Labels;
 
 /// The pieces that represent a series.

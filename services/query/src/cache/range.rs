@@ -1,0 +1,300 @@
+//! Answers a range query from cached parts, and from evaluations of the other steps.
+
+use super::entry::{Entry, cut};
+use super::parts::{Part, Steps, outside};
+use super::reach::Reach;
+use super::storage::Storage;
+use super::{Cache, Status, blocking};
+use crate::endpoints::timeline::Timeline;
+use crate::evaluate::QueryError;
+use crate::evaluate::evaluated::Evaluated;
+use crate::evaluate::query::{Query, When};
+use crate::request::Notes;
+use crate::request::QueryRun;
+use crate::select::sizes::Size;
+use farview_leaf::series::memory_size;
+use farview_model::time::unix_millis;
+use farview_model::{Labels, Reservation, Series, TimeRange};
+use farview_promql::annotations::Annotations;
+use farview_promql::divide::Grid;
+use farview_promql::engine::Value;
+use farview_series::DedupFunc;
+use farview_storeapi::fingerprints::FingerprintsRequest;
+use futures::future::try_join_all;
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// Reading this time range from Prometheus costs about as much as reading a few minutes of it, in ms.
+const SHORT_RANGE: i64 = 3 * 3_600_000;
+/// A query that ends within this time before now has steps that cannot be cached, in ms.
+const RECENT: i64 = 15 * 60_000;
+/// An entry is replaced only to make it complete, or longer by this time, in ms. Each replacement needs another timeline.
+const MIN_GAIN: i64 = 5 * 60_000;
+
+/// An entry, and the steps that an answer takes from it.
+type UsedEntry = (Entry, Vec<Range<i64>>);
+
+/// An entry that will be made from an answer: its key, steps and annotations.
+type NewEntry = (String, Range<i64>, Notes);
+
+/// The division of a query.
+struct Plan {
+    steps: Steps,
+    reach: Reach,
+    request: FingerprintsRequest,
+    timeline: Arc<Timeline>,
+    parts: Vec<Part>,
+    /// Whether the query is cached only as a whole.
+    is_undivided: bool,
+    /// The time before and after its windows on which the value of a step may depend, in ms.
+    margin: i64,
+    /// Whether the query ends at about the current time.
+    is_recent: bool,
+}
+
+impl Plan {
+    fn read_by(&self, steps: &Range<i64>) -> TimeRange {
+        self.reach.read_by(self.steps.times(steps), self.margin)
+    }
+
+    /// Returns the first consecutive steps of a part that read only settled data up to the time `newest`, and are not `annotated`.
+    fn settled(&self, part: &Part, newest: i64, annotated: TimeRange) -> Range<i64> {
+        let mut unsettled = self.timeline.unsettled(self.read_by(&part.steps));
+        unsettled.push(TimeRange::new(newest.saturating_add(1), i64::MAX));
+        let is_settled = |k: &i64| {
+            let read = self.read_by(&(*k..k + 1));
+            !unsettled.iter().any(|range| range.overlaps(read)) && !annotated.overlaps(self.steps.times(&(*k..k + 1)))
+        };
+        let start = part.steps.clone().find(is_settled).unwrap_or(part.steps.end);
+        let settled = start..(start..part.steps.end).find(|k| !is_settled(k)).unwrap_or(part.steps.end);
+        if self.is_undivided && settled != part.steps { 0..0 } else { settled }
+    }
+}
+
+/// Joins series that are given for consecutive time ranges.
+fn join(mut pieces: Vec<(TimeRange, Vec<Series>)>) -> Vec<Series> {
+    pieces.sort_by_key(|(times, _)| times.mint);
+    let mut all: BTreeMap<Labels, Series> = BTreeMap::new();
+    for (times, series) in pieces {
+        for piece in series.into_iter().filter_map(|series| cut(&series, times)) {
+            let whole =
+                all.entry(piece.labels.clone()).or_insert_with(|| Series { labels: piece.labels, ..Series::default() });
+            whole.timestamps.extend(piece.timestamps);
+            whole.values.extend(piece.values);
+            whole.histograms.extend(piece.histograms);
+        }
+    }
+    all.into_values().collect()
+}
+
+fn matrix(value: Value) -> Vec<Series> {
+    if let Value::Matrix(series) = value { series } else { Vec::new() }
+}
+
+fn notes_of(entry: &Entry) -> Notes {
+    Notes { warnings: entry.warnings.clone(), infos: entry.infos.clone(), complete: true }
+}
+
+impl Cache {
+    /// Answers a query. `bypass` is a reason not to use the cache.
+    pub(crate) async fn evaluate(
+        &self,
+        run: &Arc<QueryRun>,
+        query: &Query,
+        bypass: Option<&'static str>,
+    ) -> Result<(Evaluated, Status), QueryError> {
+        let mut status = Status::Off;
+        if let (Some(storage), When::Range { start, end, step }) = (&self.ranges, query.when) {
+            let steps = Steps { start, step, count: (end - start) / step + 1 };
+            let plan = match bypass {
+                Some(reason) => Err(reason),
+                None => self.plan(run, query, steps, end).await,
+            };
+            status = match plan {
+                Err(reason) => Status::Bypass(reason),
+                Ok(plan) => match self.answer(storage, run, query, plan).await? {
+                    Some(answer) => return Ok(answer),
+                    None => Status::Bypass("the cached parts exceed a limit"),
+                },
+            };
+        }
+        Ok((Evaluated::of(&self.engine, run, query.clone()).await?, status))
+    }
+
+    async fn plan(&self, run: &Arc<QueryRun>, query: &Query, steps: Steps, end: i64) -> Result<Plan, &'static str> {
+        let engine = &self.engine;
+        let lookback = query.lookback_delta.or_else(|| engine.lookback(query.max_resolution));
+        let lookback = lookback.unwrap_or(engine.engine.options().lookback_delta);
+        let reach = {
+            let expr = engine.engine.parse(&query.text).map_err(|_| "the query is invalid")?;
+            Reach::of(&expr, TimeRange::new(steps.start, end), lookback, query.max_resolution)?
+        };
+        let range = reach.read_by(steps.times(&steps.of_whole_parts()), Grid::MARGIN);
+        let read = reach.read_by(steps.times(&(0..steps.count)), Grid::MARGIN);
+        let is_recent = end > unix_millis(farview_host::now()) - RECENT;
+        if is_recent && end - steps.start < SHORT_RANGE {
+            let selectors: Vec<_> = reach.selectors.iter().map(|matchers| run.tenant.restrict(matchers)).collect();
+            if engine.fanout.sizes.of(selectors.iter().map(|matchers| (&matchers[..], read))) != Size::Large {
+                return Err("the query is short, recent and not known to be large");
+            }
+        }
+        let request = FingerprintsRequest { range, selectors: reach.selectors.clone(), labels_only: false };
+        let timeline = Arc::new(self.timeline(run, &request).await?);
+        let margin = if timeline.has_several_sources(read, &run.replica_labels) { Grid::MARGIN } else { 0 };
+        let is_undivided = reach.depends_on_range
+            || steps.count <= 4 * steps.covering(margin)
+            // The extrapolation of a rate depends on whether the series has several resolutions in the whole time range.
+            || timeline.has_downsampled(read, query.max_resolution)
+            // The other algorithms stay with a replica, so that their choice depends on all earlier samples.
+            || margin > 0 && engine.dedup != DedupFunc::Fill && !run.replica_labels.is_empty();
+        let parts = if is_undivided { steps.undivided(end) } else { steps.parts(steps.covering(margin)) };
+        Ok(Plan { steps, reach, request, timeline, parts, is_undivided, margin, is_recent })
+    }
+
+    /// Returns `None` if the query has to be evaluated as a whole, so that the engine applies its limits.
+    async fn answer(
+        &self,
+        storage: &Storage,
+        run: &Arc<QueryRun>,
+        query: &Query,
+        plan: Plan,
+    ) -> Result<Option<(Evaluated, Status)>, QueryError> {
+        let (steps, Query { text, max_resolution, lookback_delta, shard, .. }) = (plan.steps, query);
+        // Leaves are chosen by the same timeline, so that the entries have the data that their fingerprints stand for.
+        let run = &run.fork_with(Some(Arc::clone(&plan.timeline)));
+        let key = self.keys(run, format_args!("{} {max_resolution} {lookback_delta:?} {shard:?} {text}", steps.step));
+        let keys: Vec<String> = plan.parts.iter().map(|part| key(&part.name)).collect();
+        let is_valid =
+            |entry: &Entry| entry.has_digest(plan.timeline.digest(plan.reach.read_by(entry.times(), plan.margin)));
+        let (entries, held) = storage.get(&keys, &run.budget, is_valid).await;
+        let cached = plan.parts.iter().zip(&entries);
+        let cached: Vec<Range<i64>> = cached
+            .map(|(part, entry)| entry.as_ref().map_or(0..0, |entry| steps.within(&part.steps, entry.times())))
+            .collect();
+        let window = plan.read_by(&(0..1));
+        let distance = window.maxt.saturating_sub(window.mint).max(if plan.is_recent { SHORT_RANGE } else { 0 });
+        let runs = steps.runs(cached.iter().filter(|cached| !cached.is_empty()).cloned(), steps.covering(distance));
+        let evaluated: i64 = runs.iter().map(|run| run.end - run.start).sum();
+        self.metrics.steps.inc_by(steps.count as u64);
+        self.metrics.step_hits.inc_by((steps.count - evaluated) as u64);
+        let old_notes: Vec<Option<Notes>> = entries.iter().map(|entry| entry.as_ref().map(notes_of)).collect();
+
+        let (mut answer, status) = if evaluated == steps.count {
+            drop((entries, held));
+            (Evaluated::of(&self.engine, run, query.clone()).await?, Status::Miss)
+        } else {
+            self.record_use(run, &plan.reach.selectors);
+            let used =
+                entries.into_iter().zip(&cached).filter_map(|(entry, cached)| Some((entry?, outside(cached, &runs))));
+            let used: Vec<_> = used.filter(|(_, pieces)| !pieces.is_empty()).collect();
+            let Some(answer) = self.combine(run, query, &plan, (used, held), &runs).await? else { return Ok(None) };
+            (answer, if runs.is_empty() { Status::Hit } else { Status::Partial })
+        };
+        if !answer.notes.complete {
+            return Ok(Some((answer, status)));
+        }
+
+        // Steps with an annotation are evaluated each time, so that the annotation is right for any range.
+        let (notes, annotated) = match answer.annotations.times() {
+            _ if plan.is_undivided => (Notes::COMPLETE.with(&answer.annotations, text), TimeRange::EMPTY),
+            times => (
+                Notes::COMPLETE.with(&answer.annotations.about_the_expression(), text),
+                if plan.reach.has_subquery && !times.is_empty() { TimeRange::ALL } else { times },
+            ),
+        };
+        let (mut new, mut is_worthwhile, newest) = (Vec::new(), false, storage.newest());
+        for (((part, key), cached), old_notes) in plan.parts.iter().zip(keys).zip(cached).zip(old_notes) {
+            let settled = if cached == part.steps { 0..0 } else { plan.settled(part, newest, annotated) };
+            let gain = settled.end - settled.start - (cached.end - cached.start).max(0);
+            if gain > 0 {
+                is_worthwhile |= cached.is_empty() || settled == part.steps || gain >= steps.covering(MIN_GAIN);
+                new.push((key, settled, Notes::merged(old_notes.into_iter().chain([notes.clone()]))));
+            }
+        }
+        if is_worthwhile {
+            answer.value = Value::Matrix(self.keep(storage, run, plan, new, matrix(answer.value)).await);
+        }
+        Ok(Some((answer, status)))
+    }
+
+    /// Keeps parts of the series, unless their data have changed during the evaluation. Returns the series.
+    async fn keep(
+        &self,
+        storage: &Storage,
+        run: &Arc<QueryRun>,
+        plan: Plan,
+        new: Vec<NewEntry>,
+        series: Vec<Series>,
+    ) -> Vec<Series> {
+        let Ok(after) = self.timeline(run, &plan.request).await else { return series };
+        let storage = storage.clone();
+        blocking(move || {
+            storage.put(new.into_iter().filter_map(|(key, steps, notes)| {
+                let (times, read) = (plan.steps.times(&steps), plan.read_by(&steps));
+                let digest = plan.timeline.digest(read).filter(|before| after.digest(read) == Some(*before))?;
+                let mut entry =
+                    Entry::new(times, plan.steps.step, digest, series.iter().filter_map(|one| cut(one, times)));
+                (entry.warnings, entry.infos) = (notes.warnings, notes.infos);
+                Some((key, entry))
+            }));
+            series
+        })
+        .await
+    }
+
+    /// Evaluates the runs, and joins them with the given steps of entries.
+    async fn combine(
+        &self,
+        run: &Arc<QueryRun>,
+        query: &Query,
+        plan: &Plan,
+        (used, held): (Vec<UsedEntry>, Vec<Reservation>),
+        runs: &[Range<i64>],
+    ) -> Result<Option<Evaluated>, QueryError> {
+        let (steps, margin) = (plan.steps, plan.steps.covering(plan.margin));
+        let evaluate = |own: &Range<i64>| {
+            let times = steps.times(&((own.start - margin).max(0)..(own.end + margin).min(steps.count)));
+            let when = When::Range { start: times.mint, end: times.maxt, step: steps.step };
+            Evaluated::of(&self.engine, run, Query { when, ..query.clone() })
+        };
+        let fresh = match try_join_all(runs.iter().map(evaluate)).await {
+            // The entries may have taken the memory that the runs need.
+            Err(error) if matches!(error.limit(), Some("--query.max-query-bytes" | "--query.max-total-bytes")) => {
+                return Ok(None);
+            }
+            fresh => fresh?,
+        };
+        let notes = used.iter().map(|(entry, _)| notes_of(entry));
+        let notes = Notes::merged(notes.chain(fresh.iter().map(|one| one.notes.clone())));
+        let coarser = fresh.iter().filter_map(|one| one.coarser).max();
+        let annotations = Annotations::default();
+        let take = |one: Evaluated| {
+            annotations.absorb(one.annotations);
+            (matrix(one.value), one.memory)
+        };
+        let (fresh, memory): (Vec<_>, Vec<_>) = fresh.into_iter().map(take).unzip();
+        let mut pieces: Vec<_> = runs.iter().map(|own| steps.times(own)).zip(fresh).collect();
+        let joined = blocking(move || {
+            let _held = (held, memory);
+            for (entry, ranges) in used {
+                for range in ranges {
+                    pieces.push((steps.times(&range), entry.series(steps.step)?));
+                }
+            }
+            Some(join(pieces))
+        });
+        let Some(series) = joined.await else { return Ok(None) };
+        let samples: usize = series.iter().map(|one| one.values.len() + one.histograms.len()).sum();
+        let memory = run.budget.reserve(series.iter().map(memory_size).sum()).ok();
+        let memory = memory.filter(|_| samples <= self.engine.engine.options().max_samples);
+        Ok(memory.map(|memory| Evaluated {
+            value: Value::Matrix(series),
+            memory,
+            notes,
+            annotations,
+            coarser,
+            details: None,
+        }))
+    }
+}

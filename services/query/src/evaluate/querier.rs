@@ -1,0 +1,123 @@
+//! Connects the PromQL engine with the endpoints: each selector becomes a fan-out. The merged series are deduplicated
+//! when they are decoded.
+
+use crate::pushdown::distribute::Distribution;
+use crate::pushdown::leaves::Leaves;
+use crate::request::QueryRun;
+use crate::select::{BatchReceiver, Fanout};
+use farview_leaf::series::{select_request, source_error, source_series};
+use farview_model::Reservation;
+use farview_promql::distribute::{Distributable, Distributed};
+use farview_promql::divide::{Divisible, Division};
+use farview_promql::source::EmptySource;
+use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
+use farview_series::{ChunkSeries, DedupFunc, SeriesReader};
+use farview_storeapi::{SelectRequest, ShardInfo};
+use std::sync::Arc;
+use tokio::runtime::Handle;
+use tracing::Span;
+
+/// Provides the data of all endpoints to the engine.
+pub(crate) struct FanoutQueryable {
+    pub(crate) fanout: Arc<Fanout>,
+    pub(crate) run: Arc<QueryRun>,
+    pub(crate) dedup: DedupFunc,
+    /// Set if query services below this one may evaluate aggregations.
+    pub(crate) distribution: Option<Distribution>,
+    pub(crate) leaves: Arc<Leaves>,
+    /// Shard of the series to evaluate. `None` for all series.
+    pub(crate) shard: Option<ShardInfo>,
+    /// Maximum resolution of downsampled data, ms. 0 for raw data.
+    pub(crate) max_resolution: i64,
+    /// Runtime and tracing span for calls to endpoints. The engine calls this type from its own threads.
+    pub(crate) runtime: Handle,
+    pub(crate) span: Span,
+}
+
+impl FanoutQueryable {
+    fn request(&self, select: &Select) -> SelectRequest {
+        SelectRequest {
+            partial_response: self.run.partial_response,
+            without_replica_labels: self.run.replica_labels.clone(),
+            tenant: self.run.tenant.id.clone(),
+            ..select_request(select, self.max_resolution)
+        }
+    }
+}
+
+impl Queryable for FanoutQueryable {
+    fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError> {
+        let _within = (self.runtime.enter(), self.span.enter());
+        // Without deduplication, different sources of a series are copies or resolutions of the same replica.
+        let dedup = if self.run.replica_labels.is_empty() { DedupFunc::Fill } else { self.dedup };
+        let batches = self.fanout.select(&self.run, self.request(select)).map_err(source_error)?;
+        Ok(Box::new(FanoutStream {
+            run: Arc::clone(&self.run),
+            batches,
+            reader: SeriesReader::new(&select.func, dedup),
+            shard: self.shard.clone(),
+            held: None,
+        }))
+    }
+
+    fn distribute(&self, aggregation: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
+        let Some(distribution) = &self.distribution else { return Ok(None) };
+        let _within = (self.runtime.enter(), self.span.enter());
+        distribution.distribute(&self.fanout, &self.run, aggregation, self.max_resolution).map_err(source_error)
+    }
+
+    fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {
+        // Leaves do not support shards and would evaluate all series.
+        if self.shard.is_some() {
+            return Ok(Division::default());
+        }
+        let _within = (self.runtime.enter(), self.span.enter());
+        self.leaves.divide(divisible).map_err(source_error)
+    }
+}
+
+/// A data source for `/query_explain`. It has no data, but returns where aggregations would be evaluated.
+pub(crate) struct ExplainSource {
+    pub(crate) distribution: Option<Distribution>,
+    pub(crate) leaves: Arc<Leaves>,
+    pub(crate) runtime: Handle,
+}
+
+impl Queryable for ExplainSource {
+    fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError> {
+        EmptySource.select(select)
+    }
+
+    fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {
+        let _within = self.runtime.enter();
+        Ok(self.leaves.explain(divisible))
+    }
+
+    fn distribute(&self, aggregation: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
+        Ok(self.distribution.as_ref().and_then(|all| all.explain(&self.leaves.fanout, &self.leaves.run, aggregation)))
+    }
+}
+
+struct FanoutStream {
+    run: Arc<QueryRun>,
+    batches: BatchReceiver,
+    shard: Option<ShardInfo>,
+    reader: SeriesReader,
+    /// Memory of the batch that the engine processes.
+    held: Option<Reservation>,
+}
+
+impl SeriesStream for FanoutStream {
+    fn next(&mut self) -> Result<Option<Vec<SourceSeries>>, SourceError> {
+        self.held = None;
+        let Some(batch) = self.run.wait_for_endpoints(|| farview_host::wait(self.batches.recv())) else {
+            return Ok(None);
+        };
+        let batch = batch.map_err(source_error)?;
+        self.held = Some(batch.held);
+        // Shards are filtered here, because some stores do not support them.
+        let wanted = |series: &ChunkSeries| self.shard.as_ref().is_none_or(|shard| shard.matches(&series.labels));
+        let series = batch.series.into_iter().filter(wanted).map(|series| source_series(series, self.reader));
+        Ok(Some(series.collect()))
+    }
+}

@@ -1,0 +1,271 @@
+//! Lets endpoints evaluate aggregations over their own series. `docs/speed.md` has the rules.
+//!
+//! [`pieces`] lists the data that an aggregation reads, [`plan`] assigns its steps to leaves, and [`evaluation`] sends the requests.
+//!
+//! Announcements are some seconds old. A leaf checks the assumptions about itself, but an endpoint that a plan leaves out cannot. Such a plan
+//! is made again from the current timelines.
+
+mod evaluation;
+mod pieces;
+mod plan;
+
+use super::Explained;
+use crate::call::replicas::{self, Group};
+use crate::endpoints::timeline::Timeline;
+use crate::endpoints::{Api, Endpoint};
+use crate::metrics::Metrics;
+use crate::request::QueryRun;
+use crate::select::Fanout;
+use crate::select::sizes::Size;
+use evaluation::Task;
+use farview_leaf::{LeafRequest, Settings};
+use farview_model::{Labels, Slots, TimeRange};
+use farview_promql::distribute::Distributed;
+use farview_promql::divide::{Divisible, Division, Fragment, Segment};
+use farview_storeapi::fingerprints::FingerprintsRequest;
+use farview_storeapi::{EndpointInfo, Role, StoreError};
+use pieces::{Holder, Known};
+use plan::{Assignment, Part, Stretch};
+use std::collections::BTreeMap;
+use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The use of leaves in one query. Its functions must be called in the context of the runtime, and may block the thread.
+pub(crate) struct Leaves {
+    pub(crate) fanout: Arc<Fanout>,
+    pub(crate) run: Arc<QueryRun>,
+    pub(crate) metrics: Metrics,
+    pub(crate) settings: Settings,
+    /// The reason why this query uses no leaves.
+    pub(crate) obstacle: Option<&'static str>,
+    /// The external labels that a query service above this one expects, if that one has sent the query.
+    pub(crate) expected: Option<Vec<Labels>>,
+    /// Whether a leaf has failed. The query then sends no further requests to leaves, so that it waits for a stuck one only once.
+    pub(crate) has_failed: AtomicBool,
+}
+
+/// Endpoints by their addresses.
+type ByAddress = BTreeMap<String, Endpoint>;
+
+impl Leaves {
+    /// Returns where the steps of an aggregation would be evaluated.
+    pub(crate) fn explain(&self, divisible: &Divisible) -> Division {
+        let (stretches, _) = self.plan(&self.for_tenant(divisible));
+        self.division(stretches, |_, assignment| {
+            Box::new(Explained { variant: assignment.variant, places: assignment.places() })
+        })
+    }
+
+    /// Divides the steps of an aggregation, and starts the evaluation at the leaves.
+    ///
+    /// # Errors
+    /// If data are missing and partial responses are not allowed.
+    pub(crate) fn divide(self: &Arc<Self>, divisible: &Divisible) -> Result<Division, StoreError> {
+        let divisible = self.for_tenant(divisible);
+        let (stretches, endpoints) = self.plan(&divisible);
+        if has_leaves(&stretches) {
+            // This adds the same remarks about the endpoints as a request for series.
+            for select in &divisible.aggregation.selects {
+                self.fanout
+                    .choose_endpoints(&self.run, &self.run.criteria(select.range, &select.matchers, Api::Store))?;
+            }
+            let spared: Vec<_> = endpoints.keys().map(|address| (address.clone(), replicas::REPLICA_QUERIED)).collect();
+            self.run.add_skipped(&spared);
+        }
+        Ok(self.division(stretches, |steps, assignment| {
+            let task = |part: &Part| Task {
+                request: self.request(&divisible, steps, assignment, part),
+                endpoints: part.leaves.iter().filter_map(|address| endpoints.get(address)).cloned().collect(),
+            };
+            let selects = if steps.len() == divisible.grid.count { &divisible.aggregation.selects[..] } else { &[] };
+            evaluation::start(self, assignment, assignment.parts.iter().map(task).collect(), selects.to_vec())
+        }))
+    }
+
+    /// Adds the matchers of the tenant to the selectors.
+    fn for_tenant(&self, divisible: &Divisible) -> Divisible {
+        let mut divisible = divisible.clone();
+        for select in &mut divisible.aggregation.selects {
+            select.matchers.extend(self.settings.matchers.iter().cloned());
+        }
+        divisible
+    }
+
+    fn division(
+        &self,
+        stretches: Vec<Stretch>,
+        start: impl Fn(&Range<usize>, &Assignment) -> Box<dyn Distributed>,
+    ) -> Division {
+        let segment =
+            |Stretch { steps, assignment }| Segment { leaves: assignment.map(|one| start(&steps, &one)), steps };
+        Division { segments: stretches.into_iter().map(segment).collect(), max_series: self.settings.max_series }
+    }
+
+    fn plan(&self, divisible: &Divisible) -> (Vec<Stretch>, ByAddress) {
+        let planned = self.endpoints(divisible).and_then(|all| Ok((self.plan_for(divisible, &all)?, all)));
+        planned.unwrap_or_else(|reason| (plan::from_series(divisible, reason), ByAddress::new()))
+    }
+
+    fn plan_for(&self, divisible: &Divisible, endpoints: &ByAddress) -> Result<Vec<Stretch>, &'static str> {
+        let groups = with_siblings(replicas::group(endpoints.values().cloned().collect()));
+        let plan = |timeline: Option<&Timeline>, include: &dyn Fn(&Holder<'_>) -> bool| {
+            let holders: Vec<_> = groups.iter().filter_map(|group| holder(group, timeline)).filter(include).collect();
+            let pieces = pieces::list(&holders, divisible, &self.settings.replica_labels, self.settings.max_resolution);
+            let is_expected = |all: &Vec<Labels>| pieces.iter().all(|piece| all.contains(&piece.group));
+            match self.expected.as_ref().is_none_or(is_expected) {
+                true => (plan::plan(&pieces, divisible), pieces.is_empty()),
+                false => (plan::from_series(divisible, "the caller does not know all external labels"), false),
+            }
+        };
+        let selects = &divisible.aggregation.selects;
+        let is_complete = |timeline: &&Timeline| {
+            selects.iter().all(|select| timeline.describes(&select.matchers, select.range))
+                && endpoints.keys().all(|address| timeline.has(address))
+        };
+        let size = self.fanout.sizes.of(selects.iter().map(|select| (&select.matchers[..], select.range)));
+        let confirmed = self.run.timeline.as_deref().filter(is_complete);
+        let (stretches, _) = plan(confirmed, &|_| true);
+        if leaves_nobody_out(&stretches, &groups) || confirmed.is_some() && stretches.len() == 1 {
+            return Ok(stretches);
+        }
+        // Receivers and rulers announce their whole retention, and mostly have no series for a query.
+        let may_have_leaves = || {
+            let (others, is_empty) = plan(None, &|holder| !holder.info.is_journal_member());
+            is_empty || has_leaves(&others)
+        };
+        let has_journal = groups.iter().flat_map(announcements).any(|(_, info)| info.is_journal_member());
+        if !(has_leaves(&stretches) || confirmed.is_none() && has_journal && may_have_leaves()) {
+            return Ok(stretches);
+        }
+        if size == Size::Small {
+            return Err("the query reads few chunks (--query.small-query-chunks)");
+        }
+        match confirmed {
+            Some(_) => Ok(stretches),
+            None => Ok(plan(Some(&self.timeline(divisible, endpoints)?), &|_| true).0),
+        }
+    }
+
+    /// Asks the endpoints at which times they have series for an aggregation.
+    fn timeline(&self, divisible: &Divisible, endpoints: &ByAddress) -> Result<Timeline, &'static str> {
+        let selects = &divisible.aggregation.selects;
+        let request = FingerprintsRequest {
+            range: selects.iter().fold(TimeRange::EMPTY, |range, select| range.union(select.range)),
+            selectors: selects.iter().map(|select| select.matchers.clone()).collect(),
+            labels_only: false,
+        };
+        let (fanout, run, endpoints) =
+            (Arc::clone(&self.fanout), Arc::clone(&self.run), endpoints.values().cloned().collect());
+        let task = tokio::spawn(async move { fanout.timeline_of(&run, endpoints, request).await });
+        self.run.wait_for_endpoints(|| farview_host::wait(task)).map_err(|_| "the timelines are unknown")
+    }
+
+    /// Returns the endpoints that requests for series would go to, or the reason why no step can be evaluated at a leaf.
+    fn endpoints(&self, divisible: &Divisible) -> Result<ByAddress, &'static str> {
+        if let Some(obstacle) = self.obstacle.or(self.has_failed.load(Ordering::Relaxed).then_some("a leaf has failed"))
+        {
+            return Err(obstacle);
+        }
+        let mut endpoints = ByAddress::new();
+        for select in &divisible.aggregation.selects {
+            if select.matchers.iter().any(|matcher| self.fanout.selector_labels.get(matcher.name()).is_some()) {
+                return Err("a selector has a label of --selector-label");
+            }
+            let matching =
+                self.fanout.endpoints.matching(&self.run.criteria(select.range, &select.matchers, Api::Store));
+            if !matching.missing.is_empty() {
+                return Err("an expected endpoint is missing");
+            }
+            if matching.chosen.iter().any(|endpoint| !endpoint.extra_matchers.is_empty()) {
+                return Err("--selector.relabel-config excludes a part of an endpoint");
+            }
+            endpoints.extend(matching.chosen.into_iter().map(|endpoint| (endpoint.address.clone(), endpoint)));
+        }
+        Ok(endpoints)
+    }
+
+    fn request(
+        &self,
+        divisible: &Divisible,
+        steps: &Range<usize>,
+        assignment: &Assignment,
+        part: &Part,
+    ) -> LeafRequest {
+        let all = &divisible.aggregation;
+        let query = all.variants[assignment.variant].query.clone();
+        // A slot can also have blocks of groups that were assigned to another store.
+        let others = assignment.parts.iter().filter(|other| part.slots.is_some() && other.groups != part.groups);
+        LeafRequest {
+            fragment: Fragment {
+                query,
+                start: all.start,
+                end: all.end,
+                step: all.step,
+                grid: divisible.grid.part(steps),
+            },
+            lookback: all.lookback,
+            settings: self.settings.clone(),
+            slots: part.slots,
+            own: part.groups.clone(),
+            foreign: others.flat_map(|other| other.groups.iter().cloned()).collect(),
+            required: part.required.clone(),
+        }
+    }
+}
+
+fn has_leaves(stretches: &[Stretch]) -> bool {
+    stretches.iter().any(|stretch| stretch.assignment.is_ok())
+}
+
+/// Reports whether each group of endpoints evaluates all steps over all of its data.
+fn leaves_nobody_out(stretches: &[Stretch], groups: &[Group]) -> bool {
+    let [Stretch { assignment: Ok(assignment), .. }] = stretches else { return false };
+    groups.iter().all(|group| {
+        let is_called = |part: &&Part| group.replicas.iter().any(|endpoint| part.leaves.contains(&endpoint.address));
+        let has_slots = |called: Slots| group.slots.is_none_or(|slots| called.union(slots) == called);
+        assignment.parts.iter().filter(is_called).any(|part| part.slots.is_none_or(has_slots))
+    })
+}
+
+fn announcements(group: &Group) -> impl Iterator<Item = (&str, &EndpointInfo)> + Clone {
+    group.replicas.iter().filter_map(|endpoint| Some((endpoint.address.as_str(), &*endpoint.live.as_ref()?.identity)))
+}
+
+/// Joins the groups of query services that have the same endpoints.
+fn with_siblings(groups: Vec<Group>) -> Vec<Group> {
+    fn identity(group: &Group) -> Option<(u64, &[Labels])> {
+        let (_, info) = announcements(group).next().filter(|(_, info)| info.role() == Role::Query && is_leaf(info))?;
+        Some((info.data_version, &info.label_sets))
+    }
+    let mut joined: Vec<Group> = Vec::new();
+    for group in groups {
+        match identity(&group).and_then(|own| joined.iter().position(|other| identity(other) == Some(own))) {
+            Some(at) => joined[at].replicas.extend(group.replicas),
+            None => joined.push(group),
+        }
+    }
+    joined
+}
+
+/// Endpoints of another version are not leaves, because their engine may give other results.
+fn is_leaf(info: &EndpointInfo) -> bool {
+    (info.leaf.is_some() || info.is_journal_member() && info.data_version != 0)
+        && info.version == env!("CARGO_PKG_VERSION")
+}
+
+/// Describes endpoints with the same data.
+fn holder<'a>(group: &'a Group, timeline: Option<&'a Timeline>) -> Option<Holder<'a>> {
+    let has_answered = |address| timeline.is_none_or(|timeline| timeline.answer(address).is_some());
+    let leaves = announcements(group).filter(|(address, info)| is_leaf(info) && has_answered(address));
+    let (address, info) = leaves.clone().chain(announcements(group)).next()?;
+    let answers = announcements(group).filter_map(|(address, info)| Some((info, timeline?.answer(address)?)));
+    let known = match timeline {
+        Some(_) if has_answered(address) => Known::Confirmed(answers.collect()),
+        _ => Known::Announced,
+    };
+    Some(Holder { address, info, leaves: leaves.map(|(address, _)| address).collect(), slots: group.slots, known })
+}
+
+#[cfg(test)]
+mod tests;

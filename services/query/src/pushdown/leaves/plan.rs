@@ -1,0 +1,177 @@
+//! Assigns the steps of an aggregation to leaves.
+
+use super::pieces::Piece;
+use crate::pushdown::are_disjoint;
+use farview_model::{Labels, Slots};
+use farview_promql::distribute::{Grouping, Variant};
+use farview_promql::divide::Divisible;
+use farview_storeapi::Holding;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+
+/// Maximum number of stretches of an aggregation that leaves evaluate. Each one reads the index again.
+const MAX_STRETCHES: usize = 8;
+/// Maximum product of the numbers of pieces and of their borders. It limits the time for making a plan.
+const MAX_EFFORT: usize = 200_000;
+
+/// Consecutive steps that are evaluated in the same place.
+pub(super) struct Stretch {
+    pub(super) steps: Range<usize>,
+    /// The leaves, or the reason why the steps are computed from series.
+    pub(super) assignment: Result<Assignment, String>,
+}
+
+/// Leaves that together have each series of some steps exactly once.
+pub(super) struct Assignment {
+    /// Index of the query that they evaluate.
+    pub(super) variant: usize,
+    pub(super) parts: Vec<Part>,
+}
+
+/// The series that one leaf evaluates.
+pub(super) struct Part {
+    /// The addresses of the leaves that have all of them.
+    pub(super) leaves: Vec<String>,
+    /// Their external labels without the replica labels.
+    pub(super) groups: Vec<Labels>,
+    pub(super) slots: Option<Slots>,
+    /// Blocks of sidecars that the leaf must have.
+    pub(super) required: Vec<Holding>,
+}
+
+impl Assignment {
+    pub(super) fn places(&self) -> Vec<String> {
+        self.parts.iter().filter_map(|part| part.leaves.first().cloned()).collect()
+    }
+}
+
+/// Returns the plan that computes all steps from series.
+pub(super) fn from_series(divisible: &Divisible, reason: &str) -> Vec<Stretch> {
+    vec![Stretch { steps: 0..divisible.grid.count, assignment: Err(reason.to_owned()) }]
+}
+
+/// Divides all steps into stretches.
+pub(super) fn plan(pieces: &[Piece<'_>], divisible: &Divisible) -> Vec<Stretch> {
+    if pieces.is_empty() {
+        return from_series(divisible, "no endpoint has matching data");
+    }
+    let (count, variants) = (divisible.grid.count, &divisible.aggregation.variants);
+    let stretch = |steps: Range<usize>| Stretch { assignment: assign(pieces, &steps, variants), steps };
+    let whole = stretch(0..count);
+    let Err(reason) = &whole.assignment else { return with_required(vec![whole], pieces) };
+    // The extrapolation of a rate depends on whether the series has several resolutions in the whole time range.
+    if pieces.iter().any(|piece| piece.is_downsampled) {
+        return from_series(divisible, &format!("{reason}, and steps over downsampled data are not divided"));
+    }
+    let edges = pieces.iter().flat_map(|piece| &piece.steps).flat_map(|steps| [steps.start, steps.end]);
+    let borders: BTreeSet<usize> = edges.chain([0, count]).collect();
+    if borders.len() * pieces.len() > MAX_EFFORT {
+        return from_series(divisible, "the data have too many borders");
+    }
+    let mut stretches: Vec<Stretch> = Vec::new();
+    for (from, to) in borders.iter().zip(borders.iter().skip(1)) {
+        if let Some(last) = stretches.last_mut().filter(|last| last.assignment.is_ok())
+            && let longer @ Stretch { assignment: Ok(_), .. } = stretch(last.steps.start..*to)
+        {
+            *last = longer;
+        } else {
+            stretches.push(stretch(*from..*to));
+        }
+    }
+    with_required(worthwhile(stretches, divisible), pieces)
+}
+
+/// Takes those stretches from the leaves that would cost more than they save, and joins the stretches without leaves.
+fn worthwhile(mut stretches: Vec<Stretch>, divisible: &Divisible) -> Vec<Stretch> {
+    let window = divisible.reaches.iter().map(|reach| reach.first.maxt.saturating_sub(reach.first.mint)).max();
+    let mut at_leaves: Vec<&mut Stretch> = stretches.iter_mut().filter(|one| one.assignment.is_ok()).collect();
+    at_leaves.sort_by_key(|stretch| std::cmp::Reverse(stretch.steps.len()));
+    for (rank, stretch) in at_leaves.into_iter().enumerate() {
+        if stretch.assignment.as_ref().is_ok_and(|assignment| assignment.parts.is_empty()) {
+            stretch.assignment = Err("no endpoint has matching data".to_owned());
+        } else if rank >= MAX_STRETCHES || Some(divisible.grid.step.saturating_mul(stretch.steps.len() as i64)) < window
+        {
+            stretch.assignment = Err("a leaf could evaluate only a few steps".to_owned());
+        }
+    }
+    stretches.dedup_by(|next, last| {
+        let (Err(reason), Err(reasons)) = (&next.assignment, &mut last.assignment) else { return false };
+        if !reasons.contains(reason) {
+            *reasons = format!("{reasons}; {reason}");
+        }
+        last.steps.end = next.steps.end;
+        true
+    });
+    stretches
+}
+
+/// Fills in [`Part::required`].
+fn with_required(mut stretches: Vec<Stretch>, pieces: &[Piece<'_>]) -> Vec<Stretch> {
+    for Stretch { steps, assignment } in &mut stretches {
+        for part in assignment.iter_mut().flat_map(|assignment| &mut assignment.parts) {
+            let required = pieces.iter().filter(|piece| part.groups.contains(&piece.group)).map(|piece| {
+                let copies = piece.copies.iter().filter(|copy| copy.is_read_in(steps));
+                Holding { labels: piece.labels.clone(), extents: copies.map(|copy| copy.extent.clone()).collect() }
+            });
+            part.required = required.filter(|holding| !holding.extents.is_empty()).collect();
+        }
+    }
+    stretches
+}
+
+/// Finds a leaf for each group that some steps read, or returns the reason why there is none.
+fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> Result<Assignment, String> {
+    let mut groups: BTreeMap<&Labels, Vec<&Piece<'_>>> = BTreeMap::new();
+    for piece in pieces.iter().filter(|piece| piece.is_read_in(steps)) {
+        if piece.holder.leaves.is_empty() {
+            return Err(format!("{} is not a leaf", piece.holder.address));
+        }
+        groups.entry(&piece.group).or_default().push(piece);
+    }
+    let mut parts: Vec<Part> = Vec::new();
+    for (group, pieces) in groups {
+        let leaves = common_leaves(&pieces)?;
+        let slots = pieces.iter().try_fold(Slots::default(), |all, piece| Some(all.union(piece.slots?)));
+        let has_group = |leaf: &String| leaves.contains(&leaf.as_str());
+        match parts.iter_mut().find(|part| part.leaves.iter().any(has_group)) {
+            Some(part) => {
+                part.leaves.retain(has_group);
+                part.groups.push(group.clone());
+                part.slots = part.slots.zip(slots).map(|(a, b)| a.union(b));
+            }
+            None => {
+                let leaves = leaves.into_iter().map(str::to_owned).collect();
+                parts.push(Part { leaves, groups: vec![group.clone()], slots, required: Vec::new() });
+            }
+        }
+    }
+    let is_right =
+        |variant: &Variant| parts.len() < 2 || variant.apart_in.as_ref().is_some_and(|kept| are_apart(&parts, kept));
+    match variants.iter().position(is_right) {
+        Some(variant) => Ok(Assignment { variant, parts }),
+        None if are_apart(&parts, &[]) => Err("the expression needs the series of several leaves at once".to_owned()),
+        None => Err("the external labels do not prove that the leaves have different series".to_owned()),
+    }
+}
+
+/// Returns the leaves that have all pieces of a group.
+fn common_leaves<'a>(pieces: &[&Piece<'a>]) -> Result<Vec<&'a str>, String> {
+    let first = pieces[0];
+    let mut leaves = first.holder.leaves.clone();
+    for piece in pieces {
+        let Some(&candidate) = leaves.first() else { break };
+        leaves.retain(|leaf| piece.holder.leaves.contains(leaf));
+        if leaves.is_empty() {
+            let what = if piece.labels == first.labels { "samples" } else { "replicas" };
+            return Err(format!("{candidate} and {} have {what} of the same series", piece.holder.address));
+        }
+    }
+    Ok(leaves)
+}
+
+/// Reports whether series of different parts always differ in a label that all groupings keep.
+fn are_apart(parts: &[Part], groupings: &[Grouping]) -> bool {
+    let is_kept = |name: &str| groupings.iter().all(|grouping| grouping.keeps(name));
+    let mut pairs = parts.iter().enumerate().flat_map(|(i, one)| parts[i + 1..].iter().map(move |other| (one, other)));
+    pairs.all(|(one, other)| are_disjoint(&one.groups, &other.groups, is_kept))
+}

@@ -1,0 +1,251 @@
+//! Queries all selected endpoints at the same time and merges their series into one stream.
+//!
+//! Each endpoint has a task that reads a few frames ahead. Three timeouts apply: for the first frame, between two
+//! frames, and for the whole query. The merge needs only the next series of each stream, so that memory does not grow
+//! with the size of the answer. A fault of an endpoint ends its stream but not the answer: if partial responses are
+//! allowed, the answer gets a warning, otherwise the query fails.
+
+mod gaps;
+mod labels;
+mod merge;
+pub(crate) mod sizes;
+mod sources;
+mod stream;
+mod timeline;
+pub(crate) mod usage;
+
+use crate::call::Calls;
+use crate::call::replicas::{self, Group, REPLICA_QUERIED};
+use crate::config::Config;
+use crate::endpoints::selector::take_matchers;
+use crate::endpoints::{Api, Endpoint, EndpointCriteria, Endpoints, Matching};
+use crate::request::QueryRun;
+use anyhow::Context;
+use farview_model::labels::parse_pair;
+use farview_model::time::unix_millis;
+use farview_model::{BudgetExceeded, ErrorKind, Labels, Reservation};
+use farview_series::ChunkSeries;
+use farview_storeapi::{PartialResponse, SelectRequest, StoreError, times};
+use farview_telemetry::GrpcMetrics;
+use merge::{MergeTask, Merger};
+use sizes::Sizes;
+use sources::{Part, split_by_replica};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::sync::mpsc;
+use usage::Usage;
+
+/// Number of frames that are read ahead from each endpoint.
+const FRAMES_AHEAD: usize = 4;
+
+/// Number of batches that are buffered for the engine.
+const BATCHES_AHEAD: usize = 2;
+
+/// Merged series. Their memory stays reserved until `held` is dropped.
+pub(crate) struct Batch {
+    pub(crate) series: Vec<ChunkSeries>,
+    pub(crate) held: Reservation,
+}
+
+/// Returns the approximate memory of series, in bytes.
+pub(crate) fn size_bytes(series: &[ChunkSeries]) -> u64 {
+    series.iter().map(|one| one.size_bytes() as u64).sum()
+}
+
+/// Receives the merged series.
+pub(crate) type BatchReceiver = mpsc::Receiver<Result<Batch, StoreError>>;
+
+/// Queries endpoints.
+pub(crate) struct Fanout {
+    pub(crate) endpoints: Arc<Endpoints>,
+    pub(crate) calls: Calls,
+    pub(crate) max_series: u64,
+    /// `--query.fingerprint-timeout`
+    pub(crate) timeline_timeout: Duration,
+    /// `--selector-label`
+    pub(crate) selector_labels: Labels,
+    /// The metrics that requests have selected.
+    pub(crate) usage: Usage,
+    pub(crate) sizes: Sizes,
+}
+
+/// Parses the values of `--selector-label`, in the format `name="value"`.
+fn selector_labels(texts: &[String]) -> anyhow::Result<Labels> {
+    let pair =
+        |text: &String| parse_pair(text).with_context(|| format!("--selector-label={text}: expected name=\"value\""));
+    Ok(Labels::from_pairs(texts.iter().map(pair).collect::<anyhow::Result<Vec<_>>>()?))
+}
+
+/// Message from the task of an endpoint to the merge. The memory of series is reserved before they are sent.
+enum Message {
+    Series(Vec<ChunkSeries>, Reservation),
+    End,
+    Failed(StreamError),
+}
+
+/// Reason why a stream ends early.
+enum StreamError {
+    /// The endpoint failed. Its data are missing from the answer.
+    Endpoint(StoreError),
+    /// The query reached a limit of this service. The whole query fails.
+    Query(StoreError),
+}
+
+impl From<StoreError> for StreamError {
+    fn from(error: StoreError) -> Self {
+        Self::Endpoint(error)
+    }
+}
+
+impl From<BudgetExceeded> for StreamError {
+    fn from(error: BudgetExceeded) -> Self {
+        Self::Query(error.into())
+    }
+}
+
+impl Fanout {
+    /// Creates the fan-out to `endpoints`. `calls` has the metrics of the calls to them.
+    ///
+    /// # Errors
+    /// If a selector label is invalid.
+    pub(crate) fn new(config: &Config, endpoints: Arc<Endpoints>, calls: GrpcMetrics) -> anyhow::Result<Self> {
+        Ok(Self {
+            endpoints,
+            calls: Calls::new(&config.limits, calls),
+            max_series: config.limits.max_series,
+            timeline_timeout: config.frontend.fingerprint_timeout.into(),
+            selector_labels: selector_labels(&config.endpoint.selector_labels)?,
+            usage: Usage::new(config.query.max_used_metrics, unix_millis(farview_host::now())),
+            sizes: Sizes::new(config.query.small_query_chunks),
+        })
+    }
+
+    /// Returns the endpoints to query. Unavailable sources are reported as warnings, or as an error if partial
+    /// responses are not allowed.
+    pub(crate) fn choose_endpoints(
+        &self,
+        run: &QueryRun,
+        criteria: &EndpointCriteria<'_>,
+    ) -> Result<Matching, StoreError> {
+        let matching = self.endpoints.matching(criteria);
+        let now = farview_host::now();
+        self.usage.record(run.tenant.scope(), criteria.matchers, unix_millis(now));
+        let strict = run.partial_response == PartialResponse::Abort;
+        for missing in &matching.missing {
+            let mut text = missing.text(now);
+            if criteria.api == Api::Store {
+                text += &times::describe(&missing.gaps, criteria.range);
+            }
+            // A strict query still succeeds if a replica answers. Otherwise, a restart of one Prometheus would fail
+            // every rule.
+            if strict && !missing.replica_answers {
+                return Err(StoreError::new(ErrorKind::Unavailable, text).external());
+            }
+            run.add_missing(missing, text);
+            if !missing.replica_answers {
+                missing.gaps.iter().for_each(|gap| run.add_gap(&missing.address, *gap, criteria.range));
+            }
+        }
+        run.add_skipped(&matching.skipped);
+        for name in &matching.stale {
+            run.warn(format!("the addresses of {name} have not been confirmed by DNS for over an hour"));
+        }
+        let bare = matching.without_labels();
+        if criteria.api == Api::Store && bare.len() > 1 {
+            run.warn(format!(
+                "{} have no external labels: equal series of different endpoints cannot be distinguished; set \
+                 global.external_labels in the configuration of each Prometheus",
+                bare.join(" and ")
+            ));
+        }
+        if matching.known == 0 && matching.missing.is_empty() {
+            let text = if self.endpoints.configured() == 0 {
+                "no endpoint is configured, so no data were queried"
+            } else {
+                "no endpoint is known yet, so no data were queried"
+            };
+            if strict {
+                return Err(StoreError::new(ErrorKind::Unavailable, text).external());
+            }
+            run.warn(text);
+        }
+        Ok(matching)
+    }
+
+    /// Starts a query for series. Sources that are already known to be unavailable are among the warnings of `run` when
+    /// this function returns. Later failures are added to these warnings, or end the stream with an error if partial
+    /// responses are not allowed.
+    pub(crate) fn select(
+        self: &Arc<Self>,
+        run: &Arc<QueryRun>,
+        mut request: SelectRequest,
+    ) -> Result<BatchReceiver, StoreError> {
+        request.matchers.extend(run.tenant.enforced.clone());
+        let (out, batches) = mpsc::channel(BATCHES_AHEAD);
+        if !take_matchers(&self.selector_labels, &mut request.matchers) {
+            return Ok(batches);
+        }
+        let endpoints = self.choose_endpoints(run, &criteria(run, &request))?.chosen;
+        let request = Arc::new(request);
+        let mut merger = Merger::new(self, run, &request);
+        for Group { replicas, slots } in replicas::group(endpoints) {
+            let spared: Vec<_> =
+                replicas[1..].iter().map(|replica| (replica.address.clone(), REPLICA_QUERIED)).collect();
+            run.add_skipped(&spared);
+            let parts = replicas[0]
+                .live
+                .as_ref()
+                .map_or_else(|| vec![Part::default()], |live| split_by_replica(&live.identity, &request));
+            parts.into_iter().for_each(|part| merger.add(replicas.clone(), slots, part));
+        }
+        tokio::spawn(MergeTask { merger, out }.run());
+        Ok(batches)
+    }
+
+    /// Records that a queried endpoint failed. If one of its replicas was queried too, nothing is missing. This covers
+    /// the seconds in which a replica has stopped and its probes have not failed yet.
+    ///
+    /// # Errors
+    /// Returns `error` if data are missing and partial responses are not allowed.
+    pub(crate) fn handle_failure<'a>(
+        &self,
+        run: &QueryRun,
+        criteria: &EndpointCriteria<'_>,
+        queried: impl IntoIterator<Item = &'a Endpoint>,
+        endpoint: &Endpoint,
+        error: StoreError,
+    ) -> Result<(), StoreError> {
+        if error.kind == ErrorKind::LimitExceeded {
+            self.endpoints.limits.hit_in(&endpoint.address, &error.message);
+        }
+        if endpoint.info.as_ref().is_some_and(|info| !criteria.may_select(&info.metric_names)) {
+            return Ok(());
+        }
+        let others: Vec<_> = queried
+            .into_iter()
+            .filter(|other| other.address != endpoint.address && !run.has_failed(&other.address))
+            .filter_map(Endpoint::announcement)
+            .collect();
+        let gaps = self.failure_gaps(endpoint, &others, criteria);
+        let times = times::describe(&gaps, criteria.range);
+        let is_away = matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout);
+        let has_sibling =
+            || endpoint.announcement().is_some_and(|own| self.endpoints.ledger().has_sibling(&own, &others));
+        if is_away && (has_sibling() || self.endpoints.replaceable(&others, criteria).contains(&endpoint.address)) {
+            run.add_covered_failure(endpoint, &error, &times);
+            return Ok(());
+        }
+        gaps.iter().for_each(|gap| run.add_gap(&endpoint.address, *gap, criteria.range));
+        run.add_failure(endpoint, error, &times)
+    }
+}
+
+/// Returns the criteria by which endpoints are selected for a request.
+fn criteria<'a>(run: &'a QueryRun, request: &'a SelectRequest) -> EndpointCriteria<'a> {
+    let replica_labels = &request.without_replica_labels;
+    EndpointCriteria { replica_labels, ..run.criteria(request.range, &request.matchers, Api::Store) }
+}
+
+fn cancelled() -> StoreError {
+    StoreError::new(ErrorKind::Cancelled, "the query was cancelled")
+}

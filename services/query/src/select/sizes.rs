@@ -1,0 +1,78 @@
+//! Remembers how much data selectors have read. Most panels read a few dozen series, and for them the plain way costs least.
+
+use farview_model::{Matcher, TimeRange};
+use farview_storeapi::fingerprints::hash;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+
+/// Maximum number of selectors. All are forgotten when it is reached.
+const MAX_SELECTORS: usize = 50_000;
+/// The time that a chunk usually covers, in ms. A shorter time range has as many chunks.
+const CHUNK_SPAN: u64 = 3_600_000;
+
+/// The amount of data that a query reads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Size {
+    Small,
+    /// A selector has not been read yet.
+    Unknown,
+    Large,
+}
+
+/// The sizes of selectors.
+pub(crate) struct Sizes {
+    /// `--query.small-query-chunks`
+    limit: u64,
+    /// The number of chunks for each [`CHUNK_SPAN`] at the last read, by the hash of the selector.
+    known: Mutex<HashMap<u64, f64>>,
+}
+
+fn spans(range: TimeRange) -> f64 {
+    range.maxt.abs_diff(range.mint).max(CHUNK_SPAN) as f64 / CHUNK_SPAN as f64
+}
+
+impl Sizes {
+    pub(super) fn new(limit: u64) -> Self {
+        Self { limit, known: Mutex::default() }
+    }
+
+    /// Records the number of chunks that a selector has in a time range.
+    pub(crate) fn record(&self, matchers: &[Matcher], range: TimeRange, chunks: u64) {
+        let (key, mut known) = (hash(matchers), self.known.lock());
+        if known.len() >= MAX_SELECTORS {
+            known.clear();
+        }
+        known.insert(key, chunks as f64 / spans(range));
+    }
+
+    /// Estimates the size of selectors with their time ranges.
+    pub(crate) fn of<'a>(&self, selectors: impl Iterator<Item = (&'a [Matcher], TimeRange)>) -> Size {
+        let (mut chunks, mut size) = (0.0, Size::Small);
+        for (matchers, range) in selectors {
+            let key = hash(matchers);
+            match self.known.lock().get(&key) {
+                Some(known) => chunks += known * spans(range),
+                None => size = Size::Unknown,
+            }
+        }
+        if chunks >= self.limit as f64 { Size::Large } else { size }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_size_grows_with_the_time_range_and_the_selectors() {
+        let (sizes, [a, b]) = (Sizes::new(100), ["a", "b"].map(|name| [Matcher::equal("__name__", name)]));
+        let hours = |count: i64| TimeRange::new(0, count * CHUNK_SPAN as i64);
+        let size = |selectors: &[&[Matcher]], count| sizes.of(selectors.iter().map(|one| (*one, hours(count))));
+        sizes.record(&a, TimeRange::new(0, 1), 30);
+        assert_eq!([size(&[&a], 3), size(&[&a], 4)], [Size::Small, Size::Large]);
+        assert_eq!([size(&[&a, &b], 3), size(&[&a, &b], 4)], [Size::Unknown, Size::Large]);
+        sizes.record(&b, hours(10), 100);
+        assert_eq!([size(&[&a, &b], 2), size(&[&a, &b], 3)], [Size::Small, Size::Large]);
+        assert_eq!(Sizes::new(0).of([(&a[..], hours(1))].into_iter()), Size::Large);
+    }
+}

@@ -1,0 +1,207 @@
+//! Assigns a source to each chunk: its replica, resolution and endpoint. Farview's services send the source of each
+//! chunk. Other services remove the replica labels and do not send the source, so that each of them is queried once for
+//! each replica that it announces.
+
+use farview_model::{Labels, MatchOp, Matcher};
+use farview_series::{ChunkSeries, Source};
+use farview_storeapi::{EndpointInfo, SelectRequest};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// Maximum number of requests into which a request to an endpoint is split.
+const MAX_PARTS: usize = 8;
+
+/// The beginning of the name of a group of receivers, which is also the endpoint in the sources of their chunks.
+const JOURNAL: &str = "journal-";
+
+/// A part of the series of an endpoint, which has its own request.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Part {
+    /// Additional matchers for the series of this part.
+    pub(crate) matchers: Vec<Matcher>,
+    /// Replica labels that all of its series have. `None` if it may have several replicas, or if the endpoint sends the
+    /// sources itself.
+    replica: Option<Labels>,
+}
+
+/// Splits a request to an endpoint into one part for each replica. Together, the parts have all series.
+pub(crate) fn split_by_replica(info: &EndpointInfo, request: &SelectRequest) -> Vec<Part> {
+    if !info.version.is_empty() || request.skip_chunks || !request.sources {
+        return vec![Part::default()];
+    }
+    let is_replica = |name: &str| request.without_replica_labels.iter().any(|label| label == name);
+    let may_match = |labels: &&Labels| {
+        request.matchers.iter().all(|matcher| labels.get(matcher.name()).is_none_or(|value| matcher.matches(value)))
+    };
+    let replicas: BTreeSet<Labels> =
+        info.label_sets.iter().filter(may_match).map(|labels| labels.only(is_replica)).collect();
+    let mut parts = Vec::new();
+    if request.without_replica_labels.is_empty() {
+        parts.push(Part { matchers: Vec::new(), replica: Some(Labels::empty()) });
+    } else if replicas.iter().any(|replica| !replica.is_empty()) {
+        let replicas: Vec<&Labels> = replicas.iter().collect();
+        split(&replicas, &request.without_replica_labels, &[], &mut parts);
+    }
+    if parts.is_empty() || parts.len() > MAX_PARTS { vec![Part::default()] } else { parts }
+}
+
+/// Splits by the values of each replica label. Series with a value that the endpoint has not announced are a separate
+/// part.
+fn split(replicas: &[&Labels], names: &[String], matchers: &[Matcher], parts: &mut Vec<Part>) {
+    let (Some(name), [_, _, ..]) = (names.first(), replicas) else {
+        let replica = replicas.first().map(|labels| Labels::clone(labels));
+        parts.push(Part { matchers: matchers.to_vec(), replica });
+        return;
+    };
+    let value = |labels: &Labels| labels.get(name).unwrap_or_default().to_owned();
+    let values: BTreeSet<String> = replicas.iter().map(|labels| value(labels)).collect();
+    if values.len() == 1 {
+        return split(replicas, &names[1..], matchers, parts);
+    }
+    for one in &values {
+        let same: Vec<&Labels> = replicas.iter().copied().filter(|labels| value(labels) == *one).collect();
+        split(&same, &names[1..], &[matchers, &[Matcher::equal(name, one)]].concat(), parts);
+    }
+    let known: Vec<String> = values.iter().map(|value| regex::escape(value)).collect();
+    if let Ok(others) = Matcher::new(MatchOp::NotRegex, name.as_str(), known.join("|")) {
+        parts.push(Part { matchers: [matchers, &[others]].concat(), replica: None });
+    }
+}
+
+/// Sets the sources of an endpoint's chunks. Equal sources share memory.
+pub(crate) struct SourceTagger<'a> {
+    endpoint: &'a str,
+    part: &'a Part,
+    /// Replica labels that the series still have, because the endpoint cannot remove them.
+    remaining_labels: &'a [String],
+    known: Vec<Arc<Source>>,
+}
+
+impl<'a> SourceTagger<'a> {
+    pub(crate) fn new(endpoint: &'a str, part: &'a Part, remaining_labels: &'a [String]) -> Self {
+        Self { endpoint, part, remaining_labels, known: Vec::new() }
+    }
+
+    pub(crate) fn tag(&mut self, series: &mut [ChunkSeries]) {
+        // The last source that was received, and the source that replaced it.
+        let mut last: Option<(Arc<Source>, Arc<Source>)> = None;
+        for one in series {
+            let replica = match self.remaining_labels {
+                [] => self.part.replica.clone(),
+                names => Some(one.labels.only(|name| names.iter().any(|label| label == name))),
+            };
+            for chunk in &mut one.chunks {
+                let named = match (&chunk.source, &replica) {
+                    (Some(received), _) => match &last {
+                        Some((before, named)) if Arc::ptr_eq(before, received) => Arc::clone(named),
+                        _ => {
+                            let endpoint =
+                                if received.endpoint.is_empty() { self.endpoint } else { &received.endpoint };
+                            let source = Source { endpoint: endpoint.to_owned(), ..Source::clone(received) };
+                            let named = self.intern(source);
+                            last = Some((Arc::clone(received), Arc::clone(&named)));
+                            named
+                        }
+                    },
+                    (None, Some(replica)) => {
+                        let resolution = chunk.resolution();
+                        let same = |known: &&Arc<Source>| known.resolution == resolution && known.replica == *replica;
+                        match self.known.iter().find(same) {
+                            Some(known) => Arc::clone(known),
+                            None => {
+                                let (replica, endpoint) = (replica.clone(), self.endpoint.to_owned());
+                                self.intern(Source { replica, resolution, endpoint })
+                            }
+                        }
+                    }
+                    (None, None) => continue,
+                };
+                chunk.source = Some(named);
+            }
+        }
+    }
+
+    fn intern(&mut self, source: Source) -> Arc<Source> {
+        if let Some(known) = self.known.iter().find(|known| ***known == source) {
+            return Arc::clone(known);
+        }
+        let source = Arc::new(source);
+        self.known.push(Arc::clone(&source));
+        source
+    }
+}
+
+/// Gives the raw chunks of a pushed series one source for each replica, so that all their samples are used. A receiver can have late samples
+/// between those of a block. As different sources, one of the two would only fill the gaps of the other.
+pub(crate) fn join_pushed(series: &mut ChunkSeries) {
+    let mut pushed: Vec<Arc<Source>> = Vec::new();
+    for source in series.chunks.iter().filter_map(|chunk| chunk.source.as_ref()) {
+        if source.endpoint.starts_with(JOURNAL) && pushed.iter().all(|known| known.replica != source.replica) {
+            pushed.push(Arc::clone(source));
+        }
+    }
+    for own in pushed {
+        let sources = series.chunks.iter_mut().filter_map(|chunk| chunk.source.as_mut());
+        sources
+            .filter(|source| source.resolution == 0 && source.replica == own.replica)
+            .for_each(|source| source.clone_from(&own));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_model::TimeRange;
+
+    fn parts_of(sets: &[&[(&str, &str)]], without: &[&str], matchers: Vec<Matcher>) -> Vec<Part> {
+        let label_sets = sets.iter().map(|set| Labels::from_pairs(set.iter().copied())).collect();
+        let mut request = SelectRequest::new(TimeRange::ALL, matchers);
+        request.sources = true;
+        request.without_replica_labels = without.iter().map(|name| (*name).to_owned()).collect();
+        split_by_replica(&EndpointInfo { label_sets, ..EndpointInfo::default() }, &request)
+    }
+
+    /// Returns the part that has a series. Every series must be in exactly one part.
+    fn part_of<'a>(parts: &'a [Part], series: &[(&str, &str)]) -> &'a Part {
+        let labels = Labels::from_pairs(series.iter().copied());
+        let has = |part: &&Part| {
+            part.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default()))
+        };
+        let mut all = parts.iter().filter(has);
+        let part = all.next().unwrap();
+        assert_eq!(all.next(), None, "{labels} is in two parts");
+        part
+    }
+
+    #[test]
+    fn each_announced_replica_is_a_part_and_all_series_are_included() {
+        let sets: [&[_]; 4] = [
+            &[("c", "x"), ("replica", "a")],
+            &[("c", "x"), ("replica", "b")],
+            &[("c", "y"), ("rule", "1")],
+            &[("c", "z"), ("rule", "2")],
+        ];
+        let parts = parts_of(&sets, &["replica", "rule"], Vec::new());
+        for set in sets {
+            let replica = Labels::from_pairs(set[1..].iter().copied());
+            assert_eq!(part_of(&parts, set).replica, Some(replica));
+        }
+        assert_eq!(part_of(&parts, &[("replica", "new")]).replica, None);
+        assert_eq!(part_of(&parts, &[("rule", "new")]).replica, None);
+    }
+
+    #[test]
+    fn a_request_is_not_split_for_a_single_or_unknown_replica() {
+        let one: &[_] = &[("c", "x"), ("replica", "a")];
+        let a = Some(Labels::from_pairs([("replica", "a")]));
+        assert_eq!(parts_of(&[one], &["replica"], Vec::new()), [Part { matchers: Vec::new(), replica: a.clone() }]);
+        let other: &[_] = &[("c", "y"), ("replica", "b")];
+        let matchers = vec![Matcher::equal("c", "x")];
+        assert_eq!(parts_of(&[one, other], &["replica"], matchers), [Part { matchers: Vec::new(), replica: a }]);
+        assert_eq!(parts_of(&[&[("c", "x")]], &["replica"], Vec::new()), [Part::default()]);
+        let many: Vec<String> = (0..20).map(|number| number.to_string()).collect();
+        let many: Vec<[(&str, &str); 1]> = many.iter().map(|value| [("replica", value.as_str())]).collect();
+        let many: Vec<&[(&str, &str)]> = many.iter().map(|set| &set[..]).collect();
+        assert_eq!(parts_of(&many, &["replica"], Vec::new()), [Part::default()]);
+    }
+}

@@ -1,0 +1,202 @@
+//! Queries one endpoint, or its replicas, and forwards the frames to the merge.
+
+use super::sources::{Part, SourceTagger};
+use super::{Fanout, Message, StreamError, cancelled, size_bytes};
+use crate::call::{Attempt, Kind, Target};
+use crate::endpoints::Endpoint;
+use crate::request::QueryRun;
+use farview_model::{ErrorKind, Labels, Slots};
+use farview_series::ChunkSeries;
+use farview_series::merge::without_labels;
+use farview_storeapi::{Cause, DecodedFrame, Frame, Notice, Role, SelectRequest, StoreClient, StoreError};
+use futures::{Stream, StreamExt};
+use std::pin::Pin;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// The frames of an endpoint's answer.
+type FrameStream = Pin<Box<dyn Stream<Item = Result<DecodedFrame, StoreError>> + Send>>;
+
+/// The task that queries an endpoint.
+pub(super) struct EndpointTask {
+    pub(super) fanout: Arc<Fanout>,
+    pub(super) run: Arc<QueryRun>,
+    pub(super) request: Arc<SelectRequest>,
+    /// Endpoints with the same data, in the order in which they are tried.
+    pub(super) replicas: Vec<Endpoint>,
+    /// Slots to request from stores that divide the blocks among each other.
+    pub(super) slots: Option<Slots>,
+    /// Part of the series to request.
+    pub(super) part: Part,
+    pub(super) sender: mpsc::Sender<Message>,
+}
+
+/// A stream whose first frame has arrived.
+struct OpenStream {
+    frames: FrameStream,
+    /// `None` if the answer is empty.
+    first: Option<DecodedFrame>,
+    /// The endpoint cannot remove replica labels, so this service removes them.
+    strip_locally: bool,
+}
+
+impl EndpointTask {
+    pub(super) async fn run(self) {
+        // The call is cancelled when the receiver of the stream is dropped or the query ends.
+        let result = tokio::select! {
+            biased;
+            () = self.sender.closed() => return,
+            () = self.run.cancelled.cancelled() => Err(cancelled().into()),
+            result = self.ask() => result,
+        };
+        let message = match result {
+            Ok(()) => Message::End,
+            Err(error) => Message::Failed(error),
+        };
+        let _ = self.sender.send(message).await;
+    }
+
+    /// Queries one replica. If it fails, the next one continues after the last series that was forwarded.
+    async fn ask(&self) -> Result<(), StreamError> {
+        let (mut call, mut last) = (self.fanout.calls.to(&self.replicas, &self.run, Kind::Series), None);
+        loop {
+            let (stream, attempt) = call.send(|to| self.open(to)).await?;
+            match self.forward_frames(&attempt, stream, &mut last).await {
+                Err(StreamError::Endpoint(error)) => call.fail(attempt.endpoint, error)?,
+                result => return result,
+            }
+        }
+    }
+
+    /// Calls an endpoint and waits for its first frame.
+    async fn open(&self, to: Target<'_>) -> Result<OpenStream, StoreError> {
+        let store = to.endpoint.live.as_ref().and_then(|live| live.identity.store.as_ref());
+        let strips = store.is_some_and(|store| store.supports_without_replica_labels);
+        let mut request = SelectRequest::clone(&self.request);
+        request.matchers.extend(to.endpoint.extra_matchers.iter().cloned());
+        request.matchers.extend(self.part.matchers.iter().cloned());
+        request.slots = self.slots;
+        let strip_locally = !strips && !request.without_replica_labels.is_empty();
+        if strip_locally {
+            request.without_replica_labels.clear();
+        }
+        let mut frames: FrameStream = Box::pin(StoreClient::new(to.channel).select(&request, &to.options).await?);
+        let first = frames.next().await.transpose()?;
+        Ok(OpenStream { frames, first, strip_locally })
+    }
+
+    /// Returns the name of the endpoint in the sources of its chunks. Endpoints with the same data have the same name.
+    fn source_name(&self) -> String {
+        let shards = self.replicas.iter().find_map(|endpoint| endpoint.live.as_ref()?.identity.shards.as_ref());
+        let first = self.replicas.iter().map(|endpoint| &endpoint.address).min();
+        shards.map(|shards| &shards.group).or(first).cloned().unwrap_or_default()
+    }
+
+    /// Forwards frames to the merge. `last` is the last series that was forwarded: after a switch to another replica,
+    /// series up to it are skipped.
+    async fn forward_frames(
+        &self,
+        call: &Attempt<'_>,
+        OpenStream { mut frames, first, strip_locally }: OpenStream,
+        last: &mut Option<Labels>,
+    ) -> Result<(), StreamError> {
+        let timing = self.fanout.calls.timing;
+        let resume = last.clone();
+        let remaining_labels = if strip_locally { &self.request.without_replica_labels[..] } else { &[] };
+        let name = self.source_name();
+        let mut tagger = SourceTagger::new(&name, &self.part, remaining_labels);
+        let mut stripped = Vec::new();
+        let mut stripped_held = self.run.budget.reserve(0)?;
+        let mut next = first;
+        while let Some(frame) = next {
+            self.record_frame(call, &frame)?;
+            match frame.frame {
+                Frame::Series(mut series) => {
+                    self.check_labels(call.endpoint, &series)?;
+                    if let Some(resume) = &resume {
+                        series.retain(|series| series.labels > *resume);
+                    }
+                    tagger.tag(&mut series);
+                    let held = self.run.budget.reserve(size_bytes(&series))?;
+                    if strip_locally {
+                        stripped_held.absorb(held);
+                        stripped.extend(series);
+                    } else if let Some(end) = series.last().map(|series| series.labels.clone()) {
+                        if self.sender.send(Message::Series(series, held)).await.is_err() {
+                            return Ok(());
+                        }
+                        *last = Some(end);
+                    }
+                }
+                Frame::Warning(text) => self.report(call.endpoint, Notice::parse(&text))?,
+                Frame::Hints(_) => {}
+            }
+            next =
+                tokio::time::timeout(timing.gap, frames.next()).await.map_err(|_| timing.gap_error())?.transpose()?;
+        }
+        if strip_locally {
+            let series = without_labels(stripped, &self.request.without_replica_labels);
+            let _ = self.sender.send(Message::Series(series, stripped_held)).await;
+        }
+        Ok(())
+    }
+
+    /// Adds a notice of an endpoint to the report of the request.
+    fn report(&self, endpoint: &Endpoint, mut notice: Notice) -> Result<(), StoreError> {
+        match notice.cause(0) {
+            // The request is one of several to the same endpoint. Another one may match.
+            Cause::NothingMatched if !self.part.matchers.is_empty() => return Ok(()),
+            Cause::NotScraped if self.replica_has_scraped(endpoint) => notice = Notice::Info(notice.text().to_owned()),
+            _ => {}
+        }
+        if matches!(notice, Notice::Warning(_)) {
+            self.fanout.add_warning_gaps(&self.run, endpoint, &notice, &self.request);
+        }
+        self.run.add_notice(&endpoint.address, &notice)
+    }
+
+    /// Reports whether a replica has the samples that the Prometheus of `endpoint` has missed during its restart.
+    fn replica_has_scraped(&self, endpoint: &Endpoint) -> bool {
+        let (endpoints, criteria) = (&self.fanout.endpoints, super::criteria(&self.run, &self.request));
+        let mut others: Vec<_> =
+            endpoints.matching(&criteria).chosen.iter().filter_map(Endpoint::announcement).collect();
+        others.retain(|(address, info)| {
+            *address != endpoint.address
+                && !info.notices.iter().any(|notice| Notice::parse(notice).cause(0) == Cause::NotScraped)
+        });
+        endpoints.replaceable(&others, &criteria).contains(&endpoint.address)
+    }
+
+    fn record_frame(&self, call: &Attempt<'_>, frame: &DecodedFrame) -> Result<(), StoreError> {
+        call.record(|stats| stats.add(frame));
+        for encoding in &frame.unknown_encodings {
+            let text = format!("chunk encoding {encoding} is not known to this version; its samples are missing");
+            self.run.add_notice(&call.endpoint.address, &Notice::Warning(text))?;
+        }
+        Ok(())
+    }
+
+    /// Rejects series of a sidecar whose external labels it did not announce: its address may belong to another process
+    /// now. Query services and stores are exempt, because they may have new labels since the last probe.
+    fn check_labels(&self, endpoint: &Endpoint, series: &[ChunkSeries]) -> Result<(), StoreError> {
+        let Some(live) = &endpoint.live else { return Ok(()) };
+        let sets = &live.identity.label_sets;
+        if sets.is_empty() || live.identity.role() != Role::Sidecar {
+            return Ok(());
+        }
+        let dropped = &self.request.without_replica_labels;
+        let announced = |series: &ChunkSeries| {
+            sets.iter().any(|set| {
+                let mut labels = set.iter().filter(|(name, _)| !dropped.iter().any(|label| label == name));
+                labels.all(|(name, value)| series.labels.get(name) == Some(value))
+            })
+        };
+        match series.iter().find(|series| !announced(series)) {
+            None => Ok(()),
+            Some(series) => Err(StoreError::new(
+                ErrorKind::Corrupt,
+                format!("it sent the series {}, whose external labels it does not announce", series.labels),
+            )),
+        }
+    }
+}

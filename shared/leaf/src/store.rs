@@ -1,0 +1,26 @@
+//! The data of a leaf.
+
+use crate::{LeafRequest, SimpleAggregation, SimpleAnswer};
+use farview_model::{Budget, Slots};
+use farview_promql::divide::{Divisible, Division};
+use farview_storeapi::{Holding, Store};
+use futures::future::BoxFuture;
+use std::sync::Arc;
+
+/// A store whose series can be aggregated where they are.
+pub trait LeafStore: Store {
+    /// Reports whether the store returns all samples of these blocks of Prometheus when the slots are requested.
+    fn has_blocks(&self, _: &Holding, _: Option<Slots>) -> bool {
+        false
+    }
+
+    /// Evaluates an aggregation without the engine. Returns `None` if the store cannot do that with the same result.
+    fn aggregate<'a>(&'a self, _: &'a LeafRequest, _: &'a SimpleAggregation) -> BoxFuture<'a, Option<SimpleAnswer>> {
+        Box::pin(async { None })
+    }
+
+    /// Passes steps of an aggregation on to leaves below this one. It is called in the context of the runtime, and may block.
+    fn divide(&self, _: &LeafRequest, _: &Divisible, _: &Arc<Budget>) -> Division {
+        Division::default()
+    }
+}
