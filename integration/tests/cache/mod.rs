@@ -103,6 +103,20 @@ async fn only_the_steps_with_an_info_are_evaluated_again() {
 }
 
 #[tokio::test]
+async fn the_last_steps_do_not_depend_on_the_time_after_the_query() {
+    let stage = with_replicas(2);
+    let store = stage.store(&[]).await;
+    let query = stage.query(&[&store], &["--farview.probe-interval=200ms"]).await;
+    let graph = |until| Request::graph(RATES, minutes(0, until), MINUTE);
+    for until in [300, 290] {
+        graph(until).until_kept(&query).await;
+    }
+    stage.upload(&stage.block([counter("late", 0, minutes(291, 299))], 0, minutes(291, 299)));
+    until("the block is announced", async || graph(300).cached(&query).await.cache == "fwd=partial").await;
+    assert_eq!(graph(290).same(&query).await.cache, "hit");
+}
+
+#[tokio::test]
 async fn a_small_panel_of_the_last_hour_takes_the_plain_way() {
     let (stage, now) = (Stage::new(), unix_millis(std::time::SystemTime::now()) / MINUTE * MINUTE);
     let range = TimeRange::new(now - HOUR, now);

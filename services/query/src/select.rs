@@ -185,7 +185,14 @@ impl Fanout {
         if !take_matchers(&self.selector_labels, &mut request.matchers) {
             return Ok(batches);
         }
-        let endpoints = self.choose_endpoints(run, &criteria(run, &request))?.chosen;
+        let mut endpoints = self.choose_endpoints(run, &criteria(run, &request))?.chosen;
+        // Receivers and rulers announce their whole retention, and mostly have no series for a selector.
+        if let Some(timeline) = run.timeline.as_ref().filter(|it| it.describes(&request.matchers, request.range)) {
+            let has_nothing = |address: &str| timeline.answer(address).is_some_and(|answer| answer.sets.is_empty());
+            endpoints.retain(|one| {
+                !one.info.as_ref().is_some_and(|info| info.is_journal_member() && has_nothing(&one.address))
+            });
+        }
         let request = Arc::new(request);
         let mut merger = Merger::new(self, run, &request);
         for Group { replicas, slots } in replicas::group(endpoints) {

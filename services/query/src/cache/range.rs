@@ -58,14 +58,25 @@ impl Plan {
         self.reach.read_by(self.steps.times(steps), self.margin)
     }
 
+    /// Returns the times on which an entry with the steps within `times` depends. The last steps of a query have no margin after them.
+    fn read_by_entry(&self, times: TimeRange) -> TimeRange {
+        let is_last = times.maxt == self.steps.times(&(0..self.steps.count)).maxt;
+        let end = self.reach.read_by(times, if is_last { 0 } else { self.margin }).maxt;
+        TimeRange::new(self.reach.read_by(times, self.margin).mint, end)
+    }
+
     /// Returns the first consecutive steps of a part that read only settled data up to the time `newest`, and are not `annotated`.
     fn settled(&self, part: &Part, newest: i64, annotated: TimeRange) -> Range<i64> {
         let mut unsettled = self.timeline.unsettled(self.read_by(&part.steps));
         unsettled.push(TimeRange::new(newest.saturating_add(1), i64::MAX));
-        let is_settled = |k: &i64| {
-            let read = self.read_by(&(*k..k + 1));
-            !unsettled.iter().any(|range| range.overlaps(read)) && !annotated.overlaps(self.steps.times(&(*k..k + 1)))
+        let are_settled = |steps: &Range<i64>| {
+            let (times, read) = (self.steps.times(steps), self.read_by_entry(self.steps.times(steps)));
+            !unsettled.iter().any(|range| range.overlaps(read)) && !annotated.overlaps(times)
         };
+        if are_settled(&part.steps) {
+            return part.steps.clone();
+        }
+        let is_settled = |k: &i64| are_settled(&(*k..k + 1));
         let start = part.steps.clone().find(is_settled).unwrap_or(part.steps.end);
         let settled = start..(start..part.steps.end).find(|k| !is_settled(k)).unwrap_or(part.steps.end);
         if self.is_undivided && settled != part.steps { 0..0 } else { settled }
@@ -165,8 +176,7 @@ impl Cache {
         let run = &run.fork_with(Some(Arc::clone(&plan.timeline)));
         let key = self.keys(run, format_args!("{} {max_resolution} {lookback_delta:?} {shard:?} {text}", steps.step));
         let keys: Vec<String> = plan.parts.iter().map(|part| key(&part.name)).collect();
-        let is_valid =
-            |entry: &Entry| entry.has_digest(plan.timeline.digest(plan.reach.read_by(entry.times(), plan.margin)));
+        let is_valid = |entry: &Entry| entry.has_digest(plan.timeline.digest(plan.read_by_entry(entry.times())));
         let (entries, held) = storage.get(&keys, &run.budget, is_valid).await;
         let cached = plan.parts.iter().zip(&entries);
         let cached: Vec<Range<i64>> = cached
@@ -231,7 +241,8 @@ impl Cache {
         let storage = storage.clone();
         blocking(move || {
             storage.put(new.into_iter().filter_map(|(key, steps, notes)| {
-                let (times, read) = (plan.steps.times(&steps), plan.read_by(&steps));
+                let times = plan.steps.times(&steps);
+                let read = plan.read_by_entry(times);
                 let digest = plan.timeline.digest(read).filter(|before| after.digest(read) == Some(*before))?;
                 let mut entry =
                     Entry::new(times, plan.steps.step, digest, series.iter().filter_map(|one| cut(one, times)));
