@@ -24,6 +24,7 @@ mod kubernetes;
 mod layers;
 mod leaves;
 mod manifests;
+mod members;
 mod mesh;
 mod package;
 mod receive;

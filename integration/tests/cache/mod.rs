@@ -117,6 +117,28 @@ async fn the_last_steps_do_not_depend_on_the_time_after_the_query() {
 }
 
 #[tokio::test]
+async fn blocks_of_a_deduplicating_compactor_are_cached() {
+    let stage = with_replicas(2);
+    let store = stage.store(&["--ignore-deletion-marks-delay=0s"]).await;
+    let query = stage.query(&[&store], &["--farview.probe-interval=200ms"]).await;
+    let graph = |from| Request::graph(RATES, minutes(from, 290 + from), MINUTE);
+    graph(0).until_kept(&query).await;
+    let mut compact = tokio::process::Command::new(farview_integration::binary().unwrap());
+    compact.args([
+        "compact",
+        "--consistency-delay=0s",
+        "--http-address=127.0.0.1:0",
+        "--deduplication.replica-label=replica",
+    ]);
+    assert!(compact.args(stage.bucket_args()).kill_on_drop(true).output().await.unwrap().status.success());
+    let replicas = Request::to("label/replica/values", minutes(0, 100));
+    until("the store has the new blocks", async || replicas.uncached(&query).await.json["data"][0].is_null()).await;
+    graph(0).until_kept(&query).await;
+    let moved = graph(5).same(&query).await;
+    assert!(moved.is_complete && moved.cache == "fwd=partial", "{moved:?}");
+}
+
+#[tokio::test]
 async fn a_small_panel_of_the_last_hour_takes_the_plain_way() {
     let (stage, now) = (Stage::new(), unix_millis(std::time::SystemTime::now()) / MINUTE * MINUTE);
     let range = TimeRange::new(now - HOUR, now);

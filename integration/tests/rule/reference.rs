@@ -142,27 +142,31 @@ async fn sleep_until(t: i64) {
     tokio::time::sleep(Duration::from_millis((t - now()).max(0) as u64)).await;
 }
 
-/// Returns the counters of the evaluations that Prometheus has skipped, because the machine was busy.
-async fn skipped(prometheus: &Prometheus) -> Vec<String> {
-    let response = farview_integration::process::http().get(format!("{}/metrics", prometheus.url())).send().await;
-    let text = response.unwrap().text().await.unwrap();
-    text.lines().filter(|line| line.starts_with("prometheus_rule_group_iterations_missed")).map(str::to_owned).collect()
+/// Returns the counters of the evaluations that Prometheus and the ruler have skipped, because the machine was busy.
+async fn skipped(prometheus: &Prometheus, farview: &Farview) -> BTreeSet<String> {
+    let mut text = String::new();
+    for url in [prometheus.url(), farview.url()] {
+        let response = farview_integration::process::http().get(format!("{url}/metrics")).send().await;
+        text += &response.unwrap().text().await.unwrap();
+    }
+    let is_counted = |line: &&str| line.starts_with("prometheus_rule_group_iterations_missed") && !line.ends_with(" 0");
+    text.lines().filter(is_counted).map(str::to_owned).collect()
 }
 
 /// Returns false if the machine was too busy for a comparison.
 async fn compare(prometheus: &Prometheus, farview: &Farview, write_url: &str, inboxes: [&Inbox; 2]) -> bool {
-    let (start, skipped_before) = ((now() / 1_000 + 3) * 1_000, skipped(prometheus).await);
+    let (start, skipped_before) = ((now() / 1_000 + 3) * 1_000, skipped(prometheus, farview).await);
     remote_write::send(write_url, &series(start)).await.unwrap();
     remote_write::send(&format!("{}/api/v1/write", prometheus.url()), &series(start)).await.unwrap();
     let time = (start / 1_000 + 3).to_string();
     farview.until("level", &[("time", &time)], "the samples", |answer| answer.vector().len() == 3).await.unwrap();
     let is_in_time = now() < start;
     sleep_until(start + (SECONDS + 4) * 1_000).await;
-    if !is_in_time || skipped(prometheus).await != skipped_before {
-        return false;
-    }
     let progress = format!("min(farview_rule_evaluated_timestamp_seconds) >= {}", start / 1_000 + SECONDS + 2);
     farview.until(&progress, &[], "all evaluations", |answer| !answer.vector().is_empty()).await.unwrap();
+    if !is_in_time || skipped(prometheus, farview).await != skipped_before {
+        return false;
+    }
     let series = [results(&prometheus.url(), start).await, results(&farview.url(), start).await];
     for ([expected, found], least) in [(series, 150), (inboxes.map(|inbox| changes(inbox, start)), 10)] {
         let (lacking, extra): (Vec<_>, Vec<_>) =
@@ -199,5 +203,5 @@ async fn series_and_alerts_are_those_of_prometheus() {
             return;
         }
     }
-    panic!("the machine is too busy: Prometheus has skipped evaluations three times");
+    panic!("the machine is too busy: evaluations were skipped three times");
 }
