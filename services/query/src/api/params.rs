@@ -142,7 +142,7 @@ impl Params {
         told.chain(self.peer.map(|peer| format!("address={peer}"))).collect::<Vec<_>>().join(" ")
     }
 
-    /// Returns the reason not to use kept answers, if the request has `Cache-Control: no-store`.
+    /// Returns the reason not to use the cache, if the request has `Cache-Control: no-store`.
     pub(crate) fn no_store(&self) -> Option<&'static str> {
         let values = self.headers.get_all(header::CACHE_CONTROL).into_iter().filter_map(|value| value.to_str().ok());
         let mut directives = values.flat_map(|value| value.split(','));
