@@ -52,6 +52,8 @@ pub(crate) struct Current {
     pub(crate) in_use: watch::Sender<InUse>,
     /// This connection and the previous ones that still have calls. A probe that is late on a slow line causes a new connection.
     pub(crate) open: Mutex<Vec<Weak<Connection>>>,
+    /// The error with which a call failed on the last connection. Its caller may have ignored it, and tried another kind of request.
+    pub(crate) failure: Mutex<Option<String>>,
 }
 
 #[derive(Clone)]
@@ -124,6 +126,7 @@ impl Route {
 impl Current {
     /// Records a new connection.
     pub(crate) fn add(&self, connection: &Arc<Connection>) {
+        *self.failure.lock() = None;
         let mut open = self.open.lock();
         open.retain(|earlier| earlier.strong_count() > 0);
         open.push(Arc::downgrade(connection));
@@ -142,7 +145,9 @@ impl Current {
             InUse::None(_) => true,
         });
         let Ok(Ok(now)) = tokio::time::timeout(REPLACEMENT_TIMEOUT, decided).await else {
-            return Err(unsent(&self.address, "the connection has ended and a new one is not ready yet"));
+            let failure = self.failure.lock().as_ref().map(|failure| format!(" ({failure})")).unwrap_or_default();
+            let problem = format!("the connection has ended{failure} and a new one is not ready yet");
+            return Err(unsent(&self.address, &problem));
         };
         match &*now {
             InUse::Connection(connection, party) if generation.is_none_or(|wanted| wanted == *party) => {
@@ -196,6 +201,10 @@ impl Service<Request<Body>> for Channel {
                 let Ok(next) = route.connection(Some(&connection)).await else { break };
                 connection = next;
                 sent = connection.send(request(&connection)?).await;
+            }
+            if let (Route::Peer(current, _), Err(CallError::Failed(status))) = (&route, &sent) {
+                let prefix = format!("{}: ", current.address);
+                *current.failure.lock() = Some(status.message().trim_start_matches(&prefix).to_owned());
             }
             let (mut parts, body) = sent.map_err(CallError::into_status)?.into_parts();
             // A response without a body has its status in the headers.

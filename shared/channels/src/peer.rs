@@ -195,7 +195,8 @@ pub(crate) fn start<P: Probe>(address: Address, common: Arc<Common<P>>) -> Runni
         connects: 0,
     };
     let in_use = watch::Sender::new(InUse::None("connecting".into()));
-    let current = Arc::new(Current { address: address.clone(), in_use, open: Default::default() });
+    let current =
+        Arc::new(Current { address: address.clone(), in_use, open: Default::default(), failure: Default::default() });
     let shared = Arc::new(Shared {
         current,
         live: ArcSwapOption::empty(),
