@@ -34,6 +34,7 @@ mod rule;
 mod scrape_jobs;
 mod secrets;
 mod self_monitoring;
+mod senders;
 mod shards;
 mod store_contract;
 mod tenants;

@@ -25,16 +25,16 @@ use std::time::{Duration, SystemTime};
 use tonic::transport::Channel;
 
 /// Number of series that [`push`] sends.
-const SERIES: usize = 40;
+pub(crate) const SERIES: usize = 40;
 /// An answer without a warning has all samples that were acknowledged this long ago, in ms.
 const MAX_LAG: i64 = 10_000;
-const COUNT: &str = "sum(count_over_time(pushed[1d]))";
+pub(crate) const COUNT: &str = "sum(count_over_time(pushed[1d]))";
 
-fn now() -> i64 {
+pub(crate) fn now() -> i64 {
     unix_millis(SystemTime::now())
 }
 
-async fn start(dir: &Path, service: &str, args: &[String]) -> Farview {
+pub(crate) async fn start(dir: &Path, service: &str, args: &[String]) -> Farview {
     let mut farview =
         Farview::start(&binary().unwrap(), dir, service, service, (free().unwrap(), free().unwrap()), args).unwrap();
     farview.ready().await.unwrap();
@@ -42,7 +42,7 @@ async fn start(dir: &Path, service: &str, args: &[String]) -> Farview {
 }
 
 /// Starts `farview all --receive`. Returns it with the base URL for senders.
-async fn start_all(dir: &Path, args: &[&str]) -> (Farview, String) {
+pub(crate) async fn start_all(dir: &Path, args: &[&str]) -> (Farview, String) {
     let address = free().unwrap();
     let own = [format!("--data-dir={}", dir.display()), format!("--remote-write.address={address}")];
     let args: Vec<String> = args
@@ -65,7 +65,7 @@ async fn try_push(url: &str, time: i64, timeout: Duration) -> reqwest::Result<re
 }
 
 /// Sends one sample of each series until it is acknowledged.
-async fn push(url: &str, time: i64) {
+pub(crate) async fn push(url: &str, time: i64) {
     let send = async || {
         let response = try_push(url, time, Duration::from_secs(3)).await;
         response.and_then(reqwest::Response::error_for_status).map_err(|error| error.to_string())
@@ -73,24 +73,24 @@ async fn push(url: &str, time: i64) {
     poll("the samples are acknowledged", send).await.unwrap();
 }
 
-fn count(answer: &Answer) -> usize {
+pub(crate) fn count(answer: &Answer) -> usize {
     answer.vector().first().map_or(0, |(_, value)| value.parse().unwrap())
 }
 
-async fn wait_for_pushes(query: &Farview, pushes: usize) {
+pub(crate) async fn wait_for_pushes(query: &Farview, pushes: usize) {
     query
         .until(COUNT, &[], "all samples", |answer| answer.is_complete() && count(answer) == pushes * SERIES)
         .await
         .unwrap();
 }
 
-async fn flush(url: &str) {
+pub(crate) async fn flush(url: &str) {
     let response = http().post(format!("{url}/-/flush")).send().await.unwrap();
     assert!(response.status().is_success(), "{:?}", response.text().await);
 }
 
 /// Returns the blocks that are not marked for deletion.
-fn blocks(bucket: &Path) -> Vec<PathBuf> {
+pub(crate) fn blocks(bucket: &Path) -> Vec<PathBuf> {
     let folders = std::fs::read_dir(bucket).unwrap().map(|entry| entry.unwrap().path());
     folders.filter(|folder| folder.join("meta.json").exists() && !folder.join("deletion-mark.json").exists()).collect()
 }

@@ -32,6 +32,13 @@ spec:
             matchLabels:
               app.kubernetes.io/name: receive
           matchLabelKeys: [pod-template-hash]
+        - maxSkew: 1
+          topologyKey: topology.kubernetes.io/zone
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: receive
+          matchLabelKeys: [pod-template-hash]
       containers:
         - name: receive
           image: farview
@@ -47,12 +54,16 @@ spec:
             - --farview.journal-name=$(CLUSTER)
             - --farview.receive-service=dns+receive.$(NAMESPACE).svc.$(CLUSTER_DOMAIN).:10901
             - --farview.receive-name=$(POD_NAME)
+            - --farview.receive-zone=$(ZONE)
             - --farview.drain-delay=30s
           env:
             - name: NAMESPACE
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
+            # Empty unless the cluster copies this label from nodes to pods (feature gate PodTopologyLabelsAdmission).
+            - name: ZONE
+              valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
           envFrom:
             - configMapRef: {name: cluster-env}
           ports:

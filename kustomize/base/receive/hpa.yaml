@@ -11,6 +11,11 @@ spec:
       resource:
         name: cpu
         target: {type: AverageValue, averageValue: 700m}
+    # With the limit of 4Gi, a member refuses new series from 1.6Gi.
+    - type: Resource
+      resource:
+        name: memory
+        target: {type: AverageValue, averageValue: 1400Mi}
   behavior:
     scaleDown:
       stabilizationWindowSeconds: 1800

@@ -789,6 +789,12 @@ pub struct FollowRequest {
     /// A bit for each slot, in hexadecimal digits.
     #[prost(string, tag = "4")]
     pub slots: ::prost::alloc::string::String,
+    /// Whether the records may be compressed, and may have the IDs of series instead of their labels.
+    #[prost(bool, tag = "5")]
+    pub short: bool,
+    /// If it is not empty, only the records of these series are returned, with their labels. Each ID has 16 bytes.
+    #[prost(bytes = "bytes", tag = "6")]
+    pub series: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowResponse {
@@ -798,6 +804,9 @@ pub struct FollowResponse {
     /// The number after the last acknowledged segment.
     #[prost(uint64, tag = "2")]
     pub next: u64,
+    /// The size of the records if they are compressed with zstd. Otherwise 0.
+    #[prost(uint64, tag = "3")]
+    pub size: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportRequest {
@@ -810,6 +819,9 @@ pub struct ExportRequest {
     /// Fail unless the member has read all logs of the cut to their end markers.
     #[prost(bool, tag = "4")]
     pub complete: bool,
+    /// Whether the records may be compressed.
+    #[prost(bool, tag = "5")]
+    pub compress: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ExportResponse {
@@ -818,6 +830,9 @@ pub struct ExportResponse {
     /// For each log, the number of the first segment that the records may lack.
     #[prost(map = "uint64, uint64", tag = "2")]
     pub next: ::std::collections::HashMap<u64, u64>,
+    /// The size of the records if they are compressed with zstd. Otherwise 0.
+    #[prost(uint64, tag = "3")]
+    pub size: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CurrentSlotsRequest {
@@ -828,6 +843,22 @@ pub struct CurrentSlotsRequest {
 pub struct CurrentSlotsResponse {
     #[prost(string, tag = "1")]
     pub slots: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KnownSeriesRequest {
+    #[prost(string, tag = "1")]
+    pub journal: ::prost::alloc::string::String,
+    /// The external labels, encoded as in a record.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub stream: ::prost::bytes::Bytes,
+    /// The IDs of the series, with 16 bytes each.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub series: ::prost::bytes::Bytes,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct KnownSeriesResponse {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub series: ::prost::bytes::Bytes,
 }
 /// Generated client implementations.
 pub mod journal_client {
@@ -984,6 +1015,31 @@ pub mod journal_client {
                 .insert(GrpcMethod::new("farview.Journal", "CurrentSlots"));
             self.inner.unary(req, path, codec).await
         }
+        /// Returns those of some series that this member holds.
+        pub async fn known_series(
+            &mut self,
+            request: impl tonic::IntoRequest<super::KnownSeriesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KnownSeriesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/farview.Journal/KnownSeries",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("farview.Journal", "KnownSeries"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1015,6 +1071,14 @@ pub mod journal_server {
             request: tonic::Request<super::CurrentSlotsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::CurrentSlotsResponse>,
+            tonic::Status,
+        >;
+        /// Returns those of some series that this member holds.
+        async fn known_series(
+            &self,
+            request: tonic::Request<super::KnownSeriesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::KnownSeriesResponse>,
             tonic::Status,
         >;
     }
@@ -1211,6 +1275,51 @@ pub mod journal_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = CurrentSlotsSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/farview.Journal/KnownSeries" => {
+                    #[allow(non_camel_case_types)]
+                    struct KnownSeriesSvc<T: Journal>(pub Arc<T>);
+                    impl<
+                        T: Journal,
+                    > tonic::server::UnaryService<super::KnownSeriesRequest>
+                    for KnownSeriesSvc<T> {
+                        type Response = super::KnownSeriesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::KnownSeriesRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Journal>::known_series(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = KnownSeriesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

@@ -116,7 +116,7 @@ pub struct FarviewMissingData {
     #[prost(bool, tag = "6")]
     pub replica_answers: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewShards {
     /// Equal for stores that divide the same blocks.
     #[prost(string, tag = "1")]
@@ -133,6 +133,18 @@ pub struct FarviewShards {
     /// The external labels on which the slot of a block does not depend, sorted.
     #[prost(string, repeated, tag = "5")]
     pub replica_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The zone of the member; empty if it is unknown.
+    #[prost(string, tag = "6")]
+    pub zone: ::prost::alloc::string::String,
+    /// Whether the member shuts down. It serves its slots until the others have them.
+    #[prost(bool, tag = "7")]
+    pub is_leaving: bool,
+    /// Set by receivers: the external labels that all members must have in common.
+    #[prost(message, optional, tag = "8")]
+    pub common_labels: ::core::option::Option<super::LabelSet>,
+    /// Set by receivers: the first and the last time of the samples that only blocks have, in ms.
+    #[prost(sint64, repeated, tag = "9")]
+    pub in_blocks: ::prost::alloc::vec::Vec<i64>,
 }
 /// Generated client implementations.
 pub mod info_client {

@@ -2088,6 +2088,9 @@ pub struct MetricMetadataRequest {
     pub limit: i32,
     #[prost(enumeration = "PartialResponseStrategy", tag = "3")]
     pub partial_response_strategy: i32,
+    /// Only in Farview. If it is set, the answer has only metadata of series in which this label has the tenant of the call.
+    #[prost(string, tag = "1000")]
+    pub farview_tenant_label: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct MetricMetadataResponse {

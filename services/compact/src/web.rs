@@ -10,7 +10,7 @@ use crate::storage::Storage;
 use crate::work::Worker;
 use axum::extract::rejection::FormRejection;
 use axum::extract::{Form, Path, Query, State};
-use axum::http::{HeaderMap, StatusCode};
+use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get, routing::post};
 use farview_block::{BlockId, DeletionMark, FetchedBlock, MarkFile, NoCompactMark, NoDownsampleMark};
@@ -169,15 +169,9 @@ struct Marking {
 /// Marks a block, as the block viewer of Thanos does.
 async fn mark<S: Storage, W: Worker>(
     State(api): State<Arc<Api<S, W>>>,
-    headers: HeaderMap,
     Query(query): Query<Marking>,
     form: Result<Form<Marking>, FormRejection>,
 ) -> Response {
-    // Browsers send the origin of a form in this header. Other sites must not be able to mark blocks with the access rights of a visitor.
-    let site = headers.get("sec-fetch-site").and_then(|site| site.to_str().ok());
-    if site.is_some_and(|site| !matches!(site, "same-origin" | "none")) {
-        return refuse(StatusCode::FORBIDDEN, "blocks cannot be marked from other web sites");
-    }
     if !api.is_writable {
         return refuse(StatusCode::FORBIDDEN, "marking blocks is disabled by --disable-admin-operations");
     }

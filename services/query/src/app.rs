@@ -13,7 +13,7 @@ use crate::metrics::Metrics;
 use crate::select::Fanout;
 use axum::Router;
 use axum::routing::get;
-use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers};
+use farview_bootstrap::{Access, CancellationToken, HttpServer, Process, Right, Servers};
 use farview_telemetry::{GrpcMetrics, Latch};
 use farview_webui::Pages;
 use std::sync::Arc;
@@ -39,6 +39,11 @@ fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<R
         .nest("/api/v1", api::router(api, &process.http_metrics))
         // Better compression would save a tenth of the size, but make large answers four times as slow.
         .layer(CompressionLayer::new().gzip(true).quality(CompressionLevel::Fastest));
+    if let Some(path) = &config.web.access_file {
+        let access = Access::open(path, &config.web.tenant_header)?;
+        routes = access.protect(routes, Right::Query);
+        process.change_other_routes(|others| access.protect(others, Right::QueryAll));
+    }
     if !config.web.disable_cors {
         routes = routes.layer(CorsLayer::permissive());
     }
@@ -67,6 +72,9 @@ impl farview_bootstrap::App for App {
         }
         let engine = Arc::new(QueryEngine::new(&config, Arc::clone(&fanout), metrics.clone())?);
         api::facts::report_to(&process.facts, Arc::clone(&engine));
+        if config.web.enforce_tenancy {
+            process.facts.withhold("it reports no facts, because it has --query.enforce-tenancy");
+        }
         let federate = Arc::new(Federate { fanout });
         let cache = Arc::new(Cache::new(&config, &process, Arc::clone(&engine))?);
         let grpc =

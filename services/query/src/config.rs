@@ -35,6 +35,7 @@ impl Config {
         let Self { frontend, query, web, .. } = &mut self;
         query.metadata_range = frontend.labels_range.unwrap_or(query.metadata_range);
         query.log_longer_than = frontend.frontend_log.unwrap_or(query.log_longer_than);
+        web.enforce_tenancy |= web.access_file.is_some();
         query.x_functions |= frontend.frontend_x_functions;
         web.tenant_header = frontend.frontend_tenant_header.take().unwrap_or(web.tenant_header.clone());
         web.default_tenant = frontend.frontend_default_tenant.take().unwrap_or(web.default_tenant.clone());
@@ -322,6 +323,10 @@ pub(crate) struct WebFlags {
     /// Restrict each tenant to its own series.
     #[arg(long = "query.enforce-tenancy")]
     pub(crate) enforce_tenancy: bool,
+    /// File with users, their passwords or tokens, and the tenants that each may write and query. It enables --query.enforce-tenancy.
+    /// Reloaded when it changes.
+    #[arg(long = "farview.access-file", value_name = "FILE")]
+    pub(crate) access_file: Option<std::path::PathBuf>,
     /// Label of a series with its tenant ID.
     #[arg(long = "query.tenant-label-name", default_value = "tenant_id")]
     pub(crate) tenant_label: String,

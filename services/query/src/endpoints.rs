@@ -26,7 +26,7 @@ use farview_discovery::{
 };
 use farview_facts::Limits;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
-use farview_storeapi::{EndpointInfo, MissingData};
+use farview_storeapi::{EndpointInfo, MissingData, Role};
 use farview_telemetry::GrpcMetrics;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use selector::Selector;
@@ -339,7 +339,7 @@ impl Endpoints {
         if !missing.is_empty() {
             self.explain(&mut missing, &all);
         }
-        let known = all.len();
+        let (known, unserved) = (all.len(), unserved(&all, criteria));
         let mut skipped = Vec::new();
         let mut chosen = Vec::new();
         for mut endpoint in all {
@@ -358,7 +358,7 @@ impl Endpoints {
         }
         let stale =
             self.targets().into_iter().filter(|target| target.stale).map(|target| target.target.to_string()).collect();
-        Matching { chosen, missing, skipped, known, stale }
+        Matching { chosen, missing, skipped, known, stale, unserved }
     }
 
     /// Fills in the reason why each source is missing: its last error, or the addresses that its DNS name has now.
@@ -395,6 +395,18 @@ impl Endpoints {
     }
 }
 
+/// See [`Matching::unserved`].
+fn unserved(all: &[Endpoint], criteria: &EndpointCriteria<'_>) -> Option<i64> {
+    let may_serve_blocks = |info: &EndpointInfo| !matches!(info.role(), Role::Sidecar | Role::Receive | Role::Rule);
+    if criteria.api != Api::Store || all.iter().any(|endpoint| endpoint.info.as_deref().is_none_or(may_serve_blocks)) {
+        return None;
+    }
+    let matching =
+        all.iter().flat_map(|one| &one.info).filter(|info| info.label_sets.iter().any(|set| criteria.may_match(set)));
+    let in_blocks = matching.filter_map(|info| info.shards.as_ref()?.in_blocks);
+    in_blocks.filter(|range| range.overlaps(criteria.range)).map(|range| range.maxt).max()
+}
+
 /// Returns the configured names with the state of their members.
 fn names(configured: &ConfiguredEndpoints, peers: &FanOut<EndpointInfo>) -> Vec<Name> {
     configured.names(|address| {
@@ -419,6 +431,8 @@ pub(crate) struct Matching {
     pub(crate) known: usize,
     /// DNS names whose addresses have not been confirmed for a long time.
     pub(crate) stale: Vec<String>,
+    /// The time until which matching samples of receivers are only in blocks, if no endpoint serves blocks. In ms.
+    pub(crate) unserved: Option<i64>,
 }
 
 impl Matching {

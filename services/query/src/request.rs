@@ -40,6 +40,8 @@ pub(crate) struct QueryRun {
     pub(crate) budget: Arc<Budget>,
     /// What the endpoints have confirmed for this request, if they were asked before the evaluation.
     pub(crate) timeline: Option<Arc<Timeline>>,
+    /// Whether no query service above this one can add data from its own endpoints.
+    pub(crate) is_outermost: bool,
     /// Start of the time in which the evaluation only waits for endpoints. `None` while it computes.
     waiting_since: Mutex<Option<Instant>>,
     report: Mutex<Report>,
@@ -181,6 +183,7 @@ impl QueryRun {
             timeout,
             budget,
             timeline: None,
+            is_outermost: false,
             waiting_since: Mutex::default(),
             report: Mutex::default(),
         })
@@ -197,7 +200,7 @@ impl QueryRun {
         let (tenant, budget) = (self.tenant.clone(), Arc::clone(&self.budget));
         let mut fork = Self::new(self.partial_response, replica_labels, store_matchers, tenant, self.timeout, budget);
         if let Some(fork) = Arc::get_mut(&mut fork) {
-            (fork.deadline, fork.timeline) = (self.deadline, timeline);
+            (fork.deadline, fork.timeline, fork.is_outermost) = (self.deadline, timeline, self.is_outermost);
         }
         fork
     }

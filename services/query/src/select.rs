@@ -146,6 +146,17 @@ impl Fanout {
                 missing.gaps.iter().for_each(|gap| run.add_gap(&missing.address, *gap, criteria.range));
             }
         }
+        if let Some(until) = matching.unserved.filter(|_| run.is_outermost) {
+            let text = format!(
+                "pushed samples until {} are only in the bucket, and no store is an endpoint; run 'farview store' on the bucket \
+                 of the receivers, whose --tsdb.retention has no effect",
+                farview_model::time::rfc3339_seconds(until)
+            );
+            if strict {
+                return Err(StoreError::new(ErrorKind::Unavailable, text).external());
+            }
+            run.warn(text);
+        }
         run.add_skipped(&matching.skipped);
         for name in &matching.stale {
             run.warn(format!("the addresses of {name} have not been confirmed by DNS for over an hour"));

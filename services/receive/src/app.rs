@@ -4,6 +4,8 @@ use crate::config::{Config, JournalFlags, LimitFlags, TenantFlags, WriteFlags};
 use crate::grpc::WriteService;
 use crate::info::{COMPONENT, ReceiverInfo};
 use crate::intake::Rules;
+use crate::members::CommonLabels;
+use crate::memory::Pool;
 use crate::metadata::Metadata;
 use crate::metrics::Metrics;
 use crate::receiver::Receiver;
@@ -11,22 +13,19 @@ use crate::refusal::Refusal;
 use crate::tenants::Tenants;
 use axum::Router;
 use axum::routing::{get, post};
-use farview_bootstrap::{CancellationToken, GrpcServer, HttpFlags, HttpServer, Process, Servers, fit_memory};
+use farview_bootstrap::{Access, CancellationToken, GrpcServer, HttpFlags, HttpServer, Process, Servers, fit_memory};
 use farview_channels::ClientTlsConfig;
 use farview_config::tls::TlsServerFiles;
 use farview_journal::{Journal, JournalStore, Timing};
-use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings};
-use farview_model::Budget;
+use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings, Membership};
 use farview_objstore::BucketConfig;
 use farview_proto::thanos::exemplars_server::ExemplarsServer;
 use farview_proto::thanos::info::info_server::InfoServer;
 use farview_proto::thanos::metadata_server::MetadataServer;
 use farview_proto::thanos::status_server::StatusServer;
-use farview_proto::thanos::writeable_store_server::WriteableStoreServer;
-use farview_shards::Shards;
 use farview_siblings::Siblings;
-use farview_storeapi::AnswerLimits;
 use farview_storeapi::federated::FederatedServer;
+use farview_storeapi::{AnswerLimits, Notice, SelectRequest};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -70,7 +69,7 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
 }
 
 /// Joins the journal, and starts the tasks of a member.
-async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::Result<(Arc<Journal>, Shards)> {
+async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let flags = &config.members;
     let siblings = Siblings {
         services: farview_siblings::parse_services(&flags.services, "--farview.receive-service")?,
@@ -86,12 +85,33 @@ async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::
             ..ClientTlsConfig::default()
         }),
     };
-    let (name, instance_id) = (flags.name.clone(), instance_id.to_owned());
-    let member =
-        MemberSettings { name, name_flag: "--farview.receive-name", instance_id, hold: flags.hold.get(), siblings };
+    let (name, instance_id, zone) =
+        (flags.name.clone(), instance_id.to_owned(), flags.zone.clone().unwrap_or_default());
+    let member = MemberSettings {
+        name,
+        name_flag: "--farview.receive-name",
+        instance_id,
+        hold: flags.hold.get(),
+        zone,
+        siblings,
+    };
     let settings = journal_settings(&config.journal, config.limits.max_exemplars)?;
-    let (journal, membership) = farview_member::join(settings, member, &config.as_ref().grpc, process).await?;
-    Ok((journal, membership.shards))
+    farview_member::join(settings, member, &config.as_ref().grpc, process).await
+}
+
+/// Compares the series with the limits and the labels with those of the other members, until it is dropped.
+async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
+    let mut logged = None;
+    loop {
+        tokio::time::sleep(Duration::from_secs(1)).await;
+        let problem = labels.problem();
+        problem.iter().filter(|_| problem != logged).for_each(|text| tracing::warn!("{text}"));
+        logged = problem;
+        let receiver = Arc::clone(&receiver);
+        let _ =
+            tokio::task::spawn_blocking(move || receiver.admission.round(&receiver.journal, &receiver.rules.tenants))
+                .await;
+    }
 }
 
 pub(crate) fn rules(
@@ -107,8 +127,7 @@ pub(crate) fn rules(
         max_age: limits.max_age(),
         max_ahead: limits.max_ahead(),
         keeps_exemplars: limits.max_exemplars > 0,
-        budget: Budget::root("--farview.write-memory", max_memory),
-        max_memory,
+        memory: Pool::new(max_memory),
     })
 }
 
@@ -152,15 +171,20 @@ impl farview_bootstrap::App for App {
 
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
         let (service, instance_id) = (config.as_ref().clone(), ulid::Ulid::generate().to_string());
-        let (journal, shards) = join(&config, &process, &instance_id).await?;
+        let open = |path| Access::open(path, &config.tenants.header);
+        let access = config.write.access_file.as_deref().map(open).transpose()?;
+        let (journal, membership) = join(&config, &process, &instance_id).await?;
+        let labels = CommonLabels { own: config.tenants.common_labels(), members: Arc::clone(&membership.members) };
+        let shards = membership.shards.clone();
         let (metrics, limits) = (process.registry.register(Metrics::register), &config.limits);
         let rules = rules(config.tenants, &config.write, limits, &metrics)?;
         let series_memory = fit_memory("--farview.journal-memory", limits.series_memory.get(), 50);
         let receiver =
             Arc::new(Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory, &process.facts));
-        let rules = Arc::clone(&receiver.rules);
+        let (rules, watching) = (Arc::clone(&receiver.rules), watch(Arc::clone(&receiver), labels.clone()));
         process.tasks.spawn("tenants", move |stop| async move {
-            stop.run_until_cancelled(futures::future::join(rules.tenants.watch(), metrics.forget_tenants())).await;
+            stop.run_until_cancelled(futures::future::join3(rules.tenants.watch(), metrics.forget_tenants(), watching))
+                .await;
             Ok(())
         });
 
@@ -168,23 +192,30 @@ impl farview_bootstrap::App for App {
             Arc::clone(&journal),
             AnswerLimits { series: limits.request_series, samples: limits.request_samples },
         );
+        let (admission, common) = (Arc::clone(&receiver.admission), labels.clone());
+        let store = store.with_remarks(Arc::new(move |request: &SelectRequest| {
+            admission.verdict.load().remarks(request).map(Notice::Info).chain(common.notice(request)).collect()
+        }));
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
-        let writes = WriteableStoreServer::new(WriteService(Arc::clone(&receiver)));
+        let writes =
+            WriteService { receiver: Arc::clone(&receiver), max_message: service.http.max_body_size.as_usize() };
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET);
         let grpc = farview_member::serve(grpc, Arc::new(store), shards.clone())
-            .add_service(InfoServer::new(ReceiverInfo { receiver: Arc::clone(&receiver), shards, instance_id }))
+            .add_service(InfoServer::new(ReceiverInfo { receiver: Arc::clone(&receiver), shards, labels, instance_id }))
             .add_service(ExemplarsServer::new(metadata.clone()))
             .add_service(MetadataServer::new(metadata.clone()))
             .add_service(StatusServer::new(metadata))
-            .add_service(writes.max_decoding_message_size(service.http.max_body_size.as_usize()))
+            .add_service(writes)
             .bind(&service.grpc, &process)
             .await?;
         let http = HttpServer::bind(&service.http, admin_routes(Arc::clone(&receiver)), &process).await?;
-        let routes = crate::http::routes(receiver, config.otlp, &process.http_metrics);
+        let routes = crate::http::routes(receiver, config.otlp, access, &process.http_metrics);
         let senders = bind_for_senders(config.write, &service.http, routes, &process).await?;
         let write_address = senders.address();
         tracing::info!(remote_write = %write_address, "accepting remote write at /api/v1/receive and OTLP at /api/v1/otlp");
-        Ok(Self { servers: Servers::new(process, &service, http, Some(grpc)).with(senders), write_address })
+        let servers =
+            Servers::new(process, &service, http, Some(grpc)).with(senders).with_handover(membership.hand_over());
+        Ok(Self { servers, write_address })
     }
 
     async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {

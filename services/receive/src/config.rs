@@ -88,6 +88,9 @@ pub(crate) struct WriteFlags {
     /// Maximum age of a sender's connection. The sender then opens a new one, which a load balancer can send to a new member.
     #[arg(long = "farview.sender-connection-age", default_value = "5m")]
     pub(crate) sender_connection_age: PromDuration,
+    /// File with users, their passwords or tokens, and the tenants that each may write and query. Reloaded when it changes.
+    #[arg(long = "farview.access-file", value_name = "FILE")]
+    pub(crate) access_file: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) relabel: PathOrContent<RelabelFlag>,
 }
@@ -102,6 +105,32 @@ pub(crate) struct OtlpFlags {
     /// Attribute of resources that becomes a label of all their series. Repeatable, or a comma-separated list.
     #[arg(long = "receive.otlp-promote-resource-attributes", value_delimiter = ',', value_name = "ATTRIBUTE")]
     pub(crate) promoted: Vec<String>,
+    /// Add the name, version and attributes of each instrumentation scope to its series, as labels that begin with otel_scope_.
+    #[arg(long = "receive.otlp-promote-scope-metadata")]
+    pub(crate) scope_labels: bool,
+    /// Conversion of the names of metrics and attributes, as in Prometheus.
+    #[arg(
+        long = "receive.otlp-translation-strategy",
+        value_name = "STRATEGY",
+        value_enum,
+        default_value = "UnderscoreEscapingWithSuffixes"
+    )]
+    pub(crate) strategy: Strategy,
+}
+
+/// `--receive.otlp-translation-strategy`
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[value(rename_all = "verbatim")]
+pub(crate) enum Strategy {
+    /// Dots become underscores, and metrics get suffixes for their unit and type.
+    UnderscoreEscapingWithSuffixes,
+    /// Dots become underscores.
+    UnderscoreEscapingWithoutSuffixes,
+    /// Dots stay, and metrics get suffixes for their unit and type.
+    #[value(name = "NoUTF8EscapingWithSuffixes")]
+    NoEscapingWithSuffixes,
+    /// Names stay as they are.
+    NoTranslation,
 }
 
 /// Flags for tenants and their external labels.
@@ -114,6 +143,10 @@ pub(crate) struct TenantFlags {
     /// Names in --label whose values differ between the members. They are left out, because all members write the same series.
     #[arg(long = "farview.member-labels", value_delimiter = ',', value_name = "LABEL", default_values = ["receive_replica", "replica"])]
     member_labels: Vec<String>,
+    /// Label in which senders with the same series differ. It becomes an external label, so that the compactor can deduplicate their
+    /// blocks. Repeatable, or a comma-separated list.
+    #[arg(long = "receive.replica-label", value_delimiter = ',', value_name = "LABEL", default_values = ["prometheus_replica", "__replica__"])]
+    pub(crate) replica_labels: Vec<String>,
     /// HTTP header with the tenant of a request.
     #[arg(long = "receive.tenant-header", default_value = "THANOS-TENANT")]
     pub(crate) header: String,
@@ -192,6 +225,9 @@ pub(crate) struct MemberFlags {
     /// Unique name of this member. Default: host name and gRPC port.
     #[arg(long = "farview.receive-name")]
     pub(crate) name: Option<String>,
+    /// Zone of this member. If all members have one, the two copies of each series are in different zones.
+    #[arg(long = "farview.receive-zone", value_name = "ZONE")]
+    pub(crate) zone: Option<String>,
     /// Time to wait for a member that has disappeared before the others take over its series. Series that were handed over are served for
     /// another half of this time.
     #[arg(long = "farview.receive-hold", default_value = "30s")]
@@ -223,8 +259,8 @@ pub(crate) struct MemberFlags {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Limits")]
 pub(crate) struct LimitFlags {
-    /// Maximum age of a received sample. Values below 1d are raised to 1d.
-    #[arg(long = "tsdb.out-of-order.time-window", default_value = "1d")]
+    /// Maximum age of a received sample. Values below 1d mean 7d, because Thanos accepts a backlog of any age with them.
+    #[arg(long = "tsdb.out-of-order.time-window", default_value = "7d")]
     max_age: PromDuration,
     /// Maximum time that a received sample may be in the future. 0 means 1h.
     #[arg(long = "tsdb.too-far-in-future.time-window", default_value = "1h")]
@@ -232,7 +268,8 @@ pub(crate) struct LimitFlags {
     /// Maximum number of exemplars that a member keeps for each tenant. With 0, exemplars are dropped.
     #[arg(long = "tsdb.max-exemplars", default_value_t = 0)]
     pub(crate) max_exemplars: usize,
-    /// Maximum memory for the series of this member, at most half of the memory limit of the process. Beyond it, senders get the status 503.
+    /// Maximum memory for the series of this member, at most half of the memory limit of the process. Near it, new series of the metrics that have
+    /// grown are refused. Beyond it, the largest tenants get the status 503.
     #[arg(long = "farview.journal-memory", default_value = "16GiB")]
     pub(crate) series_memory: ByteSize,
     /// Maximum memory for requests that wait for the journal, at most a fifth of the memory limit of the process. Beyond it, senders get
@@ -252,7 +289,7 @@ const HOUR: i64 = 3_600_000;
 impl LimitFlags {
     /// Returns the maximum age of a sample, in ms.
     pub(crate) fn max_age(&self) -> i64 {
-        self.max_age.as_millis().max(24 * HOUR)
+        Some(self.max_age.as_millis()).filter(|age| *age >= 24 * HOUR).unwrap_or(7 * 24 * HOUR)
     }
 
     /// Returns the maximum time that a sample may be in the future, in ms.

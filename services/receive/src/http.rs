@@ -1,43 +1,69 @@
 //! The HTTP routes for senders: headers, compression and responses.
 
 use crate::config::{CertificateField, OtlpFlags};
-use crate::intake::{Intake, Memory, Outcome};
+use crate::intake::{Intake, Outcome};
+use crate::memory::Memory;
 use crate::otlp;
 use crate::receiver::{Receiver, check_limit};
 use crate::refusal::Refusal;
 use crate::remote_write::{self, Version};
+use crate::senders::Sender;
 use axum::Router;
-use axum::extract::{Request, State};
+use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
-use axum::middleware::{Next, from_fn};
+use axum::middleware::{Next, from_fn, map_request_with_state};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use bytes::Bytes;
-use farview_bootstrap::ClientCertificate;
+use farview_bootstrap::{Access, ClientCertificate, Right};
 use farview_telemetry::HttpMetrics;
 use futures::StreamExt;
 use std::io::Read;
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 const PROTOBUF: &str = "application/x-protobuf";
 const JSON: &str = "application/json";
 /// Number of bytes to decompress before more memory is reserved.
 const STEP: u64 = 256 << 10;
+/// A buffer whose size is not known in advance is copied when it grows. The window of zstd can be as large as one more copy.
+const BUFFER_COPIES: usize = 2;
+/// The paths of Mimir and Cortex, whose senders name their tenant in the header `X-Scope-OrgID`.
+const MIMIR_PATHS: [&str; 3] = ["/api/v1/push", "/api/prom/push", "/otlp/v1/metrics"];
 
-pub(crate) fn routes(receiver: Arc<Receiver>, flags: OtlpFlags, metrics: &HttpMetrics) -> Router {
+pub(crate) fn routes(
+    receiver: Arc<Receiver>,
+    flags: OtlpFlags,
+    access: Option<Access>,
+    metrics: &HttpMetrics,
+) -> Router {
     let write = metrics.instrument("receive", post(write));
     let export = metrics.instrument("otlp", post(move |receiver, request| export(receiver, flags, request)));
     let unknown = "unknown path: send remote write to /api/v1/receive and OTLP metrics to /api/v1/otlp\n";
-    Router::new()
+    let routes = Router::new()
         .route("/api/v1/receive", write.clone())
         .route("/api/v1/otlp", export.clone())
         // The paths of Prometheus, and the one that OTLP exporters append to an endpoint.
-        .route("/api/v1/write", write)
+        .route("/api/v1/write", write.clone())
         .route("/api/v1/otlp/v1/metrics", export.clone())
-        .route("/v1/metrics", export)
+        .route("/v1/metrics", export.clone())
+        .route(MIMIR_PATHS[0], write.clone())
+        .route(MIMIR_PATHS[1], write)
+        .route(MIMIR_PATHS[2], export)
         .fallback((StatusCode::NOT_FOUND, unknown))
-        .layer(from_fn(close_after_failure))
-        .with_state(receiver)
+        .with_state(Arc::clone(&receiver));
+    let routes = access.iter().fold(routes, |routes, access| access.protect(routes, Right::Write));
+    routes.layer(map_request_with_state(receiver, tenant_of_mimir)).layer(from_fn(close_after_failure))
+}
+
+async fn tenant_of_mimir(State(receiver): State<Arc<Receiver>>, mut request: Request) -> Request {
+    if MIMIR_PATHS.contains(&request.uri().path())
+        && let Some(tenant) = request.headers().get("x-scope-orgid").cloned()
+        && let Ok(header) = receiver.rules.tenants.flags.header.parse::<HeaderName>()
+    {
+        request.headers_mut().entry(header).or_insert(tenant);
+    }
+    request
 }
 
 /// After a 503, the sender has to open a new connection, which a load balancer can pass to a member that works.
@@ -95,11 +121,15 @@ async fn export(
         Some(JSON) => (otlp::Format::Json, JSON),
         _ => return Err(unsupported("Content-Type", &content_type, &format!("{PROTOBUF} or {JSON}"))),
     };
-    let outcome =
-        accept(&receiver, request, "identity", move |body, intake| otlp::decode(format, body, &flags, intake))
-            .await
-            .inspect_err(|refusal| receiver.note(refusal))?;
-    Ok(([(header::CONTENT_TYPE, media_type)], otlp::response(format, &outcome)).into_response())
+    let decode = move |body: &Bytes, intake: &mut Intake| otlp::decode(format, body, &flags, intake);
+    let (head, body) = match accept(&receiver, request, "identity", decode).await {
+        Ok(outcome) => (().into_response(), otlp::response(format, &outcome)),
+        Err(refusal) => {
+            receiver.note(&refusal);
+            (refusal.clone().into_response(), otlp::failure(format, refusal))
+        }
+    };
+    Ok((head.into_parts().0, [(header::CONTENT_TYPE, media_type)], body).into_response())
 }
 
 /// Reads, decompresses and stores a request.
@@ -114,25 +144,32 @@ async fn accept(
         Some(field) => tenants.or_default(&certified_tenant(&request, field)?)?,
         None => tenants.of_request(request.headers())?,
     };
+    let forwarded = request
+        .headers()
+        .get("x-forwarded-for")
+        .and_then(|value| value.to_str().ok()?.split(',').next()?.trim().parse().ok());
+    let peer = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|peer| peer.ip().to_canonical());
+    let address = forwarded.or(peer).map(|address| address.to_string()).unwrap_or_default();
+    let sender = Sender { tenant: tenant.clone(), address, grant: request.extensions().get().cloned() };
     let encoding = normalised(&request, header::CONTENT_ENCODING).unwrap_or_else(|| default_encoding.to_owned());
     let (mut memory, mut body, mut pieces) =
-        (Memory::new(&receiver.rules)?, Vec::new(), request.into_body().into_data_stream());
+        (receiver.rules.memory.request()?, Vec::new(), request.into_body().into_data_stream());
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| match error.to_string() {
             text if text.contains("--http.max-body-size") => Refusal::too_large(text),
             // The sender must repeat a request that was interrupted.
             text => Refusal::unavailable(format!("cannot read the request: {text}")),
         })?;
-        memory.add(piece.len())?;
+        memory.add(piece.len() * BUFFER_COPIES)?;
         body.extend_from_slice(&piece);
     }
-    let (name, limit) = (tenant.clone(), tenants.limits(&tenant).bytes);
+    let limit = tenants.limits(&tenant).bytes;
     let decode = move |intake: &mut Intake| {
         let body = decompress(&encoding, body, &mut intake.memory)?;
-        check_limit(&name, "size_bytes_limit", limit, body.len() as u64)?;
+        check_limit(&tenant, "size_bytes_limit", limit, body.len() as u64)?;
         decode(&body.into(), intake)
     };
-    receiver.store(tenant, memory, decode).await
+    receiver.store(sender, memory, decode).await
 }
 
 fn certified_tenant(request: &Request, field: CertificateField) -> Result<String, Refusal> {
@@ -167,7 +204,7 @@ fn decompress(encoding: &str, body: Vec<u8>, memory: &mut Memory) -> Result<Vec<
     loop {
         match reader.by_ref().take(STEP).read_to_end(&mut out).map_err(malformed)? {
             0 => return Ok(out),
-            read => memory.add(read)?,
+            read => memory.add(read * (BUFFER_COPIES + usize::from(encoding == "zstd")))?,
         }
     }
 }

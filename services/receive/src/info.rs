@@ -1,5 +1,6 @@
 //! The Info API: announces what the receiver serves.
 
+use crate::members::CommonLabels;
 use crate::receiver::Receiver;
 use farview_journal::{JournalTimeline, window_of};
 use farview_model::{Labels, TimeRange};
@@ -15,6 +16,7 @@ pub(crate) const COMPONENT: &str = "receive";
 pub(crate) struct ReceiverInfo {
     pub(crate) receiver: Arc<Receiver>,
     pub(crate) shards: Shards,
+    pub(crate) labels: CommonLabels,
     pub(crate) instance_id: String,
 }
 
@@ -25,6 +27,7 @@ impl Info for ReceiverInfo {
         let mut shards = self.shards.info();
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
+        (shards.common_labels, shards.in_blocks) = (Some(self.labels.own.clone()), journal.dropped());
         // Query services use this answer for some seconds. It must therefore cover the samples that may arrive meanwhile: late ones, and
         // those of new tenants, which match the common labels.
         let oldest = window_of(journal.now().saturating_sub(rules.max_age));
@@ -34,7 +37,7 @@ impl Info for ReceiverInfo {
         let held = TimeRange::new(journal.complete_from(), i64::MAX);
         let tsdbs = streams.iter().map(|labels| TsdbInfo { labels: labels.clone(), range: held }).collect();
         let info = EndpointInfo {
-            label_sets: [rules.tenants.flags.common_labels()].into_iter().chain(streams).collect(),
+            label_sets: [self.labels.own.clone()].into_iter().chain(streams).collect(),
             component: COMPONENT.to_owned(),
             store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs }),
             metric_metadata: true,
@@ -42,7 +45,7 @@ impl Info for ReceiverInfo {
             exemplars: rules.keeps_exemplars.then_some(range),
             instance_id: self.instance_id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
-            notices: journal.problems(),
+            notices: journal.problems().into_iter().chain(self.labels.problem()).collect(),
             data_version: JournalTimeline::version(shards.slots),
             shards: Some(shards),
             ..EndpointInfo::default()

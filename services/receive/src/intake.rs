@@ -1,24 +1,30 @@
-//! Checks the series of a request, and converts them to records for each tenant and window.
+//! Checks the series of a request, and converts them to records for each stream and window.
 
+use crate::admission::{Restriction, Verdict};
 use crate::config::check_tenant;
+use crate::memory::{Memory, Pool};
 use crate::refusal::Refusal;
+use crate::sample::{LONG_LABELS, Sample, Series, Value, check_sample, normalise, show};
+use crate::senders::{Sender, Witness};
 use crate::tenants::Tenants;
 use axum::http::StatusCode;
 use farview_head::point;
-use farview_head::record::{MAX_KEY_BYTES, RecordWriter, put_key};
-use farview_journal::{Batch, MAX_BATCH_BYTES, window_of};
+use farview_head::record::{self, MAX_KEY_BYTES, RecordWriter, SeriesId, put_key};
+use farview_journal::{Batch, window_of};
 use farview_model::metadata::Exemplar;
 use farview_model::time::rfc3339_seconds;
-use farview_model::{Budget, FloatHistogram, Labels, RelabelConfig, Reservation, Span, TimeRange, relabel};
+use farview_model::{Labels, RelabelConfig, TimeRange, relabel};
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 
-/// Memory is reserved in steps of this size, in bytes.
-const RESERVATION_STEP: u64 = 16 << 10;
 /// Upper bound for the size of a record without its key and value, in bytes.
 const RECORD_OVERHEAD: usize = 32;
-/// Maximum size of the labels of an exemplar in characters, as in OpenMetrics.
-const MAX_EXEMPLAR_CHARS: usize = 128;
+/// Memory of a window or stream of a request without its labels, in bytes.
+const WINDOW_OVERHEAD: usize = 1024;
+/// Records are copied when their buffer grows, and when they are joined to a segment.
+const RECORD_COPIES: usize = 2;
+/// Maximum number of streams with replica labels in a request. Further series keep these labels.
+const MAX_REPLICAS: usize = 256;
 
 /// The settings that apply to all requests.
 pub(crate) struct Rules {
@@ -28,59 +34,7 @@ pub(crate) struct Rules {
     pub(crate) max_age: i64,
     pub(crate) max_ahead: i64,
     pub(crate) keeps_exemplars: bool,
-    /// The memory of all requests, and its limit in bytes.
-    pub(crate) budget: Arc<Budget>,
-    pub(crate) max_memory: u64,
-}
-
-/// The memory of one request.
-pub(crate) struct Memory {
-    reservation: Reservation,
-    used: u64,
-    limit: u64,
-}
-
-impl Memory {
-    pub(crate) fn new(rules: &Rules) -> Result<Self, Refusal> {
-        let reservation = rules.budget.reserve(0).map_err(Refusal::unavailable)?;
-        Ok(Self { reservation, used: 0, limit: rules.max_memory.min(MAX_BATCH_BYTES as u64) })
-    }
-
-    pub(crate) fn add(&mut self, bytes: usize) -> Result<(), Refusal> {
-        self.used += bytes as u64;
-        if self.used > self.limit {
-            let limit = self.limit;
-            return Err(Refusal::too_large(format!(
-                "the request needs more than {limit} bytes of memory (--farview.write-memory, at most 256MiB); send fewer samples at a time"
-            )));
-        }
-        if self.used > self.reservation.bytes() {
-            self.reservation.resize(self.limit.min(self.used + RESERVATION_STEP)).map_err(Refusal::unavailable)?;
-        }
-        Ok(())
-    }
-}
-
-pub(crate) enum Value {
-    Float(f64),
-    Histogram(Box<FloatHistogram>),
-}
-
-pub(crate) struct Sample {
-    pub(crate) time: i64,
-    /// 0 if it is unknown.
-    pub(crate) start: i64,
-    pub(crate) value: Value,
-}
-
-/// A series as it was sent. Decoders use one value for all series of a request.
-#[derive(Default)]
-pub(crate) struct Series<'a> {
-    pub(crate) labels: Vec<(&'a str, &'a str)>,
-    pub(crate) samples: Vec<Sample>,
-    pub(crate) exemplars: Vec<Exemplar>,
-    /// A fault that the decoder has found.
-    pub(crate) fault: Option<&'static str>,
+    pub(crate) memory: Pool,
 }
 
 /// The numbers of a request.
@@ -104,6 +58,23 @@ impl Outcome {
         self.rejected.values().map(|(count, _)| count).sum()
     }
 
+    /// Returns the error for a request of which a limit has refused everything. If some samples are stored, the status becomes 400
+    /// instead: a sender that repeated the request would never get to its later samples.
+    pub(crate) fn settle(&mut self) -> Result<(), Refusal> {
+        for status in [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS, StatusCode::FORBIDDEN] {
+            match self.rejected.remove(&status) {
+                Some((_, reason)) if self.floats + self.histograms == 0 => return Err(Refusal::new(status, reason)),
+                Some((count, reason)) => {
+                    let (all, reasons) = self.rejected.entry(StatusCode::BAD_REQUEST).or_default();
+                    (*all, *reasons) =
+                        (*all + count, if reasons.is_empty() { reason } else { format!("{reason}; {reasons}") });
+                }
+                None => {}
+            }
+        }
+        Ok(())
+    }
+
     /// Describes the rejected samples, if there are any.
     pub(crate) fn refusal(&self) -> Option<Refusal> {
         let status = *self.rejected.keys().next()?;
@@ -113,52 +84,62 @@ impl Outcome {
     }
 }
 
-/// The records of one tenant.
-struct Tenant {
-    external: Labels,
-    /// The records of a batch are in its writer until the end.
-    windows: BTreeMap<i64, (RecordWriter, Batch)>,
+/// A series that is stored only if it exists already.
+struct Doubtful {
+    key: Vec<u8>,
+    samples: Vec<Sample>,
+    restriction: Arc<Restriction>,
 }
 
-impl Tenant {
+/// The position and the external labels of a stream, and slot and ID of its doubtful series.
+type Doubts = (usize, Labels, Vec<(u8, SeriesId)>);
+
+/// The records with the same external labels.
+struct Stream {
+    tenant: String,
+    external: Labels,
+    /// The reason why none of its samples are stored.
+    refusal: Option<Refusal>,
+    restrictions: Vec<Arc<Restriction>>,
+    /// The records of a batch are in its writer until the end.
+    windows: BTreeMap<i64, (RecordWriter, Batch)>,
+    doubtful: Vec<Doubtful>,
+}
+
+impl Stream {
     /// Returns the writer for a record of `bytes` at `time`.
     fn window(&mut self, time: i64, bytes: usize, memory: &mut Memory) -> Result<&mut (RecordWriter, Batch), Refusal> {
         let mut bytes = bytes + RECORD_OVERHEAD;
         let window = self.windows.entry(window_of(time)).or_insert_with(|| {
-            bytes += self.external.size_bytes() + 1024;
+            bytes += self.external.size_bytes() + WINDOW_OVERHEAD;
             (RecordWriter::new(&self.external), Batch::default())
         });
-        memory.add(bytes).map(|()| window)
+        memory.add(bytes * RECORD_COPIES).map(|()| window)
     }
-}
-
-fn tenant<'a>(known: &'a mut BTreeMap<String, Tenant>, rules: &Rules, name: &str) -> Result<&'a mut Tenant, Refusal> {
-    if !known.contains_key(name) {
-        known.insert(
-            name.to_owned(),
-            Tenant { external: rules.tenants.external_labels(name)?, windows: BTreeMap::new() },
-        );
-    }
-    Ok(known.get_mut(name).expect("it was inserted"))
 }
 
 /// A request that is being decoded.
 pub(crate) struct Intake {
     pub(crate) memory: Memory,
     pub(crate) outcome: Outcome,
+    /// The series with the least ID, by which senders are compared.
+    pub(crate) witness: Option<Witness>,
     rules: Arc<Rules>,
-    tenant: String,
+    verdict: Arc<Verdict>,
+    sender: Sender,
     now: i64,
-    tenants: BTreeMap<String, Tenant>,
+    streams: Vec<Stream>,
+    /// The positions in `streams`, by the encoded tenant and replica labels.
+    places: BTreeMap<Vec<u8>, usize>,
     described: HashSet<String>,
     key: Vec<u8>,
     points: Vec<u8>,
 }
 
 impl Intake {
-    pub(crate) fn new(rules: Arc<Rules>, tenant: String, now: i64, memory: Memory) -> Self {
-        let (outcome, tenants, described, key, points) = Default::default();
-        Self { memory, outcome, rules, tenant, now, tenants, described, key, points }
+    pub(crate) fn new(rules: Arc<Rules>, verdict: Arc<Verdict>, sender: Sender, now: i64, memory: Memory) -> Self {
+        let (outcome, witness, streams, places, described, key, points) = Default::default();
+        Self { memory, outcome, witness, rules, verdict, sender, now, streams, places, described, key, points }
     }
 
     /// Adds a series and empties `series`. Invalid parts are recorded in the outcome; an error refuses the whole request.
@@ -166,6 +147,7 @@ impl Intake {
         let Series { labels, samples, exemplars, fault } = series;
         self.outcome.sent_series += 1;
         self.outcome.sent_samples += samples.len() as u64;
+        self.memory.work(labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum())?;
         if let Some(fault) = fault.take().or_else(|| normalise(labels)) {
             self.outcome.reject(StatusCode::BAD_REQUEST, samples.len(), || format!("{}: {fault}", show(labels)));
         } else if self.rules.relabel.is_empty() {
@@ -184,26 +166,66 @@ impl Intake {
         Ok(())
     }
 
+    /// Returns the position of the stream of a tenant with these replica labels.
+    fn stream(&mut self, tenant: Option<&str>, replica: &[(&str, &str)]) -> Result<usize, Refusal> {
+        let tenant = tenant.unwrap_or(&self.sender.tenant);
+        self.key.clear();
+        put_key(&mut self.key, [("", tenant)].iter().chain(replica).copied());
+        if let Some(place) = self.places.get(&self.key) {
+            return Ok(*place);
+        }
+        let external = Labels::from_pairs(replica.iter().copied()).with(&self.rules.tenants.external_labels(tenant)?);
+        self.memory.add(2 * external.size_bytes() + WINDOW_OVERHEAD)?;
+        let (refusal, restrictions) =
+            (self.sender.refusal(tenant).or(self.verdict.refusal(tenant)), self.verdict.of(tenant));
+        let (windows, doubtful) = Default::default();
+        self.streams.push(Stream { tenant: tenant.to_owned(), external, refusal, restrictions, windows, doubtful });
+        self.places.insert(self.key.clone(), self.streams.len() - 1);
+        Ok(self.streams.len() - 1)
+    }
+
+    /// Finds the stream of a series and encodes its other labels as `self.key`. Returns the position of the stream, or a fault.
+    fn place(&mut self, labels: &[(&str, &str)]) -> Result<Result<usize, String>, Refusal> {
+        let rules = Arc::clone(&self.rules);
+        let (split, names) = (rules.tenants.flags.split_label.as_deref(), &rules.tenants.flags.replica_labels);
+        let tenant = labels.iter().find(|(name, _)| Some(*name) == split).map(|(_, value)| *value);
+        if let Some(fault) = tenant.and_then(|name| check_tenant(name).err()) {
+            return Ok(Err(fault));
+        }
+        let replica = labels.iter().position(|(name, _)| Some(*name) != split && names.iter().any(|own| own == name));
+        let has_others = labels.len() > 1 + usize::from(tenant.is_some());
+        let mut replica = replica.filter(|_| has_others).map_or(&[][..], |at| &labels[at..=at]);
+        if let [label] = replica
+            && (self.streams.len() > MAX_REPLICAS
+                || !self.verdict.has_room(tenant.unwrap_or(&self.sender.tenant), *label))
+        {
+            replica = &[];
+        }
+        let place = self.stream(tenant, replica)?;
+        self.key.clear();
+        let is_own = |(name, _): &&(&str, &str)| Some(*name) != split && replica.iter().all(|(other, _)| other != name);
+        put_key(&mut self.key, labels.iter().filter(is_own).copied());
+        Ok(match self.key.len() {
+            0 => Err("the series has no labels".to_owned()),
+            1..=MAX_KEY_BYTES => Ok(place),
+            _ => Err(LONG_LABELS.to_owned()),
+        })
+    }
+
     fn store(
         &mut self,
         labels: &[(&str, &str)],
         samples: &mut Vec<Sample>,
         exemplars: &[Exemplar],
     ) -> Result<(), Refusal> {
-        let Self { rules, outcome, memory, key, points, now, .. } = self;
-        let is_split = |label: &&(&str, &str)| rules.tenants.flags.split_label.as_deref() == Some(label.0);
-        let own_tenant = labels.iter().find(is_split).map(|(_, value)| *value);
-        key.clear();
-        put_key(key, labels.iter().filter(|label| !is_split(label)).copied());
-        let fault = match key.len() {
-            0 => Some("the series has no labels".to_owned()),
-            1..=MAX_KEY_BYTES => own_tenant.and_then(|name| check_tenant(name).err()),
-            _ => Some(LONG_LABELS.to_owned()),
+        let place = match self.place(labels)? {
+            Ok(place) => place,
+            Err(fault) => {
+                self.outcome.reject(StatusCode::BAD_REQUEST, samples.len(), || format!("{}: {fault}", show(labels)));
+                return Ok(());
+            }
         };
-        if let Some(fault) = fault {
-            outcome.reject(StatusCode::BAD_REQUEST, samples.len(), || format!("{}: {fault}", show(labels)));
-            return Ok(());
-        }
+        let Self { rules, outcome, now, .. } = self;
         let accepted = TimeRange::new(now.saturating_sub(rules.max_age), now.saturating_add(rules.max_ahead));
         samples.retain_mut(|sample| {
             let Err(Refusal { status, text }) = check_sample(sample, accepted) else { return true };
@@ -211,7 +233,34 @@ impl Intake {
             false
         });
         samples.sort_by_key(|sample| sample.time);
-        let tenant = tenant(&mut self.tenants, rules, own_tenant.unwrap_or(&self.tenant))?;
+        let stream = &mut self.streams[place];
+        if let Some(refusal) = &stream.refusal {
+            self.outcome.reject(refusal.status, samples.len(), || refusal.text.clone());
+            return Ok(());
+        }
+        if let Some(restriction) = stream.restrictions.iter().find(|restriction| restriction.applies_to(labels)) {
+            self.memory.add(self.key.len() + 2 * size_of::<Doubtful>() + samples.capacity() * size_of::<Sample>())?;
+            let (key, samples) = (self.key.clone(), std::mem::take(samples));
+            stream.doubtful.push(Doubtful { key, samples, restriction: Arc::clone(restriction) });
+            return Ok(());
+        }
+        for exemplar in
+            exemplars.iter().filter(|exemplar| self.rules.keeps_exemplars && accepted.contains(exemplar.timestamp))
+        {
+            // Senders repeat old exemplars. In their own windows, these would start a new cut again and again.
+            let bytes = self.key.len() + exemplar.labels.size_bytes();
+            stream.window(self.now, bytes, &mut self.memory)?.0.exemplar(&self.key, exemplar);
+            self.outcome.exemplars += 1;
+        }
+        if let Some(last) = samples.last() {
+            Witness::keep_least(&mut self.witness, &stream.external, &self.key, last);
+        }
+        self.put(place, samples)
+    }
+
+    /// Adds the samples of the series `self.key`, which are sorted.
+    fn put(&mut self, place: usize, samples: &[Sample]) -> Result<(), Refusal> {
+        let Self { outcome, memory, key, points, streams, .. } = self;
         for run in samples.chunk_by(|a, b| window_of(a.time) == window_of(b.time)) {
             points.clear();
             for Sample { time, start, value } in run {
@@ -227,17 +276,10 @@ impl Intake {
                     }
                 }
             }
-            let (records, batch) = tenant.window(run[0].time, key.len() + points.len(), memory)?;
+            let (records, batch) = streams[place].window(run[0].time, key.len() + points.len(), memory)?;
             records.series(key, points);
             batch.samples += run.len() as u64;
             batch.range = batch.range.union(TimeRange::new(run[0].time, run[run.len() - 1].time));
-        }
-        for exemplar in
-            exemplars.iter().filter(|exemplar| rules.keeps_exemplars && accepted.contains(exemplar.timestamp))
-        {
-            // Senders repeat old exemplars. In their own windows, these would start a new cut again and again.
-            tenant.window(*now, key.len() + exemplar.labels.size_bytes(), memory)?.0.exemplar(key, exemplar);
-            outcome.exemplars += 1;
         }
         Ok(())
     }
@@ -245,103 +287,57 @@ impl Intake {
     /// Adds the metadata of a metric, unless the request has already had some for it.
     pub(crate) fn describe(&mut self, metric: &str, metric_type: &str, help: &str, unit: &str) -> Result<(), Refusal> {
         let bytes = metric.len() + metric_type.len() + help.len() + unit.len();
+        self.memory.work(metric.len())?;
         if metric.is_empty() || bytes > MAX_KEY_BYTES / 2 || self.described.contains(metric) {
             return Ok(());
         }
+        self.memory.add(metric.len() + 2 * size_of::<String>())?;
         self.described.insert(metric.to_owned());
         // If the series name their tenants, that of the request need not be in a hashring.
-        if let Ok(tenant) = tenant(&mut self.tenants, &self.rules, &self.tenant) {
-            tenant.window(self.now, bytes, &mut self.memory)?.0.metadata(metric, metric_type, help, unit);
+        if let Ok(place) = self.stream(None, &[])
+            && let stream @ Stream { refusal: None, .. } = &mut self.streams[place]
+            && !stream.restrictions.iter().any(|restriction| restriction.is_new_name(metric))
+        {
+            stream.window(self.now, bytes, &mut self.memory)?.0.metadata(metric, metric_type, help, unit);
         }
         Ok(())
     }
 
-    /// Returns the names and external labels of the tenants of the series.
-    pub(crate) fn tenants(&self) -> impl Iterator<Item = (&str, &Labels)> {
-        self.tenants.iter().map(|(name, tenant)| (name.as_str(), &tenant.external))
+    /// Returns the series that are stored only if they exist already.
+    pub(crate) fn doubts(&self) -> Vec<Doubts> {
+        let streams = self.streams.iter().enumerate().filter(|(_, stream)| !stream.doubtful.is_empty());
+        let doubts = streams.map(|(place, stream)| {
+            let writer = RecordWriter::new(&stream.external);
+            let series = stream.doubtful.iter().map(|one| (writer.slot(&one.key), record::id(&one.key)));
+            (place, stream.external.clone(), series.collect())
+        });
+        doubts.collect()
+    }
+
+    /// Adds the doubtful series of a stream that exist or are admitted, and rejects the others. Returns the tenant if a limit of its own
+    /// has refused any.
+    pub(crate) fn resolve(&mut self, place: usize, known: &HashSet<SeriesId>) -> Result<Option<String>, Refusal> {
+        let mut is_limited = false;
+        for Doubtful { key, samples, restriction } in std::mem::take(&mut self.streams[place].doubtful) {
+            if known.contains(&record::id(&key)) || restriction.admit(self.now) {
+                self.key = key;
+                self.put(place, &samples)?;
+            } else {
+                is_limited |= restriction.status() == StatusCode::TOO_MANY_REQUESTS;
+                self.outcome.reject(restriction.status(), samples.len(), || restriction.to_string());
+            }
+        }
+        Ok(is_limited.then(|| self.streams[place].tenant.clone()))
     }
 
     /// Removes the records, and returns them by window.
     pub(crate) fn take_batches(&mut self) -> BTreeMap<i64, Batch> {
         let mut batches: BTreeMap<i64, Batch> = BTreeMap::new();
         for (window, (records, batch)) in
-            std::mem::take(&mut self.tenants).into_values().flat_map(|tenant| tenant.windows)
+            std::mem::take(&mut self.streams).into_iter().flat_map(|stream| stream.windows)
         {
             batches.entry(window).or_default().append(Batch { records: records.finish(), ..batch });
         }
         batches
     }
-}
-
-/// Creates an exemplar, unless its labels are too long. As in Prometheus, such an exemplar does not fail its request.
-pub(crate) fn exemplar(labels: &[(&str, &str)], value: f64, timestamp: i64) -> Option<Exemplar> {
-    let fits =
-        labels.iter().flat_map(|(name, value)| name.chars().chain(value.chars())).nth(MAX_EXEMPLAR_CHARS).is_none();
-    fits.then(|| Exemplar {
-        labels: Labels::from_pairs(labels.iter().copied().filter(|(name, _)| !name.is_empty())),
-        value,
-        timestamp,
-    })
-}
-
-const LONG_LABELS: &str = "the labels are longer than 1 MiB";
-
-/// Sorts labels and removes those without a value. Returns their fault, if they have one.
-fn normalise(labels: &mut Vec<(&str, &str)>) -> Option<&'static str> {
-    labels.retain(|(_, value)| !value.is_empty());
-    if labels.iter().map(|(name, value)| name.len() + value.len()).sum::<usize>() > MAX_KEY_BYTES {
-        return Some(LONG_LABELS);
-    }
-    if !labels.is_sorted_by(|a, b| a.0 < b.0) {
-        labels.sort_unstable();
-        if labels.windows(2).any(|pair| pair[0].0 == pair[1].0) {
-            return Some("a label name occurs twice");
-        }
-    }
-    labels.first().is_some_and(|(name, _)| name.is_empty()).then_some("a label has no name")
-}
-
-fn check_sample(sample: &mut Sample, accepted: TimeRange) -> Result<(), Refusal> {
-    let conflict = |text| Err(Refusal::new(StatusCode::CONFLICT, text));
-    match &mut sample.value {
-        _ if sample.time < accepted.mint => conflict("the sample is too old (--tsdb.out-of-order.time-window)"),
-        _ if sample.time > accepted.maxt => conflict(
-            "the sample is too far in the future (--tsdb.too-far-in-future.time-window); check the clock of the sender",
-        ),
-        Value::Float(_) => Ok(()),
-        Value::Histogram(histogram) => {
-            check_histogram(histogram).map_err(|reason| Refusal::invalid(format!("invalid histogram: {reason}")))
-        }
-    }
-}
-
-/// Checks that a histogram can be stored in a chunk, and reduces finer schemas than 8 as Prometheus does.
-fn check_histogram(histogram: &mut FloatHistogram) -> Result<(), String> {
-    if histogram.is_stale() {
-        *histogram = FloatHistogram::stale();
-        return Ok(());
-    }
-    let schema = histogram.schema;
-    let is_finer = (9..=30).contains(&schema);
-    histogram.schema = if is_finer { 8 } else { schema };
-    histogram.validate().map_err(|error| error.to_string())?;
-    histogram.schema = schema;
-    let sides = [&histogram.positive_spans, &histogram.negative_spans];
-    let extent = |span: &Span| u64::from(span.offset.unsigned_abs()) + u64::from(span.length);
-    if sides.iter().any(|spans| spans.iter().map(extent).sum::<u64>() >= i32::MAX as u64) {
-        return Err("the index of a bucket is out of range".to_owned());
-    }
-    if is_finer {
-        *histogram = histogram.reduced_to(8);
-    } else if sides.into_iter().flatten().any(|span| span.length == 0) {
-        histogram.compact();
-    }
-    Ok(())
-}
-
-/// Formats the labels of a series for a message. Prometheus logs only the beginning of a response.
-fn show(labels: &[(&str, &str)]) -> String {
-    let short = |text: &str| text.chars().take(60).collect::<String>();
-    let shown = labels.iter().take(8).map(|(name, value)| format!("{}={:?}", short(name).escape_debug(), short(value)));
-    format!("series {{{}{}}}", shown.collect::<Vec<_>>().join(", "), if labels.len() > 8 { ", ..." } else { "" })
 }

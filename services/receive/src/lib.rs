@@ -2,24 +2,34 @@
 //!
 //! - [`http`] and [`grpc`] accept requests. [`remote_write`] and [`otlp`] decode them.
 //! - [`intake`] checks their series and converts them to records, and [`receiver`] writes these to the journal.
-//! - [`tenants`] has the external labels and limits of each tenant.
+//! - [`tenants`] has the external labels and limits of each tenant. At a limit, [`admission`] refuses new series of the metrics that
+//!   [`growth`] has found. [`memory`] limits the requests themselves.
+//! - [`senders`] and [`members`] notice labels that would spoil answers.
 //! - [`info`] announces the data, [`metadata`] serves exemplars and metadata, and [`status`] statistics. The journal itself serves the
 //!   series.
 
+mod admission;
 mod app;
 mod config;
+mod fuzzing;
+mod growth;
 mod grpc;
 mod http;
 mod info;
 mod intake;
+mod members;
+mod memory;
 mod metadata;
 mod metrics;
 mod otlp;
 mod receiver;
 mod refusal;
 mod remote_write;
+mod sample;
+mod senders;
 mod status;
 mod tenants;
 
 pub use app::App;
 pub use config::Config;
+pub use fuzzing::Decoders;

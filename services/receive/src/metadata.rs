@@ -2,6 +2,7 @@
 
 use crate::receiver::Receiver;
 use async_trait::async_trait;
+use farview_head::Stream;
 use farview_journal::JournalError;
 use farview_model::metadata::{Exemplar, ExemplarSeries, MetricMetadata, TsdbStatus};
 use farview_model::rules::{RuleFilter, RuleGroup};
@@ -25,12 +26,18 @@ fn not_offered<T>() -> Answer<T> {
 impl FederatedApis for Metadata {
     async fn metadata(
         &self,
-        _: Caller,
+        caller: Caller,
         metric: String,
         limit: Option<u32>,
     ) -> Answer<BTreeMap<String, Vec<MetricMetadata>>> {
         let mut all: BTreeMap<String, Vec<MetricMetadata>> = BTreeMap::new();
-        for stream in self.0.journal.head().streams() {
+        let is_visible = |stream: &Arc<Stream>| {
+            caller
+                .restriction
+                .iter()
+                .all(|own| stream.external().get(own.name()).is_none_or(|value| own.matches(value)))
+        };
+        for stream in self.0.journal.head().streams().into_iter().filter(is_visible) {
             let entries = stream.metadata().map_err(JournalError::from)?;
             for (name, metadata) in entries.into_iter().filter(|(name, _)| metric.is_empty() || *name == metric) {
                 let known = all.entry(name).or_default();

@@ -56,7 +56,7 @@ impl Metrics {
         let own = registry.sub_registry_with_prefix("farview_receive");
         own.register(
             "rejected_samples",
-            "Number of samples that were invalid (400), or too old or too new (409)",
+            "Number of samples that were invalid or beyond a limit for series (400), or too old or too new (409)",
             this.rejected.clone(),
         );
         own.register(
@@ -74,7 +74,7 @@ impl Metrics {
         );
         thanos.register(
             "head_series_limited_requests",
-            "Number of requests that were refused because of head_series_limit",
+            "Number of requests with series that were refused because of head_series_limit",
             this.limited.clone(),
         );
         thanos.register(
@@ -113,7 +113,7 @@ impl Metrics {
             for (labels, _) in self.used.lock().extract_if(|_, used| used.elapsed() >= FORGET_AFTER) {
                 self.series.remove(&labels);
                 self.samples.remove(&labels);
-                if labels[0].1 == "429" {
+                if ["400", "429"].contains(&&*labels[0].1) {
                     self.limited.remove(&[labels[1].clone()]);
                 }
             }

@@ -1,23 +1,34 @@
 //! Converts OTLP metrics to the series that Prometheus would store for them.
+//!
+//! A delta is stored as a counter that was reset within its interval: a zero, followed by the value. `rate` and `increase` then add up the
+//! deltas. This needs no state, so it is right with any number of members and with repeated requests.
 
+mod json;
 mod messages;
 mod names;
+mod size;
 
-use crate::config::OtlpFlags;
-use crate::intake::{self, Intake, Outcome, Sample, Series, Value};
+use crate::config::{OtlpFlags, Strategy};
+use crate::intake::{Intake, Outcome};
 use crate::refusal::Refusal;
+use crate::sample::{self, Sample, Series, Value};
 use axum::http::StatusCode;
+use bytes::Bytes;
 use farview_model::{FloatHistogram, METRIC_NAME, STALE_NAN_BITS, Span};
+use farview_storeapi::wire::Cursor;
 use messages::{
-    Buckets, CUMULATIVE, Exemplar, ExponentialPoint, HistogramPoint, KeyValue, Metric, NumberPoint, PartialSuccess,
-    Request, ResourceMetrics, Response, SummaryPoint,
+    Buckets, CUMULATIVE, DELTA, Exemplar, ExponentialPoint, HistogramPoint, KeyValue, Metric, NumberPoint,
+    PartialSuccess, Request, ResourceMetrics, Response, ScopeMetrics, Status, SummaryPoint,
 };
 use names::LabelMap;
 use prost::Message;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashMap};
+use std::hash::BuildHasher;
 
-/// A usual request is about this many times larger when it is decoded.
-const EXPANSION: usize = 8;
+/// Maximum time between a delta and the zero before it, in ms. A rare delta then still has both within the usual range of `rate`.
+const MAX_RESET_DISTANCE: i64 = 60_000;
+/// The work for a label besides copying its texts, in bytes.
+const LABEL_WORK: usize = 64;
 /// `DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK`
 const NO_RECORDED_VALUE: u32 = 1;
 /// The width of the zero bucket that Prometheus assumes.
@@ -35,15 +46,41 @@ pub(crate) enum Format {
 }
 
 /// Decodes an uncompressed `ExportMetricsServiceRequest`.
-pub(crate) fn decode(format: Format, body: &[u8], flags: &OtlpFlags, intake: &mut Intake) -> Result<(), Refusal> {
-    intake.memory.add(body.len() * EXPANSION)?;
-    let request = match format {
-        Format::Protobuf => Request::decode(body).map_err(|error| error.to_string()),
-        Format::Json => serde_json::from_slice(body).map_err(|error| error.to_string()),
+pub(crate) fn decode(format: Format, body: &Bytes, flags: &OtlpFlags, intake: &mut Intake) -> Result<(), Refusal> {
+    let invalid = |error: &dyn std::fmt::Display| {
+        Refusal::invalid(format!("the body is not an OTLP request with metrics: {error}"))
     };
-    let request =
-        request.map_err(|error| Refusal::invalid(format!("the body is not an OTLP request with metrics: {error}")))?;
+    let request = match format {
+        Format::Protobuf => {
+            intake.memory.add(size::of_protobuf(Cursor::new(body)).map_err(|error| invalid(&error.reason))?)?;
+            Request::decode(&body[..]).map_err(|error| invalid(&error))?
+        }
+        Format::Json => {
+            intake.memory.add(body.len())?;
+            let (json, bytes) = json::normalise(body);
+            intake.memory.add(bytes)?;
+            let request: Request = serde_json::from_slice(&json).map_err(|error| invalid(&error))?;
+            if request.resource_metrics.is_empty() && json.iter().filter(|byte| **byte == b'{').count() > 1 {
+                return Err(invalid(&"it has no resourceMetrics"));
+            }
+            request
+        }
+    };
     request.resource_metrics.iter().try_for_each(|resource| convert(resource, flags, intake))
+}
+
+/// Encodes the `google.rpc.Status` for a refused request. Collectors log no other body.
+pub(crate) fn failure(format: Format, Refusal { status, text: message }: Refusal) -> Vec<u8> {
+    let code = match status {
+        StatusCode::SERVICE_UNAVAILABLE => tonic::Code::Unavailable,
+        StatusCode::PAYLOAD_TOO_LARGE | StatusCode::TOO_MANY_REQUESTS => tonic::Code::ResourceExhausted,
+        StatusCode::FORBIDDEN => tonic::Code::PermissionDenied,
+        _ => tonic::Code::InvalidArgument,
+    } as i32;
+    match format {
+        Format::Protobuf => Status { code, message }.encode_to_vec(),
+        Format::Json => serde_json::json!({"code": code, "message": message}).to_string().into_bytes(),
+    }
 }
 
 /// Encodes the `ExportMetricsServiceResponse`. OTLP reports rejected samples in a successful response.
@@ -74,24 +111,48 @@ fn convert(resource: &ResourceMetrics, flags: &OtlpFlags, intake: &mut Intake) -
         .into_iter()
         .filter_map(|(name, value)| Some((name.to_owned(), value?)))
         .collect();
-    let promoted = names::labels(attributes.iter().filter(|attribute| flags.promoted.contains(&attribute.key)));
-    let mut converter = Converter { intake, identity, promoted, name: String::new(), times: BTreeSet::new() };
-    resource.scope_metrics.iter().flat_map(|scope| &scope.metrics).try_for_each(|metric| converter.metric(metric))?;
-    let others = names::labels(attributes.iter().filter(|attribute| !IDENTITY.contains(&attribute.key.as_str())));
+    let strategy = flags.strategy;
+    let promoted =
+        names::labels(strategy, attributes.iter().filter(|attribute| flags.promoted.contains(&attribute.key)));
+    let (scope, name, times, seen) = Default::default();
+    let mut converter = Converter { intake, strategy, identity, promoted, scope, name, is_delta: false, times, seen };
+    for scope in &resource.scope_metrics {
+        if flags.scope_labels {
+            converter.scope = scope_labels(strategy, scope);
+        }
+        scope.metrics.iter().try_for_each(|metric| converter.metric(metric))?;
+    }
+    let others =
+        names::labels(strategy, attributes.iter().filter(|attribute| !IDENTITY.contains(&attribute.key.as_str())));
     if flags.target_info && !others.is_empty() && !converter.identity.is_empty() {
         converter.target_info(others)?;
     }
     Ok(())
 }
 
+fn scope_labels(strategy: Strategy, metrics: &ScopeMetrics) -> LabelMap {
+    let Some(scope) = metrics.scope.as_ref().filter(|scope| !scope.name.is_empty()) else { return LabelMap::new() };
+    let own = [("name", &scope.name), ("version", &scope.version), ("schema_url", &metrics.schema_url)];
+    let all = names::labels(strategy, &scope.attributes)
+        .into_iter()
+        .chain(own.map(|(name, value)| (name.to_owned(), value.clone())));
+    all.map(|(name, value)| (format!("otel_scope_{name}"), value)).collect()
+}
+
 /// Converts the metrics of one resource.
 struct Converter<'a> {
     intake: &'a mut Intake,
+    strategy: Strategy,
     /// The labels of the resource that override those of a point, and those that do not.
     identity: LabelMap,
     promoted: LabelMap,
-    /// The name of the current metric.
+    /// The labels of the current scope.
+    scope: LabelMap,
+    /// The name of the current metric, and whether it is a counter or histogram with deltas.
     name: String,
+    is_delta: bool,
+    /// The values of the floats so far, by the hash of their labels and time.
+    seen: HashMap<u64, u64>,
     /// The times of all points, in ms.
     times: BTreeSet<i64>,
 }
@@ -139,13 +200,11 @@ impl Converter<'_> {
             _ => return Ok(()),
         };
         self.name.clone_from(&metric.name);
-        if temporality != CUMULATIVE {
-            return self.reject(
-                points,
-                "its temporality is not cumulative; convert it with the collector's processor deltatocumulative",
-            );
+        if ![CUMULATIVE, DELTA].contains(&temporality) {
+            return self.reject(points, "its temporality is neither cumulative nor delta");
         }
-        let Some(name) = names::metric_name(&metric.name, &metric.unit, last) else {
+        self.is_delta = temporality == DELTA && metric_type != "gauge";
+        let Some(name) = names::metric_name(self.strategy, &metric.name, &metric.unit, last) else {
             return self.reject(points, "its name has no ASCII letters or digits");
         };
         self.intake.describe(&name, metric_type, &metric.description, &names::unit_suffixes(&metric.unit).join("_"))?;
@@ -165,11 +224,15 @@ impl Converter<'_> {
         metric.summary.iter().flat_map(|data| &data.data_points).try_for_each(|sent| self.summary(sent))
     }
 
-    fn point(&mut self, attributes: &[KeyValue], start: u64, time: u64, flags: u32) -> Point {
+    fn point(&mut self, attributes: &[KeyValue], start: u64, time: u64, flags: u32) -> Result<Point, Refusal> {
+        let shared = self.promoted.iter().chain(&self.scope).chain(&self.identity);
+        self.intake.memory.work(shared.map(|(name, value)| name.len() + value.len() + LABEL_WORK).sum())?;
         let mut labels = self.promoted.clone();
-        labels.extend(names::labels(attributes).into_iter().chain(self.identity.clone()));
+        labels.extend(
+            names::labels(self.strategy, attributes).into_iter().chain(self.scope.clone()).chain(self.identity.clone()),
+        );
         self.times.insert(millis(time));
-        Point { labels, time: millis(time), start: millis(start), is_stale: flags & NO_RECORDED_VALUE != 0 }
+        Ok(Point { labels, time: millis(time), start: millis(start), is_stale: flags & NO_RECORDED_VALUE != 0 })
     }
 
     /// Adds a sample of the current metric, whose name gets `suffix`.
@@ -187,16 +250,39 @@ impl Converter<'_> {
             .map(|(name, value)| (name.as_str(), value.as_str()))
             .filter(|(name, _)| *name != METRIC_NAME);
         let value = if point.is_stale { Value::Float(f64::from_bits(STALE_NAN_BITS)) } else { value };
+        let labels: Vec<_> = [(METRIC_NAME, name.as_str())].into_iter().chain(labels).collect();
+        if let Value::Float(value) = value {
+            self.intake.memory.add(4 * size_of::<(u64, u64)>())?;
+            let earlier = self.seen.insert(self.seen.hasher().hash_one((&labels, point.time)), value.to_bits());
+            // Two equal deltas are two events.
+            if earlier.is_some_and(|earlier| earlier != value.to_bits() || self.is_delta) {
+                let text = "two points have the same labels and time; if their scopes differ, set --receive.otlp-promote-scope-metadata";
+                self.intake.memory.work(labels.iter().map(|(name, value)| name.len() + value.len()).sum())?;
+                return self.reject(1, text);
+            }
+        }
+        let reset = (self.is_delta && !point.is_stale).then(|| {
+            let distance = if point.start > 0 { (point.time - point.start) / 2 } else { 1 };
+            let value = match &value {
+                Value::Float(_) => Value::Float(0.0),
+                Value::Histogram(sent) => {
+                    let (schema, zero_threshold) = (sent.schema, sent.zero_threshold);
+                    Value::Histogram(Box::new(FloatHistogram { schema, zero_threshold, ..FloatHistogram::default() }))
+                }
+            };
+            Sample { time: point.time - distance.clamp(1, MAX_RESET_DISTANCE), start: 0, value }
+        });
+        let start = if self.is_delta { 0 } else { point.start };
         self.intake.add(&mut Series {
-            labels: [(METRIC_NAME, name.as_str())].into_iter().chain(labels).collect(),
-            samples: vec![Sample { time: point.time, start: point.start, value }],
+            labels,
+            samples: reset.into_iter().chain([Sample { time: point.time, start, value }]).collect(),
             exemplars: exemplars.into_iter().filter_map(exemplar).collect(),
             fault: None,
         })
     }
 
     fn number(&mut self, sent: &NumberPoint) -> Result<(), Refusal> {
-        let point = self.point(&sent.attributes, sent.start_time_unix_nano, sent.time_unix_nano, sent.flags);
+        let point = self.point(&sent.attributes, sent.start_time_unix_nano, sent.time_unix_nano, sent.flags)?;
         match number(sent.as_double, sent.as_int) {
             None if !point.is_stale => self.reject(1, "a data point has no value"),
             value => self.add(&point, "", Value::Float(value.unwrap_or_default()), &sent.exemplars),
@@ -204,7 +290,7 @@ impl Converter<'_> {
     }
 
     fn histogram(&mut self, sent: &HistogramPoint) -> Result<(), Refusal> {
-        let mut point = self.point(&sent.attributes, sent.start_time_unix_nano, sent.time_unix_nano, sent.flags);
+        let mut point = self.point(&sent.attributes, sent.start_time_unix_nano, sent.time_unix_nano, sent.flags)?;
         if let Some(sum) = sent.sum {
             self.add(&point, "_sum", Value::Float(sum), [])?;
         }
@@ -247,12 +333,12 @@ impl Converter<'_> {
             negative_buckets,
             ..FloatHistogram::default()
         };
-        let point = self.point(&sent.attributes, sent.start_time_unix_nano, sent.time_unix_nano, sent.flags);
+        let point = self.point(&sent.attributes, sent.start_time_unix_nano, sent.time_unix_nano, sent.flags)?;
         self.add(&point, "", Value::Histogram(Box::new(histogram)), &sent.exemplars)
     }
 
     fn summary(&mut self, sent: &SummaryPoint) -> Result<(), Refusal> {
-        let mut point = self.point(&sent.attributes, sent.start_time_unix_nano, sent.time_unix_nano, sent.flags);
+        let mut point = self.point(&sent.attributes, sent.start_time_unix_nano, sent.time_unix_nano, sent.flags)?;
         self.add(&point, "_sum", Value::Float(sent.sum), [])?;
         self.add(&point, "_count", Value::Float(sent.count as f64), [])?;
         sent.quantile_values.iter().try_for_each(|quantile| {
@@ -264,6 +350,7 @@ impl Converter<'_> {
     /// Adds `target_info` so often that a query finds it for each point of the resource.
     fn target_info(mut self, mut labels: LabelMap) -> Result<(), Refusal> {
         "target_info".clone_into(&mut self.name);
+        self.is_delta = false;
         labels.append(&mut self.identity);
         let (times, mut point) =
             (std::mem::take(&mut self.times), Point { labels, time: i64::MIN, start: 0, is_stale: false });
@@ -284,5 +371,5 @@ fn exemplar(sent: &Exemplar) -> Option<farview_model::metadata::Exemplar> {
     let all: Vec<(&str, String)> = ids.into_iter().chain(attributes).collect();
     let all: Vec<(&str, &str)> = all.iter().map(|(name, value)| (*name, value.as_str())).collect();
     let (value, time) = (number(sent.as_double, sent.as_int)?, millis(sent.time_unix_nano));
-    intake::exemplar(&all, value, time).or_else(|| intake::exemplar(&all[..2], value, time))
+    sample::exemplar(&all, value, time).or_else(|| sample::exemplar(&all[..2], value, time))
 }

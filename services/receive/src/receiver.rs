@@ -1,34 +1,70 @@
 //! Applies the limits to a request and writes it to the journal.
 
-use crate::intake::{Intake, Memory, Outcome, Rules};
+use crate::admission::Admission;
+use crate::intake::{Intake, Outcome, Rules};
+use crate::memory::Memory;
 use crate::metrics::Metrics;
 use crate::refusal::Refusal;
+use crate::senders::{self, Sender, Twins};
 use axum::http::StatusCode;
 use farview_facts::{Limits, Problem, Reporter};
 use farview_journal::Journal;
-use futures::future::try_join_all;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 
+/// Time for which the doctor is told of a problem with a request, in ms.
+const REPORTED_FOR: i64 = 5 * 60_000;
+/// Minimum time between two lines in the log about the same kind of problem, in ms.
+const LOG_INTERVAL: i64 = 10_000;
+
 /// Stores the requests of all protocols.
 pub(crate) struct Receiver {
     pub(crate) journal: Arc<Journal>,
     pub(crate) rules: Arc<Rules>,
+    pub(crate) admission: Arc<Admission>,
     metrics: Metrics,
-    /// In bytes.
-    max_series_memory: u64,
     decoders: Arc<Semaphore>,
     limits: Limits,
-    refusals: Arc<Mutex<Refusals>>,
+    senders: Twins,
+    refusals: Recurring,
+    twins: Recurring,
 }
 
-/// The time of the last request with refused samples, in ms, and the reason.
-type Refusals = (i64, Option<Problem>);
+/// A kind of problem that any number of requests can have.
+#[derive(Clone, Default)]
+struct Recurring(Arc<Mutex<Occurrences>>);
 
-/// Time for which the doctor is told of refused samples, in ms.
-const REFUSALS_FOR: i64 = 5 * 60_000;
+#[derive(Default)]
+struct Occurrences {
+    /// The times of the last one and of the last line in the log, in ms.
+    last: i64,
+    logged: i64,
+    problem: Option<Problem>,
+}
+
+impl Recurring {
+    fn log(&self, message: &str, text: &str) {
+        let (mut all, now) = (self.0.lock(), farview_facts::now());
+        if now - all.logged >= LOG_INTERVAL {
+            all.logged = now;
+            tracing::warn!(reason = text, "{message}");
+        }
+    }
+
+    fn record(&self, text: String) {
+        let (Occurrences { last, problem, .. }, now) = (&mut *self.0.lock(), farview_facts::now());
+        problem.take_if(|_| now - *last >= REPORTED_FOR);
+        Problem::update(problem, Some(text), now);
+        *last = now;
+    }
+
+    fn recent(&self) -> Option<Problem> {
+        let all = self.0.lock();
+        all.problem.clone().filter(|_| farview_facts::now() - all.last < REPORTED_FOR)
+    }
+}
 
 /// Counts a request until it is dropped.
 struct Pending<'a>(&'a Gauge);
@@ -57,69 +93,72 @@ impl Receiver {
         max_series_memory: u64,
         facts: &Reporter,
     ) -> Self {
-        let (series, flag) = (Arc::clone(&journal), Some("--farview.journal-memory".to_owned()));
-        let refusals = Arc::new(Mutex::new(Refusals::default()));
-        let reported = Arc::clone(&refusals);
-        facts.add_known(move |own| {
-            let (last, problem) = reported.lock().clone();
-            own.refused_samples = problem.filter(|_| farview_facts::now() - last < REFUSALS_FOR);
-            own.memory.push(farview_facts::Memory {
-                flag: flag.clone(),
-                used: series.memory(),
-                limit: max_series_memory,
-            })
-        });
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let decoders = Arc::new(Semaphore::new(rules.tenants.max_concurrency().unwrap_or(cores).min(cores)));
-        Self {
+        let this = Self {
             journal,
-            rules: Arc::new(rules),
+            admission: Arc::new(Admission::new(max_series_memory)),
             metrics,
-            max_series_memory,
-            decoders,
+            decoders: Arc::new(Semaphore::new(rules.tenants.max_concurrency().unwrap_or(cores).min(cores))),
+            rules: Arc::new(rules),
             limits: facts.limits.clone(),
-            refusals,
-        }
+            senders: Twins::default(),
+            refusals: Recurring::default(),
+            twins: Recurring::default(),
+        };
+        let (journal, admission) = (Arc::clone(&this.journal), Arc::clone(&this.admission));
+        let (refusals, twins) = (this.refusals.clone(), this.twins.clone());
+        facts.add_known(move |own| {
+            let restricted =
+                admission.verdict.load().refusing().map(|one| Problem { since: one.since, error: one.to_string() });
+            (own.refused_samples, own.twin_senders) = (restricted.or(refusals.recent()), twins.recent());
+            own.pushed_replica_labels = senders::replica_labels(journal.head());
+            let flag = Some("--farview.journal-memory".to_owned());
+            own.memory.push(farview_facts::Memory { flag, used: journal.memory(), limit: max_series_memory });
+        });
+        this
     }
 
-    /// Tells the doctor of a refusal.
+    /// Tells the log and the doctor of a refusal.
     pub(crate) fn note(&self, refusal: &Refusal) {
+        self.refusals.log("refused samples", &refusal.text);
         let is_limit = matches!(refusal.status, StatusCode::PAYLOAD_TOO_LARGE | StatusCode::TOO_MANY_REQUESTS);
         if is_limit || refusal.text.contains("--farview.write-memory") {
-            return self.limits.hit_in("", &refusal.text);
+            self.limits.hit_in("", &refusal.text);
+        } else {
+            self.refusals.record(refusal.text.clone());
         }
-        let ((last, problem), now) = (&mut *self.refusals.lock(), farview_facts::now());
-        problem.take_if(|_| now - *last >= REFUSALS_FOR);
-        Problem::update(problem, Some(refusal.text.clone()), now);
-        *last = now;
     }
 
     /// Stores the valid samples that `decode` finds, and returns when they are durable. `memory` has the size of the encoded request.
     pub(crate) async fn store(
         &self,
-        tenant: String,
+        sender: Sender,
         memory: Memory,
         decode: impl FnOnce(&mut Intake) -> Result<(), Refusal> + Send + 'static,
     ) -> Result<Outcome, Refusal> {
-        let (used, limit) = (self.journal.memory(), self.max_series_memory);
-        if used > limit {
-            return Err(Refusal::unavailable(format!(
-                "the series of this member take {used} bytes, more than {limit} (--farview.journal-memory); add members or memory"
-            )));
-        }
         self.metrics.pending.inc();
         let _pending = Pending(&self.metrics.pending);
         let turn = Arc::clone(&self.decoders).acquire_owned().await;
-        let mut intake = Intake::new(Arc::clone(&self.rules), tenant.clone(), self.journal.now(), memory);
+        let (rules, verdict) = (Arc::clone(&self.rules), self.admission.verdict.load_full());
+        let mut intake = Intake::new(rules, verdict, sender.clone(), self.journal.now(), memory);
         let decoding = tokio::task::spawn_blocking(move || {
             let _turn = turn;
             decode(&mut intake).map(|()| intake)
         });
         let mut intake = decoding.await.map_err(Refusal::unavailable)??;
-        let written = self.write(&tenant, &mut intake).await;
+        if let Some(text) = intake.witness.take().and_then(|witness| self.senders.observe(witness, &sender.address)) {
+            self.twins.log("two senders have equal labels", &text);
+            self.twins.record(text);
+        }
+        let written = self.write(&sender.tenant, &mut intake).await;
         let (outcome, metrics) = (intake.outcome, &self.metrics);
         let status = written.as_ref().err().map(|refusal| &refusal.status).or(outcome.rejected.keys().next());
-        metrics.observe(status.unwrap_or(&StatusCode::OK).as_str(), tenant, outcome.sent_series, outcome.sent_samples);
+        metrics.observe(
+            status.unwrap_or(&StatusCode::OK).as_str(),
+            sender.tenant,
+            outcome.sent_series,
+            outcome.sent_samples,
+        );
         written?;
         outcome.refusal().iter().for_each(|refusal| self.note(refusal));
         for (status, (count, _)) in &outcome.rejected {
@@ -132,18 +171,12 @@ impl Receiver {
         let limits = self.rules.tenants.limits(tenant);
         check_limit(tenant, "series_limit", limits.series, intake.outcome.sent_series)?;
         check_limit(tenant, "samples_limit", limits.samples, intake.outcome.sent_samples)?;
-        for (tenant, external) in intake.tenants() {
-            let (series, limit) =
-                (self.journal.estimate_series(external), self.rules.tenants.limits(tenant).head_series);
-            if series > limit {
-                self.metrics.limited.get_or_create(&[("tenant", tenant.to_owned())]).inc();
-                let text = format!(
-                    "tenant {tenant:?} has about {series} series, more than its head_series_limit of {limit} (--receive.limits-config)"
-                );
-                return Err(Refusal::new(StatusCode::TOO_MANY_REQUESTS, text));
+        for (place, external, series) in intake.doubts() {
+            if let Some(tenant) = intake.resolve(place, &self.journal.known_series(&external, series).await)? {
+                self.metrics.limited.get_or_create(&[("tenant", tenant)]).inc();
             }
         }
-        let writes = intake.take_batches().into_iter().map(|(window, batch)| self.journal.write(window, batch));
-        try_join_all(writes).await.map(drop).map_err(Refusal::unavailable)
+        intake.outcome.settle()?;
+        self.journal.write_all(intake.take_batches()).await.map_err(Refusal::unavailable)
     }
 }

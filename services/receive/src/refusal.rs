@@ -42,13 +42,13 @@ impl IntoResponse for Refusal {
     }
 }
 
+/// A router of Thanos takes only `AlreadyExists` as final, and answers it with 409. Most other codes become 500, which its sender repeats
+/// for ever.
 impl From<Refusal> for Status {
     fn from(refusal: Refusal) -> Self {
         let code = match refusal.status {
-            StatusCode::CONFLICT => Code::AlreadyExists,
             StatusCode::SERVICE_UNAVAILABLE => Code::Unavailable,
-            StatusCode::TOO_MANY_REQUESTS | StatusCode::PAYLOAD_TOO_LARGE => Code::ResourceExhausted,
-            _ => Code::InvalidArgument,
+            _ => Code::AlreadyExists,
         };
         Self::new(code, refusal.text)
     }

@@ -3,10 +3,12 @@
 //! Labels stay slices of the request. A generated decoder would allocate each of them, and would refuse the whole request for one label
 //! that is not UTF-8.
 
-use crate::intake::{Intake, Memory, Sample, Series, Value, exemplar};
+use crate::intake::Intake;
+use crate::memory::Memory;
 use crate::refusal::Refusal;
+use crate::sample::{Sample, Series, Value, exemplar};
 use bytes::Bytes;
-use farview_model::METRIC_NAME;
+use farview_model::{FloatHistogram, METRIC_NAME};
 use farview_proto::prometheus_copy::Histogram;
 use farview_storeapi::FrameError;
 use farview_storeapi::wire::{Cursor, Field};
@@ -42,7 +44,7 @@ pub(crate) fn decode(version: Version, body: &Bytes, intake: &mut Intake) -> Res
         && let Some(field) = request.field()?
     {
         if let (4, Field::Bytes(start, end)) = field {
-            intake.memory.add(size_of::<&str>())?;
+            intake.memory.add(2 * size_of::<&str>())?;
             decoder.symbols.push(request.text(start, end).ok());
         }
     }
@@ -53,7 +55,12 @@ pub(crate) fn decode(version: Version, body: &Bytes, intake: &mut Intake) -> Res
             (Version::V1, 1) | (Version::V2, 5) => {
                 intake.memory.add((end - start).saturating_sub(largest) * EXPANSION)?;
                 largest = largest.max(end - start);
-                decoder.series(request.within(start, end), intake)?;
+                let read = if version == Version::V1 {
+                    short_labels(&body[start..end], &mut decoder.series.labels)
+                } else {
+                    0
+                };
+                decoder.series(request.within(start + read, end), intake)?;
             }
             (Version::V1, 3) => metadata_v1(request.within(start, end), intake)?,
             // Without this check, the request would be acknowledged as an empty one.
@@ -66,6 +73,28 @@ pub(crate) fn decode(version: Version, body: &Bytes, intake: &mut Intake) -> Res
         }
     }
     Ok(())
+}
+
+/// Reads the labels at the start of a series of version 1.0, as long as they are shorter than 128 bytes and have the usual encoding. Returns
+/// the number of bytes read. Their tags and lengths are then ASCII, so that one check of UTF-8 is enough for all of them.
+fn short_labels<'a>(series: &'a [u8], out: &mut Vec<(&'a str, &'a str)>) -> usize {
+    let mut end = 0;
+    while let Some(&[0x0a, len @ ..0x80, ..]) = series.get(end..)
+        && end + 2 + usize::from(len) <= series.len()
+    {
+        end += 2 + usize::from(len);
+    }
+    let Ok(mut rest) = std::str::from_utf8(&series[..end]) else { return 0 };
+    while let &[_, len, 0x0a, name_len, ..] = rest.as_bytes()
+        && let Some((label, after)) = rest.split_at_checked(2 + usize::from(len))
+        && let Some((name, value)) = label.get(4..).and_then(|label| label.split_at_checked(name_len.into()))
+        && let &[0x12, value_len, ..] = value.as_bytes()
+        && let Some(value) = value.get(2..).filter(|value| value.len() == usize::from(value_len))
+    {
+        out.push((name, value));
+        rest = after;
+    }
+    end - rest.len()
 }
 
 fn type_name(number: u64) -> &'static str {
@@ -109,7 +138,7 @@ impl<'a> Decoder<'a> {
                     self.exemplar(message.within(start, end), &mut intake.memory)?;
                 }
                 (Version::V1, 4, Field::Bytes(start, end)) | (Version::V2, 3, Field::Bytes(start, end)) => {
-                    intake.memory.add(size_of::<Histogram>())?;
+                    intake.memory.add(size_of::<Histogram>() + size_of::<FloatHistogram>())?;
                     let sent = Histogram::decode(&self.body[start..end])
                         .map_err(|_| message.error("a histogram is malformed"))?;
                     let [start] = integers(message.within(start, end), [17])?;
@@ -215,7 +244,7 @@ impl<'a> Decoder<'a> {
         if self.labels(message, &mut labels)?.is_none()
             && let Some(exemplar) = exemplar(&labels, value, time)
         {
-            memory.add(exemplar.labels.size_bytes())?;
+            memory.add(exemplar.labels.size_bytes() + 2 * size_of_val(&exemplar))?;
             self.series.exemplars.push(exemplar);
         }
         Ok(())

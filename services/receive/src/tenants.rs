@@ -20,9 +20,14 @@ const RELOAD_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Default, Deserialize)]
 #[serde(default)]
 struct HashringFields {
+    #[serde(alias = "Tenants")]
     tenants: Vec<String>,
+    #[serde(alias = "Tenant_matcher_type")]
     tenant_matcher_type: String,
+    #[serde(alias = "External_labels")]
     external_labels: BTreeMap<String, String>,
+    #[serde(rename = "*")]
+    others: BTreeMap<String, IgnoredAny>,
 }
 
 #[derive(Deserialize)]
@@ -37,6 +42,13 @@ impl TryFrom<HashringFields> for Hashring {
     type Error = String;
 
     fn try_from(fields: HashringFields) -> Result<Self, String> {
+        // Thanos reads keys in any letter case. If one were ignored here, its hashring would match all tenants or lose its labels.
+        let plain = |key: &str| key.to_lowercase().replace('_', "");
+        for key in ["tenants", "tenant_matcher_type", "external_labels"] {
+            if let Some(other) = fields.others.keys().find(|other| plain(other) == plain(key)) {
+                return Err(format!("write the key {other} as {key}"));
+            }
+        }
         let pattern = match fields.tenant_matcher_type.as_str() {
             "" | "exact" => regex::escape,
             "glob" => glob_pattern,

@@ -1,6 +1,8 @@
 //! Tests the answers to good and bad requests, and the samples that they leave.
 #![allow(clippy::unwrap_used, reason = "a failed step fails the test")]
 
+mod limits;
+mod otlp;
 mod stage;
 
 use farview_model::TimeRange;
@@ -67,7 +69,7 @@ async fn bad_series_are_named_and_the_others_are_stored() {
         (series("a=1", &field(4, &histogram(0, 3))), 400, "invalid histogram"),
         (series("a=1", &field(4, &histogram(i32::MAX, 2))), 400, "out of range"),
         (series("a=1", &sample(now + 2 * HOUR, 9.0)), 409, "too far in the future"),
-        (series("a=1", &sample(now - 25 * HOUR, 9.0)), 409, "too old"),
+        (series("a=1", &sample(now - 8 * 24 * HOUR, 9.0)), 409, "too old"),
         (series("a=1", &[sample(i64::MIN, 9.0), sample(i64::MAX, 9.0)].concat()), 409, "stored: 1, rejected: 2"),
     ];
     for ((bad, status, text), time) in cases.iter().zip(now..) {
@@ -104,7 +106,8 @@ async fn bad_requests_get_their_cause() {
         out
     };
     let (encoding, json) = (|name| ("Content-Encoding", name), ("Content-Type", "application/json"));
-    let delta = br#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"name":"d","sum":{"aggregationTemporality":1,"dataPoints":[{}]}}]}]}]}"#;
+    let unspecified =
+        br#"{"resourceMetrics":[{"scopeMetrics":[{"metrics":[{"name":"d","sum":{"dataPoints":[{}]}}]}]}]}"#;
     for (path, header, body, status, text) in [
         ("receive", encoding("snappy"), good.clone(), 400, "not compressed with snappy"),
         ("receive", encoding("snappy"), snappy(&good[..9]), 400, "at byte"),
@@ -116,10 +119,10 @@ async fn bad_requests_get_their_cause() {
         ("receive", V2, snappy(&good), 400, "another version"),
         ("receive", encoding("gzip"), gzip(&good), 200, ""),
         ("receive", encoding("zstd"), zstd::bulk::compress(&good, 1).unwrap(), 200, ""),
-        ("push", json, Vec::new(), 404, "/api/v1/receive"),
+        ("other", json, Vec::new(), 404, "/api/v1/receive"),
         ("otlp", ("Content-Type", "text/plain"), Vec::new(), 415, "application/json"),
         ("otlp", json, b"{".to_vec(), 400, "not an OTLP request"),
-        ("otlp", json, delta.to_vec(), 200, "deltatocumulative"),
+        ("otlp", json, unspecified.to_vec(), 200, "neither cumulative nor delta"),
         ("receive", encoding("snappy"), vec![0; 11 << 10], 413, "--http.max-body-size"),
     ] {
         check(stage.post(path, &[header], body).await, status, text);
@@ -167,7 +170,8 @@ async fn limits_apply_to_each_tenant_and_are_reloaded() {
     check(stage.write("big", &many(3)).await, 200, "");
     check(stage.write("big", &many(4)).await, 413, "samples_limit");
     check(stage.write("big", &many(20)).await, 413, "size_bytes_limit");
-    until("the series are counted", async || stage.write("t", &many(2)).await.starts_with("429")).await;
+    let new = async || stage.write("t", &series(format!("n={}", now()), &sample(now(), 1.0))).await;
+    until("the series are counted", async || new().await.starts_with("429")).await;
     check(stage.write("big", &many(3)).await, 200, "");
     std::fs::write(&file, "write: {}").unwrap();
     until("the limits are lifted", async || stage.write("t", &many(20)).await.starts_with("200")).await;
@@ -217,7 +221,9 @@ async fn copies_from_a_router_count_once() {
     for replica in 1..=3 {
         client.remote_write(WriteRequest { replica, ..request.clone() }).await.unwrap();
     }
-    assert_eq!(client.remote_write(at(0)).await.unwrap_err().code(), tonic::Code::AlreadyExists);
+    for lost in [at(0), WriteRequest { tenant: "../t".to_owned(), ..at(now()) }] {
+        assert_eq!(client.remote_write(lost).await.unwrap_err().code(), tonic::Code::AlreadyExists);
+    }
     stage.expect(&["{a=1, tenant_id=t} [1.0]", "{a=1, tenant_id=u} [1.0]"]).await;
 }
 
@@ -290,4 +296,37 @@ async fn the_flags_of_thanos_are_accepted() {
         --shipper.upload-compacted --shipper.meta-file-name=thanos.shipper.json --store.limits.request-series=0";
     let stage = Stage::start(&flags.split(' ').collect::<Vec<_>>()).await;
     check(stage.write("", &series("a=1", &sample(now(), 1.0))).await, 200, "");
+}
+
+#[tokio::test]
+async fn a_backlog_of_days_is_stored() {
+    let stage = Stage::start(&["--tsdb.out-of-order.time-window=30m"]).await;
+    let samples: Vec<u8> = (0..60).flat_map(|back| sample(now() - back * HOUR, 1.0)).collect();
+    check(stage.write("t", &series("a=1", &samples)).await, 200, "");
+    stage.expect(&[&format!("{{a=1, tenant_id=t}} {:?}", [1.0; 60])]).await;
+}
+
+#[tokio::test]
+async fn replica_labels_become_external_labels() {
+    let stage = Stage::start(&[]).await;
+    let request = ["a", "b"].map(|replica| series(format!("n=1,prometheus_replica={replica}"), &sample(now(), 1.0)));
+    check(stage.post("push", &[("X-Scope-OrgID", "t")], snappy(&request.concat())).await, 200, "");
+    stage
+        .expect(&["{n=1, prometheus_replica=a, tenant_id=t} [1.0]", "{n=1, prometheus_replica=b, tenant_id=t} [1.0]"])
+        .await;
+    let announced = EndpointInfo::request(stage.channel.clone(), None).await.unwrap().store.unwrap().tsdbs;
+    assert!(announced.iter().map(|tsdb| tsdb.labels.get("prometheus_replica")).eq([Some("a"), Some("b")]));
+}
+
+#[tokio::test]
+async fn keys_of_hashrings_in_other_letter_cases_are_read_or_refused() {
+    let stage = Stage::start(&[
+        r#"--receive.hashrings=[{"Tenants": ["eu"], "external_labels": {"region": "eu"}}, {"Hashring": "x"}]"#,
+    ])
+    .await;
+    check(stage.write("us", &series("a=1", &sample(now(), 1.0))).await, 200, "");
+    stage.expect(&["{a=1, tenant_id=us} [1.0]"]).await;
+    let error =
+        Stage::try_start(&[r#"--receive.hashrings=[{"ExternalLabels": {"region": "eu"}}]"#]).await.err().unwrap();
+    assert!(format!("{error:#}").contains("write the key ExternalLabels as external_labels"), "{error:#}");
 }

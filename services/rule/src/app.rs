@@ -64,6 +64,7 @@ async fn join(
         name_flag: "--farview.rule-name",
         instance_id: instance_id.to_owned(),
         hold: flags.hold.get(),
+        zone: String::new(),
         siblings: Siblings {
             services: flags.services.clone(),
             dns_servers: flags.dns_servers.clone(),

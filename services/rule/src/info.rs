@@ -40,10 +40,9 @@ impl RulerInfo {
         let (mut stored, slots) = (self.stored_names.lock(), journal.slots());
         stored.take_if(|(time, known, _)| time.elapsed() > NAMES_INTERVAL || *known != slots);
         let (.., stored) = stored.get_or_insert_with(|| {
-            let series =
-                journal.head().streams().into_iter().flat_map(|stream| stream.select(&[], TimeRange::ALL, slots));
+            let series = journal.head().streams().into_iter().map(|stream| stream.select(&[], TimeRange::ALL, slots));
             let series: Vec<_> = series.collect();
-            let names: BTreeSet<&str> = series.iter().map(|one| one.labels.metric_name()).collect();
+            let names: BTreeSet<&str> = series.iter().flat_map(|all| all.iter()).map(|one| one.metric_name()).collect();
             (Instant::now(), slots, names.into_iter().map(str::to_owned).collect())
         });
         let recorded =

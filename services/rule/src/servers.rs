@@ -52,6 +52,9 @@ impl ServersConfig {
         let (outer, scheme) = scheme.rsplit_once('+').map_or(("", scheme), |parts| parts);
         let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
         let (user, address) = authority.rsplit_once('@').unwrap_or(("", authority));
+        if user.is_empty() && path.contains('@') && redact_url(text) != text {
+            bail!("{}: write each slash in the password as %2F", redact_url(text));
+        }
         let (lookup, address) = address.split_once('+').unwrap_or((outer, address));
         let address = match lookup {
             "" => address.to_owned(),
@@ -62,7 +65,11 @@ impl ServersConfig {
             static_configs: vec![address],
             scheme: Some(scheme.to_owned()),
             path_prefix: Some(path.to_owned()),
-            url: Url::parse(&format!("http://{user}@host")).ok(),
+            url: Url::parse(&format!(
+                "http://{}@host",
+                user.replace('#', "%23").replace('?', "%3F").replace('\\', "%5C")
+            ))
+            .ok(),
             ..Self::default()
         };
         config.targets().with_context(|| redact_url(text))?;

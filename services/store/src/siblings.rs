@@ -46,7 +46,7 @@ pub(crate) fn watch(
     let same = format!("{bucket} {min_time:?} {max_time:?} {} {selection}", flags.replicas);
     let group = format!("1-{:016x}", xxhash_rust::xxh64::xxh64(same.as_bytes(), 0));
     tracing::info!(name, group, ?services, "dividing the blocks with the other stores of the service");
-    let member = Member { group, name, replicas: flags.replicas, hold: flags.hold.into() };
+    let member = Member { group, name, replicas: flags.replicas, hold: flags.hold.into(), zone: String::new() };
     let shards = Shards::with_replica_labels(member, flags.replica_labels.clone());
     let (dns_servers, dns_metrics) = (flags.dns_servers.clone(), "farview_store_siblings");
     let peers = farview_siblings::Siblings { services, dns_servers, dns_metrics, ..Default::default() }

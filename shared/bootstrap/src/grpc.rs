@@ -12,7 +12,6 @@ use farview_config::tls::{Reloading, TlsServerFiles};
 use farview_snappy::SnappyLayer;
 use farview_telemetry::{GrpcMetrics, Readiness};
 use rustls::ServerConfig;
-use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 use tonic::server::NamedService;
@@ -77,8 +76,13 @@ impl GrpcServer {
     }
 
     /// Serves until `stop` is cancelled, then waits for calls to finish. Closes the remaining connections when `cut` is cancelled.
-    pub(crate) async fn serve(self, stop: CancellationToken, cut: CancellationToken) -> anyhow::Result<()> {
-        let health = report_health(self.health, self.names, self.readiness.subscribe(), stop.clone());
+    pub(crate) async fn serve(
+        self,
+        stop: CancellationToken,
+        cut: CancellationToken,
+        while_draining: bool,
+    ) -> anyhow::Result<()> {
+        let health = report_health(self.health, self.names, self.readiness, while_draining, stop.clone());
         let incoming = incoming::accept(self.listener, &self.flags, self.tls, stop.clone(), cut.clone());
         let age = self.flags.max_connection_age.get();
         let mut server = Server::builder()
@@ -165,16 +169,20 @@ impl GrpcServerBuilder {
 }
 
 /// Keeps the gRPC health status of the server and of each service equal to the readiness of the process. Ends all `Watch` calls when `stop` is cancelled,
-/// because the server would otherwise wait for their clients.
+/// because the server would otherwise wait for their clients. With `while_draining`, the status stays SERVING until then.
 async fn report_health(
     mut health: HealthReporter,
     names: Vec<&'static str>,
-    mut ready: watch::Receiver<bool>,
+    readiness: Readiness,
+    while_draining: bool,
     stop: CancellationToken,
 ) -> Infallible {
+    let (mut ready, mut is_serving) = (readiness.subscribe(), false);
     let names = || std::iter::once("").chain(names.iter().copied());
     loop {
-        let status = if *ready.borrow_and_update() { ServingStatus::Serving } else { ServingStatus::NotServing };
+        let is_ready = *ready.borrow_and_update();
+        is_serving = is_ready || is_serving && while_draining && readiness.is_shutting_down();
+        let status = if is_serving { ServingStatus::Serving } else { ServingStatus::NotServing };
         for name in names() {
             health.set_service_status(name, status).await;
         }

@@ -1,8 +1,10 @@
 //! The HTTP server of a service, with its routes, `/metrics` and health checks, and with limits for slow, idle and excessive clients.
 
+mod access;
 mod auth;
 mod body;
 mod connection;
+mod cross_site;
 mod draining;
 mod request_line;
 mod web_config;
@@ -15,7 +17,7 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::DefaultBodyLimit;
 use axum::http::{Response, StatusCode};
-use axum::middleware::{from_fn_with_state, map_response_with_state};
+use axum::middleware::{from_fn, from_fn_with_state, map_response_with_state};
 use axum::response::IntoResponse;
 use farview_config::tls::{Reloading, TlsServerFiles};
 use farview_telemetry::admin_router;
@@ -30,6 +32,7 @@ use crate::Process;
 use crate::connections::Connections;
 use crate::flags::HttpFlags;
 use crate::listener::Listener;
+pub use access::{Access, Grant, Right, check_access_file};
 use web_config::WebConfig;
 pub use web_config::check_web_config;
 
@@ -89,6 +92,7 @@ impl HttpServer {
         let admin = admin_router(&process.registry, &process.readiness, &process.http_metrics);
         let router = router
             .merge(admin)
+            .layer(from_fn(cross_site::refuse))
             .layer(map_response_with_state(process.readiness.clone(), draining::close))
             // The limit of `--http.max-body-size` applies instead of axum's default limit of 2 MB.
             .layer(DefaultBodyLimit::disable())
@@ -120,6 +124,7 @@ impl HttpServer {
         }
         let listener = Listener::bind(name, &flags.address).await?;
         let router = router
+            .layer(from_fn(cross_site::refuse))
             .layer(map_response_with_state(process.readiness.clone(), draining::close))
             .layer(DefaultBodyLimit::disable())
             .layer(CatchPanicLayer::custom(panicked));

@@ -41,7 +41,7 @@ pub use flags::{
 };
 pub use grpc::{GrpcServer, GrpcServerBuilder};
 pub use host::host_name;
-pub use http::{ClientCertificate, HttpServer, WholeQuery, check_web_config};
+pub use http::{Access, ClientCertificate, Grant, HttpServer, Right, WholeQuery, check_access_file, check_web_config};
 pub use json_call::{JsonMethod, JsonServer};
 pub use memory::fit_memory;
 pub use parts::{Part, Parts};

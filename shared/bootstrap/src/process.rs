@@ -116,6 +116,14 @@ impl Process {
         Some(Box::new(move || routes.lock().clone()))
     }
 
+    /// Changes the routes of the services in this process that were built before this one.
+    pub fn change_other_routes(&self, change: impl FnOnce(axum::Router) -> axum::Router) {
+        if let Some(listeners) = &self.shared_listeners {
+            let mut routes = listeners.routes.lock();
+            *routes = change(std::mem::take(&mut *routes));
+        }
+    }
+
     /// Creates the state for a service that is started in a test.
     pub fn for_test(component: &'static str) -> Self {
         Self::new(component, BuildInfo::UNKNOWN, Effective::default(), RequestLog::default())

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::pin::pin;
 use std::time::Duration;
 
-use futures::future::{BoxFuture, try_join_all};
+use futures::future::{BoxFuture, OptionFuture, join, try_join_all};
 use tokio_util::sync::CancellationToken;
 
 use crate::flags::ServiceFlags;
@@ -13,8 +13,10 @@ use crate::{GrpcServer, HttpServer, Process};
 /// Maximum time for background tasks to finish after the servers have stopped. It is long enough for a last upload.
 const TASKS_TIMEOUT: Duration = Duration::from_secs(120);
 
+/// Maximum time for which a service waits for others to take over its data.
+const HANDOVER_TIMEOUT: Duration = Duration::from_secs(90);
+
 /// The bound servers of a service and the settings for stopping them.
-#[derive(Debug)]
 pub struct Servers {
     process: Process,
     http: HttpServer,
@@ -23,6 +25,13 @@ pub struct Servers {
     drain_delay: Duration,
     http_grace: Duration,
     grpc_grace: Duration,
+    handover: Option<BoxFuture<'static, ()>>,
+}
+
+impl std::fmt::Debug for Servers {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Servers").field("http", &self.http).field("grpc", &self.grpc).finish_non_exhaustive()
+    }
 }
 
 impl Servers {
@@ -36,6 +45,7 @@ impl Servers {
             drain_delay: flags.shutdown.drain_delay.get(),
             http_grace: flags.http.grace_period.get(),
             grpc_grace: flags.grpc.grace_period.get(),
+            handover: None,
         }
     }
 
@@ -43,6 +53,14 @@ impl Servers {
     #[must_use]
     pub fn with(mut self, server: HttpServer) -> Self {
         self.additional.push(server);
+        self
+    }
+
+    /// Runs `handover` at shutdown, and extends the drain delay until it has ended, to at most 90 seconds. Meanwhile, gRPC health checks
+    /// still succeed, because clients need this service until others have its data.
+    #[must_use]
+    pub fn with_handover(mut self, handover: impl Future<Output = ()> + Send + 'static) -> Self {
+        self.handover = Some(Box::pin(handover));
         self
     }
 
@@ -66,7 +84,8 @@ impl Servers {
     }
 
     async fn serve(self, shutdown: CancellationToken) -> anyhow::Result<()> {
-        let Self { mut process, http, additional, grpc, drain_delay, http_grace, grpc_grace } = self;
+        let Self { mut process, http, additional, grpc, drain_delay, http_grace, grpc_grace, handover } = self;
+        let serves_while_draining = handover.is_some();
         let component = process.component;
         let http_address = http.is_own().then(|| http.address().to_string());
         tracing::info!(
@@ -85,7 +104,7 @@ impl Servers {
         let grpc_stop = (stop.clone(), grpc_cut.clone());
         let grpc = async move {
             match grpc {
-                Some(grpc) => grpc.serve(grpc_stop.0, grpc_stop.1).await,
+                Some(grpc) => grpc.serve(grpc_stop.0, grpc_stop.1, serves_while_draining).await,
                 None => Ok(()),
             }
         };
@@ -102,9 +121,10 @@ impl Servers {
                 None => tracing::info!(?drain_delay, component, "shutting down"),
                 Some(error) => tracing::error!(error = format!("{error:#}"), component, "shutting down"),
             }
+            let handover = tokio::time::timeout(HANDOVER_TIMEOUT, OptionFuture::from(handover));
             tokio::select! {
                 served = served.as_mut() => return served.map(|_| ()),
-                () = tokio::time::sleep(drain_delay) => stop.cancel(),
+                _ = join(tokio::time::sleep(drain_delay), handover) => stop.cancel(),
             }
             let cuts = async {
                 tokio::join!(cut_after(http_grace, &http_cut), cut_after(grpc_grace, &grpc_cut));

@@ -37,7 +37,9 @@ mod labels {
     pub(crate) mod duplicate;
     pub(crate) mod missing;
     pub(crate) mod not_replicas;
+    pub(crate) mod pushed_replicas;
     pub(crate) mod shared_name;
+    pub(crate) mod twin_senders;
     pub(crate) mod unknown_replica;
 }
 mod load {
@@ -119,6 +121,8 @@ pub const CHECKS: &[Check] = &[
     labels::shared_name::CHECK,
     labels::not_replicas::CHECK,
     labels::unknown_replica::CHECK,
+    labels::pushed_replicas::CHECK,
+    labels::twin_senders::CHECK,
     labels::changed::CHECK,
     bucket::other_compactor::CHECK,
     discovery::no_addresses::CHECK,

@@ -158,11 +158,11 @@ fn parse_merged<T: Flags>(command: Command, schema: &Schema, merged: &BTreeMap<S
 fn effective(schema: &Schema, merged: &BTreeMap<String, Merged>) -> Effective {
     let value = |spec: &FlagSpec| {
         let (text, origin) = match merged.get(&spec.flag) {
-            Some(m) => (m.values.join(","), m.origin),
+            Some(m) => (m.values.iter().map(|value| redact_url(value)).collect::<Vec<_>>().join(","), m.origin),
             None if spec.kind == FlagKind::Switch => ("false".to_owned(), Origin::Default),
             None => (String::new(), Origin::Default),
         };
-        let value = if spec.secret && !text.is_empty() { REDACTED.to_owned() } else { redact_url(&text) };
+        let value = if spec.secret && !text.is_empty() { REDACTED.to_owned() } else { text };
         EffectiveValue { flag: spec.flag.clone(), value, origin, hidden: spec.hidden }
     };
     Effective(schema.flags().map(value).collect())

@@ -59,28 +59,36 @@ impl FromStr for Secret {
     }
 }
 
-/// Redacts the password in every `scheme://user:password@host` in `text`.
+/// Parts of the names of URL parameters whose values are secrets.
+const SECRET_PARAMETERS: [&str; 6] = ["key", "password", "secret", "sig", "token", "credential"];
+
+/// Redacts the password in every `user:password@host` in `text`, with or without a scheme, and secrets in the parameters of URLs.
 ///
-/// The text does not have to be a URL: values of flags can be lists or other texts that contain one.
+/// The text does not have to be a URL: values of flags can be lists or other texts that contain one. A password may have any character.
 pub fn redact_url(text: &str) -> String {
-    let mut out = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(at) = rest.find("://") {
-        let (head, tail) = rest.split_at(at + 3);
-        out.push_str(head);
-        let authority = &tail[..tail.find(['/', '?', '#', ' ', ',']).unwrap_or(tail.len())];
-        match authority.rfind('@').map(|at| (at, authority[..at].find(':'))) {
-            Some((at, Some(colon))) => {
-                out.push_str(&authority[..=colon]);
-                out.push_str(REDACTED);
-                out.push_str(&authority[at..]);
-            }
-            Some((_, None)) | None => out.push_str(authority),
-        }
-        rest = &tail[authority.len()..];
+    text.split("://").map(|part| redact_parameters(&redact_password(part))).collect::<Vec<_>>().join("://")
+}
+
+fn redact_password(text: &str) -> String {
+    let authority = text.split('/').next().unwrap_or_default();
+    // If no port follows the colon, the slash is a part of the password.
+    let has_port =
+        || authority.rsplit_once(':').is_none_or(|(_, port)| port.parse::<u16>().is_ok() || port.ends_with(']'));
+    let end = authority.rfind('@').or_else(|| text.rfind('@').filter(|_| !has_port()));
+    match end.and_then(|end| Some((text[..end].find(':')?, end))) {
+        Some((colon, end)) => format!("{}{REDACTED}{}", &text[..=colon], &text[end..]),
+        None => text.to_owned(),
     }
-    out.push_str(rest);
-    out
+}
+
+fn redact_parameters(text: &str) -> String {
+    let Some((path, parameters)) = text.split_once('?') else { return text.to_owned() };
+    let is_secret = |name: &str| SECRET_PARAMETERS.iter().any(|word| name.to_lowercase().contains(word));
+    let redact = |parameter: &str| match parameter.split_once('=').filter(|(name, _)| is_secret(name)) {
+        Some((name, value)) => format!("{name}={REDACTED}{}", &value[value.find([' ', ')']).unwrap_or(value.len())..]),
+        None => parameter.to_owned(),
+    };
+    format!("{path}?{}", parameters.split('&').map(redact).collect::<Vec<_>>().join("&"))
 }
 
 #[cfg(test)]
@@ -104,6 +112,11 @@ mod tests {
             ("http://me@h", "http://me@h"),
             ("a=http://u:p@h,b=https://v:q@i", "a=http://u:<secret>@h,b=https://v:<secret>@i"),
             ("dns+store:10901", "dns+store:10901"),
+            ("me:pw@h:1", "me:<secret>@h:1"),
+            ("dns+https://me:a,b #?c@h/x", "dns+https://me:<secret>@h/x"),
+            ("http://me:a/b@h", "http://me:<secret>@h"),
+            ("http://h:80/a@b", "http://h:80/a@b"),
+            ("url (http://h/w?db=1&Api_Key=abc) fails", "url (http://h/w?db=1&Api_Key=<secret>) fails"),
         ];
         for (text, expected) in cases {
             assert_eq!(redact_url(text), expected);

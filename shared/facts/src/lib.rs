@@ -138,6 +138,10 @@ pub struct Service {
     pub ruler: Option<ruler::Ruler>,
     /// For a receiver, the reason why it has refused samples in the last minutes.
     pub refused_samples: Option<Problem>,
+    /// For a receiver, two senders that write the same series.
+    pub twin_senders: Option<Problem>,
+    /// For a receiver, the labels in which pushed replicas differ, and whether each one becomes an external label.
+    pub pushed_replica_labels: BTreeMap<String, bool>,
     /// Descriptions of the facts that it could not determine.
     pub unknown: Vec<String>,
     /// Its recent warnings and errors, if they were requested.

@@ -4,7 +4,7 @@ use crate::{Limits, Report, Request, Service};
 use futures::FutureExt;
 use futures::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// Maximum time for a report, whatever the request asks for.
@@ -38,6 +38,8 @@ pub struct Reporter {
     /// The limits that requests have reached.
     pub limits: Limits,
     identity: Arc<Service>,
+    /// The reason why reports have no facts.
+    withheld: Arc<OnceLock<&'static str>>,
     sources: Arc<Mutex<Vec<(&'static str, Source)>>>,
 }
 
@@ -50,7 +52,12 @@ impl std::fmt::Debug for Reporter {
 impl Reporter {
     /// Creates a reporter for the facts that never change.
     pub fn new(identity: Service) -> Self {
-        Self { limits: Limits::default(), identity: Arc::new(identity), sources: Arc::default() }
+        Self {
+            limits: Limits::default(),
+            identity: Arc::new(identity),
+            withheld: Arc::default(),
+            sources: Arc::default(),
+        }
     }
 
     /// Returns the facts that never change.
@@ -74,8 +81,19 @@ impl Reporter {
         });
     }
 
+    /// Leaves everything but the name and version of the service out of all reports.
+    pub fn withhold(&self, reason: &'static str) {
+        let _ = self.withheld.set(reason);
+    }
+
     /// Asks all sources at the same time.
     pub async fn report(&self, request: Request) -> Report {
+        if let Some(reason) = self.withheld.get() {
+            let Service { id, process, version, .. } = Service::clone(&self.identity);
+            let unknown = vec![format!("{} {}: {reason}", self.identity.component, self.identity.host)];
+            let services = vec![Service { id, process, version, unknown, ..Service::default() }];
+            return Report { received: crate::now(), sent: crate::now(), services };
+        }
         let (received, limit) = (crate::now(), Duration::from_millis(request.timeout).min(MAX_TIMEOUT));
         let own = Service { limits: self.limits.recent(received), ..Service::clone(&self.identity) };
         let inquiry =

@@ -1,7 +1,7 @@
 //! The streams in memory.
 
 use crate::record::{self, Kind, Record, records};
-use crate::{RecordError, Stream};
+use crate::{Added, RecordError, Stream};
 use farview_model::{Labels, Slots};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -27,7 +27,8 @@ impl Head {
     ///
     /// # Errors
     /// [`RecordError`] if `data` is malformed. Some records may have been added.
-    pub fn add(&self, cut: u64, data: &[u8], slots: Slots) -> Result<(), RecordError> {
+    pub fn add(&self, cut: u64, data: &[u8], slots: Slots) -> Result<Added, RecordError> {
+        let mut added = Added::default();
         let is_wanted = |record: &Record<'_>| record.kind == Kind::Stream || slots.contains(record.slot());
         let wanted: Vec<Record<'_>> =
             records(data).filter(|record| record.as_ref().map_or(true, is_wanted)).collect::<Result<_, _>>()?;
@@ -39,10 +40,12 @@ impl Head {
             for records in group[1..].chunks(RECORDS_PER_LOCK) {
                 let new = || Arc::new(Stream::new(external.clone()));
                 let stream = Arc::clone(self.streams.lock().entry(external.clone()).or_insert_with(new));
-                stream.add(cut, records, self.max_exemplars)?;
+                stream.add(cut, records, self.max_exemplars, &mut added)?;
             }
         }
-        Ok(())
+        added.unknown.sort_unstable();
+        added.unknown.dedup();
+        Ok(added)
     }
 
     /// Returns the streams in the order of their external labels.

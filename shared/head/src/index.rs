@@ -1,47 +1,93 @@
 //! Finds series by their labels.
 
-use farview_model::{Labels, MatchOp, Matcher};
-use hashbrown::HashMap;
+use crate::pairs::{Pairs, numbers};
+use crate::wire::put_unsigned;
+use farview_model::{MatchOp, Matcher};
+use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
+use std::hash::BuildHasher;
 
-/// Memory of a label value without its text, in bytes.
-const VALUE_OVERHEAD: usize = 96;
+/// Memory of a pair without its text and its list, in bytes.
+const PAIR_OVERHEAD: usize = 96;
 
-/// For each label name and value, the numbers of the series that have it.
+/// The ascending numbers of the series that have a pair. They are kept as differences, most of which take one byte.
 #[derive(Debug, Default)]
-pub(crate) struct Index(HashMap<String, HashMap<String, Vec<u32>>>);
+struct List {
+    differences: Vec<u8>,
+    last: u32,
+    len: u32,
+}
+
+impl List {
+    fn iter(&self) -> impl Iterator<Item = u32> {
+        numbers(&self.differences).scan(0, |number, difference| {
+            *number += difference;
+            Some(*number)
+        })
+    }
+}
+
+/// The pairs of names and values, and the series that have each of them.
+#[derive(Debug, Default)]
+pub(crate) struct Index {
+    pub(crate) pairs: Pairs,
+    /// An estimate of the memory, in bytes.
+    pub(crate) bytes: usize,
+    /// For each name, the numbers of its pairs by the hashes of their values.
+    names: HashMap<String, HashTable<u32>>,
+    /// By the number of the pair.
+    lists: Vec<List>,
+    hasher: DefaultHashBuilder,
+}
 
 impl Index {
-    /// Adds a series. Returns an estimate of the additional memory, in bytes.
-    pub(crate) fn add(&mut self, number: u32, labels: &Labels) -> usize {
-        let mut bytes = 0;
-        for (name, value) in labels.iter() {
-            let list = self.0.entry_ref(name).or_default().entry_ref(value).or_default();
-            bytes += if list.is_empty() { VALUE_OVERHEAD + value.len() } else { 6 };
-            list.push(number);
+    /// Returns the number of a pair, and adds it if it is new.
+    pub(crate) fn number(&mut self, name: &str, value: &str) -> u32 {
+        let Self { pairs, names, lists, hasher, .. } = self;
+        let (values, hash) = (names.entry_ref(name).or_default(), hasher.hash_one(value));
+        if let Some(known) = values.find(hash, |number| pairs.get(*number).1 == value) {
+            return *known;
         }
-        bytes
+        let number = lists.len() as u32;
+        pairs.push(name, value);
+        lists.push(List::default());
+        values.insert_unique(hash, number, |other| hasher.hash_one(pairs.get(*other).1));
+        self.bytes += PAIR_OVERHEAD + name.len() + value.len();
+        number
+    }
+
+    /// Adds a series, whose number is greater than those of all others.
+    pub(crate) fn add(&mut self, series: u32, labels: &[u8]) {
+        for pair in numbers(labels) {
+            let list = &mut self.lists[pair as usize];
+            self.bytes -= list.differences.capacity();
+            put_unsigned(&mut list.differences, (series - list.last).into());
+            self.bytes += list.differences.capacity();
+            (list.last, list.len) = (series, list.len + 1);
+        }
     }
 
     /// Returns the series that the most selective matcher accepts, or `None` if all matchers accept series without their label.
     pub(crate) fn candidates(&self, matchers: &[Matcher]) -> Option<Vec<u32>> {
         let mut required: Vec<&Matcher> = matchers.iter().filter(|matcher| !matcher.matches_empty()).collect();
         required.sort_by_key(|matcher| listed_values(matcher).is_none());
-        let mut best: Option<(usize, Vec<&Vec<u32>>)> = None;
+        let (mut best, value_of) = (None::<(usize, Vec<&u32>)>, |pair: &u32| self.pairs.get(*pair).1);
         for matcher in required {
-            let Some(values) = self.0.get(matcher.name()) else { return Some(Vec::new()) };
+            let Some(values) = self.names.get(matcher.name()) else { return Some(Vec::new()) };
             let fewest = best.as_ref().map_or(usize::MAX, |(count, _)| *count);
-            let lists: Vec<&Vec<u32>> = match listed_values(matcher) {
-                Some(listed) => listed.iter().filter_map(|value| values.get(value)).collect(),
+            let find =
+                |value: &String| values.find(self.hasher.hash_one(value.as_str()), |pair| value_of(pair) == value);
+            let pairs: Vec<&u32> = match listed_values(matcher) {
+                Some(listed) => listed.iter().filter_map(find).collect(),
                 // Testing the candidates is cheaper than testing all values.
                 None if values.len() > fewest => continue,
-                None => values.iter().filter(|(value, _)| matcher.matches(value)).map(|(_, list)| list).collect(),
+                None => values.iter().filter(|pair| matcher.matches(value_of(pair))).collect(),
             };
-            let count = lists.iter().map(|list| list.len()).sum();
+            let count = pairs.iter().map(|pair| self.lists[**pair as usize].len as usize).sum();
             if count < fewest {
-                best = Some((count, lists));
+                best = Some((count, pairs));
             }
         }
-        best.map(|(_, lists)| lists.into_iter().flatten().copied().collect())
+        best.map(|(_, pairs)| pairs.into_iter().flat_map(|pair| self.lists[*pair as usize].iter()).collect())
     }
 }
 

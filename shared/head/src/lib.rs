@@ -10,9 +10,11 @@
 mod changes;
 mod head;
 mod index;
+mod pairs;
 pub mod point;
 pub mod record;
 mod run;
+mod selection;
 mod statistics;
 mod stream;
 #[cfg(test)]
@@ -21,6 +23,7 @@ mod wire;
 
 pub use head::Head;
 pub use run::{chunks, count_samples};
+pub use selection::{Selection, SeriesRef};
 pub use statistics::statistics;
-pub use stream::{SeriesRef, Stream, Usage};
+pub use stream::{Added, Stream, Usage};
 pub use wire::RecordError;

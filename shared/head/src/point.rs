@@ -8,7 +8,7 @@
 
 use crate::wire::{Reader, RecordError, put_bytes, put_float, put_signed, put_unsigned};
 use farview_model::histogram::CUSTOM_BUCKETS_SCHEMA;
-use farview_model::{CounterResetHint, FloatHistogram, Span, TimeRange};
+use farview_model::{CounterResetHint, FloatHistogram, Span, TimeRange, is_stale_nan};
 use farview_tsdb::Encoding;
 
 const FLOAT: u8 = 1;
@@ -25,6 +25,22 @@ pub(crate) enum Content<'a> {
     Float { start: i64, value: f64 },
     Histogram { start: i64, data: &'a [u8] },
     Chunk { encoding: Encoding, data: &'a [u8] },
+}
+
+impl Content<'_> {
+    /// Returns whether it is a stale marker.
+    pub(crate) fn is_marker(&self) -> bool {
+        match self {
+            Self::Float { value, .. } => is_stale_nan(*value),
+            Self::Histogram { data, .. } => {
+                let mut data = Reader(data);
+                let sum =
+                    data.byte().and_then(|_| data.signed()).and_then(|_| (0..4).try_fold(0.0, |_, _| data.float()));
+                sum.is_ok_and(is_stale_nan)
+            }
+            Self::Chunk { .. } => false,
+        }
+    }
 }
 
 /// Appends a float. Times are in ms, and `start` is 0 if it is unknown.

@@ -9,6 +9,9 @@
 //! | 2, series | labels | [points](crate::point) |
 //! | 3, exemplar | labels of the series | time, value, labels |
 //! | 4, metadata | the label `__name__` | type, help, unit |
+//! | 5, known series | the [ID](id) of the labels | points |
+//!
+//! The last kind is only sent between members, and is never stored.
 //!
 //! Labels are names and values in turn, sorted by name. The partition is the XXH3 of the key modulo 1,024, with the XXH3 of the stream's key
 //! as the seed. The slot is the partition modulo the number of slots, which can therefore grow without a change of the stored data.
@@ -16,7 +19,8 @@
 use crate::wire::{Reader, RecordError, put_bytes, put_float, put_signed, put_unsigned};
 use farview_model::metadata::{Exemplar, MetricMetadata};
 use farview_model::{Labels, METRIC_NAME, Slots};
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+use std::collections::HashSet;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128};
 
 const PARTITIONS: u64 = 1024;
 /// Maximum size of the labels of a series, in bytes.
@@ -33,6 +37,16 @@ pub enum Kind {
     Exemplar = 3,
     /// The metadata of a metric.
     Metadata = 4,
+    /// Samples of a series whose labels the reader probably knows.
+    Known = 5,
+}
+
+/// Identifies a series within its stream.
+pub type SeriesId = [u8; 16];
+
+/// Returns the ID of the series with this key: its XXH3 with 128 bits.
+pub fn id(key: &[u8]) -> SeriesId {
+    xxh3_128(key).to_le_bytes()
 }
 
 /// A record.
@@ -53,6 +67,15 @@ impl Record<'_> {
         (self.partition % u64::from(Slots::COUNT)) as u8
     }
 
+    /// Returns the ID of its series, if it has samples.
+    pub fn series(&self) -> Option<SeriesId> {
+        match self.kind {
+            Kind::Series => Some(id(self.key)),
+            Kind::Known => self.key.try_into().ok(),
+            Kind::Stream | Kind::Exemplar | Kind::Metadata => None,
+        }
+    }
+
     fn write(&self, out: &mut Vec<u8>) {
         out.push(self.kind as u8);
         put_unsigned(out, self.partition);
@@ -69,6 +92,7 @@ pub fn records(data: &[u8]) -> impl Iterator<Item = Result<Record<'_>, RecordErr
             2 => Kind::Series,
             3 => Kind::Exemplar,
             4 => Kind::Metadata,
+            5 => Kind::Known,
             _ => return Err(RecordError("unknown kind")),
         };
         Ok(Record { kind, partition: data.unsigned()?, key: data.bytes()?, value: data.bytes()? })
@@ -87,6 +111,63 @@ pub fn copy_slots(data: &[u8], slots: Slots, out: &mut Vec<u8>) -> Result<(), Re
         }
     }
     Ok(())
+}
+
+/// Returns the records with the IDs of series instead of their labels.
+///
+/// # Errors
+/// [`RecordError`] if `data` is malformed.
+pub fn shorten(data: &[u8]) -> Result<Vec<u8>, RecordError> {
+    let mut out = Vec::new();
+    for record in records(data) {
+        let record = record?;
+        match record.series() {
+            Some(id) => Record { kind: Kind::Known, key: &id, ..record }.write(&mut out),
+            None => record.write(&mut out),
+        }
+    }
+    Ok(out)
+}
+
+/// Copies the samples of some series. Only the first record of each series keeps its labels.
+#[derive(Debug)]
+pub struct SeriesCopier {
+    wanted: HashSet<SeriesId>,
+    /// The series whose labels were copied, each with the hash of its stream.
+    named: HashSet<(u64, SeriesId)>,
+}
+
+impl SeriesCopier {
+    /// Creates a copier for these series.
+    pub fn new(wanted: &[SeriesId]) -> Self {
+        Self { wanted: wanted.iter().copied().collect(), named: HashSet::new() }
+    }
+
+    /// Returns whether `data` has samples of the series.
+    pub fn finds_any(&self, data: &[u8]) -> bool {
+        records(data).flatten().filter_map(|record| record.series()).any(|id| self.wanted.contains(&id))
+    }
+
+    /// Appends the records of the series that are in `slots` to `out`.
+    ///
+    /// # Errors
+    /// [`RecordError`] if `data` is malformed.
+    pub fn copy(&mut self, data: &[u8], slots: Slots, out: &mut Vec<u8>) -> Result<(), RecordError> {
+        let mut stream = 0;
+        for record in records(data) {
+            let record = record?;
+            if record.kind == Kind::Stream {
+                stream = xxh3_64(record.key);
+                record.write(out);
+            } else if slots.contains(record.slot())
+                && let Some(id) = record.series().filter(|id| self.wanted.contains(id))
+            {
+                let is_first = self.named.insert((stream, id));
+                if is_first { record } else { Record { kind: Kind::Known, key: &id, ..record } }.write(out);
+            }
+        }
+        Ok(())
+    }
 }
 
 /// Appends labels, which must be sorted and have unique names and no empty values.
@@ -114,16 +195,18 @@ pub fn pairs(key: &[u8]) -> impl Iterator<Item = Result<(&str, &str), RecordErro
 /// # Errors
 /// [`RecordError`] if they are malformed.
 pub fn labels(key: &[u8]) -> Result<Labels, RecordError> {
+    Ok(Labels::from_sorted(sorted_pairs(key)?).unwrap_or_default())
+}
+
+/// Returns the names and values in a key, if it is valid.
+pub(crate) fn sorted_pairs(key: &[u8]) -> Result<Vec<(&str, &str)>, RecordError> {
     if key.len() > MAX_KEY_BYTES {
         return Err(RecordError("the labels are too long"));
     }
-    Labels::from_sorted(pairs(key).collect::<Result<Vec<_>, _>>()?).ok_or(RecordError("the labels are not sorted"))
-}
-
-pub(crate) fn is_key_of(key: &[u8], labels: &Labels) -> bool {
-    let mut key = Reader(key);
-    let mut next_is = |text: &str| key.bytes() == Ok(text.as_bytes());
-    labels.iter().all(|(name, value)| next_is(name) && next_is(value)) && key.0.is_empty()
+    let mut all = Vec::with_capacity(32);
+    pairs(key).try_for_each(|pair| pair.map(|pair| all.push(pair)))?;
+    let is_valid = all.is_sorted_by(|a, b| a.0 < b.0) && all.iter().all(|(_, value)| !value.is_empty());
+    is_valid.then_some(all).ok_or(RecordError("the labels are not sorted, or one is empty"))
 }
 
 pub(crate) fn exemplar(value: &[u8]) -> Result<Exemplar, RecordError> {
@@ -153,6 +236,11 @@ impl RecordWriter {
 
     pub(crate) fn add(&mut self, kind: Kind, key: &[u8], value: &[u8]) {
         Record { kind, partition: xxh3_64_with_seed(key, self.seed) % PARTITIONS, key, value }.write(&mut self.out);
+    }
+
+    /// Returns the slot of a series of this stream.
+    pub fn slot(&self, key: &[u8]) -> u8 {
+        (xxh3_64_with_seed(key, self.seed) % PARTITIONS % u64::from(Slots::COUNT)) as u8
     }
 
     /// Adds points of a series.

@@ -1,17 +1,20 @@
 //! The samples of one series in one cut. New points are appended as they are, and compressed to chunks when there are enough of them.
+//!
+//! Stale markers are not compressed. Readers can therefore find them without decoding the chunks.
 
 use crate::RecordError;
 use crate::point::{self, Content, Point, points};
 use crate::record::{Kind, Record, records};
 use bytes::Bytes;
 use farview_model::{CounterResetHint, FloatHistogram, Samples, TimeRange, is_stale_nan};
+use farview_series::precedence::{interrupts, rank};
 use farview_series::{AggrChunk, ChunkData};
 use farview_tsdb::{Chunk, MAX_SAMPLES};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
 /// Minimum number of new points before they are compressed.
-const MIN_LOOSE: u32 = 8;
+const MIN_LOOSE: u16 = 8;
 /// Minimum growth of the buffer, in bytes. It is the size of four floats.
 const GROWTH: usize = 64;
 
@@ -24,22 +27,26 @@ pub(crate) struct Run {
     /// Size of the chunks, in bytes.
     compressed: u32,
     /// Number of points after the chunks.
-    loose: u32,
+    loose: u16,
+    /// Whether the last sample is a stale marker.
+    pub(crate) has_ended: bool,
 }
 
 impl Run {
     pub(crate) fn new(cut: u64) -> Self {
-        Self { cut, range: TimeRange::EMPTY, points: Vec::new(), compressed: 0, loose: 0 }
+        Self { cut, range: TimeRange::EMPTY, points: Vec::new(), compressed: 0, loose: 0, has_ended: false }
     }
 
-    /// Adds points, and returns their time range.
-    pub(crate) fn add(&mut self, added: &[u8]) -> Result<TimeRange, RecordError> {
-        let mut range = TimeRange::EMPTY;
+    /// Adds points, and returns their time range. Adds the number of values that were dropped for another one at the same time to
+    /// `conflicts`.
+    pub(crate) fn add(&mut self, added: &[u8], conflicts: &mut u64) -> Result<TimeRange, RecordError> {
+        let (mut range, mut last) = (TimeRange::EMPTY, (self.range.maxt, !self.has_ended));
         for point in points(added) {
-            range = range.union(point?.range);
+            let point = point?;
+            (range, last) = (range.union(point.range), last.max((point.range.maxt, !point.content.is_marker())));
             self.loose = self.loose.saturating_add(1);
         }
-        self.range = self.range.union(range);
+        (self.range, self.has_ended) = (self.range.union(range), !last.1);
         if self.points.capacity() - self.points.len() < added.len() {
             self.points.reserve_exact(added.len().max(GROWTH).max(self.points.len() / 16));
         }
@@ -48,8 +55,8 @@ impl Run {
         let compressed = self.compressed as usize;
         if self.loose >= MIN_LOOSE && self.points.len() - compressed >= compressed / 8 {
             // If the points cannot be compressed, they stay, and their readers get the error.
-            if let Ok(merged) = merge(&self.points, TimeRange::ALL, true) {
-                self.points = encode(&merged);
+            if let Ok(points) = compress(&self.points, conflicts) {
+                self.points = points;
             }
             (self.compressed, self.loose) = (u32::try_from(self.points.len()).unwrap_or(u32::MAX), 0);
         }
@@ -63,18 +70,30 @@ impl Run {
     }
 
     pub(crate) fn size_bytes(&self) -> usize {
-        size_of::<Self>() + self.points.capacity()
+        self.points.capacity()
     }
 }
 
-fn encode(chunks: &[AggrChunk]) -> Vec<u8> {
+fn compress(data: &[u8], conflicts: &mut u64) -> Result<Vec<u8>, RecordError> {
+    let mut parts = Parts::of(data, TimeRange::ALL)?;
+    let mut markers: Vec<Sample> = parts.samples.extract_if(.., |sample| is_stale_nan(sample.value)).collect();
+    sort(&mut markers);
+    let (mut chunks, mut samples) = parts.split(Rewrite::Unfilled)?;
+    *conflicts += sort(&mut samples);
+    chunks.extend(pack(samples)?);
     let mut out = Vec::with_capacity(chunks.iter().map(|chunk| chunk.data_len() + 16).sum::<usize>() + GROWTH);
-    for chunk in chunks {
+    for chunk in &chunks {
         if let ChunkData::Raw(raw) = &chunk.data {
             point::put_chunk(&mut out, chunk.range(), raw.encoding, &raw.data);
         }
     }
-    out
+    for Sample { time, start, value, histogram } in markers {
+        match histogram {
+            Some(histogram) => point::put_histogram(&mut out, time, start, &histogram),
+            None => point::put_sample(&mut out, time, start, value),
+        }
+    }
+    Ok(out)
 }
 
 /// Converts the points in `range` to sorted chunks that do not overlap. The chunks may extend beyond the range.
@@ -83,7 +102,7 @@ fn encode(chunks: &[AggrChunk]) -> Vec<u8> {
 /// [`RecordError`] if the points are malformed.
 pub fn chunks(points: &[u8], range: TimeRange) -> Result<Vec<AggrChunk>, RecordError> {
     // Blocks ask for all samples, and should have full chunks.
-    merge(points, range, range == TimeRange::ALL)
+    merge(points, range, if range == TimeRange::ALL { Rewrite::Unfilled } else { Rewrite::Overlapped })
 }
 
 /// Returns the number of different samples in records that have each series once.
@@ -94,7 +113,7 @@ pub fn count_samples(data: &[u8]) -> Result<u64, RecordError> {
     let mut count = 0;
     for record in records(data) {
         let Record { kind: Kind::Series, value, .. } = record? else { continue };
-        for chunk in merge(value, TimeRange::ALL, false)? {
+        for chunk in merge(value, TimeRange::ALL, Rewrite::Overlapped)? {
             if let ChunkData::Raw(raw) = chunk.data {
                 count += raw.num_samples().map_err(|_| RecordError("a chunk cannot be decoded"))? as u64;
             }
@@ -103,40 +122,89 @@ pub fn count_samples(data: &[u8]) -> Result<u64, RecordError> {
     Ok(count)
 }
 
-/// Keeps the leading chunks that no other point overlaps, and encodes the rest again. With `fill`, the last of these chunks is filled up.
-fn merge(data: &[u8], range: TimeRange, fill: bool) -> Result<Vec<AggrChunk>, RecordError> {
-    let (mut stored, mut samples) = (Vec::new(), Vec::new());
-    for point in points(data) {
-        let Point { range: own, content } = point?;
-        match content {
-            _ if !own.overlaps(range) => {}
-            Content::Float { start, value } => samples.push(Sample { time: own.mint, start, value, histogram: None }),
-            Content::Histogram { start, data } => {
-                samples.push(Sample::of_histogram(own.mint, start, Arc::new(point::histogram(data)?)));
-            }
-            Content::Chunk { encoding, data } => {
-                stored.push((own, Chunk { encoding, data: Bytes::copy_from_slice(data) }))
+fn merge(data: &[u8], range: TimeRange, rewrite: Rewrite) -> Result<Vec<AggrChunk>, RecordError> {
+    let parts = Parts::of(data, range)?;
+    let may_interrupt = parts.samples.iter().any(|sample| is_stale_nan(sample.value) && sample.time < parts.last);
+    // The samples around a marker decide whether it stays, also if they are outside of the range.
+    let (mut chunks, mut samples) =
+        if may_interrupt { Parts::of(data, TimeRange::ALL)?.split(Rewrite::All)? } else { parts.split(rewrite)? };
+    sort(&mut samples);
+    if may_interrupt {
+        let needless =
+            samples.array_windows().filter(|four| interrupts(four.each_ref().map(|one| (one.time, one.value))));
+        let needless: Vec<i64> = needless.map(|[_, _, marker, _]| marker.time).collect();
+        samples.retain(|sample| needless.binary_search(&sample.time).is_err());
+    }
+    chunks.extend(pack(samples)?.into_iter().filter(|chunk| chunk.range().overlaps(range)));
+    Ok(chunks)
+}
+
+/// The chunks that are encoded again together with the loose points.
+#[derive(Clone, Copy, PartialEq)]
+enum Rewrite {
+    /// The first one that another point overlaps, and all later ones.
+    Overlapped,
+    /// Also the one before these, if it is not full.
+    Unfilled,
+    All,
+}
+
+/// The points that overlap a time range.
+struct Parts {
+    stored: Vec<(TimeRange, Chunk)>,
+    samples: Vec<Sample>,
+    /// The time of the last sample, which may be outside of the range.
+    last: i64,
+}
+
+impl Parts {
+    fn of(data: &[u8], range: TimeRange) -> Result<Self, RecordError> {
+        let (mut stored, mut samples, mut last) = (Vec::new(), Vec::with_capacity(MIN_LOOSE.into()), i64::MIN);
+        for point in points(data) {
+            let Point { range: own, content } = point?;
+            last = last.max(own.maxt);
+            match content {
+                _ if !own.overlaps(range) => {}
+                Content::Float { start, value } => {
+                    samples.push(Sample { time: own.mint, start, value, histogram: None })
+                }
+                Content::Histogram { start, data } => {
+                    samples.push(Sample::of_histogram(own.mint, start, Arc::new(point::histogram(data)?)));
+                }
+                Content::Chunk { encoding, data } => {
+                    stored.push((own, Chunk { encoding, data: Bytes::copy_from_slice(data) }))
+                }
             }
         }
+        stored.sort_by_key(|(range, _)| range.mint);
+        Ok(Self { stored, samples, last })
     }
-    stored.sort_by_key(|(range, _)| range.mint);
-    let overlaps = stored.windows(2).filter(|pair| pair[1].0.mint <= pair[0].0.maxt).map(|pair| pair[1].0.mint);
-    if let Some(first_change) = overlaps.chain(samples.iter().map(|sample| sample.time)).min() {
-        let mut kept = stored.iter().take_while(|(range, _)| range.maxt < first_change).count();
-        if fill && kept > 0 && stored[kept - 1].1.num_samples().is_ok_and(|count| count < MAX_SAMPLES) {
-            kept -= 1;
+
+    /// Returns the leading chunks that stay as they are, and all other samples.
+    fn split(self, rewrite: Rewrite) -> Result<(Vec<AggrChunk>, Vec<Sample>), RecordError> {
+        let Self { mut stored, mut samples, .. } = self;
+        let overlaps = stored.windows(2).filter(|pair| pair[1].0.mint <= pair[0].0.maxt).map(|pair| pair[1].0.mint);
+        if let Some(first_change) = overlaps.chain(samples.iter().map(|sample| sample.time)).min() {
+            let mut kept =
+                stored.iter().take_while(|(range, _)| rewrite != Rewrite::All && range.maxt < first_change).count();
+            if rewrite == Rewrite::Unfilled
+                && kept > 0
+                && stored[kept - 1].1.num_samples().is_ok_and(|count| count < MAX_SAMPLES)
+            {
+                kept -= 1;
+            }
+            let loose = std::mem::take(&mut samples);
+            stored.drain(kept..).try_for_each(|(_, chunk)| decode(&chunk, &mut samples))?;
+            samples.extend(loose);
         }
-        let loose = std::mem::take(&mut samples);
-        stored.drain(kept..).try_for_each(|(_, chunk)| decode(&chunk, &mut samples))?;
-        samples.extend(loose);
+        let chunk = |(range, chunk): (TimeRange, Chunk)| AggrChunk {
+            mint: range.mint,
+            maxt: range.maxt,
+            data: ChunkData::Raw(chunk),
+            source: None,
+        };
+        Ok((stored.into_iter().map(chunk).collect(), samples))
     }
-    let kept = stored.into_iter().map(|(range, chunk)| AggrChunk {
-        mint: range.mint,
-        maxt: range.maxt,
-        data: ChunkData::Raw(chunk),
-        source: None,
-    });
-    Ok(kept.chain(pack(samples)?).collect())
 }
 
 struct Sample {
@@ -159,7 +227,7 @@ impl Sample {
 
     /// Orders samples with the same time. The greatest is kept. Only equal samples are ties, so the order of arrival has no effect.
     fn rank(&self, other: &Self) -> Ordering {
-        let class = |sample: &Self| (!is_stale_nan(sample.value), !sample.value.is_nan(), sample.histogram.is_some());
+        let class = |sample: &Self| rank(sample.value, sample.histogram.is_some());
         let content = |sample: &Self| {
             let mut bytes = Vec::new();
             if let Some(histogram) = sample.histogram.as_ref().filter(|histogram| !histogram.is_stale()) {
@@ -167,7 +235,7 @@ impl Sample {
             }
             bytes
         };
-        let order = class(self).cmp(&class(other)).then(self.value.total_cmp(&other.value));
+        let order = class(self).cmp(&class(other));
         order.then(self.start.cmp(&other.start)).then_with(|| content(self).cmp(&content(other)))
     }
 }
@@ -189,9 +257,19 @@ fn decode(chunk: &Chunk, out: &mut Vec<Sample>) -> Result<(), RecordError> {
     Ok(())
 }
 
-fn pack(mut samples: Vec<Sample>) -> Result<Vec<AggrChunk>, RecordError> {
+/// Sorts samples, and keeps one for each time. Returns the number of dropped values that differ from the kept ones.
+fn sort(samples: &mut Vec<Sample>) -> u64 {
+    let mut conflicts = 0;
     samples.sort_by(|a, b| a.time.cmp(&b.time).then_with(|| b.rank(a)));
-    samples.dedup_by_key(|sample| sample.time);
+    samples.dedup_by(|next, kept| {
+        let is_other = next.value.to_bits() != kept.value.to_bits() && !is_stale_nan(next.value);
+        conflicts += u64::from(next.time == kept.time && is_other);
+        next.time == kept.time
+    });
+    conflicts
+}
+
+fn pack(samples: Vec<Sample>) -> Result<Vec<AggrChunk>, RecordError> {
     let mut columns = Samples::default();
     columns.timestamps.reserve(samples.len());
     columns.values.reserve(samples.len());

@@ -1,6 +1,6 @@
 //! Statistics of the series in memory, as Prometheus reports them for its head.
 
-use crate::Stream;
+use crate::{Selection, SeriesRef, Stream};
 use farview_model::metadata::{Count, HeadStats, TsdbStatus};
 use farview_model::{METRIC_NAME, Slots, TimeRange};
 use hashbrown::HashMap;
@@ -9,10 +9,10 @@ use std::sync::Arc;
 
 /// Returns the statistics of the series of `streams` in `slots`, with the `limit` greatest entries of each table.
 pub fn statistics(streams: &[Arc<Stream>], slots: Slots, limit: usize) -> TsdbStatus {
-    let surveys: Vec<_> = streams.iter().map(|stream| stream.survey(slots)).collect();
-    let all = surveys.iter().flat_map(|(labels, ..)| labels);
+    let surveys: Vec<_> = streams.iter().map(|stream| stream.select(&[], TimeRange::ALL, slots)).collect();
+    let all = surveys.iter().flat_map(Selection::iter);
     let mut pairs: HashMap<(&str, &str), u64> = HashMap::new();
-    for pair in all.clone().flat_map(|labels| labels.iter()) {
+    for pair in all.clone().flat_map(SeriesRef::pairs) {
         *pairs.entry(pair).or_default() += 1;
     }
     let (mut values, mut bytes): (HashMap<&str, u64>, HashMap<&str, u64>) = Default::default();
@@ -20,11 +20,11 @@ pub fn statistics(streams: &[Arc<Stream>], slots: Slots, limit: usize) -> TsdbSt
         *values.entry(name).or_default() += 1;
         *bytes.entry(name).or_default() += (name.len() + value.len()) as u64 * series;
     }
-    let range = surveys.iter().fold(TimeRange::EMPTY, |all, (.., range)| all.union(*range));
+    let range = all.clone().fold(TimeRange::EMPTY, |all, series| all.union(series.range()));
     let head_stats = Some(HeadStats {
         num_series: all.count() as u64,
         num_label_pairs: pairs.len() as i64,
-        chunk_count: surveys.iter().map(|(_, chunks, _)| *chunks as i64).sum(),
+        chunk_count: streams.iter().map(|stream| stream.count_chunks(slots) as i64).sum(),
         min_time: range.mint,
         max_time: range.maxt,
     });

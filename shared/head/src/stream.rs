@@ -3,21 +3,28 @@
 use crate::RecordError;
 use crate::changes::Changes;
 use crate::index::Index;
-use crate::record::{self, Kind, Record, RecordWriter};
+use crate::pairs::numbers;
+use crate::record::{self, Kind, Record, RecordWriter, SeriesId};
 use crate::run::{Run, chunks};
+use crate::selection::{Selected, Selection};
+use crate::wire::put_unsigned;
 use farview_model::metadata::{Exemplar, MetricMetadata};
 use farview_model::{Labels, Matcher, Slots, TimeRange};
 use farview_series::AggrChunk;
-use hashbrown::{DefaultHashBuilder, HashTable};
+use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use parking_lot::{Mutex, RwLock};
+use smallvec::SmallVec;
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
+use std::sync::Arc;
+
+/// Memory of a series besides [`Series`], its labels and its points: headers, rounding and its place in the table. In bytes.
+const SERIES_OVERHEAD: usize = 64;
 
 /// The data with the same external labels.
 #[derive(Debug)]
 pub struct Stream {
     external: Labels,
-    hasher: DefaultHashBuilder,
     content: RwLock<Content>,
     /// A copy that can be read while the content is locked.
     usage: Mutex<Usage>,
@@ -32,19 +39,36 @@ pub struct Usage {
     pub bytes: usize,
 }
 
-/// A series of a stream.
-#[derive(Debug, Clone)]
-pub struct SeriesRef {
-    /// Its labels, without the external ones.
-    pub labels: Labels,
-    hash: u64,
-}
-
 #[derive(Debug)]
 struct Series {
-    id: SeriesRef,
+    id: SeriesId,
+    /// The numbers of its pairs, as varints.
+    labels: Arc<[u8]>,
     slot: u8,
-    runs: Vec<Run>,
+    runs: SmallVec<[Run; 1]>,
+}
+
+impl Series {
+    fn selected(&self) -> Selected {
+        let range = self.runs.iter().fold(TimeRange::EMPTY, |range, run| range.union(run.range));
+        let has_ended = self.runs.iter().all(|run| run.has_ended || run.range.maxt < range.maxt);
+        Selected { id: self.id, labels: Arc::clone(&self.labels), range, has_ended }
+    }
+
+    /// Returns the memory of its runs, in bytes.
+    fn run_bytes(&self) -> usize {
+        let spilled = if self.runs.spilled() { self.runs.capacity() * size_of::<Run>() } else { 0 };
+        spilled + self.runs.iter().map(Run::size_bytes).sum::<usize>()
+    }
+}
+
+/// What the records for a head have caused.
+#[derive(Debug, Default)]
+pub struct Added {
+    /// The series whose samples were left out, because their records have no labels and the head does not know them.
+    pub unknown: Vec<SeriesId>,
+    /// The number of values that were dropped for another one at the same time. They are found when later samples of their series arrive.
+    pub conflicts: u64,
 }
 
 /// An exemplar or metadata. Exemplars are ordered by time, so that the oldest one is dropped first.
@@ -65,47 +89,78 @@ impl Note {
 #[derive(Debug, Default)]
 struct Content {
     series: Vec<Series>,
-    /// Positions in `series`, by the hash of the key.
-    by_key: HashTable<u32>,
+    /// Positions in `series`. A sender can choose the IDs, so they are hashed again with a random key.
+    by_id: HashTable<u32>,
+    hasher: DefaultHashBuilder,
     index: Index,
     /// The values are the slots.
     exemplars: BTreeMap<Note, u8>,
     metadata: BTreeMap<Note, u8>,
     changes: Changes,
+    /// Without the index.
     bytes: usize,
 }
 
 impl Content {
-    fn insert(&mut self, series: Series) -> u32 {
-        let number = self.series.len() as u32;
-        self.bytes +=
-            self.index.add(number, &series.id.labels) + series.id.labels.size_bytes() + 2 * size_of::<Series>();
-        self.bytes += series.runs.iter().map(Run::size_bytes).sum::<usize>();
-        self.by_key.insert_unique(series.id.hash, number, |other| self.series[*other as usize].id.hash);
+    fn find(&self, id: &SeriesId) -> Option<usize> {
+        let found = self.by_id.find(self.hasher.hash_one(id), |number| self.series[*number as usize].id == *id);
+        found.map(|number| *number as usize)
+    }
+
+    fn insert(&mut self, series: Series) -> usize {
+        let (number, hash) = (self.series.len(), |id: &SeriesId| self.hasher.hash_one(id));
+        self.index.add(number as u32, &series.labels);
+        self.bytes += size_of::<Series>() + SERIES_OVERHEAD + series.labels.len() + series.run_bytes();
+        self.by_id.insert_unique(hash(&series.id), number as u32, |other| hash(&self.series[*other as usize].id));
         self.series.push(series);
         number
     }
 
-    fn add_points(&mut self, cut: u64, record: &Record<'_>, hash: u64) -> Result<(), RecordError> {
-        let found =
-            self.by_key.find(hash, |number| record::is_key_of(record.key, &self.series[*number as usize].id.labels));
-        let number = match found {
-            Some(number) => *number,
+    fn add_points(
+        &mut self,
+        cut: u64,
+        record: &Record<'_>,
+        id: SeriesId,
+        added: &mut Added,
+    ) -> Result<(), RecordError> {
+        let number = match self.find(&id) {
+            Some(number) => number,
+            None if record.kind == Kind::Known => {
+                added.unknown.push(id);
+                return Ok(());
+            }
             None => {
-                let id = SeriesRef { labels: record::labels(record.key)?, hash };
-                self.insert(Series { id, slot: record.slot(), runs: Vec::new() })
+                let pairs = record::sorted_pairs(record.key)?.into_iter();
+                let labels = pack(pairs.map(|(name, value)| self.index.number(name, value)));
+                self.insert(Series { id, labels, slot: record.slot(), runs: SmallVec::new() })
             }
         };
-        let runs = &mut self.series[number as usize].runs;
-        let at = runs.iter().position(|run| run.cut == cut).unwrap_or(runs.len());
-        self.bytes -= runs.get(at).map_or(0, Run::size_bytes);
-        if at == runs.len() {
-            runs.reserve_exact(1);
-            runs.push(Run::new(cut));
+        let series = &mut self.series[number];
+        self.bytes -= series.run_bytes();
+        let at = series.runs.iter().position(|run| run.cut == cut).unwrap_or(series.runs.len());
+        if at == series.runs.len() {
+            series.runs.reserve_exact(1);
+            series.runs.push(Run::new(cut));
         }
-        let added = runs[at].add(record.value);
-        self.bytes += runs[at].size_bytes();
-        added.map(|range| self.changes.add(range))
+        let range = series.runs[at].add(record.value, &mut added.conflicts);
+        self.bytes += series.run_bytes();
+        range.map(|range| self.changes.add(range))
+    }
+
+    /// Removes the series without samples, and the pairs that only they have.
+    fn remove_empty(&mut self) {
+        let Self { series, index, exemplars, metadata, changes, .. } = std::mem::take(self);
+        let (pairs, bytes) = ({ index }.pairs, exemplars.keys().chain(metadata.keys()).map(Note::size_bytes).sum());
+        *self = Self { exemplars, metadata, changes, bytes, ..Self::default() };
+        let mut renumbered = HashMap::new();
+        for series in series.into_iter().filter(|series| !series.runs.is_empty()) {
+            let renumber = |old| {
+                let (name, value) = pairs.get(old);
+                *renumbered.entry(old).or_insert_with(|| self.index.number(name, value))
+            };
+            let labels = pack(numbers(&series.labels).map(renumber));
+            self.insert(Series { labels, ..series });
+        }
     }
 
     fn add_note(&mut self, cut: u64, record: &Record<'_>, max_exemplars: usize) -> Result<(), RecordError> {
@@ -125,9 +180,15 @@ impl Content {
     }
 }
 
+fn pack(pairs: impl Iterator<Item = u32>) -> Arc<[u8]> {
+    let mut labels = Vec::with_capacity(96);
+    pairs.for_each(|number| put_unsigned(&mut labels, number.into()));
+    labels.into()
+}
+
 impl Stream {
     pub(crate) fn new(external: Labels) -> Self {
-        Self { external, hasher: DefaultHashBuilder::default(), content: RwLock::default(), usage: Mutex::default() }
+        Self { external, content: RwLock::default(), usage: Mutex::default() }
     }
 
     /// Returns the external labels.
@@ -144,15 +205,23 @@ impl Stream {
         let mut content = self.content.write();
         content.changes.begin();
         let result = change(&mut content);
-        *self.usage.lock() = Usage { series: content.series.len(), bytes: content.bytes };
+        *self.usage.lock() = Usage { series: content.series.len(), bytes: content.bytes + content.index.bytes };
         result
     }
 
-    pub(crate) fn add(&self, cut: u64, records: &[Record<'_>], max_exemplars: usize) -> Result<(), RecordError> {
+    pub(crate) fn add(
+        &self,
+        cut: u64,
+        records: &[Record<'_>],
+        max_exemplars: usize,
+        added: &mut Added,
+    ) -> Result<(), RecordError> {
+        let ids: Vec<Option<SeriesId>> = records.iter().map(Record::series).collect();
         self.change(|content| {
-            records.iter().try_for_each(|record| match record.kind {
-                Kind::Series => content.add_points(cut, record, self.hasher.hash_one(record.key)),
-                _ => content.add_note(cut, record, max_exemplars),
+            records.iter().zip(ids).try_for_each(|(record, id)| match id {
+                Some(id) => content.add_points(cut, record, id, added),
+                None if record.kind == Kind::Known => Err(RecordError("the ID of a series has the wrong size")),
+                None => content.add_note(cut, record, max_exemplars),
             })
         })
     }
@@ -161,11 +230,16 @@ impl Stream {
     pub(crate) fn retain(&self, keep: impl Fn(u64, u8) -> bool) {
         self.change(|content| {
             let (mut freed, mut removed, mut left) = (0, TimeRange::EMPTY, TimeRange::EMPTY);
-            for Series { slot, runs, .. } in &mut content.series {
-                for run in runs.extract_if(.., |run| !keep(run.cut, *slot)) {
-                    (freed, removed) = (freed + run.size_bytes(), removed.union(run.range));
-                }
-                left = runs.iter().fold(left, |left, run| left.union(run.range));
+            for series in &mut content.series {
+                let before = series.run_bytes();
+                series.runs.retain(|run| {
+                    let is_kept = keep(run.cut, series.slot);
+                    let times = if is_kept { &mut left } else { &mut removed };
+                    *times = times.union(run.range);
+                    is_kept
+                });
+                series.runs.shrink_to_fit();
+                freed += before - series.run_bytes();
             }
             content.changes.remove(removed, left);
             for notes in [&mut content.exemplars, &mut content.metadata] {
@@ -174,12 +248,7 @@ impl Stream {
             }
             content.bytes -= freed;
             if content.series.iter().any(|series| series.runs.is_empty()) {
-                let Content { series, exemplars, metadata, changes, .. } = std::mem::take(content);
-                let bytes = exemplars.keys().chain(metadata.keys()).map(Note::size_bytes).sum();
-                *content = Content { exemplars, metadata, changes, bytes, ..Content::default() };
-                for series in series.into_iter().filter(|series| !series.runs.is_empty()) {
-                    content.insert(series);
-                }
+                content.remove_empty();
             }
         });
     }
@@ -188,12 +257,16 @@ impl Stream {
     pub(crate) fn export(&self, cut: u64, slot: u8) -> Vec<u8> {
         let content = self.content.read();
         let in_slot = content.series.iter().filter(|series| series.slot == slot);
-        let mut runs: Vec<(&Labels, &Run)> = in_slot
-            .filter_map(|series| Some((&series.id.labels, series.runs.iter().find(|run| run.cut == cut)?)))
+        let mut runs: Vec<(&[u8], &Run)> = in_slot
+            .filter_map(|series| Some((&*series.labels, series.runs.iter().find(|run| run.cut == cut)?)))
             .collect();
-        runs.sort_unstable_by_key(|(labels, _)| *labels);
-        let mut out = RecordWriter::new(&self.external);
-        runs.iter().for_each(|(labels, run)| out.series(&record::key(labels), &run.points));
+        runs.sort_unstable_by(|a, b| content.index.pairs.compare(a.0, b.0));
+        let (mut out, mut key) = (RecordWriter::new(&self.external), Vec::new());
+        for (labels, run) in runs {
+            key.clear();
+            record::put_key(&mut key, content.index.pairs.of(labels));
+            out.series(&key, &run.points);
+        }
         for (kind, notes) in [(Kind::Exemplar, &content.exemplars), (Kind::Metadata, &content.metadata)] {
             for (note, _) in notes.iter().filter(|(note, own)| note.cut == cut && **own == slot) {
                 out.add(kind, &note.key, &note.value);
@@ -203,24 +276,38 @@ impl Stream {
     }
 
     /// Returns the matching series that may have samples in `range`, in no particular order. The matchers do not apply to external labels.
-    pub fn select(&self, matchers: &[Matcher], range: TimeRange, slots: Slots) -> Vec<SeriesRef> {
+    pub fn select(&self, matchers: &[Matcher], range: TimeRange, slots: Slots) -> Selection {
         let content = self.content.read();
         let present = |series: &Series| {
             let is_present = slots.contains(series.slot) && series.runs.iter().any(|run| run.range.overlaps(range));
-            is_present.then(|| series.id.clone())
+            is_present.then(|| series.selected())
         };
-        let mut found: Vec<SeriesRef> = match content.index.candidates(matchers) {
+        let series = match content.index.candidates(matchers) {
             Some(numbers) => {
                 numbers.into_iter().filter_map(|number| present(&content.series[number as usize])).collect()
             }
             None => content.series.iter().filter_map(present).collect(),
         };
+        let mut found = Selection { pairs: content.index.pairs.clone(), series };
         // Regular expressions can be slow, and must not delay new samples.
         drop(content);
-        found.retain(|series| {
-            matchers.iter().all(|matcher| matcher.matches(series.labels.get(matcher.name()).unwrap_or_default()))
-        });
+        found.keep_matching(matchers);
         found
+    }
+
+    /// Keeps the IDs of the series that the stream has.
+    pub fn keep_known(&self, ids: &mut Vec<SeriesId>) {
+        let content = self.content.read();
+        ids.retain(|id| content.find(id).is_some());
+    }
+
+    /// Returns the number of series that have not ended, and have a sample at or after `since`.
+    pub fn count_active(&self, since: i64) -> usize {
+        let is_active = |series: &&Series| {
+            let last = series.runs.iter().max_by_key(|run| run.range.maxt);
+            last.is_some_and(|run| run.range.maxt >= since && !run.has_ended)
+        };
+        self.content.read().series.iter().filter(is_active).count()
     }
 
     /// Returns the time ranges with samples that overlap `range`. Each has a number that changes with its samples, and is unique in this process.
@@ -228,27 +315,25 @@ impl Stream {
         self.content.read().changes.within(range)
     }
 
-    /// Returns the labels of the series in `slots`, and the number of chunks and the time range of all of them.
-    pub(crate) fn survey(&self, slots: Slots) -> (Vec<Labels>, usize, TimeRange) {
-        let (mut labels, mut chunks, mut range) = (Vec::new(), 0, TimeRange::EMPTY);
-        for series in self.content.read().series.iter().filter(|series| slots.contains(series.slot)) {
-            labels.push(series.id.labels.clone());
-            for run in &series.runs {
-                (chunks, range) = (chunks + run.chunks(), range.union(run.range));
-            }
-        }
-        (labels, chunks, range)
+    /// Returns the number of chunks of the series in `slots`.
+    pub(crate) fn count_chunks(&self, slots: Slots) -> usize {
+        let content = self.content.read();
+        content
+            .series
+            .iter()
+            .filter(|series| slots.contains(series.slot))
+            .flat_map(|series| &series.runs)
+            .map(Run::chunks)
+            .sum()
     }
 
     /// Returns the chunks of a series that overlap `range`.
     ///
     /// # Errors
     /// [`RecordError`] if its points are malformed.
-    pub fn chunks(&self, series: &SeriesRef, range: TimeRange) -> Result<Vec<AggrChunk>, RecordError> {
+    pub fn chunks(&self, series: &SeriesId, range: TimeRange) -> Result<Vec<AggrChunk>, RecordError> {
         let content = self.content.read();
-        let number =
-            content.by_key.find(series.hash, |number| content.series[*number as usize].id.labels == series.labels);
-        let runs = number.map_or(&[][..], |number| &content.series[*number as usize].runs);
+        let runs = content.find(series).map_or(&[][..], |number| &content.series[number].runs);
         let mut runs: Vec<&Run> = runs.iter().filter(|run| run.range.overlaps(range)).collect();
         runs.sort_by_key(|run| run.range.mint);
         // Only runs that overlap are merged, so that the chunks of the others need not be encoded again.

@@ -1,4 +1,4 @@
-use crate::record::{RecordWriter, copy_slots, key};
+use crate::record::{RecordWriter, SeriesCopier, copy_slots, id, key, shorten};
 use crate::{Head, point};
 use farview_model::metadata::Exemplar;
 use farview_model::{FloatHistogram, Labels, Matcher, STALE_NAN_BITS, Samples, Slots, Span, TimeRange};
@@ -35,7 +35,9 @@ fn record(number: u32, time: i64, value: f64, is_histogram: bool) -> Vec<u8> {
 fn read(head: &Head, range: TimeRange) -> Vec<(i64, (bool, f64))> {
     let mut all = Vec::new();
     for stream in head.streams() {
-        for chunk in stream.select(&[], range, Slots::ALL).iter().flat_map(|one| stream.chunks(one, range).unwrap()) {
+        for chunk in
+            stream.select(&[], range, Slots::ALL).iter().flat_map(|one| stream.chunks(&one.id(), range).unwrap())
+        {
             let (ChunkData::Raw(raw), mut out) = (chunk.data, Samples::default()) else { panic!("not raw") };
             raw.decode(range, &mut out).unwrap();
             all.extend(out.timestamps.iter().zip(&out.values).map(|(time, value)| (*time, (false, *value))));
@@ -62,7 +64,7 @@ proptest! {
             *kept = (is_histogram, value).max(*kept);
         }
         for cut in [1, 2, 1] {
-            Slots::ALL.iter().for_each(|slot| copy.add(cut, &head.export(cut, slot), Slots::ALL).unwrap());
+            Slots::ALL.iter().for_each(|slot| _ = copy.add(cut, &head.export(cut, slot), Slots::ALL).unwrap());
         }
         for range in [TimeRange::ALL, TimeRange::new(from, from + 150)] {
             let expected = expected.range(range.mint..=range.maxt);
@@ -81,7 +83,7 @@ proptest! {
         let head = Head::new(1);
         let _ = head.add(1, &data, Slots::ALL);
         for stream in head.streams() {
-            stream.select(&[], TimeRange::ALL, Slots::ALL).iter().for_each(|one| drop(stream.chunks(one, TimeRange::ALL)));
+            stream.select(&[], TimeRange::ALL, Slots::ALL).iter().for_each(|one| drop(stream.chunks(&one.id(), TimeRange::ALL)));
         }
         head.retain(|_, _| false);
         prop_assert!(head.streams().is_empty());
@@ -94,7 +96,7 @@ fn a_number_wins_over_nan_and_a_stale_marker() {
     for _ in 0..3 {
         values.rotate_left(1);
         let head = Head::new(0);
-        values.iter().for_each(|value| head.add(1, &record(0, 7, *value, false), Slots::ALL).unwrap());
+        values.iter().for_each(|value| _ = head.add(1, &record(0, 7, *value, false), Slots::ALL).unwrap());
         assert_eq!(read(&head, TimeRange::ALL), [(7, (false, -5.0))]);
     }
 }
@@ -102,8 +104,9 @@ fn a_number_wins_over_nan_and_a_stale_marker() {
 #[test]
 fn matchers_select_series_also_after_others_were_removed() {
     let head = Head::new(0);
-    (0..40)
-        .for_each(|number| head.add(u64::from(number / 20), &record(39 - number, 1, 1.0, false), Slots::ALL).unwrap());
+    (0..40).for_each(|number| {
+        _ = head.add(u64::from(number / 20), &record(39 - number, 1, 1.0, false), Slots::ALL).unwrap()
+    });
     head.retain(|cut, _| cut == 1);
     for (matchers, count) in [
         ("__name__=m", 20),
@@ -115,7 +118,7 @@ fn matchers_select_series_also_after_others_were_removed() {
         ("n!~1|2|", 18),
     ] {
         let parsed: Vec<Matcher> = matchers.split(' ').map(|text| text.parse().unwrap()).collect();
-        assert_eq!(head.streams()[0].select(&parsed, TimeRange::ALL, Slots::ALL).len(), count, "{matchers}");
+        assert_eq!(head.streams()[0].select(&parsed, TimeRange::ALL, Slots::ALL).iter().len(), count, "{matchers}");
     }
 }
 
@@ -148,8 +151,7 @@ fn two_hours_of_a_counter_are_compressed() {
         head.add(1, &record(0, 1_767_225_600_000 + step * 15_000, (step / 10) as f64, false), Slots::ALL).unwrap();
     }
     let stream = &head.streams()[0];
-    let series = stream.select(&[], TimeRange::ALL, Slots::ALL);
-    assert_eq!(stream.chunks(&series[0], TimeRange::ALL).unwrap().len(), 4);
+    assert_eq!(stream.chunks(&id(&key(&series(0))), TimeRange::ALL).unwrap().len(), 4);
     assert!(stream.usage().bytes < 1000, "{:?}", stream.usage());
 }
 
@@ -165,4 +167,41 @@ fn memory_stays_the_same_while_all_series_are_replaced_again_and_again() {
     });
     let usage: Vec<_> = usage.collect();
     assert!(usage.iter().all(|one| *one == usage[0] && one.series == 200), "{usage:?}");
+}
+
+#[test]
+fn labels_are_sent_only_for_unknown_series() {
+    let head = Head::new(0);
+    head.add(1, &record(0, 1, 1.0, false), Slots::ALL).unwrap();
+    let data = [(0, 2), (1, 2), (1, 3)].map(|(number, time)| record(number, time, 1.0, false)).concat();
+    let unknown = head.add(1, &shorten(&data).unwrap(), Slots::ALL).unwrap().unknown;
+    assert_eq!(unknown, [id(&key(&series(1)))]);
+    let mut wanted = Vec::new();
+    SeriesCopier::new(&unknown).copy(&data, Slots::ALL, &mut wanted).unwrap();
+    assert_eq!(String::from_utf8_lossy(&wanted).matches("__name__").count(), 1);
+    assert!(head.add(1, &wanted, Slots::ALL).unwrap().unknown.is_empty());
+    assert!(read(&head, TimeRange::ALL).iter().map(|(time, _)| *time).eq([1, 2, 2, 3]));
+}
+
+#[test]
+fn a_stale_marker_cuts_no_hole_between_live_samples_in_any_order() {
+    let stale = f64::from_bits(STALE_NAN_BITS);
+    let mut samples: Vec<(i64, f64)> = (0..300).filter(|step| *step != 200).map(|step| (step * 10, 1.0)).collect();
+    samples.extend([(1193, stale), (2000, stale), (3000, stale)]);
+    for _ in 0..4 {
+        samples.rotate_left(77);
+        let head = Head::new(0);
+        samples.iter().for_each(|(time, value)| _ = head.add(1, &record(0, *time, *value, false), Slots::ALL).unwrap());
+        for range in [TimeRange::ALL, TimeRange::new(1191, 3000)] {
+            let markers = read(&head, range).into_iter().filter(|(_, (_, value))| value.is_nan());
+            assert_eq!(markers.map(|(time, _)| time).collect::<Vec<_>>(), [2000, 3000]);
+        }
+        assert_eq!(head.streams()[0].count_active(0), 0);
+    }
+}
+
+#[test]
+fn other_values_at_the_same_time_are_counted_and_repetitions_are_not() {
+    let data: Vec<u8> = (0..40).flat_map(|n| record(0, n / 2, f64::from(n == 5 || n == 20), false)).collect();
+    assert_eq!(Head::new(0).add(1, &data, Slots::ALL).unwrap().conflicts, 2);
 }

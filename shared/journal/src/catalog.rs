@@ -113,6 +113,11 @@ impl State {
         self.cuts.entry(cut).and_modify(change);
     }
 
+    /// Returns whether the segments of any cut are deleted. The first cut has the number 2, and is the first to be deleted.
+    pub(crate) fn has_deleted_cuts(&self) -> bool {
+        self.next > 2 && !self.cuts.contains_key(&2)
+    }
+
     pub(crate) fn open_cut(&self, window: i64) -> Option<&Cut> {
         self.cuts.values().find(|cut| cut.window == window && cut.closed.is_none())
     }
@@ -146,6 +151,8 @@ pub struct Catalog {
     state: Mutex<Arc<State>>,
     /// The last time at which the catalog was read to its end, in ms.
     read_at: AtomicI64,
+    /// Held while an entry is added. Otherwise, the tasks of this member would compete for each number.
+    adding: tokio::sync::Mutex<()>,
 }
 
 impl Catalog {
@@ -155,7 +162,8 @@ impl Catalog {
     /// [`JournalError`] if the bucket fails or an entry is damaged.
     pub async fn open(storage: Arc<dyn Storage>) -> Result<Self> {
         let read_at = storage.now().into();
-        let mut this = Self { storage, id: String::new(), state: Mutex::default(), read_at };
+        let mut this =
+            Self { storage, id: String::new(), state: Mutex::default(), read_at, adding: Default::default() };
         if this.read(1).await?.is_none() {
             this.create(1, Event::Journal {}).await?;
         }
@@ -214,6 +222,7 @@ impl Catalog {
 
     /// Adds the event that `decide` returns for the newest state, if any. Returns the number of its entry.
     pub(crate) async fn append(&self, decide: impl Fn(&State) -> Option<Event>) -> Result<Option<u64>> {
+        let _turn = self.adding.lock().await;
         loop {
             let state = self.refresh().await?;
             let Some(event) = decide(&state) else { return Ok(None) };

@@ -1,14 +1,16 @@
 //! Client and server of the gRPC service `farview.Journal`.
 
 use crate::error::{JournalError, Result};
-use crate::{Export, Journal, Peers, Recent};
+use crate::{Export, Form, Journal, Peers, Recent, compute};
 use async_trait::async_trait;
+use bytes::Bytes;
 use farview_channels::Channel;
-use farview_model::{Slots, SlotsError};
+use farview_head::record::{self, SeriesId};
+use farview_model::{Labels, Slots, SlotsError};
 use farview_proto::farview::journal_client::JournalClient;
 use farview_proto::farview::{
     CurrentSlotsRequest, CurrentSlotsResponse, ExportRequest, ExportResponse, FollowRequest, FollowResponse,
-    journal_server,
+    KnownSeriesRequest, KnownSeriesResponse, journal_server,
 };
 use farview_shards::Members;
 use farview_storeapi::StoreError;
@@ -19,7 +21,10 @@ use tonic::{Request, Response, Status};
 /// Timeout for the calls for which a round or a query waits.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
 const EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
+const KNOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 2 << 30;
+/// Size from which records are compressed, in bytes.
+const MIN_COMPRESSED_BYTES: usize = 256;
 
 /// Calls the other members over gRPC.
 pub struct GrpcPeers {
@@ -52,24 +57,54 @@ async fn answer<T>(
     response.map(Response::into_inner).map_err(|status| failed(member, StoreError::from(status)))
 }
 
+/// Returns the fields `records` and `size` of a response.
+async fn compress(records: Bytes, is_allowed: bool) -> (Bytes, u64) {
+    if !is_allowed || records.len() < MIN_COMPRESSED_BYTES {
+        return (records, 0);
+    }
+    let size = records.len() as u64;
+    compute(move || zstd::bulk::compress(&records, 1).map_or((records, 0), |packed| (packed.into(), size))).await
+}
+
+async fn decompress(member: &str, records: Bytes, size: u64) -> Result<Bytes> {
+    if size == 0 {
+        return Ok(records);
+    }
+    let records = compute(move || zstd::bulk::decompress(&records, (size as usize).min(MAX_RESPONSE_BYTES))).await;
+    records.map(Bytes::from).map_err(|error| failed(member, error))
+}
+
+fn ids(bytes: &[u8]) -> Vec<SeriesId> {
+    bytes.as_chunks().0.to_vec()
+}
+
 #[async_trait]
 impl Peers for GrpcPeers {
     fn members(&self) -> Vec<(String, Slots)> {
         self.members.siblings().into_iter().map(|sibling| (sibling.name, sibling.slots)).collect()
     }
 
-    async fn follow(&self, member: &str, log: u64, next: u64, slots: Slots) -> Result<Recent> {
-        let request = FollowRequest { journal: self.journal.clone(), log, next, slots: slots.to_string() };
-        let FollowResponse { records, next } =
+    async fn follow(&self, member: &str, log: u64, next: u64, slots: Slots, form: Form) -> Result<Recent> {
+        let (short, series) =
+            (!matches!(form, Form::Full), if let Form::Named(all) = form { all.concat() } else { Vec::new() });
+        let (journal, slots) = (self.journal.clone(), slots.to_string());
+        let request = FollowRequest { journal, log, next, slots, short, series: series.into() };
+        let FollowResponse { records, next, size } =
             answer(member, SHORT_TIMEOUT, self.client(member)?.follow(request)).await?;
-        Ok(Recent { records, next })
+        Ok(Recent { records: decompress(member, records, size).await?, next })
     }
 
     async fn export(&self, member: &str, cut: u64, slot: u8, complete: bool) -> Result<Export> {
-        let request = ExportRequest { journal: self.journal.clone(), cut, slot: slot.into(), complete };
-        let ExportResponse { records, next } =
+        let request = ExportRequest { journal: self.journal.clone(), cut, slot: slot.into(), complete, compress: true };
+        let ExportResponse { records, next, size } =
             answer(member, EXPORT_TIMEOUT, self.client(member)?.export(request)).await?;
-        Ok(Export { records, next: next.into_iter().collect() })
+        Ok(Export { records: decompress(member, records, size).await?, next: next.into_iter().collect() })
+    }
+
+    async fn known_series(&self, member: &str, external: &Labels, series: &[SeriesId]) -> Result<Vec<SeriesId>> {
+        let (stream, series) = (record::key(external).into(), series.concat().into());
+        let request = KnownSeriesRequest { journal: self.journal.clone(), stream, series };
+        Ok(ids(&answer(member, KNOWN_TIMEOUT, self.client(member)?.known_series(request)).await?.series))
     }
 
     async fn current_slots(&self, member: &str) -> Result<Slots> {
@@ -97,17 +132,34 @@ fn refusal(error: JournalError) -> Status {
 #[async_trait]
 impl journal_server::Journal for JournalService {
     async fn follow(&self, request: Request<FollowRequest>) -> Result<Response<FollowResponse>, Status> {
-        let FollowRequest { journal, log, next, slots } = request.into_inner();
+        let FollowRequest { journal, log, next, slots, short, series } = request.into_inner();
         let slots = slots.parse().map_err(|error: SlotsError| Status::invalid_argument(error.to_string()))?;
-        let Recent { records, next } = self.journal(&journal)?.tails.since(log, next, slots).map_err(refusal)?;
-        Ok(Response::new(FollowResponse { records, next }))
+        let form = match short {
+            false => Form::Full,
+            true if series.is_empty() => Form::Short,
+            true => Form::Named(ids(&series)),
+        };
+        let Recent { records, next } = self.journal(&journal)?.recent(log, next, slots, form).await.map_err(refusal)?;
+        let (records, size) = compress(records, short).await;
+        Ok(Response::new(FollowResponse { records, next, size }))
     }
 
     async fn export(&self, request: Request<ExportRequest>) -> Result<Response<ExportResponse>, Status> {
-        let ExportRequest { journal, cut, slot, complete } = request.into_inner();
+        let ExportRequest { journal, cut, slot, complete, compress: may_compress } = request.into_inner();
         let slot = u8::try_from(slot).map_err(|_| Status::invalid_argument(format!("there is no slot {slot}")))?;
         let Export { records, next } = self.journal(&journal)?.export(cut, slot, complete).await.map_err(refusal)?;
-        Ok(Response::new(ExportResponse { records, next: next.into_iter().collect() }))
+        let (records, size) = compress(records, may_compress).await;
+        Ok(Response::new(ExportResponse { records, next: next.into_iter().collect(), size }))
+    }
+
+    async fn known_series(
+        &self,
+        request: Request<KnownSeriesRequest>,
+    ) -> Result<Response<KnownSeriesResponse>, Status> {
+        let KnownSeriesRequest { journal, stream, series } = request.into_inner();
+        let external = record::labels(&stream).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let known = self.journal(&journal)?.own_series(&external, ids(&series)).await;
+        Ok(Response::new(KnownSeriesResponse { series: known.concat().into() }))
     }
 
     async fn current_slots(

@@ -1,7 +1,8 @@
 //! A member of a journal.
 
 use crate::owner::Progress;
-use crate::writer::{Inbox, Tails};
+use crate::tails::Tails;
+use crate::writer::Inbox;
 use crate::{Blocks, Catalog, JournalMetrics, Peers, Storage, Timing};
 use farview_head::Head;
 use farview_model::Slots;

@@ -13,6 +13,7 @@ pub struct JournalMetrics {
     pub(crate) logs_ended: Counter,
     pub(crate) skipped: Counter,
     pub(crate) recounts: Counter,
+    pub(crate) conflicts: Counter,
     pub(crate) cut_failures: Counter,
     pub(crate) uploads: Counter,
     pub(crate) upload_failures: Counter,
@@ -57,6 +58,7 @@ impl JournalMetrics {
                 "Number of slots of a cut for which the owners had different numbers of samples",
                 &this.recounts,
             ),
+            ("conflicts", "Number of samples that were dropped for another value at the same time", &this.conflicts),
             ("cut_failures", "Number of failed attempts to write the blocks of a cut", &this.cut_failures),
         ] {
             group.register(name, help, counter.clone());

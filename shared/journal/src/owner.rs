@@ -6,8 +6,9 @@ use crate::reader::{Position, Reader};
 use crate::storage::snapshot_folder;
 use crate::timing::elapsed;
 use crate::{Export, Journal, compute};
+use farview_head::record::SeriesId;
 use farview_model::{Labels, Slots};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Mutex, watch};
@@ -68,10 +69,38 @@ impl Journal {
         self.slots().iter().filter(is_first).collect()
     }
 
-    /// Estimates the number of series of a stream in all slots from the share of this member. It is too low while slots are loaded.
-    pub fn estimate_series(&self, external: &Labels) -> u64 {
-        let own = self.head.stream(external).map_or(0, |stream| stream.usage().series as u64);
-        own * u64::from(Slots::COUNT) / u64::from(self.progress().touched.len().max(1))
+    /// Estimates the number of series in all slots from the number that this member holds. It is too low while slots are loaded.
+    pub fn in_all_slots(&self, own: usize) -> u64 {
+        own as u64 * u64::from(Slots::COUNT) / u64::from(self.progress().touched.len().max(1))
+    }
+
+    /// Returns those of some series that this member holds.
+    pub(crate) async fn own_series(&self, external: &Labels, mut series: Vec<SeriesId>) -> Vec<SeriesId> {
+        let Some(stream) = self.head.stream(external) else { return Vec::new() };
+        compute(move || {
+            stream.keep_known(&mut series);
+            series
+        })
+        .await
+    }
+
+    /// Returns those of some series of a stream that their owners hold. Each series is given with its slot. If no owner answers, it
+    /// counts as unknown.
+    pub async fn known_series(&self, external: &Labels, mut series: Vec<(u8, SeriesId)>) -> HashSet<SeriesId> {
+        let (own, mut known) = (self.slots(), HashSet::new());
+        let local = series.extract_if(.., |(slot, _)| own.contains(*slot)).map(|(_, id)| id).collect();
+        known.extend(self.own_series(external, local).await);
+        for (name, slots) in self.peers.members() {
+            let theirs: Vec<SeriesId> =
+                series.iter().filter(|(slot, _)| slots.contains(*slot)).map(|(_, id)| *id).collect();
+            if !theirs.is_empty()
+                && let Ok(found) = self.peers.known_series(&name, external, &theirs).await
+            {
+                known.extend(found);
+                series.retain(|(slot, _)| !slots.contains(*slot));
+            }
+        }
+        known
     }
 
     /// Fails unless this member has held `slots` all the time since `before`.

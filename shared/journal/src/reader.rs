@@ -1,12 +1,13 @@
 //! Reads the logs into the memory, for a set of slots.
 
 use crate::catalog::{Cut, State};
-use crate::error::Result;
+use crate::error::{JournalError, Result};
 use crate::segment::{self, Segment};
 use crate::storage::{key, log_folder};
 use crate::timing::elapsed;
-use crate::{Journal, compute};
+use crate::{Form, Journal, Recent, compute};
 use bytes::Bytes;
+use farview_head::record::SeriesId;
 use farview_model::Slots;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,12 +124,25 @@ impl Journal {
         Ok(())
     }
 
-    pub(crate) async fn add(&self, cut: u64, records: Bytes, slots: Slots) -> Result<()> {
-        if !records.is_empty() {
-            let head = Arc::clone(&self.head);
-            compute(move || head.add(cut, &records, slots)).await?;
+    /// Adds records to the memory. Returns the series whose labels are needed first.
+    pub(crate) async fn add(&self, cut: u64, records: Bytes, slots: Slots) -> Result<Vec<SeriesId>> {
+        if records.is_empty() {
+            return Ok(Vec::new());
         }
-        Ok(())
+        let head = Arc::clone(&self.head);
+        let added = compute(move || head.add(cut, &records, slots)).await?;
+        self.metrics.conflicts.inc_by(added.conflicts);
+        Ok(added.unknown)
+    }
+
+    /// Returns the newest records of a log that this member writes.
+    pub(crate) async fn recent(&self, log: u64, next: u64, slots: Slots, form: Form) -> Result<Recent> {
+        let segments = self.tails.since(log, next)?;
+        if segments.is_empty() {
+            segments.read(slots, &form)
+        } else {
+            compute(move || segments.read(slots, &form)).await
+        }
     }
 }
 
@@ -167,14 +181,22 @@ impl LogReader<'_> {
         Ok(())
     }
 
-    async fn ask_writer(&mut self) -> Result<()> {
+    /// Adds records from the writer. Returns the number after its last segment, and the series whose labels are needed.
+    async fn follow(&self, form: Form) -> Result<(u64, Vec<SeriesId>)> {
         let (writer, next) = (&self.cut.logs[&self.log], self.position.next);
         let recent = match *writer == self.journal.name {
-            true => self.journal.tails.since(self.log, next, self.slots)?,
-            false => self.journal.peers.follow(writer, self.log, next, self.slots).await?,
+            true => self.journal.recent(self.log, next, self.slots, form).await?,
+            false => self.journal.peers.follow(writer, self.log, next, self.slots, form).await?,
         };
-        self.journal.add(self.cut.number, recent.records, self.slots).await?;
-        self.position.advance(recent.next);
+        Ok((recent.next, self.journal.add(self.cut.number, recent.records, self.slots).await?))
+    }
+
+    async fn ask_writer(&mut self) -> Result<()> {
+        let (next, unknown) = self.follow(Form::Short).await?;
+        if !unknown.is_empty() && !self.follow(Form::Named(unknown)).await?.1.is_empty() {
+            return Err(JournalError::Unavailable("the writer has not sent the labels of a series".to_owned()));
+        }
+        self.position.advance(next);
         self.position.answered = Instant::now();
         // The segments from here on are new, and a listing would delay a round.
         self.position.listed.get_or_insert(0);
@@ -230,9 +252,11 @@ impl LogReader<'_> {
     /// Adds the records of a segment. Returns false for the end marker.
     async fn add_object(&self, object: Bytes) -> Result<bool, String> {
         let (head, cut, slots) = (Arc::clone(&self.journal.head), self.cut.number, self.slots);
+        let conflicts = self.journal.metrics.conflicts.clone();
         let add = move || match segment::decode(&object)? {
             Segment::Records(records) => {
-                head.add(cut, &records, slots).map(|()| true).map_err(|error| error.to_string())
+                conflicts.inc_by(head.add(cut, &records, slots).map_err(|error| error.to_string())?.conflicts);
+                Ok(true)
             }
             Segment::End => Ok(false),
         };

@@ -132,6 +132,15 @@ fn records(mut rest: &[u8]) -> Result<Vec<u8>, &'static str> {
     records.filter(|records| records.len() == size).ok_or("it cannot be decompressed")
 }
 
+/// Reads bytes as the content of a segment or snapshot, and returns its records. The fuzz target uses it to get past the checksum.
+pub fn read_any(content: &[u8]) -> Option<Vec<u8>> {
+    let object = with_checksum(content);
+    match decode(&object) {
+        Ok(Segment::Records(records)) => Some(records),
+        _ => decode_snapshot(&object).ok().map(|export| export.records.into()),
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -173,12 +182,12 @@ mod tests {
             *at.get_mut(&mut object) ^= change;
             prop_assert!(decode(&object).is_err());
             // With a matching checksum, the damage reaches the rest of the decoder, which must not panic.
-            let _ = decode(&with_checksum(&object[8..]));
+            read_any(&object[8..]);
             let export = Export { records: batch().records.into(), next: [(2, 7), (3, 1)].into() };
             let mut snapshot = encode_snapshot(&export).unwrap().to_vec();
             *at.get_mut(&mut snapshot) ^= change;
             prop_assert!(decode_snapshot(&snapshot).is_err());
-            let _ = decode_snapshot(&with_checksum(&snapshot[8..]));
+            read_any(&snapshot[8..]);
         }
     }
 }

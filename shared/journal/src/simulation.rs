@@ -187,8 +187,7 @@ fn no_acknowledged_sample_is_lost_or_hidden() {
 #[test]
 fn samples_are_lost_or_hidden_without_each_safeguard() {
     let is_needed = |safeguard: &Safeguard| {
-        // Few seeds need `WholeCut`. One of them comes first, which saves most of the time.
-        let failure = [44].into_iter().chain(0..60).find_map(|seed| {
+        let failure = (0..60).find_map(|seed| {
             Some((seed, run(seed, Some(*safeguard), MEMBERS).err().filter(|error| error != UNFINISHED)?))
         });
         println!("{safeguard:?}: {failure:?}");

@@ -5,15 +5,16 @@ use crate::storage::{key, log_folder};
 use crate::timing::{MAX_LAG, elapsed};
 use crate::{Cut, Journal, JournalError, compute, window_of};
 use async_trait::async_trait;
-use farview_head::{SeriesRef, Stream};
+use farview_head::record::SeriesId;
+use farview_head::{Selection, SeriesRef, Stream};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{ExternalLabels, Labels, Matcher, Slots, TimeRange, Warnings};
 use farview_series::{ChunkSeries, Source};
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, PartialResponse, SelectRequest, SelectStream, Stop, Store,
-    StoreError,
+    AnswerLimits, AnswerWriter, Frame, LabelsAnswer, LabelsRequest, Notice, PartialResponse, SelectRequest,
+    SelectStream, Stop, Store, StoreError,
 };
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -32,7 +33,11 @@ pub struct JournalStore {
     journal: Arc<Journal>,
     limits: AnswerLimits,
     searches: Arc<Semaphore>,
+    remarks: Option<Remarks>,
 }
+
+/// Returns what the service of a member has to say about the series for a request.
+pub type Remarks = Arc<dyn Fn(&SelectRequest) -> Vec<Notice> + Send + Sync>;
 
 /// The data from which a request is answered.
 struct Scope {
@@ -47,7 +52,7 @@ struct Found {
     labels: Labels,
     replica: Labels,
     stream: Arc<Stream>,
-    series: SeriesRef,
+    series: SeriesId,
 }
 
 fn unavailable(text: String) -> StoreError {
@@ -67,6 +72,20 @@ impl Journal {
         let dropped_until =
             |cut: &Cut| Some(cut.done.filter(|done| *done <= dropped_before)?.min(cut.range().maxt) + 1);
         self.catalog.state().cuts.values().filter_map(dropped_until).fold(window_of(dropped_before), i64::max)
+    }
+
+    /// Returns the times whose samples have left the memory, if there are any.
+    pub fn dropped(&self) -> Option<TimeRange> {
+        let state = self.catalog.state();
+        let is_dropped =
+            |cut: &&Cut| cut.done.is_some_and(|done| elapsed(done, self.now()) >= self.timing.keep_samples);
+        let first = state
+            .cuts
+            .values()
+            .filter(is_dropped)
+            .map(|cut| cut.window)
+            .chain(state.has_deleted_cuts().then_some(i64::MIN));
+        Some(TimeRange::new(first.min()?, self.complete_from() - 1))
     }
 
     /// Describes the samples that this member should have and may lack, and a wrong clock.
@@ -129,7 +148,13 @@ impl Journal {
 impl JournalStore {
     /// Creates the StoreAPI of a member.
     pub fn new(journal: Arc<Journal>, limits: AnswerLimits) -> Self {
-        Self { journal, limits, searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)) }
+        Self { journal, limits, searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)), remarks: None }
+    }
+
+    /// Adds notices to the answers with series.
+    #[must_use]
+    pub fn with_remarks(self, remarks: Remarks) -> Self {
+        Self { remarks: Some(remarks), ..self }
     }
 
     /// Returns the journal that it serves.
@@ -191,7 +216,7 @@ impl JournalStore {
     async fn search<T: Send + 'static>(
         &self,
         (matchers, range, slots): (Vec<Matcher>, TimeRange, Slots),
-        collect: impl FnOnce(Vec<(Arc<Stream>, Vec<SeriesRef>)>) -> T + Send + 'static,
+        collect: impl FnOnce(Vec<(Arc<Stream>, Selection)>) -> T + Send + 'static,
     ) -> T {
         let turn = Arc::clone(&self.searches).acquire_owned().await;
         let streams = self.journal.head.streams();
@@ -222,13 +247,17 @@ impl JournalStore {
             let is_kept = |name: &str| !replica_labels.iter().any(|replica| replica == name);
             let mut found = BTreeSet::new();
             for (stream, series) in &streams {
-                let sets = series.iter().map(|series| &series.labels).chain([stream.external()]);
+                let external = stream.external();
                 match &label {
                     None => {
-                        found.extend(sets.flat_map(Labels::iter).map(|(name, _)| name).filter(|name| is_kept(name)))
+                        let names: HashSet<&str> =
+                            series.iter().flat_map(SeriesRef::pairs).map(|(name, _)| name).collect();
+                        found.extend(
+                            names.into_iter().chain(external.iter().map(|(name, _)| name)).filter(|name| is_kept(name)),
+                        );
                     }
                     Some(name) if is_kept(name) => {
-                        found.extend(sets.filter_map(|own| stream.external().get(name).or(own.get(name))))
+                        found.extend(series.iter().filter_map(|own| external.get(name).or_else(|| own.get(name))));
                     }
                     Some(_) => {}
                 }
@@ -241,17 +270,27 @@ impl JournalStore {
     }
 }
 
-impl farview_leaf::LeafStore for JournalStore {}
+impl farview_leaf::LeafStore for JournalStore {
+    fn separates_replicas(&self, slots: Option<Slots>) -> bool {
+        slots.is_some_and(|slots| slots != Slots::ALL)
+    }
+}
 
 #[async_trait]
 impl Store for JournalStore {
     async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
-        let scope = self.scope(request.slots, request.range).await?;
+        let (mut scope, mut infos) = (self.scope(request.slots, request.range).await?, Vec::new());
+        for notice in self.remarks.iter().flat_map(|remarks| remarks(&request)) {
+            match notice {
+                Notice::Warning(text) => scope.missing.push(text),
+                Notice::Info(text) => infos.extend(request.remark(text)),
+            }
+        }
         let (selection, copy) = ((request.matchers.clone(), request.range, scope.slots), request.clone());
         let found = self.search(selection, move |streams| in_order(streams, &copy)).await;
         let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
         tokio::spawn(async move {
-            if let Err(Stop::Failed(error)) = send(&journal, &request, scope, found, &mut answer).await {
+            if let Err(Stop::Failed(error)) = send(&journal, &request, (scope, infos), found, &mut answer).await {
                 answer.fail(error).await;
             }
         });
@@ -268,15 +307,20 @@ impl Store for JournalStore {
     }
 }
 
-fn in_order(streams: Vec<(Arc<Stream>, Vec<SeriesRef>)>, request: &SelectRequest) -> Vec<Found> {
+fn in_order(streams: Vec<(Arc<Stream>, Selection)>, request: &SelectRequest) -> Vec<Found> {
     let is_replica = |name: &str| request.without_replica_labels.iter().any(|label| label == name);
     let mut found = Vec::new();
     for (stream, series) in streams {
-        for series in series {
-            let all = series.labels.with(stream.external());
+        for series in series.iter() {
+            let all = series.labels().with(stream.external());
             let labels = all.without(is_replica);
             if request.shard.as_ref().is_none_or(|shard| shard.matches(&labels)) {
-                found.push(Found { labels, replica: all.only(is_replica), stream: Arc::clone(&stream), series });
+                found.push(Found {
+                    labels,
+                    replica: all.only(is_replica),
+                    stream: Arc::clone(&stream),
+                    series: series.id(),
+                });
             }
         }
     }
@@ -287,15 +331,21 @@ fn in_order(streams: Vec<(Arc<Stream>, Vec<SeriesRef>)>, request: &SelectRequest
 async fn send(
     journal: &Journal,
     request: &SelectRequest,
-    scope: Scope,
+    (scope, infos): (Scope, Vec<Frame>),
     found: Vec<Found>,
     answer: &mut AnswerWriter,
 ) -> Result<(), Stop> {
     for text in scope.missing {
         answer.missing(unavailable(text)).await?;
     }
-    let clash = found.windows(2).find(|pair| pair[0].labels == pair[1].labels && pair[0].replica == pair[1].replica);
-    let text = |pair: &[Found]| {
+    for info in infos {
+        answer.frame(info).await?;
+    }
+    // In different streams, it is one series whose replica label has become an external label.
+    let is_clash =
+        |[a, b]: &&[Found; 2]| Arc::ptr_eq(&a.stream, &b.stream) && a.labels == b.labels && a.replica == b.replica;
+    let clash = found.array_windows().find(is_clash);
+    let text = |pair: &[Found; 2]| {
         format!("several series became {}, because external labels replace their own labels", pair[0].labels)
     };
     if let Some(remark) = clash.and_then(|pair| request.remark(text(pair))) {

@@ -207,7 +207,7 @@ fn recount(mut exports: Vec<Export>, slot: u8) -> Result<(Bytes, Option<Vec<u64>
         let counts: Vec<u64> = exports.iter().map(|export| count_samples(&export.records)).collect::<Result<_, _>>()?;
         if counts.iter().any(|count| *count != counts[0]) {
             let head = Head::new(0);
-            exports.iter().try_for_each(|export| head.add(0, &export.records, Slots::ALL))?;
+            exports.iter().try_for_each(|export| head.add(0, &export.records, Slots::ALL).map(drop))?;
             return Ok((head.export(0, slot).into(), Some(counts)));
         }
     }

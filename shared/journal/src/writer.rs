@@ -4,14 +4,13 @@ use crate::error::{JournalError, Result};
 use crate::segment::{self, Batch, MAX_BATCH_BYTES};
 use crate::sizing::Sizing;
 use crate::storage::{key, log_folder};
+use crate::tails::{TAIL_AGE, Written};
 use crate::timing::{MAX_LAG, elapsed};
-use crate::{Journal, Recent, compute};
+use crate::{Journal, compute};
 use bytes::Bytes;
-use farview_head::record::copy_slots;
-use farview_model::Slots;
-use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
+use futures::{StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -25,9 +24,8 @@ const SLOW: Duration = Duration::from_millis(500);
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// A log that was not written for this time is given up, long before an end marker in it is deleted.
 const MAX_IDLE: Duration = Duration::from_hours(24);
-/// Time and size in bytes up to which written segments are kept for the owners. Owners that are further behind read the bucket.
-const TAIL_AGE: Duration = Duration::from_secs(4);
-const TAIL_BYTES: usize = 64 << 20;
+/// Maximum number of windows of a request that are written at a time.
+const CONCURRENT_WINDOWS: usize = 8;
 const NO_ANSWER: &str = "the bucket is slow or unavailable";
 
 struct Request {
@@ -100,55 +98,6 @@ impl Queue {
     }
 }
 
-/// The newest segments of the logs that this member writes.
-#[derive(Default)]
-pub(crate) struct Tails(Mutex<BTreeMap<u64, Tail>>);
-
-#[derive(Default)]
-struct Tail {
-    /// The records of the segments before `next`.
-    segments: VecDeque<(Instant, Bytes)>,
-    next: u64,
-}
-
-impl Tails {
-    /// Returns the records of `slots` in all acknowledged segments of a log from `next` on.
-    pub(crate) fn since(&self, log: u64, next: u64, slots: Slots) -> Result<Recent> {
-        let segments = self.0.lock().get(&log).and_then(|tail| {
-            let skipped = tail.segments.len().checked_sub(tail.next.saturating_sub(next) as usize)?;
-            Some(tail.segments.range(skipped..).map(|(_, records)| records.clone()).collect::<Vec<_>>())
-        });
-        let segments = segments
-            .ok_or_else(|| JournalError::Unavailable(format!("segment {next} of log {log} is not in memory")))?;
-        let mut records = Vec::new();
-        segments.iter().try_for_each(|segment| copy_slots(segment, slots, &mut records))?;
-        Ok(Recent { records: records.into(), next: next + segments.len() as u64 })
-    }
-
-    fn push(&self, log: &Log, records: Bytes) {
-        let mut tails = self.0.lock();
-        let tail = tails.entry(log.number).or_default();
-        tail.segments.push_back((Instant::now(), records));
-        tail.next = log.next;
-    }
-
-    fn forget(&self, log: &Log) {
-        self.0.lock().remove(&log.number);
-    }
-
-    fn trim(&self) {
-        let mut bytes = 0;
-        for tail in self.0.lock().values_mut() {
-            let fits = |(written, records): &&(Instant, Bytes)| {
-                bytes += records.len();
-                written.elapsed() < TAIL_AGE && bytes <= TAIL_BYTES
-            };
-            let dropped = tail.segments.len() - tail.segments.iter().rev().take_while(fits).count();
-            tail.segments.drain(..dropped);
-        }
-    }
-}
-
 impl Journal {
     /// Writes samples of the window that starts at `window`, and returns when they are durable. The caller limits the size of all batches
     /// that wait.
@@ -170,6 +119,16 @@ impl Journal {
         Err(JournalError::Unavailable(format!(
             "the samples were not stored within {limit:?} (--farview.journal-timeout): {reason}"
         )))
+    }
+
+    /// Like [`Journal::write`], for the samples of several windows. Only a few are written at a time, because each new window needs the
+    /// next entry of the catalog, for which other requests wait too.
+    ///
+    /// # Errors
+    /// The first error.
+    pub async fn write_all(&self, batches: BTreeMap<i64, Batch>) -> Result<()> {
+        let writes = futures::stream::iter(batches).map(|(window, batch)| self.write(window, batch));
+        writes.buffer_unordered(CONCURRENT_WINDOWS).try_collect().await
     }
 
     /// Returns why the segments of this member are not written, if senders have been waiting for more than a moment.
@@ -197,8 +156,7 @@ impl Journal {
 
     /// Ends the logs of this member, so that the others need not wait for it.
     pub async fn end_logs(&self) {
-        let tails = std::mem::take(&mut *self.tails.0.lock());
-        let keys: Vec<String> = tails.iter().map(|(log, tail)| key(&log_folder(*log), tail.next)).collect();
+        let keys: Vec<String> = self.tails.take().map(|(log, next)| key(&log_folder(log), next)).collect();
         // After an error, another member ends the log.
         join_all(keys.iter().map(|key| self.storage.create(key, segment::end_marker()))).await;
     }
@@ -215,7 +173,7 @@ impl Journal {
                 let is_open = |log: &Log| state.open_cut(window).is_some_and(|cut| cut.logs.contains_key(&log.number));
                 let unusable =
                     queue.idle.extract_if(.., |log| !is_open(log) || elapsed(log.used, self.now()) > MAX_IDLE);
-                unusable.for_each(|log| self.tails.forget(&log));
+                unusable.for_each(|log| self.tails.forget(log.number));
                 queue.waiting.retain(|request| !request.written.is_closed());
                 while queue.due(self.timing.interval, &sizing, now).is_some_and(|due| due <= now) {
                     let (log, (batch, senders)) = (queue.idle.pop(), queue.start_segment(&sizing, now));
@@ -248,30 +206,31 @@ impl Journal {
         batch: Batch,
         senders: Vec<oneshot::Sender<()>>,
     ) -> Option<Log> {
-        let (object, batch) = compute(move || (segment::encode(&batch), batch)).await;
+        let samples = batch.samples;
+        let written = compute(move || Written::new(&batch)).await;
         let started = self.now();
         let attempts = async {
-            let object = object.inspect_err(|error| tracing::error!(%error, "cannot compress a segment")).ok()?;
-            while let Err(error) = self.create_segment(window, &mut log, &object).await {
+            let written = written.inspect_err(|error| tracing::error!(%error, "cannot compress a segment")).ok()?;
+            while let Err(error) = self.create_segment(window, &mut log, &written.object).await {
                 self.note_failure(started, Some(error.to_string()));
                 sleep(RETRY_DELAY).await;
             }
-            Some(object.len())
+            Some(written)
         };
-        let Ok(Some(size)) = timeout(self.timing.write_timeout, attempts).await else {
+        let Ok(Some(written)) = timeout(self.timing.write_timeout, attempts).await else {
             // The segment may still be created, so the next free number of the log is unknown.
-            log.inspect(|log| self.tails.forget(log));
+            log.inspect(|log| self.tails.forget(log.number));
             self.note_failure(started, None);
             self.metrics.write_failures.inc();
             return None;
         };
         let log = log?;
+        self.metrics.segment_bytes.inc_by(written.object.len() as u64);
         // Owners rely on the tail to have all acknowledged segments.
-        self.tails.push(&log, batch.records.into());
+        self.tails.push(log.number, log.next, written);
         *self.inbox.failure.lock() = None;
         self.metrics.segments.inc();
-        self.metrics.segment_bytes.inc_by(size as u64);
-        self.metrics.samples.inc_by(batch.samples);
+        self.metrics.samples.inc_by(samples);
         for sender in senders {
             let _ = sender.send(());
         }
@@ -286,7 +245,7 @@ impl Journal {
                     return Ok(());
                 }
                 // The log has an end marker.
-                self.tails.forget(log);
+                self.tails.forget(log.number);
                 *current = None;
             }
             let number = self.catalog.append(|state| Some(state.new_log(window, &self.name))).await?;

@@ -155,7 +155,13 @@ impl LeafSource {
 
     /// Fails if the values of a series depend on steps that this leaf does not evaluate. After a change of the replica, native
     /// histograms keep the lower of both resolutions until the end of the query.
+    ///
+    /// It also fails if the series is a replica, and the others may be at another leaf.
     fn check_divisible(&self, series: &ChunkSeries) -> Result<(), StoreError> {
+        let is_replica = |chunk: &AggrChunk| chunk.source.as_ref().is_some_and(|source| !source.replica.is_empty());
+        if self.store.separates_replicas(self.request.slots) && series.chunks.iter().any(is_replica) {
+            return Err(StoreError::new(ErrorKind::Execution, "other receivers may have replicas of a series"));
+        }
         let has_histograms = |chunk: &AggrChunk| matches!(&chunk.data, ChunkData::Raw(raw) if !raw.encoding.is_float());
         if self.request.fragment.grid.margins != [0; 2]
             && series.chunks.iter().any(has_histograms)

@@ -14,6 +14,11 @@ pub trait LeafStore: Store {
         false
     }
 
+    /// Reports whether other replicas of a series in these slots may be in other slots.
+    fn separates_replicas(&self, _: Option<Slots>) -> bool {
+        false
+    }
+
     /// Evaluates an aggregation without the engine. Returns `None` if the store cannot do that with the same result.
     fn aggregate<'a>(&'a self, _: &'a LeafRequest, _: &'a SimpleAggregation) -> BoxFuture<'a, Option<SimpleAnswer>> {
         Box::pin(async { None })

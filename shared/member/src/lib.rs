@@ -22,6 +22,8 @@ use std::time::Duration;
 const OWNERS: usize = 2;
 /// The minimum time between two segments in a folder, in which writes are fast and free.
 pub const FOLDER_INTERVAL: Duration = Duration::from_millis(50);
+/// Time in which query services learn of new slots of a member.
+const ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(10);
 /// Maximum time for ending the logs at shutdown.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -42,6 +44,8 @@ pub struct MemberSettings {
     pub instance_id: String,
     /// Time to wait for a member that has disappeared before the others take over its series.
     pub hold: Duration,
+    /// The zone of the member, or an empty string.
+    pub zone: String,
     /// The other members. Without any service, the member is alone.
     pub siblings: Siblings,
 }
@@ -84,12 +88,24 @@ impl Membership {
     /// If the TLS files or the DNS settings are invalid.
     pub fn new(group: String, settings: MemberSettings, grpc: &GrpcFlags, process: &Process) -> anyhow::Result<Self> {
         let name = settings.name.clone().unwrap_or(format!("{}:{}", host_name()?, grpc.address.port()));
-        let shards = Shards::new(Member { group, name, replicas: OWNERS, hold: settings.hold });
+        let shards = Shards::new(Member { group, name, replicas: OWNERS, hold: settings.hold, zone: settings.zone });
         let siblings = Some(settings.siblings).filter(|siblings| !siblings.services.is_empty());
         let peers = siblings.map(|siblings| siblings.follow(grpc, process)).transpose()?;
         peers.iter().for_each(|peers| peers.report_to(&process.facts));
         let members = Members::new(peers, shards.clone(), settings.instance_id, settings.name_flag);
         Ok(Self { shards, members: Arc::new(members) })
+    }
+
+    /// Tells the other members to take over, and returns when queries no longer need this one.
+    pub async fn hand_over(self) {
+        self.shards.leave();
+        if self.shards.is_needed() {
+            tracing::info!("serving until other members have loaded the series of this one");
+            while self.shards.is_needed() {
+                tokio::time::sleep(Duration::from_secs(1)).await;
+            }
+            tokio::time::sleep(ANNOUNCEMENT_DELAY).await;
+        }
     }
 }
 

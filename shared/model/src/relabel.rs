@@ -204,6 +204,19 @@ impl RelabelConfig {
         self.action
     }
 
+    /// Returns an upper bound for the size of the labels after this rule, in bytes.
+    pub fn max_result_bytes(&self, labels: &Labels) -> usize {
+        let texts = [&self.target_label, &self.replacement_text];
+        // A letter in another case can have three times as many bytes.
+        let copies = 3 + texts.iter().map(|text| text.matches('$').count()).sum::<usize>();
+        let (size, fixed) = (labels.size_bytes(), texts.iter().map(|text| text.len() + 8).sum::<usize>());
+        if self.action == RelabelAction::LabelMap {
+            return size.saturating_mul(copies).saturating_add(labels.len() * fixed);
+        }
+        let source = self.source_labels.iter().map(|name| labels.get(name).map_or(0, str::len) + self.separator.len());
+        source.sum::<usize>().saturating_mul(copies).saturating_add(size + fixed)
+    }
+
     /// Applies the rule. Returns false if the label set is dropped.
     fn apply(&self, labels: &mut LabelsBuilder) -> bool {
         let source = self

@@ -257,22 +257,40 @@ fn check_limit(cx: &Context<'_>, count: usize, unit: &'static str) -> Result<(),
     if cx.limit > 0 && count > cx.limit { Err(EvalError::Limit { limit: cx.limit, count, unit }) } else { Ok(()) }
 }
 
+/// Size up to which each alert gets its labels and annotations, in bytes.
+const SHORT_TEXT_BYTES: usize = 4 << 10;
+/// Maximum size of the rest of longer texts, for all alerts of a rule, in bytes. Further alerts fire with an error as their text.
+const MAX_LONG_BYTES: usize = 16 << 20;
+
 /// Expands the templates of a rule for one evaluation.
 pub(crate) struct Expander<'a, 'q> {
     rule: &'a Alerting,
     environment: Environment<'a, 'q>,
     output: Output,
+    /// The size of all texts beyond [`SHORT_TEXT_BYTES`].
+    long_bytes: usize,
 }
 
 impl<'a, 'q> Expander<'a, 'q> {
     pub(crate) fn new(rule: &'a Alerting, cx: &Context<'a>, query: &'a mut QueryFn<'q>) -> Self {
-        Self { rule, environment: Environment::new(cx.t, cx.external_url, query), output: Output::default() }
+        Self {
+            rule,
+            environment: Environment::new(cx.t, cx.external_url, query),
+            output: Output::default(),
+            long_bytes: 0,
+        }
     }
 
     fn expand(&mut self, text: &str, data: &Value) -> String {
         let Some(template) = self.rule.templates.get(text) else { return text.to_owned() };
         self.output.template_expansions += 1;
-        template.expand(data, &mut self.environment).unwrap_or_else(|error| {
+        let expanded = template.expand(data, &mut self.environment).map_err(|error| error.to_string());
+        let within_limit = expanded.and_then(|text| {
+            self.long_bytes += text.len().saturating_sub(SHORT_TEXT_BYTES);
+            let fits = text.len() <= SHORT_TEXT_BYTES || self.long_bytes <= MAX_LONG_BYTES;
+            fits.then_some(text).ok_or_else(|| "the long texts of all alerts of this rule exceed 16 MiB".to_owned())
+        });
+        within_limit.unwrap_or_else(|error| {
             let error = format!("error executing template {}: {error}", template.name());
             let text = format!("<error expanding template: {error}>");
             self.output.template_errors.push(error);

@@ -13,6 +13,7 @@ pub mod dedup;
 pub mod downsample;
 pub mod label_rewriter;
 pub mod merge;
+pub mod precedence;
 pub mod reader;
 mod reading;
 mod source;

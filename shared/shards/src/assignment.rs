@@ -22,6 +22,8 @@ pub struct Member {
     /// Time to wait for a member that has disappeared before the others take over its slots. Slots that were handed over are served for half
     /// of this time, because queries poll the Info API only every few seconds.
     pub hold: Duration,
+    /// Its zone, or an empty string. If all members have one, the first two owners of a slot are in different zones.
+    pub zone: String,
 }
 
 /// The share of a member.
@@ -39,6 +41,8 @@ pub struct Division {
 #[derive(Debug, Clone, PartialEq)]
 struct Other {
     announced: Slots,
+    zone: String,
+    is_leaving: bool,
     seen: Instant,
     live: bool,
 }
@@ -55,6 +59,8 @@ struct SlotAssignment {
     announced: Slots,
     /// Slots that were handed over, with the time until which they are still served.
     draining: BTreeMap<u8, Instant>,
+    /// Whether this member shuts down. Its slots then stay as they are.
+    is_leaving: bool,
 }
 
 impl SlotAssignment {
@@ -66,26 +72,57 @@ impl SlotAssignment {
             loaded: Slots::NONE,
             announced: Slots::NONE,
             draining: BTreeMap::new(),
+            is_leaving: false,
         }
     }
 
-    /// Updates the state of the other members, given the announced slots of those that respond.
-    fn update_others(&mut self, live: BTreeMap<String, Slots>, now: Instant) {
+    /// Updates the state of the other members, given the announcements of those that respond.
+    fn update_others(&mut self, live: Vec<ShardsInfo>, now: Instant) {
         self.others.values_mut().for_each(|other| other.live = false);
-        for (name, announced) in live {
-            self.others.insert(name, Other { announced, seen: now, live: true });
+        for ShardsInfo { member, slots, zone, is_leaving, .. } in live {
+            self.others.insert(member, Other { announced: slots, zone, is_leaving, seen: now, live: true });
         }
         let hold = self.member.hold;
-        self.others.retain(|_, other| other.live || now.duration_since(other.seen) < hold);
+        self.others.retain(|_, other| other.live || !other.is_leaving && now.duration_since(other.seen) < hold);
     }
 
     fn owned_by(&self, name: &str) -> Slots {
-        let members = self.others.keys().map(String::as_str).chain([self.member.name.as_str()]);
-        Slots::owned_by(name, members, self.member.replicas)
+        let staying = self.others.iter().filter(|(_, other)| !other.is_leaving);
+        let others = staying.map(|(name, other)| (name.as_str(), other.zone.as_str()));
+        let members: BTreeMap<&str, &str> = others.chain([(&*self.member.name, &*self.member.zone)]).collect();
+        let Some(&zone) = members.get(name) else { return Slots::NONE };
+        let (names, replicas) = (members.keys().copied(), self.member.replicas);
+        if replicas < 2
+            || members.values().any(|other| other.is_empty())
+            || members.values().all(|other| *other == zone)
+        {
+            return Slots::owned_by(name, names, replicas);
+        }
+        // The further owners of a slot are chosen among the members in other zones than that of the first owner.
+        let as_further = members.iter().filter(|(_, other)| **other != zone).map(|(first, its_zone)| {
+            let candidates = members.iter().filter(|(_, other)| *other != its_zone).map(|(name, _)| *name);
+            Slots::owned_by(first, names.clone(), 1).intersection(Slots::owned_by(name, candidates, replicas - 1))
+        });
+        as_further.fold(Slots::owned_by(name, names.clone(), 1), Slots::union)
+    }
+
+    fn info(&self) -> ShardsInfo {
+        let Member { group, name, zone, .. } = self.member.clone();
+        ShardsInfo {
+            group,
+            member: name,
+            slots: self.announced,
+            zone,
+            is_leaving: self.is_leaving,
+            ..ShardsInfo::default()
+        }
     }
 
     /// Acquires the slots that this member owns, and releases those that others have taken over.
     fn reassign(&mut self, now: Instant) {
+        if self.is_leaving {
+            return;
+        }
         let own = self.owned_by(&self.member.name);
         self.held = self.held.union(own);
         let going = self.held.difference(own);
@@ -162,13 +199,24 @@ impl Shards {
     /// Returns the shard information to announce, without the identities of the data.
     pub fn info(&self) -> ShardsInfo {
         let replica_labels = self.0.schemes.lock().own.clone();
-        let assignment = self.0.assignment.lock();
-        let Member { group, name, .. } = assignment.member.clone();
-        ShardsInfo { group, member: name, slots: assignment.announced, identities: Vec::new(), replica_labels }
+        ShardsInfo { replica_labels, ..self.0.assignment.lock().info() }
     }
 
-    /// Divides the slots again, given the slots that the other members announce.
-    pub fn update(&self, live: BTreeMap<String, Slots>) -> Division {
+    /// Tells the other members to take over the slots of this one, which serves them until it stops.
+    pub fn leave(&self) {
+        self.0.assignment.lock().is_leaving = true;
+    }
+
+    /// Returns whether members that stay still have to load slots that only leaving members serve.
+    pub fn is_needed(&self) -> bool {
+        let assignment = self.0.assignment.lock();
+        let staying = assignment.others.values().filter(|other| other.live && !other.is_leaving);
+        let served = staying.map(|other| other.announced).reduce(Slots::union);
+        served.is_some_and(|served| !served.contains_all(assignment.announced))
+    }
+
+    /// Divides the slots again, given the announcements of the other members.
+    pub fn update(&self, live: Vec<ShardsInfo>) -> Division {
         let mut assignment = self.0.assignment.lock();
         let now = Instant::now();
         assignment.update_others(live, now);
@@ -193,7 +241,7 @@ mod tests {
     const HOLD: Duration = Duration::from_secs(60);
 
     fn member(name: &str) -> Member {
-        Member { group: "g".to_owned(), name: name.to_owned(), replicas: 2, hold: HOLD }
+        Member { group: "g".to_owned(), name: name.to_owned(), replicas: 2, hold: HOLD, zone: String::new() }
     }
 
     /// Simulates several stores, which by default see each other and load blocks immediately.
@@ -216,11 +264,10 @@ mod tests {
         /// Simulates one round. Returns the slots that no store announces.
         fn round(&mut self, load: bool) -> Slots {
             self.now += Duration::from_secs(5);
-            let announced: BTreeMap<String, Slots> =
-                self.stores.iter().map(|(name, store)| ((*name).to_owned(), store.announced)).collect();
+            let announced: Vec<ShardsInfo> = self.stores.values().map(SlotAssignment::info).collect();
             for (name, store) in &mut self.stores {
                 let mut live = announced.clone();
-                live.remove(*name);
+                live.retain(|other| other.member != *name);
                 store.update_others(live, self.now);
                 store.reassign(self.now);
                 if load {
@@ -307,5 +354,32 @@ mod tests {
         assert!(!store.draining.is_empty());
         let draining: Slots = store.draining.keys().copied().collect();
         assert!(store.loaded.contains_all(draining) && store.announced.intersection(draining).is_empty());
+    }
+
+    #[test]
+    fn the_owners_of_a_slot_are_in_different_zones() {
+        let mut world = World::new();
+        for name in ["a1", "a2", "a3", "b1", "c1"] {
+            world.stores.insert(name, SlotAssignment::new(Member { zone: name[..1].to_owned(), ..member(name) }));
+        }
+        (0..20).for_each(|_| _ = world.round(true));
+        for slot in Slots::ALL.iter() {
+            let owners = world.stores.values().filter(|store| store.held.contains(slot));
+            let zones: Vec<&str> = owners.map(|store| store.member.zone.as_str()).collect();
+            assert!(zones.len() == 2 && zones[0] != zones[1], "slot {slot}: {zones:?}");
+        }
+    }
+
+    #[test]
+    fn leaving_members_serve_their_slots_while_the_others_load_them() {
+        let mut world = World::new();
+        ["a", "b", "c"].into_iter().for_each(|name| world.start(name));
+        (0..20).for_each(|_| _ = world.round(true));
+        ["a", "b"].into_iter().for_each(|name| world.stores.get_mut(name).unwrap().is_leaving = true);
+        assert_eq!(world.round(false), Slots::NONE);
+        assert_eq!(world.stores["c"].held, Slots::ALL, "it does not wait for the hold time");
+        world.round(true);
+        world.stores.retain(|_, store| !store.is_leaving);
+        assert_eq!(world.round(false), Slots::NONE);
     }
 }

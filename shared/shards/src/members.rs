@@ -3,7 +3,7 @@
 use crate::{Division, Shards};
 use farview_channels::{Channel, ServicePeers};
 use farview_model::Slots;
-use std::collections::BTreeMap;
+use farview_storeapi::ShardsInfo;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -21,8 +21,8 @@ pub struct Sibling {
     pub address: String,
     /// The slots that it announces.
     pub slots: Slots,
-    /// The external labels on which its slots do not depend.
-    pub replica_labels: Vec<String>,
+    /// Its whole announcement.
+    pub shards: ShardsInfo,
     /// The connection to it.
     pub channel: Channel,
 }
@@ -48,8 +48,9 @@ impl Members {
         loop {
             if self.peers.as_ref().is_none_or(|peers| peers.peers().is_tried()) || Instant::now() >= patience {
                 let siblings = self.siblings();
-                self.shards
-                    .update_schemes(siblings.iter().map(|one| (one.replica_labels.clone(), one.slots)).collect());
+                self.shards.update_schemes(
+                    siblings.iter().map(|one| (one.shards.replica_labels.clone(), one.slots)).collect(),
+                );
                 report(self.shards.update(self.announced(siblings)));
             }
             tokio::select! {
@@ -68,20 +69,19 @@ impl Members {
             let live = peer.live().filter(|live| live.identity.instance_id != self.instance_id)?;
             let shards = live.identity.shards.as_ref().filter(|shards| shards.group == group)?;
             let (name, address) = (shards.member.clone(), peer.address().to_string());
-            let replica_labels = shards.replica_labels.clone();
-            Some(Sibling { name, address, slots: shards.slots, replica_labels, channel: live.channel.clone() })
+            Some(Sibling { name, address, slots: shards.slots, shards: shards.clone(), channel: live.channel.clone() })
         });
         siblings.collect()
     }
 
-    /// Returns the slots that the other members announce, by name.
-    fn announced(&self, siblings: Vec<Sibling>) -> BTreeMap<String, Slots> {
+    /// Returns the announcements of the other members.
+    fn announced(&self, siblings: Vec<Sibling>) -> Vec<ShardsInfo> {
         let own = self.shards.info().member;
         let (namesakes, others): (Vec<_>, Vec<_>) = siblings.into_iter().partition(|other| other.name == own);
         for Sibling { address, .. } in namesakes {
             let flag = self.name_flag;
             tracing::error!(%address, "another member is also named {own}, so both serve the same slots; set a unique {flag} for each");
         }
-        others.into_iter().map(|other| (other.name, other.slots)).collect()
+        others.into_iter().map(|other| other.shards).collect()
     }
 }

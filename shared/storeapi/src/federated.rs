@@ -31,6 +31,8 @@ pub struct Caller {
     pub takes_infos: bool,
     /// Whether partial answers are allowed.
     pub partial_response: PartialResponse,
+    /// For metadata, the matcher for the series that the tenant may see.
+    pub restriction: Option<Matcher>,
 }
 
 /// A source of rules, targets, metadata, exemplars and TSDB statistics.

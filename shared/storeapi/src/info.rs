@@ -136,6 +136,14 @@ pub struct ShardsInfo {
     pub identities: Vec<u64>,
     /// The external labels on which the slot of a block does not depend, sorted.
     pub replica_labels: Vec<String>,
+    /// The zone of the member; empty if it is unknown.
+    pub zone: String,
+    /// Whether the member shuts down. It serves its slots until the others have them.
+    pub is_leaving: bool,
+    /// For a receiver, the external labels that all members must have in common.
+    pub common_labels: Option<Labels>,
+    /// For a receiver, the times whose samples have left its memory for blocks.
+    pub in_blocks: Option<TimeRange>,
 }
 
 /// The StoreAPI capabilities and data of an endpoint.
@@ -220,6 +228,10 @@ impl EndpointInfo {
                     slots,
                     identities: shards.identities,
                     replica_labels: shards.replica_labels,
+                    zone: shards.zone,
+                    is_leaving: shards.is_leaving,
+                    common_labels: shards.common_labels.as_ref().map(labels_from_proto),
+                    in_blocks: shards.in_blocks.first_chunk().map(|&[mint, maxt]| TimeRange::new(mint, maxt)),
                 })
             }),
             missing: farview.missing.into_iter().map(MissingData::from_proto).collect(),
@@ -285,6 +297,10 @@ impl EndpointInfo {
                     slots: shards.slots.to_string(),
                     identities: shards.identities.clone(),
                     replica_labels: shards.replica_labels.clone(),
+                    zone: shards.zone.clone(),
+                    is_leaving: shards.is_leaving,
+                    common_labels: shards.common_labels.as_ref().map(labels_to_proto),
+                    in_blocks: shards.in_blocks.iter().flat_map(|range| [range.mint, range.maxt]).collect(),
                 }),
                 missing: self.missing.iter().map(MissingData::to_proto).collect(),
                 leaf: self.leaf.as_ref().map(|all| LeafInfo { holdings: all.iter().map(Holding::to_proto).collect() }),

@@ -135,7 +135,8 @@ impl Federate {
     ) -> Result<BTreeMap<String, Vec<MetricMetadata>>, StoreError> {
         // Metrics of other tenants are removed afterwards and must not count towards the limit.
         let limit = limit.filter(|_| run.tenant.enforced.is_none());
-        let call = |_: &Endpoint, client: Client| client.metadata(metric.to_owned(), limit);
+        let label = run.tenant.enforced.as_ref().map_or("", Matcher::name);
+        let call = |_: &Endpoint, client: Client| client.metadata(metric.to_owned(), limit, label);
         let answers = self.ask(run, Api::Metadata, &[], call).await?;
         let own = self.own_metrics(run).await?;
         let mut all: BTreeMap<String, Vec<MetricMetadata>> = BTreeMap::new();

@@ -227,6 +227,13 @@ impl Grpc {
             // above.
             info.query = false;
         }
+        // Info has no tenant, so it must not show the names of any.
+        if let Some(label) = &self.tenancy.enforced_label {
+            let sets = info.label_sets.iter_mut().chain(tsdbs.iter_mut().map(|tsdb| &mut tsdb.labels));
+            let sets = sets.chain(info.missing.iter_mut().map(|missing| &mut missing.labels));
+            sets.for_each(|labels| *labels = labels.without(|name| name == label));
+            info.notices.clear();
+        }
         info.label_sets.sort_unstable();
         info.label_sets.dedup();
         tsdbs.sort_by(|a, b| a.labels.cmp(&b.labels).then(a.range.mint.cmp(&b.range.mint)));
@@ -275,7 +282,10 @@ impl FederatedApis for Grpc {
         metric: String,
         limit: Option<u32>,
     ) -> Result<WithWarnings<BTreeMap<String, Vec<MetricMetadata>>>, StoreError> {
-        let run = self.run(caller.partial_response, &caller.tenant)?;
+        let mut run = self.run(caller.partial_response, &caller.tenant)?;
+        if let Some(run) = Arc::get_mut(&mut run) {
+            run.tenant.enforced = run.tenant.enforced.take().or(caller.restriction);
+        }
         let metadata = self.federate.metadata(&run, &metric, limit).await?;
         Ok((metadata, run.grpc_warnings(caller.takes_infos)))
     }

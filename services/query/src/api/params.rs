@@ -195,7 +195,11 @@ impl Params {
             self.duration("timeout")?.map_or(settings.timeout, |millis| Duration::from_millis(millis.max(0) as u64));
         let tenant = self.tenant(settings)?;
         let timeout = timeout.min(settings.timeout);
-        Ok(QueryRun::new(partial, replica_labels, store_matchers, tenant, timeout, budget))
+        let mut run = QueryRun::new(partial, replica_labels, store_matchers, tenant, timeout, budget);
+        if let Some(run) = Arc::get_mut(&mut run) {
+            run.is_outermost = true;
+        }
+        Ok(run)
     }
 }
 

@@ -195,7 +195,10 @@ impl Leaves {
         let all = &divisible.aggregation;
         let query = all.variants[assignment.variant].query.clone();
         // A slot can also have blocks of groups that were assigned to another store.
-        let others = assignment.parts.iter().filter(|other| part.slots.is_some() && other.groups != part.groups);
+        let others = assignment
+            .parts
+            .iter()
+            .filter(|other| part.slots.is_some() && other.groups != part.groups && !(part.is_share && other.is_share));
         LeafRequest {
             fragment: Fragment {
                 query,
@@ -223,7 +226,7 @@ fn leaves_nobody_out(stretches: &[Stretch], groups: &[Group]) -> bool {
     let [Stretch { assignment: Ok(assignment), .. }] = stretches else { return false };
     groups.iter().all(|group| {
         let is_called = |part: &&Part| group.replicas.iter().any(|endpoint| part.leaves.contains(&endpoint.address));
-        let has_slots = |called: Slots| group.slots.is_none_or(|slots| called.union(slots) == called);
+        let has_slots = |called: Slots| group.slots.is_none_or(|slots| called.contains_all(slots));
         assignment.parts.iter().filter(is_called).any(|part| part.slots.is_none_or(has_slots))
     })
 }

@@ -11,6 +11,8 @@ use serde::{Deserialize, Deserializer};
 use serde_json::Value;
 use std::str::FromStr;
 
+/// `AGGREGATION_TEMPORALITY_DELTA`
+pub(super) const DELTA: i32 = 1;
 /// `AGGREGATION_TEMPORALITY_CUMULATIVE`
 pub(super) const CUMULATIVE: i32 = 2;
 
@@ -40,8 +42,23 @@ pub(super) struct Resource {
 #[derive(prost::Message, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct ScopeMetrics {
+    #[prost(message, optional, tag = "1")]
+    pub(super) scope: Option<Scope>,
     #[prost(message, repeated, tag = "2")]
     pub(super) metrics: Vec<Metric>,
+    #[prost(string, tag = "3")]
+    pub(super) schema_url: String,
+}
+
+#[derive(prost::Message, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Scope {
+    #[prost(string, tag = "1")]
+    pub(super) name: String,
+    #[prost(string, tag = "2")]
+    pub(super) version: String,
+    #[prost(message, repeated, tag = "3")]
+    pub(super) attributes: Vec<KeyValue>,
 }
 
 #[derive(prost::Message, Deserialize)]
@@ -124,6 +141,7 @@ pub(super) struct NumberPoint {
     #[prost(message, repeated, tag = "7")]
     pub(super) attributes: Vec<KeyValue>,
     #[prost(uint32, tag = "8")]
+    #[serde(deserialize_with = "number")]
     pub(super) flags: u32,
 }
 
@@ -153,6 +171,7 @@ pub(super) struct HistogramPoint {
     #[prost(message, repeated, tag = "9")]
     pub(super) attributes: Vec<KeyValue>,
     #[prost(uint32, tag = "10")]
+    #[serde(deserialize_with = "number")]
     pub(super) flags: u32,
 }
 
@@ -174,6 +193,7 @@ pub(super) struct ExponentialPoint {
     #[serde(deserialize_with = "number")]
     pub(super) sum: f64,
     #[prost(sint32, tag = "6")]
+    #[serde(deserialize_with = "number")]
     pub(super) scale: i32,
     #[prost(fixed64, tag = "7")]
     #[serde(deserialize_with = "number")]
@@ -183,6 +203,7 @@ pub(super) struct ExponentialPoint {
     #[prost(message, optional, tag = "9")]
     pub(super) negative: Option<Buckets>,
     #[prost(uint32, tag = "10")]
+    #[serde(deserialize_with = "number")]
     pub(super) flags: u32,
     #[prost(message, repeated, tag = "11")]
     pub(super) exemplars: Vec<Exemplar>,
@@ -195,6 +216,7 @@ pub(super) struct ExponentialPoint {
 #[serde(default, rename_all = "camelCase")]
 pub(super) struct Buckets {
     #[prost(sint32, tag = "1")]
+    #[serde(deserialize_with = "number")]
     pub(super) offset: i32,
     #[prost(uint64, repeated, tag = "2")]
     #[serde(deserialize_with = "numbers")]
@@ -221,6 +243,7 @@ pub(super) struct SummaryPoint {
     #[prost(message, repeated, tag = "7")]
     pub(super) attributes: Vec<KeyValue>,
     #[prost(uint32, tag = "8")]
+    #[serde(deserialize_with = "number")]
     pub(super) flags: u32,
 }
 
@@ -316,6 +339,15 @@ pub(super) struct PartialSuccess {
     pub(super) error_message: String,
 }
 
+/// `google.rpc.Status`
+#[derive(prost::Message)]
+pub(super) struct Status {
+    #[prost(int32, tag = "1")]
+    pub(super) code: i32,
+    #[prost(string, tag = "2")]
+    pub(super) message: String,
+}
+
 /// In JSON, large integers, `NaN` and `Infinity` are strings.
 fn parse<T: FromStr, E: Error>(value: Value) -> Result<T, E> {
     let parsed = value.as_str().map_or_else(|| value.to_string().parse(), str::parse);
@@ -336,7 +368,11 @@ fn numbers<'de, D: Deserializer<'de>, T: FromStr>(from: D) -> Result<Vec<T>, D::
 
 fn temporality<'de, D: Deserializer<'de>>(from: D) -> Result<i32, D::Error> {
     let value = Value::deserialize(from)?;
-    Ok(if value == CUMULATIVE || value == "AGGREGATION_TEMPORALITY_CUMULATIVE" { CUMULATIVE } else { 0 })
+    Ok(match value.as_str() {
+        Some("AGGREGATION_TEMPORALITY_DELTA") => DELTA,
+        Some("AGGREGATION_TEMPORALITY_CUMULATIVE") => CUMULATIVE,
+        _ => parse::<_, D::Error>(value).unwrap_or_default(),
+    })
 }
 
 fn from_hex<'de, D: Deserializer<'de>>(from: D) -> Result<Vec<u8>, D::Error> {

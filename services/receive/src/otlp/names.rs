@@ -1,6 +1,7 @@
-//! Converts the names and attributes of OpenTelemetry to those of Prometheus, as its strategy `UnderscoreEscapingWithSuffixes` does.
+//! Converts the names and attributes of OpenTelemetry to those of Prometheus, as its translation strategies do.
 
 use super::messages::{AnyValue, KeyValue};
+use crate::config::Strategy;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use farview_model::number::{push_json, push_plain};
@@ -36,15 +37,40 @@ pub(super) fn unit_suffixes(unit: &str) -> Vec<String> {
 }
 
 /// Returns the name of a metric, or `None` if nothing of it is left. `last` is the word with which it must end.
-pub(super) fn metric_name(name: &str, unit: &str, last: Option<&str>) -> Option<String> {
+pub(super) fn metric_name(strategy: Strategy, name: &str, unit: &str, last: Option<&str>) -> Option<String> {
+    let name = match strategy {
+        Strategy::UnderscoreEscapingWithSuffixes => escaped_with_suffixes(name, unit, last)?,
+        Strategy::UnderscoreEscapingWithoutSuffixes => {
+            let parts = name.split(|c: char| !c.is_ascii_alphanumeric() && c != ':' && c != '_');
+            parts.filter(|part| !part.is_empty()).collect::<Vec<_>>().join("_")
+        }
+        Strategy::NoEscapingWithSuffixes => with_suffixes(name, unit, last),
+        Strategy::NoTranslation => name.to_owned(),
+    };
+    let needs_prefix = escapes(strategy) && name.starts_with(|c: char| c.is_ascii_digit());
+    Some(if needs_prefix { format!("_{name}") } else { name }).filter(|name| !name.is_empty())
+}
+
+fn escapes(strategy: Strategy) -> bool {
+    matches!(strategy, Strategy::UnderscoreEscapingWithSuffixes | Strategy::UnderscoreEscapingWithoutSuffixes)
+}
+
+/// Adds the suffixes that a name does not end with.
+fn with_suffixes(name: &str, unit: &str, last: Option<&str>) -> String {
+    let suffixes: Vec<String> =
+        unit_suffixes(unit).iter().map(String::as_str).chain(last).map(|word| format!("_{word}")).collect();
+    let stem = suffixes.iter().rev().fold(name, |name, suffix| name.strip_suffix(suffix).unwrap_or(name));
+    if name.is_empty() { String::new() } else { format!("{stem}{}", suffixes.concat()) }
+}
+
+fn escaped_with_suffixes(name: &str, unit: &str, last: Option<&str>) -> Option<String> {
     let mut words = Some(words(name)).filter(|words| !words.is_empty())?;
     let mut suffixes = unit_suffixes(unit);
     suffixes.retain(|suffix| !words.contains(&suffix.as_str()));
     words.extend(suffixes.iter().map(String::as_str));
     words.retain(|word| Some(*word) != last);
     words.extend(last);
-    let name = words.join("_");
-    Some(if name.starts_with(|c: char| c.is_ascii_digit()) { format!("_{name}") } else { name })
+    Some(words.join("_"))
 }
 
 fn label_name(key: &str) -> String {
@@ -58,12 +84,14 @@ fn label_name(key: &str) -> String {
 }
 
 /// Converts attributes to labels. The values of attributes that get the same name are joined.
-pub(super) fn labels<'a>(attributes: impl IntoIterator<Item = &'a KeyValue>) -> LabelMap {
+pub(super) fn labels<'a>(strategy: Strategy, attributes: impl IntoIterator<Item = &'a KeyValue>) -> LabelMap {
     let mut attributes = Vec::from_iter(attributes);
     attributes.sort_by_key(|attribute| &attribute.key);
     let mut labels = LabelMap::new();
     for attribute in attributes {
-        let value = labels.entry(label_name(&attribute.key)).or_default();
+        let value = labels
+            .entry(if escapes(strategy) { label_name(&attribute.key) } else { attribute.key.clone() })
+            .or_default();
         value.extend([if value.is_empty() { "" } else { ";" }, &text(attribute)]);
     }
     labels
@@ -118,7 +146,11 @@ mod tests {
             let [name, unit, gauge, counter, other, suffix] = line.split('\t').collect::<Vec<_>>().try_into().unwrap();
             for (last, expected) in [((unit == "1").then_some("ratio"), gauge), (Some("total"), counter), (None, other)]
             {
-                assert_eq!(metric_name(name, unit, last).unwrap(), expected, "{line}");
+                assert_eq!(
+                    metric_name(Strategy::UnderscoreEscapingWithSuffixes, name, unit, last).unwrap(),
+                    expected,
+                    "{line}"
+                );
             }
             assert_eq!(unit_suffixes(unit).join("_"), suffix.trim_matches('"'), "{line}");
         }

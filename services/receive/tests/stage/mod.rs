@@ -60,23 +60,27 @@ pub(crate) fn snappy(body: &[u8]) -> Vec<u8> {
 
 impl Stage {
     pub(crate) async fn start(args: &[&str]) -> Self {
+        Self::try_start(args).await.unwrap()
+    }
+
+    pub(crate) async fn try_start(args: &[&str]) -> anyhow::Result<Self> {
         let dir = tempfile::tempdir().unwrap();
         let path = format!("--tsdb.path={}", dir.path().display());
         let own =
             ["--http-address=127.0.0.1:0", "--grpc-address=127.0.0.1:0", "--remote-write.address=127.0.0.1:0", &path];
         let config = farview_config::load::<Config>([&own, args].concat(), |_| None).unwrap().config;
-        let app = App::build(config, Process::for_test("receive")).await.unwrap();
+        let app = App::build(config, Process::for_test("receive")).await?;
         let channel =
             Channel::from_shared(format!("http://{}", app.servers.grpc_address().unwrap())).unwrap().connect_lazy();
         let (address, http) = (app.write_address, app.servers.http_address());
         tokio::spawn(app.run(CancellationToken::new()));
-        Self {
+        Ok(Self {
             address,
             http,
             channel,
             client: reqwest::Client::builder().tls_certs_only([]).build().unwrap(),
             _dir: dir,
-        }
+        })
     }
 
     /// Returns status, headers and body of the response as one text.

@@ -33,7 +33,7 @@ impl Users {
         for (user, hash) in &hashes {
             hash.expose()
                 .parse::<bcrypt::HashParts>()
-                .map_err(|_| anyhow::anyhow!("basic_auth_users: the password of {user:?} is not a bcrypt hash"))?;
+                .map_err(|_| anyhow::anyhow!("the password of {user:?} is not a bcrypt hash"))?;
         }
         let mut key = [0; 32];
         rustls::crypto::aws_lc_rs::default_provider()
@@ -92,7 +92,7 @@ impl Users {
 }
 
 /// Parses `Basic base64(user:password)` (RFC 7617).
-fn credentials(header: &str) -> Option<(String, Secret)> {
+pub(super) fn credentials(header: &str) -> Option<(String, Secret)> {
     let (scheme, encoded) = header.split_once(' ')?;
     if !scheme.eq_ignore_ascii_case("basic") {
         return None;
@@ -150,6 +150,6 @@ mod tests {
     fn plain_text_passwords_are_rejected() {
         let users = BTreeMap::from([("alice".to_owned(), Secret::new("hunter2"))]);
         let error = Users::new(users).map(|_| ()).unwrap_err().to_string();
-        assert_eq!(error, "basic_auth_users: the password of \"alice\" is not a bcrypt hash");
+        assert_eq!(error, "the password of \"alice\" is not a bcrypt hash");
     }
 }

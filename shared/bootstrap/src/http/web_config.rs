@@ -127,7 +127,7 @@ impl WebConfig {
 /// # Errors
 /// The first key or password hash that is not valid.
 pub fn check_web_config(text: &str, path: &Path) -> anyhow::Result<()> {
-    Users::new(Settings::parse(text, path)?.users).map(drop)
+    Users::new(Settings::parse(text, path)?.users).map(drop).context("basic_auth_users")
 }
 
 fn read(path: &Path) -> anyhow::Result<String> {
@@ -140,7 +140,13 @@ fn parse(path: &Path, text: String, metrics: &TlsMetrics) -> anyhow::Result<Pars
     if let Some(tls) = &tls {
         metrics.add("http", tls.state());
     }
-    Ok(Parsed { text, users: Arc::new(Users::new(users)?), headers, tls, limit: rate_limit.map(Limit::new) })
+    Ok(Parsed {
+        text,
+        users: Arc::new(Users::new(users).context("basic_auth_users")?),
+        headers,
+        tls,
+        limit: rate_limit.map(Limit::new),
+    })
 }
 
 /// Enforces the rate limit and authentication, and adds the configured headers to responses.

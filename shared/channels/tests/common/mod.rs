@@ -250,7 +250,7 @@ where
         + Send,
     S::Future: Send,
 {
-    let request = MetricMetadataRequest { metric: String::new(), limit: -1, partial_response_strategy: 0 };
+    let request = MetricMetadataRequest { limit: -1, ..Default::default() };
     let mut stream = MetadataClient::new(service).metric_metadata(request).await?.into_inner();
     let mut names = Vec::new();
     while let Some(message) = stream.message().await? {

@@ -9,6 +9,8 @@ use crate::text::trimmed;
 
 /// Maximum number of nodes that aliases may add to a document.
 const MAX_ALIASED_NODES: u64 = 1_000_000;
+/// Length of a text that counts as one more node, in bytes.
+const BYTES_PER_NODE: usize = 64;
 /// Maximum nesting depth of a document, including its aliases.
 const MAX_DEPTH: u32 = 500;
 
@@ -19,7 +21,7 @@ pub struct Node {
     pub line: usize,
     /// The value.
     pub kind: Kind,
-    /// The number of nodes in this subtree, including this node and the targets of aliases.
+    /// The number of nodes in this subtree, including this node and the targets of aliases. Long texts count several times.
     size: u64,
     depth: u32,
 }
@@ -70,7 +72,12 @@ impl Node {
             Kind::List(items) => items.iter().map(Rc::as_ref).collect(),
             Kind::Map(entries) => entries.iter().map(|entry| entry.value.as_ref()).collect(),
         };
-        let size = below.iter().fold(1, |sum: u64, node| sum.saturating_add(node.size));
+        let text = match &kind {
+            Kind::Scalar { text, .. } => text.len(),
+            Kind::List(_) => 0,
+            Kind::Map(entries) => entries.iter().map(|entry| entry.key.len()).sum(),
+        };
+        let size = below.iter().fold(1 + (text / BYTES_PER_NODE) as u64, |sum, node| sum.saturating_add(node.size));
         let depth = below.iter().map(|node| node.depth + 1).max().unwrap_or_default();
         if depth > MAX_DEPTH {
             return Err(Fault::at(line, "the nesting is too deep"));
@@ -113,13 +120,7 @@ pub(crate) fn parse_all(text: &str) -> Result<Vec<Rc<Node>>, Fault> {
         })?;
         builder.handle(event, span.start.line())?;
     }
-    let size = builder.roots.iter().fold(0, |sum: u64, root| sum.saturating_add(root.size));
-    match builder.roots.first() {
-        Some(root) if size > builder.nodes.saturating_add(MAX_ALIASED_NODES) => {
-            Err(Fault::at(root.line, "the aliases expand to too many values"))
-        }
-        _ => Ok(builder.roots),
-    }
+    Ok(builder.roots)
 }
 
 #[derive(Default)]
@@ -127,7 +128,8 @@ struct Builder {
     roots: Vec<Rc<Node>>,
     open: Vec<Unfinished>,
     anchors: HashMap<usize, Rc<Node>>,
-    nodes: u64,
+    /// The size of all values that aliases have added.
+    aliased: u64,
 }
 
 impl Builder {
@@ -144,7 +146,13 @@ impl Builder {
                 self.add(node, anchor)
             }
             Event::Alias(anchor) => match self.anchors.get(&anchor).cloned() {
-                Some(node) => self.add(node, 0),
+                Some(node) => {
+                    self.aliased += node.size;
+                    if self.aliased > MAX_ALIASED_NODES {
+                        return Err(Fault::at(line, "the aliases expand to too many values"));
+                    }
+                    self.add(node, 0)
+                }
                 None => Err(Fault::at(line, "an alias refers to a value that contains it")),
             },
             Event::SequenceStart(_, anchor, _) => {
@@ -175,7 +183,6 @@ impl Builder {
     }
 
     fn add(&mut self, node: Rc<Node>, anchor: usize) -> Result<(), Fault> {
-        self.nodes += 1;
         if anchor != 0 {
             self.anchors.insert(anchor, Rc::clone(&node));
         }
@@ -220,4 +227,16 @@ fn merge(mut entries: Vec<KeyValue>, merged: &[Rc<Node>]) -> Result<Vec<KeyValue
         }
     }
     Ok(entries)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn aliases_of_long_texts_are_limited() {
+        let document = |copies| format!("- &a {}\n{}", "x".repeat(1 << 20), "- *a\n".repeat(copies));
+        assert!(super::parse(&document(10)).is_ok());
+        assert!(
+            super::parse(&document(100)).unwrap_err().to_string().contains("the aliases expand to too many values")
+        );
+    }
 }

@@ -1,10 +1,11 @@
 //! Single faults and long times, in the world of the simulation.
 
-use super::world::{START, World, times};
+use super::world::{START, Safeguard, World, times};
 use super::{MEMBERS, Process, is_tidy, send, send_in_series, share, single, start};
 use crate::storage::CATALOG;
 use crate::{Batch, JournalStore, WINDOW};
-use farview_model::{Matcher, Samples, Slots, TimeRange};
+use farview_head::record::{self, RecordWriter};
+use farview_model::{Labels, Matcher, Samples, Slots, TimeRange};
 use farview_series::ChunkData;
 use farview_storeapi::{AnswerLimits, Frame, SelectRequest, Store};
 use futures::TryStreamExt;
@@ -188,5 +189,52 @@ async fn a_year_of_cuts_and_restarts_leaves_nothing_behind() {
     assert!(world.lock().objects.keys().any(|key| key.starts_with(CATALOG)));
     for member in (0..MEMBERS).filter_map(|member| world.member(member)) {
         assert!(member.head.streams().is_empty() && member.progress().reader.positions.is_empty());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_month_in_one_request_needs_one_entry_of_the_catalog_for_each_window() {
+    let (world, _process) = single().await;
+    let (member, started) = (world.member(0).unwrap(), tokio::time::Instant::now());
+    member
+        .write_all((1..=360).map(|back| (crate::window_of(START) - back * WINDOW, Batch::default())).collect())
+        .await
+        .unwrap();
+    // A request takes 31 ms on average. Entries that compete for their numbers would need many times as many.
+    assert!(started.elapsed() < Duration::from_millis(31) * 360 * 6, "{:?}", started.elapsed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn each_member_learns_from_the_owners_which_series_exist() {
+    let (world, _processes) = group().await;
+    for time in START..START + 20 {
+        send_in_series(Arc::clone(&world), time, time.to_string()).await;
+    }
+    sleep(Duration::from_secs(3)).await;
+    let external = Labels::from_pairs([("tenant_id", "a")]);
+    let keys = (START..START + 40).map(|time| record::key(&Labels::from_pairs([("n", time.to_string())])));
+    let series: Vec<_> = keys.map(|key| (RecordWriter::new(&external).slot(&key), record::id(&key))).collect();
+    for member in 0..MEMBERS {
+        let known = world.member(member).unwrap().known_series(&external, series.clone()).await;
+        assert_eq!(known, series[..20].iter().map(|(_, id)| *id).collect());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocks_wait_for_owners_that_are_behind() {
+    for without in [None, Some(Safeguard::WholeCut)] {
+        let world = World::new(0, without);
+        world.lock().has_faults = false;
+        let _processes: Vec<_> = (0..MEMBERS).map(|member| start(&world, member, share(member))).collect();
+        send(Arc::clone(&world), START).await;
+        sleep(Duration::from_secs(3)).await;
+        world.lock().cut_off.extend([1, 2]);
+        for time in START + 1..START + 60 {
+            tokio::spawn(send_in_series(Arc::clone(&world), time, time.to_string()));
+        }
+        sleep(Duration::from_secs(60)).await;
+        world.lock().cut_off.clear();
+        sleep(Duration::from_secs(200)).await;
+        assert_eq!(world.lock().in_blocks.len() == 60, without.is_none());
     }
 }

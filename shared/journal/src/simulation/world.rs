@@ -3,11 +3,12 @@
 use crate::error::{JournalError, Result};
 use crate::segment::end_marker;
 use crate::storage::CATALOG;
-use crate::{Blocks, Cut, Export, Journal, Peers, Recent, Storage, WINDOW};
+use crate::{Blocks, Cut, Export, Form, Journal, Peers, Recent, Storage, WINDOW};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farview_head::Head;
-use farview_model::{Samples, Slots, TimeRange};
+use farview_head::record::SeriesId;
+use farview_model::{Labels, Samples, Slots, TimeRange};
 use farview_series::ChunkData;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
@@ -40,14 +41,14 @@ pub(super) enum Safeguard {
 }
 
 impl Safeguard {
-    pub(super) const ALL: [Self; 11] = [
+    /// Those that random faults need. `WholeCut` matters only if both owners of a slot are behind, and has a test of its own.
+    pub(super) const ALL: [Self; 10] = [
         Self::AnswerAfterCreate,
         Self::ConditionalEntries,
         Self::ConditionalSegments,
         Self::CompareExisting,
         Self::CatalogInEachRound,
         Self::EndMarkers,
-        Self::WholeCut,
         Self::BlocksBeforeDone,
         Self::KeepSamples,
         Self::KeepSegments,
@@ -66,6 +67,8 @@ pub(super) struct World {
 pub(super) struct State {
     pub(super) has_faults: bool,
     pub(super) is_away: bool,
+    /// The members whose own requests fail. They still answer those of the others.
+    pub(super) cut_off: BTreeSet<usize>,
     pub(super) refuses_writes: bool,
     /// Time that the bucket needs for each segment.
     pub(super) latency: Duration,
@@ -126,8 +129,8 @@ impl World {
 pub(super) fn times(head: &Head) -> BTreeSet<i64> {
     let mut samples = Samples::default();
     for stream in head.streams() {
-        for series in stream.select(&[], TimeRange::ALL, Slots::ALL) {
-            for chunk in stream.chunks(&series, TimeRange::ALL).unwrap() {
+        for series in stream.select(&[], TimeRange::ALL, Slots::ALL).iter() {
+            for chunk in stream.chunks(&series.id(), TimeRange::ALL).unwrap() {
                 let ChunkData::Raw(raw) = chunk.data else { panic!("not raw") };
                 raw.decode(TimeRange::ALL, &mut samples).unwrap();
             }
@@ -176,7 +179,8 @@ impl Access {
 
     async fn request<T: 'static>(&self, effect: impl FnOnce(&mut State) -> T + Send + 'static) -> Result<T> {
         self.travel().await;
-        if self.world.has_fault(100) || self.world.lock().is_away {
+        let is_cut_off = self.world.lock().cut_off.contains(&self.member);
+        if self.world.has_fault(100) || self.world.lock().is_away || is_cut_off {
             return failure();
         }
         if self.world.has_fault(100) {
@@ -288,9 +292,13 @@ impl Peers for Access {
         seen.map(|(member, journal)| (member.to_string(), journal.slots())).collect()
     }
 
-    async fn follow(&self, member: &str, log: u64, next: u64, slots: Slots) -> Result<Recent> {
+    async fn follow(&self, member: &str, log: u64, next: u64, slots: Slots, form: Form) -> Result<Recent> {
         let peer = self.peer(member)?;
-        self.request(move |_| peer.tails.since(log, next, slots)).await?
+        self.request(move |_| peer.tails.since(log, next)?.read(slots, &form)).await?
+    }
+
+    async fn known_series(&self, member: &str, external: &Labels, series: &[SeriesId]) -> Result<Vec<SeriesId>> {
+        Ok(self.peer(member)?.own_series(external, series.to_vec()).await)
     }
 
     async fn export(&self, member: &str, cut: u64, slot: u8, complete: bool) -> Result<Export> {
@@ -313,7 +321,7 @@ impl Blocks for Access {
 
     async fn write(&self, _: &str, cut: &Cut, slots: Vec<Bytes>) -> Result<u64> {
         let (head, cut) = (Head::new(0), cut.number);
-        slots.iter().try_for_each(|records| head.add(cut, records, Slots::ALL))?;
+        slots.iter().try_for_each(|records| head.add(cut, records, Slots::ALL).map(drop))?;
         let samples = times(&head);
         let upload = move |state: &mut State| {
             if *state.blocks.entry(cut).or_insert_with(|| samples.clone()) != samples {

@@ -1,5 +1,6 @@
 //! Samples of one source in columns, with floats and histograms in one order of time.
 
+use crate::precedence::{interrupts, rank};
 use farview_model::{CounterResetHint, FloatHistogram, STALE_NAN_BITS, Samples};
 use std::sync::Arc;
 
@@ -96,8 +97,8 @@ impl Columns {
         }
     }
 
-    /// Merges lists by time and appends the result. If several samples have the same timestamp, the first list's is
-    /// used.
+    /// Merges lists by time and appends the result. Of several samples with the same timestamp, the one with the greatest
+    /// [`rank`] is used. A stale marker that [interrupts](interrupts) the samples of another list is left out.
     pub(super) fn merge(&mut self, lists: &[Self]) {
         let mut order: Vec<(i64, usize, usize)> = Vec::with_capacity(lists.iter().map(Self::len).sum());
         for (list, columns) in lists.iter().enumerate() {
@@ -105,7 +106,19 @@ impl Columns {
         }
         // Sorting is fast, because each list is sorted. Samples with the same timestamp keep the order of their lists.
         order.sort_by_key(|(t, ..)| *t);
-        order.dedup_by_key(|(t, ..)| *t);
+        let value = |&(_, list, at): &(i64, usize, usize)| lists[list].value(at);
+        let rank = |sample: &(i64, usize, usize)| rank(value(sample), lists[sample.1].histogram(sample.2).is_some());
+        order.dedup_by(|next, kept| {
+            if next.0 == kept.0 && rank(next) > rank(kept) {
+                *kept = *next;
+            }
+            next.0 == kept.0
+        });
+        let is_needless = |four: &[(i64, usize, usize); 4]| {
+            four[1].1 != four[2].1 && four[3].1 != four[2].1 && interrupts(four.map(|one| (one.0, value(&one))))
+        };
+        let needless: Vec<i64> = order.array_windows().filter(|four| is_needless(four)).map(|four| four[2].0).collect();
+        order.retain(|(t, ..)| needless.binary_search(t).is_err());
         let mut before = None;
         for (_, list, at) in order {
             self.push(&lists[list], at);
@@ -165,7 +178,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_first_list_with_a_timestamp_provides_the_sample(
+        fn the_greatest_value_with_a_timestamp_provides_the_sample(
             parts in prop::collection::vec((0i64..60, prop::collection::vec(1i64..5, 1..20), prop::bool::ANY), 1..8),
         ) {
             let (mut lists, mut expected) = (Vec::new(), BTreeMap::new());
@@ -176,7 +189,7 @@ mod tests {
                     // Each list has its own value, which shows from which list a sample comes.
                     let sample = (number as f64, if has_starts { number as i64 + 1 } else { 0 });
                     samples.push_with_start(t, sample.0, sample.1);
-                    expected.entry(t).or_insert(sample);
+                    expected.insert(t, sample);
                 }
                 lists.push(Columns::of_samples(samples));
             }

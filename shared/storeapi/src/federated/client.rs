@@ -99,11 +99,13 @@ where
         self,
         metric: String,
         limit: Option<u32>,
+        tenant_label: &str,
     ) -> Result<WithWarnings<BTreeMap<String, Vec<MetricMetadata>>>, StoreError> {
         use thanos::metric_metadata_response::Result as Part;
         let request = thanos::MetricMetadataRequest {
             metric,
             limit: convert::limit_to_proto(limit),
+            farview_tenant_label: tenant_label.to_owned(),
             partial_response_strategy: strategy(self.partial_response),
         };
         let (mut all, mut warnings) = (BTreeMap::<_, Vec<_>>::new(), Vec::new());

@@ -28,6 +28,7 @@ fn caller(metadata: &MetadataMap, strategy: i32) -> Result<Caller, StoreError> {
         tenant: server::tenant(metadata)?,
         takes_infos: server::takes_infos(metadata),
         partial_response: partial_response(strategy, false),
+        restriction: None,
     })
 }
 
@@ -85,8 +86,10 @@ impl thanos::metadata_server::Metadata for FederatedServer {
         request: Request<thanos::MetricMetadataRequest>,
     ) -> Result<Response<Self::MetricMetadataStream>, Status> {
         use thanos::metric_metadata_response::Result as Part;
-        let caller = caller(request.metadata(), request.get_ref().partial_response_strategy)?;
+        let mut caller = caller(request.metadata(), request.get_ref().partial_response_strategy)?;
         let request = request.into_inner();
+        let label = Some(request.farview_tenant_label).filter(|label| !label.is_empty());
+        caller.restriction = label.map(|label| farview_model::Matcher::equal(&label, &caller.tenant));
         let (metadata, warnings) = self.0.metadata(caller, request.metric, convert::limit(request.limit)).await?;
         let message = |part| thanos::MetricMetadataResponse { result: Some(part) };
         Ok(messages(

@@ -30,6 +30,7 @@ impl Grpc {
     pub(super) fn holdings(&self, info: &EndpointInfo, range: TimeRange) -> Option<Vec<Holding>> {
         let is_leaf = self.engine.uses_leaves
             && self.engine.fanout.selector_labels.is_empty()
+            && self.tenancy.enforced_label.is_none()
             && info.missing.is_empty()
             && !info.label_sets.is_empty();
         // The timeline has the details.

@@ -37,6 +37,8 @@ pub(super) struct Part {
     pub(super) slots: Option<Slots>,
     /// Blocks of sidecars that the leaf must have.
     pub(super) required: Vec<Holding>,
+    /// Whether other parts have further series of its groups, in other slots of the same journal.
+    pub(super) is_share: bool,
 }
 
 impl Assignment {
@@ -130,10 +132,17 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
     }
     let mut parts: Vec<Part> = Vec::new();
     for (group, pieces) in groups {
-        let leaves = common_leaves(&pieces)?;
+        let leaves = match common_leaves(&pieces) {
+            Ok(leaves) => leaves,
+            Err(_) if are_shares(&pieces) => {
+                pieces.iter().for_each(|piece| add_share(&mut parts, piece));
+                continue;
+            }
+            Err(reason) => return Err(reason),
+        };
         let slots = pieces.iter().try_fold(Slots::default(), |all, piece| Some(all.union(piece.slots?)));
         let has_group = |leaf: &String| leaves.contains(&leaf.as_str());
-        match parts.iter_mut().find(|part| part.leaves.iter().any(has_group)) {
+        match parts.iter_mut().find(|part| !part.is_share && part.leaves.iter().any(has_group)) {
             Some(part) => {
                 part.leaves.retain(has_group);
                 part.groups.push(group.clone());
@@ -141,7 +150,7 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
             }
             None => {
                 let leaves = leaves.into_iter().map(str::to_owned).collect();
-                parts.push(Part { leaves, groups: vec![group.clone()], slots, required: Vec::new() });
+                parts.push(Part { leaves, groups: vec![group.clone()], slots, required: Vec::new(), is_share: false });
             }
         }
     }
@@ -151,6 +160,29 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
         Some(variant) => Ok(Assignment { variant, parts }),
         None if are_apart(&parts, &[]) => Err("the expression needs the series of several leaves at once".to_owned()),
         None => Err("the external labels do not prove that the leaves have different series".to_owned()),
+    }
+}
+
+/// Reports whether the members of one journal divide the series of a group. The replicas of a series are in different slots.
+fn are_shares(pieces: &[&Piece<'_>]) -> bool {
+    fn journal<'a>(piece: &Piece<'a>) -> Option<&'a str> {
+        piece.holder.info.shards.as_ref().filter(|_| piece.holder.info.is_journal_member()).map(|shards| &*shards.group)
+    }
+    let is_share =
+        |piece: &&Piece<'_>| piece.labels == piece.group && piece.slots.is_some() && journal(piece).is_some();
+    pieces.iter().all(|piece| is_share(piece) && journal(piece) == journal(pieces[0]))
+}
+
+fn add_share(parts: &mut Vec<Part>, piece: &Piece<'_>) {
+    match parts.iter_mut().find(|part| part.is_share && part.slots == piece.slots && part.leaves == piece.holder.leaves)
+    {
+        Some(part) if part.groups.contains(&piece.group) => {}
+        Some(part) => part.groups.push(piece.group.clone()),
+        None => {
+            let (leaves, groups) =
+                (piece.holder.leaves.iter().map(ToString::to_string).collect(), vec![piece.group.clone()]);
+            parts.push(Part { leaves, groups, slots: piece.slots, required: Vec::new(), is_share: true });
+        }
     }
 }
 
@@ -173,5 +205,9 @@ fn common_leaves<'a>(pieces: &[&Piece<'a>]) -> Result<Vec<&'a str>, String> {
 fn are_apart(parts: &[Part], groupings: &[Grouping]) -> bool {
     let is_kept = |name: &str| groupings.iter().all(|grouping| grouping.keeps(name));
     let mut pairs = parts.iter().enumerate().flat_map(|(i, one)| parts[i + 1..].iter().map(move |other| (one, other)));
-    pairs.all(|(one, other)| are_disjoint(&one.groups, &other.groups, is_kept))
+    pairs.all(|(one, other)| {
+        // No label distinguishes the shares of a group, so the expression must not combine series before the last aggregation.
+        let are_shares = one.is_share && other.is_share && one.slots != other.slots && groupings.is_empty();
+        one.groups.iter().all(|a| other.groups.iter().all(|b| are_shares && a == b || are_disjoint([a], [b], is_kept)))
+    })
 }

@@ -1,0 +1,109 @@
+//! The sender of a request. Notices senders with equal labels, and replicas whose label is unknown.
+
+use crate::refusal::Refusal;
+use crate::sample::{Sample, Value, show};
+use axum::http::StatusCode;
+use farview_bootstrap::Grant;
+use farview_head::Head;
+use farview_head::record::{self, SeriesId};
+use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+/// Maximum number of series whose last senders are remembered.
+const MAX_WATCHED: usize = 16_384;
+
+/// The origin of a request.
+#[derive(Clone, Default)]
+pub(crate) struct Sender {
+    /// The tenant of the series that name none.
+    pub(crate) tenant: String,
+    /// Its IP address; empty if it is unknown.
+    pub(crate) address: String,
+    /// The tenants of its user, if there are users.
+    pub(crate) grant: Option<Grant>,
+}
+
+impl Sender {
+    /// Returns the reason why it may not write the series of a tenant.
+    pub(crate) fn refusal(&self, tenant: &str) -> Option<Refusal> {
+        let text = || format!("the user may not write the tenant {tenant:?} (--farview.access-file)");
+        self.grant.as_ref().filter(|grant| !grant.allows(tenant)).map(|_| Refusal::new(StatusCode::FORBIDDEN, text()))
+    }
+}
+
+/// The series of a request with the least ID, and its last sample. Two senders with the same series have the same one in some requests.
+pub(crate) struct Witness {
+    id: SeriesId,
+    external: Labels,
+    key: Vec<u8>,
+    time: i64,
+    value: u64,
+}
+
+impl Witness {
+    pub(crate) fn keep_least(least: &mut Option<Self>, external: &Labels, key: &[u8], sample: &Sample) {
+        let (id, time) = (record::id(key), sample.time);
+        if least.as_ref().is_none_or(|least| (id, least.time) < (least.id, time)) {
+            let value = match &sample.value {
+                Value::Float(value) => *value,
+                Value::Histogram(histogram) => histogram.count,
+            };
+            *least = Some(Self { id, external: external.clone(), key: key.to_vec(), time, value: value.to_bits() });
+        }
+    }
+}
+
+struct Last {
+    address: String,
+    time: i64,
+    value: u64,
+}
+
+/// The last senders of some series.
+#[derive(Default)]
+pub(crate) struct Twins(Mutex<HashMap<(u64, SeriesId), Last>>);
+
+impl Twins {
+    /// Describes two senders if they write the same series. One sender can have several addresses behind a proxy, but it neither goes back in
+    /// time nor changes a value.
+    pub(crate) fn observe(&self, Witness { id, external, key, time, value }: Witness, address: &str) -> Option<String> {
+        let mut watched = self.0.lock();
+        if watched.len() >= MAX_WATCHED {
+            watched.clear();
+        }
+        let last = watched.insert((external.hash64(), id), Last { address: address.to_owned(), time, value })?;
+        if last.address == address
+            || last.address.is_empty()
+            || address.is_empty()
+            || time > last.time
+            || (time, value) == (last.time, last.value)
+        {
+            return None;
+        }
+        let (labels, mut addresses) = (record::labels(&key).ok()?.with(&external), [&*last.address, address]);
+        addresses.sort_unstable();
+        Some(format!("{} both write the {}", addresses.join(" and "), show(&Vec::from_iter(labels.iter()))))
+    }
+}
+
+/// Returns the labels in which replicas differ, and whether each one is an external label. Replicas have the same series `up`.
+pub(crate) fn replica_labels(head: &Head) -> BTreeMap<String, bool> {
+    let (mut seen, mut found) = (HashSet::new(), BTreeMap::new());
+    let recent = TimeRange::new(farview_facts::now() - 600_000, i64::MAX);
+    for stream in head.streams() {
+        let external = stream.external();
+        // Series with different labels are in different slots, so a member has only some of the pairs.
+        for series in stream.select(&[Matcher::equal(METRIC_NAME, "up")], recent, Slots::ALL).iter() {
+            let labels = series.labels().with(external);
+            for (name, _) in
+                labels.iter().filter(|(name, _)| name.to_lowercase().trim_end_matches('_').ends_with("replica"))
+            {
+                if !seen.insert((name.to_owned(), labels.without(|other| other == name))) {
+                    *found.entry(name.to_owned()).or_insert(true) &= external.get(name).is_some();
+                }
+            }
+        }
+    }
+    found
+}

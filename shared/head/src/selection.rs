@@ -1,0 +1,84 @@
+//! Series that were found in a stream. They can be read while the stream changes.
+
+use crate::pairs::Pairs;
+use crate::record::SeriesId;
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
+use std::sync::Arc;
+
+#[derive(Debug)]
+pub(crate) struct Selected {
+    pub(crate) id: SeriesId,
+    pub(crate) labels: Arc<[u8]>,
+    pub(crate) range: TimeRange,
+    pub(crate) has_ended: bool,
+}
+
+/// Some series of a stream. Their labels become texts only when they are read.
+#[derive(Debug)]
+pub struct Selection {
+    pub(crate) pairs: Pairs,
+    pub(crate) series: Vec<Selected>,
+}
+
+/// A series of a [`Selection`].
+#[derive(Debug, Clone, Copy)]
+pub struct SeriesRef<'a> {
+    pairs: &'a Pairs,
+    series: &'a Selected,
+}
+
+impl Selection {
+    /// Returns whether it has no series.
+    pub fn is_empty(&self) -> bool {
+        self.series.is_empty()
+    }
+
+    /// Returns the series.
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = SeriesRef<'_>> + Clone {
+        self.series.iter().map(|series| SeriesRef { pairs: &self.pairs, series })
+    }
+
+    pub(crate) fn keep_matching(&mut self, matchers: &[Matcher]) {
+        self.series.retain(|series| {
+            let series = SeriesRef { pairs: &self.pairs, series };
+            matchers.iter().all(|matcher| matcher.matches(series.get(matcher.name()).unwrap_or_default()))
+        });
+    }
+}
+
+impl<'a> SeriesRef<'a> {
+    /// Returns the ID by which its stream finds its samples.
+    pub fn id(self) -> SeriesId {
+        self.series.id
+    }
+
+    /// Returns the times of its first and last sample.
+    pub fn range(self) -> TimeRange {
+        self.series.range
+    }
+
+    /// Returns whether its last sample is a stale marker.
+    pub fn has_ended(self) -> bool {
+        self.series.has_ended
+    }
+
+    /// Returns the names and values of its labels, without the external ones.
+    pub fn pairs(self) -> impl Iterator<Item = (&'a str, &'a str)> + Clone {
+        self.pairs.of(&self.series.labels)
+    }
+
+    /// Returns the value of a label.
+    pub fn get(self, name: &str) -> Option<&'a str> {
+        self.pairs().find(|(own, _)| *own == name).map(|(_, value)| value)
+    }
+
+    /// Returns the name of its metric, or an empty string.
+    pub fn metric_name(self) -> &'a str {
+        self.get(METRIC_NAME).unwrap_or_default()
+    }
+
+    /// Returns its labels, without the external ones.
+    pub fn labels(self) -> Labels {
+        Labels::from_sorted(self.pairs()).expect("the labels were sorted when the series was added")
+    }
+}

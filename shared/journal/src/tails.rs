@@ -1,0 +1,133 @@
+//! The newest segments of the logs that this member writes. Owners read them here instead of from the bucket.
+//!
+//! An owner first gets the samples with the IDs of their series. Then it asks for the labels of the series that it does not know. The writer
+//! therefore remembers nothing about its readers.
+
+use crate::Recent;
+use crate::error::{JournalError, Result};
+use crate::segment::{self, Batch, Segment};
+use bytes::Bytes;
+use farview_head::record::{SeriesCopier, SeriesId, copy_slots, shorten};
+use farview_model::Slots;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Time and size in bytes up to which written segments are kept. Owners that are further behind read the bucket.
+pub(crate) const TAIL_AGE: Duration = Duration::from_secs(4);
+const TAIL_BYTES: usize = 64 << 20;
+
+/// The records that an owner asks for.
+#[derive(Debug, Clone)]
+pub enum Form {
+    /// All of them, with the IDs of series.
+    Short,
+    /// Those of some series, with their labels.
+    Named(Vec<SeriesId>),
+    /// All of them, with labels. Earlier versions know only this form.
+    Full,
+}
+
+/// A segment.
+#[derive(Clone)]
+pub(crate) struct Written {
+    pub(crate) object: Bytes,
+    short: Bytes,
+}
+
+impl Written {
+    pub(crate) fn new(batch: &Batch) -> std::io::Result<Self> {
+        Ok(Self {
+            object: segment::encode(batch)?,
+            short: shorten(&batch.records).map_err(std::io::Error::other)?.into(),
+        })
+    }
+
+    fn records(&self) -> Result<Vec<u8>> {
+        match segment::decode(&self.object) {
+            Ok(Segment::Records(records)) => Ok(records),
+            _ => Err(JournalError::Unavailable("a segment in memory cannot be decoded".to_owned())),
+        }
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct Tails(Mutex<BTreeMap<u64, Tail>>);
+
+#[derive(Default)]
+struct Tail {
+    /// The segments before `next`.
+    segments: VecDeque<(Instant, Written)>,
+    next: u64,
+}
+
+/// All acknowledged segments of a log from the number `first` on.
+pub(crate) struct Segments {
+    first: u64,
+    all: Vec<Written>,
+}
+
+impl Segments {
+    /// Returns the records of `slots`.
+    pub(crate) fn read(self, slots: Slots, form: &Form) -> Result<Recent> {
+        let mut records = Vec::new();
+        let mut copier = SeriesCopier::new(if let Form::Named(series) = form { series } else { &[] });
+        for segment in &self.all {
+            match form {
+                Form::Short => copy_slots(&segment.short, slots, &mut records)?,
+                Form::Named(_) if !copier.finds_any(&segment.short) => {}
+                Form::Named(_) => copier.copy(&segment.records()?, slots, &mut records)?,
+                Form::Full => copy_slots(&segment.records()?, slots, &mut records)?,
+            }
+            if records.len() > TAIL_BYTES {
+                return Err(JournalError::Unavailable("the segments are too large for one response".to_owned()));
+            }
+        }
+        Ok(Recent { records: records.into(), next: self.first + self.all.len() as u64 })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+}
+
+impl Tails {
+    pub(crate) fn since(&self, log: u64, first: u64) -> Result<Segments> {
+        let all = self.0.lock().get(&log).and_then(|tail| {
+            let skipped = tail.segments.len().checked_sub(tail.next.saturating_sub(first) as usize)?;
+            Some(tail.segments.range(skipped..).map(|(_, segment)| segment.clone()).collect())
+        });
+        let missing = || JournalError::Unavailable(format!("segment {first} of log {log} is not in memory"));
+        Ok(Segments { first, all: all.ok_or_else(missing)? })
+    }
+
+    /// Adds the segment before the number `next`.
+    pub(crate) fn push(&self, log: u64, next: u64, segment: Written) {
+        let mut tails = self.0.lock();
+        let tail = tails.entry(log).or_default();
+        tail.segments.push_back((Instant::now(), segment));
+        tail.next = next;
+    }
+
+    pub(crate) fn forget(&self, log: u64) {
+        self.0.lock().remove(&log);
+    }
+
+    /// Forgets all logs. Returns their numbers, each with that of its next segment.
+    pub(crate) fn take(&self) -> impl Iterator<Item = (u64, u64)> {
+        std::mem::take(&mut *self.0.lock()).into_iter().map(|(log, tail)| (log, tail.next))
+    }
+
+    pub(crate) fn trim(&self) {
+        let mut bytes = 0;
+        for tail in self.0.lock().values_mut() {
+            let fits = |(written, segment): &&(Instant, Written)| {
+                bytes += segment.object.len() + segment.short.len();
+                written.elapsed() < TAIL_AGE && bytes <= TAIL_BYTES
+            };
+            let dropped = tail.segments.len() - tail.segments.iter().rev().take_while(fits).count();
+            tail.segments.drain(..dropped);
+        }
+    }
+}
