@@ -128,6 +128,7 @@ tools:
     @integration/tools/caches
     @integration/tools/object-stores
     @integration/tools/opentelemetry
+    @integration/tools/victoriametrics
 
 [private]
 demo-tools:

@@ -1,4 +1,4 @@
-//! Tests that the documentation refers to existing tests and flags.
+//! Tests that the documentation refers to existing pages, flags and crates.
 
 use farview_integration::kubernetes::repository;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,45 +18,94 @@ fn functions(folder: &Path, names: &mut BTreeSet<String>) {
     }
 }
 
-#[test]
-fn tests_named_in_the_page_on_promql_exist() {
-    let mut names = BTreeSet::new();
-    ["services", "shared"].iter().for_each(|folder| functions(&repository().join(folder), &mut names));
-    let page = std::fs::read_to_string(repository().join("docs/promql.md")).unwrap();
-    let differences = page.split("Not equal to Prometheus").nth(1).unwrap();
-    let points: Vec<&str> = differences.split("\n- ").skip(1).collect();
-    // Either a function, or a script in Prometheus' test language.
-    let is_test = |name: &str| names.contains(name) || name.ends_with(".test") && repository().join(name).is_file();
-    for point in &points {
-        let tests: Vec<_> = point.split('`').skip(1).step_by(2).filter(|name| is_test(name)).collect();
-        assert!(!tests.is_empty(), "no test for: {point}");
-    }
-    assert!(points.len() >= 4, "{points:?}");
+/// Returns the names and texts of the pages of the manual that are not generated.
+fn pages() -> BTreeMap<String, String> {
+    let files = std::fs::read_dir(repository().join("docs")).unwrap().map(|entry| entry.unwrap());
+    let mut pages: BTreeMap<_, _> = files
+        .filter(|file| file.path().extension().is_some_and(|end| end == "md"))
+        .map(|file| (file.file_name().into_string().unwrap(), std::fs::read_to_string(file.path()).unwrap()))
+        .collect();
+    pages.retain(|name, _| name != "flags.md" && name != "metrics.md");
+    pages
+}
+
+fn read(path: &str) -> String {
+    std::fs::read_to_string(repository().join(path)).unwrap()
+}
+
+fn anchors(page: &str) -> Vec<String> {
+    let headings =
+        page.lines().filter_map(|line| line.strip_prefix('#')).map(|line| line.trim_start_matches(['#', ' ']));
+    headings
+        .map(|text| text.to_lowercase().replace(' ', "-").replace(|c: char| !c.is_alphanumeric() && c != '-', ""))
+        .collect()
 }
 
 #[test]
-fn flags_and_tests_named_in_the_page_on_limits_exist() {
+fn the_manual_is_short_and_names_no_tests() {
     let mut names = BTreeSet::new();
     ["services", "shared", "integration"].iter().for_each(|folder| functions(&repository().join(folder), &mut names));
-    let read = |page: &str| std::fs::read_to_string(repository().join("docs").join(page)).unwrap();
-    let (page, flags) = (read("limits.md"), read("flags.md"));
-    let quoted: BTreeSet<&str> = page.split('`').skip(1).step_by(2).collect();
-    let known = |quoted: &str| match quoted.strip_prefix("--") {
-        Some(flag) => flags.contains(&format!("`--{flag}=")),
-        // Other names with underscores are those of tests, unless they are metrics.
-        None => {
-            !quoted.contains('_')
-                || quoted.starts_with("farview_")
-                || quoted.contains("_total")
-                || names.contains(quoted)
+    let text: String = pages().into_values().collect();
+    let tests: Vec<_> =
+        text.split('`').filter(|quoted| quoted.matches('_').count() > 4 && names.contains(*quoted)).collect();
+    assert!(tests.is_empty() && !text.contains("cargo test"), "{tests:?}");
+    let words = text.split_whitespace().filter(|word| word.contains(char::is_alphanumeric)).count();
+    assert!(words < 30_000, "{words} words");
+}
+
+#[test]
+fn links_of_the_manual_lead_to_pages_and_headings() {
+    let (mut all, readme, mut broken) = (pages(), read("README.md"), Vec::new());
+    assert!(all.keys().all(|name| readme.contains(&format!("(docs/{name})"))), "the README lacks a page");
+    all.extend(["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| (format!("../{name}"), read(name))));
+    for (name, text) in &all {
+        let own = repository().join("docs").join(name);
+        for link in
+            text.split("](").skip(1).filter_map(|rest| rest.split(')').next()).filter(|link| !link.contains(':'))
+        {
+            let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+            let target = if file.is_empty() { own.clone() } else { own.with_file_name(file) };
+            let has_anchor = || anchors(&std::fs::read_to_string(&target).unwrap()).iter().any(|known| known == anchor);
+            if !target.exists() || !anchor.is_empty() && !has_anchor() {
+                broken.push(format!("{name}: {link}"));
+            }
         }
+    }
+    assert!(broken.is_empty(), "{broken:#?}");
+}
+
+#[test]
+fn each_shipped_alert_links_to_its_runbook() {
+    let entries = anchors(&read("docs/runbooks.md"));
+    for file in ["farview-alerts", "farview-receive-alerts", "farview-rule-alerts"] {
+        for alert in read(&format!("kustomize/components/alerts/{file}.yaml")).split("- alert: ").skip(1) {
+            let name = alert.lines().next().unwrap().to_lowercase();
+            assert!(entries.contains(&name) && alert.contains(&format!("docs/runbooks.md#{name}\n")), "{name}");
+        }
+    }
+}
+
+#[test]
+fn flags_in_the_page_on_limits_exist() {
+    let (page, flags) = (read("docs/limits.md"), read("docs/flags.md"));
+    let named: Vec<&str> = page.split('`').filter(|quoted| quoted.starts_with("--")).collect();
+    let wrong: Vec<_> = named.iter().filter(|flag| !flags.contains(&format!("`{flag}="))).collect();
+    assert!(named.len() > 30 && wrong.is_empty(), "{wrong:?}");
+}
+
+#[test]
+fn help_has_the_common_flags_on_two_screens() {
+    let help = |service: &str, flag: &str| {
+        let output = std::process::Command::new(farview_integration::binary().unwrap()).args([service, flag]).output();
+        String::from_utf8(output.unwrap().stdout).unwrap()
     };
-    let wrong: Vec<_> = quoted.iter().filter(|quoted| !known(quoted)).collect();
-    assert!(quoted.len() > 30 && wrong.is_empty(), "{wrong:?}");
-    let rows = page.lines().filter(|line| line.starts_with("| `--"));
-    for row in rows {
-        assert_eq!(row.matches(" | ").count(), 3, "{row}");
-        assert!(row.split(" | ").last().unwrap().contains('`'), "{row}");
+    for service in ["all", "sidecar", "store", "query", "query-frontend", "compact", "receive", "rule"] {
+        let (short, long) = (help(service, "--help"), help(service, "--help-long"));
+        assert!(
+            short.lines().count() < 80 && short.contains("--http-address") && short.contains("--help-long"),
+            "{short}"
+        );
+        assert!(long.contains("--log.format"), "{long}");
     }
 }
 

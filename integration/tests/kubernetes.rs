@@ -26,7 +26,8 @@ fn overlays() -> Vec<PathBuf> {
 }
 
 fn examples() -> Vec<PathBuf> {
-    files(&repository().join("kustomize/examples"))
+    let folders = files(&repository().join("kustomize/examples"));
+    folders.into_iter().filter(|path| path.join("kustomization.yaml").is_file()).collect()
 }
 
 /// Creates an overlay for each component, based on a cluster. Components that it depends on are included.

@@ -36,3 +36,40 @@ async fn an_instance_with_a_certificate_of_another_ca_is_no_member() {
     });
     found.await.unwrap();
 }
+
+#[tokio::test]
+async fn services_of_neighbouring_steps_of_adding_tls_work_together() {
+    let prometheus = Prometheus::builder().external_label("cluster", "east").start().await.unwrap();
+    let (dir, authority) = (tempfile::tempdir().unwrap(), Authority::new().unwrap());
+    let identity = authority.issue("farview").unwrap();
+    let [cert, key, ca] =
+        [("cert", identity.cert), ("key", identity.key), ("ca", authority.pem())].map(|(name, text)| {
+            std::fs::write(dir.path().join(name), text).unwrap();
+            dir.path().join(name).display().to_string()
+        });
+    let start = |service: &str, step: usize, mut args: Vec<String>| {
+        let server =
+            format!("--grpc-server-tls-cert={cert} --grpc-server-tls-key={key} --grpc-server-tls-client-ca={ca}");
+        let client = format!(
+            "--grpc-client-tls-secure --grpc-client-tls-cert={cert} --grpc-client-tls-key={key} --grpc-client-tls-ca={ca}"
+        );
+        let client = if service == "query" { client + " --grpc-client-server-name=farview" } else { String::new() };
+        let rollout = ["", "--farview.tls-rollout=accept", "--farview.tls-rollout=send", ""][step];
+        args.extend(format!("{server} {client} {rollout}").split_whitespace().filter(|_| step > 0).map(str::to_owned));
+        let (binary, addresses) = (farview_integration::binary().unwrap(), (free().unwrap(), free().unwrap()));
+        Farview::start(&binary, dir.path(), &format!("{service}-{step}"), service, addresses, &args).unwrap()
+    };
+    let sidecars =
+        [0, 1, 2, 3].map(|step| start("sidecar", step, vec![format!("--prometheus.url={}", prometheus.url())]));
+    for step in 0..4usize {
+        let neighbours = &sidecars[step.saturating_sub(1)..(step + 2).min(4)];
+        let mut query =
+            start("query", step, neighbours.iter().map(|sidecar| format!("--endpoint={}", sidecar.grpc)).collect());
+        query.ready().await.unwrap();
+        let uses_all = async || {
+            let used = query.metric("farview_query_endpoints_in_use", "").await.unwrap();
+            if used == neighbours.len() as f64 { Ok(()) } else { Err(query.log()) }
+        };
+        poll("all endpoints are in use", uses_all).await.unwrap();
+    }
+}

@@ -104,7 +104,7 @@ fn systemd_units_and_sample_settings_refer_to_existing_flags() {
     let mut units = vec![repository.join("packaging/farview.env")];
     let manual = tempfile::tempdir().unwrap();
     run(Command::new(&binary).args(["docs", "man"]).arg(manual.path()));
-    for service in ["all", "sidecar", "store", "compact", "query"] {
+    for service in ["all", "sidecar", "store", "compact", "query", "receive", "rule"] {
         let name = if service == "all" { "farview.service".to_owned() } else { format!("farview-{service}.service") };
         let unit = repository.join("packaging/systemd").join(name);
         assert_eq!(settings(&unit, "ExecStart"), [format!("/usr/bin/farview {service}")]);

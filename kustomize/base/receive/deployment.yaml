@@ -54,7 +54,9 @@ spec:
             - --farview.journal-name=$(CLUSTER)
             - --farview.receive-service=dns+receive.$(NAMESPACE).svc.$(CLUSTER_DOMAIN).:10901
             - --farview.receive-name=$(POD_NAME)
-            - --farview.receive-zone=$(ZONE)
+            - --farview.receive-zone=$(NODE_ZONE)
+            # Half of the memory limit.
+            - --farview.journal-memory=2GiB
             - --farview.drain-delay=30s
           env:
             - name: NAMESPACE
@@ -62,7 +64,7 @@ spec:
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
             # Empty unless the cluster copies this label from nodes to pods (feature gate PodTopologyLabelsAdmission).
-            - name: ZONE
+            - name: NODE_ZONE
               valueFrom: {fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}}
           envFrom:
             - configMapRef: {name: cluster-env}

@@ -5,6 +5,7 @@ kind: Kustomization
 namespace: monitoring
 resources:
   - ../../base/cluster
+  - ../../base/compact
   - cluster.yaml
   - prometheus.yaml
 components:

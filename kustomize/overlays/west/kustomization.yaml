@@ -3,7 +3,7 @@ kind: Kustomization
 namespace: monitoring
 resources:
   - ../../base/cluster
-  # Compacts the bucket. Stop Thanos' compactor first.
+  # Compacts the bucket, and needs a component objstore-*. Stop Thanos' compactor first.
   - ../../base/compact
   - cluster.yaml
 transformers: [../../base/installation]

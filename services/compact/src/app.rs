@@ -161,7 +161,12 @@ impl farview_bootstrap::App for App {
             process.tasks.spawn("report", move |stop| publisher.run(stop));
         }
         let service = config.as_ref();
-        let http = HttpServer::bind(&service.http, routes, &process).await?;
+        let mut flags = service.http.clone();
+        if config.schedule.dry_run {
+            // A list that is printed needs no pages, and the usual port may belong to a running compactor.
+            flags.address = std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into();
+        }
+        let http = HttpServer::bind(&flags, routes, &process).await?;
         Ok(Self { servers: Servers::new(process, service, http, None), compactor, mode: mode(&config) })
     }
 

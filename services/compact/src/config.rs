@@ -41,6 +41,19 @@ impl AsRef<ServiceFlags> for Config {
 }
 
 impl Flags for Config {
+    const COMMON: &'static [&'static str] = &[
+        "objstore.config-file",
+        "data-dir",
+        "wait",
+        "dry-run",
+        "retention.resolution-raw",
+        "retention.resolution-5m",
+        "retention.resolution-1h",
+        "deduplication.replica-label",
+        "farview.compact-memory",
+        "http-address",
+        "log.level",
+    ];
     const SERVICE: &'static str = "compact";
     const ABOUT: &'static str = "Compacts, downsamples and deletes the blocks in a bucket.";
 

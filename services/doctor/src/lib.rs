@@ -39,6 +39,12 @@ pub trait Services: Send + 'static {
     /// # Errors
     /// The first key that is not valid.
     fn query_cache(text: &str, origin: &str) -> anyhow::Result<()>;
+
+    /// Checks the hashrings or limits of a receiver.
+    ///
+    /// # Errors
+    /// The first key that is not valid.
+    fn tenants(text: &str, origin: &str) -> Result<(), Error>;
 }
 
 /// `--http-client`

@@ -158,6 +158,24 @@ impl Flags for ProcessFlags {
 }
 
 impl Flags for Config {
+    const COMMON: &'static [&'static str] = &[
+        "prometheus.url",
+        "tsdb.path",
+        "objstore.config-file",
+        "data-dir",
+        "receive",
+        "remote-write.address",
+        "rule-file",
+        "alertmanagers.url",
+        "retention.resolution-raw",
+        "endpoint",
+        "query.replica-label",
+        "farview.access-file",
+        "http.config",
+        "grpc-address",
+        "http-address",
+        "log.level",
+    ];
     const SERVICE: &'static str = "all";
     const ABOUT: &'static str = "Runs a sidecar, a query service and, if an object store is configured, a store and a compactor in one process, for one Prometheus server. With --receive, it also accepts remote write, and with --rule-file it evaluates rules.";
     const REMOVED: &'static [(&'static str, &'static str)] = &[

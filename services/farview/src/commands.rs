@@ -8,14 +8,8 @@ use clap_complete::Shell;
 use farview_bootstrap::version;
 use farview_config::nearest;
 
-use crate::services::{Service, bucket_tools, rule_tools, services};
+use crate::services::{Service, bucket_tools, other_tools, services};
 use crate::{BUILD, docs, doctor, promql};
-
-/// Thanos' subcommands that Farview does not have, each with an explanation.
-const UNSUPPORTED: &[(&str, &str)] = &[(
-    "query-frontend",
-    "query does the work of the query frontend and accepts its flags; send requests to query directly",
-)];
 
 /// The action that a command line requests.
 pub(crate) enum Invocation {
@@ -67,9 +61,7 @@ pub(crate) fn parse_command_line(argv: &[OsString]) -> Invocation {
             Some((_, flag)) => refuse(&format!("flag {flag} is given without a command")),
         };
     };
-    let mut rest: Vec<OsString> = argv[..at].iter().chain(&argv[at + 1..]).cloned().collect();
-    // Thanos has `--help-long` as well.
-    rest.iter_mut().filter(|arg| *arg == "--help-long").for_each(|arg| *arg = "--help".into());
+    let rest: Vec<OsString> = argv[..at].iter().chain(&argv[at + 1..]).cloned().collect();
     let words: Vec<&str> = rest.iter().filter_map(|w| w.to_str()).collect();
     if let Some(service) = crate::services::services().into_iter().find(|s| s.name == name) {
         return Invocation::Service { service, argv: rest };
@@ -82,10 +74,7 @@ pub(crate) fn parse_command_line(argv: &[OsString]) -> Invocation {
         ("docs", ["flags"]) => Invocation::Print(docs::flags(&crate::services::services())),
         ("docs", ["man", folder]) => Invocation::ManPages(folder.into()),
         ("docs", _) => refuse("docs needs an argument: 'flags', or 'man' and a folder for the pages"),
-        _ => match UNSUPPORTED.iter().find(|(absent, _)| *absent == name) {
-            Some((_, why)) => refuse(&format!("command {name}: {why}")),
-            None => unknown(name),
-        },
+        _ => unknown(name),
     }
 }
 
@@ -104,7 +93,7 @@ fn unknown(name: &str) -> Invocation {
 pub(crate) fn command() -> Command {
     let command = Command::new("farview")
         .about("Highly available Prometheus monitoring with unlimited retention and a global view")
-        .after_help("Farview accepts the flags of Thanos. 'farview <COMMAND> --help' lists them.")
+        .after_help("Farview accepts the flags of Thanos. 'farview <COMMAND> --help-long' lists them.")
         .disable_help_subcommand(true)
         .subcommand_required(true)
         .version(BUILD.version);
@@ -112,7 +101,7 @@ pub(crate) fn command() -> Command {
     command
         .subcommand((doctor::tool().command)().0)
         .subcommand(promql::command())
-        .subcommand(farview_tools::command(&bucket_tools(), &rule_tools()))
+        .subcommand(farview_tools::command(&bucket_tools(), &other_tools()))
         .subcommand(Command::new("version").about("Prints the version"))
         .subcommand(
             Command::new("completions").about("Prints a completion script for a shell").arg(clap::arg!(<SHELL>)),
@@ -161,7 +150,8 @@ mod tests {
         for line in ["query --help", "help query", "query --help-long", "--help-long query"] {
             let argv: Vec<OsString> = line.split(' ').map(OsString::from).collect();
             let Invocation::Service { service, argv } = parse_command_line(&argv) else { panic!("{line}") };
-            assert_eq!((service.name, argv), ("query", vec!["--help".into()]), "{line}");
+            let flag = if line.ends_with("long") { "--help-long" } else { "--help" };
+            assert_eq!((service.name, argv), ("query", vec![flag.into()]), "{line}");
         }
         for line in ["help", "--help", "--help-long", "help help"] {
             let argv: Vec<OsString> = line.split(' ').map(OsString::from).collect();

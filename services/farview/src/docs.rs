@@ -8,7 +8,7 @@ use std::process::ExitCode;
 use clap::Command;
 use farview_config::{FlagKind, FlagSpec};
 
-use crate::services::{Service, bucket_tools, rule_tools};
+use crate::services::{Service, bucket_tools, other_tools};
 
 /// Returns the content of `docs/flags.md`: all flags of all services with their keys, environment variables and defaults.
 pub(crate) fn flags(services: &[Service]) -> String {
@@ -25,7 +25,7 @@ pub(crate) fn flags(services: &[Service]) -> String {
     for (name, command) in services
         .chain([("doctor".to_owned(), crate::doctor::tool().command)])
         .chain(tools)
-        .chain(rule_tools().map(|tool| (format!("tools {}", tool.name), tool.command)))
+        .chain(other_tools().into_iter().map(|tool| (format!("tools {}", tool.name), tool.command)))
     {
         let (_, schema) = command();
         let _ = write!(out, "\n## farview {name}\n");

@@ -39,7 +39,7 @@ fn main() -> ExitCode {
         Invocation::Service { service, argv } => (service.run)(argv),
         Invocation::Promql(argv) => promql::run(argv),
         Invocation::Doctor(argv) => (doctor::tool().run)(farview_doctor::arguments(argv), BUILD),
-        Invocation::Tools(argv) => farview_tools::run(argv, &services::bucket_tools(), &services::rule_tools(), BUILD),
+        Invocation::Tools(argv) => farview_tools::run(argv, &services::bucket_tools(), &services::other_tools(), BUILD),
         Invocation::ManPages(folder) => docs::write_man_pages(commands::command(), &folder),
         Invocation::Print(text) => farview_bootstrap::print(&text),
         Invocation::Refuse(text) => farview_bootstrap::refuse(&text),

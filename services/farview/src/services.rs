@@ -45,6 +45,7 @@ pub(crate) fn services() -> Vec<Service> {
         Service::of::<farview_sidecar::App>(),
         Service::of::<farview_store::App>(),
         Service::of::<farview_query::App>(),
+        Service::of::<farview_query::Frontend>(),
         Service::of::<farview_compact::App>(),
         Service::of::<farview_receive::App>(),
         Service::of::<farview_rule::App>(),
@@ -58,7 +59,7 @@ pub(crate) fn bucket_tools() -> Vec<ToolCommand> {
     tools
 }
 
-/// Returns the tools for rule files. One of them is a part of the ruler.
-pub(crate) fn rule_tools() -> [ToolCommand; 2] {
-    [farview_tools::rules_check(), farview_rule::backfill_tool()]
+/// Returns the other tools after `tools`. One of them is a part of the ruler.
+pub(crate) fn other_tools() -> Vec<ToolCommand> {
+    farview_tools::other_tools().into_iter().chain([farview_rule::backfill_tool()]).collect()
 }

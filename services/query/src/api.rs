@@ -23,9 +23,12 @@ pub(crate) mod federate;
 mod federated;
 pub(crate) mod grpc;
 mod labels;
+pub(crate) mod latest;
 mod notifications;
 mod params;
 mod query;
+mod raw;
+mod read;
 mod relabel;
 mod response;
 mod retries;
@@ -136,6 +139,7 @@ pub(crate) fn router(api: Arc<Api>, metrics: &HttpMetrics) -> Router {
         )
         .route("/format_query", counted("format_query", get(query::format).post(query::format)))
         .route("/parse_query", counted("parse_query", get(query::parse).post(query::parse)))
+        .route("/read", counted("read", post(read::read)))
         .route("/series", counted("series", get(labels::series).post(labels::series)))
         .route("/labels", counted("label_names", get(labels::names).post(labels::names)))
         .route("/label/{name}/values", counted("label_values", get(labels::values)))

@@ -1,5 +1,7 @@
 //! Builds a query service from its configuration.
 
+pub(crate) mod frontend;
+
 use crate::api::doctor::Doctor;
 use crate::api::federate::Federate;
 use crate::api::grpc::Grpc;
@@ -36,6 +38,10 @@ fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<R
     let mut routes = Router::new()
         .merge(farview_webui::router(Pages::Query))
         .route("/version", get(api::about::version).with_state(Arc::clone(&api)))
+        .route(
+            "/federate",
+            process.http_metrics.instrument("federate", get(api::latest::federate)).with_state(Arc::clone(&api)),
+        )
         .nest("/api/v1", api::router(api, &process.http_metrics))
         // Better compression would save a tenth of the size, but make large answers four times as slow.
         .layer(CompressionLayer::new().gzip(true).quality(CompressionLevel::Fastest));

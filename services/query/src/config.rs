@@ -12,7 +12,7 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 pub struct Config {
     #[command(flatten)]
-    service: ServiceFlags,
+    pub(crate) service: ServiceFlags,
     #[command(flatten)]
     pub(crate) client: GrpcClientFlags,
     #[command(flatten)]
@@ -52,6 +52,21 @@ impl AsRef<ServiceFlags> for Config {
 }
 
 impl Flags for Config {
+    const COMMON: &'static [&'static str] = &[
+        "endpoint",
+        "query.replica-label",
+        "query.auto-downsampling",
+        "query.partial-response",
+        "query.timeout",
+        "query.max-concurrent",
+        "query.cache-size",
+        "web.external-prefix",
+        "farview.access-file",
+        "http.config",
+        "grpc-address",
+        "http-address",
+        "log.level",
+    ];
     const SERVICE: &'static str = "query";
     const ABOUT: &'static str = "Evaluates PromQL over many endpoints and serves Prometheus' HTTP API.";
     const REMOVED: &'static [(&'static str, &'static str)] = &[

@@ -160,7 +160,7 @@ impl Endpoints {
         let discovery = DiscoveryConfig::every(interval);
         let discovery = Discovery::new(Arc::clone(&lookup), discovery, vitals.clone(), metrics);
         let addresses = discovery.addresses();
-        let tls = FlagTls::new(&config.client)?;
+        let tls = FlagTls::new(&config.client.beside(&config.service.grpc))?;
         tls.default.iter().for_each(|client| process.tls_metrics.add("grpc-client", client.state()));
         let configured = ConfiguredEndpoints::start(flags, &process.neighbours, discovery, tls)?;
         let clients = Arc::clone(&configured);

@@ -33,5 +33,6 @@ mod request;
 mod select;
 
 pub use app::App;
+pub use app::frontend::Frontend;
 pub use cache::storage::check_cache_config;
 pub use config::Config;

@@ -72,7 +72,7 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
 async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let flags = &config.members;
     let siblings = Siblings {
-        services: farview_siblings::parse_services(&flags.services, "--farview.receive-service")?,
+        services: farview_siblings::parse_services(&crate::members::services(config)?, "--farview.receive-service")?,
         dns_servers: flags.dns_servers.clone(),
         dns_metrics: "farview_receive_members",
         secure: flags.secure,

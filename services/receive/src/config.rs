@@ -39,6 +39,19 @@ impl AsRef<ServiceFlags> for Config {
 }
 
 impl Flags for Config {
+    const COMMON: &'static [&'static str] = &[
+        "objstore.config-file",
+        "remote-write.address",
+        "label",
+        "tsdb.path",
+        "farview.receive-service",
+        "receive.limits-config-file",
+        "farview.journal-memory",
+        "farview.access-file",
+        "grpc-address",
+        "http-address",
+        "log.level",
+    ];
     const SERVICE: &'static str = "receive";
     const ABOUT: &'static str =
         "Accepts remote write and OTLP, stores the samples in a bucket, and serves the recent ones over StoreAPI.";
@@ -222,6 +235,10 @@ pub(crate) struct MemberFlags {
     /// Headless service of all members with their gRPC port. Repeatable. Without it, each member holds all series.
     #[arg(long = "farview.receive-service", value_name = "dns+NAME:PORT")]
     pub(crate) services: Vec<String>,
+    /// Address of this member in the hashring of Thanos. Without --farview.receive-service, the members are the pods of the StatefulSet in
+    /// this address, or else the endpoints of the hashrings.
+    #[arg(long = "receive.local-endpoint", value_name = "ADDRESS")]
+    pub(crate) local_endpoint: Option<String>,
     /// Unique name of this member. Default: host name and gRPC port.
     #[arg(long = "farview.receive-name")]
     pub(crate) name: Option<String>,

@@ -39,7 +39,7 @@ pub(crate) fn routes(
 ) -> Router {
     let write = metrics.instrument("receive", post(write));
     let export = metrics.instrument("otlp", post(move |receiver, request| export(receiver, flags, request)));
-    let unknown = "unknown path: send remote write to /api/v1/receive and OTLP metrics to /api/v1/otlp\n";
+    let unknown = "unknown path: send remote write to /api/v1/receive and OTLP metrics to /api/v1/otlp; queries go to a query service, by default at port 10902\n";
     let routes = Router::new()
         .route("/api/v1/receive", write.clone())
         .route("/api/v1/otlp", export.clone())

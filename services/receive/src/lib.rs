@@ -33,3 +33,4 @@ mod tenants;
 pub use app::App;
 pub use config::Config;
 pub use fuzzing::Decoders;
+pub use tenants::check_tenant_config;

@@ -1,11 +1,44 @@
-//! Notices members with other values of `--label`. Each of them gives its own labels to the samples that it accepts.
+//! Finds the other members with the flags of Thanos, and notices those with other values of `--label`.
 
+use crate::config::Config;
+use crate::tenants;
 use farview_model::Labels;
 use farview_shards::Members;
 use farview_storeapi::{Notice, SelectRequest};
 use std::sync::Arc;
 
-/// The external labels of this member, and the other members.
+/// Returns the names and addresses of all members.
+///
+/// # Errors
+/// If the flags are those of a router of Thanos, whose samples would stay in a folder that nobody reads.
+pub(crate) fn services(config: &Config) -> anyhow::Result<Vec<String>> {
+    let (flags, endpoints) = (&config.members, tenants::endpoints(&config.tenants)?);
+    if !config.journal.objstore.is_set() {
+        anyhow::ensure!(
+            endpoints.is_empty() || flags.local_endpoint.is_some(),
+            "these are the flags of a router, but receivers forward nothing: set --objstore.config-file to the bucket of the other \
+             receivers, or send the samples to them directly"
+        );
+        return Ok(Vec::new());
+    }
+    if !flags.services.is_empty() {
+        return Ok(flags.services.clone());
+    }
+    Ok(flags
+        .local_endpoint
+        .as_deref()
+        .and_then(stateful_set)
+        .map_or_else(|| endpoints.into_iter().collect(), |name| vec![name]))
+}
+
+/// Returns the headless service in the address of a pod of a StatefulSet, such as `receive-0.receive.monitoring.svc.cluster.local:10901`.
+fn stateful_set(address: &str) -> Option<String> {
+    let (pod, service) = address.split_once('.')?;
+    pod.rsplit_once('-')?.1.parse::<u32>().ok()?;
+    (service.split(['.', ':']).nth(2) == Some("svc")).then(|| format!("dns+{service}"))
+}
+
+/// The external labels of this member, and the other members. Each member gives its own labels to the samples that it accepts.
 #[derive(Clone)]
 pub(crate) struct CommonLabels {
     pub(crate) own: Labels,
@@ -39,4 +72,20 @@ fn describe(label: &str) -> String {
         "the receivers have different values for the label {label:?}, so each series is split between them, and deduplication hides \
          samples; start them with --farview.member-labels={label}"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_flags_of_thanos_name_the_members() {
+        let services = |flags: &[&str]| {
+            let ring = r#"--receive.hashrings=[{"endpoints": ["a:1", {"address": "b:1", "az": "x"}]}]"#;
+            super::services(&farview_config::parse([&[ring], flags].concat()).unwrap())
+                .map_err(|error| error.to_string())
+        };
+        let (bucket, pod) = ("--objstore.config=x", "--receive.local-endpoint=r-0.r.ns.svc.cluster.local:1");
+        assert_eq!(services(&[bucket, pod]).unwrap(), ["dns+r.ns.svc.cluster.local:1"]);
+        assert_eq!(services(&[bucket, "--receive.local-endpoint=host-1.example.org:1"]).unwrap(), ["a:1", "b:1"]);
+        assert!(services(&[]).unwrap_err().contains("flags of a router"));
+    }
 }

@@ -10,7 +10,7 @@ use farview_model::{Labels, LabelsBuilder};
 use regex::RegexSet;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -26,6 +26,8 @@ struct HashringFields {
     tenant_matcher_type: String,
     #[serde(alias = "External_labels")]
     external_labels: BTreeMap<String, String>,
+    #[serde(alias = "Endpoints")]
+    endpoints: Vec<serde_json::Value>,
     #[serde(rename = "*")]
     others: BTreeMap<String, IgnoredAny>,
 }
@@ -36,6 +38,8 @@ struct Hashring {
     /// Empty for all tenants.
     tenants: RegexSet,
     labels: Labels,
+    /// The gRPC addresses of its receivers.
+    endpoints: Vec<String>,
 }
 
 impl TryFrom<HashringFields> for Hashring {
@@ -56,7 +60,9 @@ impl TryFrom<HashringFields> for Hashring {
         };
         let tenants = RegexSet::new(fields.tenants.iter().map(|tenant| format!("^{}$", pattern(tenant))));
         let tenants = tenants.map_err(|error| format!("invalid pattern in tenants: {error}"))?;
-        Ok(Self { tenants, labels: Labels::from_pairs(fields.external_labels) })
+        let endpoints =
+            fields.endpoints.iter().filter_map(|one| one.as_str().or(one["address"].as_str())).map(str::to_owned);
+        Ok(Self { tenants, labels: Labels::from_pairs(fields.external_labels), endpoints: endpoints.collect() })
     }
 }
 
@@ -167,6 +173,22 @@ impl<T: Default + DeserializeOwned> Watched<T> {
     }
 }
 
+/// Returns the endpoints of all hashrings.
+pub(crate) fn endpoints(flags: &TenantFlags) -> Result<BTreeSet<String>, farview_config::Error> {
+    Ok(flags.hashrings.parse::<Vec<Hashring>>()?.into_iter().flatten().flat_map(|ring| ring.endpoints).collect())
+}
+
+/// Checks the content of a file with hashrings or limits.
+///
+/// # Errors
+/// The first key that is not valid.
+pub fn check_tenant_config(text: &str, origin: &str) -> Result<(), farview_config::Error> {
+    match &farview_config::yaml::from_str(text, origin)? {
+        serde_json::Value::Array(_) => farview_config::yaml::from_str::<Vec<Hashring>>(text, origin).map(drop),
+        _ => farview_config::yaml::from_str::<LimitsFile>(text, origin).map(drop),
+    }
+}
+
 /// The settings of all tenants.
 pub(crate) struct Tenants {
     pub(crate) flags: TenantFlags,
@@ -179,11 +201,6 @@ impl Tenants {
     pub(crate) fn new(flags: TenantFlags, metrics: Metrics) -> Result<Self, farview_config::Error> {
         let (hashrings, limits) =
             (Watched::new(&flags.hashrings, &metrics.hashrings)?, Watched::new(&flags.limits, &metrics.limits)?);
-        if flags.hashrings.is_set() {
-            tracing::info!(
-                "endpoints and algorithms of hashrings have no effect; members find each other with --farview.receive-service"
-            );
-        }
         let this = Self { flags, hashrings, limits, metrics };
         this.export_limits();
         Ok(this)

@@ -194,7 +194,7 @@ impl farview_bootstrap::App for App {
         let dns = HickoryConfig { name_servers: config.members.dns_servers.clone(), ..HickoryConfig::default() };
         let lookup: Arc<dyn Lookup> = Arc::new(HickoryLookup::new(dns).context("DNS")?);
         let dns = |prefix| process.registry.register(|registry| DnsMetrics::register(registry, &[prefix]));
-        let flags = (&config.query, &config.grpc_client);
+        let flags = (&config.query, &config.grpc_client.beside(&config.service.grpc));
         let mut client = connect(flags, &lookup, &metrics, dns, (&process.tasks, process.shared_routes()))?;
         client.ruler = external.clone();
         let client = Arc::new(client);

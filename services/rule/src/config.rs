@@ -15,7 +15,7 @@ use std::path::PathBuf;
 #[derive(Debug, Args)]
 pub struct Config {
     #[command(flatten)]
-    service: ServiceFlags,
+    pub(crate) service: ServiceFlags,
     #[command(flatten)]
     pub(crate) rules: RuleFlags,
     #[command(flatten)]
@@ -41,6 +41,20 @@ impl AsRef<ServiceFlags> for Config {
 }
 
 impl Flags for Config {
+    const COMMON: &'static [&'static str] = &[
+        "rule-file",
+        "query",
+        "alertmanagers.url",
+        "label",
+        "objstore.config-file",
+        "data-dir",
+        "eval-interval",
+        "alert.query-url",
+        "farview.rule-service",
+        "grpc-address",
+        "http-address",
+        "log.level",
+    ];
     const SERVICE: &'static str = "rule";
     const ABOUT: &'static str =
         "Evaluates recording and alerting rules over the global view, stores their results, and sends alerts.";

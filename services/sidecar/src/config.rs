@@ -28,6 +28,19 @@ impl AsRef<ServiceFlags> for Config {
 }
 
 impl Flags for Config {
+    const COMMON: &'static [&'static str] = &[
+        "prometheus.url",
+        "tsdb.path",
+        "objstore.config-file",
+        "prometheus.http-client-file",
+        "shipper.upload-compacted",
+        "reloader.config-file",
+        "reloader.config-envsubst-file",
+        "reloader.rule-dir",
+        "grpc-address",
+        "http-address",
+        "log.level",
+    ];
     const SERVICE: &'static str = "sidecar";
     const ABOUT: &'static str = "Runs next to a Prometheus server: serves its data over StoreAPI, uploads its finished blocks, and renders and reloads its configuration.";
 

@@ -15,7 +15,8 @@ use std::time::Duration;
 /// Timeout of each request to Prometheus.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// The beginnings of the flags that are reported. Others may contain secrets.
-const FLAGS: [&str; 5] = ["storage.tsdb.", "web.enable-", "web.listen-address", "web.config.file", "config.file"];
+const FLAGS: [&str; 6] =
+    ["query.lookback-delta", "storage.tsdb.", "web.enable-", "web.listen-address", "web.config.file", "config.file"];
 /// Maximum memory for the list of targets, in bytes.
 const MAX_TARGET_BYTES: u64 = 64 << 20;
 /// The usual lookback delta, in ms.

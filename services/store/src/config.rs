@@ -32,6 +32,18 @@ impl AsRef<ServiceFlags> for Config {
 }
 
 impl Flags for Config {
+    const COMMON: &'static [&'static str] = &[
+        "objstore.config-file",
+        "data-dir",
+        "min-time",
+        "max-time",
+        "index-cache-size",
+        "store.shards",
+        "farview.store-service",
+        "grpc-address",
+        "http-address",
+        "log.level",
+    ];
     const SERVICE: &'static str = "store";
     const ABOUT: &'static str = "Serves the blocks of a bucket over StoreAPI.";
 

@@ -66,7 +66,7 @@ fn flags_without_effect_are_reported() {
         "--disable-admin-operations",
     ];
     let loaded = load::<Config>(given.into_iter().chain([OBJSTORE]), |_| None).unwrap();
-    let Err(Error::HelpRequested(help)) = parse::<Config>(["--help"]) else { panic!("no help") };
+    let Err(Error::HelpRequested(help)) = parse::<Config>(["--help-long"]) else { panic!("no help") };
     for flag in given {
         let name = flag.split('=').next().unwrap();
         let said = loaded.ignored.iter().find(|line| line.starts_with(name)).unwrap();

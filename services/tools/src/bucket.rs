@@ -1,5 +1,6 @@
 //! Functions and flags that all bucket tools share.
 
+mod backup;
 mod cleanup;
 mod inspect;
 mod ls;
@@ -9,6 +10,7 @@ mod rewrite;
 mod upload;
 mod verify;
 
+pub(crate) use backup::{Backup, Restore};
 pub(crate) use cleanup::Cleanup;
 pub(crate) use inspect::Inspect;
 pub(crate) use ls::Ls;
@@ -48,7 +50,7 @@ impl AsRef<LogFlags> for BucketFlags {
 }
 
 impl BucketFlags {
-    fn validate(&self) -> Result<(), Error> {
+    pub(crate) fn validate(&self) -> Result<(), Error> {
         self.objstore.require("object store")
     }
 
@@ -56,7 +58,7 @@ impl BucketFlags {
         Ok(BucketConfig::read_required(&self.objstore)?.open(metrics())?.purpose(Purpose::Tools))
     }
 
-    fn create(&self) -> anyhow::Result<Bucket> {
+    pub(crate) fn create(&self) -> anyhow::Result<Bucket> {
         create(&self.objstore)
     }
 }
@@ -72,7 +74,7 @@ fn metrics() -> BucketMetrics {
 }
 
 /// Fetches the blocks of the bucket, and logs a warning for each block whose `meta.json` cannot be read.
-async fn fetch(bucket: &Bucket) -> anyhow::Result<Fetched> {
+pub(crate) async fn fetch(bucket: &Bucket) -> anyhow::Result<Fetched> {
     let fetched = MetaFetcher::new(bucket.clone(), None, MAX_CONCURRENT_READS).fetch().await?;
     for (id, why) in fetched.corrupt.iter().chain(&fetched.failed) {
         tracing::warn!(block = %id, why, "skipping a block whose meta.json cannot be read");
@@ -103,7 +105,7 @@ fn span(millis: i64) -> String {
 }
 
 /// Parses a label in the format `name="value"`.
-fn label(text: &str) -> Result<(String, String), String> {
+pub(crate) fn label(text: &str) -> Result<(String, String), String> {
     parse_pair(text).ok_or_else(|| format!("invalid label {text}, expected name=\"value\""))
 }
 

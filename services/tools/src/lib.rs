@@ -1,9 +1,10 @@
 //! Command-line tools: `farview tools bucket …` inspects, repairs and cleans up a bucket, with Thanos' flags and output formats.
-//! `farview tools rules-check` validates rule files.
+//! `farview tools import` brings history from other systems into a bucket, and `farview tools rules-check` validates rule files.
 //!
 //! Each tool implements [`Tool`] and has its own flags. Results are printed to standard output, logs and progress to standard error.
 
 mod bucket;
+mod import;
 mod rules_check;
 
 use clap::Command;
@@ -23,37 +24,39 @@ pub fn bucket_tools() -> Vec<ToolCommand> {
         ToolCommand::tool::<bucket::Cleanup>("cleanup"),
         ToolCommand::tool::<bucket::Mark>("mark"),
         ToolCommand::tool::<bucket::Rewrite>("rewrite"),
+        ToolCommand::tool::<bucket::Backup>("backup"),
+        ToolCommand::tool::<bucket::Restore>("restore"),
         ToolCommand::service::<bucket::Replicate>("replicate"),
     ]
 }
 
-/// Returns the tool that checks rule files.
-pub fn rules_check() -> ToolCommand {
-    ToolCommand::tool::<rules_check::RulesCheck>("rules-check")
+/// Returns the tools of this crate that do not follow the word `bucket`.
+pub fn other_tools() -> [ToolCommand; 2] {
+    [ToolCommand::tool::<import::Import>("import"), ToolCommand::tool::<rules_check::RulesCheck>("rules-check")]
 }
 
-/// Returns the command with these bucket tools and tools for rules, for help and shell completions.
-pub fn command(tools: &[ToolCommand], rule_tools: &[ToolCommand]) -> Command {
+/// Returns the command with these bucket tools and other tools, for help and shell completions.
+pub fn command(tools: &[ToolCommand], other_tools: &[ToolCommand]) -> Command {
     let mut bucket = Command::new("bucket").about("Inspects, repairs and cleans up a bucket").subcommand_required(true);
     for tool in tools {
         let name = format!("farview tools bucket {}", tool.name);
         bucket = bucket.subcommand((tool.command)().0.name(tool.name).bin_name(name));
     }
     Command::new("tools")
-        .about("Tools for buckets and rule files")
+        .about("Tools for buckets, imports and rule files")
         .subcommand_required(true)
         .subcommand(bucket)
-        .subcommands(rule_tools.iter().map(|tool| (tool.command)().0.name(tool.name)))
+        .subcommands(other_tools.iter().map(|tool| (tool.command)().0.name(tool.name)))
 }
 
 /// Runs the arguments after `tools` with one of these tools. The exit code is 0 for success, 1 if the tool failed or found faults, and 2 for
 /// an invalid command line.
-pub fn run(argv: Vec<OsString>, tools: &[ToolCommand], rule_tools: &[ToolCommand], build: BuildInfo) -> ExitCode {
+pub fn run(argv: Vec<OsString>, tools: &[ToolCommand], other_tools: &[ToolCommand], build: BuildInfo) -> ExitCode {
     let words: Vec<&str> = argv.iter().filter_map(|word| word.to_str()).collect();
     let asks_for_help = words.iter().any(|word| matches!(*word, "-h" | "--help" | "help"));
     // Flags may precede the subcommand, as in Thanos.
     let bucket = words.iter().position(|word| *word == "bucket");
-    for tool in rule_tools {
+    for tool in other_tools {
         if let Some(at) =
             argv.iter().position(|word| word == tool.name).filter(|at| bucket.is_none_or(|bucket| *at < bucket))
         {
@@ -62,13 +65,13 @@ pub fn run(argv: Vec<OsString>, tools: &[ToolCommand], rule_tools: &[ToolCommand
     }
     let Some(bucket) = bucket else {
         return match words.iter().find(|word| !word.starts_with('-')) {
-            None | Some(&"help") if asks_for_help => farview_bootstrap::print(&help(&mut command(tools, rule_tools))),
+            None | Some(&"help") if asks_for_help => farview_bootstrap::print(&help(&mut command(tools, other_tools))),
             Some(word) => {
                 let other = if word.contains("rule") { "rules-check" } else { "bucket" };
-                let near = nearest(word, rule_tools.iter().map(|tool| tool.name)).unwrap_or(other);
+                let near = nearest(word, other_tools.iter().map(|tool| tool.name)).unwrap_or(other);
                 refuse(&format!("unknown tool {word}, did you mean {near}?"))
             }
-            None => refuse("no tool given, expected: bucket, rules-check or rules-backfill"),
+            None => refuse("no tool given, expected: bucket, import, rules-check or rules-backfill"),
         };
     };
     let named = |(at, word): (usize, &&str)| Some((at, tools.iter().find(|tool| tool.name == *word)?));

@@ -132,9 +132,26 @@ pub struct GrpcFlags {
     /// TLS curves for the gRPC server, comma-separated, by their names in Go. The default is that of the TLS library.
     #[arg(id = "grpc_tls_curves", long = "grpc-server-tls-curves", value_delimiter = ',')]
     pub tls_curves: Vec<String>,
+    /// Step of adding TLS to a running installation. The gRPC server then also accepts connections without TLS.
+    #[arg(long = "farview.tls-rollout", value_enum)]
+    pub tls_rollout: Option<TlsRollout>,
+}
+
+/// The steps between gRPC without TLS and with it. Services of neighbouring steps work together.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+pub enum TlsRollout {
+    /// Call other services without TLS.
+    Accept,
+    /// Call other services as the flags say.
+    Send,
 }
 
 impl GrpcFlags {
+    /// Returns whether other services may still lack TLS, so that calls must not use it.
+    pub fn defers_tls(&self) -> bool {
+        self.tls_rollout == Some(TlsRollout::Accept)
+    }
+
     /// Returns the TLS settings of the server, or `None` if TLS is disabled.
     pub fn tls(&self) -> Result<Option<TlsServerFiles>, farview_config::Error> {
         let (cert, key, ca) = (self.tls_cert.as_ref(), self.tls_key.as_ref(), self.tls_client_ca.as_ref());
@@ -227,6 +244,14 @@ pub struct ServiceFlags {
     /// Shutdown.
     #[command(flatten)]
     pub shutdown: ShutdownFlags,
+}
+
+impl GrpcClientFlags {
+    /// Returns the settings in effect in a service with this gRPC server.
+    #[must_use]
+    pub fn beside(&self, server: &GrpcFlags) -> Self {
+        Self { secure: self.secure && !server.defers_tls(), ..self.clone() }
+    }
 }
 
 #[cfg(test)]

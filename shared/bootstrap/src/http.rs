@@ -16,7 +16,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::DefaultBodyLimit;
-use axum::http::{Response, StatusCode};
+use axum::http::{Response, StatusCode, Uri};
 use axum::middleware::{from_fn, from_fn_with_state, map_response_with_state};
 use axum::response::IntoResponse;
 use farview_config::tls::{Reloading, TlsServerFiles};
@@ -92,6 +92,7 @@ impl HttpServer {
         let admin = admin_router(&process.registry, &process.readiness, &process.http_metrics);
         let router = router
             .merge(admin)
+            .fallback(async |uri: Uri| (StatusCode::NOT_FOUND, unknown_path(uri.path()) + "\n"))
             .layer(from_fn(cross_site::refuse))
             .layer(map_response_with_state(process.readiness.clone(), draining::close))
             // The limit of `--http.max-body-size` applies instead of axum's default limit of 2 MB.
@@ -176,6 +177,17 @@ impl HttpServer {
         connections.wait().await;
         Ok(())
     }
+}
+
+/// Returns the message for a path that an HTTP port does not have. It names the right place if there is one.
+pub fn unknown_path(path: &str) -> String {
+    let is_write = ["/write", "/receive", "/push", "/otlp", "/v1/metrics"].iter().any(|end| path.ends_with(end));
+    let hint = match path.contains("/api") {
+        _ if is_write => "; send samples to --remote-write.address of a receiver, by default at port 19291",
+        true => "; Prometheus' API is below /api/v1 of a query service, and /api/v1/openapi.yaml lists its paths",
+        false => "",
+    };
+    format!("path not found: {path}{hint}")
 }
 
 fn builder() -> auto::Builder<TokioExecutor> {

@@ -37,11 +37,14 @@ mod tasks;
 
 pub use facts::{FactsMethod, flag_facts};
 pub use flags::{
-    Compression, GrpcClientFlags, GrpcFlags, HttpFlags, ListenAddress, ServiceFlags, ShutdownFlags, tls_version,
+    Compression, GrpcClientFlags, GrpcFlags, HttpFlags, ListenAddress, ServiceFlags, ShutdownFlags, TlsRollout,
+    tls_version,
 };
 pub use grpc::{GrpcServer, GrpcServerBuilder};
 pub use host::host_name;
-pub use http::{Access, ClientCertificate, Grant, HttpServer, Right, WholeQuery, check_access_file, check_web_config};
+pub use http::{
+    Access, ClientCertificate, Grant, HttpServer, Right, WholeQuery, check_access_file, check_web_config, unknown_path,
+};
 pub use json_call::{JsonMethod, JsonServer};
 pub use memory::fit_memory;
 pub use parts::{Part, Parts};

@@ -8,6 +8,7 @@ use std::time::Duration;
 use farview_config::tls::Reloading;
 use farview_host::Stream;
 use rustls::ServerConfig;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
@@ -54,10 +55,13 @@ impl Listener {
 }
 
 /// Timeout for the TLS handshake.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Performs a TLS handshake with the current certificates.
-pub(crate) async fn handshake(tls: &Reloading<ServerConfig>, stream: Stream) -> io::Result<TlsStream<Stream>> {
+pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
+    tls: &Reloading<ServerConfig>,
+    stream: S,
+) -> io::Result<TlsStream<S>> {
     let acceptor = TlsAcceptor::from(tls.current());
     tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await?
 }

@@ -21,7 +21,7 @@ pub(crate) fn anonymous() -> Option<u64> {
 /// Limits a configured size in bytes to `percent` of the memory limit of this process. Logs a warning if the size is reduced.
 pub fn fit_memory(flag: &str, wanted: u64, percent: u64) -> u64 {
     let Some(limit) = memory_limit() else { return wanted };
-    let share = limit / 100 * percent;
+    let share = (u128::from(limit) * u128::from(percent) / 100) as u64;
     if wanted <= share {
         return wanted;
     }

@@ -10,12 +10,16 @@ use std::sync::Arc;
 
 use anyhow::Context;
 use axum::Router;
-use axum::response::Redirect;
-use axum::routing::get;
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Redirect, Response};
+use axum::routing::{get, post};
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
+use tower::ServiceExt;
 
 use crate::flags::ListenAddress;
 use crate::listener::Listener;
@@ -120,7 +124,12 @@ impl Parts {
             neighbours.extend(address.filter(|_| grpc.lock().take().is_none()));
             built.push((name, run));
         }
-        let routes = routes.lock().clone();
+        let (own, names) = (routes.lock().clone(), Vec::from_iter(built.iter().map(|(name, _)| *name)));
+        let for_all = post({
+            let own = own.clone();
+            move |request| for_all(own, names, request)
+        });
+        let routes = own.route("/-/flush", for_all.clone()).route("/-/reload", for_all);
         let http = HttpServer::on(http, &flags.http, routes, &process)?;
         Ok(Self { servers: Servers::new(process, flags, http, None), parts: built })
     }
@@ -159,6 +168,24 @@ impl Parts {
         }
         result
     }
+}
+
+/// Passes a request on to each service that has its path. Returns the first failure, or else the last response.
+async fn for_all(routes: Router, services: Vec<&'static str>, request: Request) -> Response {
+    let (head, mut last) = (request.into_parts().0, None);
+    for service in services {
+        let mut request = Request::from_parts(head.clone(), Body::empty());
+        *request.uri_mut() = format!("/{service}{}", head.uri.path()).parse().unwrap_or_default();
+        let Ok(response) = routes.clone().oneshot(request).await;
+        match response.status() {
+            StatusCode::NOT_FOUND | StatusCode::METHOD_NOT_ALLOWED => {}
+            status if status.is_success() => last = Some(response),
+            _ => return response,
+        }
+    }
+    last.unwrap_or_else(|| {
+        (StatusCode::NOT_FOUND, "this process has no receiver or ruler with this path\n").into_response()
+    })
 }
 
 impl std::fmt::Debug for Parts {

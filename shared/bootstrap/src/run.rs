@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use farview_config::{Error, Flags, Loaded, Schema, load};
-use farview_telemetry::BuildInfo;
 use farview_telemetry::logs::{self, LogFlags};
+use farview_telemetry::{BuildInfo, TracingError};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
@@ -150,7 +150,13 @@ async fn run_app<A: App>(loaded: Loaded<A::Config>, build: BuildInfo) -> anyhow:
     let flags = config.as_ref();
     let tracer = flags.tracing.tracer(component);
     logs::init(&flags.log, tracer.as_ref().ok().and_then(Option::as_ref));
-    let tracer = tracer?;
+    let tracer = match tracer {
+        Err(error @ TracingError::Unsupported { is_of_thanos: true, .. }) => {
+            tracing::warn!(%error, "starting without tracing");
+            None
+        }
+        tracer => tracer?,
+    };
     let set = effective.set().map(|v| format!("--{}={}", v.flag, v.value)).collect::<Vec<_>>().join(" ");
     tracing::info!(
         version = build.version,

@@ -77,6 +77,7 @@ mod rules {
     pub(crate) mod unstored;
 }
 mod services {
+    pub(crate) mod incomplete;
     pub(crate) mod invalid;
     pub(crate) mod missing;
     pub(crate) mod notices;
@@ -132,6 +133,7 @@ pub const CHECKS: &[Check] = &[
     discovery::load_balancer::CHECK,
     discovery::partial_name::CHECK,
     bucket::unserved::CHECK,
+    services::incomplete::CHECK,
     machines::clocks::CHECK,
     machines::certificates::CHECK,
     prometheus::retention::CHECK,

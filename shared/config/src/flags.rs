@@ -23,6 +23,9 @@ pub trait Flags: Args {
     /// Flags that Thanos has removed, or that Farview replaces by something else, each with its replacement.
     const REMOVED: &'static [(&'static str, &'static str)] = &[];
 
+    /// The flags that most people need, which `--help` shows. If it is empty, it shows all of them, like `--help-long`.
+    const COMMON: &'static [&'static str] = &[];
+
     /// Checks that the values are valid in combination. Does no I/O.
     fn validate(&self) -> Result<(), Error> {
         Ok(())
@@ -86,7 +89,12 @@ pub fn load<T: Flags>(
     env: impl Fn(&str) -> Option<String>,
 ) -> Result<Loaded<T>, Error> {
     let (command, schema) = command::<T>();
-    let argv = expand_files(argv.into_iter().map(Into::into))?;
+    let mut argv = expand_files(argv.into_iter().map(Into::into))?;
+    if argv.iter().any(|word| word == "--help-long") {
+        argv = vec!["--help".to_owned()];
+    } else if !T::COMMON.is_empty() && argv.iter().any(|word| word == "--help" || word == "-h") {
+        return Err(Error::HelpRequested(short_help::<T>(&command)));
+    }
     if argv.iter().any(|a| a == "--version") {
         return Err(Error::VersionRequested);
     }
@@ -116,6 +124,17 @@ pub fn load<T: Flags>(
         ignored: ignored.map(|flag| format!("--{} is accepted and has no effect{}", flag.flag, why(flag))).collect(),
         effective: effective(&schema, &merged),
     })
+}
+
+fn short_help<T: Flags>(command: &Command) -> String {
+    let common = T::COMMON.iter().filter_map(|name| command.get_arguments().find(|arg| arg.get_long() == Some(name)));
+    debug_assert_eq!(common.clone().count(), T::COMMON.len(), "a common flag does not exist");
+    let plain = common.enumerate().map(|(at, arg)| arg.clone().help_heading("Common flags").display_order(at));
+    let name = format!("farview {}", command_words(T::SERVICE));
+    let more = format!("'{name} --help-long' lists all {} flags.", Schema::of(command, T::SERVICE).flags().count());
+    let mut short = Command::new(T::SERVICE).bin_name(name).about(T::ABOUT).args(plain).after_help(more);
+    short = short.disable_help_flag(true).next_line_help(true).max_term_width(120);
+    short.render_help().to_string()
 }
 
 /// Loads a configuration from flags only, for tests and tools.

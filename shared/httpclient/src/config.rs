@@ -94,6 +94,12 @@ impl HttpClientConfig {
         self
     }
 
+    /// Returns redirects to the caller.
+    #[must_use]
+    pub fn without_redirects(self) -> Self {
+        Self { follow_redirects: Some(false), ..self }
+    }
+
     /// Keeps at least `count` idle connections to each host.
     #[must_use]
     pub fn with_idle_connections(mut self, count: usize) -> Self {

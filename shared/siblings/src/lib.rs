@@ -50,7 +50,8 @@ impl Siblings {
     /// # Errors
     /// If the TLS files or the DNS settings are invalid.
     pub fn follow(self, server: &GrpcFlags, process: &Process) -> anyhow::Result<ServicePeers> {
-        let tls = (self.secure || server.tls_cert.is_some()).then(|| ClientTls::new(tls_config(self.tls, server)));
+        let is_secure = (self.secure || server.tls_cert.is_some()) && !server.defers_tls();
+        let tls = is_secure.then(|| ClientTls::new(tls_config(self.tls, server)));
         let tls = tls.transpose().context("TLS for calls to other members")?.map(Arc::new);
         let lookup = HickoryLookup::new(HickoryConfig { name_servers: self.dns_servers, ..HickoryConfig::default() });
         let dns = process.registry.register(|registry| DnsMetrics::register(registry, &[self.dns_metrics]));

@@ -39,4 +39,4 @@ pub use readiness::{Latch, Readiness};
 pub use registry::RootRegistry;
 pub use requests::{RequestLog, RequestLoggingFlags};
 pub use tls::TlsMetrics;
-pub use traces::TracingFlags;
+pub use traces::{TracingError, TracingFlags};

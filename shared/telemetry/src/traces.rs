@@ -37,6 +37,9 @@ pub struct TracingFlags {
     pub config: PathOrContent<TracingConfig>,
 }
 
+/// The other types of Thanos.
+const OTHER_TYPES: [&str; 5] = ["JAEGER", "STACKDRIVER", "GOOGLE_CLOUD", "ELASTIC_APM", "LIGHTSTEP"];
+
 /// The reason why tracing could not be set up.
 #[derive(Debug, thiserror::Error)]
 pub enum TracingError {
@@ -52,6 +55,8 @@ pub enum TracingError {
         origin: String,
         /// The configured type.
         kind: String,
+        /// Whether Thanos has this type. A service then starts without tracing.
+        is_of_thanos: bool,
     },
     /// An invalid value.
     #[error("{origin}: {reason}")]
@@ -91,7 +96,8 @@ impl TracingFlags {
         let Some(head) = self.config.parse::<Head>()? else { return Ok(None) };
         let origin = self.config.origin();
         if !head.kind.eq_ignore_ascii_case("OTLP") {
-            return Err(TracingError::Unsupported { origin, kind: yaml::redact(&head.kind) });
+            let is_of_thanos = OTHER_TYPES.iter().any(|kind| head.kind.eq_ignore_ascii_case(kind));
+            return Err(TracingError::Unsupported { origin, kind: yaml::redact(&head.kind), is_of_thanos });
         }
         let invalid = |reason: String| TracingError::Invalid { origin: origin.clone(), reason };
         let Some(Body { config: otlp }) = self.config.parse()? else { return Ok(None) };

@@ -84,7 +84,7 @@ fn farview<'a, S: Services>(pod: &Pod<'a>, container: &'a Value) -> Option<Conta
     service.host = format!("in pod {} of {}", pod.name, pod.workload);
     service.memory_limit = quantity(&container["resources"]["limits"]["memory"]);
     let listeners = LISTENERS.into_iter().filter(|flag| match *flag {
-        "grpc-address" => service.component != "compact",
+        "grpc-address" => !["compact", "query-frontend"].contains(&&*service.component),
         "remote-write.address" => service.component != "all" || service.flag("receive") == "true",
         _ => true,
     });

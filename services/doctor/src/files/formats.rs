@@ -2,12 +2,13 @@
 
 use crate::Services;
 use anyhow::anyhow;
-use farview_config::{expand_env, yaml};
+use farview_config::{PathOrContent, expand_env, yaml};
 use farview_discovery::{EndpointFile, Target, TargetGroup};
 use farview_facts::Service;
 use farview_model::RelabelConfig;
-use farview_objstore::BucketConfig;
+use farview_objstore::{BucketConfig, BucketMetrics};
 use farview_promql::parse::Options;
+use farview_telemetry::{TracingError, TracingFlags};
 use serde_json::Value;
 use std::path::Path;
 
@@ -21,6 +22,12 @@ pub(super) enum Format {
     Targets,
     Relabelling,
     Web,
+    Access,
+    Tracing,
+    /// The hashrings or limits of receivers.
+    Tenants,
+    /// A file of Alertmanager or a unit test of rules, which no service reads.
+    Foreign,
     Rules,
     /// `prometheus.yml`, or the template from which the reloader makes it.
     Prometheus,
@@ -38,11 +45,14 @@ impl Format {
     pub(super) fn of(content: &Value) -> Option<Self> {
         let has = |value: &Value, keys: &[&str]| keys.iter().any(|key| value.get(key).is_some());
         let kind = content["type"].as_str().map(|kind| kind.trim().to_uppercase());
-        let kind = kind.filter(|kind| !TRACING_TYPES.contains(&kind.as_str()));
         let is_cache = |kind: &String| {
             CACHE_TYPES.contains(&kind.as_str()) || farview_config::nearest(kind, CACHE_TYPES).is_some()
         };
         let formats = [
+            (Self::Foreign, has(content, &["route", "receivers", "inhibit_rules", "tests"])),
+            (Self::Tracing, kind.as_ref().is_some_and(|kind| TRACING_TYPES.contains(&kind.as_str()))),
+            (Self::Access, has(&content["users"][0], &["token", "password_hash"])),
+            (Self::Tenants, has(content, &["write"]) || has(&content[0], &["hashring", "tenants", "endpoints"])),
             (Self::Cache, kind.as_ref().is_some_and(is_cache)),
             (Self::Bucket, kind.is_some()),
             (Self::Prometheus, has(content, &PROMETHEUS_KEYS)),
@@ -65,6 +75,9 @@ impl Format {
             "store.sd-files" | "query.sd-files" => Self::Targets,
             "selector.relabel-config" | "receive.relabel-config" | "alert.relabel-config" => Self::Relabelling,
             "http.config" => Self::Web,
+            "farview.access" => Self::Access,
+            "tracing.config" => Self::Tracing,
+            "receive.hashrings" | "receive.limits-config" => Self::Tenants,
             "rule" | "reloader.rule-dir" => Self::Rules,
             _ => return None,
         })
@@ -90,7 +103,20 @@ impl Format {
 
     fn check<S: Services>(self, text: &str, origin: &str) -> anyhow::Result<()> {
         match self {
-            Self::Bucket => drop(BucketConfig::parse(text, origin)?),
+            Self::Bucket => {
+                let config = BucketConfig::parse(text, origin)?;
+                // Creating the client sends no request. Files and folders are those of another machine.
+                if !config.is_folder() && !text.contains("_file") && !text.contains("service_account") {
+                    config.open(BucketMetrics::register(&mut Default::default()))?;
+                }
+            }
+            Self::Access => farview_bootstrap::check_access_file(text, Path::new(origin))?,
+            Self::Tenants => S::tenants(text, origin)?,
+            Self::Tracing if text.contains("_file") => {}
+            Self::Tracing => match (TracingFlags { config: PathOrContent::inline(text) }).tracer("doctor") {
+                Ok(_) | Err(TracingError::Unsupported { is_of_thanos: true, .. }) => {}
+                Err(error) => return Err(anyhow!("{origin}: {error}")),
+            },
             Self::Cache => {
                 S::store_cache(text, origin).or_else(|error| S::query_cache(text, origin).map_err(|_| error))?
             }
@@ -103,7 +129,7 @@ impl Format {
             }
             Self::Relabelling => drop(yaml::from_str_verbatim::<Vec<RelabelConfig>>(text, origin)?),
             Self::Web => farview_bootstrap::check_web_config(text, Path::new(origin))?,
-            Self::Rules | Self::Prometheus => {}
+            Self::Rules | Self::Prometheus | Self::Foreign => {}
         }
         Ok(())
     }

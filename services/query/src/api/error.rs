@@ -101,5 +101,5 @@ impl ApiError {
 
 /// Handles unknown paths.
 pub(super) async fn no_such_path(OriginalUri(uri): OriginalUri) -> ApiError {
-    ApiError::new(ErrorKind::NotFound, format!("path not found: {}", uri.path()))
+    ApiError::new(ErrorKind::NotFound, farview_bootstrap::unknown_path(uri.path()))
 }

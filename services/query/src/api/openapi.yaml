@@ -223,6 +223,13 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/success"}
         default: {$ref: "#/components/responses/error"}
+  /read:
+    post:
+      summary: Remote read of Prometheus
+      description: The body is a ReadRequest in protobuf, compressed with Snappy. The request fails if data are missing.
+      responses:
+        "200": {description: Streamed chunks or samples, as the request prefers}
+        default: {$ref: "#/components/responses/error"}
   /series:
     parameters:
       - $ref: "#/components/parameters/matchRequired"

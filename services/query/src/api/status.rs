@@ -3,15 +3,19 @@
 use super::Api;
 use super::error::ApiError;
 use super::params::Params;
+use super::raw::Raw;
 use super::response;
 use crate::api::federate::DEFAULT_TSDB_ENTRIES;
 use axum::extract::State;
 use axum::response::Response;
-use farview_model::ErrorKind;
+use farview_model::time::unix_millis;
+use farview_model::{ErrorKind, METRIC_NAME, Matcher, Samples, TimeRange};
 use farview_promql::parse;
 use farview_telemetry::Exposition;
 use serde_json::{Map, Value as Json, json};
+use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// `/status/runtimeinfo`
 pub(super) async fn runtime_info(State(api): State<Arc<Api>>) -> Response {
@@ -27,8 +31,33 @@ pub(super) async fn runtime_info(State(api): State<Arc<Api>>) -> Response {
         "GOMAXPROCS": api.engine.engine.options().workers,
         "GOGC": "",
         "GODEBUG": "",
-        "storageRetention": "",
+        "storageRetention": retention(&api),
     }))
+}
+
+/// Returns the age of the oldest data that an endpoint announces, in whole days. Kiali offers no longer ranges than this.
+fn retention(api: &Api) -> String {
+    let (endpoints, now) = (api.endpoints.all(), unix_millis(farview_host::now()));
+    let stores = endpoints.iter().filter_map(|endpoint| endpoint.info.as_ref()?.store.as_ref());
+    let starts = stores.flat_map(|store| store.tsdbs.iter().map(|tsdb| tsdb.range.mint.max(store.range.mint)));
+    let oldest = starts.filter(|start| (1..=now).contains(start)).min();
+    oldest.map(|start| format!("{}d", (now - start) / 86_400_000 + 1)).unwrap_or_default()
+}
+
+/// Returns the most common interval of some series `up`, in seconds.
+async fn scrape_interval(api: Arc<Api>, params: &Params) -> Option<i64> {
+    let (now, span) = (unix_millis(farview_host::now()), 900_000);
+    let raw = Raw::start(api, params, span).await.ok()?;
+    let mut selected =
+        raw.select(vec![Matcher::equal(METRIC_NAME, "up")], TimeRange::new(now - span, now), 200).ok()?;
+    let distances = |_, samples: &Samples| {
+        Ok(Vec::from_iter(samples.timestamps.windows(2).map(|pair| (pair[1] - pair[0] + 500) / 1_000)))
+    };
+    let mut counts = BTreeMap::<i64, f64>::new();
+    for series in selected.next(distances).await.ok()?? {
+        series.iter().for_each(|seconds| *counts.entry(*seconds).or_default() += 1.0 / series.len() as f64);
+    }
+    counts.into_iter().max_by(|a, b| a.1.total_cmp(&b.1)).map(|(seconds, _)| seconds.max(1))
 }
 
 /// `/status/flags`: all flags. Secrets are hidden.
@@ -37,10 +66,14 @@ pub(super) async fn flags(State(api): State<Arc<Api>>) -> Response {
     response::local(&Json::Object(flags.collect::<Map<_, _>>()))
 }
 
-/// `/status/config`: the flags that were set explicitly, as YAML. Secrets are hidden.
-pub(super) async fn config(State(api): State<Arc<Api>>) -> Response {
+/// `/status/config`: the flags that were set explicitly, as YAML. Secrets are hidden. Kiali and OpenCost read the scrape interval here.
+pub(super) async fn config(State(api): State<Arc<Api>>, params: Params) -> Response {
+    let interval =
+        tokio::time::timeout(Duration::from_secs(2), scrape_interval(Arc::clone(&api), &params)).await.ok().flatten();
+    let global =
+        interval.map(|seconds| format!("global:\n  scrape_interval: {seconds}s # the most common one in the data\n"));
     let lines = api.effective.set().map(|flag| format!("{}: {} # {}\n", flag.flag, json!(flag.value), flag.origin));
-    response::local(&json!({ "yaml": lines.collect::<String>() }))
+    response::local(&json!({ "yaml": lines.chain(global).collect::<String>() }))
 }
 
 /// `/status/self_metrics`: the content of `/metrics` as JSON.

@@ -103,6 +103,9 @@ pub(crate) struct FrontendFlags {
     /// The same as --query.enable-x-functions.
     #[arg(long = "query-frontend.enable-x-functions", hide = true)]
     pub(crate) frontend_x_functions: bool,
+    /// URL of the query service to which `farview query-frontend` passes requests on. It has no effect on `farview query`.
+    #[arg(long = "query-frontend.downstream-url", value_name = "URL")]
+    pub(crate) downstream_url: Option<String>,
     #[command(flatten)]
     accepted: AcceptedFrontendFlags,
 }
@@ -120,9 +123,6 @@ impl PairSpec for Tripper {
 /// Flags of Thanos' query frontend that have no effect in Farview.
 #[derive(Debug, Args)]
 struct AcceptedFrontendFlags {
-    /// Accepted for compatibility with Thanos: this service evaluates the queries over --endpoint.
-    #[arg(long = "query-frontend.downstream-url", hide = true)]
-    downstream_url: Option<String>,
     #[command(flatten)]
     tripper: PathOrContent<Tripper>,
     /// Accepted for compatibility with Thanos: there is no other HTTP server that could get the header.

@@ -7,7 +7,6 @@ const FLAGS: &[(&str, &[&str], &[&str])] = &[
     (
         "each member writes its requests to the bucket, and forwards none",
         &[
-            "receive.local-endpoint",
             "receive.hashrings-algorithm",
             "receive.replica-header",
             "receive.replication-factor",

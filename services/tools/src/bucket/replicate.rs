@@ -1,5 +1,6 @@
 //! `replicate`: copies blocks to another bucket.
 
+use super::backup::JOURNALS;
 use super::{create, fetch};
 use anyhow::bail;
 use axum::Router;
@@ -66,6 +67,9 @@ struct ReplicateFlags {
     /// Do not copy blocks that are marked for deletion.
     #[arg(long = "ignore-marked-for-deletion")]
     ignore_marked: bool,
+    /// Succeed although a single run leaves out the recent samples in the journals of receivers and rulers.
+    #[arg(long = "farview.blocks-only")]
+    blocks_only: bool,
 }
 
 /// `--objstore-to.config`
@@ -206,6 +210,15 @@ async fn run(flags: &ReplicateFlags, from: &Bucket, to: &Bucket, metrics: &Metri
         }
     }
     anyhow::ensure!(failed == 0, "{failed} blocks could not be copied; the log names them");
+    if flags.once && flags.ids.is_empty() && !flags.blocks_only && range.contains(now) {
+        let mut has_journal = false;
+        from.list_while(JOURNALS, |_| !std::mem::replace(&mut has_journal, true)).await?;
+        anyhow::ensure!(
+            !has_journal,
+            "the blocks are copied, but not the recent samples of receivers and rulers in {JOURNALS}; use 'farview tools bucket backup', \
+             or set --farview.blocks-only"
+        );
+    }
     Ok(())
 }
 

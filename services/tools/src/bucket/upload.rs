@@ -101,6 +101,6 @@ impl Tool for UploadBlocks {
             writeln!(out, "{} skipped because Prometheus has compacted them; {flag}", say(shipped.compacted))?;
         }
         writeln!(out, "{} uploaded", say(shipped.uploaded.len()))?;
-        Ok(true)
+        Ok(shipped.compacted == 0)
     }
 }

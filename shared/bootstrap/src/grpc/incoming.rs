@@ -6,8 +6,9 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use farview_config::tls::Reloading;
+use farview_host::Stream;
 use rustls::ServerConfig;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncBufReadExt, AsyncRead, AsyncWrite, BufReader, ReadBuf};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -15,7 +16,7 @@ use tonic::transport::server::Connected;
 
 use crate::connections::{Connections, Slot, Usage};
 use crate::flags::GrpcFlags;
-use crate::listener::{Listener, handshake};
+use crate::listener::{HANDSHAKE_TIMEOUT, Listener, handshake};
 
 /// Accepts connections until `stop` is cancelled.
 pub(super) fn accept(
@@ -26,6 +27,10 @@ pub(super) fn accept(
     cut: CancellationToken,
 ) -> ReceiverStream<io::Result<Connection>> {
     let open = Connections::new(flags.max_connections);
+    let is_optional = flags.tls_rollout.is_some();
+    if is_optional && tls.is_some() {
+        tracing::warn!("the gRPC port accepts connections without TLS until --farview.tls-rollout is removed");
+    }
     let (ready, incoming) = mpsc::channel(16);
     tokio::spawn(async move {
         loop {
@@ -51,8 +56,8 @@ pub(super) fn accept(
                 });
                 let io: Pin<Box<dyn Io>> = match tls {
                     None => Box::pin(stream),
-                    Some(tls) => match handshake(&tls, stream).await {
-                        Ok(stream) => Box::pin(stream),
+                    Some(tls) => match secure(&tls, stream, is_optional).await {
+                        Ok(stream) => stream,
                         Err(error) => {
                             tracing::debug!(error = %error, %peer, "TLS handshake failed");
                             return;
@@ -65,6 +70,17 @@ pub(super) fn accept(
         }
     });
     ReceiverStream::new(incoming)
+}
+
+/// Performs a TLS handshake. If TLS is optional, the first byte shows whether the client wants one.
+async fn secure(tls: &Reloading<ServerConfig>, stream: Stream, is_optional: bool) -> io::Result<Pin<Box<dyn Io>>> {
+    const HANDSHAKE_RECORD: u8 = 22;
+    // Larger reads bypass the buffer.
+    let mut stream = BufReader::with_capacity(1, stream);
+    if is_optional && tokio::time::timeout(HANDSHAKE_TIMEOUT, stream.fill_buf()).await?? != [HANDSHAKE_RECORD] {
+        return Ok(Box::pin(stream));
+    }
+    Ok(Box::pin(handshake(tls, stream).await?))
 }
 
 trait Io: AsyncRead + AsyncWrite + Send {}

@@ -28,6 +28,10 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
                 format!("Bucket {name} denies the right to {operation} objects."),
                 format!("Check the credentials in `--objstore.config`, and allow them to {operation} objects. On S3, that is {action}."),
             ),
+            false if error.contains("corrupt message") => (
+                format!("The endpoint of bucket {name} does not answer with TLS."),
+                "Set `insecure: true` in `--objstore.config` if it speaks plain HTTP, or correct its port.".to_owned(),
+            ),
             false => (
                 format!("The service cannot {operation} objects of bucket {name}: {error}."),
                 "Check the name and the endpoint in `--objstore.config`, and that the service can reach this endpoint.".to_owned(),

@@ -43,7 +43,9 @@ impl Bucket {
         // A service that may not delete leaves its object, and overwrites it the next time.
         let host: String =
             reporter.identity().host.chars().filter(|c| c.is_ascii_alphanumeric() || *c == '-').collect();
-        let key = format!("{FOLDER}/probe-{host}");
+        // In a folder, everybody who may write may delete, and services on one machine must not write the same file at the same time.
+        let own = if self.shared.store.folder.is_some() { &reporter.identity().id } else { &host };
+        let key = format!("{FOLDER}/probe-{own}");
         reporter.add("the bucket", move |inquiry| {
             let (bucket, last, key) = (bucket.clone(), Arc::clone(&last), key.clone());
             async move {

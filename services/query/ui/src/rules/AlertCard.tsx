@@ -42,7 +42,7 @@ export function AlertCard({ group, open, history, isExternal }: Props) {
   const tone = alertTone(state, severity);
   const episodes = history?.episodes.filter(({ labels }) => belongsTo(group, labels)) ?? [];
   const linkOf = (labels: Labels, began: number, alert?: ActiveAlert) =>
-    causeLink(alert?.rule ?? ruleOf(rules, labels), labels, began, isExternal);
+    causeLink(alert?.rule ?? ruleOf(rules, labels), labels, began, isExternal, alert !== undefined);
   // The title is about the oldest active alert, or else about the latest one that has ended.
   const [first] = alerts;
   const shown = first

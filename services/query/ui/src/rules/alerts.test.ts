@@ -71,8 +71,11 @@ test("the graph of an alert has its cluster, its threshold and the time before i
     { ...slow.labels, alertname: "Slow", job: "x" },
     began,
     (label) => label === "cluster",
+    false,
     Infinity,
   );
+  const [active] = readPanels(causeLink(slow, {}, began, undefined, true, began + 7_200_000).slice("query".length));
+  expect([active?.end, active?.range]).toEqual([undefined, 10_800_000]);
   expect(readPanels(link.slice("query".length))).toMatchObject([
     {
       exprs: ['sum by (job) (a{cluster="east", job="x"}) / scalar(b{cluster="east"})'],

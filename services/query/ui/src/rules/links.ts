@@ -27,17 +27,19 @@ export function ruleLink(rule: Rule, labels: Labels, isExternal?: IsExternal, mo
   return queryLink(query, "graph", { ...(rule.type === "alerting" && conditionOf(query)), ...more });
 }
 
-/** Links to the graph of the time in which an alert began, with the time before it and the causes. */
+/** Links to the graph of the time in which an alert began, with the causes. That of an active alert reaches the present. */
 export function causeLink(
   rule: AlertingRule,
   labels: Labels,
   began: number,
   isExternal?: IsExternal,
+  isActive = false,
   now = Date.now(),
 ): string {
   const after = Math.max(HOUR / 4, 1_500 * rule.duration);
-  const end = began + after < now ? began + after : undefined;
-  return ruleLink(rule, labels, isExternal, { end, range: 4 * after, mark: began, causes: true });
+  const end = !isActive && began + after < now ? began + after : undefined;
+  const range = Math.max(4 * after, isActive ? Math.ceil((1.5 * (now - began)) / HOUR) * HOUR : 0);
+  return ruleLink(rule, labels, isExternal, { end, range, mark: began, causes: true });
 }
 
 /** Links to the page that shows when a rule would have fired. `copies` are the same rule in all Prometheus servers that have it. */

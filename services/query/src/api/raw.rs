@@ -1,0 +1,84 @@
+//! Reads the samples of a selector without the engine, for the APIs that have no place for warnings.
+
+use super::Api;
+use super::error::ApiError;
+use super::params::Params;
+use crate::evaluate::QueryError;
+use crate::request::QueryRun;
+use crate::select::BatchReceiver;
+use farview_model::{ErrorKind, Labels, Matcher, Samples, TimeRange};
+use farview_series::{ChunkSeries, DedupFunc, SeriesReader};
+use farview_storeapi::{SelectRequest, StoreError};
+use std::sync::Arc;
+use tokio_util::sync::DropGuard;
+
+/// A request for raw samples. It has a place among the running queries, and fails if data are missing.
+pub(super) struct Raw {
+    api: Arc<Api>,
+    pub(super) run: Arc<QueryRun>,
+    _place: Box<dyn Send + Sync>,
+    _cancel: DropGuard,
+}
+
+/// The deduplicated series of a selector, in the order of their labels.
+pub(super) struct Selected {
+    batches: BatchReceiver,
+    reader: SeriesReader,
+    range: TimeRange,
+}
+
+impl Raw {
+    /// Waits for a place. `span` is the length of the time range, in ms.
+    pub(super) async fn start(api: Arc<Api>, params: &Params, span: i64) -> Result<Self, ApiError> {
+        let run = params.run_with(&api.settings, false, api.engine.budget())?;
+        let place = api.engine.gate.enter(&run.tenant.id, span).await.map_err(QueryError::Refused)?;
+        Ok(Self { _cancel: run.cancelled.clone().drop_guard(), _place: Box::new(place), api, run })
+    }
+
+    /// Starts to read at most `limit` series, or all of them if it is 0.
+    pub(super) fn select(
+        &self,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+        limit: usize,
+    ) -> Result<Selected, StoreError> {
+        let (run, engine) = (&self.run, &self.api.engine);
+        let request = SelectRequest {
+            partial_response: run.partial_response,
+            without_replica_labels: run.replica_labels.clone(),
+            tenant: run.tenant.id.clone(),
+            sources: true,
+            limit,
+            ..SelectRequest::new(range, matchers)
+        };
+        let reader = SeriesReader::new("", if run.replica_labels.is_empty() { DedupFunc::Fill } else { engine.dedup });
+        Ok(Selected { batches: engine.fanout.select(run, request)?, reader, range })
+    }
+}
+
+impl Selected {
+    /// Converts each series of the next batch that has samples, in another thread. Returns `None` at the end.
+    pub(super) async fn next<T: Send + 'static>(
+        &mut self,
+        convert: impl Fn(Labels, &Samples) -> Result<T, StoreError> + Send + 'static,
+    ) -> Result<Option<Vec<T>>, StoreError> {
+        let Some(batch) = self.batches.recv().await.transpose()? else { return Ok(None) };
+        let (reader, range) = (self.reader, self.range);
+        let decode = move || {
+            let (_held, mut samples, mut all) = (batch.held, Samples::default(), Vec::new());
+            for ChunkSeries { labels, chunks } in batch.series {
+                samples.clear();
+                reader
+                    .read(&chunks, range, &mut samples)
+                    .map_err(|error| StoreError::new(ErrorKind::Corrupt, error.to_string()))?;
+                if !samples.is_empty() {
+                    all.push(convert(labels, &samples)?);
+                }
+            }
+            Ok(Some(all))
+        };
+        tokio::task::spawn_blocking(decode)
+            .await
+            .map_err(|error| StoreError::new(ErrorKind::Internal, error.to_string()))?
+    }
+}

@@ -1,0 +1,142 @@
+//! `farview query-frontend`: passes all requests on to a query service, for installations that have a frontend of Thanos.
+//!
+//! The query service has the cache and the queue. Evaluating queries here instead would need its replica labels and other settings, which the
+//! flags of a frontend do not have.
+
+use crate::config::frontend::FrontendFlags;
+use axum::Router;
+use axum::body::Body;
+use axum::extract::{ConnectInfo, Request, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::any;
+use clap::Args;
+use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers, ServiceFlags, WholeQuery};
+use farview_config::{Error, Flags, redact_url};
+use farview_httpclient::{HttpClient, HttpClientConfig};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use url::Url;
+
+/// The headers that belong to a connection.
+const HOP_HEADERS: [&str; 7] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade", "host"];
+const IDLE_CONNECTIONS: usize = 100;
+
+/// The flags of Thanos' query frontend.
+#[derive(Debug, Args)]
+pub struct FrontendConfig {
+    #[command(flatten)]
+    service: ServiceFlags,
+    #[command(flatten)]
+    frontend: FrontendFlags,
+    /// Accepted for compatibility with Thanos: the query service answers requests of other sites.
+    #[arg(long = "web.disable-cors", hide = true)]
+    disable_cors: bool,
+}
+
+impl FrontendConfig {
+    fn downstream(&self) -> Result<Url, Error> {
+        let text = self.frontend.downstream_url.as_deref().unwrap_or("http://localhost:9090");
+        let url = Url::parse(text).ok().filter(|url| ["http", "https"].contains(&url.scheme()));
+        url.ok_or_else(|| {
+            Error::Usage(format!(
+                "--query-frontend.downstream-url={}: expected a URL such as http://query:10902",
+                redact_url(text)
+            ))
+        })
+    }
+}
+
+impl AsRef<ServiceFlags> for FrontendConfig {
+    fn as_ref(&self) -> &ServiceFlags {
+        &self.service
+    }
+}
+
+impl Flags for FrontendConfig {
+    const SERVICE: &'static str = "query-frontend";
+    const ABOUT: &'static str = "Passes requests on to the query service at --query-frontend.downstream-url, which does the work of Thanos' query frontend itself.";
+    const COMMON: &'static [&'static str] =
+        &["query-frontend.downstream-url", "http-address", "http.config", "log.level"];
+
+    fn validate(&self) -> Result<(), Error> {
+        self.downstream().map(drop)
+    }
+}
+
+/// A frontend whose listener is bound.
+pub struct Frontend(Servers);
+
+struct Downstream {
+    base: Url,
+    client: HttpClient,
+}
+
+fn without_hops(mut headers: HeaderMap) -> HeaderMap {
+    HOP_HEADERS.into_iter().for_each(|name| drop(headers.remove(name)));
+    headers
+}
+
+async fn forward(State(downstream): State<Arc<Downstream>>, request: Request) -> Response {
+    let (mut head, body) = request.into_parts();
+    let mut url = downstream.base.clone();
+    url.set_path(&format!("{}{}", url.path().trim_end_matches('/'), head.uri.path()));
+    url.set_query(head.extensions.get::<WholeQuery>().map(|whole| whole.0.as_str()).or(head.uri.query()));
+    let peer = head
+        .extensions
+        .get::<ConnectInfo<SocketAddr>>()
+        .and_then(|peer| HeaderValue::try_from(peer.ip().to_canonical().to_string()).ok());
+    for (name, value) in [("x-forwarded-host", head.headers.get(header::HOST).cloned()), ("x-forwarded-for", peer)] {
+        value.into_iter().for_each(|value| _ = head.headers.entry(name).or_insert(value));
+    }
+    // The client would decompress the answer. This service compresses it instead.
+    head.headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+    // The HTTP server limits the size of the body (--http.max-body-size).
+    let body = match axum::body::to_bytes(body, usize::MAX).await {
+        Ok(body) => body,
+        Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
+    };
+    let request = downstream.client.request(head.method, url).headers(without_hops(head.headers)).body(body);
+    match downstream.client.send(request).await {
+        Ok(answer) => {
+            (answer.status(), without_hops(answer.headers().clone()), Body::from_stream(answer.bytes_stream()))
+                .into_response()
+        }
+        Err(error) => {
+            let error = format!("the query service at --query-frontend.downstream-url does not answer: {error}");
+            let body = serde_json::json!({"status": "error", "errorType": "unavailable", "error": error});
+            (StatusCode::SERVICE_UNAVAILABLE, axum::Json(body)).into_response()
+        }
+    }
+}
+
+#[async_trait::async_trait]
+impl farview_bootstrap::App for Frontend {
+    type Config = FrontendConfig;
+
+    async fn build(config: FrontendConfig, process: Process) -> anyhow::Result<Self> {
+        let is_of_frontend = |flag: &&str| ["query", "labels.", "cache-"].iter().any(|start| flag.starts_with(start));
+        let flags = process.flags.set().map(|one| one.flag.as_str()).filter(is_of_frontend);
+        for flag in flags.filter(|flag| *flag != "query-frontend.downstream-url") {
+            tracing::warn!(
+                "--{flag} has no effect here; give it to the query service, which accepts the flags of the frontend"
+            );
+        }
+        let mut base = config.downstream()?;
+        let settings = HttpClientConfig::default()
+            .with_idle_connections(IDLE_CONNECTIONS)
+            .with_user_of(&mut base)
+            .without_redirects();
+        let forward = process.http_metrics.instrument("query-frontend", any(forward));
+        let downstream = Arc::new(Downstream { base, client: HttpClient::new(settings)? });
+        let routes = Router::new().route("/", forward.clone()).route("/{*path}", forward).with_state(downstream);
+        let compression =
+            tower_http::compression::CompressionLayer::new().quality(tower_http::CompressionLevel::Fastest);
+        let http = HttpServer::bind(&config.service.http, routes.layer(compression), &process).await?;
+        Ok(Self(Servers::new(process, &config.service, http, None)))
+    }
+
+    async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {
+        self.0.run(shutdown).await
+    }
+}
