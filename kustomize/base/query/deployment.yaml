@@ -41,6 +41,8 @@ spec:
             - --grpc-address=:10901
             - --http-address=:10902
             - --query.replica-label=prometheus_replica
+            # Graphs with steps of 25 minutes or more read downsampled data.
+            - --query.auto-downsampling
             # A new pod asks the others which data they expect.
             - --farview.query-service=dns+query-grpc.$(NAMESPACE).svc.$(CLUSTER_DOMAIN).:10901
             - --query.max-query-bytes=1GiB

@@ -113,6 +113,7 @@ const DATA_DIR: &str = "./farview-data";
 
 /// Defaults that differ from those of the individual services.
 const DEFAULTS: &[(&str, &str)] = &[
+    ("query.auto-downsampling", "true"),
     // External labels are not needed to distinguish a single Prometheus.
     ("farview.require-external-labels", "false"),
     // The store's directory must differ from that of Prometheus, which has the same default.

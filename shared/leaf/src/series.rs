@@ -5,6 +5,7 @@ use farview_model::{ErrorKind, FloatHistogram, Samples, Series, TimeRange};
 use farview_promql::{SampleSource, Select, SourceError, SourceSeries};
 use farview_series::{AggrChunk, ChunkSeries, Reading, SeriesReader};
 use farview_storeapi::{QueryHints, SelectRequest, StoreError};
+use std::any::Any;
 
 /// Returns the request for the series of a selector. `max_resolution` is that of the query, in ms.
 pub fn select_request(select: &Select, mut max_resolution: i64) -> SelectRequest {
@@ -57,5 +58,13 @@ impl SampleSource for Chunks {
 
     fn size_bytes(&self) -> usize {
         self.chunks.iter().map(AggrChunk::data_len).sum()
+    }
+
+    fn is_same(&self, other: &dyn SampleSource) -> bool {
+        (other as &dyn Any).downcast_ref::<Self>().is_some_and(|other| self.chunks == other.chunks)
+    }
+
+    fn is_downsampled(&self) -> bool {
+        self.chunks.iter().any(AggrChunk::is_downsampled)
     }
 }

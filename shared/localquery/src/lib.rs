@@ -214,4 +214,8 @@ impl SampleSource for Chunks {
     fn size_bytes(&self) -> usize {
         self.chunks.iter().map(AggrChunk::data_len).sum()
     }
+
+    fn is_downsampled(&self) -> bool {
+        self.chunks.iter().any(AggrChunk::is_downsampled)
+    }
 }

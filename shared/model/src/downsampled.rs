@@ -18,11 +18,20 @@ pub struct Window {
 }
 
 /// Extends `range` to whole windows of the coarsest resolution up to `max_resolution` (ms). A reader needs all chunks in that time.
+#[inline]
 pub fn whole_windows(range: TimeRange, max_resolution: i64) -> TimeRange {
-    let widths = [Resolution::OneHour.millis(), Resolution::FiveMinutes.millis()];
-    let Some(width) = widths.into_iter().find(|width| *width <= max_resolution) else { return range };
-    let mint = range.mint.saturating_sub(range.mint.rem_euclid(width));
-    TimeRange::new(mint, range.maxt.saturating_add(width - 1 - range.maxt.rem_euclid(width)))
+    // A division by a constant is much faster.
+    fn whole<const WIDTH: i64>(range: TimeRange) -> TimeRange {
+        let mint = range.mint.saturating_sub(range.mint.rem_euclid(WIDTH));
+        TimeRange::new(mint, range.maxt.saturating_add(WIDTH - 1 - range.maxt.rem_euclid(WIDTH)))
+    }
+    const HOUR: i64 = Resolution::OneHour.millis();
+    const FIVE_MINUTES: i64 = Resolution::FiveMinutes.millis();
+    match max_resolution {
+        HOUR.. => whole::<HOUR>(range),
+        FIVE_MINUTES.. => whole::<FIVE_MINUTES>(range),
+        _ => range,
+    }
 }
 
 /// Returns whether a PromQL function depends on single samples, which the aggregates of a window do not show.

@@ -7,6 +7,7 @@ use smallvec::SmallVec;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
 use std::fmt;
+use std::ops::Range;
 use std::sync::Arc;
 
 /// The labels of a series: names and values, sorted by name. Names are unique, and values are not empty.
@@ -20,6 +21,7 @@ pub struct Labels(Arc<str>);
 
 const LONG_TEXT: u8 = 127;
 
+#[inline]
 fn push_text(packed: &mut String, text: &str) {
     let len = text.len();
     if len < LONG_TEXT as usize {
@@ -34,15 +36,22 @@ fn push_text(packed: &mut String, text: &str) {
     packed.push_str(text);
 }
 
-fn take_text<'a>(packed: &mut &'a str) -> Option<&'a str> {
-    let bytes = packed.as_bytes();
-    let (len, at) = match *bytes.first()? {
-        LONG_TEXT => (bytes[1..5].iter().fold(0usize, |len, byte| len << 7 | *byte as usize), 5),
-        short => (short as usize, 1),
+/// Returns the position of the text whose length is at `at`.
+#[inline(always)]
+fn text_at(packed: &[u8], at: usize) -> Option<Range<usize>> {
+    let (len, start) = match *packed.get(at)? {
+        LONG_TEXT => (packed[at + 1..at + 5].iter().fold(0usize, |len, byte| len << 7 | *byte as usize), at + 5),
+        short => (short as usize, at + 1),
     };
-    let text = &packed[at..at + len];
-    *packed = &packed[at + len..];
-    Some(text)
+    Some(start..start + len)
+}
+
+#[inline(always)]
+fn take_text<'a>(packed: &mut &'a str) -> Option<&'a str> {
+    let place = text_at(packed.as_bytes(), 0)?;
+    let (text, rest) = packed.split_at(place.end);
+    *packed = rest;
+    Some(&text[place.start..])
 }
 
 /// Iterates over the labels of a set in the order of their names.
@@ -52,6 +61,7 @@ pub struct Iter<'a>(&'a str);
 impl<'a> Iterator for Iter<'a> {
     type Item = (&'a str, &'a str);
 
+    #[inline]
     fn next(&mut self) -> Option<Self::Item> {
         let name = take_text(&mut self.0)?;
         let value = take_text(&mut self.0)?;
@@ -86,7 +96,9 @@ impl Labels {
 
     /// Returns the value of a label, or `None` if the set does not have it.
     pub fn get(&self, name: &str) -> Option<&str> {
-        self.iter().take_while(|(n, _)| *n <= name).find(|(n, _)| *n == name).map(|(_, value)| value)
+        // Comparing first bytes and lengths is enough for nearly all other names.
+        let first = name.bytes().next();
+        self.iter().take_while(|(n, _)| n.bytes().next() <= first).find(|(n, _)| *n == name).map(|(_, value)| value)
     }
 
     /// Returns the metric name, or an empty string if the set has none.
@@ -213,23 +225,27 @@ impl Ord for Labels {
             return a.len().cmp(&b.len());
         }
         // Consecutive sets in a sorted response have most of their labels in common: compare only the text that differs.
-        let (mut rest, mut left) = (&*self.0, same);
-        loop {
-            let before = rest;
-            let len = take_text(&mut rest).map_or(0, |_| before.len() - rest.len());
-            if left < len {
-                let at = a.len() - before.len();
-                return take_text(&mut &self.0[at..]).cmp(&take_text(&mut &other.0[at..]));
+        let mut at = 0;
+        while let Some(text) = text_at(a, at) {
+            if text.end > same {
+                return match text.start <= same {
+                    true => a[same].cmp(&b[same]),
+                    false => a[text].cmp(&b[text_at(b, at).unwrap_or_default()]),
+                };
             }
-            left -= len;
+            at = text.end;
         }
+        Ordering::Equal
     }
 }
 
 /// Returns the length of the common prefix, in bytes.
 fn common_prefix(a: &[u8], b: &[u8]) -> usize {
-    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
-    let same = 8 * words.take_while(|(a, b)| a == b).count();
+    fn equal<const N: usize>(a: &[u8], b: &[u8]) -> usize {
+        N * a.as_chunks::<N>().0.iter().zip(b.as_chunks::<N>().0).take_while(|(a, b)| a == b).count()
+    }
+    let same = equal::<32>(a, b);
+    let same = same + equal::<8>(&a[same..], &b[same..]);
     same + a[same..].iter().zip(&b[same..]).take_while(|(a, b)| a == b).count()
 }
 
@@ -300,6 +316,65 @@ impl LabelsPacker {
             }
         }
         Some(Labels(packed.as_str().into()))
+    }
+}
+
+/// Creates label sets with the same names by replacing values. Consecutive series of an index differ in few of them.
+#[derive(Debug, Default)]
+pub struct LabelsTemplate {
+    packed: String,
+    /// The position of each value that can be replaced, with its length.
+    values: Vec<Range<usize>>,
+    buffer: String,
+}
+
+impl LabelsTemplate {
+    /// Starts with the labels `own` and `added`. Returns false, and must then be reset again, if a value is empty, the names of `own`
+    /// are not ascending, or `added` has one of them.
+    pub fn reset(&mut self, own: &[(&str, &str)], added: &Labels) -> bool {
+        self.packed.clear();
+        self.values.clear();
+        let mut added = added.iter().peekable();
+        for (name, value) in own {
+            while let Some((name, value)) = added.next_if(|(other, _)| other < name) {
+                [name, value].into_iter().for_each(|text| push_text(&mut self.packed, text));
+            }
+            if value.is_empty() || added.peek().is_some_and(|(other, _)| other == name) {
+                return false;
+            }
+            push_text(&mut self.packed, name);
+            let start = self.packed.len();
+            push_text(&mut self.packed, value);
+            self.values.push(start..self.packed.len());
+        }
+        added.flat_map(<[&str; 2]>::from).for_each(|text| push_text(&mut self.packed, text));
+        own.is_sorted_by(|a, b| a.0 < b.0)
+    }
+
+    /// Replaces some values of `own`, given with their indices in ascending order. They must not be empty.
+    pub fn replace(&mut self, changes: &[(usize, &str)]) {
+        let (out, mut copied, mut moved) = (&mut self.buffer, 0, 0);
+        out.clear();
+        for change in changes.iter().map(Some).chain([None]) {
+            let until = change.map_or(self.values.len(), |(index, _)| *index);
+            let shift = out.len().wrapping_sub(copied);
+            for value in &mut self.values[moved..until] {
+                *value = value.start.wrapping_add(shift)..value.end.wrapping_add(shift);
+            }
+            let Some((_, text)) = change else { break };
+            let old = self.values[until].clone();
+            out.push_str(&self.packed[copied..old.start]);
+            let start = out.len();
+            push_text(out, text);
+            (self.values[until], copied, moved) = (start..out.len(), old.end, until + 1);
+        }
+        out.push_str(&self.packed[copied..]);
+        std::mem::swap(&mut self.packed, out);
+    }
+
+    /// Returns the current set.
+    pub fn labels(&self) -> Labels {
+        Labels(self.packed.as_str().into())
     }
 }
 
@@ -395,6 +470,20 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn a_template_gives_the_same_sets_as_a_builder(rounds in prop::collection::vec(prop::collection::vec(prop::option::of("[aä]{1,140}"), 3), 1..6)) {
+            let (mut own, added) = ([("b", "1"), ("d", "2"), ("f", "3")], Labels::from_pairs([("a", "x"), ("e", "y"), ("z", "z")]));
+            let mut template = LabelsTemplate::default();
+            prop_assert!(!template.reset(&[("e", "1")], &added) && !template.reset(&[("c", "1"), ("b", "1")], &added));
+            prop_assert!(template.reset(&own, &added));
+            for round in &rounds {
+                let changes: Vec<_> = round.iter().enumerate().filter_map(|(at, value)| Some((at, value.as_deref()?))).collect();
+                changes.iter().for_each(|(at, value)| own[*at].1 = value);
+                template.replace(&changes);
+                prop_assert_eq!(template.labels(), Labels::from_pairs(own).with(&added));
+            }
+        }
+
         #[test]
         fn order_is_that_of_the_pairs(a in pairs(), b in pairs()) {
             let [x, y] = [&a, &b].map(Labels::from_pairs);

@@ -35,14 +35,10 @@ impl Sum {
 #[inline]
 pub fn kahan_add(value: f64, sum: f64, compensation: f64) -> (f64, f64) {
     let total = sum + value;
-    let lost = if total.is_infinite() {
-        return (total, 0.0);
-    } else if sum.abs() >= value.abs() {
-        (sum - total) + value
-    } else {
-        (value - total) + sum
-    };
-    (total, compensation + lost)
+    // Choosing between values instead of between calculations lets loops use vector instructions.
+    let (larger, smaller) = if sum.abs() >= value.abs() { (sum, value) } else { (value, sum) };
+    let compensation = compensation + ((larger - total) + smaller);
+    (total, if total.is_infinite() { 0.0 } else { compensation })
 }
 
 /// A mean: a sum with compensation that is divided at the end. If the sum would overflow, the mean is computed incrementally.

@@ -7,6 +7,7 @@ pub use crate::select::Select;
 #[cfg(doc)]
 use farview_model::ErrorKind;
 use farview_model::{Labels, Samples, TimeRange};
+use std::any::Any;
 
 /// A source of series.
 pub trait Queryable: Send + Sync {
@@ -70,7 +71,7 @@ pub struct SourceSeries {
 }
 
 /// The compressed samples of one series.
-pub trait SampleSource: Send + Sync {
+pub trait SampleSource: Any + Send + Sync {
     /// Decodes the samples in `range` and appends them to `out`. May be called several times and from any thread.
     ///
     /// # Errors
@@ -79,4 +80,14 @@ pub trait SampleSource: Send + Sync {
 
     /// Returns the memory size in bytes, for memory accounting.
     fn size_bytes(&self) -> usize;
+
+    /// Returns whether another series of the same stream certainly has the same samples. Many buckets of a histogram do.
+    fn is_same(&self, _: &dyn SampleSource) -> bool {
+        false
+    }
+
+    /// Returns whether some of the samples are downsampled.
+    fn is_downsampled(&self) -> bool {
+        false
+    }
 }

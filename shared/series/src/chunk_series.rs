@@ -47,6 +47,11 @@ impl AggrChunk {
         TimeRange::new(self.mint, self.maxt)
     }
 
+    /// Returns whether the chunk has aggregates.
+    pub fn is_downsampled(&self) -> bool {
+        matches!(self.data, ChunkData::Aggregated(_))
+    }
+
     /// Returns the number of samples in the chunk.
     ///
     /// # Errors
@@ -85,6 +90,7 @@ impl AggrChunk {
     }
 
     /// Returns the size of the encoded samples, in bytes.
+    #[inline]
     pub fn data_len(&self) -> usize {
         match &self.data {
             ChunkData::Raw(raw) => raw.data.len(),

@@ -46,6 +46,8 @@ pub struct LabelRewriter {
     /// Buffered series, in runs with equal leading labels. The leading labels of each run start with those of the run
     /// below it.
     stack: Vec<Run>,
+    /// The series of [`LabelRewriter::push_joined`] that may have to wait, the greatest first.
+    waiting: Vec<ChunkSeries>,
     held: Reservation,
     /// Whether Prometheus has already added the external labels, as it does in remote read.
     is_merged: bool,
@@ -117,6 +119,7 @@ impl LabelRewriter {
             order,
             bound,
             stack: Vec::new(),
+            waiting: Vec::new(),
             held: budget.reserve(0)?,
             is_merged: false,
             own_names: external
@@ -259,8 +262,24 @@ impl LabelRewriter {
         Ok(())
     }
 
+    /// Returns the labels to add, if that is the only change. A reader can add them at no cost, and call [`LabelRewriter::push_joined`].
+    pub fn only_adds(&self) -> Option<&Labels> {
+        matches!(self.order, Order::Kept | Order::Added).then_some(&self.external)
+    }
+
+    /// Like [`LabelRewriter::push`], if all series already have the labels of [`LabelRewriter::only_adds`].
+    pub fn push_joined(&mut self, mut series: ChunkSeries, out: &mut Vec<ChunkSeries>) {
+        series.chunks.iter_mut().for_each(|chunk| chunk.source.clone_from(&self.source));
+        // The longer label sets that overtake a series follow it directly.
+        while let Some(earlier) = self.waiting.pop_if(|earlier| earlier.labels <= series.labels) {
+            out.push(earlier);
+        }
+        if self.order == Order::Kept { out } else { &mut self.waiting }.push(series);
+    }
+
     /// Appends the remaining buffered series.
     pub fn finish(&mut self, out: &mut Vec<ChunkSeries>) {
+        out.extend(self.waiting.drain(..).rev());
         while !self.stack.is_empty() {
             self.flush_top(out);
         }
@@ -354,6 +373,15 @@ mod tests {
     }
 
     proptest! {
+        #[test]
+        fn joined_series_are_sorted(all in prop::collection::btree_set(prop::collection::btree_map("[acegi]", "[12]", 0..5), 0..40), added in prop::collection::btree_map("[bdfj]", "1", 0..3)) {
+            let (all, added): (BTreeSet<Labels>, _) = (all.into_iter().map(Labels::from_pairs).collect(), Labels::from_pairs(added));
+            let (mut rewriter, mut out) = (LabelRewriter::new(&added, &[], |_| false, &Budget::root("test", 0)).unwrap(), Vec::new());
+            all.iter().for_each(|own| rewriter.push_joined(ChunkSeries { labels: own.with(&added), chunks: Vec::new() }, &mut out));
+            rewriter.finish(&mut out);
+            prop_assert!(out.len() == all.len() && out.is_sorted_by(|a, b| a.labels < b.labels));
+        }
+
         #[test]
         fn the_result_equals_relabelling_and_sorting_all_series(sets in arb_sets(), external in arb_labels("[a-h]"), without in proptest::collection::vec("[a-h]", 0..3)) {
             let (out, _) = run(&sets, &external, &without);

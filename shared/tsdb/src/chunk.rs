@@ -22,6 +22,7 @@ impl Chunk {
     ///
     /// # Errors
     /// [`ChunkError`] if the data is too short to contain the number, or that many samples.
+    #[inline]
     pub fn num_samples(&self) -> Result<usize, ChunkError> {
         sample_count(self.encoding, &self.data)
     }

@@ -72,6 +72,7 @@ impl SegmentChunk {
     ///
     /// # Errors
     /// [`FormatError`] if the chunk is truncated or its checksum is wrong.
+    #[inline]
     pub fn decode(mut stored: Bytes) -> Result<Self, FormatError> {
         let (data, len) = data_range(&stored)?;
         let mut cursor = Cursor::new(Section::Segment, &stored, data - 1);
@@ -176,6 +177,7 @@ pub fn encoding(head: &[u8]) -> Result<u8, FormatError> {
 }
 
 /// Returns the position of the data, which follow the encoding, and their length.
+#[inline]
 fn data_range(head: &[u8]) -> Result<(usize, usize), FormatError> {
     let mut cursor = Cursor::new(Section::Segment, &head[..head.len().min(MAX_LEN_BYTES)], 0);
     let len = match cursor.size() {
@@ -193,6 +195,7 @@ fn data_range(head: &[u8]) -> Result<(usize, usize), FormatError> {
 ///
 /// # Errors
 /// [`FormatError`] if the chunk is truncated or its checksum is wrong.
+#[inline]
 pub fn read(bytes: &Bytes, offset: usize) -> Result<SegmentChunk, FormatError> {
     SegmentChunk::decode(bytes.slice(offset.min(bytes.len())..)).map_err(|error| error.at_base(offset as u64))
 }

@@ -58,7 +58,7 @@ pub(crate) async fn read(
         matchers.extend(Matcher::new(MatchOp::NotEqual, label, ""));
     }
     let chosen = postings::choose(block, &loaded, &matchers, lazy_config).await?;
-    let wanted = Wanted { range, untested: &chosen.untested };
+    let wanted = Wanted { range, untested: &chosen.untested, added: None };
     for refs in chosen.refs.chunks(BATCH) {
         for series in series::read(block, &loaded, refs, wanted).await? {
             match question {
@@ -85,7 +85,7 @@ async fn has_series(
 ) -> Result<bool, ReadError> {
     let loaded = block.header().await?;
     let chosen = postings::choose(block, &loaded, matchers, lazy_config).await?;
-    let wanted = Wanted { range, untested: &chosen.untested };
+    let wanted = Wanted { range, untested: &chosen.untested, added: None };
     for refs in chosen.refs.chunks(256) {
         if !series::read(block, &loaded, refs, wanted).await?.is_empty() {
             return Ok(true);

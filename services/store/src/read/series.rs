@@ -22,7 +22,7 @@ const MAX_CONCURRENT_READS: usize = 8;
 /// A series of a block.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Series {
-    /// Labels without the external labels.
+    /// Labels with those of [`Wanted::added`].
     pub(crate) labels: Labels,
     /// Whether the labels are unsorted in the index, so that the series may be out of order.
     pub(crate) misplaced: bool,
@@ -51,6 +51,8 @@ pub(crate) struct Wanted<'a> {
     pub(crate) range: TimeRange,
     /// Matchers that the posting lists have not covered.
     pub(crate) untested: &'a [Matcher],
+    /// Labels to add to each series.
+    pub(crate) added: Option<&'a Labels>,
 }
 
 /// Reads a batch of series, whose references must be ascending. Series that fail a matcher or have no chunks in the range are left out. If
@@ -90,8 +92,11 @@ async fn read_from(
     });
     let mut reads = stream::iter(reads).buffered(MAX_CONCURRENT_READS);
     let mut out = Vec::with_capacity(refs.len());
-    let mut decoder =
-        Decoder { labels: LabelReader::new(&loaded.header.symbols), key: &key, entry: SeriesEntry::default() };
+    let mut decoder = Decoder {
+        labels: LabelReader::new(&loaded.header.symbols).adding(wanted.added.cloned().unwrap_or_default()),
+        key: &key,
+        entry: SeriesEntry::default(),
+    };
     while let Some((part, bytes)) = reads.try_next().await? {
         for series in &refs[part.wanted] {
             let start = series.offset(version);

@@ -138,6 +138,7 @@ async fn read_batches(
     if block.has_merged_replicas() && block.external.labels().only(is_replica).is_empty() {
         relabel = relabel.of_several_replicas();
     }
+    let added = relabel.only_adds().cloned();
     let count = chosen.refs.len();
     let ReadAhead { batches, batch_bytes, block_bytes } = request.read_ahead;
     let series_cost = series_cost(block, range);
@@ -149,10 +150,10 @@ async fn read_batches(
     let chosen = Arc::new(chosen);
     let listed = stream::iter(reads).map(|these| {
         let (block, request) = (Arc::clone(block), Arc::clone(request));
-        let (loaded, chosen) = (Arc::clone(&loaded), Arc::clone(&chosen));
+        let (loaded, chosen, added) = (Arc::clone(&loaded), Arc::clone(&chosen), added.clone());
         spawn_read(async move {
             let mut held = request.budget.reserve(series_cost * these.len() as u64)?;
-            let wanted = Wanted { range, untested: &chosen.untested };
+            let wanted = Wanted { range, untested: &chosen.untested, added: added.as_ref() };
             let series = series::read(&block, &loaded, &chosen.refs[these], wanted).await?;
             if series.iter().any(|one| one.misplaced) {
                 block.found_misplaced();
@@ -186,7 +187,10 @@ async fn read_batches(
         let batch = batch?;
         let mut ordered = Vec::with_capacity(batch.series.len());
         for series in batch.series {
-            relabel.push(series, &mut ordered).map_err(relabel_error)?;
+            match added {
+                Some(_) => relabel.push_joined(series, &mut ordered),
+                None => relabel.push(series, &mut ordered).map_err(relabel_error)?,
+            }
         }
         if !output.send(Batch { series: ordered, ..batch }).await {
             return Ok(None);

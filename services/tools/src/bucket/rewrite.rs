@@ -216,6 +216,9 @@ impl Rewrite {
                 upload(bucket, into.path(), &new, FILES_AT_ONCE, &BlockObjects::default()).await?;
                 if self.add_change_log {
                     bucket.put(&format!("{}/change.log", new.ulid), log.into()).await?;
+                    tracing::warn!(
+                        "change.log in the new block has the labels of the changed series; for secrets, use --no-rewrite.add-change-log"
+                    );
                 }
                 writeln!(out, "{id}: written as {}", new.ulid)?;
             }

@@ -345,3 +345,27 @@ fn short_series_without_a_source_are_counted_once_beside_finer_data() {
         }
     }
 }
+
+/// Returns the scrapes of pods that replace each other every 200 minutes. Their counters begin at zero.
+fn pods() -> Vec<Vec<(i64, f64)>> {
+    let scrapes = steady(30_000, 7_000);
+    let pod = |own: &[(i64, f64)]| {
+        let end = (own[own.len() - 1].0 + 30_000, f64::from_bits(STALE_NAN_BITS));
+        own.iter().map(|(t, value)| (*t, value - own[0].1)).chain([end]).collect()
+    };
+    scrapes.chunks(400).map(pod).collect()
+}
+
+#[test]
+fn sums_over_pods_that_are_replaced_match_those_of_raw_data() {
+    for (resolution, has_histograms) in [(5 * MINUTE, false), (HOUR, false), (HOUR, true)] {
+        let [raw, coarse] = [0, resolution]
+            .map(|own| Vec::from_iter(pods().iter().map(|pod| Stored::new(has_histograms).with("a", own, pod))));
+        let sum = |all: &[Stored], query: &str, t| all.iter().filter_map(|pod| pod.value(query, t)).sum::<f64>();
+        for t in (7 * HOUR..END - HOUR).step_by(23 * MINUTE as usize).chain((7..29).map(|hours| hours * HOUR)) {
+            assert_eq!(sum(&coarse, "count(x)", t), sum(&raw, "count(x)", t), "{resolution} at {t}");
+            let share = sum(&coarse, "rate(x[6h])", t) / sum(&raw, "rate(x[6h])", t);
+            assert!((0.99..1.01).contains(&share), "{resolution} at {t}: {share}");
+        }
+    }
+}

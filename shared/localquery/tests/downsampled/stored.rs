@@ -138,4 +138,8 @@ impl SampleSource for Chunks {
     fn size_bytes(&self) -> usize {
         0
     }
+
+    fn is_downsampled(&self) -> bool {
+        self.1.iter().any(AggrChunk::is_downsampled)
+    }
 }

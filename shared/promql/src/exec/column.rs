@@ -2,6 +2,7 @@
 
 use farview_model::{FloatHistogram, Labels};
 use smallvec::{SmallVec, smallvec};
+use std::ops::Range;
 use std::sync::Arc;
 
 /// A set of steps.
@@ -72,6 +73,18 @@ impl Bits {
     pub(crate) fn first_common(&self, other: &Self) -> Option<usize> {
         let mut words = self.0.iter().zip(&other.0).map(|(a, b)| a & b).enumerate();
         words.find(|(_, common)| *common != 0).map(|(i, common)| i * 64 + common.trailing_zeros() as usize)
+    }
+
+    /// Returns the steps, if there are some and they follow each other.
+    pub(crate) fn as_range(&self) -> Option<Range<usize>> {
+        let (first, last) = (self.0.iter().position(|word| *word != 0)?, self.0.iter().rposition(|word| *word != 0)?);
+        let range = first * 64 + self.0[first].trailing_zeros() as usize
+            ..(last + 1) * 64 - self.0[last].leading_zeros() as usize;
+        (range.len() == self.count()).then_some(range)
+    }
+
+    pub(crate) fn contains(&self, other: &Self) -> bool {
+        self.0.iter().zip(&other.0).all(|(a, b)| a & b == *b)
     }
 
     /// Iterates over the steps in the set.

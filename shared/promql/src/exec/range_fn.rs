@@ -16,6 +16,7 @@ mod downsampled;
 mod extended;
 mod float;
 mod histogram;
+mod rate;
 mod sums;
 mod x_functions;
 
@@ -153,6 +154,13 @@ impl Task {
     }
 }
 
+/// What a worker reuses for the next series of one [`Task`].
+#[derive(Default)]
+pub(crate) struct Buffers {
+    values: Vec<f64>,
+    rates: rate::Layouts,
+}
+
 /// Conditions found in the windows of one series, for statistics and annotations.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct Findings {
@@ -193,6 +201,11 @@ impl Findings {
 
 /// Removes stale markers, which are not part of a window.
 pub(crate) fn drop_stale(samples: &mut Samples) {
+    // The series of a pod that has ended has only one marker.
+    if samples.values.pop_if(|value| is_stale_nan(*value)).is_some() {
+        samples.timestamps.pop();
+        samples.start_timestamps.pop();
+    }
     // Counting all NaN can be vectorized, unlike a search that stops at the first marker.
     let has_nan = samples.values.iter().filter(|value| value.is_nan()).count() > 0;
     if has_nan && samples.values.iter().copied().any(is_stale_nan) {
@@ -300,7 +313,7 @@ pub(crate) fn new_samples_per_step(windows: Windows, samples: &Samples, mut each
 }
 
 /// Evaluates a function over the windows of one series. Stale markers must have been removed.
-pub(crate) fn evaluate(task: &Task, samples: &Samples, scratch: &mut Vec<f64>, out: &mut Column) -> Findings {
+pub(crate) fn evaluate(task: &Task, samples: &Samples, buffers: &mut Buffers, out: &mut Column) -> Findings {
     let mut findings = Findings::default();
     if let Some(function) = task.function.anchored() {
         if samples.histograms.is_empty() {
@@ -314,9 +327,9 @@ pub(crate) fn evaluate(task: &Task, samples: &Samples, scratch: &mut Vec<f64>, o
     } else if !samples.windows.is_empty() && downsampled::is_weighted(task.function) {
         downsampled::evaluate(task, samples, out, &mut findings);
     } else if samples.histograms.is_empty() {
-        float::evaluate(task, samples, scratch, out, &mut findings);
+        float::evaluate(task, samples, buffers, out, &mut findings);
     } else {
-        histogram::evaluate(task, samples, scratch, out, &mut findings);
+        histogram::evaluate(task, samples, &mut buffers.values, out, &mut findings);
     }
     findings
 }

@@ -1,7 +1,10 @@
 //! Selectors: read compressed series from the source and convert them to columns.
 
+mod decoded;
+mod windows;
+
 use super::names::Names;
-use super::range_fn::{self, RangeFn, Task, Windows};
+use super::range_fn::{self, Buffers, RangeFn, Task, Windows};
 use super::resolution::ResolutionCheck;
 use super::scalar::Params;
 use super::{Column, Grid, Op, Operator, labels};
@@ -13,6 +16,7 @@ use crate::profile::Reader;
 use crate::run::{Hold, Run};
 use crate::source::{SeriesStream, SourceSeries};
 use crate::tally::Scope;
+use decoded::Decoded;
 use farview_model::{CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, Samples, TimeRange};
 use parking_lot::Mutex;
 use rayon::prelude::*;
@@ -62,7 +66,7 @@ impl RangeWork {
         run: &Run<'_>,
         labels: &Labels,
         samples: &Samples,
-        scratch: &mut Vec<f64>,
+        scratch: &mut Buffers,
         out: &mut Column,
     ) -> Result<u64, Error> {
         self.check_params(samples)?;
@@ -253,9 +257,9 @@ struct Leaf {
 
 /// Buffers that a worker reuses for the next series.
 #[derive(Default)]
-pub(super) struct Scratch {
-    pub(super) samples: Samples,
-    pub(super) values: Vec<f64>,
+struct Scratch {
+    decoded: Decoded,
+    buffers: Buffers,
 }
 
 /// Compressed size, in bytes, below which a batch is evaluated on the calling thread, because distributing it would
@@ -293,11 +297,20 @@ impl Operator for Scan<'_> {
         } else {
             run.pool.install(|| batch.into_par_iter().map_init(|| Lent::of(spare), one).collect())
         };
+        self.spare.get_mut().iter_mut().for_each(|scratch| scratch.decoded.forget());
         Ok(Some(columns?.into_iter().flatten().collect()))
     }
 }
 
 impl Leaf {
+    /// Returns whether the calculation uses the windows of downsampled data that end before or after its range.
+    fn needs_neighbours(&self) -> bool {
+        match &self.kernel {
+            Kernel::Instant(what, ..) => *what == Instant::Newest,
+            Kernel::Range(RangeWork { task, .. }) => task.function.is_counter() && task.extension == Extension::None,
+        }
+    }
+
     fn evaluate_series(
         &self,
         run: &Run<'_>,
@@ -305,10 +318,13 @@ impl Leaf {
         series: SourceSeries,
     ) -> Result<Option<Column>, Error> {
         run.check()?;
-        let Scratch { samples, values } = scratch;
-        samples.clear();
-        series.samples.read(self.range, samples)?;
-        drop(series.samples);
+        let Scratch { decoded, buffers } = scratch;
+        let range = if self.needs_neighbours() && series.samples.is_downsampled() {
+            windows::around(self.range)
+        } else {
+            self.range
+        };
+        let samples = decoded.read(series.samples, range)?;
         self.resolution.annotate(&run.annotations, samples);
         if self.statistics {
             note_resets(&mut samples.histograms);
@@ -325,7 +341,7 @@ impl Leaf {
             Kernel::Range(work) => {
                 range_fn::drop_stale(samples);
                 let labels = column.labels.clone();
-                work.evaluate(run, &labels, samples, values, &mut column)?
+                work.evaluate(run, &labels, samples, buffers, &mut column)?
             }
         };
         self.reader.add(seen);
@@ -398,6 +414,9 @@ fn note_resets(histograms: &mut [Arc<FloatHistogram>]) {
 /// Sets each step of a column to the newest sample with `t - lookback < ts <= t`. Steps at which that sample is a stale
 /// marker stay empty.
 pub(super) fn newest(samples: &Samples, windows: Windows, what: Instant, out: &mut Column) -> u64 {
+    if !samples.windows.is_empty() && what == Instant::Newest {
+        return windows::newest(samples, windows, out);
+    }
     if samples.histograms.is_empty() && what == Instant::Newest {
         return newest_float(samples, windows, out);
     }

@@ -3,7 +3,7 @@
 use super::names::Names;
 use super::range_fn;
 use super::scalar::Params;
-use super::scan::{RangeWork, Scratch};
+use super::scan::RangeWork;
 use super::{Column, Grid, Op, Operator, labels};
 use crate::error::Error;
 use crate::run::{Hold, Run};
@@ -73,7 +73,7 @@ const SMALL_WORK: usize = 10_000;
 
 impl Leaf {
     fn evaluate_series(&self, run: &Run<'_>, scratch: &mut Scratch, inner: &Column) -> Result<Column, Error> {
-        let Scratch { samples, values } = scratch;
+        let (samples, values) = scratch;
         to_samples(inner, self.inner, samples);
         let mut column = Column::new(inner.labels.clone(), self.work.task.windows.grid.count);
         column.drop_name = inner.drop_name;
@@ -83,6 +83,9 @@ impl Leaf {
         Ok(column)
     }
 }
+
+/// Buffers that a worker reuses for the next series.
+type Scratch = (Samples, range_fn::Buffers);
 
 /// Converts a column to samples. Counter reset hints of histograms are removed, because they refer to neighbouring
 /// samples of the source, not to the steps of the subquery.

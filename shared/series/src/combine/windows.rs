@@ -104,6 +104,7 @@ impl<'a> Sources<'a> {
         let Choice { pieces, outdated } = Choice::new(self);
         let times = self.timestamps(&pieces);
         let before = out.windows.len();
+        out.windows.reserve(pieces.len());
         let windows = pieces.iter().zip(&times).filter(|(piece, _)| piece.track != RAW || piece.is_uncertain);
         out.windows.extend(windows.filter_map(|(piece, t)| self.window(piece, *t, range)));
         if out.windows.len() == before {

@@ -3,7 +3,8 @@
 use super::{INDEX_HEAD_LEN, IndexVersion, SeriesEntry};
 use crate::format::{Cursor, FormatError, Section, framed};
 use bytes::Bytes;
-use farview_model::{Labels, LabelsPacker};
+use farview_model::Labels;
+use farview_model::labels::LabelsTemplate;
 
 /// The position of every 32nd symbol is held in memory.
 const SAMPLE_INTERVAL: usize = 32;
@@ -107,22 +108,33 @@ impl Symbols {
 }
 
 /// Number of symbols that a [`LabelReader`] caches.
-const CACHED_SYMBOLS: usize = 64;
+const CACHED_SYMBOLS: usize = 512;
 
-/// Resolves the labels of series. Consecutive series in an index have most of their symbols in common, so that the last ones are cached.
+/// Resolves the labels of series. Consecutive series in an index have most of their symbols in common, so only the others become texts.
 #[derive(Debug)]
 pub struct LabelReader<'a> {
     symbols: &'a Symbols,
     /// The last symbols with their references, by reference modulo the number of cached symbols.
-    last: [Option<(u32, &'a str)>; CACHED_SYMBOLS],
+    last: Vec<Option<(u32, &'a str)>>,
     pairs: Vec<(&'a str, &'a str)>,
-    packer: LabelsPacker,
+    changes: Vec<(usize, &'a str)>,
+    added: Labels,
+    template: LabelsTemplate,
+    /// The symbols of the labels in `template`. Empty if it cannot be used.
+    previous: Vec<(u32, u32)>,
 }
 
 impl<'a> LabelReader<'a> {
     /// Creates a reader for the series of the index with these symbols.
     pub fn new(symbols: &'a Symbols) -> Self {
-        Self { symbols, last: [None; CACHED_SYMBOLS], pairs: Vec::new(), packer: LabelsPacker::default() }
+        let (pairs, changes, added, template, previous) = Default::default();
+        Self { symbols, last: vec![None; CACHED_SYMBOLS], pairs, changes, added, template, previous }
+    }
+
+    /// Adds labels to each series. They replace those with the same names.
+    #[must_use]
+    pub fn adding(self, added: Labels) -> Self {
+        Self { added, previous: Vec::new(), ..self }
     }
 
     /// Returns the labels of a series, and whether they are sorted and unique in the index. Prometheus up to 2.8 wrote labels in the
@@ -132,15 +144,43 @@ impl<'a> LabelReader<'a> {
     /// # Errors
     /// [`FormatError`] if there is no such symbol.
     pub fn labels(&mut self, series: &SeriesEntry) -> Result<(Labels, bool), FormatError> {
+        if self.has_only_new_values(series)? {
+            self.template.replace(&self.changes);
+            self.previous.copy_from_slice(&series.labels);
+            return Ok((self.template.labels(), true));
+        }
         self.pairs.clear();
+        self.previous.clear();
         for (name, value) in &series.labels {
             let pair = (self.text(*name)?, self.text(*value)?);
             self.pairs.push(pair);
         }
-        Ok(match self.packer.pack(self.pairs.iter().copied()) {
-            Some(labels) => (labels, true),
-            None => (Labels::from_pairs(self.pairs.iter().rev().copied()), false),
-        })
+        if self.template.reset(&self.pairs, &self.added) {
+            self.previous.extend(&series.labels);
+            return Ok((self.template.labels(), true));
+        }
+        Ok((
+            Labels::from_pairs(self.pairs.iter().rev().copied()).with(&self.added),
+            self.pairs.is_sorted_by(|a, b| a.0 < b.0),
+        ))
+    }
+
+    /// Returns whether a series has the same names as the previous one, and then puts its other values into `changes`.
+    fn has_only_new_values(&mut self, series: &SeriesEntry) -> Result<bool, FormatError> {
+        self.changes.clear();
+        if self.previous.is_empty() || self.previous.len() != series.labels.len() {
+            return Ok(false);
+        }
+        for (at, (name, value)) in series.labels.iter().enumerate() {
+            if (*name, *value) != self.previous[at] {
+                let text = self.text(*value)?;
+                if *name != self.previous[at].0 || text.is_empty() {
+                    return Ok(false);
+                }
+                self.changes.push((at, text));
+            }
+        }
+        Ok(true)
     }
 
     fn text(&mut self, reference: u32) -> Result<&'a str, FormatError> {

@@ -25,7 +25,7 @@ pub(super) async fn read(
     let held = Arc::new(request.budget.reserve(series_cost(block, range) * chosen.refs.len() as u64)?);
     let mut all = Vec::new();
     for refs in chosen.refs.chunks(request.limits.series_batch.max(1)) {
-        all.extend(series::read(block, loaded, refs, Wanted { range, untested: &chosen.untested }).await?);
+        all.extend(series::read(block, loaded, refs, Wanted { range, untested: &chosen.untested, added: None }).await?);
     }
     // This response cannot be completed if a series belongs before those already sent.
     if let Some(after) = &output.after

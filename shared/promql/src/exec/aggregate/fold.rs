@@ -133,8 +133,12 @@ impl Group {
             AggregateOp::Sum => {
                 // Adding to an initial zero is exact, except that it loses the sign of -0. The fast path is therefore
                 // used only after the first value.
-                if self.is_dense(column) {
-                    for ((sum, c), value) in self.values.iter_mut().zip(&mut self.extra).zip(&column.values) {
+                if column.histograms.is_none()
+                    && self.present.contains(&column.present)
+                    && let Some(steps) = column.present.as_range()
+                {
+                    let sums = self.values[steps.clone()].iter_mut().zip(&mut self.extra[steps.clone()]);
+                    for ((sum, c), value) in sums.zip(&column.values[steps]) {
                         (*sum, *c) = kahan_add(*value, *sum, *c);
                     }
                     return;

@@ -3,7 +3,7 @@
 use super::histogram::{self, Value};
 use super::{Covered, Findings, RangeFn, Task};
 use crate::exec::column::Column;
-use farview_model::downsampled::Window;
+use farview_model::downsampled::{Window, whole_windows};
 use farview_model::sum::Sum;
 use farview_model::{FloatHistogram, Samples, TimeRange};
 use std::ops::Range;
@@ -46,9 +46,8 @@ fn weights(times: &[i64], windows: &[Window], is_counter: bool) -> Vec<Weight> {
         // The first raw value of a counter chunk is a sample of its own.
         let count = scrapes - f64::from(before.replace(*t) == Some(span.mint) && is_counter);
         total += count;
-        let is_closed = |window: &&Window| {
-            window.resolution > 0 && span.maxt.rem_euclid(window.resolution) == window.resolution - 1
-        };
+        let is_closed =
+            |window: &&Window| window.resolution > 0 && whole_windows(span, window.resolution).maxt == span.maxt;
         Weight {
             span,
             count,
@@ -86,10 +85,21 @@ pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column, finding
                 return None;
             }
             _ if lo == hi => {
+                let count = |at: usize| samples.histograms[at].count;
+                if let Some((used, growth)) = interpolated(task, k, &histograms, hlo..hhi, count) {
+                    let mut change = histogram::difference(task, samples, used.start, used.end, false, findings)?;
+                    change.multiply_by(if change.count > 0.0 { growth / change.count } else { 0.0 });
+                    return Some(Value::Histogram(Arc::new(change)));
+                }
                 return of_histograms(task, k, samples, hlo..hhi, &histograms[hlo..hhi], findings)
                     .map(Value::Histogram);
             }
             RangeFn::Avg => mean(weights, |i| values[i]),
+            _ if resets.is_empty()
+                && let Some((_, growth)) = interpolated(task, k, &floats, lo..hi, |at| samples.values[at]) =>
+            {
+                growth
+            }
             _ => {
                 let resets = resets[resets.partition_point(|i| *i <= lo)..].iter().take_while(|i| **i < hi);
                 let change = resets.fold(values[values.len() - 1] - values[0], |sum, i| sum + samples.values[*i - 1]);
@@ -98,6 +108,49 @@ pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column, finding
         };
         Some(Value::Float(value))
     });
+}
+
+/// Returns `rate` or `increase` of a total whose windows reach over the ends of the range, with the samples that it depends on.
+///
+/// The total is interpolated at these ends. Extrapolating the windows within the range would miss the growth of series that begin or end
+/// near them. Returns `None` if raw samples near one end allow a more exact result.
+fn interpolated(
+    task: &Task,
+    k: usize,
+    all: &[Weight],
+    within: Range<usize>,
+    total: impl Fn(usize) -> f64,
+) -> Option<(Range<usize>, f64)> {
+    let end = task.windows.end(k);
+    let (start, time) = (end.saturating_sub(task.windows.range), |at: usize| all[at].span.maxt);
+    // Returns the total at `t`, if the window of sample `at` has begun by then.
+    let total_at = |t: i64, at: usize| {
+        let before = at.checked_sub(1).filter(|_| all.get(at).is_some_and(|own| own.span.mint <= t))?;
+        let share = seconds(time(before).max(all[at].span.mint.saturating_sub(1)), t)
+            / seconds(all[at].span.mint.saturating_sub(1), time(at));
+        Some(total(before) + (total(at) - total(before)) * share.clamp(0.0, 1.0))
+    };
+    let (from, to) = (total_at(start, within.start), total_at(end, within.end));
+    if !task.function.is_counter() || within.is_empty() || from.is_none() && to.is_none() {
+        return None;
+    }
+    let (first, last) = (within.start, within.end - 1);
+    let used = first - usize::from(from.is_some())..within.end + usize::from(to.is_some());
+    let interval =
+        seconds(time(used.start), time(used.end - 1)) / (all[used.end - 1].total - all[used.start].total).max(1.0);
+    let before = if from.is_some() { 0.0 } else { seconds(start, time(first)) };
+    let after = if to.is_some() { 0.0 } else { seconds(time(last), end) };
+    let has_ended = before + after >= interval * 1.1;
+    if within.len() > 1 && from.and(to).is_none() && !has_ended {
+        return None;
+    }
+    let (from, to) = (from.unwrap_or_else(|| total(first)), to.unwrap_or_else(|| total(last)));
+    let beyond = |distance: f64| distance.min(if has_ended { interval / 2.0 } else { distance });
+    let covered =
+        Covered { sampled: seconds(start, end) - before - after, to_start: beyond(before), to_end: beyond(after) };
+    let growth = (to - from) * covered.not_below_zero(to - from, from).factor();
+    let growth = if task.function == RangeFn::Rate { growth / seconds(start, end) } else { growth };
+    (growth.is_finite() && growth >= 0.0).then_some((used, growth))
 }
 
 /// Returns the average or the extrapolated difference of the histograms `at`.

@@ -1,10 +1,9 @@
 //! Range functions for windows of floats.
 
+use super::rate::Layouts;
 use super::sums::{self, Total};
-use super::{
-    Covered, Extrapolation, Findings, RangeFn, Task, TimeCursor, Windows, each_float_window, has_new_start, overlaps,
-};
-use crate::exec::column::{Bits, Column};
+use super::{Buffers, Covered, Extrapolation, Findings, RangeFn, Task, each_float_window, has_new_start, overlaps};
+use crate::exec::column::Column;
 use farview_model::Samples;
 use farview_model::sum::{Mean, Sum, kahan_add};
 use std::cmp::Ordering;
@@ -15,7 +14,7 @@ use std::ops::Range;
 pub(super) fn evaluate(
     task: &Task,
     samples: &Samples,
-    scratch: &mut Vec<f64>,
+    Buffers { values: scratch, rates: layouts }: &mut Buffers,
     out: &mut Column,
     findings: &mut Findings,
 ) {
@@ -34,7 +33,7 @@ pub(super) fn evaluate(
         };
     }
     match task.function {
-        RangeFn::Rate | RangeFn::Increase | RangeFn::Delta => seen = rates(task, samples, out, findings),
+        RangeFn::Rate | RangeFn::Increase | RangeFn::Delta => seen = rates(task, samples, layouts, out, findings),
         RangeFn::Changes => {
             let prefix = prefix_count(values, |i| {
                 let (a, b) = (values[i - 1], values[i]);
@@ -97,7 +96,7 @@ fn restarted(task: &Task, samples: &Samples, i: usize) -> bool {
 /// resets are located once per series, and each window adds the values before its resets in order. Most windows have
 /// the same position relative to their samples as the previous one. They use the same extrapolation factor, so no
 /// division is needed.
-fn rates(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findings) -> u64 {
+fn rates(task: &Task, samples: &Samples, layouts: &mut Layouts, out: &mut Column, findings: &mut Findings) -> u64 {
     let (times, values) = (&samples.timestamps[..], &samples.values[..]);
     let windows = task.windows;
     let counter = task.function.is_counter();
@@ -106,7 +105,7 @@ fn rates(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findin
     // This can be vectorized, unlike a search that stops at the first decrease.
     let falls = || values.iter().zip(values.iter().skip(1)).filter(|(before, value)| value < before).count();
     if starts.is_empty() && (!counter || falls() == 0) {
-        return rates_without_resets(windows, (times, values), counter, per_second, out);
+        return layouts.of(windows, times, per_second).evaluate(values, counter, out);
     }
     let fell = |i: &usize| values[*i] < values[*i - 1] || (!starts.is_empty() && restarted(task, samples, *i));
     let resets: Vec<usize> = (1..values.len()).filter(fell).collect();
@@ -149,75 +148,6 @@ fn rates(task: &Task, samples: &Samples, out: &mut Column, findings: &mut Findin
         }
     });
     seen
-}
-
-/// Like [`rates`], for the usual series without resets and start timestamps.
-#[inline(never)]
-fn rates_without_resets(
-    windows: Windows,
-    (times, values): (&[i64], &[f64]),
-    counter: bool,
-    per_second: f64,
-    out: &mut Column,
-) -> u64 {
-    let values = &values[..times.len()];
-    let (mut start, mut stop, mut seen, mut k) = (TimeCursor::default(), TimeCursor::default(), 0, 0);
-    let (mut last, mut covered, mut usual) = ((0, 0, 0), Covered::default(), 0.0);
-    out.present = Bits::all(out.len());
-    while k < out.len() {
-        let end = windows.end(k);
-        let (lo, hi) = (start.advance(times, end.saturating_sub(windows.range)), stop.advance(times, end));
-        let count = hi.saturating_sub(lo);
-        seen += count as u64;
-        if count < 2 {
-            out.present.clear(k);
-            k += 1;
-            continue;
-        }
-        let (first_t, last_t) = (times[lo], times[hi - 1]);
-        let lies = (end - first_t, end - last_t, count);
-        if lies != last {
-            let ends = Extrapolation { end, range: windows.range, first_t, last_t, count, counter_start: None };
-            (last, covered) = (lies, ends.covered());
-            usual = covered.factor() / per_second;
-        }
-        // Samples on time are in the same position in the next windows.
-        let stride = stop.stride;
-        let alike = match windows.at {
-            None if start.stride == stride => count_alike(times, lo..hi, stride, windows.grid.step, out.len() - k - 1),
-            _ => 0,
-        };
-        for (i, slot) in out.values[k..=k + alike].iter_mut().enumerate() {
-            let first = values[lo + i * stride];
-            let result = values[hi - 1 + i * stride] - first;
-            *slot = if !counter || covered.is_far_from_zero(result, first) || result == 0.0 {
-                result * usual
-            } else {
-                result * (covered.not_below_zero(result, first).factor() / per_second)
-            };
-        }
-        (start.at, stop.at) = (lo + alike * stride, hi + alike * stride);
-        seen += (alike * count) as u64;
-        k += 1 + alike;
-    }
-    seen
-}
-
-/// Returns how many of the `most` windows after `window` are like it: their first and last samples, and those next to them, are `stride`
-/// positions and `step` ms later each.
-#[inline(always)]
-fn count_alike(times: &[i64], window: Range<usize>, stride: usize, step: i64, most: usize) -> usize {
-    let Some(around) = window.start.checked_sub(1).and_then(|before| times.get(before..)) else { return 0 };
-    let len = window.len();
-    let follows = |at: usize| around[at + stride].wrapping_sub(around[at]) ^ step;
-    let (mut count, mut at) = (0, 0);
-    while count < most
-        && at + stride + len + 1 < around.len()
-        && follows(at) | follows(at + 1) | follows(at + len) | follows(at + len + 1) == 0
-    {
-        (count, at) = (count + 1, at + stride);
-    }
-    count
 }
 
 /// Evaluates `irate` and `idelta`, which use the last two samples.
@@ -533,7 +463,7 @@ fn smoothed(values: &[f64], sf: f64, tf: f64) -> f64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::grid::Grid;
+    use crate::grid::{Grid, Windows};
     use farview_model::Labels;
     use proptest::prelude::*;
 
@@ -566,7 +496,11 @@ mod tests {
             let grid = Grid { start: start * 7_500, step: step * 7_500, count: 70, margins: [0; 2] };
             let windows = Windows { grid, at: None, offset: 0, range: range * 7_500 };
             let [mut found, mut expected] = [(); 2].map(|()| Column::new(Labels::empty(), grid.count));
-            let mut seen = rates_without_resets(windows, (&times, &values), counter, 7.0, &mut found);
+            let mut layouts = Layouts::default();
+            for earlier in [&times[times.len() / 2..], &times] {
+                layouts.of(windows, earlier, 7.0);
+            }
+            let mut seen = layouts.of(windows, &times, 7.0).evaluate(&values, counter, &mut found);
             each_float_window(windows, &times, |k, lo, hi| {
                 let (count, result) = (hi - lo, values[hi - 1] - values[lo]);
                 seen -= count as u64;

@@ -221,7 +221,7 @@ fn float_rate(task: &Task, samples: &Samples, window: Window, findings: &mut Fin
     let single = Task { windows: super::Windows { grid, ..task.windows }, ..task.clone() };
     let mut column = Column::new(farview_model::Labels::empty(), 1);
     let mut here = Findings::default();
-    float::evaluate(&single, &floats, &mut Vec::new(), &mut column, &mut here);
+    float::evaluate(&single, &floats, &mut super::Buffers::default(), &mut column, &mut here);
     findings.start_overlaps |= here.start_overlaps;
     column.float(0).map(Value::Float)
 }

@@ -17,6 +17,13 @@ pub(super) struct Choice {
 
 impl Choice {
     pub(super) fn new(sources: &Sources<'_>) -> Self {
+        if let [raw, only] = &sources.tracks[..]
+            && raw.pieces.is_empty()
+            && only.pieces.is_sorted_by(|a, b| window_at(a.span.maxt, only.resolution).maxt < b.span.maxt)
+        {
+            // This is the usual case: there is nothing to choose from.
+            return Self { pieces: only.pieces.clone(), outdated: Vec::new() };
+        }
         let mut choice = Self { pieces: sources.tracks[RAW].pieces.clone(), outdated: Vec::new() };
         for resolution in [FIVE_MINUTES, HOUR] {
             let mut coarse = Vec::new();

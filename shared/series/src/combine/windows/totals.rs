@@ -21,7 +21,21 @@ pub(super) fn combine(
     out: &mut Samples,
 ) {
     let float = |columns: &Columns, at| columns.histogram(at).is_none().then(|| columns.value(at));
-    join(sources, &totals(sources, outdated, float), chosen, range, |t, total| out.push(t, total));
+    let floats = totals(sources, outdated, float);
+    if let [raw, Total { times, totals, .. }] = &floats[..]
+        && raw.times.is_empty()
+        && chosen.len() == sources.tracks[RAW + 1].pieces.len()
+        && totals.is_sorted()
+        && chosen.first().is_some_and(|piece| times.first().is_none_or(|t| *t >= piece.span.mint))
+        && out.start_timestamps.is_empty()
+    {
+        // With one source, there is nothing to continue.
+        let wanted = times.partition_point(|t| *t < range.mint)..times.partition_point(|t| *t <= range.maxt);
+        out.timestamps.extend(times.get(wanted.clone()).unwrap_or_default());
+        out.values.extend(totals.get(wanted).unwrap_or_default());
+    } else {
+        join(sources, &floats, chosen, range, |t, total| out.push(t, total));
+    }
     if sources.tracks.iter().any(|track| !track.columns.histograms.is_empty()) {
         let totals = totals(sources, outdated, |columns, at| columns.histogram(at).cloned());
         join(sources, &totals, chosen, range, |t, total| out.push_histogram(t, total));
@@ -50,8 +64,9 @@ fn totals<V: CounterValue>(
         let columns = &sources.tracks[track].columns;
         let shows_resets = track == RAW && sources.reading == Reading::Resets;
         let (mut counter, mut first) = (CounterTotal::default(), None);
-        let (mut times, mut totals, mut resets) = (Vec::new(), Vec::new(), Vec::new());
-        let mut values: Vec<(V, bool)> = Vec::new();
+        let (mut times, mut totals, mut resets) =
+            (Vec::with_capacity(columns.len()), Vec::with_capacity(columns.len()), Vec::new());
+        let mut values: Vec<(V, bool)> = Vec::with_capacity(columns.len());
         for at in 0..columns.len() {
             let Some(value) = value(columns, at) else { continue };
             let t = columns.time(at);
