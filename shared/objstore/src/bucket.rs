@@ -53,6 +53,9 @@ pub struct Object {
     pub tag: Option<String>,
 }
 
+/// Number of times that a write to a folder is repeated.
+const FOLDER_RETRIES: u32 = 5;
+
 /// A bucket. Cloning it is cheap. Keys are relative to the configured prefix.
 #[derive(Debug, Clone)]
 pub struct Bucket {
@@ -291,7 +294,14 @@ impl Bucket {
         let location = self.key(key)?;
         self.counted("upload", async {
             let payload = PutPayload::from_bytes(bytes);
-            self.shared.store.put(&location, payload).await.map(|_| ()).map_err(|error| self.error("put", key, error))
+            // In a folder, another process removes the parent folders when it deletes their last file, also during a write.
+            let mut retries = if self.shared.store.folder.is_some() { FOLDER_RETRIES } else { 0 };
+            loop {
+                match self.shared.store.put(&location, payload.clone()).await {
+                    Err(_) if retries > 0 => retries -= 1,
+                    result => return result.map(|_| ()).map_err(|error| self.error("put", key, error)),
+                }
+            }
         })
         .await
     }
