@@ -213,8 +213,9 @@ impl farview_bootstrap::App for App {
         let senders = bind_for_senders(config.write, &service.http, routes, &process).await?;
         let write_address = senders.address();
         tracing::info!(remote_write = %write_address, "accepting remote write at /api/v1/receive and OTLP at /api/v1/otlp");
-        let servers =
-            Servers::new(process, &service, http, Some(grpc)).with(senders).with_handover(membership.hand_over());
+        let servers = Servers::new(process, &service, http, Some(grpc))
+            .with(senders)
+            .with_handover(membership.hand_over(service.shutdown.drain_delay.get()));
         Ok(Self { servers, write_address })
     }
 

@@ -17,6 +17,7 @@ use farview_storeapi::{StoreServer, fingerprints};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// Number of members that hold each series.
 const OWNERS: usize = 2;
@@ -96,15 +97,22 @@ impl Membership {
         Ok(Self { shards, members: Arc::new(members) })
     }
 
-    /// Tells the other members to take over, and returns when queries no longer need this one.
-    pub async fn hand_over(self) {
+    /// Tells the other members to take over, and returns when queries no longer need this one, at the earliest after `drain`. During that
+    /// time, it may turn out that the other owner of a slot leaves too.
+    pub async fn hand_over(self, drain: Duration) {
         self.shards.leave();
-        if self.shards.is_needed() {
-            tracing::info!("serving until other members have loaded the series of this one");
-            while self.shards.is_needed() {
-                tokio::time::sleep(Duration::from_secs(1)).await;
+        let (mut end, mut is_logged) = (Instant::now() + drain, false);
+        loop {
+            if self.shards.is_needed() {
+                if !std::mem::replace(&mut is_logged, true) {
+                    tracing::info!("serving until other members have loaded the series of this one");
+                }
+                end = end.max(Instant::now() + ANNOUNCEMENT_DELAY + Duration::from_secs(1));
             }
-            tokio::time::sleep(ANNOUNCEMENT_DELAY).await;
+            if Instant::now() >= end {
+                return;
+            }
+            tokio::time::sleep_until(end.min(Instant::now() + Duration::from_secs(1))).await;
         }
     }
 }
