@@ -110,10 +110,10 @@ pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column, finding
     });
 }
 
-/// Returns `rate` or `increase` of a total whose windows reach over the ends of the range, with the samples that it depends on.
+/// Returns `rate` or `increase` of a total that begins or ends within the range, with the samples that it depends on.
 ///
-/// The total is interpolated at these ends. Extrapolating the windows within the range would miss the growth of series that begin or end
-/// near them. Returns `None` if raw samples near one end allow a more exact result.
+/// The total is interpolated at the other end of the range. Extrapolating the windows within the range would miss the growth of a series
+/// that has few of them. Returns `None` for series that exist throughout, whose results then equal those of Thanos.
 fn interpolated(
     task: &Task,
     k: usize,
@@ -126,9 +126,11 @@ fn interpolated(
     // Returns the total at `t`, if the window of sample `at` has begun by then.
     let total_at = |t: i64, at: usize| {
         let before = at.checked_sub(1).filter(|_| all.get(at).is_some_and(|own| own.span.mint <= t))?;
-        let share = seconds(time(before).max(all[at].span.mint.saturating_sub(1)), t)
-            / seconds(all[at].span.mint.saturating_sub(1), time(at));
-        Some(total(before) + (total(at) - total(before)) * share.clamp(0.0, 1.0))
+        let begin = time(before).max(all[at].span.mint.saturating_sub(1));
+        Some(
+            total(before)
+                + (total(at) - total(before)) * (seconds(begin, t) / seconds(begin, time(at))).clamp(0.0, 1.0),
+        )
     };
     let (from, to) = (total_at(start, within.start), total_at(end, within.end));
     if !task.function.is_counter() || within.is_empty() || from.is_none() && to.is_none() {
@@ -140,12 +142,11 @@ fn interpolated(
         seconds(time(used.start), time(used.end - 1)) / (all[used.end - 1].total - all[used.start].total).max(1.0);
     let before = if from.is_some() { 0.0 } else { seconds(start, time(first)) };
     let after = if to.is_some() { 0.0 } else { seconds(time(last), end) };
-    let has_ended = before + after >= interval * 1.1;
-    if within.len() > 1 && from.and(to).is_none() && !has_ended {
+    if before + after < interval * 1.1 {
         return None;
     }
     let (from, to) = (from.unwrap_or_else(|| total(first)), to.unwrap_or_else(|| total(last)));
-    let beyond = |distance: f64| distance.min(if has_ended { interval / 2.0 } else { distance });
+    let beyond = |distance: f64| distance.min(interval / 2.0);
     let covered =
         Covered { sampled: seconds(start, end) - before - after, to_start: beyond(before), to_end: beyond(after) };
     let growth = (to - from) * covered.not_below_zero(to - from, from).factor();
