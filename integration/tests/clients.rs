@@ -187,7 +187,8 @@ async fn http_api_has_the_details_that_clients_rely_on() {
         let wanted: &[u16] = if document["paths"][path].get("get").is_some() { &[200, 400] } else { &[405] };
         assert!(wanted.contains(&response.status().as_u16()), "{path}: {response:?}");
     }
-    assert_eq!(json(get("nothing").await).await, (404, json_error("not_found", "path not found: /api/v1/nothing")));
+    let not_found = "path not found: /api/v1/nothing; Prometheus' API is below /api/v1 of a query service, and /api/v1/openapi.yaml lists its paths";
+    assert_eq!(json(get("nothing").await).await, (404, json_error("not_found", not_found)));
     let features = json(get("features").await).await.1;
     assert!(
         features["data"]["promql_functions"]["rate"] == true && features["data"]["promql_functions"]["info"] == false

@@ -309,7 +309,11 @@ fn with_a_third_cluster(dir: &Path) -> Vec<PathBuf> {
     let overlays = copy_overlays(dir).unwrap();
     let page = std::fs::read_to_string(repository().join("docs/kubernetes.md")).unwrap();
     let section = page.split("## ").find(|section| section.starts_with("Add a cluster\n")).unwrap();
-    let commands = section.lines().filter(|line| line.starts_with("cp ") || line.starts_with("sed "));
+    // The text goes on with a variant for clusters without a bucket.
+    let commands = section
+        .lines()
+        .take_while(|line| !line.starts_with("If you have no bucket"))
+        .filter(|line| line.starts_with("cp ") || line.starts_with("sed "));
     for command in commands.clone() {
         run(Command::new("sh").args(["-ec", command]).current_dir(dir));
     }

@@ -153,7 +153,10 @@ async fn a_backlog_is_found() {
 
 /// Runs the command of a finding.
 async fn mend(stage: &Stage, query: &farview_integration::Farview, check: &str, block: BlockId) {
-    let found = doctor::expect(&binary().unwrap(), &[&format!("--url={}", query.url())], &[check]).await.unwrap();
+    let found =
+        doctor::expect(&binary().unwrap(), &[&format!("--url={}", query.url()), super::stage::ONLY_PARTS], &[check])
+            .await
+            .unwrap();
     let command = found.findings[0]["command"].as_str().unwrap().strip_prefix("farview ").unwrap();
     assert!(command.contains(&block.to_string()), "{command}");
     let status =

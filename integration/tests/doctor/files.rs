@@ -74,7 +74,7 @@ async fn each_kind_of_file_is_checked_in_any_usual_spelling() {
     let stage = Stage::new();
     for (valid, old, new, words) in [
         (
-            "type: S3\nconfig:\n  bucket: $(BUCKET)\n  secret_key: hunter2\n",
+            "type: S3\nconfig:\n  bucket: $(BUCKET)\n  access_key: a\n  secret_key: hunter2\n",
             "secret_key",
             "secret_kei",
             "did you mean secret_key?",

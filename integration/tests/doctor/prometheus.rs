@@ -70,3 +70,13 @@ async fn a_failed_reload_and_a_stopped_server_are_found() {
     sidecar.kill().await.unwrap();
     finds_one(&query, "endpoint-down", r#"the data of {cluster="home"}"#).await;
 }
+
+#[tokio::test]
+async fn half_an_installation_is_found() {
+    let (stage, check) = (Stage::new(), "installation-incomplete");
+    let server = prometheus(HOME).arg("--query.lookback-delta=15m").start().await.unwrap();
+    let (sidecar, store) = (stage.sidecar(&server, &[]), stage.store(&stage.bucket(), &[]));
+    finds_one(&stage.query(&[&store], &[]), check, "only stores").await;
+    finds_one(&stage.query(&[&sidecar], &[]), check, "--query.lookback-delta=15m").await;
+    finds_one(&stage.query(&[&sidecar, &store], &["--query.lookback-delta=15m"]), check, "no sidecar uploads").await;
+}

@@ -42,9 +42,14 @@ pub(crate) async fn scraping(builder: Builder, instance: &str) -> Prometheus {
     server
 }
 
+/// Most tests start only the services that their fault needs.
+pub(crate) const ONLY_PARTS: &str = "--ignore=installation-incomplete";
+
 /// Waits until the doctor finds exactly `checks` behind a query service, and returns its text.
 pub(crate) async fn finds(query: &Farview, checks: &[&str]) -> String {
-    let found = doctor::expect(&binary().unwrap(), &[&format!("--url={}", query.url())], checks).await.unwrap();
+    let (url, is_about_parts) = (format!("--url={}", query.url()), checks == ["installation-incomplete"]);
+    let args = [url.as_str(), if is_about_parts { "--verbose" } else { ONLY_PARTS }];
+    let found = doctor::expect(&binary().unwrap(), &args, checks).await.unwrap();
     for finding in &found.findings {
         let has = |key: &str| finding[key].as_str().is_some_and(|text| text.len() > 10);
         assert!(has("summary") && has("consequence") && has("remedy") && finding["places"][0].is_object(), "{finding}");

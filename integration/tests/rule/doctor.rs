@@ -32,9 +32,13 @@ async fn expect(rulers: &[&[&str]], are_endpoints: bool, checks: &[&str]) {
         endpoints.extend(running.last().map(|store| format!("--endpoint={}", store.grpc)));
     }
     let query = start(dir, "query", of_query, &endpoints).await;
-    doctor::expect(&binary().unwrap(), &[&format!("--url={}", query.url()), "--ignore=blocks-unserved"], checks)
-        .await
-        .unwrap();
+    doctor::expect(
+        &binary().unwrap(),
+        &[&format!("--url={}", query.url()), "--ignore=blocks-unserved,installation-incomplete"],
+        checks,
+    )
+    .await
+    .unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

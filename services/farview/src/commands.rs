@@ -150,7 +150,7 @@ mod tests {
         for line in ["query --help", "help query", "query --help-long", "--help-long query"] {
             let argv: Vec<OsString> = line.split(' ').map(OsString::from).collect();
             let Invocation::Service { service, argv } = parse_command_line(&argv) else { panic!("{line}") };
-            let flag = if line.ends_with("long") { "--help-long" } else { "--help" };
+            let flag = if line.contains("long") { "--help-long" } else { "--help" };
             assert_eq!((service.name, argv), ("query", vec![flag.into()]), "{line}");
         }
         for line in ["help", "--help", "--help-long", "help help"] {
