@@ -191,10 +191,35 @@ async fn report_health(
             () = stop.cancelled() => break,
         }
     }
-    for name in names() {
-        health.clear_service_status(name).await;
-        // A service without a status counts as healthy.
-        health.set_service_status(name, ServingStatus::NotServing).await;
+    // A client that has just seen NOT_SERVING can begin another `Watch` call before it receives GOAWAY.
+    loop {
+        for name in names() {
+            health.clear_service_status(name).await;
+            // A service without a status counts as healthy.
+            health.set_service_status(name, ServingStatus::NotServing).await;
+        }
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
-    std::future::pending().await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use tonic_health::pb::HealthCheckRequest;
+    use tonic_health::pb::health_client::HealthClient;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_watch_that_begins_during_the_shutdown_ends() {
+        let (health, service) = tonic_health::server::health_reporter();
+        let stop = CancellationToken::new();
+        stop.cancel();
+        let mut reporter =
+            Box::pin(tokio::task::unconstrained(report_health(health, Vec::new(), Readiness::new(), false, stop)));
+        assert!(futures::poll!(&mut reporter).is_pending());
+        tokio::spawn(reporter);
+        let mut statuses = HealthClient::new(service).watch(HealthCheckRequest::default()).await.unwrap().into_inner();
+        assert!(statuses.message().await.unwrap().is_some());
+        let end = tokio::time::timeout(Duration::from_secs(10), statuses.message()).await;
+        assert!(matches!(end, Ok(Ok(None))), "{end:?}");
+    }
 }
