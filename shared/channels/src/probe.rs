@@ -105,7 +105,8 @@ pub(crate) async fn wait_until_serving(channel: Channel) {
 fn failed(what: &str, status: &Status) -> ProbeError {
     let failure = if TransportStatus::of(status).is_transport() { Failure::Broken } else { Failure::Answered };
     let problem = match (status.code(), status.message()) {
-        (_, text) if text.contains("grpc-status header missing") => {
+        // These are tonic's messages for an HTTP response without a body, and for one with a body.
+        (_, text) if text.contains("grpc-status header missing") || text.contains("invalid compression flag") => {
             "the server speaks HTTP instead of gRPC; is this the port of --http-address?".to_owned()
         }
         // The message is sufficient without the code.
