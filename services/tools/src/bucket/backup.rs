@@ -119,11 +119,11 @@ async fn journals(bucket: &Bucket) -> anyhow::Result<BTreeMap<String, Journal>> 
     Ok(all)
 }
 
-/// Copies an object. Returns false if it has been deleted meanwhile.
-async fn copy_object(from: &Bucket, to: &Bucket, key: &str) -> anyhow::Result<bool> {
+/// Copies an object, unless it has been deleted meanwhile.
+async fn copy_object(from: &Bucket, to: &Bucket, key: &str) -> anyhow::Result<()> {
     match from.get(key, MAX_OBJECT_BYTES).await {
-        Err(error) if error.is_not_found() => Ok(false),
-        content => Ok(to.put(key, content?).await.map(|()| true)?),
+        Err(error) if error.is_not_found() => Ok(()),
+        content => Ok(to.put(key, content?).await?),
     }
 }
 
@@ -155,7 +155,7 @@ async fn copy_all(from: &Bucket, to: &Bucket, deletes: bool, out: &mut dyn Write
     }
     let bar = progress::bar(segments.len(), "journals");
     let copies = stream::iter(&segments).map(|key| copy_object(from, to, key)).buffered(CONCURRENT_OBJECTS);
-    copies.inspect(|_| bar.inc(1)).try_for_each(async |_| Ok(())).await?;
+    copies.inspect(|_| bar.inc(1)).try_collect::<()>().await?;
     bar.finish_and_clear();
 
     let (found, existing) = (fetch(from).await?, farview_block::list(to).await?);
