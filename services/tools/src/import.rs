@@ -126,7 +126,7 @@ enum Origin {
     Files(openmetrics::Files),
 }
 
-/// What all windows have in common.
+/// The settings of an import. They apply to each of its time windows.
 struct Job {
     origin: Origin,
     matchers: Vec<Matcher>,

@@ -62,7 +62,7 @@ impl Series {
     }
 }
 
-/// What the records for a head have caused.
+/// The result of adding records to a head.
 #[derive(Debug, Default)]
 pub struct Added {
     /// The series whose samples were left out, because their records have no labels and the head does not know them.

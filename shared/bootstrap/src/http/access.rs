@@ -37,7 +37,7 @@ struct User {
     query: Vec<String>,
 }
 
-/// What a request needs permission for.
+/// The permission that a request needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Right {
     /// To write the samples of a tenant.

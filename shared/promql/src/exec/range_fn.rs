@@ -154,7 +154,7 @@ impl Task {
     }
 }
 
-/// What a worker reuses for the next series of one [`Task`].
+/// Buffers that a worker reuses for all series of one [`Task`].
 #[derive(Default)]
 pub(crate) struct Buffers {
     values: Vec<f64>,
