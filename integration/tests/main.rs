@@ -31,6 +31,7 @@ mod package;
 mod receive;
 mod recorded;
 mod replicas;
+mod rollups;
 mod rule;
 mod scrape_jobs;
 mod secrets;

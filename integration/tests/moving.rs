@@ -21,7 +21,7 @@ const MESH: Mesh =
     Mesh { workloads: 1, pods: 1, release_interval: 3 * DAY, interval: 10 * MINUTE, classic: false, ..Mesh::SMALL };
 
 /// Runs `farview tools` with a bucket in a folder. Returns whether it has succeeded, and its output.
-async fn tools(bucket: &Path, args: &[&str]) -> (bool, String) {
+pub(crate) async fn tools(bucket: &Path, args: &[&str]) -> (bool, String) {
     let mut command = tokio::process::Command::new(binary().unwrap());
     command.arg("tools").args(args).arg(format!("--objstore.config={}", folder_bucket(bucket)));
     let output = command.current_dir(bucket.parent().unwrap()).output().await.unwrap();
@@ -106,6 +106,8 @@ async fn two_months_from_each_source_are_imported_once_and_can_be_read_out_again
         std::fs::remove_dir_all(blocks(&bucket).into_iter().max().unwrap()).unwrap();
         assert!(import(&bucket, name, source).await.contains("blocks: 1 imported"), "{name}");
     }
+    let again = ["import", &sources[3].1, "--label=source=\"file\"", "--block-duration=2d", "--again"];
+    assert!(tools(&bucket, &again).await.1.contains("blocks: 31 imported, 0 already"));
     let flags = [
         format!("--objstore.config={}", folder_bucket(&bucket)),
         format!("--data-dir={}", dir.join("store").display()),

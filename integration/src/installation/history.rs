@@ -2,7 +2,7 @@
 
 use crate::blocks::folder_bucket;
 use anyhow::ensure;
-use farview_block::{BlockMeta, BlockObjects, upload};
+use farview_block::{BlockMeta, BlockObjects, rollups, upload};
 use farview_model::{Labels, METRIC_NAME, Series, TimeRange};
 use farview_objstore::{BucketConfig, BucketMetrics};
 use farview_testkit::s3::S3Server;
@@ -63,10 +63,16 @@ pub(super) async fn archive(
     ensure!(output.status.success(), "the compactor failed: {}", String::from_utf8_lossy(&output.stderr));
     let metrics = BucketMetrics::register(&mut Registry::default());
     let bucket = BucketConfig::parse(&server.yaml(cluster), "the history")?.open(metrics)?;
-    for entry in std::fs::read_dir(folder.path())? {
-        let block = entry?.path();
-        if block.join("meta.json").exists() && !block.join("deletion-mark.json").exists() {
-            upload(&bucket, &block, &BlockMeta::read(&block)?, 4, &BlockObjects::default()).await?;
+    for (folder, bucket) in [
+        (folder.path().to_owned(), bucket.clone()),
+        (folder.path().join(rollups::FOLDER), bucket.within(rollups::FOLDER)),
+    ] {
+        // A short history has no roll-ups.
+        for entry in std::fs::read_dir(folder).into_iter().flatten() {
+            let block = entry?.path();
+            if block.join("meta.json").exists() && !block.join("deletion-mark.json").exists() {
+                upload(&bucket, &block, &BlockMeta::read(&block)?, 4, &BlockObjects::default()).await?;
+            }
         }
     }
     Ok(())

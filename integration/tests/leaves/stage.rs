@@ -139,7 +139,7 @@ impl Stage {
         }
         let mut compact = tokio::process::Command::new(farview_integration::binary().unwrap());
         compact
-            .args(["compact", "--consistency-delay=0s", "--http-address=127.0.0.1:0"])
+            .args(["compact", "--consistency-delay=0s", "--rollups.disable", "--http-address=127.0.0.1:0"])
             .args(self.store_args(&folder));
         let output = compact.kill_on_drop(true).output().await.unwrap();
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

@@ -38,15 +38,22 @@ impl Request {
     }
 
     pub(crate) async fn ask(&self, service: &Service) -> anyhow::Result<Answer> {
-        let query: String = self.text().bytes().map(|byte| format!("%{byte:02x}")).collect();
         let (start, end) = (rfc3339(self.range.mint + HOUR - 1), rfc3339(self.range.maxt));
         let (dedup, seconds) = (self.deduplicates, self.resolution / 1_000);
         let options = format!("start={start}&end={end}&step=1h&dedup={dedup}&max_source_resolution={seconds}s");
+        Answer::of(service, &self.text(), &options).await
+    }
+}
+
+impl Answer {
+    /// Evaluates a range query. `options` has the other parameters.
+    pub(crate) async fn of(service: &Service, text: &str, options: &str) -> anyhow::Result<Self> {
+        let query: String = text.bytes().map(|byte| format!("%{byte:02x}")).collect();
         let response = service.call(HTTP, &format!("GET /api/v1/query_range?query={query}&{options}"), "", &[]).await?;
         ensure!(response.is_success(), "the query failed: {}", String::from_utf8_lossy(&response.body));
         let json: Value = serde_json::from_slice(&response.body)?;
         let texts = |name| list(&json[name]).iter().filter_map(Value::as_str).map(str::to_owned).collect();
-        Ok(Answer {
+        Ok(Self {
             series: list(&json["data"]["result"]).iter().map(series).collect::<anyhow::Result<_>>()?,
             warnings: texts("warnings"),
             infos: texts("infos"),

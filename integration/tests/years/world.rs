@@ -42,6 +42,9 @@ pub(crate) struct Tally {
     pub(crate) with_warnings: usize,
     pub(crate) from_cache: usize,
     pub(crate) from_leaves: usize,
+    pub(crate) from_rollups: usize,
+    /// Deletions that have been finished.
+    pub(crate) deletions: usize,
 }
 
 pub(crate) struct World {
@@ -57,7 +60,9 @@ pub(crate) struct World {
     /// Time at which the events end. Their faults end at most a day later.
     pub(crate) end: i64,
     pub(crate) tally: Tally,
-    sender: Sender,
+    pub(crate) sender: Sender,
+    /// Time at which series are deleted next.
+    pub(crate) next_deletion: i64,
     log: Vec<String>,
 }
 
@@ -82,6 +87,7 @@ impl World {
             end: now + duration,
             tally: Tally::default(),
             sender: Sender::new(now),
+            next_deletion: now + 4 * DAY,
             log: Vec::new(),
             site,
             random,
@@ -124,6 +130,7 @@ impl World {
     /// Jumps over `duration`, in which the servers and compactors work. Then lets the services catch up, and checks their answers.
     async fn step(&mut self, duration: i64) -> anyhow::Result<()> {
         self.note_faults();
+        self.delete_series().await?;
         self.site.clock.jump(duration);
         for server in &mut self.servers {
             server.run().await?;
@@ -149,7 +156,7 @@ impl World {
             self.site.network.delay(ip, 0);
             self.settle().await?;
         }
-        Ok(())
+        self.check_rollups().await
     }
 
     /// Lets the services continue after a jump, and sends them the samples that were pushed during it.

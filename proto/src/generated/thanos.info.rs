@@ -94,6 +94,22 @@ pub struct FarviewInfo {
     /// Set by endpoints that serve `farview.Fingerprints`. It changes with the announced data.
     #[prost(fixed64, tag = "1100")]
     pub data_version: u64,
+    /// The first and the last time with roll-ups; empty if there are none.
+    #[prost(int64, repeated, tag = "1101")]
+    pub rollups: ::prost::alloc::vec::Vec<i64>,
+    /// Set by stores: the series that are being deleted from the bucket.
+    #[prost(message, repeated, tag = "1102")]
+    pub deletions: ::prost::alloc::vec::Vec<FarviewDeletion>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FarviewDeletion {
+    #[prost(message, repeated, tag = "1")]
+    pub matchers: ::prost::alloc::vec::Vec<super::LabelMatcher>,
+    /// Both inclusive.
+    #[prost(int64, tag = "2")]
+    pub min_time: i64,
+    #[prost(int64, tag = "3")]
+    pub max_time: i64,
 }
 /// Data that a query service expects and that no endpoint announces at present.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -285,6 +285,20 @@ pub struct SeriesRequest {
     /// Whether to return the source of each chunk. Fields from 1000 on are specific to Farview; other servers ignore them.
     #[prost(bool, tag = "1000")]
     pub farview_sources: bool,
+    /// Samples that the client does not need, because it has them in roll-ups.
+    #[prost(message, repeated, tag = "1001")]
+    pub farview_covered: ::prost::alloc::vec::Vec<FarviewCovered>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FarviewCovered {
+    /// External labels.
+    #[prost(message, optional, tag = "1")]
+    pub labels: ::core::option::Option<LabelSet>,
+    /// Both inclusive.
+    #[prost(int64, tag = "2")]
+    pub min_time: i64,
+    #[prost(int64, tag = "3")]
+    pub max_time: i64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SeriesResponse {

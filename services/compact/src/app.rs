@@ -1,22 +1,25 @@
 //! Builds the compactor from its configuration and runs it.
 
+use crate::admin;
 use crate::config::Config;
 use crate::facts::Publisher;
 use crate::lock;
 use crate::members::{self, Members};
 use crate::metrics::Metrics;
-use crate::plan::{Kind, Rules, ranges};
-use crate::schedule::{Compactor, Pace, Parts, Round};
+use crate::plan::{Rules, ranges};
+use crate::schedule::{Compactor, Pace, Parts};
+use crate::service::{BucketCompactor, Service};
 use crate::status::Status;
 use crate::storage::BucketStorage;
 use crate::web;
 use crate::worker::BlockWorker;
 use anyhow::{Context, bail};
-use farview_block::MetaFetcher;
+use farview_block::{MetaFetcher, rollups};
 use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers, fit_memory, host_name};
 use farview_compaction::Options;
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup};
 use farview_objstore::{Bucket, BucketMetrics, Purpose};
+use prometheus_client::registry::Registry;
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,8 +27,6 @@ use std::time::Duration;
 /// Limits for the size of the parts in which files are uploaded, bytes. An index can have 64 GiB, and an upload 10,000 parts.
 const SMALLEST_PART: u64 = 7 << 20;
 const LARGEST_PART: u64 = 16 << 20;
-/// Time between two searches for expired blocks.
-const RETENTION_INTERVAL: Duration = Duration::from_secs(300);
 
 /// Whether the process keeps running, and how often it looks for work.
 enum Mode {
@@ -41,7 +42,7 @@ enum Mode {
 pub struct App {
     /// The servers, whose addresses are known.
     pub servers: Servers,
-    compactor: Arc<Compactor<BucketStorage, BlockWorker>>,
+    service: Service,
     mode: Mode,
 }
 
@@ -88,12 +89,7 @@ fn mode(config: &Config) -> Mode {
 }
 
 /// Builds a compactor without sending a request to the bucket.
-pub(crate) fn compactor(
-    config: &Config,
-    process: &Process,
-    bucket: Bucket,
-    members: Members,
-) -> anyhow::Result<Compactor<BucketStorage, BlockWorker>> {
+pub(crate) fn service(config: &Config, process: &Process, bucket: Bucket, members: Members) -> anyhow::Result<Service> {
     let bucket = bucket.purpose(Purpose::Compaction);
     let rules = rules(config)?;
     let delay = config.deletion.delete_delay;
@@ -103,13 +99,35 @@ pub(crate) fn compactor(
                  have found the new blocks"
         );
     }
+    let settings = config.rollups.read(&rules.replica_labels)?;
+    // Roll-ups are merged by a planner of their own.
+    let (retention, replica_labels) = (rules.retention.of_rollups(), Vec::new());
+    let of_rollups =
+        Rules { ranges: ranges(1), downsampling: false, vertical: true, retention, replica_labels, ..rules.clone() };
+    let metrics = Metrics::register(&mut Registry::default());
+    let rollups =
+        compactor(config, process, (bucket.within(rollups::FOLDER), "rollup"), of_rollups, Members::alone(), metrics)?;
+    // A store in the same process has a cache of its own.
+    let blocks =
+        compactor(config, process, (bucket, "compact"), rules, members, process.registry.register(Metrics::register))?;
+    Ok(Service::new(blocks, rollups, settings))
+}
+
+/// Builds the compactor for a bucket, which has a name for the folder of its cached metadata.
+fn compactor(
+    config: &Config,
+    process: &Process,
+    (bucket, name): (Bucket, &str),
+    rules: Rules,
+    members: Members,
+    metrics: Metrics,
+) -> anyhow::Result<BucketCompactor> {
     let folder = config.bucket.data_dir.clone();
     std::fs::create_dir_all(&folder).with_context(|| format!("--data-dir={}", folder.display()))?;
     let host = host_name()?;
     let fetcher = MetaFetcher::new(
         bucket.purpose(Purpose::Sync),
-        // A store in the same process has a cache of its own.
-        Some(folder.join("compact-meta-syncer")),
+        Some(folder.join(format!("{name}-meta-syncer"))),
         config.bucket.meta_concurrency,
     );
     let storage = BucketStorage::new(bucket.clone(), fetcher);
@@ -128,13 +146,13 @@ pub(crate) fn compactor(
         selection: config.bucket.source.selection()?,
         pace: Pace {
             patience: config.sharing.claim_timeout.into(),
-            delete_delay: delay.as_millis(),
+            delete_delay: config.deletion.delete_delay.as_millis(),
             compactions: config.schedule.compactions,
             downsamplings: config.schedule.downsamplings,
             yields: config.sharing.yields,
         },
         members,
-        metrics: process.registry.register(Metrics::register),
+        metrics,
         status: Status::default(),
         stop: process.tasks.token(),
     }))
@@ -150,56 +168,45 @@ impl farview_bootstrap::App for App {
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
         let bucket = config.bucket.source.open(process.registry.register(BucketMetrics::register))?;
         let members = join_members(&config, &process, &host_name()?)?;
-        let compactor = Arc::new(compactor(&config, &process, bucket.clone(), members)?);
+        let service = service(&config, &process, bucket.clone(), members)?;
+        let compactor = &service.blocks;
         let publisher =
             Publisher::new(&process.facts, &compactor.owner, bucket.purpose(Purpose::Tools), compactor.status.clone());
-        let mut routes = web::routes(&config.web, Arc::clone(&compactor))?;
+        let mut routes = web::routes(&config.web, Arc::clone(compactor))?
+            .merge(admin::routes(&config.web, bucket.purpose(Purpose::Tools)));
         if !config.web.disable {
             routes = routes.merge(publisher.routes());
         }
         if config.schedule.wait {
             process.tasks.spawn("report", move |stop| publisher.run(stop));
         }
-        let service = config.as_ref();
-        let mut flags = service.http.clone();
+        let mut flags = config.as_ref().http.clone();
         if config.schedule.dry_run {
             // A list that is printed needs no pages, and the usual port may belong to a running compactor.
             flags.address = std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into();
         }
         let http = HttpServer::bind(&flags, routes, &process).await?;
-        Ok(Self { servers: Servers::new(process, service, http, None), compactor, mode: mode(&config) })
+        Ok(Self { servers: Servers::new(process, config.as_ref(), http, None), service, mode: mode(&config) })
     }
 
     async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {
-        let Self { servers, compactor, mode } = self;
+        let Self { servers, service, mode } = self;
         if let Mode::DryRun = mode {
-            let report = compactor.report().await?;
+            let report = service.report().await?;
             return Ok(std::io::stdout().write_all(report.as_bytes())?);
         }
-        let work = lock::exclusively(&compactor, matches!(mode, Mode::Wait { .. }), || work(&compactor, &mode));
-        servers.run_while(work, &compactor.stop, shutdown).await
+        let work = lock::exclusively(&service.blocks, matches!(mode, Mode::Wait { .. }), || work(&service, &mode));
+        servers.run_while(work, &service.blocks.stop, shutdown).await
     }
 }
 
 /// Works until everything is done, or until the compactor is stopped.
-async fn work(compactor: &Compactor<BucketStorage, BlockWorker>, mode: &Mode) -> anyhow::Result<()> {
-    let (interval, cleanup) = match mode {
-        Mode::Wait { interval, cleanup } => (*interval, *cleanup),
-        Mode::DryRun | Mode::Once => {
-            if !compactor.pass().await? {
-                bail!("some blocks could not be processed; the log names them");
-            }
-            tracing::info!("everything is done");
-            return Ok(());
-        }
-    };
-    // One round of marking or deletion handles all blocks, so the next round does not have to follow immediately.
-    let calm = |round: anyhow::Result<Round>| round.map(|round| Round { done: 0, again: 0, ..round });
-    tokio::join!(
-        compactor.repeat(interval, || compactor.create(Kind::Compact)),
-        compactor.repeat(interval, || compactor.create(Kind::Downsample)),
-        compactor.repeat(RETENTION_INTERVAL, || async { calm(compactor.expire().await) }),
-        compactor.repeat(cleanup, || async { calm(compactor.clean(false).await) }),
-    );
+async fn work(service: &Service, mode: &Mode) -> anyhow::Result<()> {
+    service.rollups.storage.set_atomic(service.blocks.storage.is_atomic());
+    match mode {
+        Mode::Wait { interval, cleanup } => service.repeat(*interval, *cleanup).await,
+        Mode::DryRun | Mode::Once if service.pass().await? => tracing::info!("everything is done"),
+        Mode::DryRun | Mode::Once => bail!("some blocks could not be processed; the log names them"),
+    }
     Ok(())
 }

@@ -1,14 +1,18 @@
 //! The flags of `farview compact`: those of Thanos with the same names, and a few others.
 
 use crate::retention::{Periods, Retention};
+use crate::rolling::Settings;
 use crate::view::Selection;
-use anyhow::Context;
+use anyhow::{Context, bail};
 use clap::{Args, ValueEnum};
+use farview_block::lineage::REPLICA_LABELS;
+use farview_block::rollups::Details;
 use farview_bootstrap::ServiceFlags;
 use farview_compaction::Overlap;
 use farview_config::{ByteSize, Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
 use farview_model::{RelabelConfig, only_choose};
 use farview_objstore::{BlockSelectorFlag, Bucket, BucketConfig, BucketFlag, BucketMetrics};
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 /// The configuration of a compactor.
@@ -26,6 +30,8 @@ pub struct Config {
     pub(crate) retention: RetentionFlags,
     #[command(flatten)]
     pub(crate) deletion: DeletionFlags,
+    #[command(flatten)]
+    pub(crate) rollups: RollupFlags,
     #[command(flatten)]
     pub(crate) sharing: SharingFlags,
     #[command(flatten)]
@@ -205,7 +211,7 @@ pub(crate) struct RetentionConfig;
 
 impl PairSpec for RetentionConfig {
     const NAME: &'static str = "retention.config";
-    const ABOUT: &'static str = "YAML list with the retention of single streams, by matchers for external labels";
+    const ABOUT: &'static str = "YAML list with the retention of single streams or series";
     const GROUP: &'static str = "Retention";
 }
 
@@ -222,6 +228,9 @@ pub(crate) struct RetentionFlags {
     /// Retention time of samples with a resolution of 1 hour. 0d keeps them forever.
     #[arg(long = "retention.resolution-1h", default_value = "0d")]
     one_hour: PromDuration,
+    /// Retention time of roll-ups. 0d keeps them forever.
+    #[arg(long = "retention.rollups", default_value = "0d")]
+    rollups: PromDuration,
     #[command(flatten)]
     streams: PathOrContent<RetentionConfig>,
 }
@@ -241,13 +250,53 @@ pub(crate) struct DeletionFlags {
 impl RetentionFlags {
     pub(crate) fn periods(&self) -> Periods {
         let [raw, five_minutes, one_hour] = [self.raw, self.five_minutes, self.one_hour].map(PromDuration::as_millis);
-        Periods { raw, five_minutes, one_hour }
+        Periods { raw, five_minutes, one_hour, rollups: self.rollups.as_millis() }
     }
 
     /// Reads the retention of single streams. `downsampling` is true if data have to be kept until they are downsampled.
     pub(crate) fn read(&self, downsampling: bool) -> anyhow::Result<Retention> {
         let streams = self.streams.parse()?.unwrap_or_default();
         Retention::new(self.periods(), streams, downsampling).with_context(|| self.streams.origin())
+    }
+}
+
+/// `--rollups.config`
+#[derive(Debug)]
+pub(crate) struct RollupConfig;
+
+impl PairSpec for RollupConfig {
+    const NAME: &'static str = "rollups.config";
+    const ABOUT: &'static str = "YAML with the labels that roll-ups remove, for all metrics or for some";
+    const GROUP: &'static str = "Roll-ups";
+}
+
+/// Flags for roll-ups.
+#[derive(Debug, Args)]
+#[command(next_help_heading = "Roll-ups")]
+pub(crate) struct RollupFlags {
+    /// Do not make roll-ups, which are the metrics added up over pods.
+    #[arg(id = "rollups.disable", long = "rollups.disable")]
+    disable: bool,
+    #[command(flatten)]
+    details: PathOrContent<RollupConfig>,
+    /// External label by which replicas differ, in addition to those of --deduplication.replica-label. Repeatable.
+    #[arg(id = "rollups.replica-label", long = "rollups.replica-label", value_name = "LABEL", value_delimiter = ',', default_values = REPLICA_LABELS)]
+    replica_labels: Vec<String>,
+}
+
+impl RollupFlags {
+    /// Returns the settings, or `None` if no roll-ups are made. `merged` has the replica labels of compaction.
+    pub(crate) fn read(&self, merged: &[String]) -> anyhow::Result<Option<Settings>> {
+        let details: Details = self.details.parse()?.unwrap_or_default();
+        let mut names = details.metrics.values().flatten().chain(&details.detail_labels);
+        if let Some(name) =
+            names.find(|name| name.is_empty() || name.starts_with("__") || name.contains(',') || *name == "le")
+        {
+            bail!("{}: {name:?} cannot be a detail label: remove it from the list", self.details.origin());
+        }
+        let replica_labels: BTreeSet<String> =
+            self.replica_labels.iter().chain(merged).map(|name| name.trim().to_owned()).collect();
+        Ok((!self.disable).then(|| Settings { details, replica_labels: replica_labels.into_iter().collect() }))
     }
 }
 
@@ -306,6 +355,12 @@ pub(crate) struct WebFlags {
     /// Disable marking blocks over the API.
     #[arg(long = "disable-admin-operations")]
     pub(crate) disable_admin: bool,
+    /// Enable /api/v1/admin/tsdb/delete_series, with which everybody who reaches the HTTP port can delete series.
+    #[arg(long = "web.enable-admin-api")]
+    pub(crate) enable_admin_api: bool,
+    /// Time for which a deletion over the admin API can be cancelled, before blocks are changed.
+    #[arg(long = "farview.deletion-grace", default_value = "24h")]
+    pub(crate) deletion_grace: PromDuration,
     /// Maximum age of the listing that the web page shows. The bucket is listed for the page only while somebody looks at it.
     #[arg(long = "block-viewer.global.sync-block-interval", default_value = "1m")]
     pub(crate) viewer_interval: PromDuration,

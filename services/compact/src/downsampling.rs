@@ -2,7 +2,7 @@
 
 use crate::group::{FIVE_MINUTES, GroupKey, HOUR, WINDOW, labels, sources};
 use crate::overlap::end_of;
-use crate::plan::{Kind, Plan, Planner};
+use crate::plan::{Kind, Plan, Planner, Task};
 use farview_block::{BlockId, FetchedBlock, downsampling_step};
 use std::collections::BTreeSet;
 
@@ -50,7 +50,10 @@ impl<'a> Planner<'a> {
 
     /// Returns whether a retention has ended for the time of a block that still has to be downsampled.
     pub(crate) fn is_urgent(&self, key: &GroupKey, block: &FetchedBlock) -> bool {
-        (self.is_expired(block, 0) || self.is_expired(block, FIVE_MINUTES)) && self.is_needed(key, block, |_| true)
+        let rules =
+            |resolution| self.rules.retention.rules(labels(&block.meta), resolution, block.meta.max_time, self.now);
+        [0, FIVE_MINUTES].into_iter().flat_map(rules).any(|rule| rule.is_expired)
+            && self.is_needed(key, block, |_| true)
     }
 
     /// Returns whether `inputs` have data that `resolution` lacks, and only a part of the sources of a block there. Their downsampled version could
@@ -127,6 +130,7 @@ impl<'a> Planner<'a> {
             labels: labels(&block.meta).clone(),
             resolution,
             inputs: vec![block.clone()],
+            task: Task::Plain,
         };
         blocks.iter().rev().filter(is_due).map(plan).collect()
     }

@@ -26,6 +26,25 @@ pub(crate) struct Waiting {
     pub(crate) is_overdue: bool,
 }
 
+impl Expiry {
+    /// Keeps the blocks that still have to be rolled up.
+    pub(crate) fn but(mut self, unrolled: &BTreeSet<BlockId>, now: i64) -> Self {
+        let kept = self.expired.extract_if(.., |block| unrolled.contains(&block.meta.ulid));
+        self.waiting.extend(kept.map(|block| Waiting::new(&block, "until it is in a roll-up", now)));
+        self
+    }
+}
+
+impl Waiting {
+    fn new(block: &FetchedBlock, reason: &str, now: i64) -> Self {
+        let (id, labels) = (block.meta.ulid, show(labels(&block.meta)));
+        Self {
+            text: format!("block {id} of {labels} is past its retention and is kept {reason}"),
+            is_overdue: now > range_end(&block.meta, WINDOW).saturating_add(SILENCE),
+        }
+    }
+}
+
 impl Planner<'_> {
     /// Finds the blocks that are older than their retention.
     pub(crate) fn expiry(&self) -> Expiry {
@@ -54,16 +73,12 @@ impl Planner<'_> {
     }
 
     fn waiting(&self, key: &GroupKey, block: &FetchedBlock) -> Waiting {
-        let (id, labels) = (block.meta.ulid, show(labels(&block.meta)));
-        let reason = match (self.aside.contains(&id), self.fits(key, block)) {
+        let reason = match (self.aside.contains(&block.meta.ulid), self.fits(key, block)) {
             (true, _) => "because it could not be downsampled; a no-downsample-mark.json lets it expire",
             (false, false) => "because it has late samples that cannot be added to the downsampled data of their time",
             (false, true) => "until it is downsampled",
         };
-        Waiting {
-            text: format!("block {id} of {labels} is past its retention and is kept {reason}"),
-            is_overdue: self.now > range_end(&block.meta, WINDOW).saturating_add(SILENCE),
-        }
+        Waiting::new(block, reason, self.now)
     }
 }
 

@@ -1,9 +1,9 @@
 //! Groups, windows and units: which blocks belong together.
 
 pub(crate) use farview_block::is_tombstone;
+pub(crate) use farview_block::lineage::{LabelMap, extension, is_live, labels, sources, without};
 use farview_block::{BlockId, BlockMeta, FetchedBlock};
 use farview_model::{Labels, Slots};
-use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh64::Xxh64;
@@ -14,9 +14,6 @@ pub(crate) const DAY: i64 = 24 * HOUR;
 pub(crate) const WINDOW: i64 = 14 * DAY;
 /// The finer resolution of downsampled blocks, ms. The coarser one is [`HOUR`].
 pub(crate) const FIVE_MINUTES: i64 = 300_000;
-
-/// External labels by name.
-pub(crate) type LabelMap = BTreeMap<String, String>;
 
 /// Identifies a group: the external labels without replica labels, and the resolution in ms.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -109,39 +106,9 @@ pub(crate) fn groups<'a>(blocks: impl IntoIterator<Item = &'a FetchedBlock>, rep
     groups.into_iter().map(|(key, blocks)| (key, Group::new(blocks))).collect()
 }
 
-/// Returns whether the block is complete and not marked for deletion. A tombstone is not a block.
-pub(crate) fn is_live(block: &FetchedBlock) -> bool {
-    block.objects.deletion_mark.is_none() && block.deletion.is_none() && !is_tombstone(&block.meta)
-}
-
-/// Returns the IDs of the blocks in which the data was first uploaded.
-pub(crate) fn sources(meta: &BlockMeta) -> &[BlockId] {
-    match meta.compaction.sources.as_slice() {
-        [] => std::slice::from_ref(&meta.ulid),
-        sources => sources,
-    }
-}
-
 /// Returns the end of the aligned range with the length `size` in which a block begins, ms.
 pub(crate) fn range_end(meta: &BlockMeta, size: i64) -> i64 {
     (meta.min_time.div_euclid(size) + 1).saturating_mul(size)
-}
-
-/// Returns the external labels.
-pub(crate) fn labels(meta: &BlockMeta) -> &LabelMap {
-    static NONE: LabelMap = LabelMap::new();
-    meta.thanos.as_ref().map_or(&NONE, |thanos| &thanos.labels)
-}
-
-/// Returns the labels without the replica labels.
-pub(crate) fn without(labels: &LabelMap, replica_labels: &[String]) -> LabelMap {
-    let kept = labels.iter().filter(|(name, _)| !replica_labels.contains(name));
-    kept.map(|(name, value)| (name.clone(), value.clone())).collect()
-}
-
-/// Returns a value that Farview has added to the `meta.json` of a block.
-pub(crate) fn extension<'a>(meta: &'a BlockMeta, key: &str) -> Option<&'a Value> {
-    meta.thanos.as_ref()?.rest.get("extensions")?.get("farview")?.get(key)
 }
 
 /// Returns whether the index and the chunks of a block are in the bucket.

@@ -7,13 +7,17 @@
 //! - [`tidy`]: marks and deletes blocks and leftovers.
 //! - [`schedule`]: repeats compaction, downsampling, retention and cleanup, each in its own loop. [`members`] divides the work among several
 //!   compactors.
+//! - [`rolling`] plans roll-ups. [`removal`] removes deleted and expired series from blocks, and [`deletion`] and [`admin`] handle the
+//!   requests for that. [`service`] combines these with the work on blocks.
 //! - [`web`] and [`overview`]: the Blocks page of the web UI, and its HTTP API.
 //! - [`tools`]: the bucket tools that do a part of the compactor's work.
 //! - [`storage`] and [`worker`] connect the compactor to a bucket and to the library that creates blocks. The tests use a simulation instead.
 
+mod admin;
 mod app;
 mod claim;
 mod config;
+mod deletion;
 mod downsampling;
 mod expiry;
 mod facts;
@@ -24,9 +28,13 @@ mod metrics;
 mod overlap;
 mod overview;
 mod plan;
+mod removal;
 mod report;
+mod result;
 mod retention;
+mod rolling;
 mod schedule;
+mod service;
 #[cfg(test)]
 mod simulation;
 mod status;

@@ -95,6 +95,10 @@ pub(crate) struct Metrics {
     pub(crate) incomplete_results: Gauge,
     pub(crate) retention_waiting: Gauge,
     pub(crate) members: Gauge,
+    pub(crate) rollups: Counter,
+    pub(crate) rollup_failures: Counter,
+    pub(crate) todo_rollups: Gauge,
+    pub(crate) open_deletions: Gauge,
 }
 
 impl Metrics {
@@ -102,6 +106,10 @@ impl Metrics {
         const SECONDS: [f64; 9] = [1.0, 5.0, 15.0, 60.0, 180.0, 600.0, 1800.0, 3600.0, 10800.0];
         let this = Self {
             halted: Gauge::default(),
+            rollups: Counter::default(),
+            rollup_failures: Counter::default(),
+            todo_rollups: Gauge::default(),
+            open_deletions: Gauge::default(),
             retries: Counter::default(),
             iterations: Counter::default(),
             runs_started: Family::default(),
@@ -234,6 +242,10 @@ impl Metrics {
     }
 
     fn register_own(&self, own: &mut Registry) {
+        own.register("rollups", "Roll-ups made or merged", self.rollups.clone());
+        own.register("rollup_failures", "Roll-ups that could not be made or merged", self.rollup_failures.clone());
+        own.register("todo_rollups", "Roll-ups to make or merge", self.todo_rollups.clone());
+        own.register("open_deletions", "Requests to delete series that are not finished", self.open_deletions.clone());
         own.register("units_aside", "Blocks and overlaps that an operator has to resolve", self.units_aside.clone());
         own.register(
             "takeovers",

@@ -3,10 +3,14 @@
 use crate::group::{DAY, GroupKey, Groups, HOUR, LabelMap, Unit, WINDOW, labels, range_end, show};
 use crate::overlap::{are_strangers, clusters, end_of, overlaps, share_sources};
 use crate::retention::Retention;
+use farview_block::lineage::is_filtered;
+use farview_block::rollups::Description;
 use farview_block::{BlockId, BlockMeta, FetchedBlock};
+use farview_compaction::{Findings, Removal, RollUp};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 /// Maximum number of blocks that are merged into one.
 pub(crate) const MAX_INPUTS: usize = 64;
@@ -75,18 +79,52 @@ pub(crate) struct Plan {
     pub(crate) resolution: i64,
     /// Sorted by start time.
     pub(crate) inputs: Vec<FetchedBlock>,
+    pub(crate) task: Task,
+}
+
+/// The work of a plan. For claims, all tasks are compactions or downsamplings, which every version understands.
+#[derive(Debug, Clone)]
+pub(crate) enum Task {
+    /// Merge or downsample blocks.
+    Plain,
+    /// Write one block again without some series. The map has the additions to its extension in `meta.json`.
+    Remove(Box<(Removal, Findings)>, serde_json::Map<String, serde_json::Value>),
+    /// Make a roll-up. The inputs are in another folder, and stay.
+    RollUp(Box<RollUp>, Arc<Description>),
+    /// Merge roll-ups.
+    Join(Arc<Description>),
 }
 
 impl Plan {
+    /// Returns whether the result replaces the inputs.
+    pub(crate) fn replaces_inputs(&self) -> bool {
+        self.kind == Kind::Compact && !matches!(self.task, Task::RollUp(..))
+    }
+
+    /// Returns the name of the result in the log.
+    pub(crate) fn noun(&self) -> &'static str {
+        match self.task {
+            Task::Plain => "a block",
+            Task::Remove(..) => "a block without deleted or expired series",
+            Task::RollUp(..) | Task::Join(_) => "a roll-up",
+        }
+    }
+
     /// Returns the units to claim, the earliest first.
     pub(crate) fn units(&self) -> Vec<Unit> {
-        let windows: BTreeSet<i64> = self.inputs.iter().map(|block| block.meta.min_time.div_euclid(WINDOW)).collect();
+        let windows: BTreeSet<i64> = match &self.task {
+            Task::RollUp(rollup, _) => [rollup.range.mint.div_euclid(WINDOW)].into(),
+            _ => self.inputs.iter().map(|block| block.meta.min_time.div_euclid(WINDOW)).collect(),
+        };
         let unit = |window| Unit { labels: self.labels.clone(), resolution: self.resolution, window };
         windows.into_iter().map(unit).collect()
     }
 
     /// Returns the start and the end of the result's time range, ms.
     pub(crate) fn range(&self) -> (i64, i64) {
+        if let Task::RollUp(rollup, _) = &self.task {
+            return (rollup.range.mint, rollup.range.maxt + 1);
+        }
         let start = self.inputs.iter().map(|block| block.meta.min_time).min();
         let end = self.inputs.iter().map(|block| block.meta.max_time).max();
         (start.unwrap_or_default(), end.unwrap_or_default())
@@ -148,7 +186,9 @@ pub(crate) struct Planner<'a> {
 
 impl Planner<'_> {
     pub(crate) fn is_mergeable(&self, block: &FetchedBlock) -> bool {
-        block.objects.no_compact_mark.is_none() && !self.aside.contains(&block.meta.ulid) && !self.is_future(block)
+        // The result of a block that lacks expired series would be downsampled again, and replace data that still have them.
+        let is_excluded = block.objects.no_compact_mark.is_some() || is_filtered(&block.meta);
+        !is_excluded && !self.aside.contains(&block.meta.ulid) && !self.is_future(block)
     }
 
     /// Returns whether a block ends in the future. It would close all ranges before it, which would then be merged again with each new block.
@@ -352,6 +392,7 @@ impl Stream<'_> {
             labels: self.labels.clone(),
             resolution: self.key.resolution,
             inputs: inputs.iter().map(|block| (*block).clone()).collect(),
+            task: Task::Plain,
         });
     }
 

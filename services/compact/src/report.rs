@@ -1,43 +1,92 @@
 //! `--dry-run`: lists the work without doing it.
 
 use crate::group::show;
-use crate::plan::{Kind, Plan};
-use crate::schedule::Compactor;
-use crate::storage::Storage;
+use crate::plan::{Kind, Plan, Task};
+use crate::removal::by_retention;
+use crate::service::{BucketCompactor, Listings, Service};
 use crate::tidy::{Chore, chores};
 use crate::view::View;
-use crate::work::Worker;
 use farview_block::BlockId;
+use farview_compaction::examine;
 use farview_config::PromDuration;
 use farview_model::time::rfc3339_seconds;
+use std::collections::BTreeSet;
 use std::fmt::Write;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Number of input bytes that one core merges and downsamples in a second. The benchmark of `farview-compaction` measures them.
 const BYTES_PER_SECOND: [u64; 2] = [250_000_000, 130_000_000];
 
-impl<S: Storage, W: Worker> Compactor<S, W> {
+impl Service {
     /// Lists what would be compacted, downsampled and deleted now, one line for each block to create or delete.
     pub(crate) async fn report(&self) -> anyhow::Result<String> {
-        let view = self.view().await?;
+        let Listings { blocks, rollups, rolling } = self.list().await?;
         let mut out = String::new();
+        for plan in &rolling.plans {
+            writeln!(out, "{}", describe(plan))?;
+        }
+        for block in rollups.planner(&self.rollups.rules).expiry().expired {
+            writeln!(out, "mark roll-up {}: past its retention ({})", block.meta.ulid, bytes(block.objects.size()))?;
+        }
+        let mut saved = vec![(0, 0); self.blocks.rules.retention.selectors().count()];
+        self.blocks.add_savings(&blocks, &mut saved).await?;
+        self.rollups.add_savings(&rollups, &mut saved).await?;
+        for ((selector, (series, size)), number) in self.blocks.rules.retention.selectors().zip(saved).zip(1..) {
+            writeln!(
+                out,
+                "retention entry {number} {selector}: removes {series} series from blocks, about {}",
+                bytes(size)
+            )?;
+        }
+        self.blocks.report(&blocks, &rolling.unrolled, out)
+    }
+}
+
+impl BucketCompactor {
+    /// Adds the series and the bytes that have expired by each entry of the retention. A series counts once for each block.
+    async fn add_savings(&self, view: &View, saved: &mut [(u64, u64)]) -> anyhow::Result<()> {
+        let planner = view.planner(&self.rules);
+        for block in view.groups.values().flat_map(|group| &group.blocks) {
+            let (rules, stats) = (planner.retention_of(block), &block.meta.stats);
+            let expired = match rules[..] {
+                _ if !rules.iter().any(|rule| rule.is_expired && rule.entry.is_some()) => continue,
+                [_] => vec![(stats.num_series, stats.num_chunks.max(1))],
+                _ => {
+                    examine(&self.worker.bucket, Arc::clone(&block.meta), by_retention(&rules), &self.worker.options)
+                        .await?
+                        .expired
+                }
+            };
+            for (rule, (series, chunks)) in rules.iter().zip(expired) {
+                if let Some(sum) = rule.entry.and_then(|number| saved.get_mut(number - 1)) {
+                    let share = (chunks as f64 / stats.num_chunks.max(1) as f64).min(1.0);
+                    *sum = (sum.0 + series, sum.1 + (block.objects.size() as f64 * share) as u64);
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// Appends the work on the blocks to `out`.
+    fn report(&self, view: &View, unrolled: &BTreeSet<BlockId>, mut out: String) -> anyhow::Result<String> {
         let mut total = [0u64; 3];
         let mut obstacles = Vec::new();
         for kind in [Kind::Compact, Kind::Downsample] {
-            let work = self.work_of(&view, kind);
+            let work = self.work_of(view, kind);
             for (_, plan) in work.plans {
                 writeln!(out, "{}", describe(&plan))?;
                 total[kind as usize] += plan.bytes();
             }
             obstacles.extend(work.obstacles);
         }
-        let expiry = view.planner(&self.rules).expiry();
+        let expiry = view.planner(&self.rules).expiry().but(unrolled, view.time);
         for block in &expiry.expired {
             let labels = show(crate::group::labels(&block.meta));
             writeln!(out, "mark {} {labels}: past its retention ({})", block.meta.ulid, bytes(block.objects.size()))?;
         }
-        for chore in chores(&view, &self.rules, self.pace.delete_delay).chores {
-            let size = chore.block().map_or(0, |block| size_of(&view, block));
+        for chore in chores(view, &self.rules, self.pace.delete_delay).chores {
+            let size = chore.block().map_or(0, |block| size_of(view, block));
             match &chore {
                 Chore::Mark { block, by } => writeln!(out, "mark {block}: replaced by {by} ({})", bytes(size))?,
                 Chore::Delete { block } => writeln!(out, "delete {block}: marked for deletion ({})", bytes(size))?,
@@ -77,9 +126,11 @@ fn size_of(view: &View, id: BlockId) -> u64 {
 
 fn describe(plan: &Plan) -> String {
     let (start, end) = plan.range();
-    let what = match plan.kind {
-        Kind::Compact => "compact",
-        Kind::Downsample => "downsample",
+    let what = match (&plan.task, plan.kind) {
+        (Task::RollUp(..), _) => "roll up",
+        (Task::Join(_), _) => "merge roll-ups",
+        (_, Kind::Compact) => "compact",
+        (_, Kind::Downsample) => "downsample",
     };
     let resolution = match plan.resolution {
         0 => "raw".to_owned(),

@@ -1,9 +1,10 @@
-//! Retention periods, for each resolution and stream.
+//! Retention periods, for each resolution, stream and series.
 
 use crate::group::{DAY, FIVE_MINUTES, HOUR, LabelMap};
 use anyhow::{Context, bail};
 use farview_config::PromDuration;
-use farview_model::{ExternalLabels, Labels, Matcher};
+use farview_model::Matcher;
+use farview_promql::parse::parse_selector;
 use serde::Deserialize;
 
 /// Maximum age of data by resolution, ms. 0 keeps it forever.
@@ -12,6 +13,7 @@ pub(crate) struct Periods {
     pub(crate) raw: i64,
     pub(crate) five_minutes: i64,
     pub(crate) one_hour: i64,
+    pub(crate) rollups: i64,
 }
 
 impl Periods {
@@ -34,6 +36,13 @@ impl Periods {
         }
         Ok(())
     }
+
+    /// Returns whether each resolution is kept for at least as long as the finer ones.
+    fn is_ascending(&self) -> bool {
+        [self.raw, self.five_minutes, self.one_hour]
+            .map(|period| if period == 0 { i64::MAX } else { period })
+            .is_sorted()
+    }
 }
 
 /// An entry of `--retention.config`.
@@ -41,12 +50,32 @@ impl Periods {
 #[serde(deny_unknown_fields)]
 pub(crate) struct StreamRetention {
     /// Matchers for external labels, such as `team="payments"` or `env=~"dev|test"`. All must match.
-    matchers: Vec<String>,
+    matchers: Option<Vec<String>>,
+    /// A selector for series, such as `{pod!=""}`.
+    series: Option<String>,
     raw: Option<PromDuration>,
     #[serde(rename = "5m")]
     five_minutes: Option<PromDuration>,
     #[serde(rename = "1h")]
     one_hour: Option<PromDuration>,
+    rollups: Option<PromDuration>,
+}
+
+#[derive(Debug, Clone)]
+struct Entry {
+    external: Vec<Matcher>,
+    /// Empty for all series.
+    series: Vec<Matcher>,
+    periods: Periods,
+}
+
+/// The retention of some series of a block.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Rule<'a> {
+    /// The number of its entry, from 1, or `None` for the flags.
+    pub(crate) entry: Option<usize>,
+    pub(crate) series: &'a [Matcher],
+    pub(crate) is_expired: bool,
 }
 
 /// The retention periods of all streams.
@@ -54,43 +83,90 @@ pub(crate) struct StreamRetention {
 pub(crate) struct Retention {
     default: Periods,
     /// The first entry that matches applies.
-    streams: Vec<(Vec<Matcher>, Periods)>,
+    entries: Vec<Entry>,
+    /// Whether the blocks are roll-ups.
+    of_rollups: bool,
+}
+
+impl StreamRetention {
+    fn parse(self, default: Periods, downsampling: bool) -> anyhow::Result<Entry> {
+        let or = |period: Option<PromDuration>, default: i64| period.map_or(default, PromDuration::as_millis);
+        let periods = Periods {
+            raw: or(self.raw, default.raw),
+            five_minutes: or(self.five_minutes, default.five_minutes),
+            one_hour: or(self.one_hour, default.one_hour),
+            rollups: or(self.rollups, default.rollups),
+        };
+        let series = self.series.filter(|text| !text.trim().is_empty()).map(|text| parse_selector(&text));
+        let series = series.transpose().context("series")?.unwrap_or_default();
+        let external = self.matchers.iter().flatten().map(|text| text.parse::<Matcher>());
+        let external = external.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::msg)?;
+        match (series.is_empty(), downsampling) {
+            (true, _) if external.is_empty() => {
+                bail!(
+                    "matchers is empty, and there is no selector in series; use the flags --retention.resolution-* for all streams"
+                )
+            }
+            (true, true) => periods.validate().map_err(anyhow::Error::msg)?,
+            // A query would read the coarser block and find nothing.
+            (false, true) if !periods.is_ascending() => {
+                bail!("5m must be at least as long as raw, and 1h as 5m; set all three")
+            }
+            _ => {}
+        }
+        Ok(Entry { external, series, periods })
+    }
 }
 
 impl Retention {
-    /// Combines the flags with the entries for single streams. For a period that an entry does not contain, the flag applies.
+    /// Combines the flags with the entries for single streams and series. For a period that an entry does not contain, the flag applies.
     pub(crate) fn new(default: Periods, entries: Vec<StreamRetention>, downsampling: bool) -> anyhow::Result<Self> {
-        let mut streams = Vec::with_capacity(entries.len());
-        for (number, entry) in entries.into_iter().enumerate() {
-            let or = |period: Option<PromDuration>, default: i64| period.map_or(default, PromDuration::as_millis);
-            let periods = Periods {
-                raw: or(entry.raw, default.raw),
-                five_minutes: or(entry.five_minutes, default.five_minutes),
-                one_hour: or(entry.one_hour, default.one_hour),
-            };
-            let place = || format!("entry {} of the retention configuration", number + 1);
-            if entry.matchers.is_empty() {
-                bail!("{}: matchers is empty; use the flags --retention.resolution-* for all streams", place());
-            }
-            let matchers = entry.matchers.iter().map(|text| text.parse::<Matcher>());
-            let matchers = matchers.collect::<Result<Vec<_>, _>>().map_err(anyhow::Error::msg).with_context(place)?;
-            if downsampling {
-                periods.validate().map_err(anyhow::Error::msg).with_context(place)?;
-            }
-            streams.push((matchers, periods));
-        }
-        Ok(Self { default, streams })
+        let parse = |(entry, number): (StreamRetention, usize)| {
+            entry.parse(default, downsampling).with_context(|| format!("entry {number} of the retention configuration"))
+        };
+        Ok(Self {
+            default,
+            entries: entries.into_iter().zip(1..).map(parse).collect::<Result<_, _>>()?,
+            of_rollups: false,
+        })
     }
 
-    /// Returns whether data with these labels that ends at `max_time` (ms) has been kept for long enough.
-    pub(crate) fn is_expired(&self, labels: &LabelMap, resolution: i64, max_time: i64, now: i64) -> bool {
-        let external = ExternalLabels::new(Labels::from_pairs(labels));
-        let matches = |matchers: &[Matcher]| {
-            matchers.iter().all(|m| m.matches(external.labels().get(m.name()).unwrap_or_default()))
+    /// Returns the same retention for the folder of the roll-ups.
+    pub(crate) fn of_rollups(&self) -> Self {
+        Self { of_rollups: true, ..self.clone() }
+    }
+
+    /// Returns the selectors of the entries as text.
+    pub(crate) fn selectors(&self) -> impl Iterator<Item = String> {
+        let texts =
+            |entry: &Entry| entry.external.iter().chain(&entry.series).map(Matcher::to_string).collect::<Vec<_>>();
+        self.entries.iter().map(move |entry| format!("{{{}}}", texts(entry).join(", ")))
+    }
+
+    /// Returns the rules for data with these external labels that end at `max_time` (ms). The last one is for all other series.
+    pub(crate) fn rules(&self, labels: &LabelMap, resolution: i64, max_time: i64, now: i64) -> Vec<Rule<'_>> {
+        let rule = |entry, series, periods: &Periods| {
+            let period = if self.of_rollups { periods.rollups } else { periods.of(resolution) };
+            Rule { entry, series, is_expired: period != 0 && max_time.saturating_add(period) < now }
         };
-        let own = self.streams.iter().find(|(matchers, _)| matches(matchers));
-        let period = own.map_or(&self.default, |(_, periods)| periods).of(resolution);
-        period != 0 && max_time.saturating_add(period) < now
+        let matches = |matcher: &Matcher| matcher.matches(labels.get(matcher.name()).map_or("", String::as_str));
+        let mut rules = Vec::new();
+        for (entry, number) in self.entries.iter().zip(1..) {
+            let external = entry.series.iter().filter(|matcher| labels.contains_key(matcher.name()));
+            if entry.external.iter().chain(external).all(matches) {
+                rules.push(rule(Some(number), &entry.series, &entry.periods));
+                if entry.series.is_empty() {
+                    return rules;
+                }
+            }
+        }
+        rules.push(rule(None, &[], &self.default));
+        rules
+    }
+
+    /// Returns whether all data with these labels that end at `max_time` (ms) have been kept for long enough.
+    pub(crate) fn is_expired(&self, labels: &LabelMap, resolution: i64, max_time: i64, now: i64) -> bool {
+        self.rules(labels, resolution, max_time, now).iter().all(|rule| rule.is_expired)
     }
 }
 
@@ -109,7 +185,7 @@ mod tests {
     #[test]
     fn the_first_matching_entry_applies() {
         let yaml = "- {matchers: ['env=~\"dev|test\"'], raw: 2w, 5m: 2w}\n- {matchers: [env!=prod], raw: 1y}\n";
-        let default = Periods { raw: 30 * DAY, five_minutes: 0, one_hour: 0 };
+        let default = Periods { raw: 30 * DAY, five_minutes: 0, one_hour: 0, rollups: 0 };
         let retention = Retention::new(default, entries(yaml), true).unwrap();
         assert!(retention.is_expired(&dev(), 0, 0, 14 * DAY + 1) && !retention.is_expired(&dev(), 0, 0, 14 * DAY));
         assert!(!retention.is_expired(&dev(), HOUR, 0, i64::MAX), "the flag applies to what an entry leaves out");

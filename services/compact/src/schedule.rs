@@ -10,7 +10,7 @@ use crate::status::Status;
 use crate::storage::Storage;
 use crate::tidy::{Chore, Tidied, chores, delete_unfinished, tidy};
 use crate::view::{Selection, Vacancy, View};
-use crate::work::{Desk, Outcome, Worker, seats, take_over};
+use crate::work::{Desk, Outcome, Seats, Worker, seats, take_over};
 use anyhow::bail;
 use farview_block::{BlockId, NoCompactMark};
 use farview_bootstrap::CancellationToken;
@@ -91,7 +91,7 @@ impl Round {
         self.done + self.again > 0
     }
 
-    fn plus(self, other: Self) -> Self {
+    pub(crate) fn plus(self, other: Self) -> Self {
         Self {
             done: self.done + other.done,
             again: self.again + other.again,
@@ -138,10 +138,16 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
 
     /// Returns a listing of the bucket that is newer than the last change by this compactor.
     pub(crate) async fn view(&self) -> anyhow::Result<Arc<View>> {
+        self.view_since(i64::MIN).await
+    }
+
+    /// Like [`Compactor::view`], for a listing that was not started before `time`, ms.
+    pub(crate) async fn view_since(&self, time: i64) -> anyhow::Result<Arc<View>> {
         let mut last = self.state.view.lock().await;
         let now = self.storage.now();
         if let Some(view) = last.as_ref()
             && view.time > self.state.changed.load(Ordering::Relaxed)
+            && view.time >= time
             && (0..SHARED).contains(&(now - view.time))
         {
             return Ok(Arc::clone(view));
@@ -183,7 +189,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
     }
 
     /// Returns whether this compactor must pause, because a compactor other than Farview's works on the bucket.
-    fn is_paused(&self, view: &View) -> bool {
+    pub(crate) fn is_paused(&self, view: &View) -> bool {
         let started = self.state.started.load(Ordering::Relaxed) + CLOCKS_DIFFER;
         let (since, pause) = match self.pace.yields {
             true => (view.time - LONG_FOREIGN_PAUSE, "a day"),
@@ -313,36 +319,61 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         marked
     }
 
-    /// Works on the units of a plan until nothing is left to do there.
-    async fn work(&self, view: &View, key: GroupKey, plan: Plan) -> Round {
-        let mut round = Round::default();
+    /// Returns the state of the units of a plan if they are free, and otherwise the result of the round.
+    async fn seats(&self, view: &View, plan: &Plan) -> Result<Seats, Round> {
+        let none = Round::default();
         if self.stop.is_cancelled() || self.is_stale(view) {
-            return Round { again: usize::from(!self.stop.is_cancelled()), ..round };
+            return Err(Round { again: usize::from(!self.stop.is_cancelled()), ..none });
         }
-        let patience = self.pace.patience.as_millis() as i64;
-        let mut seats = match seats(view, &plan, patience) {
-            Ok(seats) => seats,
+        Err(match seats(view, plan, self.pace.patience.as_millis() as i64) {
+            Ok(seats) => return Ok(seats),
             Err((unit, Vacancy::Abandoned(head))) => {
                 // The listing is out of date after this, so the plan is made again.
                 self.has_changed();
-                match take_over(&self.storage, view, &head).await {
-                    Ok(()) => self.metrics.takeovers.inc(),
-                    Err(error) => {
-                        tracing::warn!(%error, unit, "cannot take over");
-                        return Round { failed: 1, ..round };
-                    }
-                };
-                return Round { again: 1, ..round };
+                if let Err(error) = take_over(&self.storage, view, &head).await {
+                    tracing::warn!(%error, unit, "cannot take over");
+                    return Err(Round { failed: 1, ..none });
+                }
+                self.metrics.takeovers.inc();
+                Round { again: 1, ..none }
             }
             Err((unit, Vacancy::Busy(owner))) => {
                 tracing::debug!(unit, owner, "another compactor works on this");
-                return Round { busy: 1, ..round };
+                Round { busy: 1, ..none }
             }
             Err((unit, Vacancy::Unknown(reason))) => {
                 tracing::warn!(unit, reason, "cannot tell whether another compactor works on this");
-                return Round { busy: 1, ..round };
+                Round { busy: 1, ..none }
             }
-            Err((_, Vacancy::Free { .. })) => return round,
+            Err((_, Vacancy::Free { .. })) => none,
+        })
+    }
+
+    /// Does the work of one plan. `taken` has the claims that this compactor has made since the listing.
+    pub(crate) async fn work_once(&self, view: &View, plan: &Plan, taken: &mut Seats) -> Round {
+        let mut seats = match self.seats(view, plan).await {
+            Ok(seats) => seats,
+            Err(round) => return round,
+        };
+        for (unit, seat) in &mut seats {
+            taken.get(unit).into_iter().for_each(|known| seat.clone_from(known));
+        }
+        let outcome = self.run(plan, &mut seats).await;
+        self.has_changed();
+        taken.extend(seats);
+        match outcome {
+            Outcome::Done(_) => Round { done: 1, ..Round::default() },
+            Outcome::Lost | Outcome::Void => Round { again: 1, ..Round::default() },
+            Outcome::Failed(_) => Round { failed: 1, ..Round::default() },
+        }
+    }
+
+    /// Works on the units of a plan until nothing is left to do there.
+    async fn work(&self, view: &View, key: GroupKey, plan: Plan) -> Round {
+        let mut round = Round::default();
+        let mut seats = match self.seats(view, &plan).await {
+            Ok(seats) => seats,
+            Err(round) => return round,
         };
         let units: BTreeSet<String> = seats.keys().cloned().collect();
         let own = view.groups.iter().filter(|(other, _)| other.labels == key.labels);
@@ -373,7 +404,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         round
     }
 
-    async fn run(&self, plan: &Plan, seats: &mut crate::work::Seats) -> Outcome {
+    async fn run(&self, plan: &Plan, seats: &mut Seats) -> Outcome {
         let start = Instant::now();
         let job = self.status.begin(plan);
         let (kind, resolution) = (plan.kind, plan.resolution);
@@ -391,12 +422,12 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
             Outcome::Done(block) => {
                 let is_vertical = plan.inputs.windows(2).any(|pair| pair[1].meta.min_time < pair[0].meta.max_time);
                 self.metrics.created(kind, resolution, is_vertical, seconds);
-                if kind == Kind::Compact {
+                if plan.replaces_inputs() {
                     plan.inputs.iter().for_each(|_| self.metrics.marked(MarkReason::Replaced));
                 }
                 let labels = crate::group::show(&plan.labels);
                 let (result, inputs, bytes) = (block.meta.ulid, plan.inputs.len(), plan.bytes());
-                tracing::info!(%result, labels, resolution, inputs, bytes, seconds, ?kind, "created a block");
+                tracing::info!(%result, labels, resolution, inputs, bytes, seconds, ?kind, "created {}", plan.noun());
             }
             Outcome::Lost => tracing::debug!("another compactor was faster"),
             Outcome::Void => {
@@ -407,23 +438,27 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
                 self.metrics.failed(kind, resolution);
                 self.metrics.retries.inc();
                 let inputs = plan.ids().iter().map(BlockId::to_string).collect::<Vec<_>>().join(",");
-                tracing::warn!(reason = failure.reason, inputs, ?kind, "cannot create a block");
+                tracing::warn!(reason = failure.reason, inputs, ?kind, "cannot create {}", plan.noun());
             }
         }
         outcome
     }
 
-    fn is_stale(&self, view: &View) -> bool {
+    pub(crate) fn is_stale(&self, view: &View) -> bool {
         self.storage.now() - view.time > STALE
     }
 
     /// Marks blocks that are older than their retention: one round of retention.
     pub(crate) async fn expire(&self) -> anyhow::Result<Round> {
-        let view = self.view().await?;
-        if self.is_paused(&view) {
-            return Ok(Round::default());
+        Ok(self.expire_but(&*self.view().await?, &BTreeSet::new()).await)
+    }
+
+    /// Like [`Compactor::expire`], but keeps the blocks that still have to be rolled up.
+    pub(crate) async fn expire_but(&self, view: &View, unrolled: &BTreeSet<BlockId>) -> Round {
+        if self.is_paused(view) {
+            return Round::default();
         }
-        let found = view.planner(&self.rules).expiry();
+        let found = view.planner(&self.rules).expiry().but(unrolled, view.time);
         self.metrics.todo_deletion_blocks.set(found.expired.len() as i64);
         self.metrics.retention_waiting.set(found.waiting.len() as i64);
         for waiting in found.waiting.iter().filter(|waiting| waiting.is_overdue) {
@@ -447,7 +482,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         if round.done > 0 {
             self.has_changed();
         }
-        Ok(round)
+        round
     }
 
     /// Marks replaced blocks and deletes unneeded objects: one round of cleanup. With `everything`, this includes the chores of other compactors.
@@ -535,31 +570,34 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         Round { done: 1, ..Round::default() }
     }
 
-    /// Does everything that is due. Returns `false` if something has failed or an operator has to resolve a problem.
-    pub(crate) async fn pass(&self) -> anyhow::Result<bool> {
+    /// Repeats a round until it makes no progress. Returns the last one.
+    pub(crate) async fn exhaust<F: Future<Output = anyhow::Result<Round>>>(
+        &self,
+        round: impl Fn() -> F,
+    ) -> anyhow::Result<Round> {
         let mut futile = 0;
-        let last = loop {
-            let round = self.create(Kind::Compact).await?.plus(self.create(Kind::Downsample).await?);
-            if self.stop.is_cancelled() {
-                return Ok(true);
-            }
+        loop {
+            let round = round().await?;
             match round.has_progress() {
+                _ if self.stop.is_cancelled() => return Ok(round),
                 true => futile = 0,
-                false if round.failed == 0 || futile >= FUTILE_ROUNDS => break round,
+                false if round.failed == 0 || futile >= FUTILE_ROUNDS => return Ok(round),
                 false => futile += 1,
             }
-        };
-        if last.busy > 0 {
-            tracing::warn!(units = last.busy, "other compactors work on a part of the blocks, which is left to them");
         }
-        let expired = self.expire().await?;
+    }
+
+    /// Compacts and downsamples until nothing is due.
+    pub(crate) async fn create_all(&self) -> anyhow::Result<Round> {
+        self.exhaust(|| async { Ok(self.create(Kind::Compact).await?.plus(self.create(Kind::Downsample).await?)) })
+            .await
+    }
+
+    /// Does the cleanup of all compactors.
+    pub(crate) async fn clean_all(&self) -> anyhow::Result<Round> {
+        let cleaned = self.clean(true).await?;
         // With --delete-delay=0s, blocks that have just been marked can be deleted immediately.
-        let mut cleaned = self.clean(true).await?;
-        if self.pace.delete_delay == 0 {
-            cleaned = self.clean(true).await?;
-        }
-        let failed = last.failed + expired.failed + cleaned.failed;
-        Ok(failed == 0 && self.status.problems().is_empty())
+        if self.pace.delete_delay == 0 { self.clean(true).await } else { Ok(cleaned) }
     }
 
     /// Repeats rounds until the compactor is stopped. A round that has made progress is followed by the next one immediately.

@@ -2,14 +2,12 @@
 
 use crate::config::Config;
 use crate::members::Members;
-use crate::schedule::Compactor;
-use crate::storage::BucketStorage;
-use crate::worker::BlockWorker;
+use crate::service::Service;
 use farview_bootstrap::Process;
 use farview_objstore::Bucket;
 
 /// A compactor that works only when it is told to.
-pub struct SteppedCompactor(Compactor<BucketStorage, BlockWorker>);
+pub struct SteppedCompactor(Service);
 
 impl SteppedCompactor {
     /// Creates a compactor for `bucket` instead of the configured one. The bucket must support conditional writes.
@@ -17,9 +15,10 @@ impl SteppedCompactor {
     /// # Errors
     /// If the configuration is invalid.
     pub fn new(config: &Config, bucket: Bucket) -> anyhow::Result<Self> {
-        let compactor = crate::app::compactor(config, &Process::for_test("compact"), bucket, Members::alone())?;
-        compactor.storage.set_atomic(true);
-        Ok(Self(compactor))
+        let service = crate::app::service(config, &Process::for_test("compact"), bucket, Members::alone())?;
+        service.blocks.storage.set_atomic(true);
+        service.rollups.storage.set_atomic(true);
+        Ok(Self(service))
     }
 
     /// Marks the blocks that are older than their retention.
@@ -35,7 +34,11 @@ impl SteppedCompactor {
     /// # Errors
     /// If something has failed, or an operator has to resolve a problem.
     pub async fn pass(&self) -> anyhow::Result<()> {
-        anyhow::ensure!(self.0.pass().await?, "some blocks could not be processed: {:?}", self.0.status.problems());
+        anyhow::ensure!(
+            self.0.pass().await?,
+            "some blocks could not be processed: {:?}",
+            self.0.blocks.status.problems()
+        );
         Ok(())
     }
 }

@@ -71,6 +71,10 @@ impl BucketStorage {
         Ok(is_atomic)
     }
 
+    pub(crate) fn is_atomic(&self) -> bool {
+        self.is_atomic.load(Ordering::Relaxed)
+    }
+
     pub(crate) fn set_atomic(&self, is_atomic: bool) {
         self.is_atomic.store(is_atomic, Ordering::Relaxed);
     }
@@ -105,7 +109,7 @@ impl Storage for BucketStorage {
     }
 
     async fn create(&self, key: &str, bytes: Bytes) -> Result<bool, BucketError> {
-        if self.is_atomic.load(Ordering::Relaxed) {
+        if self.is_atomic() {
             return self.bucket.create(key, bytes).await;
         }
         // Only one compactor works on such a bucket.

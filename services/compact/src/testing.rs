@@ -66,7 +66,7 @@ pub(crate) fn planner<'a>(groups: &'a Groups, rules: &'a Rules, now: i64) -> Pla
 /// Returns the block that a plan creates.
 pub(crate) fn result(plan: &Plan, number: u32) -> FetchedBlock {
     let written = Written { stats: Stats::default(), range: None, files: Vec::new(), index_stats: Default::default() };
-    change(block(number, 0, 0, &[]), |meta| *meta = crate::work::describe(plan, id(number), written, 0))
+    change(block(number, 0, 0, &[]), |meta| *meta = crate::result::describe(plan, id(number), written, 0))
 }
 
 pub(crate) fn extended(block: FetchedBlock, extensions: serde_json::Value) -> FetchedBlock {

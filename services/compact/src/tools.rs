@@ -1,5 +1,6 @@
 //! The tools in `farview tools bucket` that do a part of the compactor's work.
 
+mod delete_series;
 mod downsample;
 mod plan;
 mod retention;
@@ -29,6 +30,7 @@ pub fn bucket_tools() -> Vec<ToolCommand> {
         ToolCommand::service::<web::Web>("web"),
         ToolCommand::service::<downsample::Downsample>("downsample"),
         ToolCommand::tool::<retention::Retention>("retention"),
+        ToolCommand::tool::<delete_series::DeleteSeries>("delete-series"),
     ]
 }
 

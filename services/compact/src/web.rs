@@ -212,7 +212,7 @@ fn succeed(data: Value) -> Json<Value> {
     Json(json!({"status": "success", "data": data}))
 }
 
-fn refuse(status: StatusCode, error: &str) -> Response {
+pub(crate) fn refuse(status: StatusCode, error: &str) -> Response {
     let kind = if status.is_server_error() { "internal" } else { "bad_data" };
     (status, Json(json!({"status": "error", "errorType": kind, "error": error}))).into_response()
 }

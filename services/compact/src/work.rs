@@ -10,20 +10,17 @@
 //! 5. Mark the inputs for deletion.
 
 use crate::claim::{self, Aside, Claim};
-use crate::group::{labels, sources};
-use crate::overlap::{common_hints, regular_ranges};
-use crate::plan::{Kind, Plan};
+use crate::group::labels;
+use crate::plan::{Plan, Task};
+use crate::result::describe;
 use crate::storage::Storage;
 use crate::view::{TAKEN_OVER, Vacancy, View, mark_command};
 use bytes::Bytes;
-use farview_block::{
-    BlockFile, BlockId, BlockMeta, BlockObjects, Compaction, FetchedBlock, Parent, Source, ThanosMeta,
-};
+use farview_block::{BlockId, BlockObjects, FetchedBlock};
 use farview_bootstrap::CancellationToken;
-use farview_compaction::{Progress, Written, describe_downsampled};
+use farview_compaction::{Progress, Written};
 use farview_objstore::{BucketError, Object};
 use futures::future::{Either, select};
-use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
 use std::sync::Arc;
@@ -158,7 +155,11 @@ pub(crate) fn seats(view: &View, plan: &Plan, patience: i64) -> Result<Seats, (S
 impl<S: Storage, W: Worker> Desk<'_, S, W> {
     /// Does the work of a plan. If the result is valid, `seats` is updated, so that the caller can continue with the next plan for the same units.
     pub(crate) async fn work(&self, plan: &Plan, seats: &mut Seats, progress: Arc<Progress>) -> Outcome {
-        let id = self.storage.new_id();
+        let id = match (&plan.task, plan.inputs.first()) {
+            // Of two blocks with the same sources, all readers use the one with the lower ID.
+            (Task::Remove(..), Some(input)) => BlockId::generate_at((input.meta.ulid.time() - 1).max(0)),
+            _ => self.storage.new_id(),
+        };
         let attempt = seats.values().map(|(_, attempt, _)| attempt + 1).max().unwrap_or(1);
         let aside = seats.values().flat_map(|(_, _, aside)| aside.clone()).collect();
         let claim = claim::new(plan, id, self.owner, attempt, aside);
@@ -185,7 +186,7 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
                 for (unit, number) in &held.claims {
                     seats.insert(unit.clone(), (*number, 0, held.claim.aside.clone()));
                 }
-                if plan.kind == Kind::Compact {
+                if plan.replaces_inputs() {
                     self.mark_inputs(plan, id).await;
                 }
                 Outcome::Done(Box::new(block))
@@ -266,6 +267,9 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
                 return Err(Failure { cause: Cause::Temporary, reason });
             }
         }
+        if let (Task::Remove(..), Some(input)) = (&plan.task, plan.inputs.first()) {
+            self.copy_marks(input, id).await?;
+        }
         let now = self.storage.now();
         let meta = describe(plan, id, written, now);
         let json: Bytes = meta.to_json().into();
@@ -278,6 +282,16 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
         let object = Object { key, size, modified: now, tag: None };
         let objects = BlockObjects { meta: Some(object), files, modified: now, ..BlockObjects::default() };
         Ok(Some(FetchedBlock { meta: Arc::new(meta), objects: Arc::new(objects), deletion: None }))
+    }
+
+    /// Gives block `id` the marks that exclude `input` from compaction and downsampling.
+    async fn copy_marks(&self, input: &FetchedBlock, id: BlockId) -> Result<(), BucketError> {
+        for object in [&input.objects.no_compact_mark, &input.objects.no_downsample_mark].into_iter().flatten() {
+            let (old, new) = (input.meta.ulid.to_string(), id.to_string());
+            let mark = String::from_utf8_lossy(&self.storage.get(&object.key).await?).replacen(&old, &new, 1);
+            self.storage.put(&object.key.replacen(&old, &new, 1), mark.into()).await?;
+        }
+        Ok(())
     }
 
     /// Marks the inputs of a valid result for deletion. If this fails, the cleanup marks them later.
@@ -326,67 +340,6 @@ pub(crate) const REPLACED_BY: &str = "replaced by block ";
 fn sizes(listed: &[Object], id: BlockId) -> BTreeMap<String, u64> {
     let folder = format!("{id}/");
     listed.iter().filter_map(|object| Some((object.key.strip_prefix(&folder)?.to_owned(), object.size))).collect()
-}
-
-/// Returns the `meta.json` for the result of a plan.
-pub(crate) fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> BlockMeta {
-    let uploaded = jiff::Timestamp::from_millisecond(now).unwrap_or_default().to_string();
-    let mut meta = match (plan.kind, plan.inputs.first()) {
-        (Kind::Downsample, Some(input)) => describe_downsampled(&input.meta, id, plan.resolution, &written, uploaded),
-        _ => describe_compacted(plan, id, written, uploaded),
-    };
-    let mut extensions = common_extensions(&plan.inputs);
-    // Compactors recognise their results by this extension.
-    extensions.insert("farview".to_owned(), json!({"result": id, "regular": regular_ranges(&plan.inputs)}));
-    meta.thanos.get_or_insert_default().rest.insert("extensions".to_owned(), extensions.into());
-    meta
-}
-
-/// Returns the extensions in `meta.json` that have the same value in all blocks.
-fn common_extensions(blocks: &[FetchedBlock]) -> serde_json::Map<String, serde_json::Value> {
-    let mut all = blocks.iter().map(|block| block.meta.thanos.as_ref()?.rest.get("extensions")?.as_object());
-    let mut common = all.next().flatten().cloned().unwrap_or_default();
-    for other in all {
-        common.retain(|key, value| other.and_then(|other| other.get(key)) == Some(value));
-    }
-    common
-}
-
-fn describe_compacted(plan: &Plan, id: BlockId, written: Written, uploaded: String) -> BlockMeta {
-    let metas = || plan.inputs.iter().map(|block| &block.meta);
-    let all: BTreeSet<BlockId> = metas().flat_map(|meta| sources(meta).iter().copied()).collect();
-    let parent = |meta: &Arc<BlockMeta>| Parent { ulid: meta.ulid, min_time: meta.min_time, max_time: meta.max_time };
-    let mut compaction = Compaction {
-        level: metas().map(|meta| meta.compaction.level).max().unwrap_or(0) + 1,
-        sources: all.into_iter().collect(),
-        parents: metas().map(parent).collect(),
-        ..Compaction::default()
-    };
-    let hints = common_hints(&plan.inputs);
-    if !hints.is_empty() {
-        compaction.rest.insert("hints".to_owned(), json!(hints));
-    }
-    let mut thanos = ThanosMeta {
-        version: 1,
-        labels: plan.labels.clone(),
-        source: Source("compactor".to_owned()),
-        index_stats: written.index_stats,
-        upload_time: Some(uploaded),
-        ..ThanosMeta::default()
-    };
-    thanos.downsample.resolution = plan.resolution;
-    thanos.set_files(written.files.into_iter().chain([BlockFile::meta_json()]).collect());
-    let (min_time, max_time) = plan.range();
-    BlockMeta {
-        ulid: id,
-        min_time,
-        max_time,
-        stats: written.stats,
-        compaction,
-        version: 1,
-        thanos: Some(thanos),
-        rest: serde_json::Map::new(),
-    }
 }
 
 /// Numbers the replicas among the inputs of a plan. Blocks that differ only in replica labels have different numbers.

@@ -1,9 +1,9 @@
 //! Creates blocks with the compaction library.
 
-use crate::plan::{Kind, Plan};
+use crate::plan::{Kind, Plan, Task};
 use crate::work::{Cause, Failure, Worker, replicas};
 use farview_block::BlockId;
-use farview_compaction::{CompactionError, Input, Options, Progress, Written, downsample, merge};
+use farview_compaction::{CompactionError, Input, Options, Progress, Written, downsample, merge, remove, roll_up};
 use farview_model::ErrorKind;
 use farview_objstore::Bucket;
 use std::sync::Arc;
@@ -17,16 +17,18 @@ pub(crate) struct BlockWorker {
 
 impl Worker for BlockWorker {
     async fn run(&self, plan: &Plan, id: BlockId, progress: Arc<Progress>) -> Result<Written, Failure> {
-        let written = match (plan.kind, plan.inputs.first()) {
-            (Kind::Downsample, Some(input)) => {
-                let meta = Arc::clone(&input.meta);
-                downsample(&self.bucket, meta, id, plan.resolution, &self.options, progress).await
+        let (bucket, options) = (&self.bucket, &self.options);
+        let inputs = plan.inputs.iter().zip(replicas(plan));
+        let inputs = inputs.map(|(block, replica)| Input { meta: Arc::clone(&block.meta), replica }).collect();
+        let written = match (&plan.task, plan.inputs.first().map(|block| Arc::clone(&block.meta))) {
+            (Task::Remove(what, _), Some(input)) => {
+                remove(bucket, input, id, (**what).clone(), options, progress).await
             }
-            _ => {
-                let inputs = plan.inputs.iter().zip(replicas(plan));
-                let inputs = inputs.map(|(block, replica)| Input { meta: Arc::clone(&block.meta), replica }).collect();
-                merge(&self.bucket, inputs, id, &self.options, progress).await
+            (Task::RollUp(what, _), _) => roll_up(bucket, inputs, id, (**what).clone(), options, progress).await,
+            (_, Some(input)) if plan.kind == Kind::Downsample => {
+                downsample(bucket, input, id, plan.resolution, options, progress).await
             }
+            _ => merge(bucket, inputs, id, options, progress).await,
         };
         written.map_err(|error| failure(&error))
     }

@@ -25,7 +25,7 @@ use farview_discovery::{
     TargetStatus, Vitals,
 };
 use farview_facts::Limits;
-use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
+use farview_model::{Deletion, Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_storeapi::{EndpointInfo, MissingData, Role};
 use farview_telemetry::GrpcMetrics;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -235,6 +235,27 @@ impl Endpoints {
     /// Returns all endpoints.
     pub(crate) fn all(&self) -> Vec<Endpoint> {
         self.peers.peers().peers().iter().map(|peer| Endpoint::new(peer, &self.configured)).collect()
+    }
+
+    /// Returns the last announcement of each endpoint, even if it is unavailable.
+    fn announcements(&self) -> Vec<Arc<EndpointInfo>> {
+        self.peers.peers().peers().iter().filter_map(Peer::identity).collect()
+    }
+
+    /// Returns the range from the first to the last time with roll-ups.
+    pub(crate) fn rollups(&self) -> Option<TimeRange> {
+        self.announcements().iter().filter_map(|info| info.rollups).reduce(TimeRange::union)
+    }
+
+    /// Returns the deletions that may concern a selector. They apply to the series of all endpoints.
+    pub(crate) fn deletions(&self, matchers: &[Matcher], range: TimeRange) -> Vec<Deletion> {
+        let mut all = Vec::new();
+        for deletion in self.announcements().iter().flat_map(|info| &info.deletions) {
+            if deletion.may_affect(matchers, range) && !all.contains(deletion) {
+                all.push(deletion.clone());
+            }
+        }
+        all
     }
 
     /// Reports whether every DNS name has been resolved and every address has been contacted.

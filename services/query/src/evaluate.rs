@@ -6,6 +6,7 @@ mod gate;
 pub(crate) mod listing;
 pub(crate) mod querier;
 pub(crate) mod query;
+pub(crate) mod resolution;
 pub(crate) mod running;
 
 use crate::config::{Config, Dedup, Mode, QueryFlags};
@@ -17,7 +18,7 @@ use crate::select::Fanout;
 use active::{ActiveQueries, ActiveQuery};
 use anyhow::Context;
 use farview_leaf::Settings;
-use farview_model::{Budget, Reservation, Resolution};
+use farview_model::{Budget, Reservation, Resolution, ShardInfo};
 use farview_promql::engine::{Answer, Engine, EngineOptions, Error, QueryContext, Value};
 use farview_promql::parse;
 use farview_series::DedupFunc;
@@ -30,6 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::time::Instant;
+use tracing::Span;
 
 /// Evaluates queries over all endpoints.
 pub(crate) struct QueryEngine {
@@ -219,6 +221,28 @@ impl QueryEngine {
         }
     }
 
+    /// Returns the source of the series for a query with this maximum resolution, in ms.
+    pub(crate) fn source(
+        &self,
+        run: &Arc<QueryRun>,
+        max_resolution: i64,
+        shard: Option<ShardInfo>,
+        span: Span,
+    ) -> FanoutQueryable {
+        FanoutQueryable {
+            fanout: Arc::clone(&self.fanout),
+            run: Arc::clone(run),
+            dedup: self.dedup,
+            // The query services below do not support shards and would evaluate all series.
+            distribution: self.distribution.clone().filter(|_| shard.is_none()),
+            leaves: self.leaves(run, max_resolution),
+            shard,
+            max_resolution,
+            runtime: tokio::runtime::Handle::current(),
+            span,
+        }
+    }
+
     /// Evaluates a query.
     ///
     /// # Cancellation
@@ -289,18 +313,8 @@ impl QueryEngine {
             lookback_delta: lookback,
             analyze: query.analyze,
         };
-        let source = FanoutQueryable {
-            fanout: Arc::clone(&self.fanout),
-            run: Arc::clone(run),
-            dedup: self.dedup,
-            // The query services below do not support shards and would evaluate all series.
-            distribution: self.distribution.clone().filter(|_| query.shard.is_none()),
-            leaves: self.leaves(run, query.max_resolution),
-            shard: query.shard,
-            max_resolution: query.max_resolution,
-            runtime: tokio::runtime::Handle::current(),
-            span: tracing::info_span!(target: spans::TARGET, "evaluate", query = query.text, when = ?query.when),
-        };
+        let span = tracing::info_span!(target: spans::TARGET, "evaluate", query = query.text, when = ?query.when);
+        let source = self.source(run, query.max_resolution, query.shard, span);
         let engine = Arc::clone(&self.engine);
         let mut evaluated = farview_host::spawn_blocking(move || match query.when {
             When::Instant(t) => engine.instant(&context, &source, &query.text, t),

@@ -5,6 +5,7 @@
 //! with the size of the answer. A fault of an endpoint ends its stream but not the answer: if partial responses are
 //! allowed, the answer gets a warning, otherwise the query fails.
 
+mod deleted;
 mod gaps;
 mod labels;
 mod merge;
@@ -23,9 +24,9 @@ use crate::request::QueryRun;
 use anyhow::Context;
 use farview_model::labels::parse_pair;
 use farview_model::time::unix_millis;
-use farview_model::{BudgetExceeded, ErrorKind, Labels, Reservation};
+use farview_model::{BudgetExceeded, ErrorKind, Labels, Reservation, TimeRange};
 use farview_series::ChunkSeries;
-use farview_storeapi::{PartialResponse, SelectRequest, StoreError, times};
+use farview_storeapi::{EndpointInfo, PartialResponse, Role, SelectRequest, StoreError, times};
 use farview_telemetry::GrpcMetrics;
 use merge::{MergeTask, Merger};
 use sizes::Sizes;
@@ -191,12 +192,34 @@ impl Fanout {
         run: &Arc<QueryRun>,
         mut request: SelectRequest,
     ) -> Result<BatchReceiver, StoreError> {
+        let deletions = self.endpoints.deletions(&request.matchers, request.range);
+        if deletions.is_empty() {
+            return self.select_all(run, request);
+        }
+        // The limit applies to the series that remain.
+        request.limit = 0;
+        self.select_remaining(run, request, deletions)
+    }
+
+    /// Like [`Fanout::select`], including the series that are being deleted.
+    fn select_all(
+        self: &Arc<Self>,
+        run: &Arc<QueryRun>,
+        mut request: SelectRequest,
+    ) -> Result<BatchReceiver, StoreError> {
         request.matchers.extend(run.tenant.enforced.clone());
         let (out, batches) = mpsc::channel(BATCHES_AHEAD);
         if !take_matchers(&self.selector_labels, &mut request.matchers) {
             return Ok(batches);
         }
-        let mut endpoints = self.choose_endpoints(run, &criteria(run, &request))?.chosen;
+        let mut endpoints = match request.is_for_rollups() {
+            // The request for the other times reports what is missing.
+            true => self.endpoints.matching(&criteria(run, &request)).chosen,
+            false => self.choose_endpoints(run, &criteria(run, &request))?.chosen,
+        };
+        endpoints.retain(|one| {
+            one.info.as_ref().is_none_or(|info| !needed_range(info, &request).is_empty()) || request.range.is_empty()
+        });
         // Receivers and rulers announce their whole retention, and mostly have no series for a selector.
         if let Some(timeline) = run.timeline.as_ref().filter(|it| it.describes(&request.matchers, request.range)) {
             let has_nothing = |address: &str| timeline.answer(address).is_some_and(|answer| answer.sets.is_empty());
@@ -255,6 +278,21 @@ impl Fanout {
         }
         gaps.iter().for_each(|gap| run.add_gap(&endpoint.address, *gap, criteria.range));
         run.add_failure(endpoint, error, &times)
+    }
+}
+
+/// Returns the times for which a request needs an endpoint, in view of roll-ups.
+fn needed_range(info: &EndpointInfo, request: &SelectRequest) -> TimeRange {
+    match (info.role(), &info.label_sets[..]) {
+        (role, _) if request.is_for_rollups() => {
+            let knows_them =
+                info.rollups.is_some() || info.is_journal_member() || role == Role::Query && !info.version.is_empty();
+            if knows_them { request.range } else { TimeRange::EMPTY }
+        }
+        (Role::Sidecar, [labels]) if !request.covered.is_empty() => {
+            request.covered.needed(labels, request.range.intersect(TimeRange::new(info.range().mint, i64::MAX)))
+        }
+        _ => request.range,
     }
 }
 

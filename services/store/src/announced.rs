@@ -7,7 +7,7 @@ use farview_storeapi::fingerprints::hash;
 
 /// Returns the blocks that the store announces. `slots` is set if the blocks are divided among stores.
 pub(crate) fn blocks(set: &BlockSet, slots: Option<Slots>, served: TimeRange) -> impl Iterator<Item = &Block> {
-    let blocks = set.blocks.values().map(|block| &**block);
+    let blocks = set.blocks.values().map(|block| &**block).chain(set.final_rollups());
     blocks.filter(move |block| slots.is_none_or(|slots| set.is_in(block, slots)) && block.range.overlaps(served))
 }
 

@@ -13,7 +13,7 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers, fit_memory};
 use farview_leaf::{LeafLimits, LeafService};
-use farview_objstore::{Bucket, BucketConfig, BucketMetrics};
+use farview_objstore::{Bucket, BucketConfig, BucketMetrics, Purpose};
 use farview_proto::thanos::info::info_server::InfoServer;
 use farview_storeapi::{StoreServer, fingerprints};
 use std::sync::Arc;
@@ -66,12 +66,14 @@ impl farview_bootstrap::App for App {
             blocks: Arc::clone(&blocks),
             status: Arc::clone(&status),
             limits: store.limits.clone(),
+            deletions: store.deletions.clone(),
             instance_id,
             is_leaf: config.limits.leaf_concurrency > 0,
             shards: shards.clone(),
         };
         facts::report_to(&process.facts, &bucket, Arc::clone(&status), store.limits.clone());
         let syncer = Syncer::new(&config, &process, access, &store, shards)?;
+        let (deletions, interval) = (store.deletions.clone(), config.bucket.deletions_interval.get());
         let limits = LeafLimits {
             concurrency: config.limits.leaf_concurrency,
             budget: Arc::clone(&store.budget),
@@ -89,6 +91,11 @@ impl farview_bootstrap::App for App {
         let http = HttpServer::bind(&service.http, pages::routes(&config.web, blocks, status)?, &process).await?;
         if let Some(siblings) = siblings {
             process.tasks.spawn("siblings", move |stop| siblings.run(stop));
+        }
+        if !interval.is_zero() {
+            process
+                .tasks
+                .spawn("deletions", move |stop| deletions.follow(bucket.purpose(Purpose::Sync), interval, stop));
         }
         process.tasks.spawn("sync", move |stop| syncer.run(stop));
         Ok(Self { servers: Servers::new(process, service, http, Some(grpc)) })

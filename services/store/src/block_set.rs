@@ -1,6 +1,7 @@
 //! The set of served blocks, and the selection of blocks for a request.
 
 use crate::block::Block;
+use crate::rollups::Served;
 use farview_block::BlockId;
 use farview_model::{Labels, Matcher, Slots, TimeRange};
 use farview_storeapi::TsdbInfo;
@@ -17,6 +18,7 @@ pub(crate) struct BlockSet {
     /// The slots in which blocks are also served, while other stores have other replica labels.
     other_slots: HashMap<BlockId, Slots>,
     streams: Vec<Stream>,
+    pub(crate) rollups: Vec<Served>,
 }
 
 /// The blocks with the same external labels.
@@ -43,11 +45,20 @@ impl BlockSet {
             }
             Stream { labels, downsampled: downsampled(&levels), levels }
         });
-        Self { streams: streams.collect(), blocks, slots, other_slots: HashMap::new() }
+        Self { streams: streams.collect(), blocks, slots, other_slots: HashMap::new(), rollups: Vec::new() }
     }
 
     pub(crate) fn with_other_slots(self, other_slots: HashMap<BlockId, Slots>) -> Self {
         Self { other_slots, ..self }
+    }
+
+    pub(crate) fn with_rollups(self, rollups: Vec<Served>) -> Self {
+        Self { rollups, ..self }
+    }
+
+    /// Returns the roll-ups that have outlived some of their blocks. They are announced like blocks.
+    pub(crate) fn final_rollups(&self) -> impl Iterator<Item = &Block> {
+        self.rollups.iter().filter(|one| one.rollup.is_final()).map(|one| &*one.block)
     }
 
     /// Reports whether some blocks are served in more than one slot.
@@ -149,12 +160,18 @@ impl BlockSet {
 
     /// Returns the external labels and time ranges of the blocks in these slots.
     pub(crate) fn tsdbs(&self, slots: Slots) -> Vec<TsdbInfo> {
-        let infos = self.streams.iter().map(|stream| {
-            let blocks = stream.levels.iter().flat_map(|(_, blocks)| blocks);
-            let blocks = blocks.filter(|block| self.is_in(block, slots));
-            let range = blocks.fold(TimeRange::EMPTY, |range, block| range.union(block.range));
-            TsdbInfo { labels: stream.labels.clone(), range }
-        });
+        let mut ranges: BTreeMap<&Labels, TimeRange> = BTreeMap::new();
+        for block in self
+            .blocks
+            .values()
+            .map(|block| &**block)
+            .chain(self.final_rollups())
+            .filter(|block| self.is_in(block, slots))
+        {
+            let range = ranges.entry(block.external.labels()).or_insert(TimeRange::EMPTY);
+            *range = range.union(block.range);
+        }
+        let infos = ranges.into_iter().map(|(labels, range)| TsdbInfo { labels: labels.clone(), range });
         infos.filter(|info| !info.range.is_empty()).collect()
     }
 
@@ -162,7 +179,7 @@ impl BlockSet {
     /// same blocks.
     pub(crate) fn identities(&self, slots: Slots, limits: &str) -> Vec<u64> {
         let mut by_slot: BTreeMap<u8, Xxh64> = BTreeMap::new();
-        for (id, block) in &self.blocks {
+        for block @ Block { id, .. } in self.blocks.values().map(|block| &**block).chain(self.final_rollups()) {
             for slot in self.other_slots.get(id).into_iter().flat_map(|others| others.iter()).chain([block.slot]) {
                 by_slot.entry(slot).or_insert_with(|| Xxh64::new(0)).update(id.to_string().as_bytes());
             }

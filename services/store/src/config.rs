@@ -1,6 +1,7 @@
 //! The flags of `farview store`: those of Thanos under the same names, and some that only Farview has.
 
 use clap::{Args, ValueEnum};
+use farview_block::lineage::REPLICA_LABELS;
 use farview_bootstrap::ServiceFlags;
 use farview_config::{ByteSize, Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
 use farview_objstore::{BlockSelectorFlag, BucketFlag};
@@ -55,10 +56,6 @@ impl Flags for Config {
         Ok(())
     }
 }
-
-/// The usual names of replica labels.
-const REPLICA_LABELS: [&str; 5] =
-    ["replica", "prometheus_replica", "rule_replica", "thanos_ruler_replica", "receive_replica"];
 
 /// Flags for dividing the blocks among several stores.
 #[derive(Debug, Args)]
@@ -128,6 +125,9 @@ pub(crate) struct BucketFlags {
     /// Interval for listing the bucket to find new blocks. Values above 30m are lowered to 30m.
     #[arg(long = "sync-block-duration", default_value = "3m")]
     pub(crate) sync_interval: PromDuration,
+    /// Interval for listing the requests to delete series. 0s lists them only together with the blocks.
+    #[arg(long = "store.deletions-interval", default_value = "30s", hide = true)]
+    pub(crate) deletions_interval: PromDuration,
     /// Number of meta.json files to read concurrently.
     #[arg(long = "block-meta-fetch-concurrency", default_value_t = 32)]
     pub(crate) meta_concurrency: usize,

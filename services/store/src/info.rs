@@ -1,11 +1,12 @@
 //! Tells query services what the store serves: the Info API, and a fingerprint for each block.
 
 use crate::block_set::BlockSet;
+use crate::deletions::Deletions;
 use crate::select::Limits;
 use crate::status::Status;
 use crate::{announced, leaf};
 use arc_swap::ArcSwap;
-use farview_model::{ErrorKind, Slots, TimeRange};
+use farview_model::{ErrorKind, Slots, TimeRange, rollup};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
 use farview_storeapi::fingerprints::{
@@ -22,6 +23,7 @@ pub(crate) struct BucketInfo {
     pub(crate) blocks: Arc<ArcSwap<BlockSet>>,
     pub(crate) status: Arc<ArcSwap<Status>>,
     pub(crate) limits: Limits,
+    pub(crate) deletions: Deletions,
     pub(crate) instance_id: String,
     /// Whether the store evaluates aggregations.
     pub(crate) is_leaf: bool,
@@ -53,7 +55,7 @@ impl Info for BucketInfo {
         let mut notices = status.notices();
         notices.extend(set.blocks.values().filter_map(|block| block.quarantined()));
         let mut hasher = DefaultHasher::new();
-        set.blocks.keys().for_each(|id| id.hash(&mut hasher));
+        set.blocks.keys().chain(set.final_rollups().map(|block| &block.id)).for_each(|id| id.hash(&mut hasher));
         // Hash the limits as configured: the resolved time of a relative limit differs at every call.
         let limits = format!("{:?} {:?}", self.limits.min_time, self.limits.max_time);
         limits.hash(&mut hasher);
@@ -65,7 +67,10 @@ impl Info for BucketInfo {
         // An extent has only one slot.
         let is_leaf = self.is_leaf && notices.is_empty() && !set.has_other_slots();
         let leaf = is_leaf.then(|| leaf::holdings(&set, slots, served)).flatten();
+        let rollups = set.rollups.iter().map(|one| one.block.range.intersect(served)).filter(|range| !range.is_empty());
         let info = EndpointInfo {
+            rollups: rollups.reduce(TimeRange::union),
+            deletions: self.deletions.all(),
             label_sets: tsdbs.iter().map(|tsdb| tsdb.labels.clone()).collect(),
             component: Component::STORE.to_owned(),
             store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs }),
@@ -99,7 +104,8 @@ impl FingerprintSource for BucketInfo {
         let mut all = Fingerprints { data_version: announced::version(&set, slots, served), ..Fingerprints::default() };
         for block in announced::blocks(&set, slots, served).filter(|block| block.range.overlaps(request.range)) {
             let hash = if block.quarantined().is_some() { UNSETTLED } else { hash(block.content()) };
-            let fingerprint = Fingerprint { range: block.range.intersect(served), resolution: block.resolution, hash };
+            let resolution = if set.blocks.contains_key(&block.id) { block.resolution } else { rollup::WINDOW };
+            let fingerprint = Fingerprint { range: block.range.intersect(served), resolution, hash };
             all.add(&request, block.external.labels(), fingerprint);
         }
         Ok(all)

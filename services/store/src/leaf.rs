@@ -4,6 +4,7 @@ use crate::block::Block;
 use crate::block_set::BlockSet;
 use crate::select::BucketStore;
 use farview_block::BlockId;
+use farview_block::lineage::is_filtered;
 use farview_leaf::LeafStore;
 use farview_model::{Labels, Slots, TimeRange};
 use farview_storeapi::{Extent, Holding};
@@ -48,7 +49,9 @@ fn is_in(block: &Block, slots: Option<Slots>) -> bool {
 
 /// Reports whether a block has the samples of its sources as they were uploaded.
 fn is_unchanged(block: &Block) -> bool {
-    block.resolution == 0 && block.meta.thanos.as_ref().is_none_or(|thanos| !thanos.rest.contains_key("rewrites"))
+    block.resolution == 0
+        && !is_filtered(&block.meta)
+        && block.meta.thanos.as_ref().is_none_or(|thanos| !thanos.rest.contains_key("rewrites"))
 }
 
 impl LeafStore for BucketStore {

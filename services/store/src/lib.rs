@@ -5,6 +5,7 @@
 //! - [`select`] answers requests. [`read`] resolves matchers to posting lists, series and chunks; chunk bytes are sent without decoding.
 //! - [`cache`] holds data read from the bucket, used by [`index_cache`] for index entries and by [`pieces`] for ranges of files.
 //! - [`info`] announces what the store serves, and [`pages`] shows it in a browser.
+//! - [`rollups`] selects the roll-ups for a request, and [`deletions`] follows the requests to delete series.
 //! - [`siblings`] divides the blocks among several stores.
 
 mod announced;
@@ -13,6 +14,7 @@ mod block;
 mod block_set;
 mod cache;
 mod config;
+mod deletions;
 mod downloads;
 mod error;
 mod facts;
@@ -25,6 +27,7 @@ mod pages;
 mod pieces;
 mod ranges;
 mod read;
+mod rollups;
 mod select;
 mod siblings;
 mod status;

@@ -11,24 +11,28 @@ mod resolutions;
 use crate::block::{Block, MAX_CONCURRENT_READS};
 use crate::block_set::BlockSet;
 use crate::config::Config;
+use crate::deletions::Deletions;
 use crate::downloads::Downloads;
 use crate::error::ReadError;
 use crate::metrics::RequestMetrics;
 use crate::read::labels::{self, Question};
 use crate::read::postings::LazyConfig;
+use crate::rollups::Matching;
 use crate::status::Status;
 use crate::successors::Successors;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use farview_bootstrap::{Process, fit_memory};
 use farview_config::TimeOrDuration;
+use farview_model::rollup::Covered;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, BudgetExceeded, ErrorKind, Matcher, Slots, TimeRange};
 use farview_proto::hintspb;
+use farview_series::ChunkSeries;
 use farview_storeapi::request::matchers_from_proto;
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, Notice, PartialResponse, SelectRequest, SelectStream,
-    Store, StoreError, times,
+    AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, PartialResponse, SelectRequest, SelectStream, Store,
+    StoreError, times,
 };
 use futures::{StreamExt, stream};
 use prost::Message;
@@ -117,6 +121,7 @@ pub(crate) struct BucketStore {
     pub(crate) blocks: Arc<ArcSwap<BlockSet>>,
     pub(crate) status: Arc<ArcSwap<Status>>,
     pub(crate) successors: Successors,
+    pub(crate) deletions: Deletions,
     pub(crate) limits: Limits,
     pub(crate) budget: Arc<Budget>,
     pub(crate) gate: Arc<Semaphore>,
@@ -137,6 +142,7 @@ impl BucketStore {
         metrics.gate_max.set(flags.series_concurrency as i64);
         Self {
             successors: Successors::new(Arc::clone(&blocks)),
+            deletions: Deletions::default(),
             blocks,
             status,
             limits: Limits::new(config, total_bytes),
@@ -148,11 +154,16 @@ impl BucketStore {
 }
 
 /// The blocks to read for a request, and warnings about data already known to be missing.
+#[derive(Default)]
 struct Plan {
     blocks: Vec<(Arc<Block>, Arc<[Matcher]>)>,
     missing: Vec<String>,
-    /// Message about data that exist only at a coarser resolution.
-    coarser: Option<Notice>,
+    /// The times whose data exist only at a coarser resolution, and this resolution in ms.
+    coarser: Option<(TimeRange, i64)>,
+    /// The series that describe roll-ups.
+    markers: Vec<ChunkSeries>,
+    /// Message about a label that only exists for later times.
+    expired: Option<String>,
 }
 
 impl BucketStore {
@@ -163,26 +174,48 @@ impl BucketStore {
         resolutions: Resolutions,
         slots: Option<Slots>,
         hints: Option<&Any>,
+        covered: &Covered,
     ) -> Result<Plan, StoreError> {
         let wanted = block_matchers(hints)?;
         let range = range.intersect(self.limits.range());
         let mut missing: Vec<String> = self.status.load().missing_since(range.mint);
         let set = self.blocks.load();
-        if let Some(slots) = slots.filter(|slots| !set.slots.contains_all(*slots)) {
-            let text = format!("this store no longer serves the slots {}", slots.difference(set.slots));
-            return Err(StoreError::new(ErrorKind::Unavailable, text));
-        }
+        check_slots(&set, slots)?;
         let mut blocks = if range.is_empty() { Vec::new() } else { resolutions.choose(&set, range, matchers, slots) };
-        blocks.retain(|(block, _)| matches_block(block, &wanted));
+        blocks.retain(|(block, _)| {
+            matches_block(block, &wanted)
+                && !covered.needed(block.external.labels(), block.range.intersect(range)).is_empty()
+        });
         // Several blocks may have the same message about the whole bucket.
         let mut skipped: BTreeMap<String, Vec<TimeRange>> = BTreeMap::new();
         blocks.retain(|(block, _)| {
             block.quarantined().map(|why| skipped.entry(why).or_default().push(block.range)).is_none()
         });
         missing.extend(skipped.into_iter().map(|(why, gaps)| why + &times::describe(&gaps, range)));
-        let coarser = set.coarser_only_range(range, matchers, resolutions.max, slots).filter(|_| !range.is_empty());
-        let coarser = coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution));
-        Ok(Plan { blocks, missing, coarser })
+        let needed = covered.any().outside(range);
+        let coarser = needed.iter().filter_map(|range| set.coarser_only_range(range, matchers, resolutions.max, slots));
+        Ok(Plan { blocks, missing, coarser: coarser.reduce(either), ..Plan::default() })
+    }
+
+    /// Returns the plan for a request for series or for roll-ups.
+    fn plan_series(&self, request: &SelectRequest) -> Result<Plan, StoreError> {
+        let set = self.blocks.load();
+        let rollups = Matching::new(&set.rollups, request, self.limits.range());
+        // Other clients cannot read roll-ups.
+        let expired = rollups.expired_label().filter(|_| request.takes_infos);
+        if request.is_for_rollups() {
+            check_slots(&set, request.slots)?;
+            let (blocks, markers) = rollups.choose(&self.deletions.all());
+            return Ok(Plan { blocks, markers, expired, ..Plan::default() });
+        }
+        let (resolutions, hints) = (Resolutions::of(request), request.any_hints.as_ref());
+        let plan = self.plan(request.range, &request.matchers, resolutions, request.slots, hints, &request.covered)?;
+        let totals = rollups.coarser_only().filter(|_| !request.skip_chunks && request.covered.is_empty());
+        Ok(Plan {
+            coarser: plan.coarser.into_iter().chain(totals).reduce(either),
+            expired: expired.filter(|_| !request.skip_chunks),
+            ..plan
+        })
     }
 
     /// Waits for the concurrency limit.
@@ -205,7 +238,8 @@ impl BucketStore {
     async fn read_labels(&self, question: Question<'_>, request: &LabelsRequest) -> Result<LabelsAnswer, StoreError> {
         // Use blocks of any resolution: they have the same labels, and the raw blocks may have been deleted.
         let hints = request.any_hints.as_ref();
-        let plan = self.plan(request.range, &request.matchers, Resolutions::ANY, request.slots, hints)?;
+        let plan =
+            self.plan(request.range, &request.matchers, Resolutions::ANY, request.slots, hints, &Covered::default())?;
         let mut answer = LabelsAnswer::default();
         for why in plan.missing {
             missing(request.partial_response, &mut answer, StoreError::new(ErrorKind::Unavailable, why))?;
@@ -257,6 +291,19 @@ impl BucketStore {
     }
 }
 
+fn check_slots(set: &BlockSet, slots: Option<Slots>) -> Result<(), StoreError> {
+    let Some(slots) = slots.filter(|slots| !set.slots.contains_all(*slots)) else { return Ok(()) };
+    Err(StoreError::new(
+        ErrorKind::Unavailable,
+        format!("this store no longer serves the slots {}", slots.difference(set.slots)),
+    ))
+}
+
+/// Combines two times with coarser data, each with its resolution.
+fn either(a: (TimeRange, i64), b: (TimeRange, i64)) -> (TimeRange, i64) {
+    (a.0.union(b.0), a.1.min(b.1))
+}
+
 /// Returns the block matchers in the request's hints. They have the same field number in the hints of all request types.
 fn block_matchers(hints: Option<&Any>) -> Result<Vec<Matcher>, StoreError> {
     let Some(hints) = hints else { return Ok(Vec::new()) };
@@ -305,8 +352,7 @@ impl Drop for RequestPermit {
 #[async_trait]
 impl Store for BucketStore {
     async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
-        let hints = request.any_hints.as_ref();
-        let plan = self.plan(request.range, &request.matchers, Resolutions::of(&request), request.slots, hints)?;
+        let plan = self.plan_series(&request)?;
         let permit = self.acquire_permit().await?;
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         // Half of the memory is for lists of series, half for chunks.
@@ -337,7 +383,9 @@ impl Store for BucketStore {
         let relay = Relay {
             inputs: inputs.collect(),
             missing: plan.missing,
-            coarser: plan.coarser,
+            coarser: plan.coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution)),
+            markers: plan.markers,
+            expired: plan.expired,
             request: task,
             metrics: self.metrics.clone(),
             answer,

@@ -7,9 +7,12 @@
 //! without a compacted successor have vanished: the volume may not be mounted, or the bucket was emptied by mistake. They stay announced,
 //! and responses warn that their data are missing, until they are back.
 
+mod rollups;
+
 use crate::block::{Access, Block};
 use crate::block_set::BlockSet;
 use crate::config::{Config, HeaderDownload};
+use crate::deletions::Deletions;
 use crate::metrics::SyncMetrics;
 use crate::select::{BucketStore, Limits};
 use crate::status::Status;
@@ -17,14 +20,16 @@ use crate::successors::Successors;
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use farview_block::filter::{self, Excluded, ExcludedBlocks};
+use farview_block::rollups::Rollup;
 use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, MetaFetcher};
 use farview_bootstrap::{CancellationToken, Process};
 use farview_model::time::unix_millis;
-use farview_model::{RelabelConfig, Slots, only_choose};
+use farview_model::{Labels, RelabelConfig, Slots, only_choose, relabel};
 use farview_objstore::Purpose;
 use farview_shards::Shards;
 use farview_telemetry::{Latch, Readiness};
 use futures::{StreamExt, stream};
+use rollups::Rollups;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -55,6 +60,10 @@ pub(crate) struct Selection {
 /// The sync task.
 pub(crate) struct Syncer {
     fetcher: MetaFetcher,
+    rollups: Rollups,
+    deletions: Deletions,
+    /// Whether each sync reads the deletions, because they have no interval of their own.
+    reads_deletions: bool,
     access: Access,
     blocks: Arc<ArcSwap<BlockSet>>,
     status: Arc<ArcSwap<Status>>,
@@ -95,6 +104,9 @@ impl Syncer {
         let (bucket, folder) = (access.bucket.purpose(Purpose::Sync), cache.data_dir.join("meta-syncer"));
         Ok(Self {
             fetcher: MetaFetcher::new(bucket, Some(folder), flags.meta_concurrency),
+            rollups: Rollups::new(config, &access, RELIST_DELAY),
+            deletions: store.deletions.clone(),
+            reads_deletions: flags.deletions_interval.get().is_zero(),
             access,
             blocks: Arc::clone(&store.blocks),
             status: Arc::clone(&store.status),
@@ -206,7 +218,11 @@ impl Syncer {
 
     /// Lists the blocks of the bucket. A listing in which most blocks are missing is repeated.
     async fn fetch(&mut self) -> Result<Fetched, BlockError> {
+        self.rollups.fetch().await?;
         let fetched = self.fetcher.fetch().await?;
+        if self.reads_deletions || self.status.load().synced == 0 {
+            self.deletions.read(&self.access.bucket.purpose(Purpose::Sync)).await;
+        }
         let before = self.fetched.blocks.len();
         if before == 0 || fetched.blocks.len() * 2 >= before {
             return Ok(fetched);
@@ -252,7 +268,7 @@ impl Syncer {
         let fetched = &self.fetched;
         let (mut blocks, mut excluded) = (fetched.blocks.clone(), ExcludedBlocks::new());
         blocks.extend(self.vanished.iter().map(|(id, block)| (*id, block.clone())));
-        let count = self.vanished.len();
+        let (count, listed) = (self.vanished.len(), blocks.clone());
         let vanished: Arc<str> = format!("{count} blocks {VANISHED}").into();
         filter::by_time(&mut blocks, &mut excluded, self.limits.range());
         filter::by_relabelling(&mut blocks, &mut excluded, &self.selection.rules);
@@ -281,6 +297,11 @@ impl Syncer {
         let others = blocks.iter().map(|(id, block)| (*id, slots_of(block).1));
         let other_slots = others.filter(|(_, others)| !others.is_empty()).collect();
         let before = self.blocks.load();
+        let rollups = self.rollups.select(&listed, &before.rollups, |Rollup { block, streams, .. }| {
+            let is_kept = |labels| relabel(&Labels::from_pairs(labels), &self.selection.rules).is_some();
+            let is_own = block.meta.range().overlaps(self.limits.range()) && streams.keys().all(is_kept);
+            Some(slots_of(block).0).filter(|slot| is_own && slots.contains(*slot))
+        });
         let mut served = BTreeMap::new();
         for (id, block) in &blocks {
             let known = before
@@ -318,7 +339,7 @@ impl Syncer {
             ..status
         };
         let ids: BTreeSet<BlockId> = served.keys().copied().collect();
-        self.blocks.store(Arc::new(BlockSet::new(served, slots).with_other_slots(other_slots)));
+        self.blocks.store(Arc::new(BlockSet::new(served, slots).with_other_slots(other_slots).with_rollups(rollups)));
         self.status.store(Arc::new(status));
         self.access.headers.retain(&ids);
     }

@@ -358,11 +358,12 @@ async fn flapping_listing_unloads_no_blocks() {
     let server = S3Server::start(root.path()).await.unwrap();
     let stage = Stage::start(&server.yaml("bucket"), &["--sync-block-duration=100ms"]).await;
     let truth = content(stage.select(&everything()).await.unwrap().series);
-    // Every second listing is empty.
+    // Every second listing of the blocks is empty.
     let turn = std::sync::atomic::AtomicU64::new(0);
     server.inject(move |_, path| {
-        let odd =
-            path.contains("list-type") && turn.fetch_add(1, std::sync::atomic::Ordering::Relaxed).is_multiple_of(2);
+        let odd = path.contains("list-type")
+            && !path.contains("farview")
+            && turn.fetch_add(1, std::sync::atomic::Ordering::Relaxed).is_multiple_of(2);
         odd.then_some(Fault::EmptyListing)
     });
     let syncs = stage.metric("thanos_blocks_meta_syncs_total");
@@ -554,25 +555,27 @@ async fn new_blocks_take_few_requests_and_known_ones_none() {
     let root = tempfile::tempdir().unwrap();
     bucket(root.path(), 50);
     let server = S3Server::start(root.path()).await.unwrap();
-    let stage = Stage::start(&server.yaml("bucket"), &["--sync-block-duration=50ms"]).await;
+    let stage =
+        Stage::start(&server.yaml("bucket"), &["--sync-block-duration=50ms", "--store.deletions-interval=1h"]).await;
     let headers = |stage: &Stage| {
         files_below(stage.data.path()).iter().filter(|path| path.to_string_lossy().contains("index-header")).count()
     };
     until("the index headers are on disk", async || headers(&stage) == 3).await;
-    let listings = || stage.metric("thanos_blocks_meta_syncs_total");
-    let cost = server.requests() as f64 - listings();
+    // Each sync lists the roll-ups and the blocks. The first one also lists the deletions.
+    let listings = || 2.0 * stage.metric("thanos_blocks_meta_syncs_total");
+    let cost = server.requests() as f64 - listings() - 1.0;
     assert!(cost <= 9.0, "{cost} requests for three blocks");
     let (before, requests) = (listings(), server.requests() as f64);
-    until("there were five more listings", async || listings() >= before + 5.0).await;
+    until("there were five more listings", async || listings() >= before + 10.0).await;
     let (more, listed) = (server.requests() as f64 - requests, listings() - before);
-    assert!(more <= listed + 1.0, "{more} requests in {listed} syncs without anything new");
+    assert!(more <= listed + 2.0, "{more} requests for {listed} listings without anything new");
     // After a restart, no block is read again.
     let data = stage.into_data().await;
     let requests = server.requests();
     let stage = Stage::start_unready(&server.yaml("bucket"), &["--sync-block-duration=1h"], data).await;
     until("the store is ready", async || stage.is_ready()).await;
     assert_eq!(stage.metric("thanos_bucket_store_blocks_loaded"), 3.0);
-    assert_eq!(server.requests() - requests, 1, "a restart takes one listing");
+    assert_eq!(server.requests() - requests, 3, "a restart lists the roll-ups, the blocks and the deletions");
     stage.select(&everything()).await.unwrap();
 }
 

@@ -67,7 +67,7 @@ pub(crate) struct Import {
     /// Selector for the series to import.
     #[arg(long = "match", value_name = "SELECTOR", default_value = "{__name__=~\".+\"}")]
     selector: String,
-    /// Time of the first sample: RFC 3339, or relative to the current time, such as -90d. Servers need it.
+    /// Time of the first sample: RFC 3339, or relative to the current time, such as -90d, which is rounded down to a block. Servers need it.
     #[arg(long = "min-time")]
     min_time: Option<TimeOrDuration>,
     /// Time of the last sample. For servers, the default is the current time.
@@ -79,6 +79,9 @@ pub(crate) struct Import {
     /// Duration of each block: 2h, 8h, 1d or 2d. The labels of its series are in memory while it is written.
     #[arg(long = "block-duration", default_value = "1d", help_heading = "Blocks")]
     duration: PromDuration,
+    /// Also import the times that an earlier run has imported, for samples that the source has got since. Equal samples count once.
+    #[arg(long = "again", help_heading = "Blocks")]
+    again: bool,
     /// Number of blocks that are made at a time.
     #[arg(long = "concurrency", default_value = "2", help_heading = "Blocks")]
     concurrency: std::num::NonZeroUsize,
@@ -150,7 +153,11 @@ impl Job {
     }
 
     /// Imports a window. Returns the ID of its block, unless it has no samples.
-    async fn import(self: Arc<Self>, window: TimeRange) -> anyhow::Result<(Option<BlockId>, Counts)> {
+    async fn import(
+        self: Arc<Self>,
+        window: TimeRange,
+        is_repeated: bool,
+    ) -> anyhow::Result<(Option<BlockId>, Counts)> {
         let (folder, mut spool) =
             (tempfile::tempdir_in(&self.scratch)?, Spool::new(&self.scratch, self.external.clone())?);
         match &self.origin {
@@ -180,7 +187,8 @@ impl Job {
             thanos.set_files(describe(folder.path(), false)?);
             thanos.upload_time = Some(rfc3339(now));
         }
-        meta.compaction.sources = vec![self.source(window)];
+        // With only the source of an earlier block, it would be taken for a duplicate.
+        meta.compaction.sources = vec![if is_repeated { meta.ulid } else { self.source(window) }];
         // The block may overlap others with the same labels. With this hint, the compactor merges them.
         meta.compaction.rest.insert("hints".to_owned(), serde_json::json!(["from-out-of-order"]));
         upload(&self.bucket, folder.path(), &meta, 2, &BlockObjects::default()).await?;
@@ -236,8 +244,12 @@ impl Tool for Import {
         std::fs::create_dir_all(&self.scratch).with_context(|| format!("--data-dir={}", self.scratch.display()))?;
         let (matchers, external) = (parse_selector(&self.selector)?, Labels::from_pairs(self.labels.clone()));
         let (bucket, now) = (self.bucket.create()?, unix_millis(SystemTime::now()));
-        let wanted = [(self.min_time, i64::MIN), (self.max_time, i64::MAX)]
+        let mut wanted = [(self.min_time, i64::MIN), (self.max_time, i64::MAX)]
             .map(|(time, default)| time.map_or(default, |time| time.millis(now)));
+        if self.min_time.is_some_and(|time| time.millis(0) != wanted[0]) {
+            // Otherwise, each run would have another first window.
+            wanted[0] = wanted[0].saturating_sub(wanted[0].rem_euclid(self.duration.as_millis()));
+        }
         let (origin, available) = self.open(&matchers, &external, now)?;
         let range = available.intersect(TimeRange::new(wanted[0], wanted[1]));
         ensure!(!range.is_empty(), "the source has no samples between --min-time and --max-time");
@@ -247,11 +259,11 @@ impl Tool for Import {
         let live = existing.values().filter(|block| block.objects.deletion_mark.is_none());
         let done: HashSet<BlockId> = live.flat_map(|block| block.meta.compaction.sources.iter().copied()).collect();
         let (skipped, open): (Vec<_>, Vec<_>) =
-            self.windows(range)?.into_iter().partition(|window| done.contains(&job.source(*window)));
+            self.windows(range)?.into_iter().partition(|window| !self.again && done.contains(&job.source(*window)));
         let bar = progress::bar(open.len(), "importing");
         let import = async |window: TimeRange| {
             let from = rfc3339_seconds(window.mint);
-            let (block, counts) = tokio::spawn(Arc::clone(&job).import(window))
+            let (block, counts) = tokio::spawn(Arc::clone(&job).import(window, done.contains(&job.source(window))))
                 .await?
                 .with_context(|| format!("the samples from {from}"))?;
             if bar.is_hidden() && block.is_some() {
@@ -279,7 +291,7 @@ impl Tool for Import {
             out,
             "samples: {read} read, {in_bucket} in the new blocks, {repeated} with the series and time of another one"
         )?;
-        ensure!(read == in_bucket + repeated, "the numbers of samples differ; run the command again");
+        ensure!(read == in_bucket + repeated, "the numbers of samples differ; run the command with --again");
         ensure!(
             read > 0 || !skipped.is_empty(),
             "the source has no matching samples between --min-time and --max-time"

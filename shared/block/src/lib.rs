@@ -5,9 +5,11 @@
 //! selects the blocks to use. [`upload`] adds a block, [`download`] and [`copy`] read it, and [`delete`] removes it. [`BlockContent`]
 //! finds faults in a downloaded block, and [`repair`] rewrites it. [Marks](DeletionMark) request the deletion of a block or
 //! exclude it from compaction or downsampling. A [`Shipper`] uploads the blocks of a Prometheus server.
+//! [`rollups`] and [`deletions`] are stored beside the blocks.
 
 mod content;
 mod deletable;
+pub mod deletions;
 mod download;
 mod downsampling;
 mod encodings;
@@ -15,10 +17,12 @@ mod error;
 mod fetcher;
 pub mod filter;
 mod index_stats;
+pub mod lineage;
 mod listing;
 mod marks;
 mod renamed;
 mod repair;
+pub mod rollups;
 mod shipper;
 mod tombstone;
 mod transfer;

@@ -23,6 +23,7 @@ pub(crate) struct Opened {
     files: Files,
     toc: Toc,
     replica: usize,
+    resolution: i64,
     tombstones: Tombstones,
 }
 
@@ -50,7 +51,7 @@ impl Opened {
             Err(error) if error.is_not_found() => Tombstones::default(),
             Err(error) => return Err(unreadable(error)),
         };
-        Ok(Self { files, toc, replica: input.replica, tombstones })
+        Ok(Self { files, toc, replica: input.replica, resolution: input.meta.resolution(), tombstones })
     }
 
     /// Starts reading symbols, series and chunks. Chunks are read in windows of `window` bytes.
@@ -65,6 +66,7 @@ impl Opened {
         BlockReader {
             block: self.files.block,
             replica: self.replica,
+            resolution: self.resolution,
             index,
             at: series.start,
             end: series.end,
@@ -134,6 +136,8 @@ impl Piece {
 pub(crate) struct BlockReader {
     pub(crate) block: BlockId,
     pub(crate) replica: usize,
+    /// Resolution of the block, in ms.
+    pub(crate) resolution: i64,
     pub(crate) index: FileReader,
     /// Offset of the symbols.
     pub(crate) symbols_at: u64,
@@ -190,6 +194,16 @@ impl BlockReader {
         self.reference = SeriesRef(reference.map_err(|_| files.corrupt(0, "it is larger than references can say"))?);
         self.at += len as u64;
         Ok(())
+    }
+
+    /// Returns the time ranges of the chunks of the current series.
+    pub(crate) fn chunk_ranges(&self) -> impl Iterator<Item = TimeRange> {
+        self.entry.chunks.iter().map(|meta| TimeRange::new(meta.mint, meta.maxt))
+    }
+
+    /// Leaves out the chunks of the current series that do not overlap `range`.
+    pub(crate) fn limit_to(&mut self, range: TimeRange) {
+        self.entry.chunks.retain(|meta| range.overlaps(TimeRange::new(meta.mint, meta.maxt)));
     }
 
     /// Appends the chunks of the current series, without deleted samples.

@@ -5,6 +5,7 @@ use crate::{CompactionError, Overlap};
 use farview_block::BlockId;
 use farview_model::{Labels, Samples, TimeRange};
 use farview_series::{AggrChunk, ChunkData, DedupFunc, Source, combine_replicas, merge_overlaps};
+use farview_tsdb::ChunkError;
 use std::sync::Arc;
 
 /// Combines chunks by the replica that they belong to.
@@ -21,7 +22,7 @@ impl Joiner {
         let source = |input: &BlockReader| {
             // Replicas are preferred in the order of their numbers.
             let replica = Labels::from_pairs([("replica", format!("{:020}", input.replica))]);
-            Arc::new(Source { replica, resolution: 0, endpoint: String::new() })
+            Arc::new(Source { replica, resolution: input.resolution, endpoint: String::new() })
         };
         Self {
             overlap,
@@ -62,11 +63,7 @@ impl Joiner {
         if func == DedupFunc::Chain && overlap.is_none() || pieces.iter().any(Piece::is_downsampled) {
             return Ok(());
         }
-        let open = |piece: &Piece| {
-            let source = Some(Arc::clone(&self.sources[piece.input]));
-            piece.open().map(|chunk| AggrChunk { source, ..chunk })
-        };
-        let joined = pieces.iter().map(open).collect::<Result<Vec<_>, _>>().and_then(|chunks| match func {
+        let joined = self.open(pieces).and_then(|chunks| match func {
             DedupFunc::Chain => merge_overlaps(&chunks),
             func => combine_replicas(&chunks, func),
         });
@@ -74,6 +71,17 @@ impl Joiner {
         pieces.clear();
         pieces.extend(joined.into_iter().map(|chunk| Piece::new(chunk, 0)));
         Ok(())
+    }
+
+    /// Converts chunks, so that a [`SeriesReader`](farview_series::SeriesReader) can tell their replicas apart. The result is sorted by time.
+    pub(crate) fn open(&self, pieces: &[Piece]) -> Result<Vec<AggrChunk>, ChunkError> {
+        let open = |piece: &Piece| {
+            let source = Some(Arc::clone(&self.sources[piece.input]));
+            piece.open().map(|chunk| AggrChunk { source, ..chunk })
+        };
+        let mut chunks = pieces.iter().map(open).collect::<Result<Vec<_>, _>>()?;
+        chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+        Ok(chunks)
     }
 
     fn overlap(&self, first: usize, second: usize) -> CompactionError {

@@ -1,4 +1,5 @@
-//! Creates blocks of a bucket from other blocks: [`merge`] combines several blocks, [`downsample`] reduces the resolution of a block.
+//! Creates blocks of a bucket from other blocks: [`merge`] combines several blocks, [`downsample`] reduces the resolution of a block,
+//! [`roll_up`] adds up series over pods, and [`remove`] leaves out deleted and expired series.
 //!
 //! All data is streamed: the inputs are read sequentially, and the result is uploaded while it is written. Only one series and some buffers are in memory,
 //! and no block is stored on the local disk. Chunks are copied unless they overlap.
@@ -14,6 +15,8 @@ mod join;
 mod merge;
 mod options;
 mod output;
+mod remove;
+mod roll_up;
 mod spool;
 mod steps;
 mod symbols;
@@ -24,4 +27,6 @@ pub use error::CompactionError;
 pub use estimate::{Estimate, estimate};
 pub use merge::merge;
 pub use options::{Input, Options, Overlap, Progress, Written};
+pub use remove::{Findings, Removal, examine, remove};
+pub use roll_up::{RollUp, roll_up};
 pub use steps::describe_downsampled;

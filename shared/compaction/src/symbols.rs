@@ -7,7 +7,7 @@ use crate::spool::{Numbers, Spool};
 use crate::window::FileReader;
 use bytes::{Buf, Bytes};
 use crc_fast::{CrcAlgorithm, Digest};
-use farview_tsdb::index::{INDEX_HEAD_LEN, IndexVersion, SymbolTable, Symbols};
+use farview_tsdb::index::{INDEX_HEAD_LEN, IndexVersion, IndexWriteError, SymbolTable, Symbols};
 use std::path::Path;
 
 /// Returns the symbols of all inputs, and gives each input the positions of its symbols among them. Temporary files are in `folder`.
@@ -37,6 +37,14 @@ pub(crate) fn merge(
         }
     }
     Ok(table)
+}
+
+/// Returns the position of a symbol, or `None` if the table lacks it.
+pub(crate) fn position(table: &SymbolTable<Spool>, text: &str) -> Result<Option<u32>, CompactionError> {
+    match table.find(text) {
+        Err(IndexWriteError::UnknownSymbol(_)) => Ok(None),
+        found => Ok(Some(found?)),
+    }
 }
 
 /// Reads the symbols of an index one by one.

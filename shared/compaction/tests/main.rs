@@ -4,4 +4,6 @@
 mod common;
 
 mod merge;
+mod remove;
+mod roll_up;
 mod thanos;

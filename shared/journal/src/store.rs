@@ -7,6 +7,8 @@ use crate::{Cut, Journal, JournalError, compute, window_of};
 use async_trait::async_trait;
 use farview_head::record::SeriesId;
 use farview_head::{Selection, SeriesRef, Stream};
+use farview_model::TimeSet;
+use farview_model::rollup::{COLUMN_LABEL, MARGIN, Marker, Role};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{ExternalLabels, Labels, Matcher, Slots, TimeRange, Warnings};
 use farview_series::{ChunkSeries, Source};
@@ -212,6 +214,25 @@ impl JournalStore {
         Ok(Scope { progress, slots, missing })
     }
 
+    /// Answers a request for roll-ups with the times at which the memory may have samples that they lack.
+    async fn pending(
+        &self,
+        SelectRequest { mut matchers, range, slots, .. }: SelectRequest,
+    ) -> Result<SelectStream, StoreError> {
+        matchers.retain(|matcher| matcher.name() != COLUMN_LABEL);
+        let slots = self.scope(slots, range).await?.slots;
+        let times = move |streams: Vec<(Arc<Stream>, Selection)>| -> TimeSet {
+            let versions = streams.iter().flat_map(|(stream, _)| stream.versions(range));
+            versions.map(|(times, _)| TimeRange::new(times.mint, times.maxt.saturating_add(MARGIN))).collect()
+        };
+        let marker = ChunkSeries::marker(
+            &Marker::new(Role::Pending, Labels::empty()),
+            &self.search((matchers, range, slots), times).await,
+        );
+        let frame = (!marker.chunks.is_empty()).then(|| Ok(Frame::Series(vec![marker])));
+        Ok(Box::pin(futures::stream::iter(frame)))
+    }
+
     /// Passes the matching series of each stream to `collect`, in another thread.
     async fn search<T: Send + 'static>(
         &self,
@@ -279,6 +300,9 @@ impl farview_leaf::LeafStore for JournalStore {
 #[async_trait]
 impl Store for JournalStore {
     async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
+        if request.is_for_rollups() {
+            return self.pending(request).await;
+        }
         let (mut scope, mut infos) = (self.scope(request.slots, request.range).await?, Vec::new());
         for notice in self.remarks.iter().flat_map(|remarks| remarks(&request)) {
             match notice {

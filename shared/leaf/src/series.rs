@@ -1,7 +1,7 @@
 //! Connects the engine with StoreAPI. Query services and leaves share this code, so that they evaluate the same samples.
 
 use farview_model::downsampled::{needs_two_samples, whole_windows};
-use farview_model::{ErrorKind, FloatHistogram, Samples, Series, TimeRange};
+use farview_model::{ErrorKind, FloatHistogram, Samples, Series, TimeRange, TimeSet};
 use farview_promql::{SampleSource, Select, SourceError, SourceSeries};
 use farview_series::{AggrChunk, ChunkSeries, Reading, SeriesReader};
 use farview_storeapi::{QueryHints, SelectRequest, StoreError};
@@ -21,6 +21,7 @@ pub fn select_request(select: &Select, mut max_resolution: i64) -> SelectRequest
         skip_chunks: select.labels_only,
         sources: true,
         limit: select.limit,
+        covered: select.covered.clone(),
         hints: Some(QueryHints { step: select.step, func: select.func.clone(), grouping, range: select.window }),
         ..SelectRequest::new(range, select.matchers.clone())
     }
@@ -62,6 +63,15 @@ impl SampleSource for Chunks {
 
     fn is_same(&self, other: &dyn SampleSource) -> bool {
         (other as &dyn Any).downcast_ref::<Self>().is_some_and(|other| self.chunks == other.chunks)
+    }
+
+    fn times(&self) -> TimeSet {
+        self.chunks.iter().map(AggrChunk::range).collect()
+    }
+
+    fn has_replicas(&self) -> bool {
+        let mut replicas = self.chunks.iter().filter_map(|chunk| Some(&chunk.source.as_ref()?.replica));
+        replicas.next().is_some_and(|first| replicas.any(|other| other != first))
     }
 
     fn is_downsampled(&self) -> bool {

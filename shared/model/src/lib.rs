@@ -9,6 +9,8 @@
 
 pub mod budget;
 pub mod classic;
+pub mod counter;
+pub mod deletion;
 pub mod downsampled;
 pub mod error;
 pub mod escape;
@@ -22,6 +24,7 @@ pub mod pattern;
 pub mod quote;
 pub mod relabel;
 pub mod resolution;
+pub mod rollup;
 pub mod rules;
 pub mod sample;
 pub mod shard;
@@ -29,9 +32,11 @@ mod slots;
 pub mod sum;
 pub mod targets;
 pub mod time;
+mod time_set;
 pub mod warnings;
 
 pub use budget::{Budget, BudgetExceeded, Reservation};
+pub use deletion::Deletion;
 pub use error::ErrorKind;
 pub use external::ExternalLabels;
 pub use histogram::{CounterResetHint, FloatHistogram, HistogramError, HistogramMean, HistogramSum, Span};
@@ -44,6 +49,7 @@ pub use shard::ShardInfo;
 pub use slots::{Slots, SlotsError};
 pub use sum::{Mean, Sum, almost_equal};
 pub use time::TimeRange;
+pub use time_set::TimeSet;
 pub use warnings::Warnings;
 
 /// The label that contains the metric name of a series.

@@ -60,6 +60,7 @@ const FOLDER_RETRIES: u32 = 5;
 #[derive(Debug, Clone)]
 pub struct Bucket {
     shared: Arc<Shared>,
+    prefix: Arc<str>,
     purpose: Purpose,
     clock: Clock,
 }
@@ -67,7 +68,6 @@ pub struct Bucket {
 #[derive(Debug)]
 struct Shared {
     name: String,
-    prefix: String,
     store: Client,
     part_size: u64,
     hedge: Option<Hedge>,
@@ -87,7 +87,8 @@ impl Bucket {
     ) -> Self {
         let hedge = hedging.map(Hedge::new);
         Self {
-            shared: Arc::new(Shared { name, prefix, store, part_size, hedge, metrics, lists_folders: false.into() }),
+            shared: Arc::new(Shared { name, store, part_size, hedge, metrics, lists_folders: false.into() }),
+            prefix: prefix.into(),
             purpose: Purpose::Sync,
             clock: Clock::default(),
         }
@@ -116,7 +117,14 @@ impl Bucket {
     /// Returns the same bucket with operations that are counted for `purpose`.
     #[must_use]
     pub fn purpose(&self, purpose: Purpose) -> Self {
-        Self { shared: Arc::clone(&self.shared), purpose, clock: self.clock.clone() }
+        Self { purpose, ..self.clone() }
+    }
+
+    /// Returns a folder of this bucket as a bucket.
+    #[must_use]
+    pub fn within(&self, folder: &str) -> Self {
+        let prefix = if self.prefix.is_empty() { folder.to_owned() } else { format!("{}/{folder}", self.prefix) };
+        Self { prefix: prefix.into(), ..self.clone() }
     }
 
     /// Returns the name of the bucket.
@@ -125,7 +133,7 @@ impl Bucket {
     }
 
     fn key(&self, key: &str) -> Result<Key, BucketError> {
-        let full = match self.shared.prefix.as_str() {
+        let full = match &*self.prefix {
             "" => key.to_owned(),
             prefix => format!("{prefix}/{key}"),
         };

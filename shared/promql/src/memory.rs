@@ -179,6 +179,7 @@ mod tests {
             by: false,
             labels_only: false,
             limit: 0,
+            covered: Arc::default(),
         }
     }
 

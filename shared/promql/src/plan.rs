@@ -103,6 +103,7 @@ pub(crate) fn select(matchers: &[Matcher], range: TimeRange, window: i64, grid: 
         by: enclosing.by,
         labels_only: false,
         limit: 0,
+        covered: Default::default(),
     }
 }
 

@@ -1,6 +1,8 @@
 //! The request for the series of a selector.
 
+use farview_model::rollup::Covered;
 use farview_model::{Matcher, TimeRange};
+use std::sync::Arc;
 
 /// A request for the series of one selector, with optional hints for the source.
 #[derive(Debug, Clone)]
@@ -25,4 +27,6 @@ pub struct Select {
     pub labels_only: bool,
     /// Maximum number of series; 0 for no limit.
     pub limit: usize,
+    /// Samples that the source may leave out, because the engine has them in roll-ups.
+    pub covered: Arc<Covered>,
 }

@@ -6,7 +6,7 @@ pub use crate::error::SourceError;
 pub use crate::select::Select;
 #[cfg(doc)]
 use farview_model::ErrorKind;
-use farview_model::{Labels, Samples, TimeRange};
+use farview_model::{Labels, Samples, TimeRange, TimeSet};
 use std::any::Any;
 
 /// A source of series.
@@ -32,6 +32,11 @@ pub trait Queryable: Send + Sync {
     /// [`SourceError`] as for [`Queryable::select`].
     fn divide(&self, _: &Divisible) -> Result<Division, SourceError> {
         Ok(Division::default())
+    }
+
+    /// Returns the range from the first to the last time with [roll-ups](farview_model::rollup), if the query may use them.
+    fn rollups(&self) -> Option<TimeRange> {
+        None
     }
 }
 
@@ -83,6 +88,16 @@ pub trait SampleSource: Any + Send + Sync {
 
     /// Returns whether another series of the same stream certainly has the same samples. Many buckets of a histogram do.
     fn is_same(&self, _: &dyn SampleSource) -> bool {
+        false
+    }
+
+    /// Returns the times of the chunks, which are the content of a [`Marker`](farview_model::rollup::Marker).
+    fn times(&self) -> TimeSet {
+        TimeSet::default()
+    }
+
+    /// Returns whether the samples come from several replicas.
+    fn has_replicas(&self) -> bool {
         false
     }
 

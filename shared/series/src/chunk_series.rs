@@ -1,7 +1,8 @@
 //! A series with its compressed chunks.
 
 use crate::Source;
-use farview_model::{Labels, Resolution, Samples, TimeRange};
+use farview_model::rollup::Marker;
+use farview_model::{Labels, Resolution, Samples, TimeRange, TimeSet};
 use farview_tsdb::aggr::{self, AGGR_ENCODING};
 use farview_tsdb::segment::{SegmentChunk, StoredChunk};
 use farview_tsdb::{Chunk, ChunkError, EncodeError, Encoding, MAX_SAMPLES};
@@ -18,6 +19,18 @@ pub struct ChunkSeries {
 }
 
 impl ChunkSeries {
+    /// Creates the series that describes roll-ups at some times.
+    pub fn marker(marker: &Marker, times: &TimeSet) -> Self {
+        let chunk = |TimeRange { mint, maxt }| {
+            let data = ChunkData::Raw(Chunk::encode_xor(&[mint, maxt], &[0.0; 2]));
+            AggrChunk { mint, maxt, data, source: None }
+        };
+        Self {
+            labels: marker.labels(),
+            chunks: times.iter().filter(|range| range.mint < range.maxt).map(chunk).collect(),
+        }
+    }
+
     /// Returns the approximate memory of the series, in bytes.
     pub fn size_bytes(&self) -> usize {
         let chunk = |chunk: &AggrChunk| match &chunk.data {

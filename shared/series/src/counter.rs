@@ -1,7 +1,7 @@
 //! Totals of counters from downsampled data (`ApplyCounterResetsSeriesIterator` in Thanos' `pkg/compact/downsample`).
 
-use farview_model::histogram::Combined;
-use farview_model::{CounterResetHint, FloatHistogram, HistogramError, Samples, TimeRange};
+pub use farview_model::counter::CounterValue;
+use farview_model::{FloatHistogram, Samples, TimeRange};
 use farview_tsdb::{Chunk, ChunkError};
 use std::sync::Arc;
 
@@ -16,91 +16,6 @@ pub(crate) fn decode_totals(counter: &Chunk, out: &mut Samples) -> Result<(), Ch
         rest.iter_mut().take_while(|total| **total == 0.0).for_each(|total| *total = f64::NAN);
     }
     Ok(())
-}
-
-/// A value of a counter: a float or a native histogram.
-pub trait CounterValue: Clone {
-    /// Returns whether the value is NaN or a stale marker.
-    fn is_missing(&self) -> bool;
-    /// Returns the float, or the number of observations of a histogram.
-    fn count(&self) -> f64;
-    /// Returns whether the counter was reset between `previous` and this value.
-    fn is_reset(&self, previous: &Self) -> bool;
-    /// Adds another value.
-    #[must_use]
-    fn plus(&self, other: &Self) -> Self;
-    /// Subtracts another value.
-    #[must_use]
-    fn minus(&self, other: &Self) -> Self;
-    /// Multiplies the value by `factor`.
-    #[must_use]
-    fn times(&self, factor: f64) -> Self;
-}
-
-impl CounterValue for f64 {
-    fn is_missing(&self) -> bool {
-        self.is_nan()
-    }
-
-    fn count(&self) -> f64 {
-        *self
-    }
-
-    fn is_reset(&self, previous: &Self) -> bool {
-        self < previous
-    }
-
-    fn plus(&self, other: &Self) -> Self {
-        self + other
-    }
-
-    fn minus(&self, other: &Self) -> Self {
-        self - other
-    }
-
-    fn times(&self, factor: f64) -> Self {
-        self * factor
-    }
-}
-
-impl CounterValue for Arc<FloatHistogram> {
-    fn is_missing(&self) -> bool {
-        self.is_stale()
-    }
-
-    fn count(&self) -> f64 {
-        self.count
-    }
-
-    fn is_reset(&self, previous: &Self) -> bool {
-        self.detect_reset(previous)
-    }
-
-    fn plus(&self, other: &Self) -> Self {
-        combined(self, FloatHistogram::plus(self, other))
-    }
-
-    fn minus(&self, other: &Self) -> Self {
-        combined(self, FloatHistogram::minus(self, other))
-    }
-
-    fn times(&self, factor: f64) -> Self {
-        let mut histogram = FloatHistogram::clone(self);
-        histogram.multiply_by(factor);
-        Self::new(histogram)
-    }
-}
-
-/// Returns the result of an operation on `histogram`. Exponential and custom buckets cannot be combined; the histogram
-/// is returned unchanged then, and PromQL reports the change.
-fn combined(histogram: &Arc<FloatHistogram>, result: Result<Combined, HistogramError>) -> Arc<FloatHistogram> {
-    let Ok(result) = result else { return Arc::clone(histogram) };
-    // Totals never decrease, but without this hint PromQL could take a rounding error for a counter reset.
-    let counter_reset_hint = match histogram.counter_reset_hint {
-        CounterResetHint::Gauge => CounterResetHint::Gauge,
-        _ => CounterResetHint::NotReset,
-    };
-    Arc::new(FloatHistogram { counter_reset_hint, ..result.histogram })
 }
 
 /// Continues the total of a counter across chunks. Counter resets are added in, so that the total never decreases.

@@ -9,6 +9,7 @@
 pub mod chunk_series;
 pub mod combine;
 pub mod counter;
+pub mod cut;
 pub mod dedup;
 pub mod downsample;
 pub mod label_rewriter;

@@ -1,10 +1,12 @@
 //! The information that an endpoint returns over the Info API.
 
 use crate::Holding;
+pub use crate::labels::{labels_from_proto, labels_to_proto};
+use crate::request::{matchers_from_proto, matchers_to_proto};
 use bytes::Bytes;
-use farview_model::{Labels, Slots, TimeRange};
+use farview_model::{Deletion, Labels, Slots, TimeRange};
 use farview_proto::farview::LeafInfo;
-use farview_proto::thanos::{self, info};
+use farview_proto::thanos::info;
 use std::fmt;
 use tonic::Status;
 use tonic::body::Body;
@@ -104,6 +106,10 @@ pub struct EndpointInfo {
     pub data_version: u64,
     /// The names of all metrics that the endpoint has or writes. Empty if it may have any.
     pub metric_names: Vec<String>,
+    /// The range from the first to the last time with roll-ups, in ms.
+    pub rollups: Option<TimeRange>,
+    /// The series that are being deleted from the bucket of a store. Query services hide them.
+    pub deletions: Vec<Deletion>,
 }
 
 /// Data that are missing from answers.
@@ -190,7 +196,13 @@ impl EndpointInfo {
         let mut label_sets: Vec<Labels> = response.label_sets.iter().map(labels_from_proto).collect();
         label_sets.sort_unstable();
         label_sets.dedup();
+        let deletion = |one: &info::FarviewDeletion| {
+            let matchers = matchers_from_proto(&one.matchers).ok().filter(|matchers| !matchers.is_empty())?;
+            Some(Deletion { matchers, range: TimeRange::new(one.min_time, one.max_time) })
+        };
         Self {
+            rollups: farview.rollups.first_chunk().map(|&[mint, maxt]| TimeRange::new(mint, maxt)),
+            deletions: farview.deletions.iter().filter_map(deletion).collect(),
             label_sets,
             component: response.component_type,
             store: response.store.map(|store| StoreInfo {
@@ -259,6 +271,11 @@ impl EndpointInfo {
 
     /// Converts the information to protobuf.
     pub fn to_proto(&self) -> info::InfoResponse {
+        let deletion = |Deletion { matchers, range }: &Deletion| info::FarviewDeletion {
+            matchers: matchers_to_proto(matchers),
+            min_time: range.mint,
+            max_time: range.maxt,
+        };
         info::InfoResponse {
             label_sets: self.label_sets.iter().map(labels_to_proto).collect(),
             component_type: self.component.clone(),
@@ -291,6 +308,8 @@ impl EndpointInfo {
                 data_version: self.data_version,
                 notices: self.notices.clone(),
                 metric_names: self.metric_names.clone(),
+                rollups: self.rollups.iter().flat_map(|range| [range.mint, range.maxt]).collect(),
+                deletions: self.deletions.iter().map(deletion).collect(),
                 shards: self.shards.as_ref().map(|shards| info::FarviewShards {
                     group: shards.group.clone(),
                     member: shards.member.clone(),
@@ -341,20 +360,5 @@ impl MissingData {
             problem: self.problem.clone(),
             replica_answers: self.replica_answers,
         }
-    }
-}
-
-/// Converts a label set from protobuf. The labels do not have to be sorted.
-pub fn labels_from_proto(set: &thanos::LabelSet) -> Labels {
-    Labels::from_pairs(set.labels.iter().map(|label| (label.name.as_str(), label.value.as_str())))
-}
-
-/// Converts a label set to protobuf.
-pub fn labels_to_proto(labels: &Labels) -> thanos::LabelSet {
-    thanos::LabelSet {
-        labels: labels
-            .iter()
-            .map(|(name, value)| thanos::Label { name: name.to_owned(), value: value.to_owned() })
-            .collect(),
     }
 }

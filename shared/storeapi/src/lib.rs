@@ -25,6 +25,7 @@ pub mod frame;
 pub mod histogram;
 mod holding;
 pub mod info;
+mod labels;
 pub mod notice;
 pub mod query;
 pub mod request;

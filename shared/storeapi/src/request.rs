@@ -1,10 +1,13 @@
 //! Requests as domain types, and their conversion from and to protobuf.
 
+use crate::labels::{labels_from_proto, labels_to_proto};
 use crate::{Frame, Notice, StoreError};
 pub use farview_model::ShardInfo;
+use farview_model::rollup::{self, Covered};
 use farview_model::{Aggregate, ErrorKind, MatchOp, Matcher, Slots, TimeRange};
 use farview_proto::thanos;
 use prost_types::Any;
+use std::sync::Arc;
 
 /// The reaction if a part of the response is unavailable.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -66,9 +69,17 @@ pub struct SelectRequest {
     /// partial responses are disabled, Thanos' query treats every warning as an error. Determined by the user agent in
     /// the gRPC metadata.
     pub takes_infos: bool,
+    /// Samples that the client does not need, because it has them in roll-ups.
+    pub covered: Arc<Covered>,
 }
 
 impl SelectRequest {
+    /// Returns whether it is a request for roll-ups.
+    pub fn is_for_rollups(&self) -> bool {
+        self.hints.as_ref().is_some_and(|hints| hints.func == rollup::FUNC)
+            && self.matchers.iter().any(|matcher| matcher.name() == rollup::COLUMN_LABEL)
+    }
+
     /// Creates a request for all samples in `range` of the matching series, in batches and otherwise with default settings.
     pub fn new(range: TimeRange, matchers: Vec<Matcher>) -> Self {
         Self {
@@ -88,6 +99,7 @@ impl SelectRequest {
             tenant: String::new(),
             slots: None,
             takes_infos: false,
+            covered: Arc::default(),
         }
     }
 
@@ -106,7 +118,13 @@ impl SelectRequest {
     /// [`ErrorKind::Invalid`] if a matcher or an enum value is invalid.
     pub fn from_proto(request: thanos::SeriesRequest) -> Result<Self, StoreError> {
         let partial_response = partial_response(request.partial_response_strategy, request.partial_response_disabled);
+        let mut covered = Covered::default();
+        for one in &request.farview_covered {
+            let labels = one.labels.as_ref().map(labels_from_proto).unwrap_or_default();
+            covered.0.entry(labels).or_default().add(TimeRange::new(one.min_time, one.max_time));
+        }
         Ok(Self {
+            covered: Arc::new(covered),
             range: TimeRange::new(request.min_time, request.max_time),
             matchers: matchers_from_proto(&request.matchers)?,
             max_resolution: request.max_resolution_window,
@@ -139,7 +157,15 @@ impl SelectRequest {
     pub fn to_proto(&self) -> thanos::SeriesRequest {
         let hints = self.hints.as_ref();
         let (mint, maxt) = times(self.range);
+        let covered = self.covered.0.iter().flat_map(|(labels, times)| {
+            times.iter().map(|range| thanos::FarviewCovered {
+                labels: Some(labels_to_proto(labels)),
+                min_time: range.mint,
+                max_time: range.maxt,
+            })
+        });
         thanos::SeriesRequest {
+            farview_covered: covered.collect(),
             min_time: mint,
             max_time: maxt,
             matchers: matchers_to_proto(&self.matchers),

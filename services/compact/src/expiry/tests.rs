@@ -23,7 +23,8 @@ struct History {
 
 impl History {
     fn new(raw: i64, five_minutes: i64, seed: u64) -> Self {
-        let retention = Retention::new(Periods { raw, five_minutes, one_hour: 0 }, Vec::new(), true).unwrap();
+        let retention =
+            Retention::new(Periods { raw, five_minutes, one_hour: 0, rollups: 0 }, Vec::new(), true).unwrap();
         let (rules, random) = (Rules { retention, ..Rules::default() }, StdRng::seed_from_u64(seed));
         Self { blocks: Vec::new(), uploaded: BTreeSet::new(), rules, last_id: 1_000_000, random }
     }

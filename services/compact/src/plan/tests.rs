@@ -156,7 +156,16 @@ fn a_block_whose_sources_are_in_another_one_is_replaced() {
 }
 
 fn merged(inputs: Vec<FetchedBlock>, number: u32) -> FetchedBlock {
-    result(&Plan { kind: Kind::Compact, labels: labels(&inputs[0].meta).clone(), resolution: 0, inputs }, number)
+    result(
+        &Plan {
+            kind: Kind::Compact,
+            labels: labels(&inputs[0].meta).clone(),
+            resolution: 0,
+            inputs,
+            task: Task::Plain,
+        },
+        number,
+    )
 }
 
 #[test]

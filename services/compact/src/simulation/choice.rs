@@ -37,7 +37,13 @@ impl Choice {
                 blocks.choose_multiple(&mut *random, count).map(|block| (*block).clone()).collect();
             inputs.sort_by_key(|block| (block.meta.min_time, block.meta.ulid));
             let labels = labels(&inputs[0].meta).clone();
-            plans.push(Plan { kind: Kind::Compact, labels, resolution: key.resolution, inputs });
+            plans.push(Plan {
+                kind: Kind::Compact,
+                labels,
+                resolution: key.resolution,
+                inputs,
+                task: crate::plan::Task::Plain,
+            });
         }
         plans
     }

@@ -10,6 +10,7 @@ use super::{Api, MAX_POINTS, Settings};
 use crate::evaluate::evaluated::{Details, Evaluated};
 use crate::evaluate::querier::ExplainSource;
 use crate::evaluate::query::{Query, When};
+use crate::evaluate::resolution;
 use crate::request::with_reservation;
 use axum::extract::State;
 use axum::response::Response;
@@ -31,22 +32,21 @@ fn required_time(params: &Params, name: &str) -> Result<i64, ApiError> {
     time(text).ok_or_else(|| ApiError::parameter(name, format_args!("cannot parse {text:?} to a valid timestamp")))
 }
 
-/// Parses `max_source_resolution`: a duration, or `auto` for a fifth of the step. Returns ms.
-fn max_resolution(params: &Params, default: i64, auto: Option<i64>) -> Result<i64, ApiError> {
-    match (params.get("max_source_resolution"), auto) {
-        (Some("auto"), Some(step)) => Ok(step / 5),
-        (Some("auto"), None) => Ok(default),
-        (Some(_), _) => Ok(params.duration("max_source_resolution")?.unwrap_or(default)),
-        (None, _) => Ok(default),
-    }
-}
-
 /// Returns the maximum resolution of a query, ms. `step` is 0 for an instant query.
 fn resolution_for(api: &Api, params: &Params, step: i64) -> Result<i64, ApiError> {
-    match step {
-        0 => max_resolution(params, api.settings.instant_resolution, None),
-        _ => max_resolution(params, if api.settings.auto_downsampling { step / 5 } else { 0 }, Some(step)),
-    }
+    let default = if step == 0 { api.settings.instant_resolution } else { 0 };
+    let is_auto = params.get("max_source_resolution").map_or(api.settings.auto_downsampling, |text| text == "auto");
+    Ok(match (is_auto, step) {
+        (false, _) => params.duration("max_source_resolution")?.unwrap_or(default),
+        // The evaluation reports an invalid query.
+        (true, 0) => {
+            match params.get("query").filter(|text| text.contains('[')).map(|text| api.engine.engine.parse(text)) {
+                Some(Ok(expr)) => resolution::for_instant(&expr).max(default),
+                _ => default,
+            }
+        }
+        (true, _) => step / 5,
+    })
 }
 
 /// Reports whether the service chooses the resolution.
@@ -86,9 +86,9 @@ async fn explain(api: &Api, params: &Params, (start, end, step): (i64, i64, i64)
     let engine = Arc::clone(&api.engine.engine);
     let query = required(params, "query")?.to_owned();
     let run = params.run(&api.settings, api.engine.budget())?;
-    let (distribution, leaves) =
-        (api.engine.distribution.clone(), api.engine.leaves(&run, resolution_for(api, params, step)?));
-    let plan = ExplainSource { distribution, leaves, runtime: tokio::runtime::Handle::current() };
+    let _cancel = run.cancelled.clone().drop_guard();
+    let plan =
+        ExplainSource(api.engine.source(&run, resolution_for(api, params, step)?, None, tracing::Span::current()));
     let explained = farview_host::spawn_blocking(move || engine.explain(&plan, &query, start, end, step)).await;
     let tree = explained.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
     Ok(response::local(&response::explanation(&tree)))

@@ -6,7 +6,7 @@ use crate::pushdown::leaves::Leaves;
 use crate::request::QueryRun;
 use crate::select::{BatchReceiver, Fanout};
 use farview_leaf::series::{select_request, source_error, source_series};
-use farview_model::Reservation;
+use farview_model::{Reservation, TimeRange, rollup};
 use farview_promql::distribute::{Distributable, Distributed};
 use farview_promql::divide::{Divisible, Division};
 use farview_promql::source::EmptySource;
@@ -49,7 +49,11 @@ impl Queryable for FanoutQueryable {
     fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError> {
         let _within = (self.runtime.enter(), self.span.enter());
         // Without deduplication, different sources of a series are copies or resolutions of the same replica.
-        let dedup = if self.run.replica_labels.is_empty() { DedupFunc::Fill } else { self.dedup };
+        let dedup = if self.run.replica_labels.is_empty() || select.func == rollup::FUNC {
+            DedupFunc::Fill
+        } else {
+            self.dedup
+        };
         let batches = self.fanout.select(&self.run, self.request(select)).map_err(source_error)?;
         Ok(Box::new(FanoutStream {
             run: Arc::clone(&self.run),
@@ -61,7 +65,11 @@ impl Queryable for FanoutQueryable {
     }
 
     fn distribute(&self, aggregation: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
-        let Some(distribution) = &self.distribution else { return Ok(None) };
+        let has_deleted = |select: &Select| !self.fanout.endpoints.deletions(&select.matchers, select.range).is_empty();
+        let Some(distribution) = self.distribution.as_ref().filter(|_| !aggregation.selects.iter().any(has_deleted))
+        else {
+            return Ok(None);
+        };
         let _within = (self.runtime.enter(), self.span.enter());
         distribution.distribute(&self.fanout, &self.run, aggregation, self.max_resolution).map_err(source_error)
     }
@@ -74,27 +82,32 @@ impl Queryable for FanoutQueryable {
         let _within = (self.runtime.enter(), self.span.enter());
         self.leaves.divide(divisible).map_err(source_error)
     }
+
+    fn rollups(&self) -> Option<TimeRange> {
+        let is_allowed = self.max_resolution >= rollup::WINDOW && self.shard.is_none();
+        is_allowed.then(|| self.fanout.endpoints.rollups()).flatten()
+    }
 }
 
-/// A data source for `/query_explain`. It has no data, but returns where aggregations would be evaluated.
-pub(crate) struct ExplainSource {
-    pub(crate) distribution: Option<Distribution>,
-    pub(crate) leaves: Arc<Leaves>,
-    pub(crate) runtime: Handle,
-}
+/// A data source for `/query_explain`. It has only roll-ups, and returns where aggregations would be evaluated.
+pub(crate) struct ExplainSource(pub(crate) FanoutQueryable);
 
 impl Queryable for ExplainSource {
     fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError> {
-        EmptySource.select(select)
+        if select.func == rollup::FUNC { self.0.select(select) } else { EmptySource.select(select) }
     }
 
     fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {
-        let _within = self.runtime.enter();
-        Ok(self.leaves.explain(divisible))
+        let _within = self.0.runtime.enter();
+        Ok(self.0.leaves.explain(divisible))
     }
 
     fn distribute(&self, aggregation: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
-        Ok(self.distribution.as_ref().and_then(|all| all.explain(&self.leaves.fanout, &self.leaves.run, aggregation)))
+        Ok(self.0.distribution.as_ref().and_then(|all| all.explain(&self.0.fanout, &self.0.run, aggregation)))
+    }
+
+    fn rollups(&self) -> Option<TimeRange> {
+        self.0.rollups()
     }
 }
 

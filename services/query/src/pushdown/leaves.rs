@@ -172,6 +172,9 @@ impl Leaves {
             if select.matchers.iter().any(|matcher| self.fanout.selector_labels.get(matcher.name()).is_some()) {
                 return Err("a selector has a label of --selector-label");
             }
+            if !self.fanout.endpoints.deletions(&select.matchers, select.range).is_empty() {
+                return Err("series are being deleted");
+            }
             let matching =
                 self.fanout.endpoints.matching(&self.run.criteria(select.range, &select.matchers, Api::Store));
             if !matching.missing.is_empty() {

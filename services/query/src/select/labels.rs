@@ -20,8 +20,8 @@ async fn ask(to: Target<'_>, mut request: LabelsRequest) -> Result<LabelsAnswer,
 }
 
 impl Fanout {
-    /// Returns the names of labels, or the values of one label, from all endpoints, sorted and without duplicates.
-    pub(crate) async fn labels(
+    /// Like [`Fanout::labels`], including the series that are being deleted.
+    pub(super) async fn all_labels(
         &self,
         run: &Arc<QueryRun>,
         mut request: LabelsRequest,

@@ -188,7 +188,13 @@ impl MergeTask {
             }
             chunks += series.iter().map(|one| one.chunks.len() as u64).sum::<u64>();
             let Merger { fanout, run, request, .. } = &self.merger;
-            if series.is_empty() && !request.skip_chunks && request.limit == 0 && run.is_complete() {
+            if series.is_empty()
+                && !request.skip_chunks
+                && request.limit == 0
+                && request.covered.is_empty()
+                && !request.is_for_rollups()
+                && run.is_complete()
+            {
                 fanout.sizes.record(&request.matchers, request.range, chunks);
             }
             let held = run.budget.reserve(size_bytes(&series))?;

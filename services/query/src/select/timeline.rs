@@ -25,6 +25,9 @@ impl Fanout {
         request.selectors.retain_mut(|matchers| take_matchers(&self.selector_labels, matchers));
         let mut endpoints = BTreeMap::new();
         for matchers in &request.selectors {
+            if !self.endpoints.deletions(matchers, request.range).is_empty() {
+                return Err("series are being deleted");
+            }
             let matching = self.endpoints.matching(&run.criteria(request.range, matchers, Api::Store));
             if !matching.missing.is_empty() || matching.known == 0 {
                 return Err("an expected endpoint is missing");

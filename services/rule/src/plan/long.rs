@@ -65,7 +65,11 @@ impl Long {
             Some((_, kept)) => kept,
             None => {
                 let kept = match self.piece(client, function, middle, Some(HOUR)).await {
-                    Err(Unusable::Separately) => self.piece(client, function, middle, None).await?,
+                    Err(Unusable::Separately) => match self.piece(client, function, middle, Some(0)).await {
+                        // Raw data have expired.
+                        Err(Unusable::Separately) => self.piece(client, function, middle, None).await?,
+                        raw => raw?,
+                    },
                     other => other?,
                 };
                 Arc::clone(&total.middle.insert((middle, Arc::new(kept))).1)

@@ -54,18 +54,22 @@ pub(super) async fn read_block(
     // The semaphore is never closed.
     let opening = Arc::clone(&request.opening).acquire_owned().await.ok();
     let mut output = Output { batches, last: None, after: None, opening };
+    let range = match request.select.covered.is_empty() {
+        true => request.range,
+        false => request.select.covered.needed(block.external.labels(), request.range.intersect(block.range)),
+    };
     // The state of a read takes much memory, so it is allocated only while the block is read.
-    let mut result = Box::pin(read_batches(&block, &matchers, &request, request.range, &mut output)).await;
+    let mut result = Box::pin(read_batches(&block, &matchers, &request, range, &mut output)).await;
     if matches!(result, Err(ReadError::Misplaced)) {
         output.after = output.last.take();
-        result = Box::pin(read_batches(&block, &matchers, &request, request.range, &mut output)).await;
+        result = Box::pin(read_batches(&block, &matchers, &request, range, &mut output)).await;
     }
     if result.as_ref().is_err_and(ReadError::is_deleted)
         && let Some(next) = request.successors.of(&block).await
     {
         tracing::info!(block = %block.id, successor = %next.id, "the block was deleted while it was read, continuing with its successor");
         output.after = output.last.take();
-        let range = request.range.intersect(block.range);
+        let range = range.intersect(block.range);
         result = Box::pin(read_batches(&next, &matchers, &request, range, &mut output)).await;
     }
     match result {

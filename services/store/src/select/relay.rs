@@ -8,7 +8,7 @@ use crate::metrics::RequestMetrics;
 use crate::read::chunks::Batch;
 use farview_model::{ErrorKind, Reservation};
 use farview_proto::hintspb;
-use farview_series::Merge;
+use farview_series::{ChunkSeries, Merge};
 use farview_storeapi::{AnswerWriter, Frame, Notice, Stop, StoreError, times};
 use prost::Message;
 use prost_types::Any;
@@ -34,6 +34,9 @@ pub(super) struct Relay {
     pub(super) inputs: Vec<Input>,
     pub(super) missing: Vec<String>,
     pub(super) coarser: Option<Notice>,
+    pub(super) expired: Option<String>,
+    /// The series that describe roll-ups. They are the last input of the merge.
+    pub(super) markers: Vec<ChunkSeries>,
     pub(super) request: Arc<Request>,
     pub(super) metrics: RequestMetrics,
     pub(super) answer: AnswerWriter,
@@ -81,8 +84,11 @@ impl Relay {
         if let Some(notice) = self.coarser.take().filter(|_| self.request.select.takes_infos) {
             self.answer.frame(Frame::Warning(notice.to_string())).await?;
         }
+        if let Some(frame) = self.expired.take().and_then(|text| self.request.select.remark(text)) {
+            self.answer.frame(frame).await?;
+        }
         let batch = self.request.select.batch_size.max(1);
-        let mut merge = Merge::new(self.inputs.len());
+        let mut merge = Merge::new(self.inputs.len() + usize::from(!self.markers.is_empty()));
         let (mut ready, mut bytes) = (Vec::new(), 0);
         while !merge.is_done() {
             for input in merge.needs().to_vec() {
@@ -104,7 +110,15 @@ impl Relay {
 
     /// Passes the next batch of a block to the merge, but stops waiting when the client disconnects.
     async fn feed(&mut self, merge: &mut Merge, input: usize) -> Result<(), Stop> {
-        let Input { block, batches, held } = &mut self.inputs[input];
+        let Some(Input { block, batches, held }) = self.inputs.get_mut(input) else {
+            match std::mem::take(&mut self.markers) {
+                markers if markers.is_empty() => merge.finish(input),
+                markers => merge
+                    .feed(input, markers)
+                    .map_err(|error| StoreError::new(ErrorKind::Internal, error.to_string()))?,
+            }
+            return Ok(());
+        };
         let batch = tokio::select! {
             biased;
             () = self.answer.closed() => return Err(Stop::ClientDone),

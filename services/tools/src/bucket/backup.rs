@@ -1,4 +1,4 @@
-//! `backup` and `restore`: copy the blocks and journals of a bucket to another one, while the services keep running.
+//! `backup` and `restore`: copy the blocks, roll-ups and journals of a bucket to another one, while the services keep running.
 //!
 //! The catalog of a journal is listed first, then its logs, and the blocks last. So each log of the copied catalog has at least the segments
 //! that it had then, and each cut that is done has its blocks. Snapshots are left out, because they may be newer than the logs.
@@ -6,7 +6,9 @@
 use super::{BucketFlags, create, fetch, metrics};
 use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::{FetchedBlock, copy, delete, is_tombstone};
+use farview_block::deletions::{self, OPEN};
+use farview_block::lineage::is_live;
+use farview_block::{BlockId, FetchedBlock, copy, delete, rollups};
 use farview_bootstrap::{Tool, progress};
 use farview_config::{Error, Flags, PairSpec, PathOrContent};
 use farview_objstore::{Bucket, BucketConfig, Purpose};
@@ -20,6 +22,8 @@ pub(super) const JOURNALS: &str = "farview/journal";
 const MAX_OBJECT_BYTES: u64 = 512 << 20;
 const CONCURRENT_OBJECTS: usize = 8;
 const CONCURRENT_BLOCKS: usize = 2;
+/// Maximum number of listings of the journals, if their members delete segments during the copy.
+const MAX_LISTINGS: usize = 3;
 
 /// `--objstore-backup.config`
 #[derive(Debug)]
@@ -52,7 +56,8 @@ pub(crate) struct Backup {
 
 impl Flags for Backup {
     const SERVICE: &'static str = "tools-bucket-backup";
-    const ABOUT: &'static str = "Copies all blocks and journals to a backup. A later run copies only what is new.";
+    const ABOUT: &'static str =
+        "Copies all blocks, roll-ups and journals to a backup. A later run copies only what is new.";
 
     fn validate(&self) -> Result<(), Error> {
         self.buckets.validate()
@@ -62,7 +67,7 @@ impl Flags for Backup {
 impl Flags for Restore {
     const SERVICE: &'static str = "tools-bucket-restore";
     const ABOUT: &'static str =
-        "Copies all blocks and journals from a backup to the bucket. Receivers and rulers must be stopped.";
+        "Copies all blocks, roll-ups and journals from a backup to the bucket. Receivers and rulers must be stopped.";
 
     fn validate(&self) -> Result<(), Error> {
         self.bucket.validate().and(self.backup.require("backup"))
@@ -83,15 +88,27 @@ impl AsRef<LogFlags> for Restore {
 
 impl Tool for Backup {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
-        copy_all(&self.buckets.bucket.open()?, &create(&self.buckets.backup)?, self.delete, out).await
+        copy_all(
+            &self.buckets.bucket.open()?,
+            &create(&self.buckets.backup)?,
+            Direction::Backup { deletes: self.delete },
+            out,
+        )
+        .await
     }
 }
 
 impl Tool for Restore {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
         let backup = BucketConfig::read_required(&self.backup)?.open(metrics())?.purpose(Purpose::Tools);
-        copy_all(&backup, &self.bucket.create()?, false, out).await
+        copy_all(&backup, &self.bucket.create()?, Direction::Restore, out).await
     }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Direction {
+    Backup { deletes: bool },
+    Restore,
 }
 
 /// The keys of the entries and segments of a journal.
@@ -119,53 +136,83 @@ async fn journals(bucket: &Bucket) -> anyhow::Result<BTreeMap<String, Journal>> 
     Ok(all)
 }
 
-/// Copies an object, unless it has been deleted meanwhile.
-async fn copy_object(from: &Bucket, to: &Bucket, key: &str) -> anyhow::Result<()> {
+/// Copies an object. Returns `false` if it has been deleted meanwhile.
+async fn copy_object(from: &Bucket, to: &Bucket, key: &str) -> anyhow::Result<bool> {
     match from.get(key, MAX_OBJECT_BYTES).await {
-        Err(error) if error.is_not_found() => Ok(()),
-        content => Ok(to.put(key, content?).await?),
+        Err(error) if error.is_not_found() => Ok(false),
+        content => Ok(to.put(key, content?).await.map(|()| true)?),
     }
 }
 
-/// Fails unless the catalog in `to` is the beginning of that in `from`. Entries of two histories must never be mixed.
-async fn check_history(from: (&Bucket, &Journal), to: (&Bucket, &Journal), folder: &str) -> anyhow::Result<()> {
-    let is_behind = to.1.catalog.last() <= from.1.catalog.last();
-    let mut is_same = is_behind;
-    for key in from.1.catalog.intersection(&to.1.catalog).last().into_iter().filter(|_| is_behind) {
-        is_same = from.0.get(key, MAX_OBJECT_BYTES).await? == to.0.get(key, MAX_OBJECT_BYTES).await?;
-    }
+/// Returns whether the catalog in `to` is known to be the beginning of that in `from`. Entries of two histories must never be mixed.
+///
+/// # Errors
+/// If it belongs to another history, or may do so and is not a backup.
+async fn continues(
+    from: (&Bucket, &Journal),
+    to: (&Bucket, &Journal),
+    folder: &str,
+    direction: Direction,
+) -> anyhow::Result<bool> {
+    let common = from.1.catalog.intersection(&to.1.catalog).last();
+    let may_copy = match common {
+        _ if to.1.catalog.last() > from.1.catalog.last() => false,
+        Some(key) => from.0.get(key, MAX_OBJECT_BYTES).await? == to.0.get(key, MAX_OBJECT_BYTES).await?,
+        // The members delete old entries.
+        None => to.1.catalog.is_empty() || direction != Direction::Restore,
+    };
     ensure!(
-        is_same,
+        may_copy,
         "{} already has another or a newer journal in {folder}; stop its members and remove it, or use an empty bucket",
         to.0.name()
     );
-    Ok(())
+    Ok(common.is_some())
 }
 
-async fn copy_all(from: &Bucket, to: &Bucket, deletes: bool, out: &mut dyn Write) -> anyhow::Result<bool> {
+/// What remains to be done for the journals when their segments have been copied.
+#[derive(Default)]
+struct Rest {
+    journals: usize,
+    segments: usize,
+    entries: Vec<String>,
+    obsolete: Vec<String>,
+}
+
+/// Copies the segments of all journals. Returns `None` if one has been deleted meanwhile, so that the listed catalog is out of date.
+async fn copy_segments(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<Option<Rest>> {
     let (sources, mut targets) = (journals(from).await?, journals(to).await?);
-    let (mut segments, mut entries, mut obsolete) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut segments, mut rest) = (Vec::new(), Rest { journals: sources.len(), ..Rest::default() });
     for (folder, source) in &sources {
         let target = targets.remove(folder).unwrap_or_default();
-        check_history((from, source), (to, &target), folder).await?;
-        segments.extend(source.logs.difference(&target.logs).cloned());
-        entries.extend(source.catalog.difference(&target.catalog).cloned());
-        obsolete
+        let is_same = continues((from, source), (to, &target), folder, direction).await?;
+        segments.extend(source.logs.iter().filter(|key| !is_same || !target.logs.contains(*key)).cloned());
+        rest.entries.extend(source.catalog.difference(&target.catalog).cloned());
+        rest.obsolete
             .extend(target.logs.difference(&source.logs).chain(target.catalog.difference(&source.catalog)).cloned());
     }
     let bar = progress::bar(segments.len(), "journals");
     let copies = stream::iter(&segments).map(|key| copy_object(from, to, key)).buffered(CONCURRENT_OBJECTS);
-    copies.inspect(|_| bar.inc(1)).try_collect::<()>().await?;
+    let copied: Vec<bool> = copies.inspect(|_| bar.inc(1)).try_collect().await?;
     bar.finish_and_clear();
+    Ok((!copied.contains(&false)).then_some(Rest { segments: segments.len(), ..rest }))
+}
 
-    let (found, existing) = (fetch(from).await?, farview_block::list(to).await?);
-    ensure!(!found.blocks.is_empty() || !sources.is_empty(), "{} has no blocks and no journal", from.name());
-    let is_live = |block: &&FetchedBlock| block.objects.deletion_mark.is_none() && !is_tombstone(&block.meta);
-    let live: Vec<&FetchedBlock> = found.blocks.values().filter(is_live).collect();
-    let is_new =
-        |block: &&&FetchedBlock| existing.blocks.get(&block.meta.ulid).is_none_or(|objects| objects.meta.is_none());
-    let new: Vec<&FetchedBlock> = live.iter().filter(is_new).copied().collect();
-    let bar = progress::bar(new.len(), "blocks");
+/// The result of copying blocks.
+struct Copied {
+    /// The number of all blocks, including those that are marked for deletion.
+    listed: usize,
+    unreadable: usize,
+    /// The blocks of the target that the source does not have.
+    surplus: Vec<BlockId>,
+}
+
+/// Copies the blocks that the target lacks. `name` is their name in the output.
+async fn copy_blocks(from: &Bucket, to: &Bucket, name: &'static str, out: &mut dyn Write) -> anyhow::Result<Copied> {
+    let (found, mut existing) = (fetch(from).await?, farview_block::list(to).await?.blocks);
+    let live: Vec<&FetchedBlock> = found.blocks.values().filter(|block| is_live(block)).collect();
+    let is_new = |block: &&FetchedBlock| existing.remove(&block.meta.ulid).is_none_or(|objects| objects.meta.is_none());
+    let new: Vec<&FetchedBlock> = live.iter().copied().filter(is_new).collect();
+    let bar = progress::bar(new.len(), name);
     let copy =
         async |block: &&FetchedBlock| copy(from, to, block).await.with_context(|| format!("block {}", block.meta.ulid));
     stream::iter(&new)
@@ -175,26 +222,95 @@ async fn copy_all(from: &Bucket, to: &Bucket, deletes: bool, out: &mut dyn Write
         .try_collect::<()>()
         .await?;
     bar.finish_and_clear();
-    let unreadable = found.corrupt.len() + found.failed.len();
+    let (bytes, kept) = (new.iter().map(|block| block.objects.size()).sum::<u64>(), live.len() - new.len());
+    writeln!(out, "{name}: {} copied with {bytes} bytes, {kept} already there", new.len())?;
+    Ok(Copied {
+        listed: found.blocks.len(),
+        unreadable: found.corrupt.len() + found.failed.len(),
+        surplus: existing.into_keys().collect(),
+    })
+}
 
+/// Copies the open requests to delete series. A backup loses those that have been cancelled or finished.
+async fn copy_deletions(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<()> {
+    let (open, known) = (deletions::read(from, OPEN, &[]).await?, deletions::read(to, OPEN, &[]).await?);
+    for request in open.iter().filter(|request| !known.contains(request)) {
+        request.write(to).await?;
+    }
+    for request in known.iter().filter(|request| direction != Direction::Restore && !open.contains(request)) {
+        request.remove(to).await?;
+    }
+    Ok(())
+}
+
+async fn copy_all(from: &Bucket, to: &Bucket, direction: Direction, out: &mut dyn Write) -> anyhow::Result<bool> {
+    let mut rest = None;
+    for _ in 0..MAX_LISTINGS {
+        if rest.is_none() {
+            rest = copy_segments(from, to, direction).await?;
+        }
+    }
+    let rest = rest.context("segments of a journal were deleted while they were copied; run the command again")?;
+    let (blocks, to_rollups) = (copy_blocks(from, to, "blocks", out).await?, to.within(rollups::FOLDER));
+    let rollups = copy_blocks(&from.within(rollups::FOLDER), &to_rollups, "roll-ups", out).await?;
+    ensure!(blocks.listed + rollups.listed + rest.journals > 0, "{} has no blocks and no journal", from.name());
+    copy_deletions(from, to, direction).await?;
     // The catalog comes last, so that an interrupted run leaves a journal that has everything it refers to.
-    for key in &entries {
+    for key in &rest.entries {
         copy_object(from, to, key).await?;
     }
-    for key in &obsolete {
+    writeln!(out, "journals: {}, with {} new objects", rest.journals, rest.segments + rest.entries.len())?;
+    let unreadable = blocks.unreadable + rollups.unreadable;
+    if unreadable > 0 {
+        // The old segments may have the only readable copy of their samples.
+        writeln!(out, "blocks that are left out because they cannot be read: {unreadable}")?;
+        return Ok(false);
+    }
+    for key in &rest.obsolete {
         to.delete(key).await?;
     }
-    let (bytes, kept) = (new.iter().map(|block| block.objects.size()).sum::<u64>(), live.len() - new.len());
-    writeln!(out, "blocks: {} copied with {bytes} bytes, {kept} already there", new.len())?;
-    writeln!(out, "journals: {}, with {} new objects", sources.len(), segments.len() + entries.len())?;
-    if unreadable > 0 {
-        writeln!(out, "blocks that are left out because they cannot be read: {unreadable}")?;
-    } else if deletes {
-        let live: BTreeSet<_> = live.iter().map(|block| block.meta.ulid).collect();
-        for id in existing.blocks.keys().filter(|id| !live.contains(id)) {
-            delete(to, *id).await?;
+    if direction == (Direction::Backup { deletes: true }) {
+        for (bucket, id) in
+            blocks.surplus.iter().map(|id| (to, id)).chain(rollups.surplus.iter().map(|id| (&to_rollups, id)))
+        {
+            delete(bucket, *id).await?;
             writeln!(out, "{id}: deleted from the backup")?;
         }
     }
-    Ok(unreadable == 0)
+    Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const BACKUP: Direction = Direction::Backup { deletes: false };
+
+    /// Returns a bucket with a journal. Each object contains `text`.
+    async fn journal(dir: &tempfile::TempDir, keys: &[&str], text: &'static str) -> Bucket {
+        let bucket = BucketConfig::folder(dir.path()).open(metrics()).unwrap();
+        for key in keys {
+            bucket.put(&format!("{JOURNALS}/j/{key}"), text.into()).await.unwrap();
+        }
+        bucket
+    }
+
+    #[tokio::test]
+    async fn journals_without_a_common_entry_are_not_mixed() {
+        let (dirs, shared) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), "logs/0000000001/0000000001");
+        let from = journal(&dirs[0], &["catalog/0000000009", shared], "new").await;
+        let to = journal(&dirs[1], &["catalog/0000000002", shared, "logs/0000000002/0000000001"], "old").await;
+        let refusal = copy_all(&from, &to, Direction::Restore, &mut Vec::new()).await.unwrap_err();
+        assert!(refusal.to_string().contains("already has another"), "{refusal}");
+
+        // A block that cannot be read may have the samples of the old segments.
+        let broken = format!("{}/meta.json", BlockId::generate());
+        from.put(&broken, "{".into()).await.unwrap();
+        assert!(!copy_all(&from, &to, BACKUP, &mut Vec::new()).await.unwrap());
+        assert_eq!(to.list(JOURNALS).await.unwrap().len(), 4);
+        from.delete(&broken).await.unwrap();
+        assert!(copy_all(&from, &to, BACKUP, &mut Vec::new()).await.unwrap());
+        assert_eq!(to.list(JOURNALS).await.unwrap().len(), 2);
+        assert_eq!(to.get(&format!("{JOURNALS}/j/{shared}"), 10).await.unwrap(), "new");
+    }
 }

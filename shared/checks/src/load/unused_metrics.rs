@@ -18,7 +18,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         let finding = Finding::new(Advice,
             format!("No query and no rule has used these metrics for 30 days: {}.", names.join(", ")),
             format!("They have {series} series, {share} % of all, and take this share of memory and storage."),
-            format!("Drop them in Prometheus: `metric_relabel_configs: [{{source_labels: [__name__], regex: {:?}, action: drop}}]`.", names.join("|")));
+            format!("Drop them in Prometheus: `metric_relabel_configs: [{{source_labels: [__name__], regex: {0:?}, action: drop}}]`. Or keep them for a shorter time, with an entry in --retention.config-file of the compactor: `- {{series: '{{__name__=~{0:?}}}', raw: 30d, 5m: 30d, 1h: 30d, rollups: 30d}}`.", names.join("|")));
         Some(finding.at(service).since(installation.now - 30 * DAY))
     });
     findings.collect()

@@ -33,7 +33,7 @@ pub enum Rights {
 impl Bucket {
     /// Returns the facts that need no request.
     pub fn facts(&self) -> facts::Bucket {
-        let (name, prefix) = (self.shared.name.clone(), self.shared.prefix.clone());
+        let (name, prefix) = (self.shared.name.clone(), self.prefix.to_string());
         facts::Bucket { name, prefix, clock_ahead: self.clock.ahead(), ..facts::Bucket::default() }
     }
 

@@ -25,11 +25,11 @@ impl Bucket {
         folder: &str,
         mut goes_on: impl FnMut(&str) -> bool,
     ) -> Result<Vec<Object>, BucketError> {
-        let whole = match (self.shared.prefix.as_str(), folder) {
+        let whole = match (&*self.prefix, folder) {
             ("", "") => None,
             _ => Some(self.key(folder)?),
         };
-        let strip = if self.shared.prefix.is_empty() { 0 } else { self.shared.prefix.len() + 1 };
+        let strip = if self.prefix.is_empty() { 0 } else { self.prefix.len() + 1 };
         self.counted("iter", async {
             let (mut found, mut objects) = (self.shared.store.list(whole.as_ref()), Vec::new());
             while let Some(meta) = found.try_next().await.map_err(|error| self.error("list", folder, error))? {
@@ -58,7 +58,7 @@ impl Bucket {
     /// # Errors
     /// [`BucketError`] if the bucket cannot be listed completely.
     pub async fn folders(&self) -> Result<Vec<String>, BucketError> {
-        let prefix = (!self.shared.prefix.is_empty()).then(|| self.key("")).transpose()?;
+        let prefix = (!self.prefix.is_empty()).then(|| self.key("")).transpose()?;
         self.counted("iter", async {
             let found = self.shared.store.list_with_delimiter(prefix.as_ref()).await;
             let found = found.map_err(|error| self.error("list", "", error))?;

@@ -16,7 +16,7 @@ impl Bucket {
         &self,
         before: impl Fn(&str) -> Option<i64> + Send + 'static,
     ) -> Result<usize, BucketError> {
-        let Some(root) = self.shared.store.folder.as_ref().map(|folder| folder.join(&self.shared.prefix)) else {
+        let Some(root) = self.shared.store.folder.as_ref().map(|folder| folder.join(&*self.prefix)) else {
             return Ok(0);
         };
         let sweep_all = move || {

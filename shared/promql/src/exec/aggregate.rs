@@ -18,6 +18,7 @@ mod distributed;
 mod fold;
 mod offer;
 mod parts;
+mod rollup;
 mod values;
 
 /// The groups of an aggregation, numbered in order of first appearance. The key of every series is written to a reused

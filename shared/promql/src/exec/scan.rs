@@ -103,7 +103,7 @@ impl RangeWork {
     }
 }
 
-fn check_counter_name(run: &Run<'_>, span: Span, labels: &Labels) {
+pub(super) fn check_counter_name(run: &Run<'_>, span: Span, labels: &Labels) {
     let name = labels.metric_name();
     if run.options().type_and_unit_labels {
         let kind = labels.get("__type__").unwrap_or("");

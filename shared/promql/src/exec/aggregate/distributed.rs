@@ -3,9 +3,9 @@
 //! [`parts`] combines results for different parts of the data. The source must guarantee that no series belongs to two
 //! parts. If any result cannot be used, in particular after a warning, all steps are evaluated locally.
 
-use super::build_here;
 use super::offer::{self, Offer};
 use super::parts::{self, Merge, Plan, Rewritten};
+use super::{build_here, rollup};
 use crate::annotations::Severity;
 use crate::answer::Series;
 use crate::ast::*;
@@ -47,6 +47,12 @@ pub(super) fn build<'a>(
         }
         Division { segments: vec![Segment { steps: 0..grid.count, leaves: Ok(distributed) }], max_series: 0 }
     } else {
+        if let Some(op) = rollup::build(run, aggregate, grid)? {
+            return Ok(Some(op));
+        }
+        if rollup::is_within(run, &aggregate.expr, grid) {
+            return locally("an aggregation within it may use roll-ups");
+        }
         if let Some(reason) = obstacle_to_leaves(run, expr) {
             return locally(reason);
         }

@@ -41,7 +41,9 @@ impl<B: Scratch> SymbolTable<B> {
         Ok(self.len() - 1)
     }
 
-    pub(super) fn len(&self) -> u32 {
+    /// Returns the number of symbols.
+    #[allow(clippy::len_without_is_empty, reason = "an index always has symbols")]
+    pub fn len(&self) -> u32 {
         (self.places.size() / 8) as u32
     }
 
@@ -52,13 +54,24 @@ impl<B: Scratch> SymbolTable<B> {
         self.content.bytes_at(start, end - start)
     }
 
+    /// Returns the symbol at a position below [`SymbolTable::len`].
+    ///
+    /// # Errors
+    /// If a buffer fails.
+    pub fn get(&self, number: u32) -> io::Result<String> {
+        Ok(String::from_utf8_lossy(without_prefix(&self.encoded(number)?)).into_owned())
+    }
+
     /// Returns a symbol for an error message.
     pub(super) fn text(&self, number: u32) -> String {
-        String::from_utf8_lossy(without_prefix(&self.encoded(number).unwrap_or_default())).into_owned()
+        self.get(number).unwrap_or_default()
     }
 
     /// Returns the position of a symbol.
-    pub(super) fn find(&self, text: &str) -> Result<u32, IndexWriteError> {
+    ///
+    /// # Errors
+    /// [`IndexWriteError::UnknownSymbol`] if the table lacks it.
+    pub fn find(&self, text: &str) -> Result<u32, IndexWriteError> {
         let (mut from, mut to) = (0, self.len());
         while from < to {
             let middle = from + (to - from) / 2;

@@ -1,0 +1,154 @@
+//! Tests the deletion of series.
+
+use super::*;
+use crate::moving::tools;
+use farview_integration::process::http;
+use farview_model::{Labels, Series};
+use farview_testkit::poll;
+
+const SECRET: &str = "jane@example.com";
+const LOGINS: &str = "sum by (user) (count_over_time(logins[1h]))";
+
+/// Creates a site that also has the metric `logins` for two users.
+fn with_logins() -> Site {
+    let site = Site::new();
+    let login = |user| {
+        let timestamps: Vec<i64> = (DAYS.mint..DAYS.maxt).step_by(MINUTE as usize).collect();
+        let labels = Labels::from_pairs([("__name__", "logins"), ("pod", "login"), ("user", user)]);
+        Series { labels, values: vec![1.0; timestamps.len()], timestamps, ..Series::default() }
+    };
+    for replica in 0..2 {
+        let series = MESH.series(replica, DAYS).chain([login(SECRET), login("bob")]);
+        farview_workload::blocks::write_series(
+            &site.bucket,
+            &[("cluster", "east"), ("replica", &replica.to_string())],
+            DAYS,
+            series,
+        )
+        .unwrap();
+    }
+    site
+}
+
+async fn delete_series(site: &Site, args: &[&str]) -> String {
+    let (is_done, said) = tools(&site.bucket, &[&["bucket", "delete-series"], args].concat()).await;
+    assert!(is_done, "{said}");
+    said
+}
+
+/// Returns the number of different answers that contain the secret.
+async fn sightings(query: &Farview) -> usize {
+    let mut answers = Vec::new();
+    for resolution in ["0s", "5m"] {
+        answers.extend([
+            ask(query, LOGINS, DAYS.maxt, resolution).await,
+            ask(query, "sum by (user) (logins)", DAYS.maxt, resolution).await,
+        ]);
+    }
+    answers.push(query.get("/api/v1/series", &[("match[]", "logins")]).await.unwrap());
+    answers.push(query.get("/api/v1/label/user/values", &[]).await.unwrap());
+    let texts: Vec<String> = answers.iter().map(|answer| answer.json.to_string()).collect();
+    assert!(texts.iter().all(|text| text.contains("bob")), "{texts:?}");
+    texts.iter().filter(|text| text.contains(SECRET)).count()
+}
+
+async fn wait_for_sightings(query: &Farview, count: usize) {
+    let check = async || {
+        Some(sightings(query).await).filter(|found| *found != count).map_or(Ok(()), |found| Err(found.to_string()))
+    };
+    poll("the answers have changed", check).await.unwrap();
+}
+
+/// Returns the files that contain the secret.
+fn traces(folder: &Path) -> Vec<PathBuf> {
+    let trace = |path: PathBuf| match std::fs::read(&path) {
+        Ok(bytes) => Vec::from_iter(bytes.windows(SECRET.len()).any(|part| part == SECRET.as_bytes()).then_some(path)),
+        Err(_) => traces(&path),
+    };
+    std::fs::read_dir(folder).unwrap().flat_map(|entry| trace(entry.unwrap().path())).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deleted_series_are_hidden_at_once_and_leave_no_trace_in_the_bucket() {
+    let site = with_logins();
+    site.compact(&[]).await;
+    let [_store, query] = site.serve(&[]).await;
+    assert_eq!(sightings(&query).await, 6);
+    let (traffic, selector) =
+        (points(&ask(&query, TRAFFIC, DAYS.maxt, "auto").await), format!("--match={{user='{SECRET}'}}"));
+
+    let said = delete_series(&site, &[&selector]).await;
+    wait_for_sightings(&query, 0).await;
+    assert!(!site.compact(&[]).await.contains("created"), "blocks are not changed during the grace period");
+    assert!(delete_series(&site, &[]).await.contains("it can be cancelled until"));
+    delete_series(&site, &[&format!("--cancel={}", &said[..26])]).await;
+    wait_for_sightings(&query, 6).await;
+
+    let said = delete_series(&site, &[&selector, "--grace=0s", "--max-time=-1d"]).await;
+    let (is_done, refusal) =
+        tools(&site.bucket, &["bucket", "delete-series", &format!("--cancel={}", &said[..26])]).await;
+    assert!(!is_done && refusal.contains("cannot be cancelled"), "{refusal}");
+    let mut log = site.compact(&[]).await;
+    let status = delete_series(&site, &[]).await;
+    assert!(
+        status.contains("old blocks that it deletes after --delete-delay: 5") && !status.contains("has to search"),
+        "{status}"
+    );
+    log += &site.compact(&["--delete-delay=0s"]).await;
+    let status = delete_series(&site, &[]).await;
+    assert!(status.contains(": finished at ") && status.contains("the disk of a Prometheus server"), "{status}");
+    assert!(!log.contains(SECRET) && !status.contains(SECRET));
+    assert_eq!(traces(&site.bucket), [] as [PathBuf; 0]);
+
+    let [_store, query] = site.serve(&[]).await;
+    assert_eq!(sightings(&query).await, 0);
+    let after = ask(&query, TRAFFIC, DAYS.maxt, "auto").await;
+    assert!(uses_rollups(&after) && points(&after) == traffic);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_admin_api_deletes_some_hours_of_a_pod_also_from_the_totals() {
+    let site = with_logins();
+    site.compact(&[]).await;
+    let [_store, query] = site.serve(&[]).await;
+    let (from, to) = ((START + 10 * HOUR) / 1_000, (START + 20 * HOUR) / 1_000 - 1);
+    let form = format!("match[]={{pod='login',user='bob'}}&start={from}&end={to}");
+    for (flag, status) in [("--no-web.enable-admin-api", 403), ("--web.enable-admin-api", 204)] {
+        let flags = [
+            site.bucket_flag(),
+            format!("--data-dir={}", site.dir.path().display()),
+            "--farview.deletion-grace=0s".to_owned(),
+        ];
+        let compactor = start(
+            site.dir.path(),
+            "compact",
+            &[&flags[..], &[flag, "--wait", "--wait-interval=1h"].map(str::to_owned)].concat(),
+        )
+        .await;
+        let response = http().post(format!("{}/api/v1/admin/tsdb/delete_series", compactor.url())).body(form.clone());
+        assert_eq!(response.send().await.unwrap().status(), status);
+    }
+    // The windows at the borders of the time range differ between the resolutions.
+    let is_right = |answer: &Answer| {
+        let all: Vec<_> =
+            points(answer).into_values().flatten().filter(|(time, _)| ![from, to + 1].contains(time)).collect();
+        all.len() > 80 && all.into_iter().all(|(time, sum)| sum == if (from..to).contains(&time) { 1.0 } else { 2.0 })
+    };
+    let check = async || {
+        Some(ask(&query, "sum(logins)", DAYS.maxt, "5m").await)
+            .filter(|answer| !is_right(answer))
+            .map_or(Ok(()), |answer| Err(format!("{answer:?}")))
+    };
+    poll("the hours are hidden", check).await.unwrap();
+    assert!(is_right(&ask(&query, "sum(logins)", DAYS.maxt, "0s").await));
+    assert_eq!(sightings(&query).await, 6, "the series has samples at other times");
+
+    site.compact(&["--delete-delay=0s", "--farview.claim-timeout=1s"]).await;
+    assert!(delete_series(&site, &[]).await.contains(": finished at "));
+    let [_store, query] = site.serve(&[]).await;
+    let totals = ask(&query, "sum(logins)", DAYS.maxt, "5m").await;
+    assert!(uses_rollups(&totals) && is_right(&totals), "{totals:?}");
+    for (text, resolution) in [("sum(logins)", "0s"), ("sum(logins{pod='login'})", "5m")] {
+        assert!(is_right(&ask(&query, text, DAYS.maxt, resolution).await), "{text}");
+    }
+}

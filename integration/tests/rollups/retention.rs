@@ -1,0 +1,88 @@
+//! Tests the retention of single series.
+
+use super::*;
+
+const PODS: &str = "sum by (pod) (container_memory_working_set_bytes)";
+const CPU: &str = "sum(rate(container_cpu_usage_seconds_total[1h]))";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn totals_stay_when_all_blocks_have_expired() {
+    let site = Site::with_pair();
+    let [_store, query] = site.serve(&[]).await;
+    let before = points(&ask(&query, MEMORY, DAYS.maxt, "0s").await);
+    site.compact(&[
+        "--retention.resolution-raw=30d",
+        "--retention.resolution-5m=30d",
+        "--retention.resolution-1h=30d",
+        "--delete-delay=0s",
+    ])
+    .await;
+    assert_eq!((blocks(&site.bucket).len(), site.rollups().len()), (0, 1));
+    let [_store, query] = site.serve(&[]).await;
+    let totals = ask(&query, MEMORY, DAYS.maxt, "auto").await;
+    assert!(totals.is_complete(), "{totals:?}");
+    assert_close(MEMORY, &points(&totals), &before, EXACT);
+    for text in [
+        PODS,
+        "rate(container_memory_working_set_bytes{pod='a'}[1h])",
+        "sum without (id, instance, name) (container_memory_working_set_bytes)",
+    ] {
+        let warnings = ask(&query, text, DAYS.maxt, "auto").await.warnings().join("\n");
+        assert!(
+            warnings.contains("the label pod of container_memory_working_set_bytes has expired before 2023-11-25"),
+            "{text}: {warnings}"
+        );
+    }
+    // A query that asks for no resolution gets the only one that is left.
+    let time = (START + DAY) / 1_000;
+    let instant = query.query(MEMORY, &[("time", &time.to_string())]).await.unwrap();
+    assert_eq!(
+        points(&instant).values().next().unwrap()[&time],
+        points(&totals).values().next().unwrap()[&time],
+        "{instant:?}"
+    );
+
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
+    assert!(crate::moving::tools(&site.bucket, &["bucket", "backup", &backup]).await.1.contains("roll-ups: 1 copied"));
+    site.compact(&["--retention.rollups=30d"]).await;
+    assert!(site.rollups().is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_first_entry_that_matches_a_series_decides() {
+    let site = Site::with_pair();
+    site.compact(&[]).await;
+    let [_store, query] = site.serve(&[]).await;
+    let (memory, pods) =
+        (ask(&query, MEMORY, DAYS.maxt, "auto").await, "sum by (pod) (rate(istio_requests_total[1h]))");
+    let requests = ask(&query, pods, DAYS.maxt, "0s").await;
+    let config = "--retention.config=
+- {series: istio_requests_total, raw: 0d, 5m: 0d, 1h: 0d}
+- {series: container_cpu_usage_seconds_total, raw: 30d, 5m: 30d, 1h: 30d, rollups: 30d}
+- {series: '{pod!=\"\"}', raw: 90d, 5m: 90d, 1h: 90d}";
+    let (size, before) = (
+        || blocks(&site.bucket).iter().map(|block| block.join("index").metadata().unwrap().len()).max().unwrap(),
+        blocks(&site.bucket),
+    );
+    let (whole, plan) = (size(), site.compact(&[config, "--dry-run"]).await);
+    assert!(plan.contains("retention entry 1 {__name__=\"istio_requests_total\"}: removes 0 series"), "{plan}");
+    assert!(
+        plan.contains("retention entry 3 {pod!=\"\"}: removes ") && plan.matches("removes 0 series").count() == 1,
+        "{plan}"
+    );
+    assert_eq!(blocks(&site.bucket), before);
+
+    site.compact(&[config]).await;
+    assert!(size() * 4 < whole, "{} of {whole}", size());
+    assert!(!site.compact(&[config]).await.contains("created"));
+    let [_store, query] = site.serve(&[]).await;
+    let kept = ask(&query, pods, DAYS.maxt, "0s").await;
+    assert!(kept.is_complete() && points(&kept) == points(&requests), "{:?}", kept.warnings());
+    assert_close(MEMORY, &points(&ask(&query, MEMORY, DAYS.maxt, "auto").await), &points(&memory), EXACT);
+    for resolution in ["0s", "5m", "1h"] {
+        for text in [CPU, PODS] {
+            assert!(points(&ask(&query, text, DAYS.maxt, resolution).await).is_empty(), "{text} {resolution}");
+        }
+    }
+    assert!(ask(&query, PODS, DAYS.maxt, "auto").await.warnings().join("").contains("the label pod of"));
+}

@@ -1,0 +1,70 @@
+//! `/api/v1/admin/tsdb/delete_series`, as in Prometheus.
+
+use crate::config::WebFlags;
+use crate::deletion::request;
+use crate::web::refuse;
+use axum::Router;
+use axum::body::Bytes;
+use axum::extract::{RawQuery, State};
+use axum::http::StatusCode;
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use farview_block::deletions::Request;
+use farview_model::TimeRange;
+use farview_objstore::Bucket;
+use url::form_urlencoded;
+
+/// Returns the route. It explains the flag if it is disabled.
+pub(crate) fn routes(flags: &WebFlags, bucket: Bucket) -> Router {
+    let grace = flags.enable_admin_api.then(|| flags.deletion_grace.as_millis());
+    Router::new().route("/api/v1/admin/tsdb/delete_series", post(delete).put(delete)).with_state((bucket, grace))
+}
+
+async fn delete(
+    State((bucket, grace)): State<(Bucket, Option<i64>)>,
+    RawQuery(query): RawQuery,
+    body: Bytes,
+) -> Response {
+    let Some(grace) = grace else {
+        return refuse(
+            StatusCode::FORBIDDEN,
+            "admin APIs are disabled: start the compactor with --web.enable-admin-api",
+        );
+    };
+    let query = query.unwrap_or_default();
+    let parameters = form_urlencoded::parse(&body).chain(form_urlencoded::parse(query.as_bytes()));
+    let requests = match requests(
+        &parameters.map(|(name, value)| (name.into(), value.into())).collect::<Vec<_>>(),
+        grace,
+        bucket.now(),
+    ) {
+        Ok(requests) => requests,
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, &format!("{error:#}")),
+    };
+    for request in requests {
+        if let Err(error) = request.write(&bucket).await {
+            return refuse(StatusCode::BAD_GATEWAY, &error.to_string());
+        }
+        tracing::info!(id = %request.id, "accepted a deletion of series");
+    }
+    StatusCode::NO_CONTENT.into_response()
+}
+
+fn requests(parameters: &[(String, String)], grace: i64, now: i64) -> anyhow::Result<Vec<Request>> {
+    let values = |wanted: &'static str| {
+        parameters.iter().filter(move |(name, value)| name == wanted && !value.is_empty()).map(|(_, value)| value)
+    };
+    let time = |name, default| {
+        let Some(text) = values(name).next() else { return Ok(default) };
+        let seconds = text
+            .parse::<f64>()
+            .ok()
+            .filter(|seconds| seconds.is_finite())
+            .map(|seconds| (seconds * 1_000.0).round() as i64);
+        let time = seconds.or_else(|| Some(text.parse::<jiff::Timestamp>().ok()?.as_millisecond()));
+        time.ok_or_else(|| anyhow::anyhow!("invalid parameter {name}: expected seconds since the epoch, or RFC 3339"))
+    };
+    let range = TimeRange::new(time("start", i64::MIN)?, time("end", i64::MAX)?);
+    anyhow::ensure!(values("match[]").next().is_some(), "no match[] parameter provided");
+    values("match[]").map(|selector| request(selector, range, grace, now)).collect()
+}

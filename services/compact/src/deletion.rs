@@ -1,0 +1,70 @@
+//! Requests to delete series: how they are made, and what remains to be done for them.
+
+use crate::group::{HOUR, is_live, is_tombstone};
+use crate::removal::may_contain;
+use anyhow::{Context, ensure};
+use farview_block::deletions::Request;
+use farview_block::rollups::{State, assess};
+use farview_block::{BlockId, Fetched};
+use farview_model::time::rfc3339_seconds;
+use farview_model::{Deletion, TimeRange};
+use farview_objstore::Bucket;
+use farview_promql::parse::parse_selector;
+
+/// Time after which every Prometheus server and receiver has uploaded a sample, ms.
+const UPLOADED: i64 = 4 * HOUR;
+/// The folder of the journals of receivers and rulers.
+const JOURNALS: &str = "farview/journal";
+/// Maximum size of a segment of a journal that has no records, bytes.
+const EMPTY_SEGMENT: u64 = 9;
+
+/// Returns a request to delete the series of a selector after `grace` ms. It does not apply to future samples.
+pub(crate) fn request(selector: &str, range: TimeRange, grace: i64, now: i64) -> anyhow::Result<Request> {
+    let matchers = parse_selector(selector).context("invalid selector")?;
+    let range = TimeRange::new(range.mint, range.maxt.min(now));
+    ensure!(!range.is_empty(), "the time range is empty: its start must be before its end, and not in the future");
+    Ok(Request {
+        id: BlockId::generate_at(now),
+        deletion: Deletion { matchers, range },
+        due: now.saturating_add(grace),
+        finished: None,
+    })
+}
+
+/// Returns the reasons why a request is not finished. `rollups` must have been listed before `blocks`, and both after `now`.
+pub(crate) async fn remaining(
+    bucket: &Bucket,
+    request: &Request,
+    [rollups, blocks]: [&Fetched; 2],
+    now: i64,
+) -> anyhow::Result<Vec<String>> {
+    let mut reasons = Vec::new();
+    let mut count = |what: &str, count: usize| reasons.extend((count > 0).then(|| format!("{what}: {count}")));
+    let all = rollups.blocks.values().chain(blocks.blocks.values());
+    let (live, marked): (Vec<_>, Vec<_>) =
+        all.filter(|block| !is_tombstone(&block.meta) && may_contain(block, request)).partition(|block| is_live(block));
+    count("blocks that the compactor has to search", live.len());
+    let all = assess(rollups.blocks.values(), &blocks.blocks);
+    let outdated = all
+        .iter()
+        .filter(|rollup| rollup.state == State::Outdated && rollup.block.meta.range().overlaps(request.deletion.range));
+    count("roll-ups that it has to make again", outdated.count());
+    count("old blocks that it deletes after --delete-delay", marked.len());
+    count(
+        "blocks whose meta.json cannot be read",
+        [rollups, blocks].iter().map(|all| all.failed.len() + all.corrupt.len()).sum(),
+    );
+    let journals = bucket.list(JOURNALS).await?;
+    let segments = journals.iter().filter(|object| object.size > EMPTY_SEGMENT && !object.key.contains("/catalog/"));
+    count(
+        "objects in farview/journal that are older than the request",
+        segments.filter(|object| object.modified <= request.id.time()).count(),
+    );
+    let uploaded = request.deletion.range.maxt.saturating_add(UPLOADED);
+    if now < request.due {
+        reasons.insert(0, format!("it can be cancelled until {}", rfc3339_seconds(request.due)));
+    } else if now < uploaded {
+        reasons.push(format!("blocks with such samples can be uploaded until {}", rfc3339_seconds(uploaded)));
+    }
+    Ok(reasons)
+}

@@ -1,0 +1,182 @@
+//! Removes single series from blocks: those that are deleted, and those whose retention has ended.
+//!
+//! Each block is examined once for each deletion, and for each change of its expired selectors. If it has nothing to remove, it gets the
+//! object `removed-<id>`. Otherwise it is replaced by a block whose `meta.json` has the ID.
+
+use crate::group::{GroupKey, HOUR, WINDOW, extension, labels, range_end};
+use crate::plan::{Kind, Plan, Planner, SILENCE, Task};
+use crate::retention::Rule;
+use crate::schedule::{Compactor, Round};
+use crate::storage::{BucketStorage, Storage};
+use crate::view::View;
+use crate::work::Seats;
+use crate::worker::BlockWorker;
+use farview_block::deletions::Request;
+use farview_block::lineage::{Filter, edits};
+use farview_block::{BlockId, FetchedBlock};
+use farview_compaction::{Findings, Removal, examine};
+use farview_model::{Matcher, TimeRange};
+use serde_json::{Map, json};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use xxhash_rust::xxh64::xxh64;
+
+/// The symbols of a block can include those of series up to this far outside of its time, ms.
+const NEARBY: i64 = 2 * HOUR;
+
+/// Returns whether a removal is known to have nothing left to remove in a block.
+fn is_done(block: &FetchedBlock, id: &str) -> bool {
+    let applied = extension(&block.meta, "removed").and_then(|ids| ids.as_array());
+    block.objects.files.contains_key(&format!("removed-{id}"))
+        || applied.is_some_and(|ids| ids.iter().any(|known| known == id))
+}
+
+/// Returns whether a block may contain samples or texts that a request deletes.
+pub(crate) fn may_contain(block: &FetchedBlock, request: &Request) -> bool {
+    let (range, external) = (block.meta.range(), labels(&block.meta));
+    let matches = |matcher: &Matcher| external.get(matcher.name()).is_none_or(|value| matcher.matches(value));
+    request
+        .deletion
+        .range
+        .overlaps(TimeRange::new(range.mint.saturating_sub(NEARBY), range.maxt.saturating_add(NEARBY)))
+        && request.deletion.matchers.iter().all(matches)
+        && !is_done(block, &request.id.to_string())
+}
+
+/// Returns the removal of the series that have expired by these rules.
+pub(crate) fn by_retention(rules: &[Rule<'_>]) -> Removal {
+    Removal {
+        retention: rules.iter().map(|rule| (rule.series.to_vec(), rule.is_expired)).collect(),
+        ..Removal::default()
+    }
+}
+
+/// The removals that are due in a bucket.
+pub(crate) struct Due<'a> {
+    /// The requests whose grace period has ended.
+    pub(crate) requests: &'a [Request],
+    /// Those of them after which roll-ups have to be made again.
+    pub(crate) by_details: &'a BTreeSet<BlockId>,
+    /// Blocks that have to be rolled up before their series expire.
+    pub(crate) unrolled: &'a BTreeSet<BlockId>,
+}
+
+/// The removals for which a block has not been examined.
+struct Pending<'a> {
+    requests: Vec<&'a Request>,
+    /// The ID and the selectors of the retention.
+    retention: Option<(String, Vec<Filter>)>,
+    removal: Removal,
+}
+
+impl Pending<'_> {
+    fn ids(&self) -> Vec<String> {
+        self.requests
+            .iter()
+            .map(|request| request.id.to_string())
+            .chain(self.retention.iter().map(|(id, _)| id.clone()))
+            .collect()
+    }
+
+    /// Returns the plan that writes the block again.
+    fn plan(self, key: &GroupKey, block: &FetchedBlock, findings: Findings, due: &Due<'_>) -> Plan {
+        let mut added = Map::from_iter([("removed".to_owned(), json!(self.ids()))]);
+        let found = self
+            .requests
+            .iter()
+            .zip(&findings.deleted)
+            .filter(|(_, is_found)| **is_found)
+            .map(|(request, _)| request.id);
+        let edits: BTreeSet<BlockId> =
+            found.filter(|id| due.by_details.contains(id)).chain(edits(&block.meta)).collect();
+        added.extend((!edits.is_empty()).then(|| ("edits".to_owned(), json!(edits))));
+        added.extend(
+            self.retention
+                .filter(|_| findings.has_expired())
+                .map(|(_, filters)| ("filtered".to_owned(), json!(filters))),
+        );
+        // The unit is the one in which the block would be merged.
+        let labels = if key.resolution == 0 { &key.labels } else { labels(&block.meta) }.clone();
+        let task = Task::Remove(Box::new((self.removal, findings)), added);
+        Plan { kind: Kind::Compact, labels, resolution: key.resolution, inputs: vec![block.clone()], task }
+    }
+}
+
+impl Planner<'_> {
+    /// Returns the rules of the retention for a block.
+    pub(crate) fn retention_of(&self, block: &FetchedBlock) -> Vec<Rule<'_>> {
+        self.rules.retention.rules(labels(&block.meta), block.meta.resolution(), block.meta.max_time, self.now)
+    }
+
+    /// Returns whether a block will be neither merged nor downsampled any more.
+    fn is_settled(&self, key: &GroupKey, block: &FetchedBlock) -> bool {
+        self.now > range_end(&block.meta, WINDOW).saturating_add(SILENCE)
+            && !self.is_needed(key, block, |coarse| !self.aside.contains(&coarse.meta.ulid))
+            && !self.awaited_windows(key).contains(&block.meta.min_time.div_euclid(WINDOW))
+            && !self.compactions(key).plans.iter().any(|plan| plan.ids().contains(&block.meta.ulid))
+    }
+
+    fn pending<'a>(&self, key: &GroupKey, block: &FetchedBlock, due: &Due<'a>) -> Pending<'a> {
+        let rules = self.retention_of(block);
+        let filter = |rule: &Rule<'_>| Filter {
+            matchers: rule.series.iter().map(Matcher::to_string).collect(),
+            expired: rule.is_expired,
+        };
+        // A block whose series have all expired is marked for deletion.
+        let is_mixed = rules.iter().any(|rule| rule.is_expired) && rules.iter().any(|rule| !rule.is_expired);
+        let retention = is_mixed.then(|| {
+            let filters: Vec<Filter> = rules.iter().map(filter).collect();
+            (format!("{:016x}", xxh64(json!(filters).to_string().as_bytes(), 0)), filters)
+        });
+        let retention = retention.filter(|(id, _)| {
+            !is_done(block, id) && !due.unrolled.contains(&block.meta.ulid) && self.is_settled(key, block)
+        });
+        let requests: Vec<&Request> = due.requests.iter().filter(|request| may_contain(block, request)).collect();
+        let deletions = requests.iter().map(|request| request.deletion.clone()).collect();
+        Pending {
+            removal: Removal { deletions, ..by_retention(if retention.is_some() { &rules } else { &[] }) },
+            requests,
+            retention,
+        }
+    }
+}
+
+impl Compactor<BucketStorage, BlockWorker> {
+    /// Examines the blocks that may have deleted or expired series, and replaces those that do: one round of removal.
+    pub(crate) async fn remove(&self, view: &View, due: &Due<'_>) -> Round {
+        let (planner, mut round, mut taken) = (view.planner(&self.rules), Round::default(), Seats::new());
+        let blocks = view.groups.iter().flat_map(|(key, group)| group.blocks.iter().map(move |block| (key, block)));
+        let blocks: Vec<_> = blocks.filter(|(_, block)| !planner.aside.contains(&block.meta.ulid)).collect();
+        for (key, block) in blocks {
+            let pending = planner.pending(key, block, due);
+            if pending.ids().is_empty() {
+                continue;
+            }
+            let step = self.stop.run_until_cancelled(self.examine(block, &pending)).await;
+            round = round.plus(match step {
+                None => break,
+                Some(Ok(findings)) if findings.is_any() => self.work_once(view, &pending.plan(key, block, findings, due), &mut taken).await,
+                Some(Ok(_)) => Round { done: 1, ..Round::default() },
+                Some(Err(error)) => {
+                    tracing::warn!(block = %block.meta.ulid, error = format!("{error:#}"), "cannot search the block for deleted or expired series");
+                    Round { failed: 1, ..Round::default() }
+                }
+            });
+            if self.is_stale(view) {
+                return Round { again: usize::from(round.has_progress()), ..round };
+            }
+        }
+        round
+    }
+
+    /// Examines a block, and records it if nothing is found.
+    async fn examine(&self, block: &FetchedBlock, pending: &Pending<'_>) -> anyhow::Result<Findings> {
+        let BlockWorker { bucket, options } = &self.worker;
+        let findings = examine(bucket, Arc::clone(&block.meta), pending.removal.clone(), options).await?;
+        for id in if findings.is_any() { Vec::new() } else { pending.ids() } {
+            self.storage.put(&format!("{}/removed-{id}", block.meta.ulid), "\n".into()).await?;
+            self.has_changed();
+        }
+        Ok(findings)
+    }
+}

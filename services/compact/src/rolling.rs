@@ -1,0 +1,246 @@
+//! Plans roll-ups from the lists of blocks and roll-ups, without I/O.
+
+use crate::group::{DAY, LabelMap, WINDOW, is_complete, is_live, labels, sources, without};
+use crate::plan::{Kind, MAX_INPUTS, Plan, Rules, SILENCE, Task};
+use crate::view::View;
+use farview_block::lineage::is_filtered;
+use farview_block::rollups::{Description, Details, Rollup, State, assess, with_margin};
+use farview_block::{BlockId, FetchedBlock};
+use farview_compaction::RollUp;
+use farview_model::rollup::ALIGNMENT;
+use farview_model::{TimeRange, TimeSet};
+use farview_objstore::Bucket;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// Maximum length of a block that is rolled up, ms. Longer ones have wrong times.
+const LONGEST_BLOCK: i64 = 400 * DAY;
+
+/// The settings of roll-ups.
+#[derive(Debug, Clone)]
+pub(crate) struct Settings {
+    pub(crate) details: Details,
+    /// Sorted.
+    pub(crate) replica_labels: Vec<String>,
+}
+
+/// The work on the roll-ups of a bucket.
+#[derive(Debug, Default)]
+pub(crate) struct Rolling {
+    /// Roll-ups to mark for deletion, so that they are made again.
+    pub(crate) outdated: Vec<BlockId>,
+    /// Roll-ups to make or merge, the newest first.
+    pub(crate) plans: Vec<Plan>,
+    /// Blocks that are needed for a roll-up that does not exist yet.
+    pub(crate) unrolled: BTreeSet<BlockId>,
+}
+
+/// The state from which roll-ups are planned.
+pub(crate) struct Roller<'a> {
+    pub(crate) blocks: &'a View,
+    /// The listing of the roll-ups. It is older than that of the blocks.
+    pub(crate) rollups: &'a View,
+    pub(crate) settings: &'a Settings,
+    /// The rules for roll-ups, and the age of uploaded blocks before they are used.
+    pub(crate) rules: &'a Rules,
+    /// The bucket with the blocks.
+    pub(crate) source: &'a Bucket,
+}
+
+/// Returns the aligned range with the length `size` that contains `t`.
+fn slot(t: i64, size: i64) -> TimeRange {
+    let start = t.saturating_sub(t.rem_euclid(size));
+    TimeRange::new(start, start.saturating_add(size - 1))
+}
+
+/// Divides a range at the multiples of `size`.
+fn divide(range: TimeRange, size: i64) -> impl Iterator<Item = TimeRange> {
+    let slots = std::iter::successors(Some(slot(range.mint, size)), move |last| {
+        (last.maxt < range.maxt).then(|| slot(last.maxt + 1, size))
+    });
+    slots.map(move |slot| slot.intersect(range))
+}
+
+fn overlapping<'a>(blocks: &[&'a FetchedBlock], range: TimeRange) -> Vec<&'a FetchedBlock> {
+    blocks.iter().copied().filter(|block| block.meta.range().overlaps(range)).collect()
+}
+
+/// Returns the blocks with the finest data of each source.
+fn finest<'a>(blocks: &[&'a FetchedBlock]) -> Vec<&'a FetchedBlock> {
+    let (mut all, mut covered) = (blocks.to_vec(), BTreeSet::<BlockId>::new());
+    all.sort_by_key(|block| {
+        let meta = &block.meta;
+        (!is_complete(block), is_filtered(meta), meta.resolution(), Reverse(sources(meta).len()), meta.ulid)
+    });
+    all.retain(|block| {
+        let is_needed = sources(&block.meta).iter().any(|source| !covered.contains(source));
+        // A coarser block may have the series that have expired here.
+        covered.extend(sources(&block.meta).iter().filter(|_| !is_filtered(&block.meta)));
+        is_needed
+    });
+    all.sort_by_key(|block| block.meta.min_time);
+    all
+}
+
+impl Roller<'_> {
+    /// Returns the work that is due.
+    pub(crate) fn plan(&self) -> Rolling {
+        let mut groups: BTreeMap<LabelMap, Vec<&FetchedBlock>> = BTreeMap::new();
+        let is_sane = |block: &&FetchedBlock| (1..=LONGEST_BLOCK).contains(&block.meta.duration());
+        for block in self.blocks.fetched.blocks.values().filter(|block| is_live(block)).filter(is_sane) {
+            groups.entry(without(labels(&block.meta), &self.settings.replica_labels)).or_default().push(block);
+        }
+        let replaced = self.rollups.groups.values().flat_map(|group| &group.replaced);
+        let replaced: BTreeSet<BlockId> = replaced.map(|(block, _)| block.meta.ulid).collect();
+        let listed = self.rollups.fetched.blocks.values().filter(|block| !replaced.contains(&block.meta.ulid));
+        let (good, outdated): (Vec<Rollup>, _) =
+            assess(listed, &self.blocks.fetched.blocks).into_iter().partition(|rollup| self.is_good(rollup));
+        let outdated =
+            outdated.iter().map(|rollup| rollup.block.meta.ulid).filter(|id| !self.rollups.excluded.contains_key(id));
+        let (mut found, mut missing) =
+            (Rolling { outdated: outdated.collect(), ..Rolling::default() }, BTreeMap::new());
+        let mut done: BTreeMap<LabelMap, TimeSet> = BTreeMap::new();
+        for rollup in &good {
+            for stream in rollup.streams.keys() {
+                done.entry(without(stream, &self.settings.replica_labels)).or_default().add(rollup.block.meta.range());
+            }
+        }
+        for (group, blocks) in &groups {
+            missing.insert(group, self.plan_new(group, blocks, &done.remove(group).unwrap_or_default(), &mut found));
+        }
+        let mut taken = BTreeSet::new();
+        for size in [WINDOW, 2 * DAY] {
+            let mut ranges: BTreeMap<(&LabelMap, i64), Vec<&Rollup>> = BTreeMap::new();
+            for rollup in good.iter().filter(|rollup| !taken.contains(&rollup.block.meta.ulid)) {
+                let meta = &rollup.block.meta;
+                if meta.range().maxt <= slot(meta.min_time, size).maxt
+                    && !self.rollups.excluded.contains_key(&meta.ulid)
+                {
+                    ranges.entry((labels(meta), slot(meta.min_time, size).mint)).or_default().push(rollup);
+                }
+            }
+            for ((group, start), members) in ranges {
+                let range = slot(start, size);
+                let is_whole = !missing.get(group).is_some_and(|missing: &TimeSet| missing.overlaps(range));
+                if let Some(plan) = self.join(range, members).filter(|_| is_whole) {
+                    taken.extend(plan.ids());
+                    found.plans.push(plan);
+                }
+            }
+        }
+        found.plans.sort_by_key(|plan| Reverse(plan.range().1));
+        found
+    }
+
+    /// Returns whether a roll-up can stay.
+    fn is_good(&self, rollup: &Rollup) -> bool {
+        let (own, settings, group) = (&rollup.description, self.settings, labels(&rollup.block.meta));
+        let is_as_set = own.details == settings.details.clone().besides(group)
+            && rollup.streams.keys().all(|stream| without(stream, &settings.replica_labels) == *group);
+        rollup.is_final() || rollup.state == State::Current && is_as_set
+    }
+
+    /// Plans the missing roll-ups of a group. Returns their times.
+    fn plan_new(&self, group: &LabelMap, blocks: &[&FetchedBlock], done: &TimeSet, found: &mut Rolling) -> TimeSet {
+        let selected = blocks.iter().filter(|block| !self.blocks.excluded.contains_key(&block.meta.ulid));
+        let rounded = |range: TimeRange| slot(range.mint, ALIGNMENT).union(slot(range.maxt, ALIGNMENT));
+        let wanted: TimeSet = selected.map(|block| rounded(block.meta.range())).collect();
+        let (now, retention) = (self.blocks.time, &self.rules.retention);
+        let (mut missing, mut due) = (TimeSet::default(), TimeSet::default());
+        for slot in wanted.without(done).iter().flat_map(|range| divide(range, ALIGNMENT)) {
+            let needed = finest(&overlapping(blocks, with_margin(slot)));
+            // With the mark, an operator has accepted that the block is damaged.
+            let is_lost = needed.iter().any(|block| !is_complete(block) && block.objects.no_compact_mark.is_some());
+            if is_lost || retention.is_expired(group, 0, slot.maxt.saturating_add(1), now) {
+                continue;
+            }
+            missing.add(slot);
+            found.unrolled.extend(needed.iter().map(|block| block.meta.ulid));
+            let is_ready = |block: &&FetchedBlock| {
+                !self.blocks.aside.contains_key(&block.meta.ulid)
+                    && is_complete(block)
+                    && !block.is_fresh(now, self.rules.consistency_delay)
+            };
+            if needed.iter().all(is_ready) && self.is_closed(group, blocks, slot) {
+                due.add(slot);
+            }
+        }
+        let mut ranges: Vec<TimeRange> = due.iter().flat_map(|range| divide(range, WINDOW)).collect();
+        while let Some(range) = ranges.pop() {
+            let all = overlapping(blocks, with_margin(range));
+            let inputs = finest(&all);
+            if inputs.len() > MAX_INPUTS && range.maxt - range.mint >= ALIGNMENT {
+                ranges.extend(divide(range, if range.maxt - range.mint >= 2 * DAY { 2 * DAY } else { ALIGNMENT }));
+                continue;
+            }
+            found.plans.push(self.roll_up(group, range, &inputs, &all));
+        }
+        missing
+    }
+
+    /// Returns whether every replica with a block in `slot` has uploaded a later one. A day after its end, this is not required.
+    fn is_closed(&self, group: &LabelMap, blocks: &[&FetchedBlock], slot: TimeRange) -> bool {
+        let has_later = |stream: &LabelMap| {
+            blocks
+                .iter()
+                .any(|block| block.meta.range().maxt > slot.maxt && (stream == group || labels(&block.meta) == stream))
+        };
+        let age = self.blocks.time.saturating_sub(slot.maxt);
+        age > DAY || age > 0 && overlapping(blocks, slot).iter().all(|block| has_later(labels(&block.meta)))
+    }
+
+    fn roll_up(&self, group: &LabelMap, range: TimeRange, inputs: &[&FetchedBlock], all: &[&FetchedBlock]) -> Plan {
+        let details = self.settings.details.clone().besides(group);
+        let mut description = Description {
+            details: details.clone(),
+            replica_labels: self.settings.replica_labels.clone(),
+            resolution: overlapping(inputs, range)
+                .iter()
+                .map(|block| block.meta.resolution())
+                .max()
+                .unwrap_or_default(),
+            ..Description::default()
+        };
+        all.iter().for_each(|block| description.add_block(&block.meta, range));
+        // Blocks that have been merged still have the labels of their sidecars, which queries then do not have to ask.
+        for meta in
+            self.blocks.fetched.blocks.values().map(|block| &block.meta).filter(|meta| meta.range().overlaps(range))
+        {
+            if sources(meta).iter().all(|source| description.sources.contains(source))
+                && without(labels(meta), &description.replica_labels) == *group
+            {
+                description.add_times(labels(meta), [meta.range().intersect(range)]);
+            }
+        }
+        let task =
+            Task::RollUp(Box::new(RollUp { source: self.source.clone(), range, details }), Arc::new(description));
+        Plan {
+            kind: Kind::Compact,
+            labels: group.clone(),
+            resolution: 0,
+            inputs: inputs.iter().copied().cloned().collect(),
+            task,
+        }
+    }
+
+    /// Returns the plan that merges the roll-ups of a range, if it has ended and they are alike.
+    fn join(&self, range: TimeRange, mut members: Vec<&Rollup>) -> Option<Plan> {
+        members.sort_by_key(|rollup| rollup.block.meta.min_time);
+        let (first, last, planner) = (*members.first()?, *members.last()?, self.rollups.planner(self.rules));
+        let has_ended =
+            last.block.meta.range().maxt == range.maxt || self.blocks.time > range.maxt.saturating_add(SILENCE);
+        let fits = |rollup: &&Rollup| {
+            rollup.state == first.state
+                && rollup.description.is_like(&first.description)
+                && planner.is_mergeable(&rollup.block)
+        };
+        (members.len() > 1 && has_ended && members.iter().all(fits)).then(|| {
+            let mut description = first.description.clone();
+            members.iter().for_each(|rollup| description.add(&rollup.description));
+            let (labels, inputs) =
+                (labels(&first.block.meta).clone(), members.iter().map(|rollup| rollup.block.clone()).collect());
+            Plan { kind: Kind::Compact, labels, resolution: 0, inputs, task: Task::Join(Arc::new(description)) }
+        })
+    }
+}

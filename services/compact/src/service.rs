@@ -1,0 +1,208 @@
+//! All work of a compactor: on the blocks, on the roll-ups, and for deletions.
+//!
+//! The folder of the roll-ups is a bucket of its own for a second [`Compactor`], so that claims, cleanup and retention are the same there.
+
+use crate::claim::mark_deleted;
+use crate::deletion::remaining;
+use crate::group::HOUR;
+use crate::plan::{Kind, Plan, Task};
+use crate::removal::{Due, may_contain};
+use crate::rolling::{Roller, Rolling, Settings};
+use crate::schedule::{Compactor, Round};
+use crate::storage::{BucketStorage, Storage};
+use crate::view::View;
+use crate::work::Seats;
+use crate::worker::BlockWorker;
+use farview_block::BlockId;
+use farview_block::deletions::{self, Request};
+use farview_block::rollups::Description;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Time between two searches for expired blocks.
+const RETENTION_INTERVAL: Duration = Duration::from_secs(300);
+/// Time after which a roll-up that has failed is tried again, ms.
+const RETRY: i64 = HOUR;
+
+/// A compactor for a real bucket.
+pub(crate) type BucketCompactor = Compactor<BucketStorage, BlockWorker>;
+
+/// The compactors of the blocks and of the roll-ups.
+pub(crate) struct Service {
+    pub(crate) blocks: Arc<BucketCompactor>,
+    pub(crate) rollups: BucketCompactor,
+    /// `None` if no roll-ups are made. The existing ones still expire, and deletions apply to them.
+    settings: Option<Settings>,
+    /// The time of the last failure for the inputs of a roll-up, ms.
+    failures: Mutex<BTreeMap<Vec<BlockId>, i64>>,
+    requests: Mutex<Vec<Request>>,
+}
+
+/// The listings of a round, and the work on roll-ups that follows from them.
+pub(crate) struct Listings {
+    pub(crate) rollups: Arc<View>,
+    pub(crate) blocks: Arc<View>,
+    pub(crate) rolling: Rolling,
+}
+
+impl Service {
+    pub(crate) fn new(blocks: BucketCompactor, rollups: BucketCompactor, settings: Option<Settings>) -> Self {
+        Self { blocks: Arc::new(blocks), rollups, settings, failures: Mutex::default(), requests: Mutex::default() }
+    }
+
+    /// Lists the roll-ups before the blocks. In the opposite order, a new roll-up would seem to have outlived its blocks.
+    pub(crate) async fn list(&self) -> anyhow::Result<Listings> {
+        let rollups = self.rollups.view().await?;
+        let blocks = self.blocks.view_since(rollups.time).await?;
+        let (rules, source) = (&self.rollups.rules, &self.blocks.worker.bucket);
+        let plan = |settings| Roller { blocks: &blocks, rollups: &rollups, settings, rules, source }.plan();
+        let mut rolling = self.settings.as_ref().map(plan).unwrap_or_default();
+        // With the mark, an operator has accepted that a block is damaged.
+        for plan in
+            rolling.plans.iter().filter(|plan| is_marked(plan) && self.failures.lock().contains_key(&plan.ids()))
+        {
+            plan.ids().iter().for_each(|id| _ = rolling.unrolled.remove(id));
+        }
+        Ok(Listings { rollups, blocks, rolling })
+    }
+
+    /// Reads the requests to delete series. Returns those whose grace period has ended.
+    async fn due_requests(&self) -> anyhow::Result<Vec<Request>> {
+        let (known, now) = (self.requests.lock().clone(), self.blocks.storage.now());
+        let mut open = deletions::read(&self.blocks.worker.bucket, deletions::OPEN, &known).await?;
+        self.blocks.metrics.open_deletions.set(open.len() as i64);
+        self.requests.lock().clone_from(&open);
+        open.retain(|request| request.due <= now);
+        Ok(open)
+    }
+
+    /// Removes deleted and expired series, and makes and merges roll-ups: one round.
+    async fn refine(&self) -> anyhow::Result<Round> {
+        let requests = self.due_requests().await?;
+        let Listings { rollups, blocks, rolling } = self.list().await?;
+        if self.blocks.is_paused(&blocks) {
+            return Ok(Round::default());
+        }
+        let by_details =
+            requests.iter().filter(|request| names_details(request, &rollups)).map(|request| request.id).collect();
+        let due = Due { requests: &requests, by_details: &by_details, unrolled: &rolling.unrolled };
+        let round = self.blocks.remove(&blocks, &due).await;
+        if round.has_progress() {
+            return Ok(round);
+        }
+        let round = round.plus(self.roll_up(&rollups, &rolling, &requests).await?);
+        if round.has_progress() {
+            return Ok(round);
+        }
+        let none = BTreeSet::new();
+        Ok(round.plus(
+            self.rollups.remove(&rollups, &Due { requests: &requests, by_details: &none, unrolled: &none }).await,
+        ))
+    }
+
+    async fn roll_up(&self, view: &View, rolling: &Rolling, requests: &[Request]) -> anyhow::Result<Round> {
+        let (compactor, metrics) = (&self.rollups, &self.blocks.metrics);
+        let (mut round, mut taken) = (Round::default(), Seats::new());
+        for id in &rolling.outdated {
+            mark_deleted(&compactor.storage, *id, "its blocks or the settings of roll-ups have changed".to_owned())
+                .await?;
+            compactor.has_changed();
+        }
+        metrics.todo_rollups.set(rolling.plans.len() as i64);
+        self.failures.lock().retain(|inputs, _| rolling.plans.iter().any(|plan| plan.ids() == *inputs));
+        for plan in &rolling.plans {
+            let has_deleted = |block| requests.iter().any(|request| may_contain(block, request));
+            if matches!(plan.task, Task::RollUp(..)) && plan.inputs.iter().any(has_deleted) {
+                continue;
+            }
+            let now = compactor.storage.now();
+            let is_waiting = self.failures.lock().get(&plan.ids()).is_some_and(|failed| now - failed < RETRY);
+            let step = if is_waiting {
+                Round { failed: 1, ..Round::default() }
+            } else {
+                compactor.work_once(view, plan, &mut taken).await
+            };
+            metrics.rollups.inc_by(step.done as u64);
+            if step.failed > 0 && !is_waiting {
+                metrics.rollup_failures.inc();
+                self.failures.lock().insert(plan.ids(), now);
+            }
+            round = round.plus(Round { failed: if is_marked(plan) { 0 } else { step.failed }, ..step });
+        }
+        Ok(round)
+    }
+
+    /// Marks the blocks and the roll-ups that are older than their retention.
+    pub(crate) async fn expire(&self) -> anyhow::Result<Round> {
+        let Listings { blocks, rolling, .. } = self.list().await?;
+        Ok(self.blocks.expire_but(&blocks, &rolling.unrolled).await.plus(self.rollups.expire().await?))
+    }
+
+    /// Replaces the requests that are finished with their records.
+    async fn finish_deletions(&self) -> anyhow::Result<()> {
+        let bucket = &self.blocks.worker.bucket;
+        for request in self.due_requests().await? {
+            let Listings { rollups, blocks, .. } = self.list().await?;
+            if remaining(bucket, &request, [&rollups.fetched, &blocks.fetched], rollups.time).await?.is_empty() {
+                request.finish(bucket).await?;
+                tracing::info!(id = %request.id, "finished a deletion of series");
+            }
+        }
+        Ok(())
+    }
+
+    /// Does everything that is due. Returns `false` if something has failed or an operator has to resolve a problem.
+    pub(crate) async fn pass(&self) -> anyhow::Result<bool> {
+        let blocks = &self.blocks;
+        let mut last = blocks.create_all().await?;
+        if !blocks.stop.is_cancelled() {
+            last = last.plus(blocks.exhaust(|| self.refine()).await?);
+        }
+        if blocks.stop.is_cancelled() {
+            return Ok(true);
+        }
+        if last.busy > 0 {
+            tracing::warn!(units = last.busy, "other compactors work on a part of the blocks, which is left to them");
+        }
+        last = last.plus(self.expire().await?).plus(blocks.clean_all().await?).plus(self.rollups.clean_all().await?);
+        self.finish_deletions().await?;
+        Ok(last.failed == 0 && blocks.status.problems().is_empty())
+    }
+
+    /// Repeats all rounds until the compactor is stopped.
+    pub(crate) async fn repeat(&self, interval: Duration, cleanup: Duration) {
+        let blocks = &self.blocks;
+        // One round of marking or deletion handles all blocks, so the next round does not have to follow immediately.
+        let calm = |round: anyhow::Result<Round>| round.map(|round| Round { done: 0, again: 0, ..round });
+        let clean = || async {
+            let round = blocks.clean(false).await?.plus(self.rollups.clean(true).await?);
+            calm(self.finish_deletions().await.map(|()| round))
+        };
+        // Both take turns, so that roll-ups need no memory of their own.
+        let coarsen = || async {
+            let downsampled = blocks.create(Kind::Downsample).await?;
+            if downsampled.has_progress() { Ok(downsampled) } else { self.refine().await }
+        };
+        tokio::join!(
+            blocks.repeat(interval, || blocks.create(Kind::Compact)),
+            blocks.repeat(interval, coarsen),
+            blocks.repeat(RETENTION_INTERVAL, || async { calm(self.expire().await) }),
+            blocks.repeat(cleanup, clean),
+        );
+    }
+}
+
+fn is_marked(plan: &Plan) -> bool {
+    plan.inputs.iter().any(|block| block.objects.no_compact_mark.is_some())
+}
+
+/// Returns whether a request selects by a label that roll-ups lack, so that it cannot be applied to them.
+fn names_details(request: &Request, rollups: &View) -> bool {
+    let mut all = rollups.fetched.blocks.values().filter_map(|block| Description::of(&block.meta));
+    all.any(|Description { details, replica_labels, .. }| {
+        let mut lacking = details.metrics.values().flatten().chain(&details.detail_labels).chain(&replica_labels);
+        lacking.any(|name| request.deletion.matchers.iter().any(|matcher| matcher.name() == name))
+    })
+}

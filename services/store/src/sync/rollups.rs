@@ -1,0 +1,79 @@
+//! Keeps the served roll-ups up to date.
+
+use crate::block::{Access, Block};
+use crate::config::Config;
+use crate::header::Headers;
+use crate::metrics::HeaderMetrics;
+use crate::rollups::Served;
+use farview_block::filter::{Blocks, ExcludedBlocks, by_duplication};
+use farview_block::lineage::is_live;
+use farview_block::rollups::{FOLDER, Rollup, assess};
+use farview_block::{BlockError, FetchedBlock, MetaFetcher};
+use farview_objstore::Purpose;
+use prometheus_client::registry::Registry;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The roll-ups in the bucket.
+pub(super) struct Rollups {
+    fetcher: MetaFetcher,
+    access: Access,
+    listed: Blocks,
+    /// Time to wait before repeating a listing from which all roll-ups are missing.
+    relist_delay: Duration,
+}
+
+impl Rollups {
+    /// `access` is that of the blocks.
+    pub(super) fn new(config: &Config, access: &Access, relist_delay: Duration) -> Self {
+        let (bucket, cache) = (access.bucket.within(FOLDER), &config.cache);
+        let folder = cache.data_dir.join("rollups");
+        let fetcher = MetaFetcher::new(
+            bucket.purpose(Purpose::Sync),
+            Some(folder.join("meta-syncer")),
+            config.bucket.meta_concurrency,
+        );
+        let (memory, metrics) = (
+            (cache.header_memory.get() / 8, cache.header_idle.get()),
+            HeaderMetrics::register(&mut Registry::default()),
+        );
+        let headers = Headers::new(&bucket, cache.keep_headers.then_some(folder), memory, metrics);
+        Self { fetcher, access: Access { bucket, headers, ..access.clone() }, listed: Blocks::new(), relist_delay }
+    }
+
+    /// Lists the roll-ups. This must precede the listing of the blocks.
+    pub(super) async fn fetch(&mut self) -> Result<(), BlockError> {
+        let mut fetched = self.fetcher.fetch().await?;
+        if fetched.blocks.is_empty() && !self.listed.is_empty() {
+            tokio::time::sleep(self.relist_delay).await;
+            fetched = self.fetcher.fetch().await?;
+        }
+        self.fetcher.tidy(&fetched);
+        self.listed = fetched.blocks;
+        self.listed.retain(|_, block| is_live(block));
+        by_duplication(&mut self.listed, &mut ExcludedBlocks::new());
+        self.access.headers.tidy().await;
+        Ok(())
+    }
+
+    /// Returns the roll-ups to serve. `slot` returns `None` for those of other stores.
+    pub(super) fn select(
+        &self,
+        blocks: &Blocks,
+        before: &[Served],
+        slot: impl Fn(&Rollup) -> Option<u8>,
+    ) -> Vec<Served> {
+        let known: BTreeMap<_, _> = before.iter().map(|one| (one.block.id, &one.block)).collect();
+        let serve = |rollup: Rollup| {
+            let (slot, block @ FetchedBlock { meta, .. }) = (slot(&rollup)?, &rollup.block);
+            let block = known
+                .get(&meta.ulid)
+                .map_or_else(|| Arc::new(Block::new(block, slot, self.access.clone())), |block| Arc::clone(block));
+            Some(Served { block, rollup: Arc::new(rollup) })
+        };
+        let served: Vec<Served> = assess(self.listed.values(), blocks).into_iter().filter_map(serve).collect();
+        self.access.headers.retain(&served.iter().map(|one| one.block.id).collect());
+        served
+    }
+}

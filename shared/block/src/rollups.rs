@@ -1,0 +1,332 @@
+//! Roll-ups in a bucket: their description, and whether they still agree with the blocks.
+//!
+//! A roll-up is an ordinary block in [`FOLDER`]. Thanos and older versions do not look there; they would count its samples twice.
+
+use crate::lineage::{
+    LabelMap, edits, extension, former_sources, is_filtered, is_live, labels, may_lack, sources, without,
+};
+use crate::{BlockId, BlockMeta, FetchedBlock, is_tombstone};
+use farview_model::rollup::MARGIN;
+use farview_model::{TimeRange, TimeSet};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
+
+/// The folder of the roll-ups in a bucket.
+pub const FOLDER: &str = "farview/rollups";
+
+/// The labels that roll-ups remove unless they are configured.
+const DETAIL_LABELS: [&str; 11] = [
+    "container_id",
+    "controller_revision_hash",
+    "id",
+    "instance",
+    "kubernetes_pod_name",
+    "name",
+    "pod",
+    "pod_ip",
+    "pod_name",
+    "pod_template_hash",
+    "uid",
+];
+
+/// The labels that roll-ups remove. This is also the format of `--rollups.config`.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Details {
+    /// The names for all metrics that are not in `metrics`.
+    pub detail_labels: BTreeSet<String>,
+    /// The names for single metrics.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub metrics: BTreeMap<String, BTreeSet<String>>,
+}
+
+impl Default for Details {
+    fn default() -> Self {
+        Self { detail_labels: DETAIL_LABELS.map(str::to_owned).into(), metrics: BTreeMap::new() }
+    }
+}
+
+impl Details {
+    /// Returns the detail labels of a metric.
+    pub fn of(&self, metric: &str) -> &BTreeSet<String> {
+        self.metrics.get(metric).unwrap_or(&self.detail_labels)
+    }
+
+    /// Removes the names of external labels, which roll-ups always keep.
+    #[must_use]
+    pub fn besides(mut self, external: &LabelMap) -> Self {
+        let lists = self.metrics.values_mut().chain([&mut self.detail_labels]);
+        lists.for_each(|names| names.retain(|name| !external.contains_key(name)));
+        self
+    }
+}
+
+/// The blocks with the same external labels from which a roll-up was made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Stream {
+    /// External labels, including replica labels.
+    pub labels: LabelMap,
+    /// First and last times of the blocks, in ms.
+    pub times: Vec<(i64, i64)>,
+}
+
+/// The extension `farview.rollup` in the `meta.json` of a roll-up.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Description {
+    /// The labels that were removed.
+    pub details: Details,
+    /// The external labels by which its blocks were deduplicated.
+    pub replica_labels: Vec<String>,
+    /// The coarsest resolution of its blocks, in ms.
+    pub resolution: i64,
+    /// The sources of the blocks in its time.
+    pub sources: BTreeSet<BlockId>,
+    /// The other sources of the blocks before its time, on which the first windows depend.
+    pub margin: BTreeSet<BlockId>,
+    /// The [`edits`] of these blocks.
+    pub edits: BTreeSet<BlockId>,
+    /// Their external labels and times.
+    pub streams: Vec<Stream>,
+}
+
+impl Description {
+    /// Reads the description of a roll-up. Returns `None` for a tombstone or an unknown format.
+    pub fn of(meta: &BlockMeta) -> Option<Self> {
+        Self::deserialize(extension(meta, "rollup")?).ok()
+    }
+
+    /// Returns whether two roll-ups were made in the same way, so that they can be merged.
+    pub fn is_like(&self, other: &Self) -> bool {
+        (&self.details, &self.replica_labels, self.resolution)
+            == (&other.details, &other.replica_labels, other.resolution)
+    }
+
+    /// Records that the roll-up for `range` has the samples of a block.
+    pub fn add_block(&mut self, block: &BlockMeta, range: TimeRange) {
+        let list = if block.range().overlaps(range) { &mut self.sources } else { &mut self.margin };
+        list.extend(sources(block));
+        self.edits.extend(edits(block));
+        self.add_times(labels(block), [block.range().intersect(range)]);
+    }
+
+    /// Adds the description of a roll-up that is merged with this one.
+    pub fn add(&mut self, other: &Self) {
+        self.sources.extend(&other.sources);
+        self.margin.extend(&other.margin);
+        self.margin.retain(|id| !self.sources.contains(id));
+        self.edits.extend(&other.edits);
+        other.streams.iter().for_each(|stream| self.add_times(&stream.labels, stream.ranges()));
+    }
+
+    /// Records that the roll-up has the samples with these external labels at some times.
+    pub fn add_times(&mut self, labels: &LabelMap, ranges: impl IntoIterator<Item = TimeRange>) {
+        let known = self.streams.iter().position(|stream| stream.labels == *labels).map(|at| self.streams.remove(at));
+        let times: TimeSet = known.iter().flat_map(Stream::ranges).chain(ranges).collect();
+        if !times.is_empty() {
+            self.streams.push(Stream {
+                labels: labels.clone(),
+                times: times.iter().map(|range| (range.mint, range.maxt)).collect(),
+            });
+        }
+    }
+
+    /// Returns whether these blocks have all its sources.
+    fn is_within<'a>(&self, blocks: impl Iterator<Item = &'a BlockMeta>) -> bool {
+        let held: HashSet<BlockId> =
+            blocks.flat_map(|meta| sources(meta).iter().copied().chain(former_sources(meta))).collect();
+        self.sources.iter().all(|source| held.contains(source))
+    }
+
+    fn knows(&self, source: &BlockId) -> bool {
+        self.sources.contains(source) || self.margin.contains(source)
+    }
+}
+
+impl Stream {
+    /// Returns the times.
+    pub fn ranges(&self) -> impl Iterator<Item = TimeRange> {
+        self.times.iter().map(|(mint, maxt)| TimeRange::new(*mint, *maxt))
+    }
+}
+
+/// The relation of a roll-up to the blocks of the bucket.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum State {
+    /// It has the samples of all blocks of its time.
+    Current,
+    /// A block has been added or changed. Stores ignore the roll-up, and the compactor makes it again.
+    Outdated,
+    /// Some of its blocks have expired, so it cannot be made again.
+    Final,
+    /// It is final, and a block has been added.
+    Partial,
+}
+
+/// A roll-up in the bucket.
+#[derive(Debug, Clone)]
+pub struct Rollup {
+    /// Its block.
+    pub block: FetchedBlock,
+    /// Its description.
+    pub description: Description,
+    /// Its state.
+    pub state: State,
+    /// The times of its live and its former blocks, by external labels.
+    pub streams: BTreeMap<LabelMap, TimeSet>,
+    /// The live blocks of its time, if it is final.
+    remains: Vec<Arc<BlockMeta>>,
+}
+
+impl Rollup {
+    /// Returns whether some of its blocks have expired.
+    pub fn is_final(&self) -> bool {
+        matches!(self.state, State::Final | State::Partial)
+    }
+
+    /// Returns whether series of a metric that it has added up may have expired.
+    pub fn has_outlived(&self, metric: &str) -> bool {
+        let whole = self.remains.iter().filter(|meta| !may_lack(meta, metric));
+        self.is_final() && !self.description.is_within(whole.map(|meta| &**meta))
+    }
+}
+
+/// Returns `range` with the time before it on which its first windows depend.
+pub fn with_margin(range: TimeRange) -> TimeRange {
+    TimeRange::new(range.mint.saturating_sub(MARGIN), range.maxt)
+}
+
+/// Compares the live roll-ups with all `blocks` of the bucket, including the marked ones. The roll-ups must have been listed first.
+pub fn assess<'a>(
+    rollups: impl IntoIterator<Item = &'a FetchedBlock>,
+    blocks: &BTreeMap<BlockId, FetchedBlock>,
+) -> Vec<Rollup> {
+    // Usually all roll-ups have the same replica labels.
+    let mut groups: HashMap<Vec<String>, BTreeMap<LabelMap, Vec<&FetchedBlock>>> = HashMap::new();
+    let by_group = |replica_labels: &Vec<String>| {
+        let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for block in blocks.values().filter(|block| !is_tombstone(&block.meta)) {
+            groups.entry(without(labels(&block.meta), replica_labels)).or_default().push(block);
+        }
+        groups
+    };
+    let assess = |block: &FetchedBlock| {
+        let description = Description::of(&block.meta).filter(|_| block.missing_file().is_none())?;
+        let own = description.streams.iter().map(|stream| (stream.labels.clone(), stream.ranges().collect())).collect();
+        let mut rollup =
+            Rollup { block: block.clone(), description, state: State::Current, streams: own, remains: Vec::new() };
+        let groups = groups.entry(rollup.description.replica_labels.clone()).or_insert_with_key(by_group);
+        let (group, range) = (groups.get(labels(&block.meta)).map_or(&[][..], Vec::as_slice), block.meta.range());
+        rollup.state = state(&rollup.description, range, group);
+        for other in group.iter().filter(|other| is_live(other) && other.meta.range().overlaps(range)) {
+            rollup.streams.entry(labels(&other.meta).clone()).or_default().add(other.meta.range().intersect(range));
+            if rollup.is_final() {
+                rollup.remains.push(Arc::clone(&other.meta));
+            }
+        }
+        Some(rollup)
+    };
+    rollups.into_iter().filter(|block| is_live(block)).filter_map(assess).collect()
+}
+
+fn state(description: &Description, range: TimeRange, group: &[&FetchedBlock]) -> State {
+    let live = || {
+        group
+            .iter()
+            .filter(|block| is_live(block) && block.meta.range().overlaps(with_margin(range)))
+            .map(|block| &*block.meta)
+    };
+    let is_final = !description.is_within(live().filter(|meta| !is_filtered(meta)));
+    // A merged block also has sources of other times. The shortest block with a source shows its time; inputs stay listed for two days.
+    let unknown = live().flat_map(|meta| sources(meta).iter().map(move |source| (source, meta)));
+    let mut shortest: HashMap<&BlockId, &BlockMeta> =
+        unknown.filter(|(source, _)| !description.knows(source)).collect();
+    if !shortest.is_empty() {
+        let near = live().fold(TimeRange::EMPTY, |all, meta| all.union(meta.range()));
+        for meta in group.iter().map(|block| &*block.meta).filter(|meta| meta.range().overlaps(near)) {
+            for source in sources(meta) {
+                shortest
+                    .entry(source)
+                    .and_modify(|known| *known = if meta.duration() < known.duration() { meta } else { known });
+            }
+        }
+    }
+    let is_new = |meta: &BlockMeta| {
+        meta.range().overlaps(with_margin(range)) && !sources(meta).iter().any(|id| description.knows(id))
+    };
+    let lacks_samples = shortest.values().any(|meta| meta.range().overlaps(range));
+    let is_edited = live().any(|meta| meta.range().overlaps(range) && !edits(meta).is_subset(&description.edits));
+    match (is_final, lacks_samples) {
+        (true, true) => State::Partial,
+        (true, false) => State::Final,
+        (false, _) if lacks_samples || is_edited || shortest.values().any(|meta| is_new(meta)) => State::Outdated,
+        (false, _) => State::Current,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Source, Stats};
+    use farview_model::Labels;
+    use serde_json::json;
+
+    const HOUR: i64 = 3_600_000;
+
+    fn hours(from: i64, to: i64) -> TimeRange {
+        TimeRange::new(from * HOUR, to * HOUR - 1)
+    }
+
+    fn block(range: TimeRange, parts: &[&FetchedBlock]) -> FetchedBlock {
+        let mut meta = BlockMeta::new(
+            BlockId::generate(),
+            range,
+            Stats::default(),
+            &Labels::empty(),
+            Source::default(),
+            Vec::new(),
+        );
+        if !parts.is_empty() {
+            meta.compaction.sources = parts.iter().map(|part| part.meta.ulid).collect();
+        }
+        FetchedBlock { meta: meta.into(), objects: Default::default(), deletion: None }
+    }
+
+    fn marked(block: &FetchedBlock) -> FetchedBlock {
+        FetchedBlock { deletion: Some(1), ..block.clone() }
+    }
+
+    fn extended(block: &FetchedBlock, extension: serde_json::Value) -> FetchedBlock {
+        let mut meta = BlockMeta::clone(&block.meta);
+        meta.thanos.get_or_insert_default().rest.insert("extensions".to_owned(), json!({"farview": extension}));
+        FetchedBlock { meta: meta.into(), ..block.clone() }
+    }
+
+    #[test]
+    fn a_roll_up_is_outdated_only_by_changes_in_its_own_time() {
+        let [early, before, own, after] =
+            [(0, 6), (6, 8), (8, 16), (16, 24)].map(|(from, to)| block(hours(from, to), &[]));
+        let (range, mut description) = (hours(8, 16), Description::default());
+        description.add_block(&before.meta, range);
+        description.add_block(&own.meta, range);
+        let state = |blocks: &[&FetchedBlock]| state(&description, range, blocks);
+        assert_eq!(state(&[&early, &before, &own, &after]), State::Current);
+        let merged = block(hours(0, 24), &[&early, &before, &own, &after]);
+        assert_eq!(
+            state(&[&merged, &marked(&early), &marked(&before), &marked(&own), &marked(&after)]),
+            State::Current
+        );
+        assert_eq!(state(&[&merged]), State::Outdated, "the times of its sources are unknown");
+        assert_eq!(state(&[&block(hours(0, 8), &[&early, &before]), &own]), State::Current);
+
+        let late = block(hours(10, 12), &[]);
+        assert_eq!(state(&[&own, &late]), State::Outdated);
+        assert_eq!(state(&[&own, &marked(&late)]), State::Current);
+        assert_eq!(state(&[&own, &block(hours(6, 8), &[])]), State::Outdated, "the first window lacks its samples");
+        assert_eq!(state(&[&extended(&own, json!({"edits": [late.meta.ulid]}))]), State::Outdated);
+
+        assert_eq!(state(&[&marked(&own), &after]), State::Final);
+        assert_eq!(state(&[&extended(&own, json!({"filtered": true}))]), State::Final);
+        assert_eq!(state(&[&late]), State::Partial);
+    }
+}

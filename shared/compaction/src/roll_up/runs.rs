@@ -1,0 +1,176 @@
+//! Sorted runs of the series of a roll-up, and their merge into a block.
+
+use super::totals::Totals;
+use crate::estimate::Budget;
+use crate::input::Piece;
+use crate::output::Unstarted;
+use crate::spool::Spool;
+use crate::{CompactionError, Written};
+use bytes::{Buf, BufMut, Bytes};
+use farview_model::rollup::{BUCKETS_LABEL, COLUMN_LABEL, Column};
+use farview_model::{Labels, LabelsBuilder, Samples, TimeRange};
+use farview_series::{AggrChunk, ChunkData};
+use farview_tsdb::index::{Scratch, SymbolTable};
+use farview_tsdb::segment::SegmentChunk;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BinaryHeap};
+use std::fmt::Display;
+use std::ops::Range;
+use std::path::Path;
+
+/// Estimated memory of a symbol in addition to its text, in bytes.
+const SYMBOL_BYTES: usize = 64;
+
+/// The series of a roll-up. Several runs can have a part of the same series.
+#[derive(Debug)]
+pub(super) struct Runs {
+    /// Each series has its length, its labels and its chunks.
+    spool: Spool,
+    runs: Vec<Range<usize>>,
+    /// The symbols, and later their positions.
+    symbols: BTreeMap<String, u32>,
+    /// Memory of the symbols and its limit, in bytes.
+    size: usize,
+    limit: usize,
+}
+
+/// The next series of a run: its labels, the number of the run, and its encoded chunks.
+type Head = Reverse<(Labels, usize, Bytes)>;
+
+fn internal(error: impl Display) -> CompactionError {
+    CompactionError::Internal(error.to_string())
+}
+
+fn pack(samples: &Samples) -> Result<Vec<Piece>, CompactionError> {
+    Ok(AggrChunk::pack(samples).map_err(internal)?.into_iter().map(|chunk| Piece::new(chunk, 0)).collect())
+}
+
+fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    out.put_u32(bytes.len() as u32);
+    out.put_slice(bytes);
+}
+
+fn take_bytes(from: &mut Bytes) -> Bytes {
+    let len = from.get_u32() as usize;
+    from.split_to(len)
+}
+
+impl Runs {
+    /// Creates runs that keep `buffer` bytes of series and `limit` bytes of symbols in memory.
+    pub(super) fn new(folder: &Path, buffer: usize, limit: usize) -> Self {
+        Self {
+            spool: Spool::new(folder, buffer),
+            runs: Vec::new(),
+            symbols: [(String::new(), 0)].into(),
+            size: 0,
+            limit,
+        }
+    }
+
+    /// Adds a run with the columns of some groups.
+    pub(super) fn add(&mut self, groups: Vec<(Labels, Totals)>) -> Result<(), CompactionError> {
+        let mut all = Vec::new();
+        for (labels, totals) in groups {
+            let mut labels = LabelsBuilder::new(&labels);
+            for (column, buckets, samples) in totals.take() {
+                all.push((
+                    labels.set(COLUMN_LABEL, column.name()).set(BUCKETS_LABEL, buckets).build(),
+                    pack(&samples)?,
+                ));
+            }
+        }
+        all.sort_by(|a, b| a.0.cmp(&b.0));
+        let (start, mut record) = (self.spool.size(), Vec::new());
+        for (labels, pieces) in all {
+            record.clear();
+            record.put_u32(labels.len() as u32);
+            for text in labels.iter().flat_map(|(name, value)| [name, value]) {
+                put_bytes(&mut record, text.as_bytes());
+                if !self.symbols.contains_key(text) {
+                    self.symbols.insert(text.to_owned(), 0);
+                    self.size += text.len() + SYMBOL_BYTES;
+                }
+            }
+            for piece in pieces {
+                record.put_i64(piece.mint);
+                record.put_i64(piece.maxt);
+                put_bytes(&mut record, piece.chunk.stored());
+            }
+            self.spool.add(&(record.len() as u32).to_be_bytes())?;
+            self.spool.add(&record)?;
+        }
+        self.runs.push(start..self.spool.size());
+        if self.size > self.limit {
+            return Err(CompactionError::Memory { needed: 4 * self.size as u64, limit: 4 * self.limit as u64 });
+        }
+        Ok(())
+    }
+
+    /// Reads the labels and the encoded chunks of the next series of a run.
+    fn next(&mut self, run: usize) -> Result<Option<Head>, CompactionError> {
+        let Some(left) = self.runs.get_mut(run).filter(|left| left.start < left.end) else { return Ok(None) };
+        let len = (&self.spool.bytes_at(left.start, 4)?[..]).get_u32() as usize;
+        let mut record = Bytes::from(self.spool.bytes_at(left.start + 4, len)?.into_owned());
+        left.start += 4 + len;
+        let count = record.get_u32();
+        let mut text = || String::from_utf8_lossy(&take_bytes(&mut record)).into_owned();
+        let labels = Labels::from_pairs((0..count).map(|_| (text(), text())));
+        Ok(Some(Reverse((labels, run, record))))
+    }
+
+    /// Merges the runs and writes the block.
+    pub(super) fn write(
+        mut self,
+        writer: Unstarted,
+        folder: &Path,
+        budget: Budget,
+    ) -> Result<Written, CompactionError> {
+        let mut table = SymbolTable::new(|| Spool::new(folder, budget.spool));
+        for (text, position) in &mut self.symbols {
+            *position = table.push(text)?;
+        }
+        let (mut writer, mut heads) = (writer.start(table, folder, budget)?, BinaryHeap::new());
+        for run in 0..self.runs.len() {
+            heads.extend(self.next(run)?);
+        }
+        let (mut pieces, mut parts) = (Vec::new(), 0);
+        while let Some(Reverse((labels, run, mut chunks))) = heads.pop() {
+            heads.extend(self.next(run)?);
+            while chunks.has_remaining() {
+                let (mint, maxt) = (chunks.get_i64(), chunks.get_i64());
+                pieces.push(Piece {
+                    mint,
+                    maxt,
+                    chunk: SegmentChunk::decode(take_bytes(&mut chunks)).map_err(internal)?,
+                    input: 0,
+                });
+            }
+            parts += 1;
+            if heads.peek().is_some_and(|Reverse((next, ..))| *next == labels) {
+                continue;
+            }
+            if parts > 1 {
+                pieces = combine(&labels, &pieces)?;
+            }
+            let numbers: Vec<(u32, u32)> =
+                labels.iter().map(|(name, value)| (self.symbols[name], self.symbols[value])).collect();
+            writer.add(&numbers, &pieces)?;
+            (pieces, parts) = (Vec::new(), 0);
+        }
+        writer.finish()
+    }
+}
+
+/// Combines the parts of a series from several runs.
+fn combine(labels: &Labels, pieces: &[Piece]) -> Result<Vec<Piece>, CompactionError> {
+    let column = Column::ALL.into_iter().find(|column| labels.get(COLUMN_LABEL) == Some(column.name()));
+    let (column, mut totals) = (column.unwrap_or(Column::Sum), Totals::new(TimeRange::ALL));
+    for piece in pieces {
+        let mut samples = Samples::default();
+        if let ChunkData::Raw(chunk) = piece.open().map_err(internal)?.data {
+            chunk.decode(TimeRange::ALL, &mut samples).map_err(internal)?;
+        }
+        totals.add_column(column, &samples);
+    }
+    totals.take().next().map_or(Ok(Vec::new()), |(.., samples)| pack(&samples))
+}

@@ -1,0 +1,179 @@
+//! The totals of one group.
+
+use farview_block::rollups::with_margin;
+use farview_model::counter::CounterValue;
+use farview_model::rollup::windows::{Growth, Points};
+use farview_model::rollup::{Column, WINDOW, buckets_of, window_of};
+use farview_model::{CounterResetHint, FloatHistogram, Samples, TimeRange, is_stale_nan};
+use farview_series::{AggrChunk, DedupFunc, SeriesReader};
+use farview_tsdb::ChunkError;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+type Histogram = Arc<FloatHistogram>;
+
+/// Estimated memory of a histogram, in bytes.
+const HISTOGRAM_BYTES: usize = 600;
+
+/// The values of consecutive windows.
+#[derive(Debug)]
+struct Track<V> {
+    /// Number of the first window, counted from the epoch.
+    first: i64,
+    values: VecDeque<Option<V>>,
+}
+
+impl<V> Default for Track<V> {
+    fn default() -> Self {
+        Self { first: 0, values: VecDeque::new() }
+    }
+}
+
+impl<V> Track<V> {
+    /// Combines `value` with that of the window that ends at `end`.
+    fn add(&mut self, end: i64, value: V, combine: impl FnOnce(&V, &V) -> V) {
+        let window = end.div_euclid(WINDOW);
+        if self.values.is_empty() {
+            self.first = window;
+        }
+        while window < self.first {
+            self.values.push_front(None);
+            self.first -= 1;
+        }
+        let at = (window - self.first) as usize;
+        if at >= self.values.len() {
+            self.values.resize_with(at + 1, || None);
+        }
+        let slot = &mut self.values[at];
+        *slot = Some(match slot {
+            Some(old) => combine(old, &value),
+            None => value,
+        });
+    }
+
+    fn points(self) -> impl Iterator<Item = (i64, V)> {
+        (self.first..).zip(self.values).filter_map(|(window, value)| Some((window * WINDOW, value?)))
+    }
+}
+
+/// Buffers that are used for one series after the other.
+#[derive(Debug, Default)]
+pub(super) struct Scratchpad {
+    samples: Samples,
+    growths: Vec<Growth<f64>>,
+}
+
+/// The columns of a group.
+#[derive(Debug)]
+pub(super) struct Totals {
+    range: TimeRange,
+    /// In the order of [`Column::ALL`].
+    floats: [Track<f64>; 5],
+    histograms: BTreeMap<(Column, &'static str), Track<Histogram>>,
+}
+
+fn combine(column: Column, a: f64, b: f64) -> f64 {
+    match column {
+        Column::Min => a.min(b),
+        Column::Max => a.max(b),
+        Column::Growth | Column::Sum | Column::Count => a + b,
+    }
+}
+
+impl Totals {
+    /// Creates totals for the windows that end in `range`.
+    pub(super) fn new(range: TimeRange) -> Self {
+        Self { range, floats: Default::default(), histograms: BTreeMap::new() }
+    }
+
+    /// Returns the approximate memory, in bytes. It never decreases.
+    pub(super) fn size(&self) -> usize {
+        let floats = self.floats.iter().map(|track| track.values.capacity() * size_of::<Option<f64>>());
+        floats.chain(self.histograms.values().map(|track| track.values.len() * HISTOGRAM_BYTES)).sum()
+    }
+
+    fn add_float(&mut self, column: Column, end: i64, value: f64) {
+        if self.range.contains(end) {
+            self.floats[column as usize].add(end, value, |a, b| combine(column, *a, *b));
+        }
+    }
+
+    fn add_histogram(&mut self, column: Column, end: i64, value: Histogram) {
+        if self.range.contains(end) {
+            self.histograms.entry((column, buckets_of(&value))).or_default().add(end, value, CounterValue::plus);
+        }
+    }
+
+    /// Adds a series of `metric`. Its chunks are sorted by time.
+    pub(super) fn add(&mut self, metric: &str, chunks: &[AggrChunk], pad: &mut Scratchpad) -> Result<(), ChunkError> {
+        let Scratchpad { samples, growths } = pad;
+        let range = with_margin(self.range);
+        let read = |func: &str, samples: &mut Samples| {
+            samples.clear();
+            SeriesReader::new(func, DedupFunc::Fill).read(chunks, range, samples)
+        };
+        read("rate", samples)?;
+        Points::floats(samples).growths(range.maxt, growths);
+        growths.drain(..).for_each(|growth| self.add_float(Column::Growth, window_of(growth.to), growth.amount));
+        let mut growths = Vec::new();
+        Points::histograms(samples).growths(range.maxt, &mut growths);
+        growths.into_iter().for_each(|growth| self.add_histogram(Column::Growth, window_of(growth.to), growth.amount));
+        if !Column::Sum.exists_for(metric) {
+            return Ok(());
+        }
+        // Counters are adjusted where the replica changes, and downsampled data have an aggregate for each function.
+        let is_raw = !chunks.iter().any(AggrChunk::is_downsampled);
+        if !is_raw || chunks.iter().any(|chunk| chunk.source != chunks[0].source) {
+            read("", samples)?;
+        }
+        let float = |end, value: &f64| {
+            self.add_float(Column::Sum, end, *value);
+            self.add_float(Column::Count, end, 1.0);
+        };
+        Points::floats(samples).at_ends(&samples.histogram_timestamps, float, |value| is_stale_nan(*value));
+        let histogram = |end, value: &Histogram| {
+            self.add_histogram(Column::Sum, end, Arc::clone(value));
+            self.add_float(Column::Count, end, 1.0);
+        };
+        Points::histograms(samples).at_ends(&samples.timestamps, histogram, |value| value.is_stale());
+        for (column, func) in [(Column::Min, "min_over_time"), (Column::Max, "max_over_time")] {
+            if !is_raw {
+                read(func, samples)?;
+            }
+            // Most samples are in the window of the sample before them.
+            let mut open: Option<(i64, f64)> = None;
+            Points::floats(samples).within(|end, value| match &mut open {
+                Some((last, extreme)) if *last == end => *extreme = combine(column, *extreme, *value),
+                _ => {
+                    open.replace((end, *value)).into_iter().for_each(|(end, value)| self.add_float(column, end, value))
+                }
+            });
+            open.into_iter().for_each(|(end, value)| self.add_float(column, end, value));
+        }
+        Ok(())
+    }
+
+    /// Adds samples that [`Totals::take`] has returned.
+    pub(super) fn add_column(&mut self, column: Column, samples: &Samples) {
+        samples.timestamps.iter().zip(&samples.values).for_each(|(t, value)| self.add_float(column, *t, *value));
+        let histograms = samples.histogram_timestamps.iter().zip(&samples.histograms);
+        histograms.for_each(|(t, value)| self.add_histogram(column, *t, Arc::clone(value)));
+    }
+
+    /// Returns the columns that have values, each with the kind of its histograms.
+    pub(super) fn take(self) -> impl Iterator<Item = (Column, &'static str, Samples)> {
+        let floats = Column::ALL.into_iter().zip(self.floats).map(|(column, track)| {
+            let (timestamps, values) = track.points().unzip();
+            (column, "", Samples { timestamps, values, ..Samples::default() })
+        });
+        let histograms = self.histograms.into_iter().map(|((column, buckets), track)| {
+            // A chunk of counters would end at each decrease.
+            let gauge =
+                |value| FloatHistogram { counter_reset_hint: CounterResetHint::Gauge, ..Arc::unwrap_or_clone(value) };
+            let (histogram_timestamps, histograms) =
+                track.points().map(|(t, value)| (t, Arc::new(gauge(value).compacted()))).unzip();
+            (column, buckets, Samples { histogram_timestamps, histograms, ..Samples::default() })
+        });
+        floats.chain(histograms).filter(|(.., samples)| !samples.is_empty())
+    }
+}

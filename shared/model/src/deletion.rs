@@ -1,0 +1,42 @@
+//! Requests to delete series.
+
+use crate::{Labels, MatchOp, Matcher, TimeRange, rollup};
+
+/// Returns whether a selector matches a series. It does not match a roll-up that has been added up over one of its labels.
+pub fn selects(matchers: &[Matcher], labels: &Labels) -> bool {
+    matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default()))
+        && !rollup::details_of(labels).any(|name| matchers.iter().any(|matcher| matcher.name() == name))
+}
+
+/// The samples of a selector within a time range, which are being deleted.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+pub struct Deletion {
+    /// The selector. It also applies to external labels.
+    pub matchers: Vec<Matcher>,
+    /// The times, in ms.
+    pub range: TimeRange,
+}
+
+impl Deletion {
+    /// Returns whether samples of this series are deleted.
+    pub fn matches(&self, labels: &Labels) -> bool {
+        selects(&self.matchers, labels)
+    }
+
+    /// Returns the times that are deleted in a series. A sample of a roll-up represents the five minutes before it.
+    pub fn range_in(&self, labels: &Labels) -> TimeRange {
+        match labels.get(rollup::COLUMN_LABEL) {
+            Some(_) => TimeRange::new(self.range.mint, rollup::window_of(self.range.maxt)),
+            None => self.range,
+        }
+    }
+
+    /// Returns whether a selector may read samples that are deleted.
+    pub fn may_affect(&self, matchers: &[Matcher], range: TimeRange) -> bool {
+        let excludes =
+            |a: &Matcher, b: &Matcher| a.op() == MatchOp::Equal && a.name() == b.name() && !b.matches(a.value());
+        let differ =
+            self.matchers.iter().any(|own| matchers.iter().any(|other| excludes(own, other) || excludes(other, own)));
+        self.range.overlaps(range) && !differ
+    }
+}
