@@ -322,8 +322,8 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
     /// Returns the state of the units of a plan if they are free, and otherwise the result of the round.
     async fn seats(&self, view: &View, plan: &Plan) -> Result<Seats, Round> {
         let none = Round::default();
-        if self.stop.is_cancelled() || self.is_stale(view) {
-            return Err(Round { again: usize::from(!self.stop.is_cancelled()), ..none });
+        if self.stop.is_cancelled() {
+            return Err(none);
         }
         Err(match seats(view, plan, self.pace.patience.as_millis() as i64) {
             Ok(seats) => return Ok(seats),
@@ -371,6 +371,9 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
     /// Works on the units of a plan until nothing is left to do there.
     async fn work(&self, view: &View, key: GroupKey, plan: Plan) -> Round {
         let mut round = Round::default();
+        if self.is_stale(view) {
+            return Round { again: 1, ..round };
+        }
         let mut seats = match self.seats(view, &plan).await {
             Ok(seats) => seats,
             Err(round) => return round,

@@ -85,8 +85,7 @@ impl Service {
         if self.blocks.is_paused(&blocks) {
             return Ok(Round::default());
         }
-        let by_details =
-            requests.iter().filter(|request| names_details(request, &rollups)).map(|request| request.id).collect();
+        let by_details = self.by_details(&requests, &rollups);
         let due = Due { requests: &requests, by_details: &by_details, unrolled: &rolling.unrolled };
         let round = self.blocks.remove(&blocks, &due).await;
         if round.has_progress() {
@@ -100,6 +99,26 @@ impl Service {
         Ok(round.plus(
             self.rollups.remove(&rollups, &Due { requests: &requests, by_details: &none, unrolled: &none }).await,
         ))
+    }
+
+    /// Returns the IDs of the requests that select by a label that roll-ups lack, so that they cannot be applied to them.
+    fn by_details(&self, requests: &[Request], rollups: &View) -> BTreeSet<BlockId> {
+        let existing = rollups
+            .fetched
+            .blocks
+            .values()
+            .filter(|_| !requests.is_empty())
+            .filter_map(|block| Description::of(&block.meta));
+        let all = existing
+            .map(|one| Settings { details: one.details, replica_labels: one.replica_labels })
+            .chain(self.settings.clone());
+        let names = |Settings { details, replica_labels }| {
+            details.metrics.into_values().flatten().chain(details.detail_labels).chain(replica_labels)
+        };
+        let lacking: BTreeSet<String> = all.flat_map(names).collect();
+        let names_one =
+            |request: &&Request| request.deletion.matchers.iter().any(|matcher| lacking.contains(matcher.name()));
+        requests.iter().filter(names_one).map(|request| request.id).collect()
     }
 
     async fn roll_up(&self, view: &View, rolling: &Rolling, requests: &[Request]) -> anyhow::Result<Round> {
@@ -116,6 +135,9 @@ impl Service {
             let has_deleted = |block| requests.iter().any(|request| may_contain(block, request));
             if matches!(plan.task, Task::RollUp(..)) && plan.inputs.iter().any(has_deleted) {
                 continue;
+            }
+            if compactor.is_stale(view) {
+                return Ok(Round { again: 1, ..round });
             }
             let now = compactor.storage.now();
             let is_waiting = self.failures.lock().get(&plan.ids()).is_some_and(|failed| now - failed < RETRY);
@@ -196,13 +218,4 @@ impl Service {
 
 fn is_marked(plan: &Plan) -> bool {
     plan.inputs.iter().any(|block| block.objects.no_compact_mark.is_some())
-}
-
-/// Returns whether a request selects by a label that roll-ups lack, so that it cannot be applied to them.
-fn names_details(request: &Request, rollups: &View) -> bool {
-    let mut all = rollups.fetched.blocks.values().filter_map(|block| Description::of(&block.meta));
-    all.any(|Description { details, replica_labels, .. }| {
-        let mut lacking = details.metrics.values().flatten().chain(&details.detail_labels).chain(&replica_labels);
-        lacking.any(|name| request.deletion.matchers.iter().any(|matcher| matcher.name() == name))
-    })
 }

@@ -222,10 +222,13 @@ impl Fanout {
         });
         // Receivers and rulers announce their whole retention, and mostly have no series for a selector.
         if let Some(timeline) = run.timeline.as_ref().filter(|it| it.describes(&request.matchers, request.range)) {
-            let has_nothing = |address: &str| timeline.answer(address).is_some_and(|answer| answer.sets.is_empty());
-            endpoints.retain(|one| {
-                !one.info.as_ref().is_some_and(|info| info.is_journal_member() && has_nothing(&one.address))
-            });
+            let is_member = |one: &Endpoint| one.info.as_ref().is_some_and(|info| info.is_journal_member());
+            // A member that has not answered may fail, and then needs the others.
+            if endpoints.iter().filter(|one| is_member(one)).all(|one| timeline.answer(&one.address).is_some()) {
+                endpoints.retain(|one| {
+                    !is_member(one) || timeline.answer(&one.address).is_some_and(|answer| !answer.sets.is_empty())
+                });
+            }
         }
         let request = Arc::new(request);
         let mut merger = Merger::new(self, run, &request);

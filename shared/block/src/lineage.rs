@@ -57,17 +57,29 @@ pub struct Filter {
     pub expired: bool,
 }
 
-/// Returns whether series of a metric may have been removed from a block because of their retention.
-pub fn may_lack(meta: &BlockMeta, metric: &str) -> bool {
-    let filters = extension(meta, "filtered").and_then(|filters| Vec::<Filter>::deserialize(filters).ok());
-    for Filter { matchers, expired } in filters.unwrap_or_default() {
-        let parsed = matchers.iter().filter_map(|text| text.parse::<Matcher>().ok());
-        let names: Vec<Matcher> = parsed.filter(|matcher| matcher.name() == METRIC_NAME).collect();
-        if names.iter().all(|name| name.matches(metric)) && (expired || names.len() == matchers.len()) {
-            return expired;
-        }
+/// The [`Filter`]s of a block, parsed.
+#[derive(Debug, Clone)]
+pub(crate) struct Filters(Vec<(Vec<Matcher>, bool)>);
+
+impl Filters {
+    pub(crate) fn of(meta: &BlockMeta) -> Self {
+        let all = extension(meta, "filtered")
+            .and_then(|filters| Vec::<Filter>::deserialize(filters).ok())
+            .unwrap_or_default();
+        let parse =
+            |filter: &Filter| (filter.matchers.iter().filter_map(|text| text.parse().ok()).collect(), filter.expired);
+        Self(all.iter().map(parse).collect())
     }
-    false
+
+    /// Returns whether they may have removed series of a metric.
+    pub(crate) fn may_remove(&self, metric: &str) -> bool {
+        let decides = |(matchers, expired): &&(Vec<Matcher>, bool)| {
+            matchers
+                .iter()
+                .all(|matcher| if matcher.name() == METRIC_NAME { matcher.matches(metric) } else { *expired })
+        };
+        self.0.iter().find(decides).is_some_and(|(_, expired)| *expired)
+    }
 }
 
 /// Returns the IDs of the repairs, and of the deletions by a detail label, that have changed the data since they were uploaded.

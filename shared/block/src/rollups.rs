@@ -3,7 +3,7 @@
 //! A roll-up is an ordinary block in [`FOLDER`]. Thanos and older versions do not look there; they would count its samples twice.
 
 use crate::lineage::{
-    LabelMap, edits, extension, former_sources, is_filtered, is_live, labels, may_lack, sources, without,
+    Filters, LabelMap, edits, extension, former_sources, is_filtered, is_live, labels, sources, without,
 };
 use crate::{BlockId, BlockMeta, FetchedBlock, is_tombstone};
 use farview_model::rollup::MARGIN;
@@ -175,7 +175,7 @@ pub struct Rollup {
     /// The times of its live and its former blocks, by external labels.
     pub streams: BTreeMap<LabelMap, TimeSet>,
     /// The live blocks of its time, if it is final.
-    remains: Vec<Arc<BlockMeta>>,
+    remains: Vec<(Arc<BlockMeta>, Filters)>,
 }
 
 impl Rollup {
@@ -186,8 +186,8 @@ impl Rollup {
 
     /// Returns whether series of a metric that it has added up may have expired.
     pub fn has_outlived(&self, metric: &str) -> bool {
-        let whole = self.remains.iter().filter(|meta| !may_lack(meta, metric));
-        self.is_final() && !self.description.is_within(whole.map(|meta| &**meta))
+        let whole = self.remains.iter().filter(|(_, filters)| !filters.may_remove(metric));
+        self.is_final() && !self.description.is_within(whole.map(|(meta, _)| &**meta))
     }
 }
 
@@ -221,7 +221,7 @@ pub fn assess<'a>(
         for other in group.iter().filter(|other| is_live(other) && other.meta.range().overlaps(range)) {
             rollup.streams.entry(labels(&other.meta).clone()).or_default().add(other.meta.range().intersect(range));
             if rollup.is_final() {
-                rollup.remains.push(Arc::clone(&other.meta));
+                rollup.remains.push((Arc::clone(&other.meta), Filters::of(&other.meta)));
             }
         }
         Some(rollup)

@@ -54,6 +54,7 @@ impl CounterValue for f64 {
     }
 
     /// After one long fraction, all later samples of an XOR chunk take eight bytes.
+    #[inline]
     fn about(&self, factor: f64) -> Self {
         if self.fract() == 0.0 { (self * factor * 16.0).round() / 16.0 } else { self * factor }
     }

@@ -36,6 +36,7 @@ pub fn is_internal(name: &str) -> bool {
 }
 
 /// Returns the end of the window that contains `t`.
+#[inline]
 pub fn window_of(t: i64) -> i64 {
     t.saturating_add((WINDOW - t.rem_euclid(WINDOW)) % WINDOW)
 }

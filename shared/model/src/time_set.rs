@@ -41,8 +41,9 @@ impl TimeSet {
     }
 
     /// Returns whether the set has the time `t`.
+    #[inline]
     pub fn contains(&self, t: i64) -> bool {
-        self.overlaps(TimeRange::new(t, t))
+        !self.0.is_empty() && self.overlaps(TimeRange::new(t, t))
     }
 
     /// Returns the range from its first time to its last one.

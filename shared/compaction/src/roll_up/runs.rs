@@ -10,6 +10,7 @@ use bytes::{Buf, BufMut, Bytes};
 use farview_model::rollup::{BUCKETS_LABEL, COLUMN_LABEL, Column};
 use farview_model::{Labels, LabelsBuilder, Samples, TimeRange};
 use farview_series::{AggrChunk, ChunkData};
+use farview_tsdb::Chunk;
 use farview_tsdb::index::{Scratch, SymbolTable};
 use farview_tsdb::segment::SegmentChunk;
 use std::cmp::Reverse;
@@ -18,6 +19,8 @@ use std::fmt::Display;
 use std::ops::Range;
 use std::path::Path;
 
+/// Maximum number of floats in a chunk: two days. Roll-ups are read for long times.
+const CHUNK_WINDOWS: usize = 576;
 /// Estimated memory of a symbol in addition to its text, in bytes.
 const SYMBOL_BYTES: usize = 64;
 
@@ -41,8 +44,16 @@ fn internal(error: impl Display) -> CompactionError {
     CompactionError::Internal(error.to_string())
 }
 
+/// Encodes the floats or the histograms of a column.
 fn pack(samples: &Samples) -> Result<Vec<Piece>, CompactionError> {
-    Ok(AggrChunk::pack(samples).map_err(internal)?.into_iter().map(|chunk| Piece::new(chunk, 0)).collect())
+    if !samples.histograms.is_empty() {
+        return Ok(AggrChunk::pack(samples).map_err(internal)?.into_iter().map(|chunk| Piece::new(chunk, 0)).collect());
+    }
+    let piece = |(times, values): (&[i64], &[f64])| {
+        let chunk = ChunkData::Raw(Chunk::encode_xor(times, values)).to_stored();
+        Piece { mint: times[0], maxt: times[times.len() - 1], chunk, input: 0 }
+    };
+    Ok(samples.timestamps.chunks(CHUNK_WINDOWS).zip(samples.values.chunks(CHUNK_WINDOWS)).map(piece).collect())
 }
 
 fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {

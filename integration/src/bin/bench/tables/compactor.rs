@@ -6,6 +6,7 @@ use crate::rounds::alternate;
 use crate::table::{Table, number};
 use crate::{Run, rule_files, servers, usage};
 use anyhow::ensure;
+use farview_block::rollups::FOLDER;
 use farview_integration::blocks::{folder_bucket, link, size};
 use farview_model::TimeRange;
 use farview_testkit::ports::free;
@@ -40,7 +41,7 @@ fn result(run: &Run, build: &Build) -> PathBuf {
 /// Returns the bucket that the compactor of a build makes.
 pub(super) async fn compacted(run: &Run, dir: &Path, build: &Build) -> anyhow::Result<PathBuf> {
     if !result(run, build).exists() {
-        compact(run, dir, build).await?;
+        compact(run, dir, build, &[]).await?;
     }
     Ok(result(run, build))
 }
@@ -61,7 +62,7 @@ fn contents(bucket: &Path) -> anyhow::Result<BTreeMap<u64, (u64, u64)>> {
 }
 
 /// Runs a compactor until it has finished. Returns its CPU time and duration in seconds, and its peak memory in MiB.
-async fn compact(run: &Run, dir: &Path, build: &Build) -> anyhow::Result<[f64; 3]> {
+async fn compact(run: &Run, dir: &Path, build: &Build, flags: &[&str]) -> anyhow::Result<[f64; 3]> {
     let (input, bucket, work) =
         (uploaded(run).await?, servers::folder(dir, "bucket")?, servers::folder(dir, "compact")?);
     rule_files::list(&input)?.iter().try_for_each(|block| link(block, &bucket))?;
@@ -69,6 +70,7 @@ async fn compact(run: &Run, dir: &Path, build: &Build) -> anyhow::Result<[f64; 3
     let (before, began, mut peak) = (usage::cpu_of_ended_children()?, Instant::now(), 0.0);
     let mut process = tokio::process::Command::new(&build.binary)
         .args(["compact", "--consistency-delay=0s", "--delete-delay=0s"])
+        .args(flags)
         .arg(format!("--objstore.config={}", folder_bucket(&bucket)))
         .arg(format!("--data-dir={}", work.join("data").display()))
         .arg(format!("--http-address={}", free()?))
@@ -91,7 +93,7 @@ async fn compact(run: &Run, dir: &Path, build: &Build) -> anyhow::Result<[f64; 3
     );
     let [expected, found] = [contents(&input)?, contents(&bucket)?].map(|all| all.get(&0).map(|(_, samples)| *samples));
     ensure!(found == expected, "the compactor of {} left {found:?} of {expected:?} raw samples", build.name);
-    if result(run, build).exists() {
+    if result(run, build).exists() || !flags.is_empty() {
         std::fs::remove_dir_all(bucket)?;
     } else {
         std::fs::rename(bucket, result(run, build))?;
@@ -101,17 +103,27 @@ async fn compact(run: &Run, dir: &Path, build: &Build) -> anyhow::Result<[f64; 3
 
 pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
     let (bytes, samples) = contents(&uploaded(run).await?)?.remove(&0).unwrap_or_default();
-    let figures = alternate(run, run.builds.len(), async |number| compact(run, dir, &run.builds[number]).await).await?;
-    let mut table = Table::new(run.builds.iter().map(Build::column));
+    let mut columns: Vec<_> = run.builds.iter().map(|build| (build, build.column(), &[][..])).collect();
+    columns.insert(1, (&run.builds[0], run.builds[0].variant("without roll-ups"), &["--rollups.disable"]));
+    let figures =
+        alternate(run, columns.len(), async |number| compact(run, dir, columns[number].0, columns[number].2).await)
+            .await?;
+    let mut table = Table::new(columns.iter().map(|(_, name, _)| name.clone()));
     for (at, label) in ["CPU time", "duration, s", "memory, MiB"].into_iter().enumerate() {
         table.row(label, figures.iter().map(|figures| figures[at]));
     }
-    let results = run.builds.iter().map(|build| contents(&result(run, build))).collect::<anyhow::Result<Vec<_>>>()?;
+    let results =
+        columns.iter().map(|(build, ..)| contents(&result(run, build))).collect::<anyhow::Result<Vec<_>>>()?;
     for (resolution, name) in RESOLUTIONS {
         let megabytes =
             results.iter().map(|all| all.get(&resolution).map_or(f64::NAN, |(bytes, _)| *bytes as f64 / 1e6));
         table.row(&format!("{name} blocks, MB"), megabytes);
     }
+    let rollups = |(build, _, flags): &(&Build, _, &[&str])| {
+        let all = contents(&result(run, build).join(FOLDER)).ok().filter(|_| flags.is_empty());
+        all.and_then(|all| all.get(&0).copied()).map_or(f64::NAN, |(bytes, _)| bytes as f64 / 1e6)
+    };
+    table.row("roll-ups, MB", columns.iter().map(rollups));
     let [samples, bytes] = [samples, bytes].map(|count| number(count as f64 / 1e6));
     table.note = format!("{samples} million samples, {bytes} MB.");
     Ok(table)

@@ -1,11 +1,13 @@
-//! Queries over weeks of raw and downsampled data in a store, beside VictoriaMetrics.
+//! Queries over weeks of raw data, downsampled data and roll-ups in a store, beside VictoriaMetrics.
 
 use super::compactor;
 use crate::data::{self, Replica};
 use crate::questions::{self, Question};
 use crate::subject::{Request, Subject};
 use crate::table::Table;
-use crate::{Run, answers, servers};
+use crate::{Run, answers, rule_files, servers};
+use farview_block::rollups::FOLDER;
+use farview_integration::blocks::link;
 use farview_workload::{DAY, HOUR, MEMORY, REQUESTS};
 use std::path::Path;
 
@@ -15,13 +17,21 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
     let (mut subjects, mut running) = (Vec::new(), Vec::new());
     for build in &run.builds {
         let bucket = compactor::compacted(run, dir, build).await?;
+        let plain = servers::folder(dir, "plain")?;
+        rule_files::list(&bucket)?
+            .iter()
+            .filter(|block| block.join("meta.json").exists())
+            .try_for_each(|block| link(block, &plain))?;
+        let rollups =
+            bucket.join(FOLDER).exists().then(|| ("5m", build.variant("roll-ups"), answers::DOWNSAMPLED, &bucket));
         // Each resolution has its own processes, so that their memory can be compared.
-        for (resolution, column, tolerance) in [
-            ("0s", build.column(), answers::ROUNDING),
-            ("5m", build.variant("5m"), answers::DOWNSAMPLED),
-            ("1h", build.variant("1h"), answers::DOWNSAMPLED),
-        ] {
-            let store = servers::store(build, dir, &bucket).await?;
+        let columns = [
+            ("0s", build.column(), answers::ROUNDING, &plain),
+            ("5m", build.variant("5m"), answers::DOWNSAMPLED, &plain),
+            ("1h", build.variant("1h"), answers::DOWNSAMPLED, &plain),
+        ];
+        for (resolution, column, tolerance, bucket) in columns.into_iter().chain(rollups) {
+            let store = servers::store(build, dir, bucket).await?;
             let query = servers::query(build, dir, &[&store], &[]).await?;
             let mut subject = Subject::new(column, [&query, &store]).within(tolerance);
             subject.params.push(("max_source_resolution", resolution));

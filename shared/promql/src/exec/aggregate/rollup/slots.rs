@@ -22,6 +22,7 @@ pub(super) fn last_window(t: i64) -> i64 {
 }
 
 /// Combines two values. Histograms are always added.
+#[inline(always)]
 fn combine<V: CounterValue>(how: Combine, a: &V, b: &V) -> V {
     match how {
         Combine::Min => if b.count() < a.count() || a.is_missing() { b } else { a }.clone(),
@@ -35,6 +36,7 @@ fn either<V: CounterValue>(how: Combine, a: Option<&V>, b: Option<&V>) -> Option
 }
 
 /// Appends a value for a slot, which is not before the last one.
+#[inline(always)]
 fn push<V: CounterValue>(out: &mut Vec<(usize, V)>, how: Combine, slot: usize, value: V) {
     match out.last_mut() {
         Some((last, known)) if *last == slot => *known = combine(how, known, &value),
@@ -101,9 +103,12 @@ impl Slots {
     pub(super) fn spread<V: CounterValue>(&self, growths: impl Iterator<Item = Growth<V>>, out: &mut Vec<(usize, V)>) {
         let mut slot = 0;
         for Growth { from, to, amount } in growths {
-            if !matches!(self.borders.get(slot..slot + 2), Some([start, end]) if (*start..*end).contains(&from)) {
-                slot = self.borders.partition_point(|border| *border <= from).saturating_sub(1);
+            // Most growths are in the slot of the one before.
+            if matches!(self.borders.get(slot..slot + 2), Some([start, end]) if *start <= from && to <= *end) {
+                push(out, Combine::Sum, slot, amount);
+                continue;
             }
+            slot = self.borders.partition_point(|border| *border <= from).saturating_sub(1);
             for (slot, [start, end]) in
                 (slot..).zip(self.borders[slot..].array_windows()).take_while(|(_, [start, _])| *start < to)
             {
