@@ -97,7 +97,8 @@ async fn three_members_are_leaves_and_add_up_repeated_deltas() {
     let at_end = [("time", &*end), STRICT[0]];
     query
         .until("round(sum(increase(orders_total[1h])), 0.001)", &at_end, "the sum of all deltas", |answer| {
-            count(answer) == 20 * 60
+            // The sum has a fraction while a member lacks the last delta.
+            answer.vector().first().is_some_and(|(_, sum)| sum == "1200")
         })
         .await
         .unwrap();

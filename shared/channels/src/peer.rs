@@ -353,13 +353,18 @@ impl<P: Probe> PeerTask<P> {
         let channel = Channel::of_peer(self.shared.current.clone(), Some(generation));
         let live = Live { channel, identity: identity.clone(), generation };
         self.shared.identity.store(Some(identity));
-        self.shared.live.store(Some(Arc::new(live)));
         self.shared.last.store(Some(connection.clone()));
         self.shared.status.send_modify(|status| {
             status.last_healthy = Some(farview_host::now());
             status.generation = generation;
         });
-        self.on(Event::ProbeSucceeded, "probe succeeded");
+        let (before, reason) = (self.machine.state(), "probe succeeded");
+        self.machine.on(Event::ProbeSucceeded, Instant::now());
+        self.replacing = false;
+        // The channel must be open before callers can choose the endpoint, and they must find it when they learn of the change.
+        self.open_or_close(reason);
+        self.shared.live.store(self.machine.state().is_usable().then(|| Arc::new(live)));
+        self.publish(before, reason);
         match new_party {
             true => self.common.changes.send_modify(|n| *n += 1),
             false => self.common.probed.store(true, Ordering::Relaxed),

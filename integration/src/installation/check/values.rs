@@ -11,7 +11,9 @@ use std::time::SystemTime;
 
 /// For each resolution, the largest allowed error of the requests in a day, relative to the truth. `increase` misses the requests at the
 /// ends of each pod's life, and it misses more of them with a coarser resolution.
-const TOLERANCES: [(&str, f64); 3] = [("0s", 0.01), ("5m", 0.02), ("1h", 0.1)];
+const TOLERANCES: [(&str, f64); 4] = [("0s", 0.01), ("5m", 0.02), ("1h", 0.1), (ROLLUPS, 0.01)];
+/// The resolution at which the query may use roll-ups. At the others, it has a matcher for pods.
+const ROLLUPS: &str = "auto";
 
 fn seconds(millis: i64) -> String {
     format!("{}.{:03}", millis / 1_000, millis % 1_000)
@@ -67,7 +69,7 @@ pub(super) async fn history(installation: &Installation) -> anyhow::Result<()> {
     // Only blocks of at least ten days have a resolution of one hour.
     let has_large_blocks = history.maxt - history.mint > 25 * DAY;
     ensure!(
-        !has_large_blocks || read.is_sorted_by(|finer, coarser| coarser < finer),
+        !has_large_blocks || read[..3].is_sorted_by(|finer, coarser| coarser < finer),
         "not downsampled: {read:?} samples"
     );
     Ok(())
@@ -108,7 +110,8 @@ async fn daily_requests(
     history: TimeRange,
     resolution: &str,
 ) -> anyhow::Result<(f64, u64)> {
-    let (query, start) = (format!("sum(increase({REQUESTS}{{cluster='{cluster}'}}[1d]))"), history.mint + DAY);
+    let pods = if resolution == ROLLUPS { "" } else { ", pod!=''" };
+    let (query, start) = (format!("sum(increase({REQUESTS}{{cluster='{cluster}'{pods}}}[1d]))"), history.mint + DAY);
     let (from, until) = (seconds(start), seconds(history.maxt));
     let times = [("start", &*from), ("end", &until), ("step", "1d")];
     let params = [&times[..], &[("query", &query), ("stats", "all"), ("max_source_resolution", resolution)]].concat();
@@ -118,6 +121,11 @@ async fn daily_requests(
         other => Err(format!("{other:?}")),
     };
     let answer = farview_testkit::poll("a complete answer about the history", complete).await?;
+    let has_rollups = answer.infos().iter().any(|info| info.contains("is read from roll-ups"));
+    ensure!(
+        has_rollups || resolution != ROLLUPS || history.maxt - history.mint < 7 * DAY,
+        "{query} is not read from roll-ups"
+    );
     let points = matrix(&answer)?.into_values().next().unwrap_or_default();
     ensure!(
         points.len() as i64 == (history.maxt - start) / DAY + 1,
