@@ -86,3 +86,26 @@ async fn the_first_entry_that_matches_a_series_decides() {
     }
     assert!(ask(&query, PODS, DAYS.maxt, "auto").await.warnings().join("").contains("the label pod of"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn series_that_expire_or_are_lost_change_no_answer_about_others() {
+    let site = Site::new();
+    site.upload(&MESH, 0, DAYS);
+    let second = site.upload(&MESH, 1, TimeRange::new(START, START + 8 * HOUR - 1));
+    let config = "--retention.config=
+- {series: container_memory_working_set_bytes, rollups: 30d}
+- {series: '{response_code=\"503\"}', raw: 30d, 5m: 30d, 1h: 30d, rollups: 30d}";
+    let [_store, query] = site.serve(&[]).await;
+    let memory = points(&ask(&query, MEMORY, DAYS.maxt, "0s").await);
+    site.compact(&["--downsampling.disable"]).await;
+    std::fs::remove_dir_all(&second[0]).unwrap();
+    site.compact(&["--downsampling.disable", config]).await;
+    let [_store, query] = site.serve(&[]).await;
+    // The roll-up has lost this metric, and the blocks have it.
+    let found = ask(&query, MEMORY, DAYS.maxt, "auto").await;
+    assert!(!uses_rollups(&found));
+    assert_close(MEMORY, &points(&found), &memory, [0.003, 0.5]);
+    assert!(uses_rollups(&ask(&query, TRAFFIC, DAYS.maxt, "auto").await));
+    let pods = ask(&query, "sum by (pod) (rate(istio_requests_total[1h]))", DAYS.maxt, "auto").await;
+    assert!(pods.is_complete() && pods.warnings().is_empty(), "{:?}", pods.warnings());
+}

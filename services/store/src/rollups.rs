@@ -78,6 +78,8 @@ impl<'a> Matching<'a> {
             Some("they were made of data that are too coarse for the query".to_owned())
         } else if rollup.state == State::Outdated || rollup.state == State::Partial && !is_expired {
             Some("blocks have been added or changed since they were made".to_owned())
+        } else if !is_expired && rollup.has_lost(&request.matchers) {
+            Some("their retention has ended for these series".to_owned())
         } else if !is_expired && deletions.iter().any(|deletion| deletion.may_affect(&request.matchers, block.range)) {
             Some("series are being deleted".to_owned())
         } else {
@@ -89,7 +91,7 @@ impl<'a> Matching<'a> {
     pub(crate) fn choose(&self, deletions: &[Deletion]) -> (Vec<Chosen>, Vec<ChunkSeries>) {
         let (mut blocks, mut markers) = (Vec::new(), BTreeMap::<Labels, (Marker, TimeSet)>::new());
         for (one @ Served { block, rollup }, matchers) in &self.all {
-            let is_expired = rollup.has_outlived(self.metric);
+            let is_expired = rollup.has_outlived(&self.request.matchers);
             let details = rollup.description.details.of(self.metric).iter().cloned().collect();
             let marker = Marker { details, is_expired, ..Marker::new(Role::Complete, Labels::empty()) };
             let mut add = |marker: Marker, times: &TimeSet| {
@@ -116,7 +118,7 @@ impl<'a> Matching<'a> {
 
     /// Returns the roll-ups whose details have expired.
     fn outliving(&self) -> impl Iterator<Item = &Served> {
-        self.all.iter().map(|(one, _)| *one).filter(|one| one.rollup.has_outlived(self.metric))
+        self.all.iter().map(|(one, _)| *one).filter(|one| one.rollup.has_outlived(&self.request.matchers))
     }
 
     /// Returns a warning if the request needs a label that has expired.

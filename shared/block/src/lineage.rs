@@ -1,6 +1,7 @@
 //! The origin of a block, from its `meta.json`.
 
 use crate::{BlockId, BlockMeta, FetchedBlock, Source, is_tombstone};
+use farview_model::deletion::excludes;
 use farview_model::{METRIC_NAME, Matcher};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -71,14 +72,14 @@ impl Filters {
         Self(all.iter().map(parse).collect())
     }
 
-    /// Returns whether they may have removed series of a metric.
-    pub(crate) fn may_remove(&self, metric: &str) -> bool {
-        let decides = |(matchers, expired): &&(Vec<Matcher>, bool)| {
-            matchers
-                .iter()
-                .all(|matcher| if matcher.name() == METRIC_NAME { matcher.matches(metric) } else { *expired })
+    /// Returns whether they may have removed series of a selector that `other` has not removed.
+    pub(crate) fn remove_more(&self, other: &Self, selector: &[Matcher]) -> bool {
+        let mut own =
+            self.0.iter().filter(|filter| !(filter.1 && other.0.contains(filter)) && !excludes(&filter.0, selector));
+        let has_all = |matchers: &[Matcher]| {
+            matchers.iter().all(|matcher| matcher.name() == METRIC_NAME || selector.contains(matcher))
         };
-        self.0.iter().find(decides).is_some_and(|(_, expired)| *expired)
+        own.find(|(matchers, expired)| *expired || has_all(matchers)).is_some_and(|(_, expired)| *expired)
     }
 }
 

@@ -6,8 +6,8 @@ use crate::lineage::{
     Filters, LabelMap, edits, extension, former_sources, is_filtered, is_live, labels, sources, without,
 };
 use crate::{BlockId, BlockMeta, FetchedBlock, is_tombstone};
-use farview_model::rollup::MARGIN;
-use farview_model::{TimeRange, TimeSet};
+use farview_model::rollup::{MARGIN, WINDOW};
+use farview_model::{Matcher, TimeRange, TimeSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
@@ -174,7 +174,8 @@ pub struct Rollup {
     pub state: State,
     /// The times of its live and its former blocks, by external labels.
     pub streams: BTreeMap<LabelMap, TimeSet>,
-    /// The live blocks of its time, if it is final.
+    filters: Filters,
+    /// The live blocks of its time, if it is final or lacks expired series.
     remains: Vec<(Arc<BlockMeta>, Filters)>,
 }
 
@@ -184,10 +185,28 @@ impl Rollup {
         matches!(self.state, State::Final | State::Partial)
     }
 
-    /// Returns whether series of a metric that it has added up may have expired.
-    pub fn has_outlived(&self, metric: &str) -> bool {
-        let whole = self.remains.iter().filter(|(_, filters)| !filters.may_remove(metric));
-        self.is_final() && !self.description.is_within(whole.map(|(meta, _)| &**meta))
+    /// Returns whether it may have totals for a selector whose series with detail labels have expired.
+    pub fn has_outlived(&self, selector: &[Matcher]) -> bool {
+        if !self.is_final() {
+            return false;
+        }
+        let whole = || {
+            self.remains
+                .iter()
+                .filter(|(_, filters)| !filters.remove_more(&self.filters, selector))
+                .map(|(meta, _)| &**meta)
+        };
+        // One replica is enough. Its blocks begin with their first sample.
+        let left: TimeSet =
+            whole().map(|meta| TimeRange::new(meta.min_time.saturating_sub(2 * WINDOW), meta.max_time)).collect();
+        let has_all_times =
+            self.state == State::Final && self.streams.values().all(|times| times.without(&left).is_empty());
+        !has_all_times && !self.description.is_within(whole())
+    }
+
+    /// Returns whether series of a selector may have expired in it, although blocks still have them.
+    pub fn has_lost(&self, selector: &[Matcher]) -> bool {
+        self.remains.iter().any(|(_, filters)| self.filters.remove_more(filters, selector))
     }
 }
 
@@ -213,14 +232,20 @@ pub fn assess<'a>(
     let assess = |block: &FetchedBlock| {
         let description = Description::of(&block.meta).filter(|_| block.missing_file().is_none())?;
         let own = description.streams.iter().map(|stream| (stream.labels.clone(), stream.ranges().collect())).collect();
-        let mut rollup =
-            Rollup { block: block.clone(), description, state: State::Current, streams: own, remains: Vec::new() };
+        let mut rollup = Rollup {
+            block: block.clone(),
+            description,
+            state: State::Current,
+            streams: own,
+            filters: Filters::of(&block.meta),
+            remains: Vec::new(),
+        };
         let groups = groups.entry(rollup.description.replica_labels.clone()).or_insert_with_key(by_group);
         let (group, range) = (groups.get(labels(&block.meta)).map_or(&[][..], Vec::as_slice), block.meta.range());
         rollup.state = state(&rollup.description, range, group);
         for other in group.iter().filter(|other| is_live(other) && other.meta.range().overlaps(range)) {
             rollup.streams.entry(labels(&other.meta).clone()).or_default().add(other.meta.range().intersect(range));
-            if rollup.is_final() {
+            if rollup.is_final() || is_filtered(&block.meta) {
                 rollup.remains.push((Arc::clone(&other.meta), Filters::of(&other.meta)));
             }
         }

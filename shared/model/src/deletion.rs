@@ -8,6 +8,13 @@ pub fn selects(matchers: &[Matcher], labels: &Labels) -> bool {
         && !rollup::details_of(labels).any(|name| matchers.iter().any(|matcher| matcher.name() == name))
 }
 
+/// Returns whether two selectors certainly have no series in common.
+pub fn excludes(one: &[Matcher], other: &[Matcher]) -> bool {
+    let rules_out =
+        |a: &Matcher, b: &Matcher| a.op() == MatchOp::Equal && a.name() == b.name() && !b.matches(a.value());
+    one.iter().any(|a| other.iter().any(|b| rules_out(a, b) || rules_out(b, a)))
+}
+
 /// The samples of a selector within a time range, which are being deleted.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Deletion {
@@ -33,10 +40,6 @@ impl Deletion {
 
     /// Returns whether a selector may read samples that are deleted.
     pub fn may_affect(&self, matchers: &[Matcher], range: TimeRange) -> bool {
-        let excludes =
-            |a: &Matcher, b: &Matcher| a.op() == MatchOp::Equal && a.name() == b.name() && !b.matches(a.value());
-        let differ =
-            self.matchers.iter().any(|own| matchers.iter().any(|other| excludes(own, other) || excludes(other, own)));
-        self.range.overlaps(range) && !differ
+        self.range.overlaps(range) && !excludes(&self.matchers, matchers)
     }
 }
