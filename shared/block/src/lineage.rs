@@ -75,7 +75,7 @@ impl Filters {
     /// Returns whether they may have removed series of a selector that `other` has not removed.
     pub(crate) fn remove_more(&self, other: &Self, selector: &[Matcher]) -> bool {
         let mut own =
-            self.0.iter().filter(|filter| !(filter.1 && other.0.contains(filter)) && !excludes(&filter.0, selector));
+            self.0.iter().filter(|filter| !(filter.1 && other.0.contains(filter) || excludes(&filter.0, selector)));
         let has_all = |matchers: &[Matcher]| {
             matchers.iter().all(|matcher| matcher.name() == METRIC_NAME || selector.contains(matcher))
         };
