@@ -7,8 +7,8 @@ use farview_storeapi::fingerprints::hash;
 
 /// Returns the blocks that the store announces. `slots` is set if the blocks are divided among stores.
 pub(crate) fn blocks(set: &BlockSet, slots: Option<Slots>, served: TimeRange) -> impl Iterator<Item = &Block> {
-    let blocks = set.blocks.values().map(|block| &**block).chain(set.final_rollups());
-    blocks.filter(move |block| slots.is_none_or(|slots| set.is_in(block, slots)) && block.range.overlaps(served))
+    set.announced()
+        .filter(move |block| slots.is_none_or(|slots| set.is_in(block, slots)) && block.range.overlaps(served))
 }
 
 /// Returns the version of the announcement. It does not change while a relative time limit moves through a block.

@@ -56,9 +56,10 @@ impl BlockSet {
         Self { rollups, ..self }
     }
 
-    /// Returns the roll-ups that have outlived some of their blocks. They are announced like blocks.
-    pub(crate) fn final_rollups(&self) -> impl Iterator<Item = &Block> {
-        self.rollups.iter().filter(|one| one.rollup.is_final()).map(|one| &*one.block)
+    /// Returns the blocks, and then the roll-ups that have outlived some of their blocks. Both are announced in the same way.
+    pub(crate) fn announced(&self) -> impl Iterator<Item = &Block> {
+        let rollups = self.rollups.iter().filter(|one| one.rollup.is_final()).map(|one| &one.block);
+        self.blocks.values().chain(rollups).map(|block| &**block)
     }
 
     /// Reports whether some blocks are served in more than one slot.
@@ -161,13 +162,7 @@ impl BlockSet {
     /// Returns the external labels and time ranges of the blocks in these slots.
     pub(crate) fn tsdbs(&self, slots: Slots) -> Vec<TsdbInfo> {
         let mut ranges: BTreeMap<&Labels, TimeRange> = BTreeMap::new();
-        for block in self
-            .blocks
-            .values()
-            .map(|block| &**block)
-            .chain(self.final_rollups())
-            .filter(|block| self.is_in(block, slots))
-        {
+        for block in self.announced().filter(|block| self.is_in(block, slots)) {
             let range = ranges.entry(block.external.labels()).or_insert(TimeRange::EMPTY);
             *range = range.union(block.range);
         }
@@ -179,7 +174,7 @@ impl BlockSet {
     /// same blocks.
     pub(crate) fn identities(&self, slots: Slots, limits: &str) -> Vec<u64> {
         let mut by_slot: BTreeMap<u8, Xxh64> = BTreeMap::new();
-        for block @ Block { id, .. } in self.blocks.values().map(|block| &**block).chain(self.final_rollups()) {
+        for block @ Block { id, .. } in self.announced() {
             for slot in self.other_slots.get(id).into_iter().flat_map(|others| others.iter()).chain([block.slot]) {
                 by_slot.entry(slot).or_insert_with(|| Xxh64::new(0)).update(id.to_string().as_bytes());
             }

@@ -55,7 +55,7 @@ impl Info for BucketInfo {
         let mut notices = status.notices();
         notices.extend(set.blocks.values().filter_map(|block| block.quarantined()));
         let mut hasher = DefaultHasher::new();
-        set.blocks.keys().chain(set.final_rollups().map(|block| &block.id)).for_each(|id| id.hash(&mut hasher));
+        set.announced().for_each(|block| block.id.hash(&mut hasher));
         // Hash the limits as configured: the resolved time of a relative limit differs at every call.
         let limits = format!("{:?} {:?}", self.limits.min_time, self.limits.max_time);
         limits.hash(&mut hasher);

@@ -129,11 +129,10 @@ impl<'a> Matching<'a> {
     }
 
     /// Returns the times at which a request could be answered only from roll-ups, if it allowed their resolution, and this resolution in ms.
-    pub(crate) fn coarser_only(&self) -> Option<(TimeRange, i64)> {
+    pub(crate) fn coarser_only(&self) -> impl Iterator<Item = (TimeRange, i64)> {
         let usable = self.outliving().filter(|one| self.needed_detail(&one.rollup).is_none());
         let all = usable
             .map(|one| (one.block.range.intersect(self.request.range), one.rollup.description.resolution.max(WINDOW)));
         all.filter(|(_, resolution)| *resolution > self.request.max_resolution)
-            .reduce(|a, b| (a.0.union(b.0), a.1.min(b.1)))
     }
 }

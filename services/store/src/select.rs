@@ -210,9 +210,9 @@ impl BucketStore {
         }
         let (resolutions, hints) = (Resolutions::of(request), request.any_hints.as_ref());
         let plan = self.plan(request.range, &request.matchers, resolutions, request.slots, hints, &request.covered)?;
-        let totals = rollups.coarser_only().filter(|_| !request.skip_chunks && request.covered.is_empty());
+        let totals = (!request.skip_chunks && request.covered.is_empty()).then(|| rollups.coarser_only());
         Ok(Plan {
-            coarser: plan.coarser.into_iter().chain(totals).reduce(either),
+            coarser: plan.coarser.into_iter().chain(totals.into_iter().flatten()).reduce(either),
             expired: expired.filter(|_| !request.skip_chunks),
             ..plan
         })

@@ -29,7 +29,7 @@ pub(crate) fn for_instant(expr: &Expr) -> i64 {
     }
     let five_minutes = Resolution::FiveMinutes.millis();
     match finest.filter(|finest| *finest >= five_minutes) {
-        // Whoever asks for a range vector wants its samples.
+        // A query that returns a range vector reads raw samples.
         _ if matches!(expr.unwrapped().node, Node::Matrix(_)) => 0,
         // A coarser resolution would lengthen the lookback delta.
         Some(_) if has_selector => five_minutes,

@@ -169,7 +169,7 @@ async fn continues(
     Ok(common.is_some())
 }
 
-/// What remains to be done for the journals when their segments have been copied.
+/// The state of a copy of journals after their segments: the catalog entries to copy, and the objects to delete.
 #[derive(Default)]
 struct Rest {
     journals: usize,
