@@ -435,8 +435,10 @@ fn names(configured: &ConfiguredEndpoints, peers: &FanOut<EndpointInfo>) -> Vec<
         if let Some(live) = peer.and_then(Peer::live) {
             return Member::up(address.to_string(), live.identity);
         }
-        let error = peer.and_then(|peer| peer.status().last_error);
-        Member::down(address.to_string(), error.map(|(_, text)| text).unwrap_or_default())
+        match peer.and_then(|peer| peer.status().last_error) {
+            Some((_, error)) => Member::down(address.to_string(), error).after(peer.and_then(Peer::identity)),
+            None => Member::down(address.to_string(), ""),
+        }
     })
 }
 

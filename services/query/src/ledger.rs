@@ -50,17 +50,25 @@ pub struct Member {
     address: String,
     info: Option<Arc<EndpointInfo>>,
     problem: String,
+    /// The last announcement of a member that has failed.
+    last: Option<Arc<EndpointInfo>>,
 }
 
 impl Member {
     /// Returns an available member.
     pub fn up(address: impl Into<String>, info: Arc<EndpointInfo>) -> Self {
-        Self { address: address.into(), info: Some(info), problem: String::new() }
+        Self { address: address.into(), info: Some(info), problem: String::new(), last: None }
     }
 
     /// Returns an unavailable member. `problem` is empty during the first attempt to connect.
     pub fn down(address: impl Into<String>, problem: impl Into<String>) -> Self {
-        Self { address: address.into(), info: None, problem: problem.into() }
+        Self { address: address.into(), info: None, problem: problem.into(), last: None }
+    }
+
+    /// Adds the last announcement of a member that has failed.
+    #[must_use]
+    pub fn after(self, last: Option<Arc<EndpointInfo>>) -> Self {
+        Self { last, ..self }
     }
 }
 
@@ -96,6 +104,8 @@ struct Listing {
     since: SystemTime,
     /// Whether it joined a name whose data were already known, as a new pod does in a rollout.
     is_newcomer: bool,
+    /// Whether the ledger has seen one of its announcements.
+    has_answered: bool,
 }
 
 /// The data that a query service expects.
@@ -123,6 +133,21 @@ impl Ledger {
 
     /// Records the whole configuration and the state of all members.
     pub fn observe(&mut self, names: &[Name], now: SystemTime) {
+        // A member may answer and fail between two observations. Its data are expected too.
+        let is_unseen = |member: &Member| {
+            member.last.is_some() && !self.listed.get(&member.address).is_some_and(|listing| listing.has_answered)
+        };
+        if names.iter().flat_map(|name| &name.members).any(is_unseen) {
+            let mut earlier = names.to_vec();
+            for member in earlier.iter_mut().flat_map(|name| &mut name.members).filter(|member| is_unseen(member)) {
+                member.info = member.last.take();
+            }
+            self.record(&earlier, now);
+        }
+        self.record(names, now);
+    }
+
+    fn record(&mut self, names: &[Name], now: SystemTime) {
         self.configure(names, now);
         let mut before = std::mem::take(&mut self.present);
         let mut arrived = Vec::new();
@@ -154,10 +179,11 @@ impl Ledger {
         for name in names {
             let known = known_names.get(&name.name);
             let has_answered = known.is_some_and(|known| known.has_answered);
-            for Member { address, .. } in &name.members {
-                let (since, is_newcomer) =
-                    known_addresses.get(address).map_or((now, has_answered), |known| (known.since, known.is_newcomer));
-                let listing = Listing { names: Vec::new(), since, is_newcomer };
+            for Member { address, info, .. } in &name.members {
+                let known = known_addresses.get(address);
+                let (since, is_newcomer) = known.map_or((now, has_answered), |known| (known.since, known.is_newcomer));
+                let has_answered = info.is_some() || known.is_some_and(|known| known.has_answered);
+                let listing = Listing { names: Vec::new(), since, is_newcomer, has_answered };
                 self.listed.entry(address.clone()).or_insert(listing).names.push(name.name.clone());
             }
             let since = known.map_or(now, |known| known.since);

@@ -473,3 +473,17 @@ fn gaps_are_the_times_that_no_range_covers() {
     assert_eq!(gaps(range(0, 10), vec![]), [range(0, 10)]);
     assert_eq!(gaps(TimeRange::ALL, vec![TimeRange::new(0, i64::MAX)]), [TimeRange::new(i64::MIN, -1)]);
 }
+
+#[test]
+fn a_member_that_answers_and_fails_between_two_observations_is_expected() {
+    let mut service = Service::new();
+    service.set("pair", [Member::down("a", ""), sidecar("b", "west/b")]);
+    service.set("pair", [down("a").after(sidecar("a", "west/a").info), sidecar("b", "west/b")]);
+    assert_eq!(service.between(START - HOUR, START), ["(a)"]);
+    assert_eq!(service.ledger.expected(service.now).len(), 2);
+    // The announcement is recorded only once, so that a declaration lasts.
+    service.wait(HOUR);
+    service.ledger.forget("a", service.now).unwrap();
+    service.wait(MINUTE);
+    assert_eq!(service.ledger.expected(service.now).len(), 1);
+}
