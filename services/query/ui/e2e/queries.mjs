@@ -56,6 +56,9 @@ export default (url) => ({
   },
 
   async "an outdated result is never shown as current"(page, problems) {
+    // Chromium can lose a request that starts while interception is turned on or off. The route therefore stays.
+    let hold;
+    await page.route("**/api/v1/query_range*", (route) => (hold ? hold(route) : route.continue()));
     await page.goto(queryUrl(url, "up"));
     await status(page, "complete").waitFor();
     await typeQuery(page, "count(up)");
@@ -67,15 +70,16 @@ export default (url) => ({
     await waitForGraph(page);
 
     // A query that hangs can be cancelled.
-    const held = [];
-    await page.route("**/api/v1/query_range*", (route) => held.push(route));
+    const held = new Promise((resolve) => {
+      hold = resolve;
+    });
     await typeQuery(page, "sum(up)");
     await page.getByText("Run", { exact: true }).click();
+    await held;
     await waitForText(page, /Running…[^]*Showing the result of count\(up\)/);
     await page.getByRole("button", { name: "Cancel" }).click();
     await waitForText(page, /Cancelled[^]*Showing the result of count\(up\)/);
-    await page.unroute("**/api/v1/query_range*");
-    await Promise.all(held.map((route) => route.abort().catch(() => undefined)));
+    hold = undefined;
 
     await page.context().setOffline(true);
     await page.getByText("Run", { exact: true }).click();
