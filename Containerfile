@@ -1,7 +1,6 @@
 # Builds the same image as `./justw image` with a container engine: podman build --tag farview .
 #
-# For several architectures: podman build --platform linux/amd64,linux/arm64 --manifest farview . (only amd64 is tested; arm64 was
-# never built).
+# For several architectures: podman build --platform linux/amd64,linux/arm64 --manifest farview .
 FROM docker.io/library/node:24-bookworm AS ui
 WORKDIR /ui
 COPY services/query/ui .

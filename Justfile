@@ -12,8 +12,8 @@ export FARVIEW_AZURITE := justfile_directory() / ".tools/azurite/azurite"
 export FARVIEW_MOTO := justfile_directory() / ".tools/moto"
 export FARVIEW_OPENTELEMETRY := justfile_directory() / ".tools/opentelemetry"
 
-# Links a binary without shared libraries.
-linked := "-C target-feature=+crt-static"
+# Together, these tests start every service, use TLS, and read and write blocks and journals.
+smoke_tests := "all:: history::queries_ members::services_of_ receive::samples_exemplars_ rollups::answers::only_ rule::faults::alerts_arrive_"
 
 # Tests may use `unwrap`, because a failed step fails the test.
 clippy := "cargo clippy --workspace --all-targets -- -D warnings"
@@ -55,15 +55,18 @@ lint: deny ui-check
 k8s-check: test-parts
     cargo test --workspace --test integration -- --test-threads=2 kubernetes:: manifests:: scrape_jobs:: mesh:: self_monitoring:: image::
 
-# Build the container image in the OCI layout in target/image, without a container engine
-image: ui
-    cargo rustc --release -p farview --bin farview -- {{ linked }}
-    integration/tools/image target/release/farview target/image
+# Build the container image in the OCI layout in target/image, without a container engine: `./justw image amd64 arm64`
+image *architectures: ui
+    binaries=$(packaging/compile {{ architectures }}); integration/tools/image $binaries target/image
 
-# Build a tarball and a Debian package in target/package
-package: ui
-    cargo rustc --release -p farview --bin farview -- {{ linked }}
-    packaging/build target/release/farview target/package
+# Build a tarball and a Debian package in target/package: `./justw package amd64 arm64`
+package *architectures: ui
+    binaries=$(packaging/compile {{ architectures }}); for binary in $binaries; do packaging/build $binary target/package; done
+
+# Run some end-to-end tests with the binary of the packages, under emulation if it is for another architecture
+smoke architecture="arm64": test-parts
+    binary=$(packaging/compile {{ architecture }}); binary=$(integration/tools/emulate $binary); FARVIEW_BINARY=$binary \
+      RUSTC_WRAPPER="$PWD/integration/tools/static" cargo test --workspace --test integration -- --test-threads=1 {{ smoke_tests }}
 
 # With `--workspace` and `--examples`, the dependencies have the same features as for tests, and are compiled only once
 [private]
