@@ -302,7 +302,7 @@ impl World {
                 if plan.rules.is_some() {
                     builder = builder.rule_file(&rule_file);
                 }
-                // All replicas have the same targets, including each Prometheus itself under the same job name.
+                // All replicas have the same targets, except that each Prometheus also scrapes itself.
                 let builder = builder
                     .version(version)
                     .port(own.port())

@@ -44,7 +44,8 @@ async fn system_recovers_after_each_fault() {
     let mut world = World::start(&farview_integration::binary().unwrap(), dir.path(), plan).await.unwrap();
     let clusters = |answer: &Answer| answer.vector().len();
     let both = |answer: &Answer| answer.is_complete() && clusters(answer) == 2;
-    let live = "count by (cluster) (up{job=\"prometheus\"})";
+    // Both replicas have this target. A query for a target of only one of them waits for that replica.
+    let live = "count by (cluster) (up{job=\"query\"})";
     world.global.until(live, &[], "both clusters", both).await.unwrap();
     let at = world.archive.as_ref().unwrap().archived.mint + 86_400_000;
     let old = format!("sum({})", Metric::Connections.name());
@@ -107,7 +108,7 @@ async fn system_recovers_after_each_fault() {
             false => east.prometheus[0].freeze().await.unwrap(),
         }
         let asked = (0..25).map(|_| ask(&world.global, live, now(), false));
-        let others = "count by (cluster) (up{cluster=\"west\",job=\"prometheus\"})";
+        let others = "count by (cluster) (up{cluster=\"west\",job=\"query\"})";
         let (answers, other) = tokio::join!(futures::future::join_all(asked), ask(&world.global, others, now(), false));
         assert!(answers.iter().all(|answer| clusters(answer) == 2 && answer.warnings().is_empty()), "{answers:?}");
         assert!(other.is_complete() && clusters(&other) == 1, "{other:?}");
