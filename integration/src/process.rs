@@ -159,15 +159,21 @@ impl Farview {
         Ok(())
     }
 
-    /// Waits until the process exits.
+    /// Waits until the process exits. The timeout does not apply to a compactor while it creates blocks.
     ///
     /// # Errors
     /// If the process is not running, or does not exit in time. The error includes the log.
     pub async fn ended(&mut self) -> anyhow::Result<()> {
         let mut child = self.child.take().with_context(|| format!("{} is not running", self.name))?;
-        let ended = tokio::time::timeout(TIMEOUT, child.wait()).await;
-        ended.with_context(|| format!("{} is still running after {TIMEOUT:?}:\n{}", self.name, self.log()))??;
-        Ok(())
+        let mut created = 0;
+        loop {
+            if let Ok(status) = tokio::time::timeout(TIMEOUT, child.wait()).await {
+                return Ok(status.map(drop)?);
+            }
+            let log = self.log();
+            let before = std::mem::replace(&mut created, log.matches("msg=\"created a ").count());
+            anyhow::ensure!(created > before, "{} is still running after {TIMEOUT:?}:\n{log}", self.name);
+        }
     }
 
     /// Sends a signal: `STOP`, `CONT` or `TERM`.
