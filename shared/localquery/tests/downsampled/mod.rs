@@ -369,3 +369,20 @@ fn sums_over_pods_that_are_replaced_match_those_of_raw_data() {
         }
     }
 }
+
+#[test]
+fn rates_over_six_windows_follow_the_traffic_of_a_day() {
+    // The rate is between 0.2 and 1.8.
+    let (day, scrapes) = (std::f64::consts::TAU / 86_400.0, steady(MINUTE, 7_000));
+    let points: Vec<_> = scrapes.into_iter().map(|(t, n)| (t, n + 0.8 * (t as f64 / 1e3 * day).sin() / day)).collect();
+    for (blocks, has_histograms) in
+        [([(END, HOUR); 2], false), ([(END, HOUR); 2], true), ([(15 * HOUR, HOUR), (END, 0)], false)]
+    {
+        let raw = Stored::new(has_histograms).with("a", 0, &points);
+        let coarse = Stored::new(has_histograms).with_blocks("a", &blocks, &points);
+        for t in (7 * HOUR..END - HOUR).step_by(23 * MINUTE as usize).chain((7..29).map(|hours| hours * HOUR)) {
+            let [found, expected] = [&coarse, &raw].map(|stored| stored.value("rate(x[6h])", t).unwrap());
+            assert!((found / expected - 1.0).abs() < 0.05, "{blocks:?} at {t}: {found} instead of {expected}");
+        }
+    }
+}

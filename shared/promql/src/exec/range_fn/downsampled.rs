@@ -9,6 +9,10 @@ use farview_model::{FloatHistogram, Samples, TimeRange};
 use std::ops::Range;
 use std::sync::Arc;
 
+/// Number of windows in a range from which on the totals at its ends are always interpolated. The total of a window is up to one scrape older
+/// than its end, which matters in shorter ranges.
+const LONG_RANGE: i64 = 6;
+
 /// Returns whether this module evaluates a function. The others treat downsampled samples like raw ones.
 pub(super) fn is_weighted(function: RangeFn) -> bool {
     use RangeFn::{Avg, Count, Delta, Deriv, Increase, PredictLinear, Rate};
@@ -24,6 +28,8 @@ struct Weight {
     total: f64,
     /// The scrape interval in seconds, if `span` ends with its window and not at a raw sample.
     interval: Option<f64>,
+    /// The resolution in ms; 0 for a raw sample.
+    resolution: i64,
 }
 
 impl Weight {
@@ -53,6 +59,7 @@ fn weights(times: &[i64], windows: &[Window], is_counter: bool) -> Vec<Weight> {
             count,
             total,
             interval: window.filter(is_closed).map(|window| seconds(0, window.resolution) / scrapes),
+            resolution: window.map_or(0, |window| window.resolution),
         }
     };
     times.iter().map(weight).collect()
@@ -110,10 +117,10 @@ pub(super) fn evaluate(task: &Task, samples: &Samples, out: &mut Column, finding
     });
 }
 
-/// Returns `rate` or `increase` of a total that begins or ends within the range, with the samples that it depends on.
+/// Returns `rate` or `increase` of a total whose windows reach over the ends of the range, with the samples that it depends on.
 ///
-/// The total is interpolated at the other end of the range. Extrapolating the windows within the range would miss the growth of a series
-/// that has few of them. Returns `None` for series that exist throughout, whose results then equal those of Thanos.
+/// The total is interpolated at these ends. Extrapolating the windows within the range would miss the growth of a series that has few of
+/// them, and any change of the rate in the first window. Returns `None` for a short range of a series that exists throughout.
 fn interpolated(
     task: &Task,
     k: usize,
@@ -142,11 +149,13 @@ fn interpolated(
         seconds(time(used.start), time(used.end - 1)) / (all[used.end - 1].total - all[used.start].total).max(1.0);
     let before = if from.is_some() { 0.0 } else { seconds(start, time(first)) };
     let after = if to.is_some() { 0.0 } else { seconds(time(last), end) };
-    if before + after < interval * 1.1 {
+    let exists_throughout = before + after < interval * 1.1;
+    let resolution = from.map_or(0, |_| all[first].resolution).max(to.map_or(0, |_| all[within.end].resolution));
+    if exists_throughout && task.windows.range < resolution.saturating_mul(LONG_RANGE) {
         return None;
     }
     let (from, to) = (from.unwrap_or_else(|| total(first)), to.unwrap_or_else(|| total(last)));
-    let beyond = |distance: f64| distance.min(interval / 2.0);
+    let beyond = |distance: f64| if exists_throughout { distance } else { distance.min(interval / 2.0) };
     let covered =
         Covered { sampled: seconds(start, end) - before - after, to_start: beyond(before), to_end: beyond(after) };
     let growth = (to - from) * covered.not_below_zero(to - from, from).factor();
