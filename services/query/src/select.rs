@@ -257,7 +257,7 @@ impl Fanout {
         criteria: &EndpointCriteria<'_>,
         queried: impl IntoIterator<Item = &'a Endpoint>,
         endpoint: &Endpoint,
-        error: StoreError,
+        mut error: StoreError,
     ) -> Result<(), StoreError> {
         if error.kind == ErrorKind::LimitExceeded {
             self.endpoints.limits.hit_in(&endpoint.address, &error.message);
@@ -278,6 +278,12 @@ impl Fanout {
         if is_away && (has_sibling() || self.endpoints.replaceable(&others, criteria).contains(&endpoint.address)) {
             run.add_covered_failure(endpoint, &error, &times);
             return Ok(());
+        }
+        let is_store = endpoint.info.as_ref().is_some_and(|info| info.role() == Role::Store);
+        let differs =
+            |other: &Endpoint| other.address != endpoint.address && replicas::have_different_blocks(endpoint, other);
+        if is_away && is_store && self.endpoints.all().iter().any(differs) {
+            error.message += "; the other stores had not loaded the same blocks yet";
         }
         gaps.iter().for_each(|gap| run.add_gap(&endpoint.address, *gap, criteria.range));
         run.add_failure(endpoint, error, &times)

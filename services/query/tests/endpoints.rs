@@ -1,10 +1,11 @@
 //! Tests of the configuration of endpoints: groups, files that are reloaded, and the selector.
 
 use std::cell::Cell;
+use std::sync::Arc;
 
 use crate::stage::{Query, RunningStore, answers, eventually, info, query, series, store};
-use farview_model::{Labels, Slots, TimeRange};
-use farview_storeapi::{EndpointInfo, Frame, ShardsInfo};
+use farview_model::{ErrorKind, Labels, Slots, TimeRange};
+use farview_storeapi::{EndpointInfo, Frame, ShardsInfo, StoreError};
 use farview_testkit::dns::DnsServer;
 
 const GROUP: &str = "_grpc._tcp.stores.test";
@@ -113,6 +114,20 @@ fn sharded(slots: Slots) -> EndpointInfo {
         info.store.as_mut().unwrap().range = TimeRange::EMPTY;
     }
     info
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_replaces_a_failing_one_only_if_it_has_the_same_blocks() {
+    let frames = vec![Frame::Series(vec![series(&[("__name__", "up"), ("cluster", "west")], 1.0)])];
+    for is_same in [true, false] {
+        let mut newer = sharded(Slots::ALL);
+        newer.shards.as_mut().unwrap().identities[0] += u64::from(!is_same);
+        let failing = store(newer, Arc::new(|_| Err(StoreError::new(ErrorKind::Unavailable, "away")))).await;
+        let other = store(sharded(Slots::ALL), answers(frames.clone())).await;
+        let answer = query(&[&failing, &other], &[]).await.instant("up", "").await;
+        assert_eq!((answer.values("cluster").len(), answer.is_complete()), (1, is_same), "{answer:?}");
+        assert_eq!(answer.warnings().contains("had not loaded the same blocks"), !is_same, "{answer:?}");
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -49,6 +49,13 @@ fn shards(endpoint: &Endpoint) -> Option<&ShardsInfo> {
     endpoint.live.as_ref()?.identity.shards.as_ref()
 }
 
+/// Reports whether two stores serve a slot with different blocks, as they do until both have loaded a new block.
+pub(crate) fn have_different_blocks(a: &Endpoint, b: &Endpoint) -> bool {
+    let Some((a, b)) = shards(a).zip(shards(b)).filter(|(a, b)| a.group == b.group) else { return false };
+    let own: BTreeMap<u8, &u64> = a.slots.iter().zip(&a.identities).collect();
+    b.slots.iter().zip(&b.identities).any(|(slot, identity)| own.get(&slot).is_some_and(|own| *own != identity))
+}
+
 /// Divides the slots among the stores that serve them, so that no block is queried twice.
 fn group_by_slots(stores: &[Endpoint]) -> Vec<Group> {
     // The usual receiver or ruler is alone.
