@@ -2,6 +2,7 @@
 
 mod answers;
 mod deletion;
+mod random;
 mod retention;
 
 use crate::receive::{blocks, start};
@@ -53,15 +54,27 @@ impl Site {
 
     /// Runs the compactor until it has nothing to do. Returns its output.
     async fn compact(&self, args: &[&str]) -> String {
+        let (is_done, said) = self.try_compact(args).await;
+        assert!(is_done, "{said}");
+        said
+    }
+
+    /// Runs the compactor. Returns whether it has succeeded, and its output.
+    async fn try_compact(&self, args: &[&str]) -> (bool, String) {
         let mut command = tokio::process::Command::new(binary().unwrap());
         command
             .args(["compact", "--http-address=127.0.0.1:0", "--consistency-delay=0s"])
             .args(args)
             .arg(self.bucket_flag());
         let output = command.current_dir(self.dir.path()).output().await.unwrap();
-        let said = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        assert!(output.status.success(), "{said}");
-        said
+        (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+    }
+
+    /// Copies the blocks to another bucket. Returns whether that has succeeded, and the output.
+    async fn replicate(&self) -> (bool, String) {
+        let to = format!("--objstore-to.config={}", folder_bucket(&self.dir.path().join("copy")));
+        crate::moving::tools(&self.bucket, &["bucket", "replicate", "--single-run", "--http-address=127.0.0.1:0", &to])
+            .await
     }
 
     fn bucket_flag(&self) -> String {

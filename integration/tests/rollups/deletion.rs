@@ -152,3 +152,29 @@ async fn the_admin_api_deletes_some_hours_of_a_pod_also_from_the_totals() {
         assert!(is_right(&ask(&query, text, DAYS.maxt, resolution).await), "{text}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_invalid_request_is_reported_and_does_not_stop_the_others() {
+    let site = with_logins();
+    let folder = site.bucket.join("farview/deletions");
+    std::fs::create_dir_all(&folder).unwrap();
+    std::fs::write(folder.join("0.json"), "{}").unwrap();
+    std::fs::write(folder.join("large.json"), vec![b' '; 2 << 20]).unwrap();
+    let is_reported = |(is_done, said): &(bool, String)| {
+        !is_done && ["0", "large"].iter().all(|name| said.contains(&format!("/{name}.json is not a deletion request")))
+    };
+    delete_series(&site, &[&format!("--match={{user='{SECRET}'}}"), "--grace=0s", "--max-time=-1d"]).await;
+    let [_store, query] = site.serve(&[]).await;
+    assert_eq!(sightings(&query).await, 0);
+
+    let (is_done, said) = site.replicate().await;
+    assert!(!is_done && said.contains("the copy shows deleted series"), "{said}");
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
+    for args in [&["bucket", "backup", &backup][..], &["bucket", "delete-series"]] {
+        let result = tools(&site.bucket, args).await;
+        assert!(is_reported(&result), "{result:?}");
+    }
+    let result = site.try_compact(&["--delete-delay=0s", "--downsampling.disable"]).await;
+    assert!(is_reported(&result), "{result:?}");
+    assert_eq!((traces(&site.bucket), site.rollups().len()), (Vec::new(), 1));
+}

@@ -44,6 +44,8 @@ async fn totals_stay_when_all_blocks_have_expired() {
 
     let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
     assert!(crate::moving::tools(&site.bucket, &["bucket", "backup", &backup]).await.1.contains("roll-ups: 1 copied"));
+    let (is_done, said) = site.replicate().await;
+    assert!(!is_done && said.contains("the roll-ups in farview/rollups whose blocks have expired"), "{said}");
     site.compact(&["--retention.rollups=30d"]).await;
     assert!(site.rollups().is_empty());
 }
@@ -108,4 +110,21 @@ async fn series_that_expire_or_are_lost_change_no_answer_about_others() {
     assert!(uses_rollups(&ask(&query, TRAFFIC, DAYS.maxt, "auto").await));
     let pods = ask(&query, "sum by (pod) (rate(istio_requests_total[1h]))", DAYS.maxt, "auto").await;
     assert!(pods.is_complete() && pods.warnings().is_empty(), "{:?}", pods.warnings());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_retention_tool_keeps_blocks_until_they_are_in_a_roll_up() {
+    let site = Site::new();
+    site.upload(&MESH, 0, TimeRange::new(START, START + 8 * HOUR - 1));
+    site.compact(&["--downsampling.disable"]).await;
+    let (is_done, said) = site.replicate().await;
+    assert!(is_done, "a compactor can make the roll-ups of the copy: {said}");
+    site.upload(&MESH, 0, TimeRange::new(START + 8 * HOUR, START + 16 * HOUR - 1));
+    let flags = ["--retention.resolution-raw=30d", "--downsampling.disable", "--consistency-delay=0s", "--dry-run"];
+    for (more, marked) in [("--no-rollups.disable", 1), ("--rollups.disable", 2), ("--retention.rollups=30d", 2)] {
+        let args = [&["bucket", "retention", more], &flags[..]].concat();
+        let (is_done, said) = crate::moving::tools(&site.bucket, &args).await;
+        assert!(is_done && said.contains(&format!("{marked} of 2 blocks would be marked")), "{more}: {said}");
+        assert_eq!(said.contains("is kept until it is in a roll-up"), marked == 1, "{more}: {said}");
+    }
 }

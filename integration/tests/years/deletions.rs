@@ -20,7 +20,7 @@ impl World {
     /// Requests the next deletion when it is time. The samples of a finished one must be in no answer.
     pub(crate) async fn delete_series(&mut self) -> anyhow::Result<()> {
         let (bucket, now) = (Line::new(&self.site.storage).bucket(), self.now());
-        let finished = deletions::read(&bucket, FINISHED, &[]).await?;
+        let finished = deletions::read(&bucket, FINISHED, &[]).await?.requests;
         finished.iter().for_each(|request| forget(&mut self.sender.record.accepted, request.deletion.range));
         self.tally.deletions = finished.len();
         if now < self.next_deletion || now > self.end {

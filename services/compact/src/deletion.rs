@@ -5,7 +5,7 @@ use crate::removal::may_contain;
 use anyhow::{Context, ensure};
 use farview_block::deletions::Request;
 use farview_block::rollups::{State, assess};
-use farview_block::{BlockId, Fetched};
+use farview_block::{BlockId, Fetched, JOURNALS};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{Deletion, TimeRange};
 use farview_objstore::Bucket;
@@ -13,8 +13,6 @@ use farview_promql::parse::parse_selector;
 
 /// Time after which every Prometheus server and receiver has uploaded a sample, ms.
 const UPLOADED: i64 = 4 * HOUR;
-/// The folder of the journals of receivers and rulers.
-const JOURNALS: &str = "farview/journal";
 /// Maximum size of a segment of a journal that has no records, bytes.
 const EMPTY_SEGMENT: u64 = 9;
 

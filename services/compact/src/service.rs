@@ -14,7 +14,7 @@ use crate::view::View;
 use crate::work::Seats;
 use crate::worker::BlockWorker;
 use farview_block::BlockId;
-use farview_block::deletions::{self, Request};
+use farview_block::deletions::{self, Listed, Request};
 use farview_block::rollups::Description;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
@@ -69,18 +69,18 @@ impl Service {
     }
 
     /// Reads the requests to delete series. Returns those whose grace period has ended.
-    async fn due_requests(&self) -> anyhow::Result<Vec<Request>> {
+    async fn due_requests(&self) -> anyhow::Result<Listed> {
         let (known, now) = (self.requests.lock().clone(), self.blocks.storage.now());
         let mut open = deletions::read(&self.blocks.worker.bucket, deletions::OPEN, &known).await?;
-        self.blocks.metrics.open_deletions.set(open.len() as i64);
-        self.requests.lock().clone_from(&open);
-        open.retain(|request| request.due <= now);
+        self.blocks.metrics.open_deletions.set(open.requests.len() as i64);
+        self.requests.lock().clone_from(&open.requests);
+        open.requests.retain(|request| request.due <= now);
         Ok(open)
     }
 
     /// Removes deleted and expired series, and makes and merges roll-ups: one round.
     async fn refine(&self) -> anyhow::Result<Round> {
-        let requests = self.due_requests().await?;
+        let requests = self.due_requests().await?.requests;
         let Listings { rollups, blocks, rolling } = self.list().await?;
         if self.blocks.is_paused(&blocks) {
             return Ok(Round::default());
@@ -162,17 +162,19 @@ impl Service {
         Ok(self.blocks.expire_but(&blocks, &rolling.unrolled).await.plus(self.rollups.expire().await?))
     }
 
-    /// Replaces the requests that are finished with their records.
-    async fn finish_deletions(&self) -> anyhow::Result<()> {
+    /// Replaces the requests that are finished with their records. An invalid request counts as a failure.
+    async fn finish_deletions(&self) -> anyhow::Result<Round> {
         let bucket = &self.blocks.worker.bucket;
-        for request in self.due_requests().await? {
+        let Listed { requests, problems } = self.due_requests().await?;
+        problems.iter().for_each(|problem| tracing::error!("{problem}"));
+        for request in requests {
             let Listings { rollups, blocks, .. } = self.list().await?;
             if remaining(bucket, &request, [&rollups.fetched, &blocks.fetched], rollups.time).await?.is_empty() {
                 request.finish(bucket).await?;
                 tracing::info!(id = %request.id, "finished a deletion of series");
             }
         }
-        Ok(())
+        Ok(Round { failed: problems.len(), ..Round::default() })
     }
 
     /// Does everything that is due. Returns `false` if something has failed or an operator has to resolve a problem.
@@ -189,7 +191,7 @@ impl Service {
             tracing::warn!(units = last.busy, "other compactors work on a part of the blocks, which is left to them");
         }
         last = last.plus(self.expire().await?).plus(blocks.clean_all().await?).plus(self.rollups.clean_all().await?);
-        self.finish_deletions().await?;
+        last = last.plus(self.finish_deletions().await?);
         Ok(last.failed == 0 && blocks.status.problems().is_empty())
     }
 
@@ -200,7 +202,7 @@ impl Service {
         let calm = |round: anyhow::Result<Round>| round.map(|round| Round { done: 0, again: 0, ..round });
         let clean = || async {
             let round = blocks.clean(false).await?.plus(self.rollups.clean(true).await?);
-            calm(self.finish_deletions().await.map(|()| round))
+            calm(self.finish_deletions().await.map(|finished| round.plus(finished)))
         };
         // Both take turns, so that roll-ups need no memory of their own.
         let coarsen = || async {

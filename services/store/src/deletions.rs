@@ -1,7 +1,7 @@
 //! Follows the requests to delete series, which a store announces to the query services.
 
 use arc_swap::ArcSwap;
-use farview_block::deletions::{self, OPEN, Request};
+use farview_block::deletions::{self, Listed, OPEN, Request};
 use farview_bootstrap::CancellationToken;
 use farview_model::Deletion;
 use farview_objstore::Bucket;
@@ -20,7 +20,10 @@ impl Deletions {
     /// Reads the requests. After a failure, the known ones stay.
     pub(crate) async fn read(&self, bucket: &Bucket) {
         match deletions::read(bucket, OPEN, &self.0.load_full()).await {
-            Ok(all) => self.0.store(Arc::new(all)),
+            Ok(Listed { requests, problems }) => {
+                problems.iter().for_each(|problem| tracing::warn!("{problem}"));
+                self.0.store(Arc::new(requests));
+            }
             Err(error) => tracing::warn!(%error, "cannot read the requests to delete series"),
         }
     }

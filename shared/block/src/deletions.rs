@@ -108,29 +108,45 @@ impl Request {
     }
 }
 
-/// Reads the requests in the folder [`OPEN`] or [`FINISHED`], the oldest first. Requests never change, so those in `known` are not read again.
+/// The contents of the folder [`OPEN`] or [`FINISHED`].
+#[derive(Debug, Default)]
+pub struct Listed {
+    /// The requests, the oldest first.
+    pub requests: Vec<Request>,
+    /// A message for each object that is not a request. Such an object does not stop the others.
+    pub problems: Vec<String>,
+}
+
+/// Reads the folder [`OPEN`] or [`FINISHED`]. Requests never change, so those in `known` are not read again.
 ///
 /// # Errors
-/// [`BlockError`] if the bucket cannot be read, or an object is not a request.
-pub async fn read(bucket: &Bucket, folder: &str, known: &[Request]) -> Result<Vec<Request>, BlockError> {
-    let keys = bucket.list(folder).await?.into_iter().map(|object| object.key).filter(|key| key.ends_with(".json"));
-    let read = |key: String| async move {
-        if let Some(known) = known.iter().find(|known| known.key() == key) {
-            return Ok(Some(known.clone()));
-        }
-        match bucket.get(&key, MAX_BYTES).await {
-            Ok(bytes) => Request::parse(&bytes).filter(|request| request.key() == key).map(Some).ok_or_else(|| {
-                BlockError::Content(format!(
-                    "{key} is not a deletion request of this version: remove it from the bucket"
-                ))
-            }),
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+/// [`BlockError`] if the bucket cannot be read.
+pub async fn read(bucket: &Bucket, folder: &str, known: &[Request]) -> Result<Listed, BlockError> {
+    let objects = bucket.list(folder).await?.into_iter().filter(|object| object.key.ends_with(".json"));
+    let read = |key: String, size: u64| async move {
+        let request = match known.iter().find(|known| known.key() == key) {
+            Some(known) => Some(known.clone()),
+            None if size > MAX_BYTES => None,
+            None => match bucket.get(&key, MAX_BYTES).await {
+                Ok(bytes) => Request::parse(&bytes).filter(|request| request.key() == key),
+                Err(error) if error.is_not_found() => return Ok(None),
+                Err(error) => return Err(BlockError::from(error)),
+            },
+        };
+        Ok(Some(request.ok_or(key)))
     };
-    let reads: Vec<_> = keys.map(read).collect();
-    let all: Vec<Option<Request>> = stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
-    Ok(all.into_iter().flatten().collect())
+    let reads: Vec<_> = objects.map(|object| read(object.key, object.size)).collect();
+    let all: Vec<_> = stream::iter(reads).buffered(READS_AT_ONCE).try_collect().await?;
+    let mut listed = Listed::default();
+    for one in all.into_iter().flatten() {
+        match one {
+            Ok(request) => listed.requests.push(request),
+            Err(key) => listed.problems.push(format!(
+                "{key} is not a deletion request of this version, and is ignored: remove it from the bucket, or update Farview"
+            )),
+        }
+    }
+    Ok(listed)
 }
 
 #[cfg(test)]

@@ -36,7 +36,7 @@ pub use farview_localblock::{
     BlockFile, BlockId, BlockMeta, Compaction, Downsample, IndexStats, Parent, Source, Stats, ThanosMeta,
 };
 pub use fetcher::{Fetched, FetchedBlock, MetaFetcher, remove_others};
-pub use listing::{BlockObjects, Listing, list};
+pub use listing::{BlockObjects, JOURNALS, Listing, list};
 pub use marks::{DeletionMark, MarkFile, NoCompactMark, NoDownsampleMark, mark_for_deletion};
 pub use renamed::Renamed;
 pub use repair::repair;

@@ -5,6 +5,9 @@ use farview_objstore::{Bucket, BucketError, Object};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 
+/// The folder of the journals of receivers and rulers.
+pub const JOURNALS: &str = "farview/journal";
+
 /// The objects of one block.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BlockObjects {

@@ -3,7 +3,7 @@
 use crate::deletion::{remaining, request};
 use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::deletions::{self, FINISHED, OPEN, Request};
+use farview_block::deletions::{self, FINISHED, Listed, OPEN, Request};
 use farview_block::{BlockId, MetaFetcher, rollups};
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, PathOrContent, PromDuration, TimeOrDuration};
@@ -79,7 +79,7 @@ impl Tool for DeleteSeries {
         let (open, what) = (deletions::read(&bucket, OPEN, &[]).await?, self.what);
         let now = bucket.now();
         if let Some(id) = what.cancel {
-            let request = open.iter().find(|request| request.id == id);
+            let request = open.requests.iter().find(|request| request.id == id);
             let request = request
                 .with_context(|| format!("there is no open deletion {id}; run the command without flags for a list"))?;
             ensure!(
@@ -92,7 +92,7 @@ impl Tool for DeleteSeries {
             return Ok(true);
         }
         if what.selectors.is_empty() {
-            return status(&bucket, &open, out).await.map(|()| true);
+            return status(&bucket, &open, out).await;
         }
         let range = TimeRange::new(what.min_time.millis(now), what.max_time.millis(now));
         let requests = what.selectors.iter().map(|selector| request(selector, range, what.grace.as_millis(), now));
@@ -119,10 +119,15 @@ fn title(request: &Request) -> String {
     format!("{}{selector}{start} until {}", request.id, rfc3339_seconds(range.maxt))
 }
 
-async fn status(bucket: &Bucket, open: &[Request], out: &mut dyn Write) -> anyhow::Result<()> {
+/// Prints the status. Returns `false` if an object is not a request.
+async fn status(bucket: &Bucket, open: &Listed, out: &mut dyn Write) -> anyhow::Result<bool> {
     let (finished, now) = (deletions::read(bucket, FINISHED, &[]).await?, bucket.now());
+    let problems = [&open.problems[..], &finished.problems].concat();
+    problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
+    let (open, finished) = (&open.requests, finished.requests);
     if open.is_empty() && finished.is_empty() {
-        return Ok(writeln!(out, "no deletions; request one with --match")?);
+        writeln!(out, "no deletions; request one with --match")?;
+        return Ok(problems.is_empty());
     }
     for request in &finished {
         writeln!(out, "{}: finished at {}", title(request), rfc3339_seconds(request.finished.unwrap_or_default()))?;
@@ -135,5 +140,6 @@ async fn status(bucket: &Bucket, open: &[Request], out: &mut dyn Write) -> anyho
         let last = reasons.is_empty().then(|| "the next cleanup of a compactor finishes it".to_owned());
         reasons.into_iter().chain(last).try_for_each(|reason| writeln!(out, "  {reason}"))?;
     }
-    Ok(writeln!(out, "{OUT_OF_REACH}")?)
+    writeln!(out, "{OUT_OF_REACH}")?;
+    Ok(problems.is_empty())
 }

@@ -4,15 +4,20 @@ use super::{Settings, compactor};
 use crate::claim;
 use crate::config::{RetentionFlags, SourceFlags};
 use crate::expiry::EXPIRED;
-use crate::group::{labels, show};
+use crate::group::{LabelMap, labels, show};
 use crate::metrics::Metrics;
 use crate::plan::Rules;
+use crate::view::View;
 use clap::Args;
+use farview_block::rollups::{self, State};
+use farview_block::{BlockId, BlockMeta, Fetched, MetaFetcher};
 use farview_bootstrap::{CancellationToken, Tool};
 use farview_config::{Error, Flags, PromDuration};
+use farview_model::{TimeRange, TimeSet};
 use farview_objstore::{BucketMetrics, Purpose};
 use farview_telemetry::logs::LogFlags;
 use prometheus_client::registry::Registry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 /// The flags of `retention`.
@@ -43,6 +48,9 @@ struct MarkingFlags {
     /// Also mark blocks that have not been downsampled. Their data are lost in all resolutions.
     #[arg(long = "downsampling.disable")]
     no_downsampling: bool,
+    /// Also mark blocks that are in no roll-up, although the bucket has roll-ups. Their totals are lost.
+    #[arg(id = "rollups.disable", long = "rollups.disable")]
+    no_rollups: bool,
     /// Only print what would be marked.
     #[arg(long = "dry-run")]
     dry_run: bool,
@@ -77,9 +85,14 @@ impl Tool for Retention {
             ..Settings::default()
         };
         let metrics = Metrics::register(&mut registry);
+        let rollups = MetaFetcher::new(bucket.within(rollups::FOLDER), None, self.marking.concurrency).fetch().await?;
         let compactor = compactor(&self.source, bucket, settings, metrics, CancellationToken::new())?;
         let view = compactor.view().await?;
-        let found = view.planner(&compactor.rules).expiry();
+        let unrolled = match self.marking.no_rollups {
+            true => BTreeSet::new(),
+            false => unrolled(&rollups, &view, &compactor.rules),
+        };
+        let found = view.planner(&compactor.rules).expiry().but(&unrolled, view.time);
         let delay = self.marking.consistency_delay.as_millis();
         let (is_done, dry) = (!self.marking.dry_run, if self.marking.dry_run { "would be " } else { "" });
         let mut count = 0;
@@ -100,10 +113,28 @@ impl Tool for Retention {
         if !found.waiting.is_empty() {
             writeln!(
                 out,
-                "'farview compact' with the same retention downsamples blocks; --downsampling.disable marks them without that"
+                "'farview compact' with the same retention downsamples blocks and rolls them up; --downsampling.disable and \
+                 --rollups.disable mark them without that"
             )?;
         }
         writeln!(out, "{count} of {} blocks {dry}marked", view.fetched.blocks.len())?;
         Ok(true)
     }
+}
+
+/// Returns the blocks that still have to be rolled up. In a bucket without roll-ups, no compactor makes them.
+fn unrolled(rollups: &Fetched, view: &View, rules: &Rules) -> BTreeSet<BlockId> {
+    let all = rollups::assess(rollups.blocks.values(), &view.fetched.blocks);
+    let mut done: BTreeMap<&LabelMap, TimeSet> = BTreeMap::new();
+    for rollup in all.iter().filter(|rollup| rollup.state != State::Outdated) {
+        rollup.streams.keys().for_each(|stream| done.entry(stream).or_default().add(rollup.block.meta.range()));
+    }
+    let retention = rules.retention.of_rollups();
+    let is_unrolled = |meta: &BlockMeta| {
+        let done = done.get(labels(meta)).cloned().unwrap_or_default();
+        let is_kept =
+            |range: TimeRange| !retention.is_expired(labels(meta), 0, range.maxt.saturating_add(1), view.time);
+        !all.is_empty() && done.outside(meta.range()).iter().any(is_kept)
+    };
+    view.fetched.blocks.values().filter(|block| is_unrolled(&block.meta)).map(|block| block.meta.ulid).collect()
 }

@@ -6,9 +6,9 @@
 use super::{BucketFlags, create, fetch, metrics};
 use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::deletions::{self, OPEN};
+use farview_block::deletions::{self, Listed, OPEN};
 use farview_block::lineage::is_live;
-use farview_block::{BlockId, FetchedBlock, copy, delete, rollups};
+use farview_block::{BlockId, FetchedBlock, JOURNALS, copy, delete, rollups};
 use farview_bootstrap::{Tool, progress};
 use farview_config::{Error, Flags, PairSpec, PathOrContent};
 use farview_objstore::{Bucket, BucketConfig, Purpose};
@@ -17,7 +17,6 @@ use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
-pub(super) const JOURNALS: &str = "farview/journal";
 /// Maximum size of an object of a journal, in bytes.
 const MAX_OBJECT_BYTES: u64 = 512 << 20;
 const CONCURRENT_OBJECTS: usize = 8;
@@ -231,16 +230,18 @@ async fn copy_blocks(from: &Bucket, to: &Bucket, name: &'static str, out: &mut d
     })
 }
 
-/// Copies the open requests to delete series. A backup loses those that have been cancelled or finished.
-async fn copy_deletions(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<()> {
-    let (open, known) = (deletions::read(from, OPEN, &[]).await?, deletions::read(to, OPEN, &[]).await?);
+/// Copies the open requests to delete series. A backup loses those that have been cancelled or finished. Returns a message for each
+/// object that is left out.
+async fn copy_deletions(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<Vec<String>> {
+    let Listed { requests: open, problems } = deletions::read(from, OPEN, &[]).await?;
+    let known = deletions::read(to, OPEN, &[]).await?.requests;
     for request in open.iter().filter(|request| !known.contains(request)) {
         request.write(to).await?;
     }
     for request in known.iter().filter(|request| direction != Direction::Restore && !open.contains(request)) {
         request.remove(to).await?;
     }
-    Ok(())
+    Ok(problems)
 }
 
 async fn copy_all(from: &Bucket, to: &Bucket, direction: Direction, out: &mut dyn Write) -> anyhow::Result<bool> {
@@ -254,7 +255,8 @@ async fn copy_all(from: &Bucket, to: &Bucket, direction: Direction, out: &mut dy
     let (blocks, to_rollups) = (copy_blocks(from, to, "blocks", out).await?, to.within(rollups::FOLDER));
     let rollups = copy_blocks(&from.within(rollups::FOLDER), &to_rollups, "roll-ups", out).await?;
     ensure!(blocks.listed + rollups.listed + rest.journals > 0, "{} has no blocks and no journal", from.name());
-    copy_deletions(from, to, direction).await?;
+    let problems = copy_deletions(from, to, direction).await?;
+    problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
     // The catalog comes last, so that an interrupted run leaves a journal that has everything it refers to.
     for key in &rest.entries {
         copy_object(from, to, key).await?;
@@ -277,7 +279,7 @@ async fn copy_all(from: &Bucket, to: &Bucket, direction: Direction, out: &mut dy
             writeln!(out, "{id}: deleted from the backup")?;
         }
     }
-    Ok(true)
+    Ok(problems.is_empty())
 }
 
 #[cfg(test)]

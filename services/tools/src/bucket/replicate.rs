@@ -1,11 +1,10 @@
 //! `replicate`: copies blocks to another bucket.
 
-use super::backup::JOURNALS;
 use super::{create, fetch};
 use anyhow::bail;
 use axum::Router;
 use clap::Args;
-use farview_block::{BlockId, BlockMeta, FetchedBlock, copy, is_tombstone};
+use farview_block::{BlockId, BlockMeta, Fetched, FetchedBlock, JOURNALS, copy, deletions, is_tombstone, rollups};
 use farview_bootstrap::{App, CancellationToken, HttpServer, Process, Servers, ServiceFlags};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
 use farview_model::time::unix_millis;
@@ -67,7 +66,7 @@ struct ReplicateFlags {
     /// Do not copy blocks that are marked for deletion.
     #[arg(long = "ignore-marked-for-deletion")]
     ignore_marked: bool,
-    /// Succeed although a single run leaves out the recent samples in the journals of receivers and rulers.
+    /// Succeed although a single run leaves out journals, open deletions of series, or roll-ups whose blocks have expired.
     #[arg(long = "farview.blocks-only")]
     blocks_only: bool,
 }
@@ -104,20 +103,24 @@ impl Flags for Config {
 }
 
 impl ReplicateFlags {
+    /// Returns whether --matcher selects the external labels whose values `label` returns.
+    fn matches<'a>(&self, label: impl Fn(&str) -> Option<&'a String>) -> bool {
+        self.matchers.iter().all(|matcher| matcher.matches(label(matcher.name()).map_or("", String::as_str)))
+    }
+
     /// Returns whether to copy a block. `range` is the time range to copy.
     fn selects(&self, block: &FetchedBlock, range: TimeRange) -> bool {
         let BlockMeta { ulid, compaction, thanos, .. } = block.meta.as_ref();
         if !self.ids.is_empty() {
             return self.ids.contains(ulid);
         }
-        let label = |name: &str| thanos.as_ref().and_then(|thanos| thanos.labels.get(name)).map_or("", String::as_str);
         let has_level = match self.levels.as_slice() {
             [] => (self.min_level..=self.max_level.unwrap_or(u32::MAX)).contains(&compaction.level),
             levels => levels.contains(&compaction.level),
         };
         has_level
             && self.resolutions.iter().any(|resolution| resolution.as_millis() == block.meta.resolution())
-            && self.matchers.iter().all(|matcher| matcher.matches(label(matcher.name())))
+            && self.matches(|name| thanos.as_ref()?.labels.get(name))
             && block.meta.range().overlaps(range)
             && !(self.ignore_marked && block.objects.deletion_mark.is_some())
     }
@@ -178,6 +181,8 @@ impl App for Replicate {
 async fn run(flags: &ReplicateFlags, from: &Bucket, to: &Bucket, metrics: &Metrics) -> anyhow::Result<()> {
     let now = unix_millis(SystemTime::now());
     let range = TimeRange::new(flags.min_time.millis(now), flags.max_time.millis(now));
+    let is_checked = flags.once && flags.ids.is_empty() && !flags.blocks_only;
+    let rollups = if is_checked { Some(fetch(&from.within(rollups::FOLDER)).await?) } else { None };
     let (found, existing) = (fetch(from).await?, farview_block::list(to).await?);
     let all = found.blocks.values().filter(|block| !is_tombstone(&block.meta));
     let (mut blocks, others): (Vec<&FetchedBlock>, Vec<_>) = all.partition(|block| flags.selects(block, range));
@@ -210,16 +215,41 @@ async fn run(flags: &ReplicateFlags, from: &Bucket, to: &Bucket, metrics: &Metri
         }
     }
     anyhow::ensure!(failed == 0, "{failed} blocks could not be copied; the log names them");
-    if flags.once && flags.ids.is_empty() && !flags.blocks_only && range.contains(now) {
-        let mut has_journal = false;
-        from.list_while(JOURNALS, |_| !std::mem::replace(&mut has_journal, true)).await?;
-        anyhow::ensure!(
-            !has_journal,
-            "the blocks are copied, but not the recent samples of receivers and rulers in {JOURNALS}; use 'farview tools bucket backup', \
-             or set --farview.blocks-only"
-        );
-    }
+    let Some(rollups) = rollups else { return Ok(()) };
+    let left_out = left_out(flags, from, [&rollups, &found], (range, now)).await?;
+    anyhow::ensure!(
+        left_out.is_empty(),
+        "the blocks are copied, but not {}; use 'farview tools bucket backup', or set --farview.blocks-only",
+        left_out.join(", and not ")
+    );
     Ok(())
+}
+
+/// Names the data in a time range that cannot be made again from the blocks. `rollups` must have been listed before `blocks`.
+async fn left_out(
+    flags: &ReplicateFlags,
+    from: &Bucket,
+    [rollups, blocks]: [&Fetched; 2],
+    (range, now): (TimeRange, i64),
+) -> anyhow::Result<Vec<String>> {
+    let mut has_journal = false;
+    if range.contains(now) {
+        from.list_while(JOURNALS, |_| !std::mem::replace(&mut has_journal, true)).await?;
+    }
+    let all = rollups::assess(rollups.blocks.values(), &blocks.blocks);
+    let has_totals = all.iter().any(|rollup| {
+        rollup.is_final()
+            && rollup.block.meta.range().overlaps(range)
+            && rollup.streams.keys().any(|labels| flags.matches(|name| labels.get(name)))
+    });
+    let open = deletions::read(from, deletions::OPEN, &[]).await?.requests;
+    let has_deletions = open.iter().any(|request| request.deletion.range.overlaps(range));
+    let parts = [
+        has_journal.then(|| format!("the recent samples of receivers and rulers in {JOURNALS}")),
+        has_totals.then(|| format!("the roll-ups in {} whose blocks have expired", rollups::FOLDER)),
+        has_deletions.then(|| format!("the requests in {}, so that the copy shows deleted series", deletions::OPEN)),
+    ];
+    Ok(parts.into_iter().flatten().collect())
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
