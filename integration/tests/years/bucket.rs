@@ -51,13 +51,6 @@ impl Storage {
         self.clock.now()
     }
 
-    /// Returns the time at which the newest block was written.
-    pub(crate) fn last_block(&self) -> i64 {
-        let listing = self.listing.lock();
-        let metas = listing.values().filter(|object| object.location.filename() == Some("meta.json"));
-        metas.map(|object| object.last_modified.timestamp_millis()).max().unwrap_or(0)
-    }
-
     fn record_upload(&self, meta: PutPayload) {
         let meta: BlockMeta = serde_json::from_slice(&meta.iter().flatten().copied().collect::<Vec<u8>>()).unwrap();
         if meta.thanos.as_ref().is_some_and(|thanos| ["sidecar", "receive"].contains(&thanos.source.0.as_str())) {

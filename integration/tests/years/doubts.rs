@@ -10,9 +10,6 @@ use std::net::IpAddr;
 /// Time in which the services have to notice the end of a fault, ms. Jumps of the clock do not count.
 const RECOVERY: i64 = 30_000;
 
-/// `--sync-block-duration` of the stores, ms.
-const SYNC: i64 = 60_000;
-
 /// The faults that a query service may still know of.
 #[derive(Default)]
 pub(crate) struct Doubts {
@@ -80,10 +77,6 @@ impl World {
             Subject::Unknown => self.doubts.has_machines(uptime) || self.doubts.subjects.keys().any(has),
             // Retention and a loss look the same.
             Subject::Stores if warning.text.contains("no longer announces") => self.compactors.kept_from(2) > 0,
-            // A new block may have been only in the store that has failed.
-            Subject::Stores if warning.text.contains("had not loaded the same blocks") && !has(&Subject::Stores) => {
-                self.doubts.has_machines(uptime) && self.now() - self.site.storage.last_block() <= SYNC + RECOVERY
-            }
             Subject::Sidecar(replica) if !has(&Subject::Stores) && warning.text.contains(" is missing for ") => {
                 let server = self.servers.iter().find(|server| server.record.replica == *replica).unwrap();
                 let known = self.compactors.recognizable(server.uploaded_completely());
