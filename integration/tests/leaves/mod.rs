@@ -12,7 +12,7 @@ use farview_integration::panels::PANELS;
 use farview_model::TimeRange;
 use farview_testkit::poll;
 use farview_workload::REQUESTS;
-use stage::{Stage, ask, graph};
+use stage::{MINUTE, START, Stage, ask, graph};
 
 const EAST_A: (&str, &str) = ("east", "a");
 const EAST_B: (&str, &str) = ("east", "b");
@@ -207,4 +207,26 @@ async fn a_leaf_reads_the_resolution_of_the_query() {
         assert!(samples("5m").await < samples("0s").await, "{function}");
     }
     assert_eq!(twins.counts().await, (8, 0));
+}
+
+#[tokio::test]
+async fn a_store_evaluates_its_downsampled_steps_of_a_query_that_ends_in_a_pair() {
+    let stage = Stage::new();
+    let days = Question { step: 3_600_000 + 7 * MINUTE, ..graph("", 0..4 * 24 * 60) };
+    let border = START + 90 * 60 * MINUTE;
+    let store = stage.store_of(&stage.downsampled(TimeRange::new(days.start, border - 1)).await, &[]).await;
+    let blocks = stage.history(TimeRange::new(border, days.end));
+    let (a, b) = ([&blocks[0]], [&blocks[1]]);
+    let (a, b) = tokio::join!(stage.sidecar(EAST_A, &a, ""), stage.sidecar(EAST_B, &b, ""));
+    let twins = stage.twins(&[&store, &a.0, &b.0], &[]).await;
+    let functions = ["rate", "increase", "avg_over_time", "max_over_time", "count_over_time"];
+    let texts = functions.map(|function| format!("sum by (source_workload) ({function}({REQUESTS}[2h]))"));
+    for text in texts.into_iter().chain([format!("sum({REQUESTS})")]) {
+        for resolution in ["5m", "1h"] {
+            twins
+                .same(&Question { text: text.clone(), ..days.clone() }, &[("max_source_resolution", resolution)])
+                .await;
+        }
+    }
+    assert_eq!(twins.counts().await, (12, 0));
 }

@@ -130,13 +130,21 @@ impl Stage {
         stores
     }
 
+    /// Writes the history of a pair in blocks of up to two days, and returns them by replica.
+    pub(crate) fn history(&self, range: TimeRange) -> Vec<PathBuf> {
+        let mesh = Mesh { classic: false, native: false, release_interval: DAY / 3, interval: MINUTE, ..MESH };
+        let blocks = ["a", "b"].into_iter().enumerate().flat_map(|(n, replica)| {
+            let folder = self.folder();
+            mesh.write_blocks(&folder, &[("cluster", "east"), ("replica", replica)], n, range, 2 * DAY).unwrap();
+            std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path())
+        });
+        blocks.collect()
+    }
+
     /// Returns a bucket with the raw and downsampled history of a pair.
     pub(crate) async fn downsampled(&self, range: TimeRange) -> PathBuf {
         let folder = self.folder();
-        let mesh = Mesh { classic: false, native: false, release_interval: DAY / 3, interval: MINUTE, ..MESH };
-        for (n, replica) in ["a", "b"].into_iter().enumerate() {
-            mesh.write_blocks(&folder, &[("cluster", "east"), ("replica", replica)], n, range, 2 * DAY).unwrap();
-        }
+        self.history(range).iter().for_each(|block| blocks::link(block, &folder).unwrap());
         let mut compact = tokio::process::Command::new(farview_integration::binary().unwrap());
         compact
             .args(["compact", "--consistency-delay=0s", "--rollups.disable", "--http-address=127.0.0.1:0"])

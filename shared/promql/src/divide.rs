@@ -48,6 +48,8 @@ pub struct Division {
     /// Maximum number of series of a selector; 0 for no limit. If the segments together have more, the aggregation is evaluated
     /// again from series, so that the source can apply its limit.
     pub max_series: u64,
+    /// The [margin](Grid::margin) of the segments, in ms.
+    pub margin: i64,
 }
 
 /// Consecutive steps that are evaluated in the same place.

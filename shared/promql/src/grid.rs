@@ -1,6 +1,6 @@
 //! The steps of an evaluation, and the window of samples that belongs to each step.
 
-use farview_model::TimeRange;
+use farview_model::{Resolution, TimeRange};
 use std::ops::Range;
 
 /// The steps of an evaluation, in ms: `start + k * step` for each `k` less than `count`.
@@ -17,19 +17,25 @@ pub struct Grid {
 }
 
 impl Grid {
-    /// Maximum margin, in ms. The combination of replicas looks this far for gaps and counter resets, so that a part of a grid needs
-    /// these samples to get the same values as the whole.
+    /// Maximum margin for raw data, in ms. The combination of replicas looks this far for gaps and counter resets, so that a part of a
+    /// grid needs these samples to get the same values as the whole.
     pub const MARGIN: i64 = 5 * 60_000;
+
+    /// Returns the maximum margin for data up to a resolution, in ms. A step over downsampled data also depends on the windows that its
+    /// ends lie in, and on their neighbours.
+    pub fn margin(max_resolution: i64) -> i64 {
+        let windows = [Resolution::OneHour, Resolution::FiveMinutes].map(Resolution::millis);
+        Self::MARGIN + 2 * windows.into_iter().find(|window| *window <= max_resolution).unwrap_or(0)
+    }
 
     pub(crate) fn instant(t: i64) -> Self {
         Self { start: t, step: 1, count: 1, margins: [0; 2] }
     }
 
-    /// Returns the grid of some of the steps.
+    /// Returns the grid of some of the steps, with margins of at most `most` ms.
     #[must_use]
-    pub fn part(self, steps: &Range<usize>) -> Self {
-        let margin =
-            |steps: usize, own: i64| self.step.saturating_mul(steps as i64).saturating_add(own).min(Self::MARGIN);
+    pub fn part(self, steps: &Range<usize>, most: i64) -> Self {
+        let margin = |steps: usize, own: i64| self.step.saturating_mul(steps as i64).saturating_add(own).min(most);
         let margins = [margin(steps.start, self.margins[0]), margin(self.count - steps.end, self.margins[1])];
         Self { start: self.at(steps.start), step: self.step, count: steps.len(), margins }
     }

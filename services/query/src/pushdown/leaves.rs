@@ -21,7 +21,7 @@ use evaluation::Task;
 use farview_leaf::{LeafRequest, Settings};
 use farview_model::{Labels, Slots, TimeRange};
 use farview_promql::distribute::Distributed;
-use farview_promql::divide::{Divisible, Division, Fragment, Segment};
+use farview_promql::divide::{Divisible, Division, Fragment, Grid, Segment};
 use farview_storeapi::fingerprints::FingerprintsRequest;
 use farview_storeapi::{EndpointInfo, Role, StoreError};
 use pieces::{Holder, Known};
@@ -99,7 +99,8 @@ impl Leaves {
     ) -> Division {
         let segment =
             |Stretch { steps, assignment }| Segment { leaves: assignment.map(|one| start(&steps, &one)), steps };
-        Division { segments: stretches.into_iter().map(segment).collect(), max_series: self.settings.max_series }
+        let (max_series, margin) = (self.settings.max_series, Grid::margin(self.settings.max_resolution));
+        Division { segments: stretches.into_iter().map(segment).collect(), max_series, margin }
     }
 
     fn plan(&self, divisible: &Divisible) -> (Vec<Stretch>, ByAddress) {
@@ -208,7 +209,7 @@ impl Leaves {
                 start: all.start,
                 end: all.end,
                 step: all.step,
-                grid: divisible.grid.part(steps),
+                grid: divisible.grid.part(steps, Grid::margin(self.settings.max_resolution)),
             },
             lookback: all.lookback,
             settings: self.settings.clone(),

@@ -2,7 +2,7 @@
 
 use crate::endpoints::EndpointCriteria;
 use crate::endpoints::timeline::announced_times;
-use farview_model::{Labels, Resolution, Slots, TimeRange};
+use farview_model::{Labels, Resolution, Slots, TimeRange, TimeSet};
 use farview_promql::divide::{Divisible, Grid};
 use farview_storeapi::fingerprints::Fingerprints;
 use farview_storeapi::{EndpointInfo, Extent, Role};
@@ -114,7 +114,7 @@ pub(super) fn list<'a>(
     replica_labels: &[String],
     max_resolution: i64,
 ) -> Vec<Piece<'a>> {
-    let mut pieces = Vec::new();
+    let (mut pieces, margin) = (Vec::new(), Grid::margin(max_resolution));
     for holder in holders {
         let has_extents = holder.has_extents();
         for (labels, extents) in holder.extents() {
@@ -127,11 +127,8 @@ pub(super) fn list<'a>(
             for extent in extents {
                 let is_downsampled = (1..=max_resolution).contains(&extent.resolution);
                 let steps = matching.iter().map(|(select, reach)| {
-                    // A downsampled value can count at another time than its samples, and also affects steps that do not read it.
-                    let (shift, margin) = match is_downsampled {
-                        true => (2 * Resolution::OneHour.millis(), reach.stride),
-                        false => (0, Grid::MARGIN),
-                    };
+                    // A downsampled value can count at another time than its samples.
+                    let shift = if is_downsampled { margin } else { 0 };
                     let read = widened(extent.range, shift).intersect(select.range);
                     reach.steps(widened(read, margin), divisible.grid.count)
                 });
@@ -154,8 +151,7 @@ pub(super) fn list<'a>(
             }
         }
     }
-    // Raw data of a sidecar take precedence over downsampled data, so a store cannot stand in for them.
-    if pieces.iter().any(|piece| piece.is_downsampled) { pieces } else { without_copies(pieces) }
+    without_copies(pieces)
 }
 
 fn widened(range: TimeRange, margin: i64) -> TimeRange {
@@ -167,7 +163,13 @@ fn widened(range: TimeRange, margin: i64) -> TimeRange {
 
 /// Moves the finished blocks of sidecars into the pieces of stores that cover them.
 fn without_copies(pieces: Vec<Piece<'_>>) -> Vec<Piece<'_>> {
-    let (blocks, others): (Vec<_>, Vec<_>) = pieces.into_iter().partition(|piece| !piece.extent.sources.is_empty());
+    // Raw data of a sidecar take precedence over downsampled data, so a store cannot stand in for them.
+    let downsampled = pieces.iter().filter(|piece| piece.is_downsampled);
+    let mut times: BTreeMap<Labels, TimeSet> = BTreeMap::new();
+    downsampled.for_each(|piece| times.entry(piece.group.clone()).or_default().extend([piece.extent.range]));
+    let (blocks, others): (Vec<_>, Vec<_>) = pieces.into_iter().partition(|piece| {
+        !piece.extent.sources.is_empty() && !times.get(&piece.group).is_some_and(|all| all.overlaps(piece.extent.range))
+    });
     let mut streams: BTreeMap<Labels, Vec<Piece<'_>>> = BTreeMap::new();
     others.into_iter().for_each(|piece| streams.entry(piece.labels.clone()).or_default().push(piece));
     let mut uncovered: Vec<Piece<'_>> = Vec::new();

@@ -60,10 +60,8 @@ pub(super) fn plan(pieces: &[Piece<'_>], divisible: &Divisible) -> Vec<Stretch> 
     let (count, variants) = (divisible.grid.count, &divisible.aggregation.variants);
     let stretch = |steps: Range<usize>| Stretch { assignment: assign(pieces, &steps, variants), steps };
     let whole = stretch(0..count);
-    let Err(reason) = &whole.assignment else { return with_required(vec![whole], pieces) };
-    // The extrapolation of a rate depends on whether the series has several resolutions in the whole time range.
-    if pieces.iter().any(|piece| piece.is_downsampled) {
-        return from_series(divisible, &format!("{reason}, and steps over downsampled data are not divided"));
+    if whole.assignment.is_ok() {
+        return with_required(vec![whole], pieces);
     }
     let edges = pieces.iter().flat_map(|piece| &piece.steps).flat_map(|steps| [steps.start, steps.end]);
     let borders: BTreeSet<usize> = edges.chain([0, count]).collect();

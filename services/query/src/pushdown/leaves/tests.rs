@@ -160,16 +160,6 @@ fn several_leaves_need_different_labels_and_a_divisible_expression() {
 }
 
 #[test]
-fn steps_over_downsampled_data_are_not_divided() {
-    let store = info("store", &[("x", "a", &[minutes(0, 50), Extent { resolution: 5 * MINUTE, ..minutes(0, 50) }])]);
-    let sidecar = info("sidecar", &[("x", "a", &[block(0, 50), minutes(50, 500)])]);
-    let holders = [leaf("store", &store), leaf("sidecar", &sidecar)];
-    assert_eq!(planned("sum(m)", &holders, MINUTE), "0..45 store b0, 45..60, 60..100 sidecar");
-    assert_eq!(planned("sum(m)", &holders, 5 * MINUTE), "0..100");
-    assert_eq!(planned("sum(m)", &holders[..1], 5 * MINUTE), "0..100 store");
-}
-
-#[test]
 fn a_store_needs_the_slots_of_all_replicas() {
     let in_slot = |slot| [Extent { slot, ..minutes(0, 500) }];
     let all = info("store", &[("x", "a", &in_slot(1)), ("x", "b", &in_slot(2))]);
@@ -180,4 +170,20 @@ fn a_store_needs_the_slots_of_all_replicas() {
     };
     assert_eq!(planned("sum(m)", &[owners(1, ["p", "q"]), owners(2, ["q", "r"])], 0), "0..100 q #1 #2");
     assert_eq!(planned("sum(m)", &[owners(1, ["p", "q"]), owners(2, ["r", "s"])], 0), "0..100");
+}
+
+#[test]
+fn a_store_stands_in_only_for_blocks_without_downsampled_data() {
+    let coarse = |until| Extent { resolution: 5 * MINUTE, ..minutes(-500, until) };
+    let sidecar = info("sidecar", &[("x", "a", &[block(0, 50), minutes(50, 500)])]);
+    for (until, max_resolution, expected) in [
+        (50, MINUTE, "0..45 store b0, 45..60, 60..100 sidecar"),
+        // The margins are 15 minutes long.
+        (0, 5 * MINUTE, "0..35 store b0, 35..70, 70..100 sidecar"),
+        (50, 5 * MINUTE, "0..85, 85..100 sidecar"),
+    ] {
+        let store = info("store", &[("x", "a", &[minutes(-500, 50), coarse(until)])]);
+        assert_eq!(planned("sum(m)", &[leaf("store", &store), leaf("sidecar", &sidecar)], max_resolution), expected);
+        assert_eq!(planned("sum(m)", &[leaf("store", &store)], max_resolution), "0..100 store");
+    }
 }

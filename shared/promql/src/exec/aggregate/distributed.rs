@@ -45,7 +45,7 @@ pub(super) fn build<'a>(
             let entered = run.profile.enter(|| format!("[remote] {place}"));
             run.profile.leave(entered, Box::new(Ready(None)));
         }
-        Division { segments: vec![Segment { steps: 0..grid.count, leaves: Ok(distributed) }], max_series: 0 }
+        Division { segments: vec![Segment { steps: 0..grid.count, leaves: Ok(distributed) }], ..Division::default() }
     } else {
         if let Some(op) = rollup::build(run, aggregate, grid)? {
             return Ok(Some(op));
@@ -139,7 +139,7 @@ impl<'a> DistributedAggregate<'a> {
         let mut result = Assembly { columns: Vec::new(), index: HashMap::new(), hold: run.hold(0, 0)? };
         // No series are requested before all leaves have answered. A refusal thus leaves no warnings about parts of the time range,
         // and no unread stream occupies a store while its leaf waits.
-        let mut local = Vec::new();
+        let (mut local, grid_of) = (Vec::new(), |steps: &_| self.grid.part(steps, division.margin));
         for Segment { steps, leaves } in division.segments {
             let Ok(leaves) = leaves else {
                 local.push(steps);
@@ -147,10 +147,10 @@ impl<'a> DistributedAggregate<'a> {
             };
             let plan = &self.plans[leaves.variant()];
             let Some(parts) = leaves.answers()?.filter(|parts| remarks.add(plan, parts)) else { return Ok(None) };
-            let Some(columns) = self.joined(run, plan.merge, self.grid.part(&steps), parts)? else { return Ok(None) };
+            let Some(columns) = self.joined(run, plan.merge, grid_of(&steps), parts)? else { return Ok(None) };
             result.add(run, columns, steps.start, self.grid.count)?;
         }
-        let opened = local.iter().map(|steps| self.local(run, self.grid.part(steps)));
+        let opened = local.iter().map(|steps| self.local(run, grid_of(steps)));
         for (mut op, steps) in opened.collect::<Result<Vec<_>, _>>()?.into_iter().zip(&local) {
             let columns = collect(&mut op, run)?.columns;
             result.add(run, columns, steps.start, self.grid.count)?;
