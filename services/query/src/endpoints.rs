@@ -116,6 +116,11 @@ impl Endpoint {
         Some((self.address.clone(), Arc::clone(&self.live.as_ref()?.identity)))
     }
 
+    /// Reports whether it is an available store that divides the blocks with others.
+    pub(crate) fn divides_blocks(&self) -> bool {
+        self.live.as_ref().is_some_and(|live| live.identity.role() == Role::Store && live.identity.shards.is_some())
+    }
+
     /// Returns its last error, or its state if there was none.
     pub(crate) fn problem(&self) -> String {
         let error = self.status.last_error.as_ref().map(|(_, text)| text.clone());
@@ -362,24 +367,28 @@ impl Endpoints {
         }
         let (known, unserved) = (all.len(), unserved(&all, criteria));
         let mut skipped = Vec::new();
-        let mut chosen = Vec::new();
+        let (mut chosen, mut spares) = (Vec::new(), Vec::new());
         for mut endpoint in all {
             let Some(live) = &endpoint.live else { continue };
-            if let Some(reason) = criteria.skip_reason(&endpoint.address, &live.identity) {
-                skipped.push((endpoint.address, reason));
-                continue;
+            let reason = criteria.skip_reason(&endpoint.address, &live.identity);
+            if let Some(reason) = reason {
+                skipped.push((endpoint.address.clone(), reason));
+                if !endpoint.divides_blocks() || Some(reason) != criteria.lacks_data(&live.identity) {
+                    continue;
+                }
             }
-            match self.selector.narrow(&live.identity.label_sets) {
-                None => skipped.push((endpoint.address, "excluded by --selector.relabel-config")),
-                Some(extra_matchers) => {
+            match (self.selector.narrow(&live.identity.label_sets), reason) {
+                (None, None) => skipped.push((endpoint.address, "excluded by --selector.relabel-config")),
+                (None, Some(_)) => {}
+                (Some(extra_matchers), _) => {
                     endpoint.extra_matchers = extra_matchers;
-                    chosen.push(endpoint);
+                    if reason.is_none() { &mut chosen } else { &mut spares }.push(endpoint);
                 }
             }
         }
         let stale =
             self.targets().into_iter().filter(|target| target.stale).map(|target| target.target.to_string()).collect();
-        Matching { chosen, missing, skipped, known, stale, unserved }
+        Matching { chosen, spares, missing, skipped, known, stale, unserved }
     }
 
     /// Fills in the reason why each source is missing: its last error, or the addresses that its DNS name has now.
@@ -446,6 +455,8 @@ fn names(configured: &ConfiguredEndpoints, peers: &FanOut<EndpointInfo>) -> Vec<
 pub(crate) struct Matching {
     /// Endpoints to query.
     pub(crate) chosen: Vec<Endpoint>,
+    /// Stores without matching data that share slots with others. If a chosen store fails, they show that these slots had nothing.
+    pub(crate) spares: Vec<Endpoint>,
     /// Data that are expected and unavailable.
     pub(crate) missing: Vec<Missing>,
     /// Endpoints that are not queried, with the reasons.

@@ -212,14 +212,15 @@ impl Fanout {
         if !take_matchers(&self.selector_labels, &mut request.matchers) {
             return Ok(batches);
         }
-        let mut endpoints = match request.is_for_rollups() {
+        let Matching { chosen, mut spares, .. } = match request.is_for_rollups() {
             // The request for the other times reports what is missing.
-            true => self.endpoints.matching(&criteria(run, &request)).chosen,
-            false => self.choose_endpoints(run, &criteria(run, &request))?.chosen,
+            true => self.endpoints.matching(&criteria(run, &request)),
+            false => self.choose_endpoints(run, &criteria(run, &request))?,
         };
-        endpoints.retain(|one| {
+        let (mut endpoints, needless): (Vec<_>, Vec<_>) = chosen.into_iter().partition(|one| {
             one.info.as_ref().is_none_or(|info| !needed_range(info, &request).is_empty()) || request.range.is_empty()
         });
+        spares.extend(needless.into_iter().filter(Endpoint::divides_blocks));
         // Receivers and rulers announce their whole retention, and mostly have no series for a selector.
         if let Some(timeline) = run.timeline.as_ref().filter(|it| it.describes(&request.matchers, request.range)) {
             let is_member = |one: &Endpoint| one.info.as_ref().is_some_and(|info| info.is_journal_member());
@@ -232,7 +233,7 @@ impl Fanout {
         }
         let request = Arc::new(request);
         let mut merger = Merger::new(self, run, &request);
-        for Group { replicas, slots } in replicas::group(endpoints) {
+        for Group { replicas, slots } in replicas::group_with_spares(endpoints, &spares) {
             let spared: Vec<_> =
                 replicas[1..].iter().map(|replica| (replica.address.clone(), REPLICA_QUERIED)).collect();
             run.add_skipped(&spared);

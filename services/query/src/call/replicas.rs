@@ -45,6 +45,16 @@ pub(crate) fn group(endpoints: Vec<Endpoint>) -> Vec<Group> {
     groups
 }
 
+/// Like [`group`]. The `spares` are tried last, and never on their own.
+pub(crate) fn group_with_spares(mut endpoints: Vec<Endpoint>, spares: &[Endpoint]) -> Vec<Group> {
+    endpoints.extend_from_slice(spares);
+    let is_spare = |endpoint: &Endpoint| spares.iter().any(|spare| spare.address == endpoint.address);
+    let mut groups = group(endpoints);
+    groups.retain(|group| !group.replicas.iter().all(is_spare));
+    groups.iter_mut().for_each(|group| group.replicas.sort_by_key(is_spare));
+    groups
+}
+
 fn shards(endpoint: &Endpoint) -> Option<&ShardsInfo> {
     endpoint.live.as_ref()?.identity.shards.as_ref()
 }

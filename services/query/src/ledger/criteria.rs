@@ -72,6 +72,11 @@ impl EndpointCriteria<'_> {
         if !self.matches_address(address) {
             return Some("excluded by storeMatch[]");
         }
+        self.lacks_data(info)
+    }
+
+    /// Returns the reason why an endpoint has no matching data, or `None` if it may have some.
+    pub fn lacks_data(&self, info: &EndpointInfo) -> Option<&'static str> {
         if self.api == Api::Store && info.store.as_ref().is_some_and(|store| !store.range.overlaps(self.range)) {
             return Some("has no data in this time range");
         }

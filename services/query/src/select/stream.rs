@@ -76,7 +76,9 @@ impl EndpointTask {
         request.matchers.extend(to.endpoint.extra_matchers.iter().cloned());
         request.matchers.extend(self.part.matchers.iter().cloned());
         request.slots = self.slots;
-        request.range = to.endpoint.info.as_ref().map_or(request.range, |info| super::needed_range(info, &request));
+        let needed = to.endpoint.info.as_ref().map(|info| super::needed_range(info, &request));
+        // A spare store is queried although it is not needed.
+        request.range = needed.filter(|range| !range.is_empty()).unwrap_or(request.range);
         let strip_locally = !strips && !request.without_replica_labels.is_empty();
         if strip_locally {
             request.without_replica_labels.clear();
