@@ -52,6 +52,9 @@ pub struct EvaluateRequest {
     /// Blocks of other endpoints. It is an error if the leaf lacks their samples.
     #[prost(message, repeated, tag = "19")]
     pub required: ::prost::alloc::vec::Vec<Holding>,
+    /// Whether the caller reads `columns`.
+    #[prost(bool, tag = "22")]
+    pub takes_columns: bool,
     /// Set for the first replica of a pair: its replica labels. It evaluates only the series that it has without a gap.
     #[prost(message, optional, tag = "30")]
     pub first_replica: ::core::option::Option<super::thanos::LabelSet>,
@@ -64,6 +67,21 @@ pub struct EvaluateResponse {
     /// Set in the last message.
     #[prost(message, optional, tag = "2")]
     pub summary: ::core::option::Option<EvaluateSummary>,
+    /// Replaces `series` if the request has `takes_columns`.
+    #[prost(message, repeated, tag = "3")]
+    pub columns: ::prost::alloc::vec::Vec<Column>,
+}
+/// A series whose floats are packed.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct Column {
+    /// The labels and the histograms.
+    #[prost(message, optional, tag = "1")]
+    pub rest: ::core::option::Option<super::prometheus_copy::TimeSeries>,
+    /// For each float, the change of the distance between timestamps. The first timestamp follows 0 at a distance of 0.
+    #[prost(sint64, repeated, tag = "2")]
+    pub time_changes: ::prost::alloc::vec::Vec<i64>,
+    #[prost(double, repeated, tag = "3")]
+    pub values: ::prost::alloc::vec::Vec<f64>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct EvaluateSummary {

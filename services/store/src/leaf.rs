@@ -55,6 +55,10 @@ fn is_unchanged(block: &Block) -> bool {
 }
 
 impl LeafStore for BucketStore {
+    fn reduces_labels(&self) -> bool {
+        true
+    }
+
     fn has_blocks(&self, blocks: &Holding, slots: Option<Slots>) -> bool {
         let range = blocks.extents.iter().fold(TimeRange::EMPTY, |range, extent| range.union(extent.range));
         let set = self.blocks.load();

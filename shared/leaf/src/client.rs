@@ -1,6 +1,7 @@
 //! Calls a leaf.
 
 use crate::LeafRequest;
+use crate::column::from_column;
 use crate::series::memory_size;
 use bytes::Bytes;
 use farview_model::{Budget, ErrorKind, Reservation};
@@ -86,7 +87,9 @@ impl LeafCall {
         while let Some(message) = next {
             messages += 1;
             bytes += message.encoded_len() as u64;
-            for series in message.series.into_iter().map(series_from_proto) {
+            let columns = message.columns.into_iter().map(from_column);
+            for series in message.series.into_iter().map(series_from_proto).map(Ok).chain(columns) {
+                let series = series?;
                 held.grow(memory_size(&series))?;
                 result.push(series);
             }

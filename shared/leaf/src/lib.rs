@@ -5,6 +5,7 @@
 //! services read series in the same way.
 
 mod client;
+mod column;
 mod request;
 pub mod series;
 mod server;

@@ -102,6 +102,7 @@ impl LeafRequest {
             first_step: fragment.grid.start,
             step_distance: fragment.grid.step,
             step_count: fragment.grid.count as u64,
+            takes_columns: true,
             margin_before: fragment.grid.margins[0] as u32,
             margin_after: fragment.grid.margins[1] as u32,
             lookback: self.lookback,

@@ -1,5 +1,6 @@
 //! The gRPC service of a leaf.
 
+use crate::column::to_column;
 use crate::series::memory_size;
 use crate::source::{LeafSource, Progress};
 use crate::{LeafRequest, LeafStore, SimpleAggregation};
@@ -48,7 +49,11 @@ pub struct LeafService {
     engine: Arc<OnceCell<Engine>>,
 }
 
-type Sender = mpsc::Sender<Result<EvaluateResponse, Status>>;
+/// The stream of messages to the caller.
+struct Caller {
+    messages: mpsc::Sender<Result<EvaluateResponse, Status>>,
+    takes_columns: bool,
+}
 
 /// Ends the engine and the reads of an evaluation when it is dropped.
 #[derive(Default)]
@@ -105,7 +110,7 @@ impl LeafService {
         }))
     }
 
-    async fn respond(&self, request: Arc<LeafRequest>, out: &Sender) -> Result<(), StoreError> {
+    async fn respond(&self, request: Arc<LeafRequest>, out: &Caller) -> Result<(), StoreError> {
         let permit = self.admit(&request)?;
         let engine = self.engine_for(&request).await?;
         let budget = self.limits.budget.child("--store.limits.request-bytes", self.limits.request_bytes);
@@ -143,7 +148,7 @@ impl LeafService {
         let answer = loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, &mut evaluated).await {
                 Ok(answer) => break answer.map_err(internal)?,
-                Err(_) if progress.has_advanced() => _ = out.try_send(Ok(EvaluateResponse::default())),
+                Err(_) if progress.has_advanced() => _ = out.messages.try_send(Ok(EvaluateResponse::default())),
                 Err(_) => {}
             }
         };
@@ -152,23 +157,26 @@ impl LeafService {
     }
 }
 
-async fn send(answer: Answer, query: &str, chunks: u64, budget: &Arc<Budget>, out: &Sender) -> Result<(), StoreError> {
+async fn send(answer: Answer, query: &str, chunks: u64, budget: &Arc<Budget>, out: &Caller) -> Result<(), StoreError> {
     let Value::Matrix(result) = answer.value else { return Err(internal("the result has no series")) };
     let _held = budget.reserve(result.iter().map(memory_size).sum())?;
     let (mut message, mut bytes) = (EvaluateResponse::default(), 0);
     for series in result {
         if bytes >= MESSAGE_BYTES {
-            out.send(Ok(std::mem::take(&mut message))).await.map_err(internal)?;
+            out.messages.send(Ok(std::mem::take(&mut message))).await.map_err(internal)?;
             bytes = 0;
         }
         bytes += memory_size(&series);
-        message.series.push(series_to_proto(&series));
+        match out.takes_columns {
+            true => message.columns.push(to_column(series)),
+            false => message.series.push(series_to_proto(&series)),
+        }
     }
     let notes = [Severity::Warning, Severity::Info].map(|severity| answer.annotations.texts(severity, query)).concat();
     let Stats { total_samples, samples_read, peak_samples, series, .. } = answer.stats;
     message.summary =
         Some(EvaluateSummary { notes, total_samples, samples_read, peak_samples, series, chunks, remainder: None });
-    out.send(Ok(message)).await.map_err(internal)
+    out.messages.send(Ok(message)).await.map_err(internal)
 }
 
 #[tonic::async_trait]
@@ -176,20 +184,22 @@ impl Leaf for LeafService {
     type EvaluateStream = ReceiverStream<Result<EvaluateResponse, Status>>;
 
     async fn evaluate(&self, call: Request<EvaluateRequest>) -> Result<Response<Self::EvaluateStream>, Status> {
+        let takes_columns = call.get_ref().takes_columns;
         let request = Arc::new(LeafRequest::from_call(call).map_err(refusal)?);
-        let (service, (out, messages)) = (self.clone(), mpsc::channel(2));
+        let (service, (sender, messages)) = (self.clone(), mpsc::channel(2));
+        let out = Caller { messages: sender, takes_columns };
         let task = async move {
             let timeout = service.limits.timeout;
             let result = tokio::select! {
                 result = service.respond(request, &out) => result,
-                () = out.closed() => return,
+                () = out.messages.closed() => return,
                 () = tokio::time::sleep(timeout) => {
                     Err(StoreError::new(ErrorKind::Timeout, format!("the evaluation took longer than {timeout:?}")))
                 }
             };
             // If the error cannot be sent, the caller notices that the summary is missing.
             if let Err(error) = result {
-                let _ = out.try_send(Err(refusal(error)));
+                let _ = out.messages.try_send(Err(refusal(error)));
             }
         };
         tokio::spawn(task.in_current_span());

@@ -8,6 +8,7 @@ use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries}
 use farview_series::{AggrChunk, ChunkData, ChunkSeries, DedupFunc, Merge, SeriesReader};
 use farview_storeapi::{Frame, SelectRequest, StoreError};
 use futures::StreamExt;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::runtime::Handle;
@@ -75,6 +76,12 @@ impl Queryable for LeafSource {
             ..select_request(select, settings.max_resolution)
         };
         request.matchers.extend(settings.matchers.iter().cloned());
+        if let Some(kept) = select.kept.as_ref().filter(|_| self.store.reduces_labels()) {
+            let external = self.request.own.iter().chain(&self.request.foreign).flat_map(Labels::iter);
+            let names: BTreeSet<&str> = external.map(|(name, _)| name).chain(kept.iter().map(String::as_str)).collect();
+            request.kept_labels = Some(names.into_iter().map(str::to_owned).collect());
+            request.batch_size = BATCH;
+        }
         let (source, (sender, batches)) = (self.clone(), mpsc::channel(1));
         let task = async move {
             if let Some(result) = source.cancelled.run_until_cancelled(source.read(request, &sender)).await {
@@ -107,22 +114,32 @@ impl LeafSource {
         let step = request.hints.as_ref().map_or(0, |hints| hints.step.unsigned_abs());
         let steps = request.range.maxt.abs_diff(request.range.mint).checked_div(step).unwrap_or(1);
         let result_bytes = steps.min(MAX_BATCH_BYTES) * 8;
-        let mut frames = self.store.select(request).await?;
         // The merge checks the order, and joins a series that comes in several frames.
-        let mut merge = Merge::new(1);
-        let (mut batch, mut bytes, mut count) = (Vec::new(), 0, 0);
-        while !merge.is_done() {
-            match frames.next().await.transpose()? {
-                Some(Frame::Series(series)) => {
-                    merge.feed(0, series).map_err(|error| StoreError::new(error.kind(), error.to_string()))?;
-                }
+        let mut merge = request.kept_labels.is_none().then(|| Merge::new(1));
+        let mut frames = self.store.select(request).await?;
+        let (mut batch, mut bytes, mut count, mut is_done) = (Vec::new(), 0, 0, false);
+        while !is_done {
+            let mut received = match frames.next().await.transpose()? {
+                Some(Frame::Series(series)) => series,
                 // The query service reports the warning when it reads the series.
                 Some(Frame::Warning(text)) => return Err(StoreError::new(ErrorKind::Unavailable, text)),
                 Some(Frame::Hints(_)) => continue,
-                None => merge.finish(0),
-            }
+                None => {
+                    is_done = true;
+                    Vec::new()
+                }
+            };
             self.progress.has_received.store(true, Ordering::Relaxed);
-            while let Some(series) = merge.pop() {
+            if let Some(merge) = &mut merge {
+                match is_done {
+                    true => merge.finish(0),
+                    false => {
+                        merge.feed(0, received).map_err(|error| StoreError::new(error.kind(), error.to_string()))?
+                    }
+                }
+                received = std::iter::from_fn(|| merge.pop()).collect();
+            }
+            for series in received {
                 if self.is_own(&series.labels)? {
                     self.check_divisible(&series)?;
                     bytes += series.size_bytes() as u64;

@@ -14,6 +14,12 @@ pub trait LeafStore: Store {
         false
     }
 
+    /// Reports whether the store knows [`kept_labels`](farview_storeapi::SelectRequest::kept_labels). It must then check the order of the
+    /// series itself, and send each one in one piece.
+    fn reduces_labels(&self) -> bool {
+        false
+    }
+
     /// Reports whether other replicas of a series in these slots may be in other slots.
     fn separates_replicas(&self, _: Option<Slots>) -> bool {
         false

@@ -118,13 +118,17 @@ impl Labels {
 
     /// Returns the set without the labels for which `drop` returns true. If there are none, nothing is copied.
     pub fn without(&self, drop: impl Fn(&str) -> bool) -> Self {
+        self.without_pairs(|name, _| drop(name))
+    }
+
+    /// Like [`Labels::without`]. `drop` is called with each name and value, in order.
+    pub fn without_pairs<'a>(&'a self, mut drop: impl FnMut(&'a str, &'a str) -> bool) -> Self {
         let packed = &*self.0;
         // Copy the remaining labels in runs of packed labels. Usually there is only one run.
         let mut runs: SmallVec<[&str; 8]> = SmallVec::new();
         let (mut rest, mut run) = (packed, 0);
         while let Some((before, name)) = Some(rest).zip(take_text(&mut rest)) {
-            take_text(&mut rest);
-            if drop(name) {
+            if drop(name, take_text(&mut rest).unwrap_or_default()) {
                 runs.push(&packed[run..packed.len() - before.len()]);
                 run = packed.len() - rest.len();
             }
@@ -163,6 +167,32 @@ impl Labels {
             if order.is_lt() { own.next() } else { others.next() }
         });
         Self::from_sorted(merged).expect("two sorted sets, merged, are sorted")
+    }
+
+    /// Calls `each` with the index and the value of each label of `next` that has another value than here. Returns false, possibly after
+    /// some calls, if the sets have different names.
+    pub fn changes_to<'a>(&self, next: &'a Self, mut each: impl FnMut(usize, &'a str)) -> bool {
+        let (mut old, mut new, mut index) = (self.as_bytes(), &*next.0, 0);
+        loop {
+            let same = common_prefix(old, new.as_bytes());
+            if same == old.len() || same == new.len() {
+                return old.len() == new.len();
+            }
+            let mut at = 0;
+            while let Some(name) = text_at(old, at)
+                && let Some(value) = text_at(old, name.end)
+            {
+                (at, index) = (value.end, index + 1);
+                if name.end > same {
+                    return false;
+                } else if value.end > same {
+                    let text = text_at(new.as_bytes(), name.end).unwrap_or_default();
+                    each(index - 1, &new[text.clone()]);
+                    (old, new) = (&old[at..], &new[text.end..]);
+                    break;
+                }
+            }
+        }
     }
 
     /// Returns bytes that identify the set, for hashing and as keys of maps: they are equal only for equal sets. Their order is not that
@@ -329,17 +359,13 @@ pub struct LabelsTemplate {
 }
 
 impl LabelsTemplate {
-    /// Starts with the labels `own` and `added`. Returns false, and must then be reset again, if a value is empty, the names of `own`
-    /// are not ascending, or `added` has one of them.
-    pub fn reset(&mut self, own: &[(&str, &str)], added: &Labels) -> bool {
+    /// Starts with these labels. Returns false, and must then be reset again, if a value is empty or the names are not ascending.
+    pub fn reset<'a>(&mut self, labels: impl IntoIterator<Item = (&'a str, &'a str)>) -> bool {
         self.packed.clear();
         self.values.clear();
-        let mut added = added.iter().peekable();
-        for (name, value) in own {
-            while let Some((name, value)) = added.next_if(|(other, _)| other < name) {
-                [name, value].into_iter().for_each(|text| push_text(&mut self.packed, text));
-            }
-            if value.is_empty() || added.peek().is_some_and(|(other, _)| other == name) {
+        let mut last = None;
+        for (name, value) in labels {
+            if value.is_empty() || last.replace(name) >= Some(name) {
                 return false;
             }
             push_text(&mut self.packed, name);
@@ -347,16 +373,15 @@ impl LabelsTemplate {
             push_text(&mut self.packed, value);
             self.values.push(start..self.packed.len());
         }
-        added.flat_map(<[&str; 2]>::from).for_each(|text| push_text(&mut self.packed, text));
-        own.is_sorted_by(|a, b| a.0 < b.0)
+        true
     }
 
-    /// Replaces some values of `own`, given with their indices in ascending order. They must not be empty.
-    pub fn replace(&mut self, changes: &[(usize, &str)]) {
+    /// Replaces some values, given with their indices in ascending order. They must not be empty.
+    pub fn replace<'a>(&mut self, changes: impl IntoIterator<Item = (usize, &'a str)>) {
         let (out, mut copied, mut moved) = (&mut self.buffer, 0, 0);
         out.clear();
-        for change in changes.iter().map(Some).chain([None]) {
-            let until = change.map_or(self.values.len(), |(index, _)| *index);
+        for change in changes.into_iter().map(Some).chain([None]) {
+            let until = change.map_or(self.values.len(), |(index, _)| index);
             let shift = out.len().wrapping_sub(copied);
             for value in &mut self.values[moved..until] {
                 *value = value.start.wrapping_add(shift)..value.end.wrapping_add(shift);
@@ -472,16 +497,25 @@ mod tests {
     proptest! {
         #[test]
         fn a_template_gives_the_same_sets_as_a_builder(rounds in prop::collection::vec(prop::collection::vec(prop::option::of("[aä]{1,140}"), 3), 1..6)) {
-            let (mut own, added) = ([("b", "1"), ("d", "2"), ("f", "3")], Labels::from_pairs([("a", "x"), ("e", "y"), ("z", "z")]));
-            let mut template = LabelsTemplate::default();
-            prop_assert!(!template.reset(&[("e", "1")], &added) && !template.reset(&[("c", "1"), ("b", "1")], &added));
-            prop_assert!(template.reset(&own, &added));
+            let (mut own, mut template) = ([("b", "1"), ("d", "2"), ("f", "3")], LabelsTemplate::default());
+            prop_assert!(!template.reset([("e", "")]) && !template.reset([("c", "1"), ("b", "1")]));
+            prop_assert!(template.reset(own));
             for round in &rounds {
                 let changes: Vec<_> = round.iter().enumerate().filter_map(|(at, value)| Some((at, value.as_deref()?))).collect();
                 changes.iter().for_each(|(at, value)| own[*at].1 = value);
-                template.replace(&changes);
-                prop_assert_eq!(template.labels(), Labels::from_pairs(own).with(&added));
+                template.replace(changes);
+                prop_assert_eq!(template.labels(), Labels::from_pairs(own));
             }
+        }
+
+        #[test]
+        fn changes_are_the_values_that_differ(a in pairs(), b in pairs(), has_same_names: bool) {
+            let b = if has_same_names { a.iter().map(|(name, value)| (name.clone(), b.get(name).unwrap_or(value).clone())).collect() } else { b };
+            let ([old, new], mut found) = ([&a, &b].map(Labels::from_pairs), Vec::new());
+            let is_comparable = old.changes_to(&new, |at, value| found.push((at, value)));
+            prop_assert_eq!(is_comparable, a.keys().eq(b.keys()));
+            let differing = a.values().zip(b.values()).enumerate().filter(|(_, (a, b))| a != b);
+            prop_assert!(!is_comparable || found.into_iter().eq(differing.map(|(at, (_, value))| (at, value.as_str()))));
         }
 
         #[test]

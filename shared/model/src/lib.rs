@@ -33,6 +33,7 @@ pub mod sum;
 pub mod targets;
 pub mod time;
 mod time_set;
+mod vectorized;
 pub mod warnings;
 
 pub use budget::{Budget, BudgetExceeded, Reservation};
@@ -50,6 +51,7 @@ pub use slots::{Slots, SlotsError};
 pub use sum::{Mean, Sum, almost_equal};
 pub use time::TimeRange;
 pub use time_set::TimeSet;
+pub use vectorized::vectorized;
 pub use warnings::Warnings;
 
 /// The label that contains the metric name of a series.

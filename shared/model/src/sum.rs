@@ -32,7 +32,7 @@ impl Sum {
 }
 
 /// Adds `value` to `sum` and returns the new sum and compensation. The compensation of an infinite sum is 0.
-#[inline]
+#[inline(always)]
 pub fn kahan_add(value: f64, sum: f64, compensation: f64) -> (f64, f64) {
     let total = sum + value;
     // Choosing between values instead of between calculations lets loops use vector instructions.

@@ -15,6 +15,7 @@ use bytes::{Bytes, BytesMut};
 use farview_model::{Budget, ErrorKind, Labels, MatchOp, Matcher, Reservation, TimeRange};
 use farview_proto::prometheus as pb;
 use farview_series::ChunkSeries;
+use farview_storeapi::wire::LabelsDecoder;
 use farview_storeapi::{QueryHints, StoreError};
 use frames::{read_chunked, take_frame};
 use pb::read_request::ResponseType;
@@ -43,6 +44,7 @@ pub struct ReadRequest {
 
 /// The series of a response, in the order in which they arrive. They have the external labels, but are sorted as without them.
 pub struct ReadStream {
+    labels: LabelsDecoder,
     prometheus: Prometheus,
     request: ReadRequest,
     /// The rest of the response.
@@ -66,6 +68,7 @@ impl Prometheus {
     pub async fn remote_read(&self, request: ReadRequest) -> Result<ReadStream, StoreError> {
         let response = self.ask(&request, ResponseType::StreamedXorChunks).await?;
         let mut stream = ReadStream {
+            labels: LabelsDecoder::default(),
             prometheus: self.clone(),
             request,
             response: None,
@@ -181,7 +184,7 @@ impl ReadStream {
             return Ok(Some(series));
         }
         while let Some(frame) = self.next_frame().await? {
-            let series = read_chunked(&frame).map_err(|cause| self.malformed(&cause.to_string()))?;
+            let series = read_chunked(&frame, &mut self.labels).map_err(|cause| self.malformed(&cause.to_string()))?;
             let Some(series) = series else { return self.read_as_samples().await.map(Some) };
             let complete = self.complete(series);
             if let Some(series) = complete.last() {

@@ -342,7 +342,7 @@ fn build_call<'a>(
 ) -> Result<Op<'a>, Error> {
     let name = call.func.name;
     if let Some(function) = RangeFn::find(name) {
-        return range_call(run, call, function, grid);
+        return range_call(run, call, function, grid, enclosing);
     }
     let argument = |i: usize| build(run, &call.args[i], grid, &Enclosing::named(name));
     match name {
@@ -381,7 +381,13 @@ fn build_call<'a>(
 }
 
 /// Builds a function over a range selector or a subquery.
-fn range_call<'a>(run: &Run<'_>, call: &'a Call, function: RangeFn, grid: Grid) -> Result<Op<'a>, Error> {
+fn range_call<'a>(
+    run: &Run<'_>,
+    call: &'a Call,
+    function: RangeFn,
+    grid: Grid,
+    enclosing: &Enclosing,
+) -> Result<Op<'a>, Error> {
     let name = call.func.name;
     let matrix_at = call.args.iter().position(|arg| arg.value_type() == ValueType::Matrix).unwrap_or(0);
     let params = call.args.iter().enumerate().filter(|(i, _)| *i != matrix_at).map(|(_, arg)| arg);
@@ -414,7 +420,7 @@ fn range_call<'a>(run: &Run<'_>, call: &'a Call, function: RangeFn, grid: Grid) 
                 work(task(windows, extension, lookback)),
                 params,
                 selector,
-                &Enclosing::named(name),
+                &Enclosing { kept: enclosing.kept.clone(), ..Enclosing::named(name) },
                 names,
             )?
         }

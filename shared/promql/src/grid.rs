@@ -61,6 +61,21 @@ impl Windows {
         self.at.unwrap_or_else(|| self.grid.at(k)).saturating_sub(self.offset)
     }
 
+    /// Returns steps that include all whose windows contain some of these sorted timestamps. A pod exists in few steps of a long query.
+    #[inline]
+    pub(crate) fn steps_over<const N: usize>(self, times: [&[i64]; N]) -> Range<usize> {
+        let ends = times.iter().filter_map(|times| Some(TimeRange::new(*times.first()?, *times.last()?)));
+        let Some(TimeRange { mint, maxt }) = ends.reduce(TimeRange::union) else { return 0..0 };
+        let Grid { step, count, .. } = self.grid;
+        // Near the limits of timestamps, the ends of the windows are not evenly spaced.
+        if self.at.is_some() || count < 2 || step <= 0 || self.end(0).unsigned_abs() > 1 << 60 || maxt > 1 << 60 {
+            return 0..count;
+        }
+        // The last step that does not end after a time.
+        let step_at = |t: i64| (t.saturating_sub(self.end(0)).max(0) / step).min(count as i64) as usize;
+        step_at(mint)..(step_at(maxt.saturating_add(self.range)) + 1).min(count)
+    }
+
     /// Returns the margins of the grid. A fixed window is the same in all parts of a grid, and has none.
     pub(crate) fn margins(self) -> [i64; 2] {
         if self.at.is_some() { [0; 2] } else { self.grid.margins }

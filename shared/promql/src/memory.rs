@@ -170,6 +170,7 @@ mod tests {
 
     fn select(matchers: Vec<Matcher>, range: TimeRange) -> Select {
         Select {
+            kept: None,
             matchers,
             range,
             step: 0,

@@ -8,7 +8,7 @@ use crate::grid::{Grid, Windows};
 use crate::parse::durations;
 use crate::run::Run;
 use crate::select::Select;
-use farview_model::{METRIC_NAME, Matcher, TimeRange};
+use farview_model::{METRIC_NAME, MatchOp, Matcher, TimeRange};
 
 /// The operators that enclose a selector, up to the next binary operator.
 #[derive(Debug, Clone, Default)]
@@ -16,6 +16,8 @@ pub(crate) struct Enclosing {
     pub(crate) func: String,
     pub(crate) grouping: Vec<String>,
     pub(crate) by: bool,
+    /// The only labels that they read, apart from the metric name. Set if an aggregation combines the series of the selector at once.
+    pub(crate) kept: Option<Vec<String>>,
 }
 
 impl Enclosing {
@@ -101,10 +103,21 @@ pub(crate) fn select(matchers: &[Matcher], range: TimeRange, window: i64, grid: 
         func: enclosing.func.clone(),
         grouping: enclosing.grouping.clone(),
         by: enclosing.by,
+        // Series of several metrics can become equal without their names, which is an error.
+        kept: enclosing
+            .kept
+            .as_ref()
+            .filter(|_| has_one_name(matchers))
+            .map(|kept| [kept, &[METRIC_NAME.to_owned()][..]].concat()),
         labels_only: false,
         limit: 0,
         covered: Default::default(),
     }
+}
+
+/// Returns whether all series that match have the same metric name.
+pub(crate) fn has_one_name(matchers: &[Matcher]) -> bool {
+    matchers.iter().any(|matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal)
 }
 
 /// Returns whether a label describes the metric and is removed together with the metric name.

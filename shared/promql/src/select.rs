@@ -23,6 +23,9 @@ pub struct Select {
     pub grouping: Vec<String>,
     /// Whether `grouping` belongs to `by`; otherwise to `without`.
     pub by: bool,
+    /// The only labels that the query reads, if it does not need all. The source may leave out the others, but must keep series apart and
+    /// in the order of all their labels. From the first series with `__type__` or `__unit__` on, it must return all labels.
+    pub kept: Option<Vec<String>>,
     /// Whether only labels are needed and no samples.
     pub labels_only: bool,
     /// Maximum number of series; 0 for no limit.

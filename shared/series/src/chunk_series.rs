@@ -295,6 +295,9 @@ impl Aggregated {
 
     /// Returns the time of the first raw sample, in ms, if the counter has it. `mint` is the timestamp of the first window.
     pub(crate) fn start(&self, mint: i64) -> Option<i64> {
+        if let Some(first) = self.counter.as_ref()?.first_xor_time() {
+            return (first <= mint).then_some(first);
+        }
         let mut first = Samples::default();
         self.counter.as_ref()?.decode_counter(TimeRange::new(i64::MIN, mint), &mut first).ok()?;
         // Thanos' counters of histograms begin with the first window.

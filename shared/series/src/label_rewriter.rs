@@ -46,8 +46,6 @@ pub struct LabelRewriter {
     /// Buffered series, in runs with equal leading labels. The leading labels of each run start with those of the run
     /// below it.
     stack: Vec<Run>,
-    /// The series of [`LabelRewriter::push_joined`] that may have to wait, the greatest first.
-    waiting: Vec<ChunkSeries>,
     held: Reservation,
     /// Whether Prometheus has already added the external labels, as it does in remote read.
     is_merged: bool,
@@ -119,7 +117,6 @@ impl LabelRewriter {
             order,
             bound,
             stack: Vec::new(),
-            waiting: Vec::new(),
             held: budget.reserve(0)?,
             is_merged: false,
             own_names: external
@@ -197,23 +194,29 @@ impl LabelRewriter {
         if self.order != Order::Added || !self.stack.is_empty() {
             return None;
         }
-        let is_dropped = |name: &str| self.dropped.iter().any(|label| label == name);
-        let is_removed = |name: &str| is_dropped(name) && self.external.get(name).is_none();
+        let (mut last, mut merged, mut is_expected) = ("", 0, true);
+        let kept = labels.without_pairs(|name, value| {
+            if !self.dropped.iter().any(|label| label == name) {
+                last = name;
+                return false;
+            }
+            merged += 1;
+            is_expected &= self.merged.get(name) == Some(value);
+            self.external.get(name).is_none()
+        });
         // A label set without a label after the bound may still have to wait for longer ones.
-        let is_last = !labels.iter().any(|(name, _)| *name > *self.bound && !is_dropped(name));
-        let is_new = labels.iter().any(|(name, _)| is_dropped(name) && self.merged.get(name).is_none());
-        (!is_last && !is_new).then(|| labels.without(is_removed))
+        (is_expected && merged == self.merged.len() && *last > *self.bound).then_some(kept)
     }
 
     /// Adds a series as Prometheus returned it. Appends the series that are certain to come next to `out`.
     pub fn push(&mut self, mut series: ChunkSeries, out: &mut Vec<ChunkSeries>) -> Result<(), LabelRewriteError> {
         series.chunks.iter_mut().for_each(|chunk| chunk.source.clone_from(&self.source));
         if self.is_merged {
-            self.check_merged(&series.labels)?;
             if let Some(labels) = self.unbuffered_labels(&series.labels) {
                 out.push(ChunkSeries { labels, chunks: series.chunks });
                 return Ok(());
             }
+            self.check_merged(&series.labels)?;
         }
         let is_dropped = |name: &str| self.dropped.iter().any(|label| label == name);
         if self.order == Order::Added && self.stack.is_empty() {
@@ -224,7 +227,7 @@ impl LabelRewriter {
                 return Ok(());
             }
         }
-        let labels = without_pairs(&series.labels, &self.merged);
+        let labels = series.labels.without_pairs(|name, value| self.merged.get(name) == Some(value));
         let series = ChunkSeries { labels, chunks: series.chunks };
         if matches!(self.order, Order::Kept | Order::Added)
             && let Some((name, _)) = series.labels.iter().find(|(name, _)| is_dropped(name))
@@ -262,24 +265,14 @@ impl LabelRewriter {
         Ok(())
     }
 
-    /// Returns the labels to add, if that is the only change. A reader can add them at no cost, and call [`LabelRewriter::push_joined`].
-    pub fn only_adds(&self) -> Option<&Labels> {
-        matches!(self.order, Order::Kept | Order::Added).then_some(&self.external)
-    }
-
-    /// Like [`LabelRewriter::push`], if all series already have the labels of [`LabelRewriter::only_adds`].
-    pub fn push_joined(&mut self, mut series: ChunkSeries, out: &mut Vec<ChunkSeries>) {
-        series.chunks.iter_mut().for_each(|chunk| chunk.source.clone_from(&self.source));
-        // The longer label sets that overtake a series follow it directly.
-        while let Some(earlier) = self.waiting.pop_if(|earlier| earlier.labels <= series.labels) {
-            out.push(earlier);
-        }
-        if self.order == Order::Kept { out } else { &mut self.waiting }.push(series);
+    /// Returns the labels to add and the source of all chunks, if nothing else changes. A reader can then do without the rewriter, if a
+    /// [`NumberedMerge`](crate::numbered::NumberedMerge) restores the order.
+    pub fn only_adds(&self) -> Option<(Labels, Option<Arc<Source>>)> {
+        matches!(self.order, Order::Kept | Order::Added).then(|| (self.external.clone(), self.source.clone()))
     }
 
     /// Appends the remaining buffered series.
     pub fn finish(&mut self, out: &mut Vec<ChunkSeries>) {
-        out.extend(self.waiting.drain(..).rev());
         while !self.stack.is_empty() {
             self.flush_top(out);
         }
@@ -319,11 +312,6 @@ fn is_same_time(a: &[AggrChunk], b: &[AggrChunk]) -> bool {
 /// Returns whether `longer` starts with all labels of `leading`.
 fn is_prefix(leading: &Labels, longer: &Labels) -> bool {
     longer.as_bytes().starts_with(leading.as_bytes())
-}
-
-/// Removes the labels that are in `pairs` with the same value.
-fn without_pairs(labels: &Labels, pairs: &Labels) -> Labels {
-    labels.without(|name| pairs.get(name).is_some_and(|value| labels.get(name) == Some(value)))
 }
 
 /// Merges two label sets that have no name in common.
@@ -373,15 +361,6 @@ mod tests {
     }
 
     proptest! {
-        #[test]
-        fn joined_series_are_sorted(all in prop::collection::btree_set(prop::collection::btree_map("[acegi]", "[12]", 0..5), 0..40), added in prop::collection::btree_map("[bdfj]", "1", 0..3)) {
-            let (all, added): (BTreeSet<Labels>, _) = (all.into_iter().map(Labels::from_pairs).collect(), Labels::from_pairs(added));
-            let (mut rewriter, mut out) = (LabelRewriter::new(&added, &[], |_| false, &Budget::root("test", 0)).unwrap(), Vec::new());
-            all.iter().for_each(|own| rewriter.push_joined(ChunkSeries { labels: own.with(&added), chunks: Vec::new() }, &mut out));
-            rewriter.finish(&mut out);
-            prop_assert!(out.len() == all.len() && out.is_sorted_by(|a, b| a.labels < b.labels));
-        }
-
         #[test]
         fn the_result_equals_relabelling_and_sorting_all_series(sets in arb_sets(), external in arb_labels("[a-h]"), without in proptest::collection::vec("[a-h]", 0..3)) {
             let (out, _) = run(&sets, &external, &without);

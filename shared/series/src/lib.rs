@@ -14,6 +14,7 @@ pub mod dedup;
 pub mod downsample;
 pub mod label_rewriter;
 pub mod merge;
+pub mod numbered;
 pub mod precedence;
 pub mod reader;
 mod reading;

@@ -141,9 +141,9 @@ impl Merge {
             match &mut self.current {
                 Some(current) if current.labels != least.series.labels => return self.current.take(),
                 current => {
-                    let Reverse(head) = self.heads.pop().expect("peek returned a head");
+                    let Reverse(mut head) = self.heads.pop().expect("peek returned a head");
                     match current {
-                        Some(current) => join_chunks(&mut current.chunks, head.series.chunks),
+                        Some(current) => join_chunks(&mut current.chunks, &mut head.series.chunks),
                         None => *current = Some(head.series),
                     }
                     self.advance(head.input);
@@ -160,12 +160,12 @@ impl Merge {
 }
 
 /// Joins two lists of chunks, each sorted by mint. Chunks with the same time range and the same bytes are kept once.
-fn join_chunks(into: &mut Vec<AggrChunk>, more: Vec<AggrChunk>) {
+pub(crate) fn join_chunks(into: &mut Vec<AggrChunk>, more: &mut Vec<AggrChunk>) {
     let in_order = match (into.last(), more.first()) {
         (Some(last), Some(first)) => (last.mint, last.maxt) < (first.mint, first.maxt),
         _ => true,
     };
-    into.extend(more);
+    into.append(more);
     if !in_order {
         into.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
         drop_equal_chunks(into);
@@ -201,9 +201,9 @@ pub fn without_labels(series: Vec<ChunkSeries>, labels: &[String]) -> Vec<ChunkS
         .collect();
     stripped.sort_by(|a, b| a.labels.cmp(&b.labels));
     let mut joined: Vec<ChunkSeries> = Vec::with_capacity(stripped.len());
-    for series in stripped {
+    for mut series in stripped {
         match joined.last_mut() {
-            Some(last) if last.labels == series.labels => join_chunks(&mut last.chunks, series.chunks),
+            Some(last) if last.labels == series.labels => join_chunks(&mut last.chunks, &mut series.chunks),
             _ => joined.push(series),
         }
     }

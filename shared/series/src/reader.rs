@@ -2,7 +2,7 @@
 
 use crate::combine::combine_chunks;
 use crate::combine::order::lists;
-use crate::combine::windows::Sources;
+use crate::combine::windows::{Sources, single};
 use crate::counter::CounterTotal;
 use crate::dedup::float_pair::{self, Replica};
 use crate::dedup::{DedupFunc, dedup};
@@ -38,11 +38,25 @@ impl SeriesReader {
     /// # Errors
     /// [`ChunkError`] if a chunk cannot be decoded.
     pub fn read(&self, chunks: &[AggrChunk], range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
-        let is_raw = |chunk: &&AggrChunk| matches!(chunk.data, ChunkData::Raw(_));
-        let within = |range: TimeRange| chunks.iter().filter(move |chunk| self.reading.range(chunk).overlaps(range));
-        if chunks.iter().all(|chunk| is_raw(&chunk)) {
+        let within = |range| self.within(chunks, range);
+        if !chunks.iter().any(AggrChunk::is_downsampled) {
             return self.read_wanted(within(range), range, out);
         }
+        let whole = whole_windows(range, i64::MAX);
+        if out.is_empty() && out.windows.is_empty() && single::read(within(whole), self.reading, range, out) {
+            return Ok(());
+        }
+        self.read_windows(chunks, range, out)
+    }
+
+    fn within<'a>(&self, chunks: &'a [AggrChunk], range: TimeRange) -> impl Iterator<Item = &'a AggrChunk> + Clone {
+        chunks.iter().filter(move |chunk| self.reading.range(chunk).overlaps(range))
+    }
+
+    /// Like [`SeriesReader::read`], for any series with downsampled chunks.
+    fn read_windows(&self, chunks: &[AggrChunk], range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
+        let is_raw = |chunk: &&AggrChunk| !chunk.is_downsampled();
+        let within = |range| self.within(chunks, range);
         let whole = whole_windows(range, i64::MAX);
         let mut sources = Sources::new(within(whole), self.reading)?;
         // Thanos' algorithms treat windows like samples. They skip some, which is wrong for functions that add them up.

@@ -7,6 +7,7 @@ use bytes::BytesMut;
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use farview_model::Labels;
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};
+use farview_storeapi::frame::LabelFormat;
 use farview_storeapi::{DecodedFrame, Frame};
 use farview_tsdb::{Chunk, Encoding};
 use std::hint::black_box;
@@ -64,7 +65,7 @@ fn frames(c: &mut Criterion) {
         group.bench_function(format!("encode, {chunks} chunks"), |b| {
             b.iter(|| {
                 out.clear();
-                frame.encode(&mut out);
+                frame.encode(LabelFormat::Changes, &mut out);
                 out.len()
             });
         });

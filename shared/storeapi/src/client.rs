@@ -2,6 +2,7 @@
 
 use crate::codec::SeriesClientCodec;
 use crate::encodings::{ENCODINGS_METADATA_KEY, Encodings};
+use crate::frame::LABELS_METADATA_KEY;
 use crate::{
     DecodedFrame, LabelsAnswer, LabelsRequest, SLOTS_METADATA_KEY, SelectRequest, StoreError, TENANT_METADATA_KEY,
 };
@@ -15,6 +16,7 @@ use std::time::Duration;
 use tonic::body::Body;
 use tonic::client::{Grpc, GrpcService};
 use tonic::codegen::{StdError, http};
+use tonic::metadata::MetadataValue;
 use tonic::{GrpcMethod, Request, Streaming};
 
 /// Options of a call that are not part of the request.
@@ -71,6 +73,7 @@ where
         if let Ok(encodings) = Encodings::ALL.to_string().parse() {
             call.metadata_mut().insert(ENCODINGS_METADATA_KEY, encodings);
         }
+        call.metadata_mut().insert(LABELS_METADATA_KEY, MetadataValue::from_static("changes"));
         call.extensions_mut().insert(GrpcMethod::new("thanos.Store", "Series"));
         let response = grpc.server_streaming(call, path, SeriesClientCodec).await?;
         Ok(FrameStream { inner: response.into_inner() })

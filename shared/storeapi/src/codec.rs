@@ -1,5 +1,6 @@
 //! tonic codecs for the hand-written frame encoding.
 
+use crate::frame::LabelFormat;
 use crate::{DecodedFrame, Frame};
 use bytes::{Buf, BufMut, BytesMut};
 use farview_proto::thanos::SeriesRequest;
@@ -9,7 +10,7 @@ use tonic::codec::{Codec, DecodeBuf, Decoder, EncodeBuf, Encoder};
 
 /// Server side of `Store/Series`: decodes requests and encodes frames.
 #[derive(Debug, Clone, Copy, Default)]
-pub struct SeriesServerCodec;
+pub struct SeriesServerCodec(pub LabelFormat);
 
 /// Client side of `Store/Series`: encodes requests and decodes frames.
 #[derive(Debug, Clone, Copy, Default)]
@@ -18,6 +19,7 @@ pub struct SeriesClientCodec;
 /// Encodes [`Frame`]s.
 #[derive(Debug, Default)]
 pub struct FrameEncoder {
+    format: LabelFormat,
     scratch: BytesMut,
 }
 
@@ -40,7 +42,7 @@ impl Codec for SeriesServerCodec {
     type Decoder = RequestDecoder;
 
     fn encoder(&mut self) -> FrameEncoder {
-        FrameEncoder::default()
+        FrameEncoder { format: self.0, scratch: BytesMut::new() }
     }
 
     fn decoder(&mut self) -> RequestDecoder {
@@ -69,7 +71,7 @@ impl Encoder for FrameEncoder {
 
     fn encode(&mut self, frame: Frame, out: &mut EncodeBuf<'_>) -> Result<(), Status> {
         self.scratch.clear();
-        frame.encode(&mut self.scratch);
+        frame.encode(self.format, &mut self.scratch);
         out.reserve(self.scratch.len());
         out.put_slice(&self.scratch);
         Ok(())

@@ -6,8 +6,9 @@
 
 mod sources;
 
-use crate::wire::{Cursor, Field, FrameError, Pairs};
+use crate::wire::{Cursor, Field, FrameError, LabelFields, LabelsDecoder};
 use bytes::{BufMut, Bytes, BytesMut};
+use farview_model::Labels;
 use farview_series::chunk_series::Aggregated;
 use farview_series::{AggrChunk, ChunkData, ChunkSeries, Source};
 use farview_tsdb::{Chunk, Encoding};
@@ -16,6 +17,23 @@ use prost_types::Any;
 use smallvec::SmallVec;
 use sources::Sources;
 use std::sync::Arc;
+
+/// gRPC metadata key with which a client asks for [`LabelFormat::Changes`].
+pub(crate) const LABELS_METADATA_KEY: &str = "farview-labels";
+/// Field number of the changed label values in a series.
+const CHANGES: u64 = 1_000;
+/// Maximum size of the labels that a frame sends as changes, in bytes. A server puts at most 4 MiB of series into a frame.
+const MAX_CHANGED_BYTES: usize = 16 << 20;
+
+/// The forms in which a frame has the labels of its series.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum LabelFormat {
+    /// Each series has all of its labels, as in Thanos.
+    #[default]
+    Whole,
+    /// A series with the same names as the previous one has only the values that differ.
+    Changes,
+}
 
 /// A message of a Series response.
 #[derive(Debug, Clone, PartialEq)]
@@ -53,7 +71,12 @@ impl DecodedFrame {
         while let Some((number, field)) = cursor.field()? {
             let Field::Bytes(start, end) = field else { continue };
             content = match number {
-                1 => Some(Frame::Series(vec![series(cursor.within(start, end), &[], &mut unknown_encodings)?])),
+                1 => Some(Frame::Series(vec![series(
+                    cursor.within(start, end),
+                    &[],
+                    &mut Decoding::default(),
+                    &mut unknown_encodings,
+                )?])),
                 2 => Some(Frame::Warning(cursor.text(start, end)?.to_owned())),
                 3 => {
                     let any = Any::decode(&frame[start..end])
@@ -70,13 +93,20 @@ impl DecodedFrame {
     }
 }
 
+/// The state of the labels while a frame is decoded.
+#[derive(Default)]
+struct Decoding {
+    labels: LabelsDecoder,
+    changed_bytes: usize,
+}
+
 fn batch(mut cursor: Cursor<'_>, unknown: &mut Vec<String>) -> Result<Vec<ChunkSeries>, FrameError> {
-    let mut all = Vec::with_capacity(64);
+    let (mut all, mut decoding) = (Vec::with_capacity(64), Decoding::default());
     // Sources are read first because they may follow the series that refer to them.
     let sources = sources::read(cursor)?;
     while let Some((number, field)) = cursor.field()? {
         if let (1, Field::Bytes(start, end)) = (number, field) {
-            all.push(series(cursor.within(start, end), &sources, unknown)?);
+            all.push(series(cursor.within(start, end), &sources, &mut decoding, unknown)?);
         }
     }
     Ok(all)
@@ -85,13 +115,15 @@ fn batch(mut cursor: Cursor<'_>, unknown: &mut Vec<String>) -> Result<Vec<ChunkS
 fn series(
     mut cursor: Cursor<'_>,
     sources: &[Arc<Source>],
+    decoding: &mut Decoding,
     unknown: &mut Vec<String>,
 ) -> Result<ChunkSeries, FrameError> {
-    let mut pairs = Pairs::new();
+    let (mut fields, mut changes) = (LabelFields::new(), None);
     let mut chunks = Vec::new();
     while let Some((number, field)) = cursor.field()? {
         match (number, field) {
-            (1, Field::Bytes(start, end)) => pairs.push(cursor.within(start, end).label()?),
+            (1, Field::Bytes(start, end)) => fields.push((start, end)),
+            (CHANGES, Field::Bytes(start, end)) => changes = Some(cursor.within(start, end)),
             (2, Field::Bytes(start, end)) => {
                 if let Some(chunk) = aggr_chunk(cursor.within(start, end), sources, unknown)? {
                     chunks.push(chunk);
@@ -100,7 +132,15 @@ fn series(
             _ => {}
         }
     }
-    Ok(ChunkSeries { labels: cursor.labels(&pairs)?, chunks })
+    let Some(changes) = changes else {
+        return Ok(ChunkSeries { labels: decoding.labels.labels(cursor, &fields)?, chunks });
+    };
+    let labels = decoding.labels.changed(changes)?;
+    decoding.changed_bytes += labels.size_bytes();
+    if decoding.changed_bytes > MAX_CHANGED_BYTES {
+        return Err(cursor.error("the labels that are sent as changes take more than 16 MiB"));
+    }
+    Ok(ChunkSeries { labels, chunks })
 }
 
 /// Returns `None` if all chunks in it have unknown encodings.
@@ -247,14 +287,8 @@ fn aggr_chunk_len(chunk: &AggrChunk, sources: &Sources<'_>) -> usize {
         + parts(chunk).iter().map(|(_, chunk)| field_len(chunk_len(chunk))).sum::<usize>()
 }
 
-fn series_len(series: &ChunkSeries, sources: &Sources<'_>) -> usize {
-    let labels: usize = series.labels.iter().map(|(name, value)| field_len(label_len(name, value))).sum();
-    labels + series.chunks.iter().map(|chunk| field_len(aggr_chunk_len(chunk, sources))).sum::<usize>()
-}
-
-fn put_series(out: &mut BytesMut, number: u8, series: &ChunkSeries, sources: &Sources<'_>) {
-    put_key_len(out, number, series_len(series, sources));
-    for (name, value) in series.labels.iter() {
+fn put_labels(out: &mut BytesMut, labels: &Labels) {
+    for (name, value) in labels.iter() {
         put_key_len(out, 1, label_len(name, value));
         for (number, text) in [(1, name), (2, value)] {
             if !text.is_empty() {
@@ -263,6 +297,29 @@ fn put_series(out: &mut BytesMut, number: u8, series: &ChunkSeries, sources: &So
             }
         }
     }
+}
+
+/// Encodes labels as changes to the previous ones. Returns false, and writes nothing, if they have other names.
+fn put_changes(out: &mut BytesMut, previous: &Labels, labels: &Labels) -> bool {
+    let mut changes: SmallVec<[(u64, &str); 8]> = SmallVec::new();
+    if !previous.changes_to(labels, |index, value| changes.push(((index as u64 + 1) << 3 | 2, value))) {
+        return false;
+    }
+    let len = |(key, value): &(u64, &str)| varint_len(*key) + varint_len(value.len() as u64) + value.len();
+    put_varint(out, CHANGES << 3 | 2);
+    put_varint(out, changes.iter().map(len).sum::<usize>() as u64);
+    for (key, value) in changes {
+        put_varint(out, key);
+        put_varint(out, value.len() as u64);
+        out.put_slice(value.as_bytes());
+    }
+    true
+}
+
+/// Encodes a series, given its encoded labels and the length of the whole message.
+fn put_series(out: &mut BytesMut, series: &ChunkSeries, (labels, len): (&[u8], usize), sources: &Sources<'_>) {
+    put_key_len(out, 1, len);
+    out.put_slice(labels);
     for chunk in &series.chunks {
         put_key_len(out, 2, aggr_chunk_len(chunk, sources));
         for (number, time) in [(1, chunk.mint), (2, chunk.maxt)] {
@@ -278,38 +335,36 @@ fn put_series(out: &mut BytesMut, number: u8, series: &ChunkSeries, sources: &So
     }
 }
 
-impl Frame {
-    /// Returns the encoded size of the frame in bytes.
-    pub fn encoded_len(&self) -> usize {
-        match self {
-            Self::Series(series) => {
-                let sources = Sources::of(series);
-                match &series[..] {
-                    [one] if sources.is_empty() => field_len(series_len(one, &sources)),
-                    all => field_len(batch_len(all, &sources)),
-                }
-            }
-            Self::Warning(text) => field_len(text.len()),
-            Self::Hints(any) => field_len(any.encoded_len()),
+fn put_all_series(out: &mut BytesMut, all: &[ChunkSeries], format: LabelFormat) {
+    let (sources, mut labels, mut previous) = (Sources::of(all), BytesMut::new(), None);
+    // The position of the labels of each series, and the length of its message.
+    let mut places = Vec::with_capacity(all.len());
+    for series in all {
+        let start = labels.len();
+        let before = previous.replace(&series.labels).filter(|_| format == LabelFormat::Changes);
+        if !before.is_some_and(|before| put_changes(&mut labels, before, &series.labels)) {
+            put_labels(&mut labels, &series.labels);
         }
+        let chunks: usize = series.chunks.iter().map(|chunk| field_len(aggr_chunk_len(chunk, &sources))).sum();
+        places.push((start..labels.len(), labels.len() - start + chunks));
     }
+    let len = places.iter().map(|(_, len)| field_len(*len)).sum::<usize>() + sources.len();
+    out.reserve(field_len(len));
+    if all.len() != 1 || !sources.is_empty() {
+        put_key_len(out, 4, len);
+    }
+    for (series, (place, len)) in all.iter().zip(places) {
+        put_series(out, series, (&labels[place], len), &sources);
+    }
+    sources.put(out);
+}
 
+impl Frame {
     /// Encodes the frame as a `thanos.SeriesResponse`. A single series without sources is encoded as `series`,
     /// otherwise as `batch`. Chunk data are copied only once, into `out`.
-    pub fn encode(&self, out: &mut BytesMut) {
-        out.reserve(self.encoded_len());
+    pub fn encode(&self, format: LabelFormat, out: &mut BytesMut) {
         match self {
-            Self::Series(series) => {
-                let sources = Sources::of(series);
-                if let ([one], true) = (&series[..], sources.is_empty()) {
-                    return put_series(out, 1, one, &sources);
-                }
-                put_key_len(out, 4, batch_len(series, &sources));
-                for series in series {
-                    put_series(out, 1, series, &sources);
-                }
-                sources.put(out);
-            }
+            Self::Series(series) => put_all_series(out, series, format),
             Self::Warning(text) => {
                 put_key_len(out, 2, text.len());
                 out.put_slice(text.as_bytes());
@@ -320,10 +375,6 @@ impl Frame {
             }
         }
     }
-}
-
-fn batch_len(series: &[ChunkSeries], sources: &Sources<'_>) -> usize {
-    series.iter().map(|series| field_len(series_len(series, sources))).sum::<usize>() + sources.len()
 }
 
 #[cfg(test)]

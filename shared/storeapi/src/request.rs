@@ -71,6 +71,8 @@ pub struct SelectRequest {
     pub takes_infos: bool,
     /// Samples that the client does not need, because it has them in roll-ups.
     pub covered: Arc<Covered>,
+    /// The only labels that a leaf needs from the store in its process. The series keep the order of all their labels.
+    pub kept_labels: Option<Arc<[String]>>,
 }
 
 impl SelectRequest {
@@ -100,6 +102,7 @@ impl SelectRequest {
             slots: None,
             takes_infos: false,
             covered: Arc::default(),
+            kept_labels: None,
         }
     }
 
@@ -125,6 +128,7 @@ impl SelectRequest {
         }
         Ok(Self {
             covered: Arc::new(covered),
+            kept_labels: None,
             range: TimeRange::new(request.min_time, request.max_time),
             matchers: matchers_from_proto(&request.matchers)?,
             max_resolution: request.max_resolution_window,

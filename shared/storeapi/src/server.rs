@@ -2,6 +2,7 @@
 
 use crate::codec::SeriesServerCodec;
 use crate::encodings::{Encodings, needs_recoding, recode};
+use crate::frame::{LABELS_METADATA_KEY, LabelFormat};
 use crate::{
     Frame, LabelsRequest, PartialResponse, SLOTS_METADATA_KEY, SelectRequest, Store, StoreError, TENANT_METADATA_KEY,
 };
@@ -58,8 +59,11 @@ where
         Box::pin(async move {
             Ok(match request.uri().path() {
                 "/thanos.Store/Series" => {
-                    let mut grpc =
-                        tonic::server::Grpc::new(SeriesServerCodec).max_decoding_message_size(MAX_REQUEST_BYTES);
+                    let takes_changes =
+                        request.headers().get(LABELS_METADATA_KEY).is_some_and(|value| value == "changes");
+                    let codec =
+                        SeriesServerCodec(if takes_changes { LabelFormat::Changes } else { LabelFormat::Whole });
+                    let mut grpc = tonic::server::Grpc::new(codec).max_decoding_message_size(MAX_REQUEST_BYTES);
                     grpc.server_streaming(SeriesMethod(store), request).await
                 }
                 "/thanos.Store/LabelNames" => {

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use farview_model::Labels;
+use farview_model::labels::LabelsTemplate;
 use smallvec::SmallVec;
 
 /// The reason why a frame is malformed.
@@ -33,8 +34,8 @@ pub enum Field {
     Bytes(usize, usize),
 }
 
-/// Label names and values.
-pub type Pairs<'a> = SmallVec<[(&'a str, &'a str); 24]>;
+/// The start and end of each label of a series within its frame.
+pub type LabelFields = SmallVec<[(usize, usize); 40]>;
 
 impl<'a> Cursor<'a> {
     /// Creates a cursor for a message that is the whole frame.
@@ -47,6 +48,7 @@ impl<'a> Cursor<'a> {
         FrameError { offset: self.at, len: self.frame.len(), reason }
     }
 
+    #[inline]
     fn varint(&mut self) -> Result<u64, FrameError> {
         let bytes = &self.frame[self.at..self.end];
         if let Some(first) = bytes.first()
@@ -70,6 +72,7 @@ impl<'a> Cursor<'a> {
     ///
     /// # Errors
     /// [`FrameError`] if the field is malformed.
+    #[inline]
     pub fn field(&mut self) -> Result<Option<(u64, Field)>, FrameError> {
         if self.at == self.end {
             return Ok(None);
@@ -139,13 +142,78 @@ impl<'a> Cursor<'a> {
         }
         Ok((name, value))
     }
+}
 
-    /// Creates a label set from the labels that have been read.
+/// Decodes the labels of consecutive series. Most labels equal those of the previous series, and are not decoded again.
+#[derive(Debug, Default)]
+pub struct LabelsDecoder {
+    /// The labels of the previous series, and their number.
+    template: LabelsTemplate,
+    count: usize,
+    /// Its frame and its fields, if it had all of its labels.
+    frame: Bytes,
+    fields: LabelFields,
+}
+
+type Changes<'a> = SmallVec<[(usize, &'a str); 8]>;
+
+impl LabelsDecoder {
+    /// Decodes the labels of a series, given their fields.
     ///
     /// # Errors
-    /// [`FrameError`] if they are not sorted.
-    pub fn labels(&self, pairs: &Pairs<'_>) -> Result<Labels, FrameError> {
-        let reason = "the labels of a series are not sorted by name, or a name occurs twice";
-        Labels::from_sorted(pairs.iter().copied()).ok_or_else(|| self.error(reason))
+    /// [`FrameError`] if they are malformed or not sorted.
+    pub fn labels(&mut self, series: Cursor<'_>, fields: &LabelFields) -> Result<Labels, FrameError> {
+        if let Some(changes) = self.changes(series, fields)? {
+            self.template.replace(changes);
+        } else {
+            let pairs = fields.iter().map(|(start, end)| series.within(*start, *end).label());
+            let pairs: SmallVec<[_; 40]> = pairs.collect::<Result<_, _>>()?;
+            if !self.template.reset(pairs.iter().copied()) {
+                *self = Self::default();
+                let reason = "the labels of a series are not sorted by name, or a name occurs twice";
+                return Labels::from_sorted(pairs).ok_or_else(|| series.error(reason));
+            }
+        }
+        if !std::ptr::eq(&self.frame[..], &series.frame[..]) {
+            self.frame = series.frame.clone();
+        }
+        self.count = fields.len();
+        self.fields.clone_from(fields);
+        Ok(self.template.labels())
+    }
+
+    /// Returns the values in which a series differs from the previous one, or `None` if it has other names.
+    fn changes<'a>(&self, series: Cursor<'a>, fields: &LabelFields) -> Result<Option<Changes<'a>>, FrameError> {
+        if fields.len() != self.fields.len() || fields.is_empty() {
+            return Ok(None);
+        }
+        let mut changes = Changes::new();
+        for (index, (new, old)) in fields.iter().zip(&self.fields).enumerate() {
+            if series.frame[new.0..new.1] != self.frame[old.0..old.1] {
+                let (name, value) = series.within(new.0, new.1).label()?;
+                if value.is_empty() || name != Cursor::new(&self.frame).within(old.0, old.1).label()?.0 {
+                    return Ok(None);
+                }
+                changes.push((index, value));
+            }
+        }
+        Ok(Some(changes))
+    }
+
+    /// Returns the labels of the previous series with other values. The number of each field is the position of a label, starting at 1.
+    pub(crate) fn changed(&mut self, mut values: Cursor<'_>) -> Result<Labels, FrameError> {
+        let mut changes = Changes::new();
+        while let Some((number, field)) = values.field()? {
+            let allowed = changes.last().map_or(0, |(index, _)| *index as u64 + 1) + 1..=self.count as u64;
+            match field {
+                Field::Bytes(start, end) if start < end && allowed.contains(&number) => {
+                    changes.push((number as usize - 1, values.text(start, end)?));
+                }
+                _ => return Err(values.error("a changed value does not fit the labels of the previous series")),
+            }
+        }
+        self.fields.clear();
+        self.template.replace(changes);
+        Ok(self.template.labels())
     }
 }

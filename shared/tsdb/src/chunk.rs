@@ -27,6 +27,11 @@ impl Chunk {
         sample_count(self.encoding, &self.data)
     }
 
+    /// Returns the first timestamp of an XOR chunk without decoding the others. Returns `None` for other chunks.
+    pub fn first_xor_time(&self) -> Option<i64> {
+        (self.encoding == Encoding::Xor).then(|| xor::first_time(&self.data))?
+    }
+
     /// Decodes the samples in `range` and appends them to `out`. Their timestamps must be in ascending order.
     ///
     /// # Errors

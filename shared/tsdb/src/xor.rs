@@ -6,7 +6,7 @@
 use crate::bits::{BitReader, BitWriter, EndOfData, MIN_PEEKED, peek, peek_wide};
 use crate::encoding::{ChunkError, Encoding, Order, TIMES_OUT_OF_ORDER};
 use crate::varbit::signed;
-use farview_model::TimeRange;
+use farview_model::{TimeRange, vectorized};
 
 /// Reason why decoding stopped, and the position in bytes.
 #[derive(Debug)]
@@ -43,6 +43,12 @@ pub(crate) fn decode(
     })
 }
 
+/// Returns the first timestamp of a chunk.
+pub(crate) fn first_time(data: &[u8]) -> Option<i64> {
+    crate::encoding::sample_count(Encoding::Xor, data).ok().filter(|count| *count > 0)?;
+    BitReader { bytes: data, at: 16 }.varint().ok()
+}
+
 /// A sample, with the state that the next one needs.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sample {
@@ -75,15 +81,22 @@ fn samples(data: &[u8], maxt: i64, order: Order, times: &mut [i64], values: &mut
     if times.len() <= 2 {
         return (times.len(), Ok(()));
     }
-    let done = 2 + on_time(&mut bits, &mut sample, maxt, &mut times[2..], &mut values[2..]);
-    let (read, result) = others(bits, sample, maxt, order, &mut times[done..], &mut values[done..]);
+    let done = 2 + vectorized(
+        #[inline(always)]
+        || on_time(&mut bits, &mut sample, maxt, &mut times[2..], &mut values[2..]),
+    );
+    let (times, values) = (&mut times[done..], &mut values[done..]);
+    let (read, result) = vectorized(
+        #[inline(always)]
+        move || others(bits, sample, maxt, order, times, values),
+    );
     (done + read, result)
 }
 
 /// Reads samples as long as they have the same interval, and returns their number. Prometheus aligns timestamps, so this is usually
 /// nearly the whole chunk. The last bytes and all errors are left to [`others`]. Returning to this loop after each late sample is 20 to
 /// 50 % slower if one scrape in 20 is late. Decoding the timestamps in a second pass is no faster.
-#[inline(never)]
+#[inline(always)]
 fn on_time(bits: &mut BitReader<'_>, last: &mut Sample, maxt: i64, times: &mut [i64], values: &mut [f64]) -> usize {
     let Sample { mut t, delta, mut value, mut window } = *last;
     let BitReader { bytes, mut at } = *bits;
@@ -132,7 +145,7 @@ fn on_time(bits: &mut BitReader<'_>, last: &mut Sample, maxt: i64, times: &mut [
 /// Reads any samples after the second. The state is in local variables, and functions for rare cases get it by value, so that it stays in
 /// registers. Branches select the case, because most samples are like the previous one. Code without branches is 40 % slower even with late scrapes, and so is
 /// decoding several chunks at a time.
-#[inline(never)]
+#[inline(always)]
 fn others(
     bits: BitReader<'_>,
     last: Sample,

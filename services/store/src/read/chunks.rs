@@ -5,11 +5,11 @@ use crate::cache::File;
 use crate::error::ReadError;
 use crate::pieces::Source;
 use crate::ranges;
-use crate::read::series::{ChunkLocation, Series};
+use crate::read::series::{ChunkLocation, List};
 use farview_model::{Aggregate, Budget, Reservation};
 use farview_objstore::Purpose;
 use farview_series::chunk_series::Aggregated;
-use farview_series::{AggrChunk, ChunkData, ChunkSeries};
+use farview_series::{AggrChunk, ChunkData, numbered};
 use farview_storeapi::SelectRequest;
 use farview_tsdb::ChunkError;
 use farview_tsdb::segment::{self, SegmentChunk, StoredChunk};
@@ -28,7 +28,7 @@ const MAX_CONCURRENT_READS: usize = 8;
 /// Series with their chunks, and the memory reserved for them.
 #[derive(Debug)]
 pub(crate) struct Batch {
-    pub(crate) series: Vec<ChunkSeries>,
+    pub(crate) series: numbered::Batch,
     /// Size of the requested chunks, in bytes.
     pub(crate) needed: u64,
     /// Number of bytes fetched for them.
@@ -43,8 +43,8 @@ pub(crate) struct Batch {
 }
 
 impl Batch {
-    /// Creates a batch of series without chunks.
-    pub(crate) fn of(series: Vec<ChunkSeries>, held: Reservation) -> Self {
+    /// Creates a batch for which nothing was fetched.
+    pub(crate) fn of(series: numbered::Batch, held: Reservation) -> Self {
         Self {
             series,
             needed: 0,
@@ -59,7 +59,7 @@ impl Batch {
 
 /// Returns the maximum memory that reading the chunks of a series takes, in bytes. This includes gaps between chunks, and the gap after the
 /// previously read chunk, whose segment and range are in `last`.
-pub(crate) fn cost(series: &Series, block: &Block, last: &mut Option<Span>) -> u64 {
+pub(crate) fn cost(chunks: &[ChunkLocation], block: &Block, last: &mut Option<Span>) -> u64 {
     let one = |place: &ChunkLocation| {
         let (segment, range) = span(place, block);
         let before = last.replace((segment, range.clone()));
@@ -74,7 +74,7 @@ pub(crate) fn cost(series: &Series, block: &Block, last: &mut Option<Span>) -> u
                 None => range.end - range.start,
             }
     };
-    series.chunks.iter().map(one).sum()
+    chunks.iter().map(one).sum()
 }
 
 /// The number of a segment, and a range in it.
@@ -86,10 +86,10 @@ fn span(place: &ChunkLocation, block: &Block) -> Span {
     (place.meta.reference.segment(), start..place.next.map_or(start + block.chunk_len, u64::from))
 }
 
-/// Returns the reads that cover the chunks of the series, sorted.
-fn plan(block: &Block, series: &[Series]) -> Vec<Span> {
-    let mut wanted: Vec<Span> = Vec::with_capacity(series.len());
-    for (segment, range) in series.iter().flat_map(|one| &one.chunks).map(|place| span(place, block)) {
+/// Returns the reads that cover chunks, sorted.
+fn plan(block: &Block, chunks: &[ChunkLocation]) -> Vec<Span> {
+    let mut wanted: Vec<Span> = Vec::new();
+    for (segment, range) in chunks.iter().map(|place| span(place, block)) {
         match wanted.last_mut() {
             Some(last) if last.0 == segment && last.1.end == range.start && range.end - last.1.start <= MAX_RUN => {
                 last.1.end = range.end;
@@ -108,33 +108,47 @@ fn plan(block: &Block, series: &[Series]) -> Vec<Span> {
     reads
 }
 
-/// Reads the chunks of a batch of series. They stay in the buffers into which they are read. If cached data are corrupt, they are read again
-/// from the bucket.
+/// Consecutive series of a list.
+#[derive(Debug, Clone)]
+pub(crate) struct Part {
+    pub(crate) list: Arc<List>,
+    pub(crate) series: Range<usize>,
+    /// The source of all their chunks.
+    pub(crate) origin: Option<Arc<farview_series::Source>>,
+}
+
+impl Part {
+    /// Returns the series without chunks.
+    pub(crate) fn without_chunks(&self) -> numbered::Batch {
+        let (sets, counts) = (Arc::clone(&self.list.sets), vec![0; self.series.len()]);
+        numbered::Batch { sets, first: self.series.start, counts, chunks: Vec::new() }
+    }
+}
+
+/// Reads the chunks of series. They stay in the buffers into which they are read. If cached data are corrupt, they are read again from the
+/// bucket.
 pub(crate) async fn read(
     block: &Block,
-    series: Vec<Series>,
+    part: &Part,
     request: &SelectRequest,
     budget: &Arc<Budget>,
 ) -> Result<Batch, ReadError> {
-    let (chunks, totals) = match read_from(block, &series, request, budget, Source::CacheFirst).await {
-        Err(ReadError::Corrupt { .. }) => read_from(block, &series, request, budget, Source::Bucket).await?,
-        done => done?,
-    };
-    let series = series.into_iter().zip(chunks).map(|(one, chunks)| ChunkSeries { labels: one.labels, chunks });
-    Ok(Batch { series: series.collect(), ..totals })
+    match read_from(block, part, request, budget, Source::CacheFirst).await {
+        Err(ReadError::Corrupt { .. }) => read_from(block, part, request, budget, Source::Bucket).await,
+        done => done,
+    }
 }
 
-/// Returns the chunks of each series, and a batch without series that has the totals and the reservation.
 async fn read_from(
     block: &Block,
-    series: &[Series],
+    part: &Part,
     request: &SelectRequest,
     budget: &Arc<Budget>,
     source: Source,
-) -> Result<(Vec<Vec<AggrChunk>>, Batch), ReadError> {
-    let reads = plan(block, series);
+) -> Result<Batch, ReadError> {
+    let all = part.list.chunks(part.series.clone());
+    let (reads, count) = (plan(block, all), all.len());
     let fetched: u64 = reads.iter().map(|(_, range)| range.end - range.start).sum();
-    let count: usize = series.iter().map(|one| one.chunks.len()).sum();
     // Reserve the memory before fetching anything.
     let held = budget.reserve(fetched + CHUNK_COST * count as u64)?;
     let fetches = reads.into_iter().map(|(number, range)| async move {
@@ -143,11 +157,12 @@ async fn read_from(
     });
     let mut buffers: Vec<_> = stream::iter(fetches).buffer_unordered(MAX_CONCURRENT_READS).try_collect().await?;
     buffers.sort_by_key(|(start, _)| *start);
-    let (mut all, mut sizes) = (Vec::with_capacity(series.len()), Vec::with_capacity(count));
+    let (mut series, mut sizes) = (part.without_chunks(), Vec::with_capacity(count));
+    series.chunks.reserve_exact(count);
     let mut unknown_encodings = BTreeSet::new();
-    for one in series {
-        let mut chunks = Vec::with_capacity(one.chunks.len());
-        for ChunkLocation { meta, .. } in &one.chunks {
+    for (index, count) in part.series.clone().zip(&mut series.counts) {
+        let (first, chunks) = (series.chunks.len(), &mut series.chunks);
+        for ChunkLocation { meta, .. } in part.list.chunks(index..index + 1) {
             let (number, offset) = (meta.reference.segment(), u64::from(meta.reference.offset()));
             let key = || block.key(File::Segment(number));
             // The first read of a segment begins with its first chunk.
@@ -169,16 +184,16 @@ async fn read_from(
                 opened => opened.map_err(|error| ReadError::chunk(key(), offset, error))?,
             };
             if let Some(data) = choose(opened, meta.mint, request) {
-                chunks.push(AggrChunk { mint: meta.mint, maxt: meta.maxt, data, source: None });
+                chunks.push(AggrChunk { mint: meta.mint, maxt: meta.maxt, data, source: part.origin.clone() });
             }
         }
-        chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
-        all.push(chunks);
+        chunks[first..].sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+        *count = chunks.len() - first;
     }
     // All threads share the lock of the histogram. In a loop of its own, it seldom moves between cores.
     sizes.iter().for_each(|size| block.metrics().sent_chunk_size.observe(*size as f64));
     let needed = sizes.iter().sum::<usize>() as u64;
-    Ok((all, Batch { needed, fetched, unknown_encodings, ..Batch::of(Vec::new(), held) }))
+    Ok(Batch { needed, fetched, unknown_encodings, ..Batch::of(series, held) })
 }
 
 /// Reads a chunk that is longer than estimated. `head` is the part that has been read.

@@ -58,19 +58,18 @@ pub(crate) async fn read(
         matchers.extend(Matcher::new(MatchOp::NotEqual, label, ""));
     }
     let chosen = postings::choose(block, &loaded, &matchers, lazy_config).await?;
-    let wanted = Wanted { range, untested: &chosen.untested, added: None };
+    let wanted = Wanted::new(range, &chosen.untested);
     for refs in chosen.refs.chunks(BATCH) {
-        for series in series::read(block, &loaded, refs, wanted).await? {
-            match question {
-                Question::Names => {
-                    let names = series.labels.iter().chain(external.iter()).map(|(name, _)| name);
-                    for name in names {
-                        if !out.contains(name) {
-                            out.insert(name.to_owned());
-                        }
-                    }
-                }
-                Question::Values(label) => out.extend(series.labels.get(label).map(str::to_owned)),
+        let list = series::read(block, &loaded, refs, wanted).await?;
+        let pairs =
+            list.all().flat_map(|at| list.sets.pairs(at)).chain(external.iter().filter(|_| !list.sets.is_empty()));
+        let texts = pairs.filter_map(|(name, value)| match question {
+            Question::Names => Some(name),
+            Question::Values(label) => (name == label).then_some(value),
+        });
+        for text in texts {
+            if !out.contains(text) {
+                out.insert(text.to_owned());
             }
         }
     }
@@ -85,9 +84,9 @@ async fn has_series(
 ) -> Result<bool, ReadError> {
     let loaded = block.header().await?;
     let chosen = postings::choose(block, &loaded, matchers, lazy_config).await?;
-    let wanted = Wanted { range, untested: &chosen.untested, added: None };
+    let wanted = Wanted::new(range, &chosen.untested);
     for refs in chosen.refs.chunks(256) {
-        if !series::read(block, &loaded, refs, wanted).await?.is_empty() {
+        if !series::read(block, &loaded, refs, wanted).await?.sets.is_empty() {
             return Ok(true);
         }
     }

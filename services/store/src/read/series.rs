@@ -8,9 +8,11 @@ use crate::pieces::Source;
 use crate::ranges;
 use farview_model::{Labels, Matcher, TimeRange};
 use farview_objstore::Purpose;
-use farview_tsdb::index::{ChunkMeta, LabelReader, SeriesEntry, SeriesRef, series};
+use farview_series::numbered::{IndexLabels, LabelSets};
+use farview_tsdb::index::{ChunkMeta, SeriesEntry, SeriesRef, series};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::ops::Range;
+use std::sync::Arc;
 
 /// Number of bytes to read of a series whose length is unknown.
 const DEFAULT_SERIES_LEN: u64 = 4 << 10;
@@ -19,21 +21,45 @@ const MAX_CHUNK_DISTANCE: u64 = 1 << 20;
 /// Maximum number of concurrent reads of series for one block.
 const MAX_CONCURRENT_READS: usize = 8;
 
-/// A series of a block.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Series {
-    /// Labels with those of [`Wanted::added`].
-    pub(crate) labels: Labels,
-    /// Whether the labels are unsorted in the index, so that the series may be out of order.
-    pub(crate) misplaced: bool,
-    /// Chunks that overlap the requested time range, sorted by start time.
-    pub(crate) chunks: Vec<ChunkLocation>,
+/// Series of a block.
+#[derive(Debug, Default)]
+pub(crate) struct List {
+    /// Their labels, with those of [`Wanted::added`].
+    pub(crate) sets: Arc<LabelSets>,
+    /// The indices of those whose labels are unsorted in the index, so that they may be out of order.
+    pub(crate) misplaced: Vec<usize>,
+    /// The chunks that overlap the requested time range. Those of a series are sorted by start time.
+    chunks: Vec<ChunkLocation>,
+    /// The index of the first chunk of each series.
+    starts: Vec<usize>,
 }
 
-impl Series {
+impl List {
+    /// Creates a list from labels and chunks.
+    pub(crate) fn of<'a>(series: impl Iterator<Item = (Labels, &'a [ChunkLocation])>) -> Self {
+        let (mut list, mut sets) = (Self::default(), LabelSets::default());
+        for (labels, chunks) in series {
+            sets.push(&labels);
+            list.starts.push(list.chunks.len());
+            list.chunks.extend_from_slice(chunks);
+        }
+        Self { sets: Arc::new(sets), ..list }
+    }
+
+    /// Returns the indices of all series.
+    pub(crate) fn all(&self) -> Range<usize> {
+        0..self.starts.len()
+    }
+
+    /// Returns the chunks of consecutive series.
+    pub(crate) fn chunks(&self, series: Range<usize>) -> &[ChunkLocation] {
+        let start = |at: usize| self.starts.get(at).copied().unwrap_or(self.chunks.len());
+        &self.chunks[start(series.start)..start(series.end)]
+    }
+
     /// Returns the approximate memory that this takes, in bytes.
     pub(crate) fn size_bytes(&self) -> u64 {
-        (size_of::<Self>() + self.labels.size_bytes() + self.chunks.capacity() * size_of::<ChunkLocation>()) as u64
+        (self.sets.size_bytes() + size_of_val(&self.starts[..]) + size_of_val(&self.chunks[..])) as u64
     }
 }
 
@@ -46,13 +72,21 @@ pub(crate) struct ChunkLocation {
 }
 
 /// Conditions for the series to return.
-#[derive(Debug, Clone, Copy)]
+#[derive(Clone, Copy)]
 pub(crate) struct Wanted<'a> {
     pub(crate) range: TimeRange,
     /// Matchers that the posting lists have not covered.
     pub(crate) untested: &'a [Matcher],
     /// Labels to add to each series.
     pub(crate) added: Option<&'a Labels>,
+    /// Reports whether a series is in the requested shard.
+    pub(crate) is_in_shard: Option<&'a (dyn Fn(&Labels) -> bool + Sync)>,
+}
+
+impl<'a> Wanted<'a> {
+    pub(crate) fn new(range: TimeRange, untested: &'a [Matcher]) -> Self {
+        Self { range, untested, added: None, is_in_shard: None }
+    }
 }
 
 /// Reads a batch of series, whose references must be ascending. Series that fail a matcher or have no chunks in the range are left out. If
@@ -62,7 +96,7 @@ pub(crate) async fn read(
     loaded: &Loaded,
     refs: &[SeriesRef],
     wanted: Wanted<'_>,
-) -> Result<Vec<Series>, ReadError> {
+) -> Result<List, ReadError> {
     match read_from(block, loaded, refs, wanted, Source::CacheFirst).await {
         Err(ReadError::Corrupt { .. }) => read_from(block, loaded, refs, wanted, Source::Bucket).await,
         done => done,
@@ -75,7 +109,7 @@ async fn read_from(
     refs: &[SeriesRef],
     wanted: Wanted<'_>,
     source: Source,
-) -> Result<Vec<Series>, ReadError> {
+) -> Result<List, ReadError> {
     let version = loaded.header.version;
     let (key, size) = (block.key(File::Index), block.size(File::Index));
     let ranges: Vec<Range<u64>> = refs
@@ -91,9 +125,9 @@ async fn read_from(
         Ok::<_, ReadError>((part, bytes))
     });
     let mut reads = stream::iter(reads).buffered(MAX_CONCURRENT_READS);
-    let mut out = Vec::with_capacity(refs.len());
     let mut decoder = Decoder {
-        labels: LabelReader::new(&loaded.header.symbols).adding(wanted.added.cloned().unwrap_or_default()),
+        labels: IndexLabels::new(&loaded.header.symbols, &wanted.added.cloned().unwrap_or_default(), refs.len()),
+        list: List::default(),
         key: &key,
         entry: SeriesEntry::default(),
     };
@@ -101,25 +135,25 @@ async fn read_from(
         for series in &refs[part.wanted] {
             let start = series.offset(version);
             let bytes = &bytes[(start - part.range.start).min(bytes.len() as u64) as usize..];
-            let found = match decoder.decode(bytes, start)? {
-                Decoded::Whole => decoder.series(wanted)?,
+            match decoder.decode(bytes, start)? {
+                Decoded::Whole => decoder.add(wanted)?,
                 Decoded::Cut(len) => {
                     block.metrics().series_refetches.inc();
                     let end = start.saturating_add(len).min(size);
                     let bytes = block.read(Purpose::Series, File::Index, start..end, source).await?;
                     match decoder.decode(&bytes, start)? {
-                        Decoded::Whole => decoder.series(wanted)?,
+                        Decoded::Whole => decoder.add(wanted)?,
                         Decoded::Cut(_) => {
                             let reason = format!("the series at byte {start} reaches beyond the end");
                             return Err(ReadError::Corrupt { object: key.clone(), reason });
                         }
                     }
                 }
-            };
-            out.extend(found);
+            }
         }
     }
-    Ok(out)
+    decoder.list.chunks.shrink_to_fit();
+    Ok(List { sets: Arc::new(decoder.labels.finish()), ..decoder.list })
 }
 
 enum Decoded {
@@ -130,7 +164,8 @@ enum Decoded {
 
 /// Decodes the series of one index.
 struct Decoder<'a> {
-    labels: LabelReader<'a>,
+    labels: IndexLabels<'a>,
+    list: List,
     key: &'a str,
     entry: SeriesEntry,
 }
@@ -148,23 +183,28 @@ impl Decoder<'_> {
         }
     }
 
-    /// Returns the decoded series if it meets the conditions.
-    fn series(&mut self, wanted: Wanted<'_>) -> Result<Option<Series>, ReadError> {
-        let all = &self.entry.chunks;
-        let is_wanted = |meta: &&ChunkMeta| TimeRange::new(meta.mint, meta.maxt).overlaps(wanted.range);
-        let mut chunks = Vec::with_capacity(all.iter().filter(is_wanted).count());
+    /// Adds the decoded series to the list if it meets the conditions.
+    fn add(&mut self, wanted: Wanted<'_>) -> Result<(), ReadError> {
+        let (all, labels, list) = (&self.entry.chunks, &mut self.labels, &mut self.list);
+        let is_wanted = |meta: &ChunkMeta| TimeRange::new(meta.mint, meta.maxt).overlaps(wanted.range);
+        if !all.iter().any(is_wanted) {
+            return Ok(());
+        }
+        let is_sorted = labels.read(&self.entry).map_err(|error| ReadError::format(self.key.to_owned(), error))?;
+        if !wanted.untested.iter().all(|matcher| matcher.matches(labels.value(matcher.name())))
+            || wanted.is_in_shard.is_some_and(|is_in_shard| !is_in_shard(&labels.labels()))
+        {
+            return Ok(());
+        }
+        labels.keep();
+        list.misplaced.extend((!is_sorted).then_some(list.starts.len()));
+        list.starts.push(list.chunks.len());
         for (i, meta) in all.iter().enumerate().filter(|(_, meta)| is_wanted(meta)) {
             let next = all.get(i + 1).map(|next| next.reference);
             let near = meta.reference.0 + 1..meta.reference.0 + MAX_CHUNK_DISTANCE;
             let next = next.filter(|next| next.segment() == meta.reference.segment() && near.contains(&next.0));
-            chunks.push(ChunkLocation { meta: *meta, next: next.map(|next| next.offset()) });
+            list.chunks.push(ChunkLocation { meta: *meta, next: next.map(|next| next.offset()) });
         }
-        if chunks.is_empty() {
-            return Ok(None);
-        }
-        let (labels, sorted) =
-            self.labels.labels(&self.entry).map_err(|error| ReadError::format(self.key.to_owned(), error))?;
-        let passes = |matcher: &Matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default());
-        Ok(wanted.untested.iter().all(passes).then_some(Series { labels, misplaced: !sorted, chunks }))
+        Ok(())
     }
 }

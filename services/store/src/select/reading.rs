@@ -7,12 +7,13 @@ use super::{FIRST_SERIES, Limits};
 use crate::block::Block;
 use crate::downloads;
 use crate::error::ReadError;
-use crate::read::chunks::{self, Batch};
-use crate::read::postings;
-use crate::read::series::{self, ChunkLocation, Series, Wanted};
+use crate::header::Loaded;
+use crate::read::chunks::{self, Batch, Part};
+use crate::read::postings::{self, Chosen};
+use crate::read::series::{self, ChunkLocation, List, Wanted};
 use crate::successors::Successors;
 use farview_model::{Budget, Labels, Matcher, TimeRange};
-use farview_series::{ChunkSeries, LabelRewriteError, LabelRewriter};
+use farview_series::{LabelRewriteError, LabelRewriter, Source, numbered};
 use farview_storeapi::SelectRequest;
 use futures::{StreamExt, stream};
 use std::collections::BTreeSet;
@@ -24,7 +25,7 @@ use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 
 /// Expected memory of the labels of a series read from an index, in bytes.
-const LABELS_COST: u64 = 1_024;
+const LABELS_COST: u64 = 384;
 /// Minimum number of series to read from an index at once.
 const MIN_SERIES: usize = 4;
 
@@ -53,7 +54,7 @@ pub(super) async fn read_block(
 ) {
     // The semaphore is never closed.
     let opening = Arc::clone(&request.opening).acquire_owned().await.ok();
-    let mut output = Output { batches, last: None, after: None, opening };
+    let mut output = Output { batches, added: Labels::empty(), last: None, after: None, opening };
     let range = match request.select.covered.is_empty() {
         true => request.range,
         false => request.select.covered.needed(block.external.labels(), request.range.intersect(block.range)),
@@ -61,14 +62,14 @@ pub(super) async fn read_block(
     // The state of a read takes much memory, so it is allocated only while the block is read.
     let mut result = Box::pin(read_batches(&block, &matchers, &request, range, &mut output)).await;
     if matches!(result, Err(ReadError::Misplaced)) {
-        output.after = output.last.take();
+        output.restart();
         result = Box::pin(read_batches(&block, &matchers, &request, range, &mut output)).await;
     }
     if result.as_ref().is_err_and(ReadError::is_deleted)
         && let Some(next) = request.successors.of(&block).await
     {
         tracing::info!(block = %block.id, successor = %next.id, "the block was deleted while it was read, continuing with its successor");
-        output.after = output.last.take();
+        output.restart();
         let range = range.intersect(block.range);
         result = Box::pin(read_batches(&next, &matchers, &request, range, &mut output)).await;
     }
@@ -90,23 +91,39 @@ pub(super) async fn read_block(
 /// Sends the series of a block.
 pub(super) struct Output {
     pub(super) batches: mpsc::Sender<Result<Batch, ReadError>>,
-    /// Labels of the last series that was sent.
-    pub(super) last: Option<Labels>,
-    /// Last series that an earlier attempt has sent. Series up to here are skipped.
-    pub(super) after: Option<Labels>,
+    /// The labels that have no effect on the order in which this attempt sends the series.
+    added: Labels,
+    /// Labels of the last series that this attempt has sent.
+    last: Option<Labels>,
+    /// `last` and `added` of an earlier attempt. Series up to there are skipped.
+    after: Option<(Labels, Labels)>,
     /// Held until the first batch is sent, see [`Request::opening`].
     opening: Option<OwnedSemaphorePermit>,
 }
 
 impl Output {
+    /// Begins another attempt.
+    fn restart(&mut self) {
+        let added = std::mem::take(&mut self.added);
+        self.after = self.last.take().map(|last| (last, added)).or(self.after.take());
+    }
+
+    /// Reports whether an earlier attempt has passed the position of a series.
+    fn has_passed(&self, labels: &Labels) -> bool {
+        self.after.as_ref().is_some_and(|(last, added)| {
+            let own = |labels: &Labels| labels.without(|name| added.get(name).is_some());
+            own(labels) <= own(last)
+        })
+    }
+
     /// Sends the series that have not been sent yet. Returns whether the receiver still exists.
     pub(super) async fn send(&mut self, mut batch: Batch) -> bool {
-        if let Some(after) = &self.after {
-            batch.series.retain(|series| series.labels > *after);
+        if self.after.is_some() {
+            let mut series = batch.series.into_series();
+            series.retain(|series| !self.has_passed(&series.labels));
+            batch.series = numbered::Batch::of(series);
         }
-        if let Some(series) = batch.series.last() {
-            self.last = Some(series.labels.clone());
-        }
+        self.last = batch.series.last().or(self.last.take());
         let is_sent = self.batches.send(Ok(batch)).await.is_ok();
         self.opening = None;
         is_sent
@@ -142,7 +159,8 @@ async fn read_batches(
     if block.has_merged_replicas() && block.external.labels().only(is_replica).is_empty() {
         relabel = relabel.of_several_replicas();
     }
-    let added = relabel.only_adds().cloned();
+    let (added, origin) = relabel.only_adds().unzip();
+    output.added = added.clone().unwrap_or_default();
     let count = chosen.refs.len();
     let ReadAhead { batches, batch_bytes, block_bytes } = request.read_ahead;
     let series_cost = series_cost(block, range);
@@ -154,21 +172,18 @@ async fn read_batches(
     let chosen = Arc::new(chosen);
     let listed = stream::iter(reads).map(|these| {
         let (block, request) = (Arc::clone(block), Arc::clone(request));
-        let (loaded, chosen, added) = (Arc::clone(&loaded), Arc::clone(&chosen), added.clone());
+        let (loaded, chosen) = (Arc::clone(&loaded), Arc::clone(&chosen));
+        let (added, origin) = (added.clone(), origin.clone().flatten());
         spawn_read(async move {
             let mut held = request.budget.reserve(series_cost * these.len() as u64)?;
-            let wanted = Wanted { range, untested: &chosen.untested, added: added.as_ref() };
-            let series = series::read(&block, &loaded, &chosen.refs[these], wanted).await?;
-            if series.iter().any(|one| one.misplaced) {
+            let list = list((&block, &loaded), (&chosen, these), &request, range, added.as_ref()).await?;
+            if !list.misplaced.is_empty() {
                 block.found_misplaced();
                 return Err(ReadError::Misplaced);
             }
-            held.resize(series.iter().map(Series::size_bytes).sum())?;
-            let held = Arc::new(held);
-            Ok(parts(&block, &request, series, first == count)
-                .into_iter()
-                .map(|part| (part, Arc::clone(&held)))
-                .collect::<Vec<_>>())
+            held.resize(list.size_bytes())?;
+            let (held, parts) = (Arc::new(held), parts(&block, &request, list, origin, first == count));
+            Ok(parts.into_iter().map(|part| (part, Arc::clone(&held))).collect::<Vec<_>>())
         })
     });
     let parts = listed.buffered(batches).flat_map(|parts| {
@@ -188,15 +203,15 @@ async fn read_batches(
     });
     let mut fetched = std::pin::pin!(fetched.buffered(batches));
     while let Some(batch) = fetched.next().await {
-        let batch = batch?;
-        let mut ordered = Vec::with_capacity(batch.series.len());
-        for series in batch.series {
-            match added {
-                Some(_) => relabel.push_joined(series, &mut ordered),
-                None => relabel.push(series, &mut ordered).map_err(relabel_error)?,
+        let mut batch = batch?;
+        if added.is_none() {
+            let mut ordered = Vec::with_capacity(batch.series.counts.len());
+            for series in batch.series.into_series() {
+                relabel.push(series, &mut ordered).map_err(relabel_error)?;
             }
+            batch.series = numbered::Batch::of(ordered);
         }
-        if !output.send(Batch { series: ordered, ..batch }).await {
+        if !output.send(batch).await {
             return Ok(None);
         }
     }
@@ -207,7 +222,7 @@ async fn read_batches(
         return Ok(None);
     }
     let held = request.budget.reserve(rest.iter().map(|series| series.size_bytes() as u64).sum())?;
-    Ok(Some(Batch { messages, ..Batch::of(rest, held) }))
+    Ok(Some(Batch { messages, ..Batch::of(numbered::Batch::of(rest), held) }))
 }
 
 /// Returns the expected memory of a series in a list, in bytes: its labels, and the locations of its chunks in a time range.
@@ -241,47 +256,51 @@ fn relabel_error(error: LabelRewriteError) -> ReadError {
     ReadError::Limit(error.to_string())
 }
 
+/// Reads some of the chosen series from the index. Series of other shards are left out.
+async fn list(
+    (block, loaded): (&Block, &Loaded),
+    (chosen, these): (&Chosen, Range<usize>),
+    request: &Request,
+    range: TimeRange,
+    added: Option<&Labels>,
+) -> Result<List, ReadError> {
+    let shard = request.select.shard.as_ref();
+    let matches = |own: &Labels| shard.is_none_or(|shard| shard.matches(&in_answer(block, request, own)));
+    let wanted = Wanted { added, is_in_shard: shard.map(|_| &matches as _), ..Wanted::new(range, &chosen.untested) };
+    series::read(block, loaded, &chosen.refs[these], wanted).await
+}
+
+/// Returns the labels that a series of a block has in the answer.
+fn in_answer(block: &Block, request: &Request, own: &Labels) -> Labels {
+    block.external.merge(own).without(|name| request.select.without_replica_labels.iter().any(|label| label == name))
+}
+
 /// Splits series into parts whose chunks take at most the size of a batch. If these are `all` series of the block, and small enough, they
-/// are not split. Series of other shards are left out.
-fn parts(block: &Block, request: &Request, mut series: Vec<Series>, all: bool) -> Vec<Vec<Series>> {
-    let select = &request.select;
-    if let Some(shard) = &select.shard {
-        let without = &select.without_replica_labels;
-        series.retain(|one| {
-            let labels = block.external.merge(&one.labels).without(|name| without.iter().any(|label| label == name));
-            shard.matches(&labels)
-        });
-    }
+/// are not split.
+fn parts(block: &Block, request: &Request, list: List, origin: Option<Arc<Source>>, all: bool) -> Vec<Part> {
     let ReadAhead { batch_bytes, block_bytes, .. } = request.read_ahead;
-    let total = || {
-        let mut end = None;
-        series.iter().map(|one| chunks::cost(one, block, &mut end)).sum::<u64>()
-    };
-    let limit = if all && total() <= block_bytes { block_bytes } else { batch_bytes };
-    let mut parts = Vec::new();
-    let (mut part, mut bytes, mut end) = (Vec::new(), 0, None);
-    for one in series {
-        let mut more = chunks::cost(&one, block, &mut end);
-        if bytes + more > limit && !part.is_empty() {
-            parts.push(std::mem::take(&mut part));
-            (bytes, end) = (0, None);
-            more = chunks::cost(&one, block, &mut end);
+    let is_small = all && chunks::cost(list.chunks(list.all()), block, &mut None) <= block_bytes;
+    let limit = if is_small { block_bytes } else { batch_bytes };
+    let list = Arc::new(list);
+    let (mut parts, mut bytes, mut end): (Vec<Part>, _, _) = (Vec::new(), 0, None);
+    for at in list.all() {
+        bytes += chunks::cost(list.chunks(at..at + 1), block, &mut end);
+        if let Some(part) = parts.last_mut().filter(|_| bytes <= limit) {
+            part.series.end += 1;
+            continue;
         }
-        bytes += more;
-        part.push(one);
-    }
-    if !part.is_empty() {
-        parts.push(part);
+        end = None;
+        bytes = chunks::cost(list.chunks(at..at + 1), block, &mut end);
+        parts.push(Part { list: Arc::clone(&list), series: at..at + 1, origin: origin.clone() });
     }
     parts
 }
 
-async fn fetch(block: &Block, request: &Request, series: Vec<Series>) -> Result<Batch, ReadError> {
+async fn fetch(block: &Block, request: &Request, part: Part) -> Result<Batch, ReadError> {
     if request.select.skip_chunks {
-        let series = series.into_iter().map(|one| ChunkSeries { labels: one.labels, chunks: Vec::new() }).collect();
-        return Ok(Batch::of(series, request.budget.reserve(0)?));
+        return Ok(Batch::of(part.without_chunks(), request.budget.reserve(0)?));
     }
-    let batch = chunks::read(block, series, &request.select, &request.budget).await?;
+    let batch = chunks::read(block, &part, &request.select, &request.budget).await?;
     request.chunk_bytes.fetch_add(batch.fetched, Ordering::Relaxed);
     Ok(batch)
 }

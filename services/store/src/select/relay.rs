@@ -8,7 +8,8 @@ use crate::metrics::RequestMetrics;
 use crate::read::chunks::Batch;
 use farview_model::{ErrorKind, Reservation};
 use farview_proto::hintspb;
-use farview_series::{ChunkSeries, Merge};
+use farview_series::ChunkSeries;
+use farview_series::numbered::{self, NumberedMerge};
 use farview_storeapi::{AnswerWriter, Frame, Notice, Stop, StoreError, times};
 use prost::Message;
 use prost_types::Any;
@@ -88,11 +89,12 @@ impl Relay {
             self.answer.frame(frame).await?;
         }
         let batch = self.request.select.batch_size.max(1);
-        let mut merge = Merge::new(self.inputs.len() + usize::from(!self.markers.is_empty()));
+        let inputs = self.inputs.len() + usize::from(!self.markers.is_empty());
+        let mut merge = NumberedMerge::new(inputs, self.request.select.kept_labels.clone());
         let (mut ready, mut bytes) = (Vec::new(), 0);
         while !merge.is_done() {
-            for input in merge.needs().to_vec() {
-                self.feed(&mut merge, input).await?;
+            while let Some(input) = merge.needs() {
+                merge.feed(self.next_batch(input).await?);
             }
             self.merging_since.get_or_insert_with(Instant::now);
             while let Some(series) = merge.pop() {
@@ -103,21 +105,25 @@ impl Relay {
                     self.answer.series(std::mem::take(&mut ready)).await?;
                 }
             }
+            while let Some(error) = merge.take_error() {
+                let Some(Input { block, batches, .. }) = self.inputs.get_mut(error.input) else {
+                    return Err(StoreError::new(ErrorKind::Internal, error.to_string()).into());
+                };
+                batches.close();
+                let (block, reason) = (Arc::clone(block), error.to_string());
+                let error = ReadError::Corrupt { object: format!("{}/index", block.id), reason };
+                block.failed(&error, self.request.started).await;
+                self.missing_block(&block, error.of_block(block.id)).await?;
+            }
         }
         self.answer.series(ready).await?;
         self.send_hints().await
     }
 
-    /// Passes the next batch of a block to the merge, but stops waiting when the client disconnects.
-    async fn feed(&mut self, merge: &mut Merge, input: usize) -> Result<(), Stop> {
+    /// Returns the next batch of a block, or `None` at its end. Stops waiting when the client disconnects.
+    async fn next_batch(&mut self, input: usize) -> Result<Option<numbered::Batch>, Stop> {
         let Some(Input { block, batches, held }) = self.inputs.get_mut(input) else {
-            match std::mem::take(&mut self.markers) {
-                markers if markers.is_empty() => merge.finish(input),
-                markers => merge
-                    .feed(input, markers)
-                    .map_err(|error| StoreError::new(ErrorKind::Internal, error.to_string()))?,
-            }
-            return Ok(());
+            return Ok((!self.markers.is_empty()).then(|| numbered::Batch::of(std::mem::take(&mut self.markers))));
         };
         let batch = tokio::select! {
             biased;
@@ -126,11 +132,7 @@ impl Relay {
         };
         held.swap(0, 1);
         held[1] = None;
-        let (id, range, requested) = (block.id, block.range, self.request.select.range);
-        let with_times = |mut error: StoreError| {
-            error.message += &times::describe(&[range], requested);
-            error
-        };
+        let block = Arc::clone(block);
         match batch {
             Some(Ok(batch)) => {
                 held[1] = Some((batch.held, batch.listed));
@@ -138,27 +140,21 @@ impl Relay {
                 for frame in batch.messages.into_iter().filter_map(|text| self.request.select.remark(text)) {
                     self.answer.frame(frame).await?;
                 }
-                let unknown = batch.unknown_encodings.into_iter().map(|number| unknown_encoding(id, number));
-                if let Err(error) = merge.feed(input, batch.series) {
-                    merge.finish(input);
-                    let error = ReadError::Corrupt { object: format!("{id}/index"), reason: error.to_string() };
-                    block.failed(&error, self.request.started).await;
-                    self.answer.missing(with_times(error.of_block(id))).await?;
+                for number in batch.unknown_encodings {
+                    self.missing_block(&block, unknown_encoding(block.id, number)).await?;
                 }
-                for error in unknown {
-                    self.answer.missing(with_times(error)).await?;
-                }
+                Ok(Some(batch.series))
             }
-            Some(Err(error)) => {
-                merge.finish(input);
-                if error.is_limit() {
-                    return Err(error.of_block(id).into());
-                }
-                self.answer.missing(with_times(error.of_block(id))).await?;
-            }
-            None => merge.finish(input),
+            Some(Err(error)) if error.is_limit() => Err(error.of_block(block.id).into()),
+            Some(Err(error)) => self.missing_block(&block, error.of_block(block.id)).await.map(|()| None),
+            None => Ok(None),
         }
-        Ok(())
+    }
+
+    /// Reports that data of a block are missing, with their times.
+    async fn missing_block(&self, block: &Block, mut error: StoreError) -> Result<(), Stop> {
+        error.message += &times::describe(&[block.range], self.request.select.range);
+        self.answer.missing(error).await
     }
 
     /// Sends the queried blocks and statistics, if the client requested hints.

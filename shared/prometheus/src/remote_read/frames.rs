@@ -3,7 +3,7 @@
 use bytes::{Buf, Bytes, BytesMut};
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};
 use farview_storeapi::FrameError;
-use farview_storeapi::wire::{Cursor, Field, Pairs};
+use farview_storeapi::wire::{Cursor, Field, LabelFields, LabelsDecoder};
 use farview_tsdb::{Chunk, Encoding};
 
 /// Maximum size of a frame, in bytes. Prometheus' default is 1 MiB.
@@ -14,16 +14,16 @@ const MAX_FRAME_BYTES: u64 = 64 << 20;
 ///
 /// # Errors
 /// [`FrameError`] if the message is malformed.
-pub(super) fn read_chunked(frame: &Bytes) -> Result<Option<Vec<ChunkSeries>>, FrameError> {
+pub(super) fn read_chunked(frame: &Bytes, labels: &mut LabelsDecoder) -> Result<Option<Vec<ChunkSeries>>, FrameError> {
     let mut all = Vec::new();
     let mut message = Cursor::new(frame);
     while let Some((number, field)) = message.field()? {
         let (1, Field::Bytes(start, end)) = (number, field) else { continue };
         let mut cursor = message.within(start, end);
-        let (mut pairs, mut chunks) = (Pairs::new(), Vec::new());
+        let (mut fields, mut chunks) = (LabelFields::new(), Vec::new());
         while let Some((number, field)) = cursor.field()? {
             match (number, field) {
-                (1, Field::Bytes(start, end)) => pairs.push(cursor.within(start, end).label()?),
+                (1, Field::Bytes(start, end)) => fields.push((start, end)),
                 (2, Field::Bytes(start, end)) => match read_chunk(cursor.within(start, end))? {
                     Some(chunk) => chunks.push(chunk),
                     None => return Ok(None),
@@ -31,7 +31,7 @@ pub(super) fn read_chunked(frame: &Bytes) -> Result<Option<Vec<ChunkSeries>>, Fr
                 _ => {}
             }
         }
-        all.push(ChunkSeries { labels: cursor.labels(&pairs)?, chunks });
+        all.push(ChunkSeries { labels: labels.labels(cursor, &fields)?, chunks });
     }
     Ok(Some(all))
 }
@@ -147,7 +147,7 @@ mod tests {
                 chunks: chunks.iter().cloned().map(chunk).collect(),
             };
             let message = pb::ChunkedReadResponse { chunked_series: series.iter().map(chunked).collect(), query_index: 1 };
-            let read = read_chunked(&message.encode_to_vec().into()).unwrap();
+            let read = read_chunked(&message.encode_to_vec().into(), &mut LabelsDecoder::default()).unwrap();
             let is_readable = series.iter().all(|(_, chunks)| chunks.iter().all(|chunk| chunk.2 < 7));
             prop_assert_eq!(read.is_some(), is_readable);
             let read = read.unwrap_or_default();
@@ -175,9 +175,9 @@ mod tests {
         fn arbitrary_bytes_do_not_cause_a_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200)) {
             let mut buffer = BytesMut::from(&bytes[..]);
             while let Ok(Some(frame)) = take_frame(&mut buffer) {
-                let _ = read_chunked(&frame);
+                let _ = read_chunked(&frame, &mut LabelsDecoder::default());
             }
-            let _ = read_chunked(&Bytes::copy_from_slice(&bytes));
+            let _ = read_chunked(&Bytes::copy_from_slice(&bytes), &mut LabelsDecoder::default());
         }
     }
 }

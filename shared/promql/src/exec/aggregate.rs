@@ -2,6 +2,7 @@
 //! that select series keep only the candidates ([`choose`]). Others need all values of a group and keep those
 //! ([`values`]).
 
+use super::range_fn::RangeFn;
 use super::scalar::Params;
 use super::{Column, Grid, Op, build as build_vector};
 use crate::annotations::Note;
@@ -57,9 +58,21 @@ pub(super) fn build<'a>(run: &Run<'_>, expr: &'a Expr, aggregate: &'a Aggregate,
 
 fn build_here<'a>(run: &Run<'_>, expr: &'a Expr, aggregate: &'a Aggregate, grid: Grid) -> Result<Op<'a>, Error> {
     let func = aggregate.op.text().to_owned();
-    let enclosing = Enclosing { func, grouping: aggregate.grouping.clone(), by: !aggregate.without };
+    let kept = reads_only_grouping(aggregate).then(|| aggregate.grouping.clone());
+    let enclosing = Enclosing { func, grouping: aggregate.grouping.clone(), by: !aggregate.without, kept };
     let input = build_vector(run, &aggregate.expr, grid, &enclosing)?;
     over(run, expr, aggregate, grid, input)
+}
+
+/// Returns whether an aggregation gets the series of a selector directly or from a range function, and reads only the labels of `by`.
+fn reads_only_grouping(aggregate: &Aggregate) -> bool {
+    use AggregateOp::{BottomK, CountValues, LimitK, LimitRatio, TopK};
+    let is_direct = match &aggregate.expr.unwrapped().node {
+        Node::Vector(_) => true,
+        Node::Call(call) => RangeFn::find(call.func.name).is_some(),
+        _ => false,
+    };
+    is_direct && !aggregate.without && !matches!(aggregate.op, TopK | BottomK | LimitK | LimitRatio | CountValues)
 }
 
 /// Builds an aggregation of the given input.

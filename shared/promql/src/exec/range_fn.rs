@@ -9,7 +9,7 @@ use super::column::Column;
 use crate::annotations::{Annotations, Note, Operation};
 use crate::ast::{Extension, Span};
 pub(crate) use crate::grid::Windows;
-use farview_model::{Samples, is_stale_nan};
+use farview_model::{Samples, is_stale_nan, vectorized};
 use std::sync::Arc;
 
 mod downsampled;
@@ -206,8 +206,11 @@ pub(crate) fn drop_stale(samples: &mut Samples) {
         samples.timestamps.pop();
         samples.start_timestamps.pop();
     }
-    // Counting all NaN can be vectorized, unlike a search that stops at the first marker.
-    let has_nan = samples.values.iter().filter(|value| value.is_nan()).count() > 0;
+    // Looking at all values can be vectorized, unlike a search that stops at the first marker.
+    let has_nan = vectorized(
+        #[inline(always)]
+        || samples.values.iter().fold(false, |any, value| any | value.is_nan()),
+    );
     if has_nan && samples.values.iter().copied().any(is_stale_nan) {
         let keep: Vec<bool> = samples.values.iter().map(|value| !is_stale_nan(*value)).collect();
         retain(&mut samples.timestamps, &keep);
@@ -246,12 +249,19 @@ struct TimeCursor {
 }
 
 impl TimeCursor {
+    /// Number of samples that a search skips at a time.
+    const LEAP: usize = 16;
+
     #[inline(always)]
     fn advance(&mut self, times: &[i64], t: i64) -> usize {
         let guess = self.at + self.stride;
         let found = guess > 0 && guess < times.len() && times[guess - 1] <= t && times[guess] > t;
         if !found {
             let before = self.at;
+            // A window of hours has hundreds of samples.
+            while times.get(self.at + Self::LEAP).is_some_and(|time| *time <= t) {
+                self.at += Self::LEAP;
+            }
             while self.at < times.len() && times[self.at] <= t {
                 self.at += 1;
             }
@@ -267,7 +277,7 @@ impl TimeCursor {
 #[inline(always)]
 fn each_float_window(windows: Windows, times: &[i64], mut each: impl FnMut(usize, usize, usize)) {
     let (mut start, mut stop) = (TimeCursor::default(), TimeCursor::default());
-    for k in 0..windows.grid.count {
+    for k in windows.steps_over([times]) {
         let end = windows.end(k);
         let (lo, hi) = (start.advance(times, end.saturating_sub(windows.range)), stop.advance(times, end));
         if lo < hi {
@@ -280,7 +290,7 @@ fn each_float_window(windows: Windows, times: &[i64], mut each: impl FnMut(usize
 fn each_window(windows: Windows, samples: &Samples, mut each: impl FnMut(Window)) {
     let mut cursors = [TimeCursor::default(); 4];
     let [start, stop, histogram_start, histogram_stop] = &mut cursors;
-    for k in 0..windows.grid.count {
+    for k in windows.steps_over([&samples.timestamps, &samples.histogram_timestamps]) {
         let end = windows.end(k);
         let begin = end.saturating_sub(windows.range);
         let (lo, hi) = (start.advance(&samples.timestamps, begin), stop.advance(&samples.timestamps, end));

@@ -17,7 +17,7 @@ use crate::run::{Hold, Run};
 use crate::source::{SeriesStream, SourceSeries};
 use crate::tally::Scope;
 use decoded::Decoded;
-use farview_model::{CounterResetHint, FloatHistogram, Labels, METRIC_NAME, MatchOp, Matcher, Samples, TimeRange};
+use farview_model::{CounterResetHint, FloatHistogram, Labels, Matcher, Samples, TimeRange};
 use parking_lot::Mutex;
 use rayon::prelude::*;
 use std::sync::Arc;
@@ -199,8 +199,7 @@ pub(super) fn extended_bounds(run: &Run<'_>, extension: Extension, windows: Wind
 /// Returns an error if series become equal because their metric names are removed. Series with the same metric name
 /// still differ afterwards, unless metadata labels are removed too.
 fn unique<'a>(scan: Scan<'a>, matchers: &[Matcher]) -> Op<'a> {
-    let one_name = matchers.iter().any(|matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal);
-    let lost = one_name.then(|| Arc::clone(&scan.leaf.lost_metadata));
+    let lost = plan::has_one_name(matchers).then(|| Arc::clone(&scan.leaf.lost_metadata));
     Box::new(labels::Unique::after_range_function(Box::new(scan), lost))
 }
 
@@ -466,7 +465,7 @@ pub(super) fn newest(samples: &Samples, windows: Windows, what: Instant, out: &m
 fn newest_float(samples: &Samples, windows: Windows, out: &mut Column) -> u64 {
     let (times, values) = (&samples.timestamps[..], &samples.values[..]);
     let (mut next, mut seen) = (0, 0);
-    for k in 0..windows.grid.count {
+    for k in windows.steps_over([times]) {
         let t = windows.end(k);
         while next < times.len() && times[next] <= t {
             next += 1;

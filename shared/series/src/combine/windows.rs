@@ -5,6 +5,7 @@
 
 mod choice;
 mod piece;
+pub(crate) mod single;
 mod totals;
 
 use super::columns::{Columns, is_stale_marker};

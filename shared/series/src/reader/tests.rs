@@ -1,7 +1,9 @@
 use super::*;
 use crate::chunk_series::Aggregated;
+use crate::downsample::{downsample_aggregates, downsample_raw};
 use farview_model::FloatHistogram;
 use farview_tsdb::Chunk;
+use proptest::prelude::*;
 use std::sync::Arc;
 
 #[test]
@@ -61,4 +63,35 @@ fn the_last_window_of_a_chunk_has_the_timestamp_of_its_end() {
     }
     let range = whole_windows(TimeRange::new(599_999, 899_998), 300_000);
     assert!(range.overlaps(chunks[0].range()), "the chunk must be requested");
+}
+
+proptest! {
+    #[test]
+    fn one_source_is_read_like_several(
+        scrapes in prop::collection::vec((prop_oneof![30 => Just(60_000i64), 1 => 1..9_000_000i64], -1..40i32), 1..900),
+        (split, is_hourly) in (0..900usize, any::<bool>()),
+        (from, length) in (0..30_000_000i64, 0..90_000_000i64),
+    ) {
+        let (mut parts, mut t, mut value) = ([Samples::default(), Samples::default()], 0, 0.0);
+        for (at, (distance, growth)) in scrapes.into_iter().enumerate() {
+            (t, value) = (t + distance, if growth < 0 { 0.0 } else { value + f64::from(growth) });
+            parts[usize::from(at >= split)].push(t, if growth == 39 { f64::NAN } else { value });
+        }
+        let resolution = if is_hourly { 3_600_000 } else { 300_000 };
+        let source = Some(Arc::new(Source { replica: Default::default(), resolution, endpoint: String::new() }));
+        let downsampled = |samples| {
+            let fine = downsample_raw(samples, 300_000).unwrap();
+            if is_hourly { downsample_aggregates(&fine, 300_000, resolution).unwrap() } else { fine }
+        };
+        let chunks: Vec<_> = parts.iter().flat_map(downsampled).map(|chunk| AggrChunk { source: source.clone(), ..chunk }).collect();
+        for func in ["", "rate", "resets", "count_over_time", "min_over_time", "sum_over_time"] {
+            let (reader, range) = (SeriesReader::new(func, DedupFunc::Fill), TimeRange::new(from, from + length));
+            let (mut found, mut expected) = (Samples::default(), Samples::default());
+            reader.read(&chunks, range, &mut found).unwrap();
+            reader.read_windows(&chunks, range, &mut expected).unwrap();
+            prop_assert_eq!(format!("{found:?}"), format!("{expected:?}"), "{}", func);
+            let is_one_chunk = chunks.len() == 1 && !reader.reading.is_counter() && parts.iter().all(|part| part.values.iter().all(|value| !value.is_nan()));
+            prop_assert!(!is_one_chunk || single::read(chunks.iter(), reader.reading, range, &mut Samples::default()));
+        }
+    }
 }

@@ -50,12 +50,49 @@ fn arb_frame() -> impl Strategy<Value = Frame> {
     ]
 }
 
+/// Returns series that mostly have the same label names.
+fn arb_similar() -> impl Strategy<Value = Frame> {
+    let series = (
+        proptest::collection::btree_map("[ab]", "[xé]{1,2}|x{130}", 0..3),
+        proptest::collection::vec(arb_aggr_chunk(), 0..2),
+    );
+    let series = series.prop_map(|(pairs, chunks)| ChunkSeries { labels: Labels::from_pairs(pairs), chunks });
+    proptest::collection::vec(series, 0..12).prop_map(Frame::Series)
+}
+
+fn encoded(frame: &Frame, format: LabelFormat) -> BytesMut {
+    let mut out = BytesMut::new();
+    frame.encode(format, &mut out);
+    out
+}
+
+#[test]
+fn changes_save_bytes_and_cannot_fill_the_memory() {
+    let labels = |n: usize| Labels::from_pairs([("a", "x".repeat(1 << 20)), ("b", n.to_string())]);
+    let frame =
+        |count| Frame::Series((0..count).map(|n| ChunkSeries { labels: labels(n), chunks: Vec::new() }).collect());
+    let [few, many] = [3, 20].map(|count| encoded(&frame(count), LabelFormat::Changes).freeze());
+    assert!(many.len() < (1 << 20) + 300, "{}", many.len());
+    assert_eq!(DecodedFrame::decode(few).unwrap().frame, frame(3));
+    assert!(DecodedFrame::decode(many).unwrap_err().reason.contains("16 MiB"));
+}
+
 proptest! {
+    #[test]
+    fn similar_labels_arrive_in_both_formats(frame in arb_similar(), at in any::<prop::sample::Index>(), bit in 0u8..8) {
+        for format in [LabelFormat::Whole, LabelFormat::Changes] {
+            let mut out = encoded(&frame, format);
+            prop_assert_eq!(&DecodedFrame::decode(out.clone().freeze()).expect("we read it").frame, &frame);
+            let at = at.index(out.len());
+            out[at] ^= 1 << bit;
+            let _ = DecodedFrame::decode(out.freeze());
+        }
+    }
+
     #[test]
     fn encoded_frames_can_be_decoded_by_both_implementations(frame in arb_frame()) {
         let mut out = BytesMut::new();
-        frame.encode(&mut out);
-        prop_assert_eq!(out.len(), frame.encoded_len());
+        frame.encode(LabelFormat::Whole, &mut out);
         let wire = out.freeze();
         let generated = thanos::SeriesResponse::decode(wire.clone()).expect("the generated code reads it");
         prop_assert_eq!(&generated.encode_to_vec()[..], &wire[..], "the generated code writes the same bytes");
@@ -72,7 +109,7 @@ proptest! {
     #[test]
     fn a_flipped_bit_does_not_panic(frame in arb_frame(), at in any::<prop::sample::Index>(), bit in 0u8..8) {
         let mut out = BytesMut::new();
-        frame.encode(&mut out);
+        frame.encode(LabelFormat::Whole, &mut out);
         if !out.is_empty() {
             let at = at.index(out.len());
             out[at] ^= 1 << bit;

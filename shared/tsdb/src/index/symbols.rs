@@ -118,7 +118,6 @@ pub struct LabelReader<'a> {
     last: Vec<Option<(u32, &'a str)>>,
     pairs: Vec<(&'a str, &'a str)>,
     changes: Vec<(usize, &'a str)>,
-    added: Labels,
     template: LabelsTemplate,
     /// The symbols of the labels in `template`. Empty if it cannot be used.
     previous: Vec<(u32, u32)>,
@@ -127,14 +126,8 @@ pub struct LabelReader<'a> {
 impl<'a> LabelReader<'a> {
     /// Creates a reader for the series of the index with these symbols.
     pub fn new(symbols: &'a Symbols) -> Self {
-        let (pairs, changes, added, template, previous) = Default::default();
-        Self { symbols, last: vec![None; CACHED_SYMBOLS], pairs, changes, added, template, previous }
-    }
-
-    /// Adds labels to each series. They replace those with the same names.
-    #[must_use]
-    pub fn adding(self, added: Labels) -> Self {
-        Self { added, previous: Vec::new(), ..self }
+        let (pairs, changes, template, previous) = Default::default();
+        Self { symbols, last: vec![None; CACHED_SYMBOLS], pairs, changes, template, previous }
     }
 
     /// Returns the labels of a series, and whether they are sorted and unique in the index. Prometheus up to 2.8 wrote labels in the
@@ -145,7 +138,7 @@ impl<'a> LabelReader<'a> {
     /// [`FormatError`] if there is no such symbol.
     pub fn labels(&mut self, series: &SeriesEntry) -> Result<(Labels, bool), FormatError> {
         if self.has_only_new_values(series)? {
-            self.template.replace(&self.changes);
+            self.template.replace(self.changes.iter().copied());
             self.previous.copy_from_slice(&series.labels);
             return Ok((self.template.labels(), true));
         }
@@ -155,14 +148,11 @@ impl<'a> LabelReader<'a> {
             let pair = (self.text(*name)?, self.text(*value)?);
             self.pairs.push(pair);
         }
-        if self.template.reset(&self.pairs, &self.added) {
+        if self.template.reset(self.pairs.iter().copied()) {
             self.previous.extend(&series.labels);
             return Ok((self.template.labels(), true));
         }
-        Ok((
-            Labels::from_pairs(self.pairs.iter().rev().copied()).with(&self.added),
-            self.pairs.is_sorted_by(|a, b| a.0 < b.0),
-        ))
+        Ok((Labels::from_pairs(self.pairs.iter().rev().copied()), self.pairs.is_sorted_by(|a, b| a.0 < b.0)))
     }
 
     /// Returns whether a series has the same names as the previous one, and then puts its other values into `changes`.

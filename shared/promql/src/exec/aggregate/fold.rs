@@ -8,7 +8,7 @@ use crate::exec::{Bits, Column, Op, Operator};
 use crate::run::{Hold, Run};
 use farview_model::histogram::{HistogramMean, HistogramSum};
 use farview_model::sum::{Mean, kahan_add};
-use farview_model::{FloatHistogram, HistogramError, Labels};
+use farview_model::{FloatHistogram, HistogramError, Labels, vectorized};
 use std::sync::Arc;
 
 pub(super) fn build<'a>(input: Op<'a>, function: AggregateOp, groups: Groups, count: usize, span: Span) -> Op<'a> {
@@ -138,10 +138,15 @@ impl Group {
                     && let Some(steps) = column.present.as_range()
                 {
                     let sums = self.values[steps.clone()].iter_mut().zip(&mut self.extra[steps.clone()]);
-                    for ((sum, c), value) in sums.zip(&column.values[steps]) {
-                        (*sum, *c) = kahan_add(*value, *sum, *c);
-                    }
-                    return;
+                    let pairs = sums.zip(&column.values[steps]);
+                    return vectorized(
+                        #[inline(always)]
+                        || {
+                            for ((sum, c), value) in pairs {
+                                (*sum, *c) = kahan_add(*value, *sum, *c);
+                            }
+                        },
+                    );
                 }
                 self.each(column, |group, k, value, first| {
                     if first {

@@ -87,7 +87,7 @@ pub(super) fn build<'a>(run: &Run<'_>, aggregate: &'a Aggregate, grid: Grid) -> 
         );
     }
     let (grouping, windows) = (aggregate.grouping.clone(), form.windows);
-    let enclosing = Enclosing { func: form.func.to_owned(), grouping, by: !aggregate.without };
+    let enclosing = Enclosing { func: form.func.to_owned(), grouping, by: !aggregate.without, kept: None };
     let mut select =
         plan::select(&form.selector.matchers, form.details_range(), form.range(), windows.grid, &enclosing);
     select.covered = Arc::new(found.covered.clone());

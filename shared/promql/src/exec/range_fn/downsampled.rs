@@ -26,13 +26,19 @@ struct Weight {
     count: f64,
     /// Number of raw samples in the series up to the end of `span`.
     total: f64,
-    /// The scrape interval in seconds, if `span` ends with its window and not at a raw sample.
-    interval: Option<f64>,
+    /// Like `count`, with a first raw sample that is also a sample of its own.
+    scrapes: f64,
     /// The resolution in ms; 0 for a raw sample.
     resolution: i64,
 }
 
 impl Weight {
+    /// Returns the scrape interval in seconds, if `span` ends with its window and not at a raw sample.
+    fn interval(&self) -> Option<f64> {
+        let is_closed = self.resolution > 0 && whole_windows(self.span, self.resolution).maxt == self.span.maxt;
+        is_closed.then(|| seconds(0, self.resolution) / self.scrapes)
+    }
+
     /// Returns the time that an average belongs to, in seconds after `origin` (ms).
     fn middle(&self, origin: i64) -> f64 {
         (seconds(origin, self.span.mint) + seconds(origin, self.span.maxt)) / 2.0
@@ -52,15 +58,7 @@ fn weights(times: &[i64], windows: &[Window], is_counter: bool) -> Vec<Weight> {
         // The first raw value of a counter chunk is a sample of its own.
         let count = scrapes - f64::from(before.replace(*t) == Some(span.mint) && is_counter);
         total += count;
-        let is_closed =
-            |window: &&Window| window.resolution > 0 && whole_windows(span, window.resolution).maxt == span.maxt;
-        Weight {
-            span,
-            count,
-            total,
-            interval: window.filter(is_closed).map(|window| seconds(0, window.resolution) / scrapes),
-            resolution: window.map_or(0, |window| window.resolution),
-        }
+        Weight { span, count, total, scrapes, resolution: window.map_or(0, |window| window.resolution) }
     };
     times.iter().map(weight).collect()
 }
@@ -205,7 +203,7 @@ fn regression(weights: &[Weight], values: &[f64], origin: i64) -> Option<(f64, f
 /// matters if the other total has the time of its scrape.
 fn between_scrapes(first: &Weight, last: &Weight) -> f64 {
     let sampled = seconds(first.span.maxt, last.span.maxt);
-    let (interval, least) = match (first.interval, last.interval) {
+    let (interval, least) = match (first.interval(), last.interval()) {
         (Some(interval), None) => (interval, sampled),
         (None, Some(interval)) => (interval, sampled - interval),
         _ => return sampled,

@@ -4,8 +4,8 @@ use super::rate::Layouts;
 use super::sums::{self, Total};
 use super::{Buffers, Covered, Extrapolation, Findings, RangeFn, Task, each_float_window, has_new_start, overlaps};
 use crate::exec::column::Column;
-use farview_model::Samples;
 use farview_model::sum::{Mean, Sum, kahan_add};
+use farview_model::{Samples, vectorized};
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -103,8 +103,14 @@ fn rates(task: &Task, samples: &Samples, layouts: &mut Layouts, out: &mut Column
     let starts = if task.start_timestamps && counter { &samples.start_timestamps[..] } else { &[] };
     let per_second = if task.function == RangeFn::Rate { windows.range as f64 / 1_000.0 } else { 1.0 };
     // This can be vectorized, unlike a search that stops at the first decrease.
-    let falls = || values.iter().zip(values.iter().skip(1)).filter(|(before, value)| value < before).count();
-    if starts.is_empty() && (!counter || falls() == 0) {
+    let pairs = values.iter().zip(values.get(1..).unwrap_or_default());
+    let falls = || {
+        vectorized(
+            #[inline(always)]
+            || pairs.fold(false, |any, (before, value)| any | (value < before)),
+        )
+    };
+    if starts.is_empty() && (!counter || !falls()) {
         return layouts.of(windows, times, per_second).evaluate(values, counter, out);
     }
     let fell = |i: &usize| values[*i] < values[*i - 1] || (!starts.is_empty() && restarted(task, samples, *i));

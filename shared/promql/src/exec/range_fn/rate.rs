@@ -65,14 +65,12 @@ impl Layout {
         let (mut start, mut stop) = (TimeCursor::default(), TimeCursor::default());
         // Most windows lie in the same way over their samples as the previous one, and need no division.
         let (mut lay, mut covered, mut factor) = ((0, 0, 0), Covered::default(), 0.0);
-        for k in 0..windows.grid.count {
+        for k in windows.steps_over([times]) {
             let end = windows.end(k);
             let (lo, hi) = (start.advance(times, end.saturating_sub(windows.range)), stop.advance(times, end));
             let count = hi.saturating_sub(lo);
             self.seen += count as u64;
-            if lo == times.len() {
-                break;
-            } else if count > 1 {
+            if count > 1 {
                 let (first_t, last_t) = (times[lo], times[hi - 1]);
                 if lay != (end - first_t, end - last_t, count) {
                     lay = (end - first_t, end - last_t, count);

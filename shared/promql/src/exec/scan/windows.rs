@@ -49,7 +49,9 @@ pub(super) fn newest(samples: &Samples, steps: Windows, out: &mut Column) -> u64
     let (mut begun, mut end, mut seen) = (0, None, 0);
     let first =
         times.iter().filter_map(|times| times.first()).fold(windows[0].span.mint, |first, time| first.min(*time));
-    for k in (0..steps.grid.count).skip_while(|k| steps.end(*k) < first) {
+    let until =
+        times.iter().filter_map(|times| times.last()).fold(windows[windows.len() - 1].t, |last, time| last.max(*time));
+    for k in steps.steps_over([&[first, until]]) {
         let t = steps.end(k);
         if windows.get(begun).is_some_and(|window| window.span.mint <= t) {
             begun += windows[begun..].partition_point(|window| window.span.mint <= t);

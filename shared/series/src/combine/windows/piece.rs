@@ -39,6 +39,25 @@ pub(super) fn window_at(t: i64, resolution: i64) -> TimeRange {
     whole_windows(TimeRange::new(t, t), resolution)
 }
 
+/// Returns the resolution of a chunk in ms, given the times of its windows and of its first raw sample.
+pub(super) fn resolution(chunk: &AggrChunk, parts: &Aggregated, times: &[i64], start: Option<i64>) -> i64 {
+    let Some((_, closed)) = times.split_last() else { return FIVE_MINUTES };
+    // Thanos' stores do not name the resolution. The estimate from the length of a chunk fails for short chunks and sparse series.
+    let named = chunk.source.as_ref().map_or_else(|| chunk.resolution(), |source| source.resolution);
+    let ends_hours = closed.iter().all(|t| t.rem_euclid(HOUR) == HOUR - 1);
+    let is_long = times[times.len() - 1].saturating_sub(times[0]) > FIVE_MINUTES;
+    let is_hourly = match start {
+        _ if parts.count.is_none() => named >= HOUR,
+        // A series can begin in the last five minutes of an hour, so a late start does not show a finer resolution.
+        Some(start) => {
+            let starts_early = start < window_at(times[0], FIVE_MINUTES).mint;
+            ends_hours && (named >= HOUR || starts_early || chunk.source.is_none() && is_long)
+        }
+        None => ends_hours && (named >= HOUR || is_long),
+    };
+    if is_hourly { HOUR } else { FIVE_MINUTES }
+}
+
 /// The windows of a chunk, at least one, with their numbers of samples.
 pub(super) struct Counts {
     times: Vec<i64>,
@@ -59,22 +78,9 @@ impl Counts {
             times.dedup();
             counts = vec![1.0; times.len()];
         }
-        let Some((_, closed)) = times.split_last() else { return Ok(None) };
-        // Thanos' stores do not name the resolution. The estimate from the length of a chunk fails for short chunks and sparse series.
-        let named = chunk.source.as_ref().map_or_else(|| chunk.resolution(), |source| source.resolution);
-        let ends_hours = closed.iter().all(|t| t.rem_euclid(HOUR) == HOUR - 1);
-        let is_long = times[times.len() - 1].saturating_sub(times[0]) > FIVE_MINUTES;
-        let start = parts.start(times[0]);
-        let is_hourly = match start {
-            _ if parts.count.is_none() => named >= HOUR,
-            // A series can begin in the last five minutes of an hour, so a late start does not show a finer resolution.
-            Some(start) => {
-                let starts_early = start < window_at(times[0], FIVE_MINUTES).mint;
-                ends_hours && (named >= HOUR || starts_early || chunk.source.is_none() && is_long)
-            }
-            None => ends_hours && (named >= HOUR || is_long),
-        };
-        Ok(Some(Self { times, counts, start, resolution: if is_hourly { HOUR } else { FIVE_MINUTES } }))
+        let Some(first) = times.first() else { return Ok(None) };
+        let start = parts.start(*first);
+        Ok(Some(Self { resolution: resolution(chunk, parts, &times, start), times, counts, start }))
     }
 
     /// Returns whether the chunk begins after a piece.

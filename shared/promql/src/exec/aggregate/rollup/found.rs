@@ -34,8 +34,12 @@ impl Found {
         let names: Vec<&str> = form.columns().iter().map(|column| column.name()).collect();
         let column = Matcher::new(MatchOp::Regex, COLUMN_LABEL, names.join("|"))
             .map_err(|error| Error::Invalid(error.to_string()))?;
-        let enclosing =
-            Enclosing { func: FUNC.to_owned(), grouping: form.aggregate.grouping.clone(), by: !form.aggregate.without };
+        let enclosing = Enclosing {
+            func: FUNC.to_owned(),
+            grouping: form.aggregate.grouping.clone(),
+            by: !form.aggregate.without,
+            kept: None,
+        };
         let matchers = [&form.selector.matchers[..], &[column]].concat();
         let mut stream = run.source.select(&plan::select(
             &matchers,
