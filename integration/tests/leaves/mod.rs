@@ -9,10 +9,11 @@ mod timeline;
 use farview_integration::blocks;
 use farview_integration::differential::Question;
 use farview_integration::panels::PANELS;
-use farview_model::TimeRange;
+use farview_model::{Labels, Series, TimeRange};
 use farview_testkit::poll;
 use farview_workload::REQUESTS;
 use stage::{MINUTE, START, Stage, ask, graph};
+use std::collections::BTreeSet;
 
 const EAST_A: (&str, &str) = ("east", "a");
 const EAST_B: (&str, &str) = ("east", "b");
@@ -229,4 +230,68 @@ async fn a_store_evaluates_its_downsampled_steps_of_a_query_that_ends_in_a_pair(
         }
     }
     assert_eq!(twins.counts().await, (12, 0));
+}
+
+#[tokio::test]
+async fn a_large_aggregation_is_spread_over_the_stores_and_survives_one_of_them() {
+    let stage = Stage::new();
+    let days = Question {
+        step: 10 * MINUTE,
+        ..graph(&format!("sum by (source_workload) (rate({REQUESTS}[10m]))"), 0..6 * 24 * 60)
+    };
+    let blocks = stage.history(TimeRange::new(days.start, days.end));
+    let bucket = stage.bucket(&blocks.iter().collect::<Vec<_>>());
+    let mut stores = futures::future::join_all([(); 3].map(|()| stage.store_of(&bucket, &[]))).await;
+    let twins = stage
+        .twins(&stores.iter().collect::<Vec<_>>(), &["--query.small-query-chunks=1", "--query.cache-size=0"])
+        .await;
+    // The first query shows the size.
+    assert_eq!(twins.explained(&days).await.len(), 1);
+    twins.same(&days, &[]).await;
+    let places: BTreeSet<String> = twins.explained(&days).await.iter().map(|part| part["leaves"].to_string()).collect();
+    assert_eq!(places.len(), 3, "{places:?}");
+    twins.same(&days, &[]).await;
+    assert_eq!(twins.counts().await, (4, 0));
+    drop(stores.pop());
+    assert!(twins.same(&days, &[]).await.is_complete());
+    assert_eq!(twins.counts().await.1, 0);
+}
+
+#[tokio::test]
+async fn series_that_differ_only_in_unread_labels_stay_apart() {
+    let stage = Stage::new();
+    // A label set is a prefix of others, which the external label `zone` puts before it.
+    let own: [&[(&str, &str)]; 5] =
+        [&[], &[("a", "1")], &[("a", "1"), ("pod", "p")], &[("a", "1"), ("pod", "q")], &[("a", "2")]];
+    let bucket = stage.folder();
+    for (hour, zone) in [(0, "x"), (1, "x"), (1, "y")] {
+        let range = TimeRange::new(START + hour * 60 * MINUTE, START + (hour + 1) * 60 * MINUTE - 1);
+        let names =
+            [&[("__name__", "m_total")][..], &[("__name__", "n_total")], &[("__name__", "n_total"), ("__unit__", "s")]];
+        let sets = names.into_iter().flat_map(|name| own.map(|own| Labels::from_pairs([name, own].concat())));
+        let series = sets.zip(1..).map(|(labels, n)| {
+            let timestamps: Vec<i64> = (range.mint..range.maxt).step_by(30_000).collect();
+            let values = timestamps.iter().map(|t| (t - START) as f64 / f64::from(n)).collect();
+            Series { labels, timestamps, values, histograms: Vec::new() }
+        });
+        farview_workload::blocks::write_series(&bucket, &[("zone", zone)], range, series).unwrap();
+    }
+    let store = stage.store_of(&bucket, &[]).await;
+    let twins = stage.twins(&[&store], &[]).await;
+    for text in [
+        "count(m_total)",
+        "avg by (a) (m_total)",
+        "sum by (zone) (rate(m_total[5m]))",
+        "stddev(increase(m_total[1h]))",
+        "count(n_total)",
+    ] {
+        let [with, without] =
+            [twins.same(&graph(text, 0..120), &[]).await, ask(&twins.without, "", &graph(text, 0..120), &[]).await];
+        assert_eq!(with.json["data"]["result"], without.json["data"]["result"], "{text}");
+    }
+    assert_eq!(twins.counts().await, (5, 0));
+    // These series become equal without their metric names and units.
+    for text in ["sum(rate(n_total[5m]))", "sum(rate({__name__=~'._total', __unit__=''}[5m]))"] {
+        assert_eq!(twins.same(&graph(text, 0..120), &[]).await.status, 422, "{text}");
+    }
 }

@@ -5,7 +5,7 @@ use crate::{LeafRequest, LeafStore};
 use farview_model::{Budget, ErrorKind, Labels, Reservation};
 use farview_promql::divide::{Divisible, Division};
 use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
-use farview_series::{AggrChunk, ChunkData, ChunkSeries, DedupFunc, Merge, SeriesReader};
+use farview_series::{AggrChunk, ChunkSeries, DedupFunc, Merge, SeriesReader};
 use farview_storeapi::{Frame, SelectRequest, StoreError};
 use futures::StreamExt;
 use std::collections::BTreeSet;
@@ -179,9 +179,8 @@ impl LeafSource {
         if self.store.separates_replicas(self.request.slots) && series.chunks.iter().any(is_replica) {
             return Err(StoreError::new(ErrorKind::Execution, "other receivers may have replicas of a series"));
         }
-        let has_histograms = |chunk: &AggrChunk| matches!(&chunk.data, ChunkData::Raw(raw) if !raw.encoding.is_float());
         if self.request.fragment.grid.margins != [0; 2]
-            && series.chunks.iter().any(has_histograms)
+            && series.chunks.iter().any(AggrChunk::has_raw_histograms)
             && series.chunks.windows(2).any(|pair| pair[0].source != pair[1].source)
         {
             return Err(StoreError::new(

@@ -65,6 +65,11 @@ impl AggrChunk {
         matches!(self.data, ChunkData::Aggregated(_))
     }
 
+    /// Returns whether the chunk has native histograms that are not downsampled.
+    pub fn has_raw_histograms(&self) -> bool {
+        matches!(&self.data, ChunkData::Raw(raw) if !raw.encoding.is_float())
+    }
+
     /// Returns the number of samples in the chunk.
     ///
     /// # Errors

@@ -1,6 +1,7 @@
 //! Lets endpoints evaluate aggregations over their own series. `docs/speed.md` has the rules.
 //!
-//! [`pieces`] lists the data that an aggregation reads, [`plan`] assigns its steps to leaves, and [`evaluation`] sends the requests.
+//! [`pieces`] lists the data that an aggregation reads, [`plan`] assigns its steps to leaves, [`spread`] uses further stores
+//! for large ones, and [`evaluation`] sends the requests.
 //!
 //! Announcements are some seconds old. A leaf checks the assumptions about itself, but an endpoint that a plan leaves out cannot. Such a plan
 //! is made again from the current timelines.
@@ -8,6 +9,7 @@
 mod evaluation;
 mod pieces;
 mod plan;
+mod spread;
 
 use super::Explained;
 use crate::call::replicas::{self, Group};
@@ -105,7 +107,11 @@ impl Leaves {
 
     fn plan(&self, divisible: &Divisible) -> (Vec<Stretch>, ByAddress) {
         let planned = self.endpoints(divisible).and_then(|all| Ok((self.plan_for(divisible, &all)?, all)));
-        planned.unwrap_or_else(|reason| (plan::from_series(divisible, reason), ByAddress::new()))
+        let (stretches, endpoints) =
+            planned.unwrap_or_else(|reason| (plan::from_series(divisible, reason), ByAddress::new()));
+        let selects = divisible.aggregation.selects.iter().map(|select| (&select.matchers[..], select.range));
+        let (worth, margin) = (self.fanout.sizes.stores_for(selects), Grid::margin(self.settings.max_resolution));
+        (spread::spread(stretches, divisible, worth, margin), endpoints)
     }
 
     fn plan_for(&self, divisible: &Divisible, endpoints: &ByAddress) -> Result<Vec<Stretch>, &'static str> {

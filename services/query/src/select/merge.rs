@@ -8,7 +8,7 @@ use crate::call::stragglers::StragglerWatch;
 use crate::endpoints::Endpoint;
 use crate::request::QueryRun;
 use farview_model::{ErrorKind, Labels, Reservation, Slots};
-use farview_series::{ChunkSeries, Merge};
+use farview_series::{AggrChunk, ChunkSeries, Merge};
 use farview_storeapi::{SelectRequest, StoreError};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -177,6 +177,7 @@ impl MergeTask {
 
     async fn drive(&mut self) -> Result<(), StoreError> {
         let (max_series, mut sent, mut chunks) = (self.merger.fanout.max_series, 0, 0);
+        let mut has_histograms = false;
         loop {
             let series = self.merger.next_batch().await?;
             sent += series.len() as u64;
@@ -187,6 +188,7 @@ impl MergeTask {
                 return Err(StoreError::limit("--query.max-series", text));
             }
             chunks += series.iter().map(|one| one.chunks.len() as u64).sum::<u64>();
+            has_histograms |= series.iter().any(|one| one.chunks.first().is_some_and(AggrChunk::has_raw_histograms));
             let Merger { fanout, run, request, .. } = &self.merger;
             if series.is_empty()
                 && !request.skip_chunks
@@ -195,7 +197,7 @@ impl MergeTask {
                 && !request.is_for_rollups()
                 && run.is_complete()
             {
-                fanout.sizes.record(&request.matchers, request.range, chunks);
+                fanout.sizes.record(&request.matchers, request.range, chunks, has_histograms);
             }
             let held = run.budget.reserve(size_bytes(&series))?;
             if series.is_empty() || self.out.send(Ok(Batch { series, held })).await.is_err() {

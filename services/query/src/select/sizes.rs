@@ -10,6 +10,9 @@ const MAX_SELECTORS: usize = 50_000;
 /// The time that a chunk usually covers, in ms. A shorter time range has as many chunks.
 const CHUNK_SPAN: u64 = 3_600_000;
 
+/// Minimum size of the part of a query that a further store gets, as a multiple of that of a small query.
+const STORE_PART: u64 = 100;
+
 /// The amount of data that a query reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Size {
@@ -23,8 +26,16 @@ pub(crate) enum Size {
 pub(crate) struct Sizes {
     /// `--query.small-query-chunks`
     limit: u64,
-    /// The number of chunks for each [`CHUNK_SPAN`] at the last read, by the hash of the selector.
-    known: Mutex<HashMap<u64, f64>>,
+    /// By the hash of the selector.
+    known: Mutex<HashMap<u64, Known>>,
+}
+
+#[derive(Debug, Clone, Copy, Default)]
+struct Known {
+    /// The number of chunks for each [`CHUNK_SPAN`] at the last read.
+    chunks: f64,
+    /// Whether any read has found native histograms.
+    has_histograms: bool,
 }
 
 fn spans(range: TimeRange) -> f64 {
@@ -37,12 +48,23 @@ impl Sizes {
     }
 
     /// Records the number of chunks that a selector has in a time range.
-    pub(crate) fn record(&self, matchers: &[Matcher], range: TimeRange, chunks: u64) {
+    pub(crate) fn record(&self, matchers: &[Matcher], range: TimeRange, chunks: u64, has_histograms: bool) {
         let (key, mut known) = (hash(matchers), self.known.lock());
         if known.len() >= MAX_SELECTORS {
             known.clear();
         }
-        known.insert(key, chunks as f64 / spans(range));
+        let known = known.entry(key).or_default();
+        *known = Known { chunks: chunks as f64 / spans(range), has_histograms: has_histograms || known.has_histograms };
+    }
+
+    /// Returns the number of stores that selectors would keep busy. It is 0 for native histograms, because a leaf refuses a part of
+    /// their steps if there are replicas.
+    pub(crate) fn stores_for<'a>(&self, mut selectors: impl Iterator<Item = (&'a [Matcher], TimeRange)>) -> f64 {
+        let chunks = selectors.try_fold(0.0, |chunks, (matchers, range)| {
+            let known = *self.known.lock().get(&hash(matchers))?;
+            (!known.has_histograms).then(|| chunks + known.chunks * spans(range))
+        });
+        chunks.unwrap_or(0.0) / STORE_PART.saturating_mul(self.limit.max(1)) as f64
     }
 
     /// Estimates the size of selectors with their time ranges.
@@ -51,7 +73,7 @@ impl Sizes {
         for (matchers, range) in selectors {
             let key = hash(matchers);
             match self.known.lock().get(&key) {
-                Some(known) => chunks += known * spans(range),
+                Some(known) => chunks += known.chunks * spans(range),
                 None => size = Size::Unknown,
             }
         }
@@ -68,10 +90,10 @@ mod tests {
         let (sizes, [a, b]) = (Sizes::new(100), ["a", "b"].map(|name| [Matcher::equal("__name__", name)]));
         let hours = |count: i64| TimeRange::new(0, count * CHUNK_SPAN as i64);
         let size = |selectors: &[&[Matcher]], count| sizes.of(selectors.iter().map(|one| (*one, hours(count))));
-        sizes.record(&a, TimeRange::new(0, 1), 30);
+        sizes.record(&a, TimeRange::new(0, 1), 30, false);
         assert_eq!([size(&[&a], 3), size(&[&a], 4)], [Size::Small, Size::Large]);
         assert_eq!([size(&[&a, &b], 3), size(&[&a, &b], 4)], [Size::Unknown, Size::Large]);
-        sizes.record(&b, hours(10), 100);
+        sizes.record(&b, hours(10), 100, false);
         assert_eq!([size(&[&a, &b], 2), size(&[&a, &b], 3)], [Size::Small, Size::Large]);
         assert_eq!(Sizes::new(0).of([(&a[..], hours(1))].into_iter()), Size::Large);
     }

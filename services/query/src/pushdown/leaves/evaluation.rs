@@ -57,10 +57,27 @@ pub(super) fn start(
 }
 
 impl Task {
-    async fn ask(&self, Leaves { fanout, run, .. }: &Leaves) -> Result<LeafAnswer, StoreError> {
+    /// Asks the preferred leaf, and one more if that one is away or makes no progress. Another leaf would repeat a refusal.
+    async fn ask(&self, leaves: &Leaves) -> Result<LeafAnswer, StoreError> {
+        match (self.ask_one_of(&self.endpoints, leaves).await, &self.endpoints[..]) {
+            (Err(error), [_, others @ ..])
+                if !others.is_empty() && matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout) =>
+            {
+                tracing::debug!(%error, "a leaf has failed, trying another one");
+                self.ask_one_of(others, leaves).await
+            }
+            (answer, _) => answer,
+        }
+    }
+
+    async fn ask_one_of(
+        &self,
+        endpoints: &[Endpoint],
+        Leaves { fanout, run, .. }: &Leaves,
+    ) -> Result<LeafAnswer, StoreError> {
         let patience = fanout.calls.timing.patience(run.remaining());
         let kind = Kind::Optional(patience, "an eighth of the timeouts");
-        let (call, attempt) = fanout.calls.to(&self.endpoints, run, kind).send(|to| self.open(to, patience)).await?;
+        let (call, attempt) = fanout.calls.to(endpoints, run, kind).send(|to| self.open(to, patience)).await?;
         let address = &attempt.endpoint.address;
         let answer = call.finish(&run.budget).await.map_err(|error| error.within(address))?;
         run.stats(address).update(|stats| {
@@ -101,8 +118,15 @@ impl Distributed for Evaluation {
                     .all(|answer| answer.chunks >= answer.part.stats.series.max(answer.part.series.len() as u64))
                 {
                     let chunks: u64 = answers.iter().map(|answer| answer.chunks).sum();
+                    let has_histograms =
+                        answers.iter().flat_map(|answer| &answer.part.series).any(|one| !one.histograms.is_empty());
                     let record = |one: &Select| {
-                        leaves.fanout.sizes.record(&one.matchers, one.range, chunks / selects.len() as u64)
+                        leaves.fanout.sizes.record(
+                            &one.matchers,
+                            one.range,
+                            chunks / selects.len() as u64,
+                            has_histograms,
+                        )
                     };
                     selects.iter().for_each(record);
                 }

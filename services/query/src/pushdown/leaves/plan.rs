@@ -5,7 +5,7 @@ use crate::pushdown::are_disjoint;
 use farview_model::{Labels, Slots};
 use farview_promql::distribute::{Grouping, Variant};
 use farview_promql::divide::Divisible;
-use farview_storeapi::Holding;
+use farview_storeapi::{Holding, Role};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
@@ -22,6 +22,7 @@ pub(super) struct Stretch {
 }
 
 /// Leaves that together have each series of some steps exactly once.
+#[derive(Clone)]
 pub(super) struct Assignment {
     /// Index of the query that they evaluate.
     pub(super) variant: usize,
@@ -29,6 +30,7 @@ pub(super) struct Assignment {
 }
 
 /// The series that one leaf evaluates.
+#[derive(Clone)]
 pub(super) struct Part {
     /// The addresses of the leaves that have all of them.
     pub(super) leaves: Vec<String>,
@@ -39,6 +41,8 @@ pub(super) struct Part {
     pub(super) required: Vec<Holding>,
     /// Whether other parts have further series of its groups, in other slots of the same journal.
     pub(super) is_share: bool,
+    /// Whether the leaves are stores.
+    pub(super) is_store: bool,
 }
 
 impl Assignment {
@@ -148,7 +152,8 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
             }
             None => {
                 let leaves = leaves.into_iter().map(str::to_owned).collect();
-                parts.push(Part { leaves, groups: vec![group.clone()], slots, required: Vec::new(), is_share: false });
+                let (groups, is_store) = (vec![group.clone()], pieces[0].holder.info.role() == Role::Store);
+                parts.push(Part { leaves, groups, slots, required: Vec::new(), is_share: false, is_store });
             }
         }
     }
@@ -179,7 +184,14 @@ fn add_share(parts: &mut Vec<Part>, piece: &Piece<'_>) {
         None => {
             let (leaves, groups) =
                 (piece.holder.leaves.iter().map(ToString::to_string).collect(), vec![piece.group.clone()]);
-            parts.push(Part { leaves, groups, slots: piece.slots, required: Vec::new(), is_share: true });
+            parts.push(Part {
+                leaves,
+                groups,
+                slots: piece.slots,
+                required: Vec::new(),
+                is_share: true,
+                is_store: false,
+            });
         }
     }
 }

@@ -59,19 +59,28 @@ fn leaf<'a>(address: &'a str, info: &'a EndpointInfo) -> Holder<'a> {
 
 /// Returns the steps of each stretch with its leaves, their slots and their required blocks.
 fn planned(query: &str, holders: &[Holder<'_>], max_resolution: i64) -> String {
+    spread_over(0.0, query, holders, max_resolution)
+}
+
+/// Like [`planned`], for a query that is large enough for some stores.
+fn spread_over(stores: f64, query: &str, holders: &[Holder<'_>], max_resolution: i64) -> String {
     let recorder = Recorder(Mutex::default());
     Engine::new(EngineOptions::default()).unwrap().explain(&recorder, query, 0, 99 * MINUTE, MINUTE).unwrap();
     let divisible = recorder.0.into_inner().unwrap();
     let pieces = pieces::list(holders, &divisible, &["replica".to_owned()], max_resolution);
-    let texts = plan::plan(&pieces, &divisible).into_iter().map(|Stretch { steps, assignment }| {
-        let mut words = vec![format!("{steps:?}")];
-        for part in assignment.into_iter().flat_map(|assignment| assignment.parts) {
-            words.push(part.leaves.join("|"));
-            words.extend(part.slots.into_iter().flat_map(Slots::iter).map(|slot| format!("#{slot}")));
-            words.extend(part.required.into_iter().flat_map(|blocks| blocks.extents).flat_map(|block| block.sources));
-        }
-        words.join(" ")
-    });
+    let texts = spread::spread(plan::plan(&pieces, &divisible), &divisible, stores, 0).into_iter().map(
+        |Stretch { steps, assignment }| {
+            let mut words = vec![format!("{steps:?}")];
+            for part in assignment.into_iter().flat_map(|assignment| assignment.parts) {
+                words.push(part.leaves.join("|"));
+                words.extend(part.slots.into_iter().flat_map(Slots::iter).map(|slot| format!("#{slot}")));
+                words.extend(
+                    part.required.into_iter().flat_map(|blocks| blocks.extents).flat_map(|block| block.sources),
+                );
+            }
+            words.join(" ")
+        },
+    );
     texts.collect::<Vec<_>>().join(", ")
 }
 
@@ -185,5 +194,22 @@ fn a_store_stands_in_only_for_blocks_without_downsampled_data() {
         let store = info("store", &[("x", "a", &[minutes(-500, 50), coarse(until)])]);
         assert_eq!(planned("sum(m)", &[leaf("store", &store), leaf("sidecar", &sidecar)], max_resolution), expected);
         assert_eq!(planned("sum(m)", &[leaf("store", &store)], max_resolution), "0..100 store");
+    }
+}
+
+#[test]
+fn only_large_queries_are_spread_and_only_over_stores() {
+    let [store, sidecar] = ["store", "sidecar"].map(|component| info(component, &[("x", "a", &[minutes(-500, 500)])]));
+    for (info, stores, query, expected) in [
+        (&store, 9.0, "sum(rate(m[1m]))", "0..33 p|q|r, 33..66 q|r|p, 66..100 r|p|q"),
+        (&store, 2.5, "sum(rate(m[1m]))", "0..50 p|q|r, 50..100 q|r|p"),
+        (&store, 1.9, "sum(rate(m[1m]))", "0..100 p|q|r"),
+        // The stores would read much of the same samples.
+        (&store, 9.0, "sum(rate(m[10m]))", "0..100 p|q|r"),
+        (&store, 9.0, "sum(rate(m[1m]) - rate(m[1m] @ 60))", "0..100 p|q|r"),
+        (&sidecar, 9.0, "sum(rate(m[1m]))", "0..100 p|q|r"),
+    ] {
+        let holder = Holder { leaves: vec!["p", "q", "r"], ..leaf("p", info) };
+        assert_eq!(spread_over(stores, query, &[holder], 0), expected, "{query}");
     }
 }
