@@ -63,6 +63,9 @@ struct Args {
     /// Use 43 days of a larger mesh instead of two weeks, and send receivers 30 minutes of samples.
     #[arg(long)]
     long: bool,
+    /// Replace the pods this many times a day in the tables `compactor` and `weeks`.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100), conflicts_with = "write")]
+    releases: u16,
     /// The binary of Prometheus 3.
     #[arg(
         long,

@@ -37,7 +37,7 @@ impl Size {
             rounds: 3,
         };
         let tiny = Mesh { workloads: 2, pods: 2, callers: 1, ..Mesh::DAY };
-        if args.small {
+        let mut size = if args.small {
             Self {
                 store: (Mesh { native: true, ..tiny }, 2 * HOUR),
                 sidecar: (tiny, 3 * HOUR),
@@ -52,6 +52,8 @@ impl Size {
             Self { weeks: (Mesh::LONG, 43 * DAY), receiver: (Mesh::DAY, 30 * MINUTE), ..usual }
         } else {
             usual
-        }
+        };
+        size.weeks.0.release_interval = DAY / i64::from(args.releases);
+        size
     }
 }
