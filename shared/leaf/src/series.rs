@@ -61,6 +61,14 @@ impl SampleSource for Chunks {
         self.chunks.iter().map(AggrChunk::data_len).sum()
     }
 
+    fn likeness(&self) -> Option<(i64, u64)> {
+        // The data themselves are not in the cache of this core.
+        let add = |hash: u64, chunk: &AggrChunk| {
+            hash.wrapping_mul(8_191).wrapping_add(chunk.data_len() as u64 ^ (chunk.maxt as u64) << 16)
+        };
+        Some((self.chunks.first()?.mint, self.chunks.iter().fold(0, add)))
+    }
+
     fn is_same(&self, other: &dyn SampleSource) -> bool {
         (other as &dyn Any).downcast_ref::<Self>().is_some_and(|other| self.chunks == other.chunks)
     }

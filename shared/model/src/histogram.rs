@@ -120,6 +120,16 @@ impl FloatHistogram {
 
     /// Removes empty buckets and merges adjacent spans.
     pub fn compact(&mut self) {
+        let is_compact = |spans: &[Span], buckets: &[f64]| {
+            spans.iter().enumerate().all(|(at, span)| span.length > 0 && (at == 0 || span.offset > 0))
+                && spans.iter().map(|span| span.length as usize).sum::<usize>() == buckets.len()
+                && !buckets.contains(&0.0)
+        };
+        if is_compact(&self.positive_spans, &self.positive_buckets)
+            && is_compact(&self.negative_spans, &self.negative_buckets)
+        {
+            return;
+        }
         let populated = |bucket: &(i32, f64)| bucket.1 != 0.0;
         let (spans, buckets) = sparse::to_spans(self.positive_indexed().filter(populated));
         (self.positive_spans, self.positive_buckets) = (spans, buckets);

@@ -86,6 +86,11 @@ pub trait SampleSource: Any + Send + Sync {
     /// Returns the memory size in bytes, for memory accounting.
     fn size_bytes(&self) -> usize;
 
+    /// Returns the first time and a hash, which series with the [same](SampleSource::is_same) samples have in common.
+    fn likeness(&self) -> Option<(i64, u64)> {
+        None
+    }
+
     /// Returns whether another series of the same stream certainly has the same samples. Many buckets of a histogram do.
     fn is_same(&self, _: &dyn SampleSource) -> bool {
         false

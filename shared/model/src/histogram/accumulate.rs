@@ -6,7 +6,7 @@
 use super::bounds::upper_bound;
 use super::custom;
 use super::error::HistogramError;
-use super::sparse::{Count, Sparse};
+use super::sparse::{Count, Sparse, to_spans};
 use super::{CounterResetHint, FloatHistogram};
 use crate::sum::Sum;
 use std::sync::Arc;
@@ -304,7 +304,45 @@ impl FloatHistogram {
     /// # Errors
     /// [`HistogramError::MixedSchemas`] if only one of the two has custom buckets.
     pub fn minus(&self, other: &Self) -> Result<Combined, HistogramError> {
-        self.combined(other, PlainSum::sub)
+        self.minus_with_same_buckets(other).map_or_else(|| self.combined(other, PlainSum::sub), Ok)
+    }
+
+    /// Like [`FloatHistogram::minus`], for exponential histograms with the same spans, as in one chunk.
+    fn minus_with_same_buckets(&self, other: &Self) -> Option<Combined> {
+        let sides = [self.positive_indexed(), self.negative_indexed()];
+        let is_in_zero = |(index, _)| upper_bound(index, self.schema, &[]) <= self.zero_threshold;
+        let layout = |of: &Self| (of.schema, of.zero_threshold, of.positive_buckets.len(), of.negative_buckets.len());
+        if self.uses_custom_buckets()
+            || layout(self) != layout(other)
+            || (&self.positive_spans, &self.negative_spans) != (&other.positive_spans, &other.negative_spans)
+            || sides.iter().any(|side| side.clone().next().is_some_and(is_in_zero))
+        {
+            return None;
+        }
+        let [positive, negative] =
+            [(0, &other.positive_buckets), (1, &other.negative_buckets)].map(|(side, others)| {
+                let differences = sides[side].clone().zip(others).map(|((index, count), other)| (index, count - other));
+                to_spans(differences.filter(|(_, count)| *count != 0.0))
+            });
+        let mut conflicts = Conflicts::default();
+        [self, other].into_iter().for_each(|histogram| conflicts.note(histogram.counter_reset_hint));
+        let histogram = Self {
+            counter_reset_hint: CounterResetHint::Gauge,
+            zero_count: self.zero_count - other.zero_count,
+            count: self.count - other.count,
+            sum: self.sum - other.sum,
+            positive_spans: positive.0,
+            positive_buckets: positive.1,
+            negative_spans: negative.0,
+            negative_buckets: negative.1,
+            custom_values: self.custom_values.clone(),
+            ..*self
+        };
+        Some(Combined {
+            histogram,
+            conflicting_resets: conflicts.reset && conflicts.not_reset,
+            bounds_reconciled: false,
+        })
     }
 
     fn combined(

@@ -77,7 +77,8 @@ pub(super) struct Sparse<C> {
 impl<C: Count> Sparse<C> {
     /// Collects buckets in ascending order. Buckets with the same index are added up.
     pub(super) fn collect(buckets: impl Iterator<Item = (i32, f64)>) -> Self {
-        let mut out = Self::default();
+        let len = buckets.size_hint().1.unwrap_or(0);
+        let mut out = Self { index: Vec::with_capacity(len), count: Vec::with_capacity(len) };
         for (index, count) in buckets {
             out.push(index, C::of(count));
         }

@@ -440,3 +440,17 @@ proptest! {
         }
     }
 }
+
+proptest! {
+    #[test]
+    fn equal_spans_do_not_change_a_difference(
+        counts in prop::collection::vec((0..3u8, 0..3u8), 0..9),
+        (schema, offset, threshold) in (-1..3i32, -4..3i32, prop::sample::select(&[0.0, 0.001, 0.5][..])),
+    ) {
+        let (a, b): (Vec<_>, Vec<_>) = counts.into_iter().map(|(a, b)| (f64::from(a), f64::from(b))).unzip();
+        let [a, b] = [a, b].map(|counts| FloatHistogram { zero_threshold: threshold, ..positive(schema, offset, &counts) });
+        let mut expected = accumulate::PlainSum::new(&a);
+        expected.sub(&b).unwrap();
+        prop_assert_eq!(format!("{:?}", a.minus(&b).unwrap().histogram), format!("{:?}", expected.histogram()));
+    }
+}

@@ -1,10 +1,10 @@
 //! Selectors: read compressed series from the source and convert them to columns.
 
-mod decoded;
+mod twins;
 mod windows;
 
 use super::names::Names;
-use super::range_fn::{self, Buffers, RangeFn, Task, Windows};
+use super::range_fn::{self, Buffers, Findings, RangeFn, Task, Windows};
 use super::resolution::ResolutionCheck;
 use super::scalar::Params;
 use super::{Column, Grid, Op, Operator, labels};
@@ -14,14 +14,14 @@ use crate::error::Error;
 use crate::plan::{self, Enclosing};
 use crate::profile::Reader;
 use crate::run::{Hold, Run};
-use crate::source::{SeriesStream, SourceSeries};
+use crate::source::{SampleSource, SeriesStream};
 use crate::tally::Scope;
-use decoded::Decoded;
 use farview_model::{CounterResetHint, FloatHistogram, Labels, Matcher, Samples, TimeRange};
 use parking_lot::Mutex;
 use rayon::prelude::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use twins::{Slot, Twins};
 
 /// The value that an instant selector returns for a series.
 #[derive(Debug, Clone, Copy, PartialEq)]
@@ -71,6 +71,12 @@ impl RangeWork {
     ) -> Result<u64, Error> {
         self.check_params(samples)?;
         let findings = range_fn::evaluate(&self.task, samples, scratch, out);
+        self.annotate(run, labels, findings, out);
+        Ok(findings.samples)
+    }
+
+    /// Adds the annotations for a series and its result.
+    fn annotate(&self, run: &Run<'_>, labels: &Labels, findings: Findings, out: &Column) {
         let name = labels.metric_name();
         findings.annotate(&run.annotations, name, self.argument, self.first);
         if self.task.function == RangeFn::Quantile {
@@ -79,10 +85,9 @@ impl RangeWork {
             let bad = |k: &usize| q.get(*k).is_some_and(|q| !(0.0..=1.0).contains(q));
             out.present.iter().filter(bad).for_each(|k| run.note(self.first, Note::QuantileOutOfRange(q[k])));
         }
-        if self.task.function.is_counter() && (0..out.len()).any(|k| out.float(k).is_some()) {
+        if self.task.function.is_counter() && out.present.iter().any(|k| out.histogram(k).is_none()) {
             check_counter_name(run, self.first, labels);
         }
-        Ok(findings.samples)
     }
 
     /// Returns an error for invalid parameters at the steps at which they would be used.
@@ -257,7 +262,7 @@ struct Leaf {
 /// Buffers that a worker reuses for the next series.
 #[derive(Default)]
 struct Scratch {
-    decoded: Decoded,
+    samples: Samples,
     buffers: Buffers,
 }
 
@@ -289,15 +294,16 @@ impl Operator for Scan<'_> {
         let decoded = self.largest as u64 * EXPANSION * buffers as u64;
         self.hold = Some(run.hold(columns + decoded, 0)?);
         let (leaf, spare) = (&self.leaf, &self.spare);
-        let one = |lent: &mut Lent<'_>, series: SourceSeries| leaf.evaluate_series(run, &mut lent.scratch, series);
-        let columns: Result<Vec<Option<Column>>, Error> = if total < SMALL_BATCH_BYTES || run.options().workers < 2 {
+        let one = |lent: &mut Lent<'_>, group| leaf.evaluate_group(run, &mut lent.scratch, group);
+        let mut twins = Twins::of(batch);
+        if total < SMALL_BATCH_BYTES || run.options().workers < 2 {
             let mut lent = Lent::of(spare);
-            batch.into_iter().map(|series| one(&mut lent, series)).collect()
+            twins.groups().try_for_each(|group| one(&mut lent, group))?;
         } else {
-            run.pool.install(|| batch.into_par_iter().map_init(|| Lent::of(spare), one).collect())
-        };
-        self.spare.get_mut().iter_mut().for_each(|scratch| scratch.decoded.forget());
-        Ok(Some(columns?.into_iter().flatten().collect()))
+            let groups: Vec<_> = twins.groups().collect();
+            run.pool.install(|| groups.into_par_iter().try_for_each_init(|| Lent::of(spare), one))?;
+        }
+        Ok(Some(twins.into_columns()))
     }
 }
 
@@ -310,47 +316,68 @@ impl Leaf {
         }
     }
 
-    fn evaluate_series(
+    /// Replaces series that may have the same samples by their columns.
+    fn evaluate_group(&self, run: &Run<'_>, scratch: &mut Scratch, mut group: &mut [Slot]) -> Result<(), Error> {
+        while let Some(first) = group.split_off_first_mut() {
+            let Some(series) = first.series.take() else { continue };
+            let mut column = Column::new(series.labels, self.grid.count);
+            let findings = self.evaluate_samples(run, scratch, &*series.samples, &mut column)?;
+            for slot in group.iter_mut() {
+                let Some(twin) = slot.series.take_if(|other| other.samples.is_same(&*series.samples)) else { continue };
+                slot.column =
+                    self.finish(run, &scratch.samples, findings, Column { labels: twin.labels, ..column.clone() });
+            }
+            first.column = self.finish(run, &scratch.samples, findings, column);
+        }
+        Ok(())
+    }
+
+    /// Decodes samples into `scratch`, and sets the steps of `column`.
+    fn evaluate_samples(
         &self,
         run: &Run<'_>,
-        scratch: &mut Scratch,
-        series: SourceSeries,
-    ) -> Result<Option<Column>, Error> {
+        Scratch { samples, buffers }: &mut Scratch,
+        source: &dyn SampleSource,
+        column: &mut Column,
+    ) -> Result<Findings, Error> {
         run.check()?;
-        let Scratch { decoded, buffers } = scratch;
-        let range = if self.needs_neighbours() && series.samples.is_downsampled() {
-            windows::around(self.range)
-        } else {
-            self.range
-        };
-        let samples = decoded.read(series.samples, range)?;
+        let range =
+            if self.needs_neighbours() && source.is_downsampled() { windows::around(self.range) } else { self.range };
+        samples.clear();
+        source.read(range, samples)?;
         self.resolution.annotate(&run.annotations, samples);
         if self.statistics {
             note_resets(&mut samples.histograms);
         }
-        let mut column = Column::new(series.labels, self.grid.count);
-        let seen = match &self.kernel {
-            Kernel::Instant(Instant::Smoothed, windows, span) => {
+        Ok(match &self.kernel {
+            Kernel::Instant(Instant::Smoothed, windows, _) => {
                 range_fn::drop_stale(samples);
-                let findings = range_fn::smoothed_instant(*windows, run.lookback, samples, &mut column);
-                findings.annotate(&run.annotations, column.labels.metric_name(), *span, *span);
-                findings.samples
+                range_fn::smoothed_instant(*windows, run.lookback, samples, column)
             }
-            Kernel::Instant(what, windows, _) => newest(samples, *windows, *what, &mut column),
+            Kernel::Instant(what, windows, _) => {
+                Findings { samples: newest(samples, *windows, *what, column), ..Findings::default() }
+            }
             Kernel::Range(work) => {
                 range_fn::drop_stale(samples);
-                let labels = column.labels.clone();
-                work.evaluate(run, &labels, samples, buffers, &mut column)?
+                work.check_params(samples)?;
+                range_fn::evaluate(&work.task, samples, buffers, column)
             }
-        };
+        })
+    }
+
+    /// Adds the annotations and statistics for a series. Returns its column unless it is empty.
+    fn finish(&self, run: &Run<'_>, samples: &Samples, findings: Findings, mut column: Column) -> Option<Column> {
+        let seen = findings.samples;
         self.reader.add(seen);
         match &self.kernel {
-            Kernel::Instant(..) => {
+            Kernel::Instant(_, _, span) => {
+                findings.annotate(&run.annotations, column.labels.metric_name(), *span, *span);
                 let read = column.present.count() as u64;
                 run.counters.samples_read.fetch_add(read, Ordering::Relaxed);
                 run.tally.read(self.scope, read, |each| column.present.iter().for_each(|k| each(k, 1)));
             }
             Kernel::Range(work) => {
+                work.annotate(run, &column.labels, findings, &column);
                 let Task { windows, extension, function, .. } = work.task;
                 let is_plain =
                     samples.histograms.is_empty() && extension == Extension::None && function.anchored().is_none();
@@ -365,14 +392,14 @@ impl Leaf {
             Kernel::Range(work) => range_fn::samples_per_step(work.task.windows, samples, each),
         });
         if column.present.is_empty() {
-            return Ok(None);
+            return None;
         }
         if self.names == Names::DropNow && ["__type__", "__unit__"].iter().any(|name| column.labels.get(name).is_some())
         {
             self.lost_metadata.store(true, Ordering::Relaxed);
         }
         self.names.apply(&mut column);
-        Ok(Some(column))
+        Some(column)
     }
 }
 

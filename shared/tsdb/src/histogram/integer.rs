@@ -5,7 +5,7 @@ use super::Counts;
 use crate::bits::{BitReader, EndOfData};
 use crate::varbit;
 use crate::xor::Window;
-use farview_model::{FloatHistogram, is_stale_nan};
+use farview_model::{FloatHistogram, is_stale_nan, vectorized};
 
 /// A number that is stored as second differences.
 #[derive(Debug, Clone, Copy)]
@@ -19,6 +19,7 @@ impl Counter {
         Self { value, delta: 0 }
     }
 
+    #[inline(always)]
     fn advance(&mut self, bits: &mut BitReader<'_>) -> Result<(), EndOfData> {
         self.delta = self.delta.wrapping_add(varbit::read_int(bits)?);
         self.value = self.value.wrapping_add(self.delta);
@@ -56,7 +57,23 @@ impl Counts for IntegerCounts {
         if is_stale_nan(self.sum()) {
             return Ok(());
         }
-        self.positive.iter_mut().chain(&mut self.negative).try_for_each(|bucket| bucket.advance(bits))
+        // A copy of the reader stays in registers.
+        let (mut reader, sides) = (*bits, [&mut self.positive[..], &mut self.negative[..]]);
+        let result;
+        (*bits, result) = vectorized(
+            #[inline(always)]
+            move || {
+                for side in sides {
+                    for bucket in side {
+                        if let Err(error) = bucket.advance(&mut reader) {
+                            return (reader, Err(error));
+                        }
+                    }
+                }
+                (reader, Ok(()))
+            },
+        );
+        result
     }
 
     fn sum(&self) -> f64 {

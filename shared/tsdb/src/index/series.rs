@@ -92,9 +92,9 @@ pub fn decode(bytes: &[u8], range: TimeRange, out: &mut SeriesEntry) -> Result<u
     frame.checksum_of(content)?;
     let mut cursor = Cursor::new(Section::Series, &bytes[..start + len], start);
     let labels = bounded(&mut cursor, 2, "there are more labels than the series can hold")?;
-    out.labels.reserve(labels);
-    for _ in 0..labels {
-        out.labels.push((symbol(&mut cursor)?, symbol(&mut cursor)?));
+    out.labels.resize(labels, (0, 0));
+    for label in &mut out.labels {
+        *label = (symbol(&mut cursor)?, symbol(&mut cursor)?);
     }
     chunks(&mut cursor, range, &mut out.chunks)?;
     Ok(frame.at())
@@ -135,6 +135,9 @@ fn bounded(cursor: &mut Cursor<'_>, least: usize, reason: &'static str) -> Resul
 
 #[inline(always)]
 fn symbol(cursor: &mut Cursor<'_>) -> Result<u32, FormatError> {
+    if let Some(reference) = cursor.short_uvarint() {
+        return Ok(reference);
+    }
     u32::try_from(cursor.uvarint()?).map_err(|_| cursor.malformed("the reference of a symbol is too large"))
 }
 

@@ -5,6 +5,7 @@ use super::{Extrapolation, Findings, RangeFn, Task, Window, each_window, has_new
 use crate::exec::column::Column;
 use farview_model::histogram::{HistogramMean, HistogramSum};
 use farview_model::{CounterResetHint, FloatHistogram, HistogramError, Samples};
+use std::borrow::Cow;
 use std::sync::Arc;
 
 /// Evaluates a function for a series with histograms, window by window.
@@ -281,7 +282,8 @@ pub(super) fn difference(
     }
     let inner = if counter { &points[1..] } else { &points[points.len() - 1..] };
     let schema = inner.iter().map(|point| point.schema).min().unwrap_or(last.schema).min(base.schema);
-    let mut result = PlainDifference { total: last.reduced_to(schema), failed: false };
+    let total = if schema < last.schema { Cow::Owned(last.reduced_to(schema)) } else { Cow::Borrowed(&**last) };
+    let mut result = PlainDifference { total, failed: false };
     if !from_empty {
         findings.reconciled_subtraction |= result.combine(first, FloatHistogram::minus);
     }
@@ -297,24 +299,25 @@ pub(super) fn difference(
         findings.mixed_schemas = true;
         return None;
     }
-    result.total.counter_reset_hint = CounterResetHint::Gauge;
-    result.total.compact();
-    Some(result.total)
+    let mut total = result.total.into_owned();
+    total.counter_reset_hint = CounterResetHint::Gauge;
+    total.compact();
+    Some(total)
 }
 
-struct PlainDifference {
-    total: FloatHistogram,
+struct PlainDifference<'a> {
+    total: Cow<'a, FloatHistogram>,
     failed: bool,
 }
 
 type Combine = fn(&FloatHistogram, &FloatHistogram) -> Result<farview_model::histogram::Combined, HistogramError>;
 
-impl PlainDifference {
+impl PlainDifference<'_> {
     /// Adds or subtracts a histogram. Returns whether custom bounds had to be reconciled.
     fn combine(&mut self, other: &FloatHistogram, combine: Combine) -> bool {
         match combine(&self.total, other) {
             Ok(combined) => {
-                self.total = combined.histogram;
+                self.total = Cow::Owned(combined.histogram);
                 combined.bounds_reconciled
             }
             Err(_) => {
