@@ -87,15 +87,22 @@ impl Layout {
     /// Evaluates a series with these timestamps. Returns the number of samples in all windows.
     pub(super) fn evaluate(&self, values: &[f64], counter: bool, out: &mut Column) -> u64 {
         self.present.iter().for_each(|present| out.present.clone_from(present));
-        let results = &mut out.values[..];
-        for &Step { k, first, last, covered, factor } in &self.steps {
-            let (first, result) = (values[first], values[last] - values[first]);
-            // A branch for a result of zero could not be predicted.
-            results[k] = if !counter | covered.is_far_from_zero(result, first) | (result == 0.0) {
-                result * factor
-            } else {
-                result * (covered.not_below_zero(result, first).factor() / self.per_second)
-            };
+        let (results, mut near_zero) = (&mut out.values[..], 0);
+        // A branch could not be predicted here. Without resets, only the first steps of a counter are near zero.
+        for (Step { k, first, last, covered, factor }, count) in self.steps.iter().zip(1..) {
+            let (first, result) = (values[*first], values[*last] - values[*first]);
+            results[*k] = result * factor;
+            near_zero = std::hint::select_unpredictable(
+                covered.is_far_from_zero(result, first) | (result == 0.0),
+                near_zero,
+                count,
+            );
+        }
+        for Step { k, first, last, covered, .. } in &self.steps[..if counter { near_zero } else { 0 }] {
+            let (first, result) = (values[*first], values[*last] - values[*first]);
+            if !covered.is_far_from_zero(result, first) && result != 0.0 {
+                results[*k] = result * (covered.not_below_zero(result, first).factor() / self.per_second);
+            }
         }
         self.seen
     }
