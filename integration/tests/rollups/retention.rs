@@ -121,10 +121,11 @@ async fn the_retention_tool_keeps_blocks_until_they_are_in_a_roll_up() {
     assert!(is_done, "a compactor can make the roll-ups of the copy: {said}");
     site.upload(&MESH, 0, TimeRange::new(START + 8 * HOUR, START + 16 * HOUR - 1));
     let flags = ["--retention.resolution-raw=30d", "--downsampling.disable", "--consistency-delay=0s", "--dry-run"];
-    for (more, marked) in [("--no-rollups.disable", 1), ("--rollups.disable", 2), ("--retention.rollups=30d", 2)] {
+    // The first windows of the next roll-up need the end of the first block.
+    for (more, marked) in [("--no-rollups.disable", 0), ("--rollups.disable", 2), ("--retention.rollups=30d", 2)] {
         let args = [&["bucket", "retention", more], &flags[..]].concat();
         let (is_done, said) = crate::moving::tools(&site.bucket, &args).await;
         assert!(is_done && said.contains(&format!("{marked} of 2 blocks would be marked")), "{more}: {said}");
-        assert_eq!(said.contains("is kept until it is in a roll-up"), marked == 1, "{more}: {said}");
+        assert_eq!(said.contains("is kept until it is in a roll-up"), marked == 0, "{more}: {said}");
     }
 }

@@ -122,7 +122,7 @@ impl Tool for Retention {
     }
 }
 
-/// Returns the blocks that still have to be rolled up. In a bucket without roll-ups, no compactor makes them.
+/// Returns the blocks that a missing roll-up needs, including the block before it. In a bucket without roll-ups, no compactor makes them.
 fn unrolled(rollups: &Fetched, view: &View, rules: &Rules) -> BTreeSet<BlockId> {
     let all = rollups::assess(rollups.blocks.values(), &view.fetched.blocks);
     let mut done: BTreeMap<&LabelMap, TimeSet> = BTreeMap::new();
@@ -130,11 +130,13 @@ fn unrolled(rollups: &Fetched, view: &View, rules: &Rules) -> BTreeSet<BlockId> 
         rollup.streams.keys().for_each(|stream| done.entry(stream).or_default().add(rollup.block.meta.range()));
     }
     let retention = rules.retention.of_rollups();
-    let is_unrolled = |meta: &BlockMeta| {
-        let done = done.get(labels(meta)).cloned().unwrap_or_default();
+    let (blocks, mut needed) = (view.fetched.blocks.values().map(|block| &*block.meta), BTreeMap::<_, TimeSet>::new());
+    for meta in blocks.clone().filter(|_| !all.is_empty()) {
+        let missing = done.get(labels(meta)).cloned().unwrap_or_default().outside(meta.range());
         let is_kept =
-            |range: TimeRange| !retention.is_expired(labels(meta), 0, range.maxt.saturating_add(1), view.time);
-        !all.is_empty() && done.outside(meta.range()).iter().any(is_kept)
-    };
-    view.fetched.blocks.values().filter(|block| is_unrolled(&block.meta)).map(|block| block.meta.ulid).collect()
+            |range: &TimeRange| !retention.is_expired(labels(meta), 0, range.maxt.saturating_add(1), view.time);
+        needed.entry(labels(meta)).or_default().extend(missing.iter().filter(is_kept).map(rollups::with_margin));
+    }
+    let is_needed = |meta: &&BlockMeta| needed.get(labels(meta)).is_some_and(|times| times.overlaps(meta.range()));
+    blocks.filter(is_needed).map(|meta| meta.ulid).collect()
 }
