@@ -10,19 +10,27 @@ use std::time::Duration;
 
 /// The open requests. Cheap to clone.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Deletions(Arc<ArcSwap<Vec<Request>>>);
+pub(crate) struct Deletions {
+    requests: Arc<ArcSwap<Vec<Request>>>,
+    /// The invalid requests that have been logged.
+    problems: Arc<ArcSwap<Vec<String>>>,
+}
 
 impl Deletions {
     pub(crate) fn all(&self) -> Vec<Deletion> {
-        self.0.load().iter().map(|request| request.deletion.clone()).collect()
+        self.requests.load().iter().map(|request| request.deletion.clone()).collect()
     }
 
     /// Reads the requests. After a failure, the known ones stay.
     pub(crate) async fn read(&self, bucket: &Bucket) {
-        match deletions::read(bucket, OPEN, &self.0.load_full()).await {
+        match deletions::read(bucket, OPEN, &self.requests.load_full()).await {
             Ok(Listed { requests, problems }) => {
-                problems.iter().for_each(|problem| tracing::warn!("{problem}"));
-                self.0.store(Arc::new(requests));
+                let known = self.problems.swap(Arc::new(problems.clone()));
+                problems
+                    .iter()
+                    .filter(|problem| !known.contains(problem))
+                    .for_each(|problem| tracing::warn!("{problem}"));
+                self.requests.store(Arc::new(requests));
             }
             Err(error) => tracing::warn!(%error, "cannot read the requests to delete series"),
         }

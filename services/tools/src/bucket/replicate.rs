@@ -152,6 +152,11 @@ impl App for Replicate {
     async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {
         let Self { servers, flags, from, to, metrics } = self;
         let once = flags.once || !flags.ids.is_empty();
+        if !once && !flags.blocks_only {
+            tracing::warn!(
+                "journals, roll-ups and deletions of series are not copied; 'farview tools bucket backup' copies them"
+            );
+        }
         let copy = async {
             loop {
                 let start = Instant::now();
