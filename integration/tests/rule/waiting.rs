@@ -121,3 +121,31 @@ async fn a_slow_group_skips_times_and_reaches_the_present() {
         arrival(&inbox, "Cheap", since, |alert| alert.starts_at > since).await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_keeps_its_start_if_the_ruler_stops_during_its_first_evaluation() {
+    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    // This query service does not have the results of the ruler, like one that has not noticed its restart yet.
+    let answer = async |Form(form): Form<HashMap<String, String>>| {
+        if form["query"] == "endless" {
+            std::future::pending::<()>().await;
+        }
+        let time = form.get("time").map(|text| text.parse::<f64>().unwrap());
+        let sample = time.filter(|_| form["query"] == "firing").map(|time| json!({"metric": {}, "value": [time, "1"]}));
+        let kind = if time.is_some() { "vector" } else { "matrix" };
+        Json(json!({"status": "success", "data": {"resultType": kind, "result": Vec::from_iter(sample)}}))
+    };
+    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
+    let rules = "groups: [{name: a, rules: [{alert: Firing, expr: firing}, {record: copy, expr: endless}]}]";
+    let mut args = rule_arguments(dir.path(), rules, &inbox);
+    args.push(format!("--query={}", listener.local_addr().unwrap()));
+    args.push(format!("--data-dir={}", dir.path().display()));
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
+    let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let first = arrival(&inbox, "Firing", 0, Received::is_firing).await;
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    let since = now();
+    ruler.restart().unwrap();
+    assert_eq!(arrival(&inbox, "Firing", since, Received::is_firing).await.starts_at, first.starts_at);
+}

@@ -51,11 +51,13 @@ pub(crate) struct GroupRun {
     starved: u32,
     /// Number of times that are filled at once. It shrinks if they do not fit between two evaluations.
     steps: i64,
+    /// Whether an evaluation has begun since the progress was written.
+    is_iterating: bool,
 }
 
 impl GroupRun {
     pub(crate) fn new(scope: Scope, rules: Vec<RuleRun>) -> Self {
-        Self { scope, rules, overruns: 0, is_hurried: false, starved: 0, steps: MAX_STEPS }
+        Self { scope, rules, overruns: 0, is_hurried: false, starved: 0, steps: MAX_STEPS, is_iterating: false }
     }
 
     /// Evaluates the group at each of its times. Does not return.
@@ -66,7 +68,9 @@ impl GroupRun {
         loop {
             let t = schedule.latest(now());
             if self.rules.iter().any(|rule| rule.is_due(t)) {
+                self.is_iterating = true;
                 self.iterate(t).await;
+                self.is_iterating = false;
             }
             if self.rules.iter().any(RuleRun::has_work) {
                 let spare = duration((schedule.next(t) - now()).min(schedule.interval));
@@ -81,6 +85,13 @@ impl GroupRun {
             while (t..schedule.next(t)).contains(&now()) {
                 sleep(duration((schedule.next(t) - now()).clamp(1, 10_000))).await;
             }
+        }
+    }
+
+    /// Records the progress of an evaluation that was interrupted. Its alerts may have been sent, and the next process must find them.
+    pub(crate) fn shut_down(&mut self) {
+        if self.is_iterating {
+            self.write_progress();
         }
     }
 

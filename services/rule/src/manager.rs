@@ -119,7 +119,7 @@ impl Manager {
                 }
             }
         }
-        self.stop_groups().await?;
+        self.end_tasks().await?.iter_mut().for_each(GroupRun::shut_down);
         let drained = async { tokio::join!(self.shared.output.drain(), self.shared.notifier.drain()) };
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tracing::warn!("some results or alerts were not sent before the shutdown");
@@ -207,14 +207,18 @@ impl Manager {
         self.shared.metrics.incomplete_rules.set(incomplete);
     }
 
-    async fn stop_groups(&mut self) -> anyhow::Result<()> {
+    async fn end_tasks(&mut self) -> anyhow::Result<Vec<GroupRun>> {
         std::mem::take(&mut self.stop_tasks).cancel();
         let mut ended = Vec::new();
         while let Some(group) = self.tasks.join_next().await {
             ended.push(group?);
         }
         ended.sort_by_key(|group| group.scope.number);
-        for GroupRun { scope, rules, .. } in ended {
+        Ok(ended)
+    }
+
+    async fn stop_groups(&mut self) -> anyhow::Result<()> {
+        for GroupRun { scope, rules, .. } in self.end_tasks().await? {
             let group = &scope.board.book.groups[scope.number];
             for run in rules {
                 let next = group.schedule.next(run.cursor().unwrap_or_else(now));
