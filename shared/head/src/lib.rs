@@ -23,7 +23,7 @@ mod wire;
 
 pub use head::Head;
 pub use run::{chunks, count_samples};
-pub use selection::{Selection, SeriesRef};
+pub use selection::{Points, Selection, SeriesRef};
 pub use statistics::statistics;
 pub use stream::{Added, Stream, Usage};
 pub use wire::RecordError;

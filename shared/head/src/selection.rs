@@ -1,8 +1,11 @@
 //! Series that were found in a stream. They can be read while the stream changes.
 
+use crate::RecordError;
 use crate::pairs::Pairs;
 use crate::record::SeriesId;
+use crate::run::chunks;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
+use farview_series::AggrChunk;
 use std::sync::Arc;
 
 #[derive(Debug)]
@@ -11,6 +14,29 @@ pub(crate) struct Selected {
     pub(crate) labels: Arc<[u8]>,
     pub(crate) range: TimeRange,
     pub(crate) has_ended: bool,
+    pub(crate) points: Option<Arc<Points>>,
+}
+
+/// A copy of the points of a series for a time range.
+#[derive(Debug)]
+pub struct Points {
+    /// Sorted by time. They do not overlap.
+    pub(crate) groups: Vec<Vec<u8>>,
+    pub(crate) range: TimeRange,
+}
+
+impl Points {
+    /// Returns the chunks that overlap the time range.
+    ///
+    /// # Errors
+    /// [`RecordError`] if the points are malformed.
+    pub fn chunks(&self) -> Result<Vec<AggrChunk>, RecordError> {
+        let mut all = Vec::new();
+        for points in &self.groups {
+            all.extend(chunks(points, self.range)?);
+        }
+        Ok(all)
+    }
 }
 
 /// Some series of a stream. Their labels become texts only when they are read.
@@ -60,6 +86,11 @@ impl<'a> SeriesRef<'a> {
     /// Returns whether its last sample is a stale marker.
     pub fn has_ended(self) -> bool {
         self.series.has_ended
+    }
+
+    /// Returns its points at the time of the selection, if they were copied.
+    pub fn points(self) -> Option<Arc<Points>> {
+        self.series.points.clone()
     }
 
     /// Returns the names and values of its labels, without the external ones.

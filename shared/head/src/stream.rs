@@ -5,8 +5,8 @@ use crate::changes::Changes;
 use crate::index::Index;
 use crate::pairs::numbers;
 use crate::record::{self, Kind, Record, RecordWriter, SeriesId};
-use crate::run::{Run, chunks};
-use crate::selection::{Selected, Selection};
+use crate::run::Run;
+use crate::selection::{Points, Selected, Selection};
 use crate::wire::put_unsigned;
 use farview_model::metadata::{Exemplar, MetricMetadata};
 use farview_model::{Labels, Matcher, Slots, TimeRange};
@@ -52,7 +52,26 @@ impl Series {
     fn selected(&self) -> Selected {
         let range = self.runs.iter().fold(TimeRange::EMPTY, |range, run| range.union(run.range));
         let has_ended = self.runs.iter().all(|run| run.has_ended || run.range.maxt < range.maxt);
-        Selected { id: self.id, labels: Arc::clone(&self.labels), range, has_ended }
+        Selected { id: self.id, labels: Arc::clone(&self.labels), range, has_ended, points: None }
+    }
+
+    fn runs_in(&self, range: TimeRange) -> impl Iterator<Item = &Run> {
+        self.runs.iter().filter(move |run| run.range.overlaps(range))
+    }
+
+    fn points(&self, range: TimeRange) -> Points {
+        let mut runs: Vec<&Run> = self.runs_in(range).collect();
+        runs.sort_by_key(|run| run.range.mint);
+        // Only runs that overlap are merged, so that the chunks of the others need not be encoded again.
+        let (mut groups, mut end): (Vec<Vec<u8>>, _) = (Vec::new(), i64::MIN);
+        for run in runs {
+            match groups.last_mut() {
+                Some(last) if run.range.mint <= end => last.extend_from_slice(&run.points),
+                _ => groups.push(run.points.clone()),
+            }
+            end = end.max(run.range.maxt);
+        }
+        Points { groups, range }
     }
 
     /// Returns the memory of its runs, in bytes.
@@ -277,17 +296,33 @@ impl Stream {
 
     /// Returns the matching series that may have samples in `range`, in no particular order. The matchers do not apply to external labels.
     pub fn select(&self, matchers: &[Matcher], range: TimeRange, slots: Slots) -> Selection {
+        self.select_with_points(matchers, range, slots, &mut 0)
+    }
+
+    /// Like [`Self::select`], but also copies the points of all series if they fit into `budget` bytes, which it reduces.
+    ///
+    /// A write can end one series and begin another one. A query that reads the samples after such a write has neither of them.
+    pub fn select_with_points(
+        &self,
+        matchers: &[Matcher],
+        range: TimeRange,
+        slots: Slots,
+        budget: &mut usize,
+    ) -> Selection {
         let content = self.content.read();
-        let present = |series: &Series| {
-            let is_present = slots.contains(series.slot) && series.runs.iter().any(|run| run.range.overlaps(range));
-            is_present.then(|| series.selected())
-        };
-        let series = match content.index.candidates(matchers) {
+        let is_present = |series: &&Series| slots.contains(series.slot) && series.runs_in(range).next().is_some();
+        let present: Vec<&Series> = match content.index.candidates(matchers) {
             Some(numbers) => {
-                numbers.into_iter().filter_map(|number| present(&content.series[number as usize])).collect()
+                numbers.into_iter().map(|number| &content.series[number as usize]).filter(is_present).collect()
             }
-            None => content.series.iter().filter_map(present).collect(),
+            None => content.series.iter().filter(is_present).collect(),
         };
+        let take = |left: usize, run: &Run| left.checked_sub(size_of::<Run>() + run.points.len());
+        let left = present.iter().flat_map(|series| series.runs_in(range)).try_fold(*budget, take);
+        *budget = left.unwrap_or(*budget);
+        let selected =
+            |series: &Series| Selected { points: left.map(|_| Arc::new(series.points(range))), ..series.selected() };
+        let series = present.into_iter().map(selected).collect();
         let mut found = Selection { pairs: content.index.pairs.clone(), series };
         // Regular expressions can be slow, and must not delay new samples.
         drop(content);
@@ -333,24 +368,9 @@ impl Stream {
     /// [`RecordError`] if its points are malformed.
     pub fn chunks(&self, series: &SeriesId, range: TimeRange) -> Result<Vec<AggrChunk>, RecordError> {
         let content = self.content.read();
-        let runs = content.find(series).map_or(&[][..], |number| &content.series[number].runs);
-        let mut runs: Vec<&Run> = runs.iter().filter(|run| run.range.overlaps(range)).collect();
-        runs.sort_by_key(|run| run.range.mint);
-        // Only runs that overlap are merged, so that the chunks of the others need not be encoded again.
-        let (mut groups, mut end): (Vec<Vec<u8>>, _) = (Vec::new(), i64::MIN);
-        for run in runs {
-            match groups.last_mut() {
-                Some(last) if run.range.mint <= end => last.extend_from_slice(&run.points),
-                _ => groups.push(run.points.clone()),
-            }
-            end = end.max(run.range.maxt);
-        }
+        let points = content.find(series).map(|number| content.series[number].points(range));
         drop(content);
-        let mut all = Vec::new();
-        for points in groups {
-            all.extend(chunks(&points, range)?);
-        }
-        Ok(all)
+        points.map_or(Ok(Vec::new()), |points| points.chunks())
     }
 
     /// Returns the exemplars in `range` with the labels of their series, sorted by time.

@@ -205,3 +205,19 @@ fn other_values_at_the_same_time_are_counted_and_repetitions_are_not() {
     let data: Vec<u8> = (0..40).flat_map(|n| record(0, n / 2, f64::from(n == 5 || n == 20), false)).collect();
     assert_eq!(Head::new(0).add(1, &data, Slots::ALL).unwrap().conflicts, 2);
 }
+
+#[test]
+fn a_selection_with_points_has_no_part_of_a_later_write() {
+    let head = Head::new(0);
+    head.add(1, &record(0, 10, 1.0, false), Slots::ALL).unwrap();
+    let (stream, mut budget) = (head.stream(&tenant()).unwrap(), 1_000);
+    let copied = stream.select_with_points(&[], TimeRange::ALL, Slots::ALL, &mut budget);
+    assert!(budget < 1_000);
+    let too_large = stream.select_with_points(&[], TimeRange::ALL, Slots::ALL, &mut 1);
+    assert!(too_large.iter().next().unwrap().points().is_none());
+
+    let replacement = [record(0, 20, f64::from_bits(STALE_NAN_BITS), false), record(1, 20, 1.0, false)];
+    head.add(1, &replacement.concat(), Slots::ALL).unwrap();
+    let chunks = copied.iter().flat_map(|series| series.points().unwrap().chunks().unwrap());
+    assert_eq!(Vec::from_iter(chunks.map(|chunk| chunk.maxt)), [10]);
+}

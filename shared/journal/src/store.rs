@@ -6,7 +6,7 @@ use crate::timing::{MAX_LAG, elapsed};
 use crate::{Cut, Journal, JournalError, compute, window_of};
 use async_trait::async_trait;
 use farview_head::record::SeriesId;
-use farview_head::{Selection, SeriesRef, Stream};
+use farview_head::{Points, Selection, SeriesRef, Stream};
 use farview_model::TimeSet;
 use farview_model::rollup::{COLUMN_LABEL, MARGIN, Marker, Role};
 use farview_model::time::rfc3339_seconds;
@@ -29,6 +29,8 @@ const SENDER_DELAY: Duration = Duration::from_mins(5);
 /// Maximum number of requests that search for series at a time. The remaining threads are free for new samples.
 const CONCURRENT_SEARCHES: usize = 4;
 const SERIES_PER_FRAME: usize = 512;
+/// Maximum size of the points that a request copies during its search, in bytes. Larger answers can have parts of later writes.
+const MAX_COPIED_BYTES: usize = 1 << 20;
 
 /// The StoreAPI of a member.
 pub struct JournalStore {
@@ -55,6 +57,7 @@ struct Found {
     replica: Labels,
     stream: Arc<Stream>,
     series: SeriesId,
+    points: Option<Arc<Points>>,
 }
 
 fn unavailable(text: String) -> StoreError {
@@ -176,7 +179,7 @@ impl JournalStore {
         let mut all = Vec::new();
         for matchers in selectors {
             let streams = |found: Vec<(Arc<Stream>, _)>| Vec::from_iter(found.into_iter().map(|(stream, _)| stream));
-            all.extend(self.search((matchers.clone(), range, slots), streams).await);
+            all.extend(self.search((matchers.clone(), range, slots), 0, streams).await);
         }
         all.sort_by(|a, b| a.external().cmp(b.external()));
         all.dedup_by(|a, b| Arc::ptr_eq(a, b));
@@ -227,16 +230,17 @@ impl JournalStore {
         };
         let marker = ChunkSeries::marker(
             &Marker::new(Role::Pending, Labels::empty()),
-            &self.search((matchers, range, slots), times).await,
+            &self.search((matchers, range, slots), 0, times).await,
         );
         let frame = (!marker.chunks.is_empty()).then(|| Ok(Frame::Series(vec![marker])));
         Ok(Box::pin(futures::stream::iter(frame)))
     }
 
-    /// Passes the matching series of each stream to `collect`, in another thread.
+    /// Passes the matching series of each stream to `collect`, in another thread. Copies their points up to `budget` bytes.
     async fn search<T: Send + 'static>(
         &self,
         (matchers, range, slots): (Vec<Matcher>, TimeRange, Slots),
+        mut budget: usize,
         collect: impl FnOnce(Vec<(Arc<Stream>, Selection)>) -> T + Send + 'static,
     ) -> T {
         let turn = Arc::clone(&self.searches).acquire_owned().await;
@@ -244,8 +248,8 @@ impl JournalStore {
         let search = move || {
             let _turn = turn;
             let select = |stream: Arc<Stream>| {
-                let series =
-                    stream.select(&ExternalLabels::new(stream.external().clone()).strip(&matchers)?, range, slots);
+                let own = ExternalLabels::new(stream.external().clone()).strip(&matchers)?;
+                let series = stream.select_with_points(&own, range, slots, &mut budget);
                 (!series.is_empty()).then_some((stream, series))
             };
             collect(streams.into_iter().filter_map(select).collect())
@@ -264,7 +268,7 @@ impl JournalStore {
                 PartialResponse::Warn => warnings.add(text),
             }
         }
-        let values = self.search((matchers, range, slots), move |streams| {
+        let values = self.search((matchers, range, slots), 0, move |streams| {
             let is_kept = |name: &str| !replica_labels.iter().any(|replica| replica == name);
             let mut found = BTreeSet::new();
             for (stream, series) in &streams {
@@ -311,7 +315,8 @@ impl Store for JournalStore {
             }
         }
         let (selection, copy) = ((request.matchers.clone(), request.range, scope.slots), request.clone());
-        let found = self.search(selection, move |streams| in_order(streams, &copy)).await;
+        let budget = if request.skip_chunks { 0 } else { MAX_COPIED_BYTES };
+        let found = self.search(selection, budget, move |streams| in_order(streams, &copy)).await;
         let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
         tokio::spawn(async move {
             if let Err(Stop::Failed(error)) = send(&journal, &request, (scope, infos), found, &mut answer).await {
@@ -344,6 +349,7 @@ fn in_order(streams: Vec<(Arc<Stream>, Selection)>, request: &SelectRequest) -> 
                     replica: all.only(is_replica),
                     stream: Arc::clone(&stream),
                     series: series.id(),
+                    points: series.points(),
                 });
             }
         }
@@ -394,7 +400,11 @@ fn join(group: &[Found], request: &SelectRequest) -> Result<ChunkSeries, Journal
     let mut chunks = Vec::new();
     for one in group.iter().filter(|_| !request.skip_chunks) {
         let source = Arc::new(Source { replica: one.replica.clone(), resolution: 0, endpoint: String::new() });
-        for mut chunk in one.stream.chunks(&one.series, request.range)? {
+        let own = match &one.points {
+            Some(points) => points.chunks(),
+            None => one.stream.chunks(&one.series, request.range),
+        };
+        for mut chunk in own? {
             chunk.source = Some(Arc::clone(&source));
             chunks.push(chunk);
         }
