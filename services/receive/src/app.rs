@@ -64,6 +64,7 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
         start_timestamps: flags.start_timestamps,
         hash: !flags.hash_func.is_empty(),
         max_exemplars,
+        reads_labels: false,
         timing,
     })
 }

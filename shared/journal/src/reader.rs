@@ -192,7 +192,7 @@ impl LogReader<'_> {
     }
 
     async fn ask_writer(&mut self) -> Result<()> {
-        let (next, unknown) = self.follow(Form::Short).await?;
+        let (next, unknown) = self.follow(if self.journal.reads_labels { Form::Full } else { Form::Short }).await?;
         if !unknown.is_empty() && !self.follow(Form::Named(unknown)).await?.1.is_empty() {
             return Err(JournalError::Unavailable("the writer has not sent the labels of a series".to_owned()));
         }

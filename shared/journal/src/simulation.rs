@@ -73,6 +73,7 @@ fn start(world: &Arc<World>, member: usize, slots: Slots) -> Process {
         };
         let journal = Arc::new(Journal::new(Parts {
             name: member.to_string(),
+            reads_labels: false,
             catalog,
             peers: access.clone(),
             blocks: access.clone(),

@@ -69,6 +69,8 @@ pub struct JournalSettings {
     pub hash: bool,
     /// Maximum number of exemplars of each stream.
     pub max_exemplars: usize,
+    /// See [`Parts::reads_labels`].
+    pub reads_labels: bool,
     /// The intervals and delays.
     pub timing: Timing,
 }
@@ -159,9 +161,9 @@ pub async fn join(
     let name = shards.info().member;
     tracing::info!(name, journal = id, "joining the journal");
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: id });
-    let (head, timing) = (Head::new(settings.max_exemplars), settings.timing);
-    let journal =
-        Arc::new(Journal::new(Parts { name, catalog, peers, blocks: Arc::new(blocks), head, timing, metrics }));
+    let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));
+    let (reads_labels, timing) = (settings.reads_labels, settings.timing);
+    let journal = Arc::new(Journal::new(Parts { name, catalog, peers, blocks, head, reads_labels, timing, metrics }));
 
     let ready = process.readiness.latch("loading the recent series");
     process.tasks.spawn("members", move |stop| async move {
