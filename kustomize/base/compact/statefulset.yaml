@@ -59,7 +59,7 @@ spec:
               valueFrom: {fieldRef: {fieldPath: metadata.namespace}}
             - name: POD_NAME
               valueFrom: {fieldRef: {fieldPath: metadata.name}}
-            # The allocator returns unused memory to the system immediately, and not only during the next request.
+            # The allocator returns unused memory to the system immediately, and not only after a few seconds.
             - name: MIMALLOC_PURGE_DELAY
               value: "0"
           envFrom:

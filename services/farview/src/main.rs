@@ -13,13 +13,13 @@ mod services;
 use std::ffi::OsString;
 use std::process::ExitCode;
 
+use farview_allocator::Allocator;
 use farview_telemetry::BuildInfo;
 
 use commands::Invocation;
 
-/// Large responses are built from many small allocations. The system's allocator returns their memory too late.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+static ALLOCATOR: Allocator = Allocator;
 
 /// Information about this build.
 const BUILD: BuildInfo = BuildInfo {
@@ -31,9 +31,7 @@ const BUILD: BuildInfo = BuildInfo {
 };
 
 fn main() -> ExitCode {
-    // The allocator would get huge pages, of which a service uses only small parts. That would double its memory.
-    #[cfg(target_os = "linux")]
-    let _ = nix::sys::prctl::set_thp_disable(true);
+    farview_allocator::limit_resident_memory();
     let argv: Vec<OsString> = std::env::args_os().skip(1).collect();
     match commands::parse_command_line(&argv) {
         Invocation::Service { service, argv } => (service.run)(argv),

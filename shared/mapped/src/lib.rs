@@ -1,7 +1,7 @@
 //! Files that are only replaced as a whole: atomic replacement, and memory mapping. The kernel reads the pages of a mapped file on access, and
 //! reclaims them when memory is short.
 //!
-//! This is the only crate with `unsafe` code. A mapped file must not be truncated: the next access after its end would terminate the
+//! Mapping needs `unsafe` code. A mapped file must not be truncated: the next access after its end would terminate the
 //! process with SIGBUS. Map only files that are never modified, only replaced as a whole. Removed files remain readable until they are
 //! unmapped.
 
