@@ -17,8 +17,8 @@ use farview_model::rollup::{DETAILS_LABEL, is_internal};
 use farview_model::{Labels, METRIC_NAME, TimeRange};
 use farview_objstore::Bucket;
 use farview_tsdb::index::SymbolTable;
+use hashbrown::HashMap;
 use runs::Runs;
-use std::collections::HashMap;
 use std::sync::Arc;
 use totals::{Scratchpad, Totals};
 

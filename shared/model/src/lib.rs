@@ -45,7 +45,7 @@ pub use labels::{Labels, LabelsBuilder, LabelsPacker};
 pub use matcher::{MatchOp, Matcher, MatcherError};
 pub use relabel::{RelabelAction, RelabelConfig, RelabelError, only_choose, relabel};
 pub use resolution::{Aggregate, Resolution};
-pub use sample::{STALE_NAN_BITS, Samples, Series, is_stale_nan};
+pub use sample::{STALE_NAN_BITS, Samples, Series, Spare, is_stale_nan};
 pub use shard::ShardInfo;
 pub use slots::{Slots, SlotsError};
 pub use sum::{Mean, Sum, almost_equal};

@@ -45,6 +45,30 @@ pub struct Samples {
     /// The windows of downsampled data in the time that was read, sorted by time. The last one can end after that time, and then has
     /// no sample. Samples without a window are raw.
     pub windows: Vec<Window>,
+    /// See [`Samples::spare_histogram`].
+    pub spare: Spare,
+}
+
+/// Histograms that were removed from [`Samples`]. They are not copied or compared.
+#[derive(Default)]
+pub struct Spare(Vec<Arc<FloatHistogram>>);
+
+impl Clone for Spare {
+    fn clone(&self) -> Self {
+        Self::default()
+    }
+}
+
+impl PartialEq for Spare {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl std::fmt::Debug for Spare {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("..")
+    }
 }
 
 impl Samples {
@@ -54,9 +78,19 @@ impl Samples {
         self.values.clear();
         self.start_timestamps.clear();
         self.histogram_timestamps.clear();
-        self.histograms.clear();
+        if !self.histograms.is_empty() {
+            // In reverse, a series gets the histograms in the order of their memory.
+            self.spare.0.truncate(self.histograms.capacity() - self.histograms.len());
+            self.spare.0.extend(self.histograms.drain(..).rev());
+        }
         self.histogram_start_timestamps.clear();
         self.windows.clear();
+    }
+
+    /// Returns a histogram with any content, which a decoder can overwrite. A new one needs three allocations, which take longer than decoding it.
+    #[inline]
+    pub fn spare_histogram(&mut self) -> Arc<FloatHistogram> {
+        self.spare.0.pop().unwrap_or_default()
     }
 
     /// Returns the number of floats and histograms together.

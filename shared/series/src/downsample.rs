@@ -247,6 +247,10 @@ fn read<'a>(chunks: impl Iterator<Item = Option<&'a Chunk>>) -> Result<Samples, 
     for chunk in chunks.flatten() {
         part.clear();
         chunk.decode(TimeRange::ALL, &mut part)?;
+        if are_finite(&part.values) && out.timestamps.last() <= part.timestamps.first() && part.timestamps.is_sorted() {
+            out.timestamps.append(&mut part.timestamps);
+            out.values.append(&mut part.values);
+        }
         for (t, value) in part.timestamps.iter().zip(&part.values) {
             if out.timestamps.last().is_none_or(|last| t >= last) && !is_stale_nan(*value) {
                 out.push(*t, *value);

@@ -69,7 +69,7 @@ pub(crate) trait Counts: Sized {
     /// Reads the next histogram. There are no buckets after a stale sum.
     fn advance(&mut self, bits: &mut BitReader<'_>) -> Result<(), EndOfData>;
     fn sum(&self) -> f64;
-    /// Writes counts, sum and buckets to `out`.
+    /// Replaces counts, sum and buckets of `out`.
     fn fill(&self, out: &mut FloatHistogram);
 }
 
@@ -128,28 +128,28 @@ fn walk<C: Counts>(
                 (false, 0) => CounterResetHint::Unknown,
                 (false, _) => CounterResetHint::NotReset,
             };
-            out.push_histogram_with_start(t, Arc::new(histogram(&layout, &counts, hint)), start);
+            let mut histogram = out.spare_histogram();
+            overwrite(Arc::make_mut(&mut histogram), &layout, &counts, hint);
+            out.push_histogram_with_start(t, histogram, start);
         }
     }
     Ok(())
 }
 
-fn histogram<C: Counts>(layout: &Layout, counts: &C, hint: CounterResetHint) -> FloatHistogram {
+fn overwrite<C: Counts>(out: &mut FloatHistogram, layout: &Layout, counts: &C, hint: CounterResetHint) {
     if is_stale_nan(counts.sum()) {
-        return FloatHistogram { sum: counts.sum(), ..FloatHistogram::default() };
+        *out = FloatHistogram { sum: counts.sum(), ..FloatHistogram::default() };
+        return;
     }
-    let mut histogram = FloatHistogram {
-        counter_reset_hint: hint,
-        schema: layout.schema,
-        zero_threshold: layout.zero_threshold,
-        positive_spans: layout.positive.clone(),
-        negative_spans: layout.negative.clone(),
-        custom_values: layout.custom.clone(),
-        ..FloatHistogram::default()
-    };
-    counts.fill(&mut histogram);
+    (out.counter_reset_hint, out.schema, out.zero_threshold) = (hint, layout.schema, layout.zero_threshold);
+    out.positive_spans.clone_from(&layout.positive);
+    out.negative_spans.clone_from(&layout.negative);
+    out.custom_values.clone_from(&layout.custom);
+    counts.fill(out);
     // Schemas with finer buckets are reserved for the future. Prometheus reduces them to the finest schema that it supports.
-    if is_finer_than_known(layout.schema) { histogram.reduced_to(MAX_EXPONENTIAL_SCHEMA) } else { histogram }
+    if is_finer_than_known(layout.schema) {
+        *out = out.reduced_to(MAX_EXPONENTIAL_SCHEMA);
+    }
 }
 
 /// Rejects a chunk that would need much more memory than it has bytes. Every bucket takes at least a bit in every histogram, but spans

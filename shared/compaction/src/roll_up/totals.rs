@@ -136,21 +136,32 @@ impl Totals {
             self.add_float(Column::Count, end, 1.0);
         };
         Points::histograms(samples).at_ends(&samples.timestamps, histogram, |value| value.is_stale());
+        if is_raw {
+            self.add_extremes(&samples.timestamps, &samples.values);
+            return Ok(());
+        }
         for (column, func) in [(Column::Min, "min_over_time"), (Column::Max, "max_over_time")] {
-            if !is_raw {
-                read(func, samples)?;
-            }
-            // Most samples are in the window of the sample before them.
-            let mut open: Option<(i64, f64)> = None;
-            Points::floats(samples).within(|end, value| match &mut open {
-                Some((last, extreme)) if *last == end => *extreme = combine(column, *extreme, *value),
-                _ => {
-                    open.replace((end, *value)).into_iter().for_each(|(end, value)| self.add_float(column, end, value))
-                }
-            });
-            open.into_iter().for_each(|(end, value)| self.add_float(column, end, value));
+            read(func, samples)?;
+            Points::floats(samples).within(|end, value| self.add_float(column, end, *value));
         }
         Ok(())
+    }
+
+    /// Adds the minimum and the maximum of raw samples in each window.
+    fn add_extremes(&mut self, mut times: &[i64], mut values: &[f64]) {
+        while let Some(end) = times.first().copied().map(window_of) {
+            let count = times.iter().take_while(|t| **t <= end).count();
+            let (mut min, mut max) = (f64::INFINITY, f64::NEG_INFINITY);
+            for value in values[..count].iter().copied() {
+                (min, max) = (if value < min { value } else { min }, if value > max { value } else { max });
+            }
+            // Otherwise all values are NaN.
+            if min <= max {
+                self.add_float(Column::Min, end, min);
+                self.add_float(Column::Max, end, max);
+            }
+            (times, values) = (&times[count..], &values[count..]);
+        }
     }
 
     /// Adds samples that [`Totals::take`] has returned.

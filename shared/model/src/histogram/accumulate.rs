@@ -6,7 +6,7 @@
 use super::bounds::upper_bound;
 use super::custom;
 use super::error::HistogramError;
-use super::sparse::{Count, Sparse, to_spans};
+use super::sparse::{Count, Sparse, subtract};
 use super::{CounterResetHint, FloatHistogram};
 use crate::sum::Sum;
 use std::sync::Arc;
@@ -151,6 +151,10 @@ impl<C: Count> Accumulator<C> {
         self.zero.add(signed(other_zero));
         self.reduce_to(other.schema);
         let (threshold, schema, steps) = (self.zero_threshold, other.schema, other.schema.saturating_sub(self.schema));
+        if steps == 0 && other.begins_after(threshold) {
+            self.positive.add_spans(&other.positive_spans, &other.positive_buckets, signed);
+            return self.negative.add_spans(&other.negative_spans, &other.negative_buckets, signed);
+        }
         // Buckets within the zero bucket are already part of its count.
         let in_zero = move |bucket: &(i32, f64)| upper_bound(bucket.0, schema, &[]) <= threshold;
         let place = move |(index, count)| (coarser(index, steps), signed(count));
@@ -309,21 +313,16 @@ impl FloatHistogram {
 
     /// Like [`FloatHistogram::minus`], for exponential histograms with the same spans, as in one chunk.
     fn minus_with_same_buckets(&self, other: &Self) -> Option<Combined> {
-        let sides = [self.positive_indexed(), self.negative_indexed()];
-        let is_in_zero = |(index, _)| upper_bound(index, self.schema, &[]) <= self.zero_threshold;
         let layout = |of: &Self| (of.schema, of.zero_threshold, of.positive_buckets.len(), of.negative_buckets.len());
         if self.uses_custom_buckets()
             || layout(self) != layout(other)
             || (&self.positive_spans, &self.negative_spans) != (&other.positive_spans, &other.negative_spans)
-            || sides.iter().any(|side| side.clone().next().is_some_and(is_in_zero))
+            || !self.begins_after(self.zero_threshold)
         {
             return None;
         }
-        let [positive, negative] =
-            [(0, &other.positive_buckets), (1, &other.negative_buckets)].map(|(side, others)| {
-                let differences = sides[side].clone().zip(others).map(|((index, count), other)| (index, count - other));
-                to_spans(differences.filter(|(_, count)| *count != 0.0))
-            });
+        let positive = subtract(&self.positive_spans, &self.positive_buckets, &other.positive_buckets);
+        let negative = subtract(&self.negative_spans, &self.negative_buckets, &other.negative_buckets);
         let mut conflicts = Conflicts::default();
         [self, other].into_iter().for_each(|histogram| conflicts.note(histogram.counter_reset_hint));
         let histogram = Self {
@@ -343,6 +342,12 @@ impl FloatHistogram {
             conflicting_resets: conflicts.reset && conflicts.not_reset,
             bounds_reconciled: false,
         })
+    }
+
+    /// Returns whether the exponential spans begin outside of a zero bucket with this threshold.
+    pub(super) fn begins_after(&self, threshold: f64) -> bool {
+        let first = [self.positive_spans.first(), self.negative_spans.first()];
+        first.into_iter().flatten().all(|span| upper_bound(span.offset, self.schema, &[]) > threshold)
     }
 
     fn combined(

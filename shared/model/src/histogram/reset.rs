@@ -30,6 +30,14 @@ impl FloatHistogram {
         if threshold != self.zero_threshold || self.zero_count < previous_zero {
             return true;
         }
+        // Both have the same zero bucket and the same resolution, as the chunks of a series usually do.
+        if (self.schema, threshold) == (previous.schema, previous.zero_threshold)
+            && self.begins_after(threshold)
+            && previous.begins_after(threshold)
+        {
+            return has_decrease(self.positive_indexed(), previous.positive_indexed())
+                || has_decrease(self.negative_indexed(), previous.negative_indexed());
+        }
         let mut before = PlainSum::new(previous);
         before.drop_within(threshold);
         before.reduce_to(self.schema);

@@ -133,6 +133,24 @@ impl<C: Count> Sparse<C> {
         }
     }
 
+    /// Like [`Sparse::add`], for the spans and counts of a histogram. `signed` is applied to each count.
+    pub(super) fn add_spans(&mut self, spans: &[Span], mut counts: &[f64], signed: impl Fn(f64) -> f64 + Copy) {
+        let (mut first, mut at) = (0i32, 0);
+        for span in spans {
+            first = first.wrapping_add(span.offset);
+            let own;
+            (own, counts) = counts.split_at(counts.len().min(span.length as usize));
+            let last = first.wrapping_add(own.len() as i32).wrapping_sub(1);
+            at += self.index[at..].iter().take_while(|have| **have < first).count();
+            if self.index.get(at..at + own.len()).is_some_and(|have| have.last().is_none_or(|have| *have == last)) {
+                self.count[at..].iter_mut().zip(own).for_each(|(sum, count)| sum.add(signed(*count)));
+            } else {
+                self.merge(at, own.iter().zip(0..).map(|(count, i)| (first.wrapping_add(i), signed(*count))));
+            }
+            first = last.wrapping_add(1);
+        }
+    }
+
     /// Merges buckets into this list, starting at position `at`.
     fn merge(&mut self, at: usize, other: impl Iterator<Item = (i32, f64)>) {
         let tail = Self { index: self.index.split_off(at), count: self.count.split_off(at) };
@@ -161,6 +179,35 @@ impl<C: Count> Sparse<C> {
     pub(super) fn to_spans(&self) -> (Vec<Span>, Vec<f64>) {
         to_spans(self.iter().map(|(index, count)| (index, count.value())).filter(|(_, count)| *count != 0.0))
     }
+}
+
+/// Subtracts counts with the same spans, and leaves out the empty buckets.
+pub(super) fn subtract(spans: &[Span], own: &[f64], other: &[f64]) -> (Vec<Span>, Vec<f64>) {
+    if own.is_empty() {
+        return Default::default();
+    }
+    let mut counts: Vec<f64> = own.iter().zip(other).map(|(own, other)| own - other).collect();
+    let mut out = Vec::with_capacity(spans.len() + 4);
+    // `gap` is the distance from the end of the last span in `out`.
+    let (mut read, mut written, mut gap) = (0, 0, 0i32);
+    for span in spans {
+        gap = gap.wrapping_add(span.offset);
+        let end = counts.len().min(read + span.length as usize);
+        while read < end {
+            let filled = counts[read..end].iter().take_while(|count| **count != 0.0).count();
+            match out.last_mut() {
+                _ if filled == 0 => (read, gap) = (read + 1, gap.wrapping_add(1)),
+                Some(Span { length, .. }) if gap == 0 => *length += filled as u32,
+                _ => out.push(Span { offset: std::mem::take(&mut gap), length: filled as u32 }),
+            }
+            for _ in 0..filled {
+                counts[written] = counts[read];
+                (read, written) = (read + 1, written + 1);
+            }
+        }
+    }
+    counts.truncate(written);
+    (out, counts)
 }
 
 /// Converts buckets in ascending order to spans and counts.

@@ -444,13 +444,29 @@ proptest! {
 proptest! {
     #[test]
     fn equal_spans_do_not_change_a_difference(
-        counts in prop::collection::vec((0..3u8, 0..3u8), 0..9),
+        runs in prop::collection::vec((0..3i32, prop::collection::vec((0..3u8, 0..3u8), 0..5)), 0..4),
         (schema, offset, threshold) in (-1..3i32, -4..3i32, prop::sample::select(&[0.0, 0.001, 0.5][..])),
     ) {
-        let (a, b): (Vec<_>, Vec<_>) = counts.into_iter().map(|(a, b)| (f64::from(a), f64::from(b))).unzip();
-        let [a, b] = [a, b].map(|counts| FloatHistogram { zero_threshold: threshold, ..positive(schema, offset, &counts) });
+        let (a, b): (Vec<_>, Vec<_>) = runs.iter().flat_map(|run| &run.1).map(|(a, b)| (f64::from(*a), f64::from(*b))).unzip();
+        let later: Vec<_> = runs.iter().map(|(gap, counts)| (*gap, counts.len() as u32)).collect();
+        let positive_spans = spans(&[&[(offset, 0)], &later[..]].concat());
+        let [a, b] = [a, b].map(|counts| FloatHistogram {
+            zero_threshold: threshold,
+            positive_spans: positive_spans.clone(),
+            ..positive(schema, 0, &counts)
+        });
         let mut expected = accumulate::PlainSum::new(&a);
         expected.sub(&b).unwrap();
         prop_assert_eq!(format!("{:?}", a.minus(&b).unwrap().histogram), format!("{:?}", expected.histogram()));
+    }
+
+    #[test]
+    fn whole_spans_are_added_like_single_buckets(all in prop::collection::vec(histograms(), 1..5)) {
+        let [mut by_spans, mut by_buckets] = <[sparse::Sparse<f64>; 2]>::default();
+        for one in &all {
+            by_spans.add_spans(&one.positive_spans, &one.positive_buckets, |count| count);
+            by_buckets.add(one.positive_indexed());
+            prop_assert!(by_spans.iter().eq(by_buckets.iter()));
+        }
     }
 }

@@ -113,5 +113,5 @@ pub(crate) fn ldexp(mut value: f64, mut exponent: i32) -> f64 {
         value *= 2f64.powi(-1_000);
         exponent += 1_000;
     }
-    value * 2f64.powi(exponent.clamp(-1_000, 1_000))
+    value * f64::from_bits(((1_023 + exponent.clamp(-1_000, 1_000)) as u64) << 52)
 }

@@ -147,6 +147,7 @@ impl SampleIndex {
             histogram_timestamps: samples.histogram_timestamps[histogram.clone()].to_vec(),
             histograms: samples.histograms[histogram].to_vec(),
             windows: Vec::new(),
+            ..Samples::default()
         }
     }
 }

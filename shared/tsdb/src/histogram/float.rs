@@ -64,7 +64,9 @@ impl Counts for FloatCounts {
         out.count = self.count.value();
         out.zero_count = self.zero_count.value();
         out.sum = self.sum();
-        out.positive_buckets = self.positive.iter().map(Xored::value).collect();
-        out.negative_buckets = self.negative.iter().map(Xored::value).collect();
+        for (own, out) in [(&self.positive, &mut out.positive_buckets), (&self.negative, &mut out.negative_buckets)] {
+            out.clear();
+            out.extend(own.iter().map(Xored::value));
+        }
     }
 }

@@ -21,9 +21,14 @@ impl Counter {
 
     #[inline(always)]
     fn advance(&mut self, bits: &mut BitReader<'_>) -> Result<(), EndOfData> {
-        self.delta = self.delta.wrapping_add(varbit::read_int(bits)?);
-        self.value = self.value.wrapping_add(self.delta);
+        self.add(varbit::read_int(bits)?);
         Ok(())
+    }
+
+    #[inline(always)]
+    fn add(&mut self, change: i64) {
+        self.delta = self.delta.wrapping_add(change);
+        self.value = self.value.wrapping_add(self.delta);
     }
 }
 
@@ -64,10 +69,8 @@ impl Counts for IntegerCounts {
             #[inline(always)]
             move || {
                 for side in sides {
-                    for bucket in side {
-                        if let Err(error) = bucket.advance(&mut reader) {
-                            return (reader, Err(error));
-                        }
+                    if let Err(error) = advance_all(side, &mut reader) {
+                        return (reader, Err(error));
                     }
                 }
                 (reader, Ok(()))
@@ -84,16 +87,36 @@ impl Counts for IntegerCounts {
         out.count = self.count.value as u64 as f64;
         out.zero_count = self.zero_count.value as u64 as f64;
         out.sum = self.sum();
-        out.positive_buckets = absolute(&self.positive);
-        out.negative_buckets = absolute(&self.negative);
+        absolute(&self.positive, &mut out.positive_buckets);
+        absolute(&self.negative, &mut out.negative_buckets);
     }
 }
 
-fn absolute(buckets: &[Counter]) -> Vec<f64> {
+/// Advances all buckets of one sign.
+#[inline(always)]
+fn advance_all(buckets: &mut [Counter], bits: &mut BitReader<'_>) -> Result<(), EndOfData> {
+    let (groups, rest) = buckets.as_chunks_mut::<4>();
+    for group in groups {
+        match varbit::read_four_small(bits) {
+            Some(changes) => group.iter_mut().zip(changes).for_each(|(bucket, change)| bucket.add(change)),
+            None => {
+                for bucket in group {
+                    bucket.advance(bits)?;
+                }
+            }
+        }
+    }
+    for bucket in rest {
+        bucket.advance(bits)?;
+    }
+    Ok(())
+}
+
+fn absolute(buckets: &[Counter], out: &mut Vec<f64>) {
+    out.resize(buckets.len(), 0.0);
     let mut sum = 0i64;
-    let add = |bucket: &Counter| {
+    for (bucket, out) in buckets.iter().zip(out) {
         sum = sum.wrapping_add(bucket.value);
-        sum as f64
-    };
-    buckets.iter().map(add).collect()
+        *out = sum as f64;
+    }
 }

@@ -8,11 +8,12 @@ mod texts;
 use super::{ChunkMeta, INDEX_MAGIC, IndexVersion, SeriesRef, Toc, series::SERIES_ALIGN};
 use crate::format::{crc32c, put_uvarint};
 use farview_model::Labels;
+use hashbrown::HashMap;
 use runs::Run;
 pub use scratch::Scratch;
 use scratch::pieces;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Read, Write};
 pub use texts::SymbolTable;
 
@@ -58,7 +59,7 @@ pub struct IndexWriter<W, B = Vec<u8>> {
     /// Entries of the postings offset table.
     table: B,
     /// Series by the positions of name and value in `symbols`, which have the same order as the strings.
-    postings: BTreeMap<(u32, u32), Vec<SeriesRef>>,
+    postings: HashMap<(u32, u32), Vec<SeriesRef>>,
     /// Number of references in `postings`.
     references: u64,
     label_indices: bool,
@@ -107,7 +108,7 @@ impl<W: Write, B: Scratch> IndexWriter<W, B> {
             symbols,
             all: scratch(),
             table: scratch(),
-            postings: BTreeMap::new(),
+            postings: HashMap::new(),
             references: 0,
             label_indices: false,
             last_series: vec![],
@@ -181,7 +182,7 @@ impl<W: Write, B: Scratch> IndexWriter<W, B> {
     /// Returns the approximate memory of the posting lists in bytes.
     pub fn postings_size(&self) -> u64 {
         // Includes the map entry and the unused capacity of a list.
-        const LIST: u64 = 64;
+        const LIST: u64 = 96;
         LIST * self.postings.len() as u64 + 6 * self.references
     }
 
@@ -191,8 +192,7 @@ impl<W: Write, B: Scratch> IndexWriter<W, B> {
     /// # Errors
     /// The errors of `run`.
     pub fn spill(&mut self, run: &mut impl Write) -> io::Result<()> {
-        runs::write(&self.postings, run)?;
-        self.postings.clear();
+        runs::write(&std::mem::take(&mut self.postings).into_iter().collect(), run)?;
         self.references = 0;
         Ok(())
     }
@@ -254,7 +254,7 @@ impl<W: Write, B: Scratch> IndexWriter<W, B> {
         let series = self.all.size() / 4;
         let offset = self.out.put_list(series, pieces(&self.all))?;
         self.table.add(table_entry(&mut self.entry, (&[0], &[0]), offset))?;
-        let mut postings = std::mem::take(&mut self.postings).into_iter().peekable();
+        let mut postings = BTreeMap::from_iter(std::mem::take(&mut self.postings)).into_iter().peekable();
         let (mut count, mut name) = (1, (None, Cow::default()));
         let next = |runs: &[Run<R>], last: Option<(u32, u32)>| runs.iter().filter_map(Run::next).chain(last).min();
         while let Some(label) = next(&runs, postings.peek().map(|(label, _)| *label)) {
@@ -282,7 +282,7 @@ impl<W: Write, B: Scratch> IndexWriter<W, B> {
     /// Writes the label indices, which contain the values of each name, and returns their table.
     fn put_label_indices(&mut self) -> Result<Vec<u8>, IndexWriteError> {
         let mut names: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
-        for (name, value) in self.postings.keys() {
+        for (name, value) in BTreeSet::from_iter(self.postings.keys()) {
             names.entry(*name).or_default().push(*value);
         }
         let mut table = (names.len() as u32).to_be_bytes().to_vec();

@@ -20,8 +20,9 @@ pub(super) fn evaluate(
         RangeFn::Changes | RangeFn::Resets => Events::count(task, samples),
         _ => Events::default(),
     };
+    let steady = if task.function.is_counter() { steady_since(task, samples) } else { Vec::new() };
     each_value(task, samples, out, findings, |window, findings| {
-        evaluate_window(task, samples, window, &events, scratch, findings)
+        evaluate_window(task, samples, window, (&events, &steady), scratch, findings)
     });
 }
 
@@ -33,10 +34,13 @@ pub(super) fn each_value(
     findings: &mut Findings,
     mut value: impl FnMut(Window, &mut Findings) -> Option<Value>,
 ) {
+    // The number of samples for which the histograms before each position count.
+    let mut weights = vec![0; samples.histograms.len() + 1];
+    for (at, histogram) in samples.histograms.iter().enumerate() {
+        weights[at + 1] = weights[at] + histogram.sample_count();
+    }
     each_window(task.windows, samples, |window| {
-        let histograms = &samples.histograms[window.hlo..window.hhi];
-        let weights = histograms.iter().map(|histogram| histogram.sample_count() as u64);
-        findings.samples += (window.hi - window.lo) as u64 + weights.sum::<u64>();
+        findings.samples += (window.hi - window.lo + weights[window.hhi] - weights[window.hlo]) as u64;
         match value(window, findings) {
             Some(Value::Float(value)) => out.set(window.k, value),
             Some(Value::Histogram(histogram)) => out.set_histogram(window.k, histogram),
@@ -120,7 +124,7 @@ fn evaluate_window(
     task: &Task,
     samples: &Samples,
     window: Window,
-    events: &Events,
+    (events, steady): (&Events, &[usize]),
     scratch: &mut Vec<f64>,
     findings: &mut Findings,
 ) -> Option<Value> {
@@ -138,7 +142,11 @@ fn evaluate_window(
                 findings.mixed_types = true;
                 return None;
             }
-            if hlo == hhi { float_rate(task, samples, window, findings) } else { rate(task, samples, window, findings) }
+            if hlo == hhi {
+                float_rate(task, samples, window, findings)
+            } else {
+                rate(task, samples, window, steady, findings)
+            }
         }
         RangeFn::Irate | RangeFn::Idelta => last_two(task, samples, window, findings),
         RangeFn::Changes | RangeFn::Resets => Some(Value::Float(events.within(end - task.windows.range, end))),
@@ -227,8 +235,23 @@ fn float_rate(task: &Task, samples: &Samples, window: Window, findings: &mut Fin
     column.float(0).map(Value::Float)
 }
 
+/// Returns for each histogram the first one since which all are counters with the same schema and without a reset. The rate of such a
+/// window needs only its ends.
+fn steady_since(task: &Task, samples: &Samples) -> Vec<usize> {
+    let (all, mut since) = (&samples.histograms, 0);
+    let next = |at: usize| {
+        if all[at].counter_reset_hint == CounterResetHint::Gauge {
+            since = at + 1;
+        } else if at > since && (all[at].schema != all[at - 1].schema || is_reset(task, samples, at - 1, at)) {
+            since = at;
+        }
+        since
+    };
+    (0..all.len()).map(next).collect()
+}
+
 /// Evaluates `rate`, `increase` and `delta` for histograms.
-fn rate(task: &Task, samples: &Samples, window: Window, findings: &mut Findings) -> Option<Value> {
+fn rate(task: &Task, samples: &Samples, window: Window, steady: &[usize], findings: &mut Findings) -> Option<Value> {
     let (lo, hi) = (window.hlo, window.hhi);
     let times = &samples.histogram_timestamps;
     let counter = task.function.is_counter();
@@ -242,7 +265,13 @@ fn rate(task: &Task, samples: &Samples, window: Window, findings: &mut Findings)
     if !starts.is_empty() {
         findings.start_overlaps |= (lo + 1..hi).any(|i| overlaps((starts[i - 1], times[i - 1]), starts[i]));
     }
-    let mut result = difference(task, samples, lo, hi, counter_start.is_some(), findings)?;
+    let mut result = if counter_start.is_none() && steady.get(hi - 1).is_some_and(|since| *since <= lo) {
+        let combined = samples.histograms[hi - 1].minus(&samples.histograms[lo]).ok()?;
+        findings.reconciled_subtraction |= combined.bounds_reconciled;
+        combined.histogram
+    } else {
+        difference(task, samples, lo, hi, counter_start.is_some(), findings)?
+    };
     let ends = Extrapolation { end, range: task.windows.range, first_t, last_t, count: hi - lo, counter_start };
     let first = samples.histograms[lo].count;
     let mut factor = ends.factor(counter.then_some((result.count, first)));
