@@ -302,11 +302,14 @@ impl Answer {
         Ok(Self { status, json, complete })
     }
 
-    /// Returns the labels and the value of each series in an instant vector.
+    /// Returns the labels and the value of each series in an instant vector, sorted by the labels. The order in the answer depends on the
+    /// endpoints that have evaluated it.
     pub fn vector(&self) -> Vec<(Value, String)> {
         let result = self.json["data"]["result"].as_array().cloned().unwrap_or_default();
         let value = |series: &Value| series["value"][1].as_str().unwrap_or_default().to_owned();
-        result.iter().map(|series| (series["metric"].clone(), value(series))).collect()
+        let mut vector: Vec<_> = result.iter().map(|series| (series["metric"].clone(), value(series))).collect();
+        vector.sort_by_cached_key(|(labels, _)| labels.to_string());
+        vector
     }
 
     /// Returns the warnings.
