@@ -5,6 +5,7 @@ mod fleet;
 mod replicas;
 mod stage;
 mod timeline;
+mod unread;
 
 use farview_integration::blocks;
 use farview_integration::differential::Question;

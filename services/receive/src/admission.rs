@@ -164,6 +164,12 @@ impl Verdict {
         self.restrictions.iter().filter(|one| one.affects(request)).take(3).map(ToString::to_string)
     }
 
+    /// Returns the start of the last restriction that has refused series for lack of memory, in ms.
+    pub(crate) fn last_explosion(&self) -> Option<i64> {
+        let all = self.restrictions.iter().filter(|one| one.limit == Limit::Memory && one.state.lock().has_refused);
+        all.map(|one| one.since).max()
+    }
+
     /// Returns the oldest restriction in force that has refused series.
     pub(crate) fn refusing(&self) -> Option<&Arc<Restriction>> {
         self.restrictions.iter().find(|one| matches!(*one.state.lock(), State { has_refused: true, lifted: None, .. }))

@@ -64,7 +64,6 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
         start_timestamps: flags.start_timestamps,
         hash: !flags.hash_func.is_empty(),
         max_exemplars,
-        reads_labels: false,
         timing,
     })
 }
@@ -108,6 +107,12 @@ async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
         let problem = labels.problem();
         problem.iter().filter(|_| problem != logged).for_each(|text| tracing::warn!("{text}"));
         logged = problem;
+        // Until the other members refuse the series too, these would get into the next cut.
+        let explosion = receiver.admission.verdict.load().last_explosion();
+        if let Some(since) = explosion.filter(|since| receiver.journal.now() - since >= 10_000) {
+            // After a failure, the next round tries again.
+            let _ = tokio::time::timeout(Duration::from_secs(5), receiver.journal.close_early(since)).await;
+        }
         let receiver = Arc::clone(&receiver);
         let _ =
             tokio::task::spawn_blocking(move || receiver.admission.round(&receiver.journal, &receiver.rules.tenants))
@@ -167,7 +172,7 @@ fn admin_routes(receiver: Arc<Receiver>) -> Router {
 impl farview_bootstrap::App for App {
     type Config = Config;
 
-    // They decode requests, add samples, search series, and access a bucket in a folder.
+    // They access a bucket in a folder, and compare the series with the limits.
     const BLOCKING_THREADS: usize = 32;
 
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {

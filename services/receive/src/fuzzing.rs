@@ -5,6 +5,7 @@ use crate::metrics::Metrics;
 use crate::senders::Sender;
 use crate::{Config, otlp, remote_write};
 use bytes::Bytes;
+use farview_journal::Batch;
 use std::sync::Arc;
 
 /// The decoders of a receiver with 16 MiB for each request.
@@ -43,6 +44,7 @@ impl Decoders {
             _ => otlp::decode(otlp::Format::Json, &body, &self.otlp, &mut intake),
         }
         .ok()?;
-        Some(intake.take_batches().into_values().flat_map(|batch| batch.records).collect())
+        let records = |batch: Batch| batch.parts.into_iter().flat_map(|part| part.records()).chain([batch.records]);
+        Some(intake.finish().ok()?.take_batches().into_values().flat_map(records).flatten().collect())
     }
 }

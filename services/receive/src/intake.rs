@@ -10,7 +10,7 @@ use crate::tenants::Tenants;
 use axum::http::StatusCode;
 use farview_head::point;
 use farview_head::record::{self, MAX_KEY_BYTES, RecordWriter, SeriesId, put_key};
-use farview_journal::{Batch, window_of};
+use farview_journal::{Batch, Part, window_of};
 use farview_model::metadata::Exemplar;
 use farview_model::time::rfc3339_seconds;
 use farview_model::{Labels, RelabelConfig, TimeRange, relabel};
@@ -23,6 +23,10 @@ const RECORD_OVERHEAD: usize = 32;
 const WINDOW_OVERHEAD: usize = 1024;
 /// Records are copied when their buffer grows, and when they are joined to a segment.
 const RECORD_COPIES: usize = 2;
+/// Records are compressed in parts of this size, in bytes. Larger parts do not fit into the cache of a CPU.
+const PART_BYTES: usize = 256 << 10;
+/// Records of less than this size are compressed together with those of other requests, in bytes.
+const MIN_PART_BYTES: usize = 64 << 10;
 /// Maximum number of streams with replica labels in a request. Further series keep these labels.
 const MAX_REPLICAS: usize = 256;
 
@@ -101,7 +105,7 @@ struct Stream {
     /// The reason why none of its samples are stored.
     refusal: Option<Refusal>,
     restrictions: Vec<Arc<Restriction>>,
-    /// The records of a batch are in its writer until the end.
+    /// The writer has the records that are not in the batch yet.
     windows: BTreeMap<i64, (RecordWriter, Batch)>,
     doubtful: Vec<Doubtful>,
 }
@@ -114,8 +118,19 @@ impl Stream {
             bytes += self.external.size_bytes() + WINDOW_OVERHEAD;
             (RecordWriter::new(&self.external), Batch::default())
         });
-        memory.add(bytes * RECORD_COPIES).map(|()| window)
+        memory.add(bytes * RECORD_COPIES)?;
+        compress(window, PART_BYTES)?;
+        Ok(window)
     }
+}
+
+/// Moves the records of a writer to its batch if they have at least `min_bytes`.
+fn compress((writer, batch): &mut (RecordWriter, Batch), min_bytes: usize) -> Result<(), Refusal> {
+    if writer.records().len() >= min_bytes {
+        batch.parts.push(Part::new(writer.records()).map_err(Refusal::unavailable)?);
+        writer.clear();
+    }
+    Ok(())
 }
 
 /// A request that is being decoded.
@@ -301,6 +316,15 @@ impl Intake {
             stream.window(self.now, bytes, &mut self.memory)?.0.metadata(metric, metric_type, help, unit);
         }
         Ok(())
+    }
+
+    /// Ends the decoding, and frees the memory that the request does not need while it waits for its segment.
+    pub(crate) fn finish(mut self) -> Result<Self, Refusal> {
+        for window in self.streams.iter_mut().flat_map(|stream| stream.windows.values_mut()) {
+            compress(window, MIN_PART_BYTES)?;
+            window.0.shrink();
+        }
+        Ok(self)
     }
 
     /// Returns the series that are stored only if they exist already.

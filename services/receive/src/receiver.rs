@@ -8,7 +8,7 @@ use crate::refusal::Refusal;
 use crate::senders::{self, Sender, Twins};
 use axum::http::StatusCode;
 use farview_facts::{Limits, Problem, Reporter};
-use farview_journal::Journal;
+use farview_journal::{Journal, compute};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
@@ -141,11 +141,11 @@ impl Receiver {
         let turn = Arc::clone(&self.decoders).acquire_owned().await;
         let (rules, verdict) = (Arc::clone(&self.rules), self.admission.verdict.load_full());
         let mut intake = Intake::new(rules, verdict, sender.clone(), self.journal.now(), memory);
-        let decoding = tokio::task::spawn_blocking(move || {
+        let decoding = compute(move || {
             let _turn = turn;
-            decode(&mut intake).map(|()| intake)
+            decode(&mut intake).and_then(|()| intake.finish())
         });
-        let mut intake = decoding.await.map_err(Refusal::unavailable)??;
+        let mut intake = decoding.await?;
         if let Some(text) = intake.witness.take().and_then(|witness| self.senders.observe(witness, &sender.address)) {
             self.twins.log("two senders have equal labels", &text);
             self.twins.record(text);

@@ -101,8 +101,6 @@ async fn join(
         start_timestamps: false,
         hash: !results.hash_func.is_empty(),
         max_exemplars: 0,
-        // A result can end one series and begin another one. A rule that reads it must never find neither of them.
-        reads_labels: true,
     };
     let (journal, membership) = farview_member::join(settings, member, grpc, process).await?;
     Ok((Some(journal), membership))

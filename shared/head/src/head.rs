@@ -1,8 +1,9 @@
 //! The streams in memory.
 
-use crate::record::{self, Kind, Record, records};
-use crate::{Added, RecordError, Stream};
+use crate::record::{self, Kind, Record, SeriesId, records};
+use crate::{RecordError, Stream};
 use farview_model::{Labels, Slots};
+use hashbrown::HashSet;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,29 +24,37 @@ impl Head {
         Self { streams: Mutex::default(), max_exemplars }
     }
 
-    /// Adds the records of `slots` to a cut.
+    /// Adds the records of `slots` to a cut. Returns the number of values that were dropped for another one at the same time. They are found
+    /// when later samples of their series arrive.
     ///
     /// # Errors
-    /// [`RecordError`] if `data` is malformed. Some records may have been added.
-    pub fn add(&self, cut: u64, data: &[u8], slots: Slots) -> Result<Added, RecordError> {
-        let mut added = Added::default();
-        let is_wanted = |record: &Record<'_>| record.kind == Kind::Stream || slots.contains(record.slot());
-        let wanted: Vec<Record<'_>> =
-            records(data).filter(|record| record.as_ref().map_or(true, is_wanted)).collect::<Result<_, _>>()?;
-        for group in wanted.chunk_by(|_, next| next.kind != Kind::Stream) {
-            if group[0].kind != Kind::Stream {
-                return Err(RecordError("the first record does not name a stream"));
-            }
-            let external = record::labels(group[0].key)?;
-            for records in group[1..].chunks(RECORDS_PER_LOCK) {
-                let new = || Arc::new(Stream::new(external.clone()));
-                let stream = Arc::clone(self.streams.lock().entry(external.clone()).or_insert_with(new));
-                stream.add(cut, records, self.max_exemplars, &mut added)?;
-            }
-        }
-        added.unknown.sort_unstable();
-        added.unknown.dedup();
-        Ok(added)
+    /// [`RecordError`] if `data` is malformed, or lacks the labels of an [unknown](Self::unknown) series. Some records may have been added.
+    pub fn add(&self, cut: u64, data: &[u8], slots: Slots) -> Result<u64, RecordError> {
+        let mut conflicts = 0;
+        in_groups(data, slots, |external, records| {
+            let new = || Arc::new(Stream::new(external.clone()));
+            let stream = Arc::clone(self.streams.lock().entry(external.clone()).or_insert_with(new));
+            stream.add(cut, records, self.max_exemplars, &mut conflicts)
+        })?;
+        Ok(conflicts)
+    }
+
+    /// Returns the series that the head does not have, of those whose records have an ID instead of labels.
+    ///
+    /// # Errors
+    /// [`RecordError`] if `data` is malformed.
+    pub fn unknown(&self, data: &[u8]) -> Result<Vec<SeriesId>, RecordError> {
+        let mut unknown = HashSet::new();
+        in_groups(data, Slots::ALL, |external, records| {
+            let short = records.iter().filter(|record| record.kind == Kind::Known);
+            let mut ids = short.filter_map(Record::series).collect();
+            self.stream(external).inspect(|stream| stream.filter_known(&mut ids, false));
+            unknown.extend(ids);
+            Ok(())
+        })?;
+        let mut unknown = Vec::from_iter(unknown);
+        unknown.sort_unstable();
+        Ok(unknown)
     }
 
     /// Returns the streams in the order of their external labels.
@@ -68,5 +77,28 @@ impl Head {
     /// Returns the records of a cut and slot. Streams, and the series of each stream, are in the order of their labels.
     pub fn export(&self, cut: u64, slot: u8) -> Vec<u8> {
         self.streams().iter().map(|stream| stream.export(cut, slot)).collect::<Vec<_>>().concat()
+    }
+}
+
+/// Calls `each` with the external labels of a stream and up to [`RECORDS_PER_LOCK`] of its records that are in `slots`.
+fn in_groups(
+    data: &[u8],
+    slots: Slots,
+    mut each: impl FnMut(&Labels, &[Record<'_>]) -> Result<(), RecordError>,
+) -> Result<(), RecordError> {
+    let (mut records, mut group, mut external) = (records(data), Vec::new(), None);
+    loop {
+        let record = records.next().transpose()?;
+        let is_end = record.is_none_or(|record| record.kind == Kind::Stream);
+        if is_end && !group.is_empty() || group.len() == RECORDS_PER_LOCK {
+            each(external.as_ref().ok_or(RecordError("the first record does not name a stream"))?, &group)?;
+            group.clear();
+        }
+        match record {
+            None => return Ok(()),
+            Some(Record { kind: Kind::Stream, key, .. }) => external = Some(record::labels(key)?),
+            Some(record) if slots.contains(record.slot()) => group.push(record),
+            Some(_) => {}
+        }
     }
 }

@@ -10,6 +10,7 @@
 mod changes;
 mod head;
 mod index;
+mod order;
 mod pairs;
 pub mod point;
 pub mod record;
@@ -22,8 +23,9 @@ mod tests;
 mod wire;
 
 pub use head::Head;
+pub use order::{Ordered, in_order};
 pub use run::{chunks, count_samples};
 pub use selection::{Points, Selection, SeriesRef};
 pub use statistics::statistics;
-pub use stream::{Added, Stream, Usage};
+pub use stream::{Stream, Usage};
 pub use wire::RecordError;

@@ -19,7 +19,7 @@
 use crate::wire::{Reader, RecordError, put_bytes, put_float, put_signed, put_unsigned};
 use farview_model::metadata::{Exemplar, MetricMetadata};
 use farview_model::{Labels, METRIC_NAME, Slots};
-use std::collections::HashSet;
+use hashbrown::{HashMap, HashSet};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128};
 
 const PARTITIONS: u64 = 1024;
@@ -129,6 +129,31 @@ pub fn shorten(data: &[u8]) -> Result<Vec<u8>, RecordError> {
     Ok(out)
 }
 
+/// Returns the records of `short`. The first record of each series gets its labels from `named`, if these records have them.
+///
+/// # Errors
+/// [`RecordError`] if the records are malformed.
+pub fn with_labels(short: &[u8], named: &[u8]) -> Result<Vec<u8>, RecordError> {
+    let (mut keys, mut stream) = (HashMap::new(), &[][..]);
+    for record in records(named) {
+        match record? {
+            Record { kind: Kind::Stream, key, .. } => stream = key,
+            Record { kind: Kind::Series, key, .. } => _ = keys.insert((stream, id(key)), key),
+            _ => {}
+        }
+    }
+    let mut out = Vec::with_capacity(short.len() + keys.values().map(|key| key.len()).sum::<usize>());
+    for record in records(short) {
+        let record = record?;
+        if record.kind == Kind::Stream {
+            stream = record.key;
+        }
+        let key = record.series().and_then(|id| keys.remove(&(stream, id)));
+        key.map_or(record, |key| Record { kind: Kind::Series, key, ..record }).write(&mut out);
+    }
+    Ok(out)
+}
+
 /// Copies the samples of some series. Only the first record of each series keeps its labels.
 #[derive(Debug)]
 pub struct SeriesCopier {
@@ -143,9 +168,16 @@ impl SeriesCopier {
         Self { wanted: wanted.iter().copied().collect(), named: HashSet::new() }
     }
 
-    /// Returns whether `data` has samples of the series.
-    pub fn finds_any(&self, data: &[u8]) -> bool {
-        records(data).flatten().filter_map(|record| record.series()).any(|id| self.wanted.contains(&id))
+    /// Returns whether `data` has samples in `slots` of a series whose labels were not copied yet.
+    pub fn needs_labels(&self, data: &[u8], slots: Slots) -> bool {
+        let mut stream = 0;
+        records(data).flatten().any(|record| {
+            if record.kind == Kind::Stream {
+                stream = xxh3_64(record.key);
+            }
+            let is_needed = |id| self.wanted.contains(&id) && !self.named.contains(&(stream, id));
+            slots.contains(record.slot()) && record.series().is_some_and(is_needed)
+        })
     }
 
     /// Appends the records of the series that are in `slots` to `out`.
@@ -223,6 +255,8 @@ pub(crate) fn metadata(value: &[u8]) -> Result<MetricMetadata, RecordError> {
 #[derive(Debug)]
 pub struct RecordWriter {
     out: Vec<u8>,
+    /// Size of the record of the stream, in bytes.
+    start: usize,
     seed: u64,
 }
 
@@ -231,7 +265,7 @@ impl RecordWriter {
     pub fn new(external: &Labels) -> Self {
         let (key, mut out) = (key(external), Vec::new());
         Record { kind: Kind::Stream, partition: 0, key: &key, value: &[] }.write(&mut out);
-        Self { out, seed: xxh3_64(&key) }
+        Self { start: out.len(), out, seed: xxh3_64(&key) }
     }
 
     pub(crate) fn add(&mut self, kind: Kind, key: &[u8], value: &[u8]) {
@@ -263,6 +297,21 @@ impl RecordWriter {
         put_key(&mut key, [(METRIC_NAME, metric)]);
         [metric_type, help, unit].iter().for_each(|text| put_bytes(&mut value, text.as_bytes()));
         self.add(Kind::Metadata, &key, &value);
+    }
+
+    /// Returns the records so far.
+    pub fn records(&self) -> &[u8] {
+        &self.out
+    }
+
+    /// Removes all records except that of the stream.
+    pub fn clear(&mut self) {
+        self.out.truncate(self.start);
+    }
+
+    /// Frees the spare capacity.
+    pub fn shrink(&mut self) {
+        self.out.shrink_to_fit();
     }
 
     /// Returns the records.

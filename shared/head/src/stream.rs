@@ -81,15 +81,6 @@ impl Series {
     }
 }
 
-/// The result of adding records to a head.
-#[derive(Debug, Default)]
-pub struct Added {
-    /// The series whose samples were left out, because their records have no labels and the head does not know them.
-    pub unknown: Vec<SeriesId>,
-    /// The number of values that were dropped for another one at the same time. They are found when later samples of their series arrive.
-    pub conflicts: u64,
-}
-
 /// An exemplar or metadata. Exemplars are ordered by time, so that the oldest one is dropped first.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Note {
@@ -140,14 +131,11 @@ impl Content {
         cut: u64,
         record: &Record<'_>,
         id: SeriesId,
-        added: &mut Added,
+        conflicts: &mut u64,
     ) -> Result<(), RecordError> {
         let number = match self.find(&id) {
             Some(number) => number,
-            None if record.kind == Kind::Known => {
-                added.unknown.push(id);
-                return Ok(());
-            }
+            None if record.kind == Kind::Known => return Err(RecordError("the labels of a series are missing")),
             None => {
                 let pairs = record::sorted_pairs(record.key)?.into_iter();
                 let labels = pack(pairs.map(|(name, value)| self.index.number(name, value)));
@@ -161,7 +149,7 @@ impl Content {
             series.runs.reserve_exact(1);
             series.runs.push(Run::new(cut));
         }
-        let range = series.runs[at].add(record.value, &mut added.conflicts);
+        let range = series.runs[at].add(record.value, conflicts);
         self.bytes += series.run_bytes();
         range.map(|range| self.changes.add(range))
     }
@@ -233,12 +221,12 @@ impl Stream {
         cut: u64,
         records: &[Record<'_>],
         max_exemplars: usize,
-        added: &mut Added,
+        conflicts: &mut u64,
     ) -> Result<(), RecordError> {
         let ids: Vec<Option<SeriesId>> = records.iter().map(Record::series).collect();
         self.change(|content| {
             records.iter().zip(ids).try_for_each(|(record, id)| match id {
-                Some(id) => content.add_points(cut, record, id, added),
+                Some(id) => content.add_points(cut, record, id, conflicts),
                 None if record.kind == Kind::Known => Err(RecordError("the ID of a series has the wrong size")),
                 None => content.add_note(cut, record, max_exemplars),
             })
@@ -330,10 +318,10 @@ impl Stream {
         found
     }
 
-    /// Keeps the IDs of the series that the stream has.
-    pub fn keep_known(&self, ids: &mut Vec<SeriesId>) {
+    /// Keeps the IDs of the series that the stream has, or with `is_known = false` those of the others.
+    pub fn filter_known(&self, ids: &mut Vec<SeriesId>, is_known: bool) {
         let content = self.content.read();
-        ids.retain(|id| content.find(id).is_some());
+        ids.retain(|id| content.find(id).is_some() == is_known);
     }
 
     /// Returns the number of series that have not ended, and have a sample at or after `since`.

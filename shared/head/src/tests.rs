@@ -1,4 +1,4 @@
-use crate::record::{RecordWriter, SeriesCopier, copy_slots, id, key, shorten};
+use crate::record::{RecordWriter, SeriesCopier, copy_slots, id, key, shorten, with_labels};
 use crate::{Head, point};
 use farview_model::metadata::Exemplar;
 use farview_model::{FloatHistogram, Labels, Matcher, STALE_NAN_BITS, Samples, Slots, Span, TimeRange};
@@ -174,12 +174,20 @@ fn labels_are_sent_only_for_unknown_series() {
     let head = Head::new(0);
     head.add(1, &record(0, 1, 1.0, false), Slots::ALL).unwrap();
     let data = [(0, 2), (1, 2), (1, 3)].map(|(number, time)| record(number, time, 1.0, false)).concat();
-    let unknown = head.add(1, &shorten(&data).unwrap(), Slots::ALL).unwrap().unknown;
+    let short = shorten(&data).unwrap();
+    let unknown = head.unknown(&short).unwrap();
     assert_eq!(unknown, [id(&key(&series(1)))]);
-    let mut wanted = Vec::new();
-    SeriesCopier::new(&unknown).copy(&data, Slots::ALL, &mut wanted).unwrap();
-    assert_eq!(String::from_utf8_lossy(&wanted).matches("__name__").count(), 1);
-    assert!(head.add(1, &wanted, Slots::ALL).unwrap().unknown.is_empty());
+    assert!(Head::new(0).add(1, &short, Slots::ALL).is_err());
+    // The writer has got another sample meanwhile. It must not be added before the rest of its write.
+    let (mut copier, mut named) = (SeriesCopier::new(&unknown), Vec::new());
+    assert!(copier.needs_labels(&short, Slots::ALL));
+    copier.copy(&[data, record(1, 4, 1.0, false)].concat(), Slots::ALL, &mut named).unwrap();
+    assert!(!copier.needs_labels(&short, Slots::ALL));
+    let complete = with_labels(&short, &named).unwrap();
+    for records in [&named, &complete] {
+        assert_eq!(String::from_utf8_lossy(records).matches("__name__").count(), 1);
+    }
+    head.add(1, &complete, Slots::ALL).unwrap();
     assert!(read(&head, TimeRange::ALL).iter().map(|(time, _)| *time).eq([1, 2, 2, 3]));
 }
 
@@ -203,7 +211,7 @@ fn a_stale_marker_cuts_no_hole_between_live_samples_in_any_order() {
 #[test]
 fn other_values_at_the_same_time_are_counted_and_repetitions_are_not() {
     let data: Vec<u8> = (0..40).flat_map(|n| record(0, n / 2, f64::from(n == 5 || n == 20), false)).collect();
-    assert_eq!(Head::new(0).add(1, &data, Slots::ALL).unwrap().conflicts, 2);
+    assert_eq!(Head::new(0).add(1, &data, Slots::ALL).unwrap(), 2);
 }
 
 #[test]

@@ -21,8 +21,6 @@ pub struct Parts {
     pub blocks: Arc<dyn Blocks>,
     /// The memory for the series of its slots.
     pub head: Head,
-    /// Whether it reads all records with their labels. This costs more than IDs, but the new series of a write appear together with its other samples.
-    pub reads_labels: bool,
     /// The intervals and delays.
     pub timing: Timing,
     /// Its metrics.
@@ -37,7 +35,6 @@ pub struct Journal {
     pub(crate) peers: Arc<dyn Peers>,
     pub(crate) blocks: Arc<dyn Blocks>,
     pub(crate) head: Arc<Head>,
-    pub(crate) reads_labels: bool,
     pub(crate) timing: Timing,
     pub(crate) metrics: JournalMetrics,
     pub(crate) inbox: Inbox,
@@ -51,7 +48,7 @@ pub struct Journal {
 
 impl Journal {
     /// Creates a member that holds no slots yet.
-    pub fn new(Parts { name, catalog, peers, blocks, head, reads_labels, timing, metrics }: Parts) -> Self {
+    pub fn new(Parts { name, catalog, peers, blocks, head, timing, metrics }: Parts) -> Self {
         Self {
             name,
             storage: Arc::clone(&catalog.storage),
@@ -59,7 +56,6 @@ impl Journal {
             peers,
             blocks,
             head: Arc::new(head),
-            reads_labels,
             timing,
             metrics,
             inbox: Inbox::default(),

@@ -11,9 +11,11 @@
 //!
 //! `simulation.rs` tests this protocol with crashes, suspended members, and lost and late requests.
 
+mod batch;
 mod blocks;
 mod catalog;
 mod clocks;
+mod compute;
 mod error;
 mod grpc;
 mod journal;
@@ -34,30 +36,18 @@ mod timing;
 mod upkeep;
 mod writer;
 
+pub use batch::{Batch, MAX_BATCH_BYTES, Part};
 pub use blocks::{Blocks, BucketBlocks};
 pub use catalog::{Catalog, Cut};
+pub use compute::compute;
 pub use error::JournalError;
 pub use grpc::{GrpcPeers, JournalService};
 pub use journal::{Journal, Parts};
 pub use metrics::JournalMetrics;
 pub use peers::{Export, Peers, Recent};
-pub use segment::{Batch, MAX_BATCH_BYTES, read_any};
+pub use segment::read_any;
 pub use storage::{BucketStorage, Storage};
 pub use store::{JournalStore, Remarks};
 pub use tails::Form;
 pub use timeline::JournalTimeline;
 pub use timing::{Timing, WINDOW, window_of};
-
-/// Runs work that needs much CPU time outside of the threads that serve connections.
-async fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    // With other threads, a seed would not determine the course of the simulation.
-    if cfg!(test) {
-        return work();
-    }
-    match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
-        Ok(result) => result,
-        Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        // The runtime is shutting down.
-        Err(Err(_)) => std::future::pending().await,
-    }
-}

@@ -78,7 +78,7 @@ impl Journal {
     pub(crate) async fn own_series(&self, external: &Labels, mut series: Vec<SeriesId>) -> Vec<SeriesId> {
         let Some(stream) = self.head.stream(external) else { return Vec::new() };
         compute(move || {
-            stream.keep_known(&mut series);
+            stream.filter_known(&mut series, true);
             series
         })
         .await

@@ -1,13 +1,13 @@
 //! Reads the logs into the memory, for a set of slots.
 
 use crate::catalog::{Cut, State};
-use crate::error::{JournalError, Result};
+use crate::error::Result;
 use crate::segment::{self, Segment};
 use crate::storage::{key, log_folder};
 use crate::timing::elapsed;
 use crate::{Form, Journal, Recent, compute};
 use bytes::Bytes;
-use farview_head::record::SeriesId;
+use farview_head::record::with_labels;
 use farview_model::Slots;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -124,15 +124,11 @@ impl Journal {
         Ok(())
     }
 
-    /// Adds records to the memory. Returns the series whose labels are needed first.
-    pub(crate) async fn add(&self, cut: u64, records: Bytes, slots: Slots) -> Result<Vec<SeriesId>> {
-        if records.is_empty() {
-            return Ok(Vec::new());
-        }
+    /// Adds records to the memory.
+    pub(crate) async fn add(&self, cut: u64, records: Bytes, slots: Slots) -> Result<()> {
         let head = Arc::clone(&self.head);
-        let added = compute(move || head.add(cut, &records, slots)).await?;
-        self.metrics.conflicts.inc_by(added.conflicts);
-        Ok(added.unknown)
+        self.metrics.conflicts.inc_by(compute(move || head.add(cut, &records, slots)).await?);
+        Ok(())
     }
 
     /// Returns the newest records of a log that this member writes.
@@ -181,20 +177,25 @@ impl LogReader<'_> {
         Ok(())
     }
 
-    /// Adds records from the writer. Returns the number after its last segment, and the series whose labels are needed.
-    async fn follow(&self, form: Form) -> Result<(u64, Vec<SeriesId>)> {
+    async fn follow(&self, form: Form) -> Result<Recent> {
         let (writer, next) = (&self.cut.logs[&self.log], self.position.next);
-        let recent = match *writer == self.journal.name {
-            true => self.journal.recent(self.log, next, self.slots, form).await?,
-            false => self.journal.peers.follow(writer, self.log, next, self.slots, form).await?,
-        };
-        Ok((recent.next, self.journal.add(self.cut.number, recent.records, self.slots).await?))
+        match *writer == self.journal.name {
+            true => self.journal.recent(self.log, next, self.slots, form).await,
+            false => self.journal.peers.follow(writer, self.log, next, self.slots, form).await,
+        }
     }
 
     async fn ask_writer(&mut self) -> Result<()> {
-        let (next, unknown) = self.follow(if self.journal.reads_labels { Form::Full } else { Form::Short }).await?;
-        if !unknown.is_empty() && !self.follow(Form::Named(unknown)).await?.1.is_empty() {
-            return Err(JournalError::Unavailable("the writer has not sent the labels of a series".to_owned()));
+        let Recent { mut records, next } = self.follow(Form::Short).await?;
+        if !records.is_empty() {
+            // A write can end one series and begin another one. Queries would find neither if the known series were added first.
+            let (head, short) = (Arc::clone(&self.journal.head), records.clone());
+            let unknown = compute(move || head.unknown(&short)).await?;
+            if !unknown.is_empty() {
+                let named = self.follow(Form::Named(unknown)).await?.records;
+                records = compute(move || with_labels(&records, &named)).await?.into();
+            }
+            self.journal.add(self.cut.number, records, self.slots).await?;
         }
         self.position.advance(next);
         self.position.answered = Instant::now();
@@ -255,7 +256,7 @@ impl LogReader<'_> {
         let conflicts = self.journal.metrics.conflicts.clone();
         let add = move || match segment::decode(&object)? {
             Segment::Records(records) => {
-                conflicts.inc_by(head.add(cut, &records, slots).map_err(|error| error.to_string())?.conflicts);
+                conflicts.inc_by(head.add(cut, &records, slots).map_err(|error| error.to_string())?);
                 Ok(true)
             }
             Segment::End => Ok(false),

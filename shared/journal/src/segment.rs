@@ -9,14 +9,15 @@
 //! | 8 | number of samples |
 //! | 8, 8 | time of the first and of the last sample, in ms |
 //! | 4 | size of the records |
-//! | rest | one zstd frame with [records](farview_head::record) |
+//! | rest | zstd frames with [records](farview_head::record) |
 //!
 //! A [snapshot](crate::snapshots) has the kind 3. Instead of ID, samples and times, it has the total number of slots and the number of logs
 //! in 4 bytes each, and for each log its number and its first missing segment in 8 bytes each.
 
 use crate::Export;
+use crate::batch::{Batch, MAX_BATCH_BYTES, ZSTD_LEVEL};
 use bytes::{Buf, BufMut, Bytes};
-use farview_model::{Slots, TimeRange};
+use farview_model::Slots;
 
 const MAGIC: &[u8; 4] = b"FVJ1";
 const RECORDS: u8 = 1;
@@ -25,41 +26,8 @@ const SNAPSHOT: u8 = 3;
 const INCOMPLETE: &str = "its header is incomplete";
 /// Size of the ID, the number of samples and their times, in bytes.
 const DESCRIPTION: usize = 40;
-const ZSTD_LEVEL: i32 = 1;
-
-/// Maximum size of the records of a [`Batch`], in bytes.
-pub const MAX_BATCH_BYTES: usize = 256 << 20;
 /// Maximum size of a segment, compressed or not, in bytes.
 pub(crate) const MAX_SEGMENT_BYTES: usize = 2 * MAX_BATCH_BYTES;
-
-/// Records with samples of one window.
-#[derive(Debug, Clone)]
-pub struct Batch {
-    /// The records, which start with that of a stream.
-    pub records: Vec<u8>,
-    /// Number of samples.
-    pub samples: u64,
-    /// Time range of the samples.
-    pub range: TimeRange,
-}
-
-impl Default for Batch {
-    fn default() -> Self {
-        Self { records: Vec::new(), samples: 0, range: TimeRange::EMPTY }
-    }
-}
-
-impl Batch {
-    /// Adds the records of another batch.
-    pub fn append(&mut self, other: Self) {
-        match self.records.is_empty() {
-            true => self.records = other.records,
-            false => self.records.extend_from_slice(&other.records),
-        }
-        self.samples += other.samples;
-        self.range = self.range.union(other.range);
-    }
-}
 
 #[derive(Debug, PartialEq)]
 pub(crate) enum Segment {
@@ -75,13 +43,16 @@ pub(crate) fn end_marker() -> Bytes {
     with_checksum(&[END])
 }
 
-pub(crate) fn encode(batch: &Batch) -> std::io::Result<Bytes> {
+/// Encodes the parts of a batch. Their frames are the end of the result.
+pub(crate) fn encode(batch: &Batch) -> Bytes {
     let mut content = vec![RECORDS];
     content.put_u128_le(rand::random());
     content.put_u64_le(batch.samples);
     content.put_i64_le(batch.range.mint);
     content.put_i64_le(batch.range.maxt);
-    with_records(content, &batch.records)
+    content.put_u32_le(batch.size() as u32);
+    batch.parts.iter().for_each(|part| content.extend_from_slice(&part.frame));
+    with_checksum(&content)
 }
 
 pub(crate) fn encode_snapshot(export: &Export) -> std::io::Result<Bytes> {
@@ -92,12 +63,8 @@ pub(crate) fn encode_snapshot(export: &Export) -> std::io::Result<Bytes> {
         content.put_u64_le(*log);
         content.put_u64_le(*next);
     }
-    with_records(content, &export.records)
-}
-
-fn with_records(mut content: Vec<u8>, records: &[u8]) -> std::io::Result<Bytes> {
-    content.put_u32_le(records.len() as u32);
-    content.extend(zstd::bulk::compress(records, ZSTD_LEVEL)?);
+    content.put_u32_le(export.records.len() as u32);
+    content.extend(zstd::bulk::compress(&export.records, ZSTD_LEVEL)?);
     Ok(with_checksum(&content))
 }
 
@@ -144,14 +111,15 @@ pub fn read_any(content: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::Part;
     use farview_head::point;
     use farview_head::record::{RecordWriter, key};
     use farview_model::metadata::Exemplar;
-    use farview_model::{FloatHistogram, Labels, Span};
+    use farview_model::{FloatHistogram, Labels, Span, TimeRange};
     use proptest::prelude::*;
 
     /// Returns a record of each kind.
-    fn batch() -> Batch {
+    fn records() -> Vec<u8> {
         let (mut out, mut points) = (RecordWriter::new(&Labels::from_pairs([("tenant_id", "a")])), Vec::new());
         let (positive_spans, positive_buckets) = (vec![Span { offset: -1, length: 2 }], vec![1.0, 2.0]);
         let histogram =
@@ -165,25 +133,37 @@ mod tests {
             &Exemplar { labels: Labels::from_pairs([("trace_id", "7")]), value: 2.0, timestamp: 900 },
         );
         out.metadata("m", "counter", "Help.", "bytes");
-        Batch { records: out.finish(), samples: 2, range: TimeRange::new(1000, 2000) }
+        out.finish()
+    }
+
+    fn segment(parts: usize) -> Bytes {
+        let parts = vec![Part::new(&records()).unwrap(); parts];
+        encode(&Batch { records: Vec::new(), parts, samples: 2, range: TimeRange::new(1000, 2000) })
+    }
+
+    #[test]
+    fn the_parts_of_a_segment_are_read_as_one() {
+        for parts in 0..3 {
+            assert_eq!(decode(&segment(parts)), Ok(Segment::Records(records().repeat(parts))));
+        }
     }
 
     #[test]
     fn objects_of_the_first_version_stay_readable() {
-        assert_eq!(decode(&std::fs::read("testdata/segment").unwrap()), Ok(Segment::Records(batch().records)));
+        assert_eq!(decode(&std::fs::read("testdata/segment").unwrap()), Ok(Segment::Records(records())));
         assert_eq!(decode(&std::fs::read("testdata/end").unwrap()), Ok(Segment::End));
     }
 
     proptest! {
         #[test]
         fn damage_is_detected(at in any::<prop::sample::Index>(), change in 1..=255u8) {
-            let mut object = encode(&batch()).unwrap().to_vec();
+            let mut object = segment(2).to_vec();
             prop_assert!(decode(&object[..at.index(object.len())]).is_err());
             *at.get_mut(&mut object) ^= change;
             prop_assert!(decode(&object).is_err());
             // With a matching checksum, the damage reaches the rest of the decoder, which must not panic.
             read_any(&object[8..]);
-            let export = Export { records: batch().records.into(), next: [(2, 7), (3, 1)].into() };
+            let export = Export { records: records().into(), next: [(2, 7), (3, 1)].into() };
             let mut snapshot = encode_snapshot(&export).unwrap().to_vec();
             *at.get_mut(&mut snapshot) ^= change;
             prop_assert!(decode_snapshot(&snapshot).is_err());

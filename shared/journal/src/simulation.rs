@@ -73,7 +73,6 @@ fn start(world: &Arc<World>, member: usize, slots: Slots) -> Process {
         };
         let journal = Arc::new(Journal::new(Parts {
             name: member.to_string(),
-            reads_labels: false,
             catalog,
             peers: access.clone(),
             blocks: access.clone(),
@@ -96,7 +95,7 @@ async fn send_in_series(world: Arc<World>, time: i64, series: String) {
     let (mut out, mut points) = (RecordWriter::new(&Labels::from_pairs([("tenant_id", "a")])), Vec::new());
     point::put_sample(&mut points, time, 0, 1.0);
     out.series(&record::key(&Labels::from_pairs([("n", series)])), &points);
-    let batch = Batch { records: out.finish(), samples: 1, range: TimeRange::new(time, time) };
+    let batch = Batch { records: out.finish(), samples: 1, range: TimeRange::new(time, time), parts: Vec::new() };
     let slot = records(&batch.records).last().unwrap().unwrap().slot();
     loop {
         if let Some(member) = world.member(world.below(MEMBERS as u64) as usize)

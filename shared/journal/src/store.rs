@@ -6,7 +6,7 @@ use crate::timing::{MAX_LAG, elapsed};
 use crate::{Cut, Journal, JournalError, compute, window_of};
 use async_trait::async_trait;
 use farview_head::record::SeriesId;
-use farview_head::{Points, Selection, SeriesRef, Stream};
+use farview_head::{Ordered, Points, Selection, SeriesRef, Stream};
 use farview_model::TimeSet;
 use farview_model::rollup::{COLUMN_LABEL, MARGIN, Marker, Role};
 use farview_model::time::rfc3339_seconds;
@@ -55,6 +55,8 @@ struct Found {
     /// With the external labels and without the replica labels.
     labels: Labels,
     replica: Labels,
+    /// See [`Ordered::number`].
+    number: usize,
     stream: Arc<Stream>,
     series: SeriesId,
     points: Option<Arc<Points>>,
@@ -296,6 +298,10 @@ impl JournalStore {
 }
 
 impl farview_leaf::LeafStore for JournalStore {
+    fn reduces_labels(&self) -> bool {
+        true
+    }
+
     fn separates_replicas(&self, slots: Option<Slots>) -> bool {
         slots.is_some_and(|slots| slots != Slots::ALL)
     }
@@ -337,25 +343,15 @@ impl Store for JournalStore {
 }
 
 fn in_order(streams: Vec<(Arc<Stream>, Selection)>, request: &SelectRequest) -> Vec<Found> {
-    let is_replica = |name: &str| request.without_replica_labels.iter().any(|label| label == name);
-    let mut found = Vec::new();
-    for (stream, series) in streams {
-        for series in series.iter() {
-            let all = series.labels().with(stream.external());
-            let labels = all.without(is_replica);
-            if request.shard.as_ref().is_none_or(|shard| shard.matches(&labels)) {
-                found.push(Found {
-                    labels,
-                    replica: all.only(is_replica),
-                    stream: Arc::clone(&stream),
-                    series: series.id(),
-                    points: series.points(),
-                });
-            }
-        }
-    }
-    found.sort_unstable_by(|a, b| (&a.labels, &a.replica).cmp(&(&b.labels, &b.replica)));
-    found
+    let selections: Vec<_> = streams.iter().map(|(stream, series)| (stream.external(), series)).collect();
+    let kept = request.kept_labels.as_deref().filter(|_| request.shard.is_none());
+    let mut all = farview_head::in_order(&selections, &request.without_replica_labels, kept);
+    all.retain(|one| request.shard.as_ref().is_none_or(|shard| shard.matches(&one.labels)));
+    let found = |Ordered { stream, series, labels, replica, number }: Ordered<'_>| {
+        let stream = Arc::clone(&streams[stream].0);
+        Found { labels, replica, number, stream, series: series.id(), points: series.points() }
+    };
+    all.into_iter().map(found).collect()
 }
 
 async fn send(
@@ -373,7 +369,7 @@ async fn send(
     }
     // In different streams, it is one series whose replica label has become an external label.
     let is_clash =
-        |[a, b]: &&[Found; 2]| Arc::ptr_eq(&a.stream, &b.stream) && a.labels == b.labels && a.replica == b.replica;
+        |[a, b]: &&[Found; 2]| Arc::ptr_eq(&a.stream, &b.stream) && a.number == b.number && a.replica == b.replica;
     let clash = found.array_windows().find(is_clash);
     let text = |pair: &[Found; 2]| {
         format!("several series became {}, because external labels replace their own labels", pair[0].labels)
@@ -381,7 +377,7 @@ async fn send(
     if let Some(remark) = clash.and_then(|pair| request.remark(text(pair))) {
         answer.frame(remark).await?;
     }
-    let mut groups = found.chunk_by(|a, b| a.labels == b.labels).peekable();
+    let mut groups = found.chunk_by(|a, b| a.number == b.number).peekable();
     loop {
         let frame = groups.by_ref().take(SERIES_PER_FRAME).map(|group| join(group, request));
         let mut frame = frame.collect::<Result<Vec<_>, _>>().map_err(StoreError::from)?;

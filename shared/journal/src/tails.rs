@@ -1,16 +1,16 @@
 //! The newest segments of the logs that this member writes. Owners read them here instead of from the bucket.
 //!
-//! An owner first gets the samples with the IDs of their series. Then it asks for the labels of the series that it does not know. The writer
-//! therefore remembers nothing about its readers.
+//! An owner first gets the samples with the IDs of their series. Before it adds them, it asks for the labels of the series that it does not
+//! know. The writer therefore remembers nothing about its readers.
 
-use crate::Recent;
 use crate::error::{JournalError, Result};
-use crate::segment::{self, Batch, Segment};
+use crate::{Batch, Part, Recent, segment};
 use bytes::Bytes;
-use farview_head::record::{SeriesCopier, SeriesId, copy_slots, shorten};
+use farview_head::record::{SeriesCopier, SeriesId, copy_slots};
 use farview_model::Slots;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -33,22 +33,23 @@ pub enum Form {
 #[derive(Clone)]
 pub(crate) struct Written {
     pub(crate) object: Bytes,
-    short: Bytes,
+    /// Their frames are slices of the object.
+    parts: Arc<[Part]>,
 }
 
 impl Written {
-    pub(crate) fn new(batch: &Batch) -> std::io::Result<Self> {
-        Ok(Self {
-            object: segment::encode(batch)?,
-            short: shorten(&batch.records).map_err(std::io::Error::other)?.into(),
-        })
+    pub(crate) fn new(mut batch: Batch) -> std::io::Result<Self> {
+        batch.parts.push(Part::new(&std::mem::take(&mut batch.records))?);
+        let object = segment::encode(&batch);
+        let mut rest = object.clone();
+        for part in batch.parts.iter_mut().rev() {
+            part.frame = rest.split_off(rest.len() - part.frame.len());
+        }
+        Ok(Self { object, parts: batch.parts.into() })
     }
 
-    fn records(&self) -> Result<Vec<u8>> {
-        match segment::decode(&self.object) {
-            Ok(Segment::Records(records)) => Ok(records),
-            _ => Err(JournalError::Unavailable("a segment in memory cannot be decoded".to_owned())),
-        }
+    fn size_bytes(&self) -> usize {
+        self.object.len() + self.parts.iter().map(|part| part.short.len()).sum::<usize>()
     }
 }
 
@@ -73,12 +74,15 @@ impl Segments {
     pub(crate) fn read(self, slots: Slots, form: &Form) -> Result<Recent> {
         let mut records = Vec::new();
         let mut copier = SeriesCopier::new(if let Form::Named(series) = form { series } else { &[] });
-        for segment in &self.all {
+        for part in self.all.iter().flat_map(|segment| &*segment.parts) {
+            let full = || part.records().map_err(|error| JournalError::Unavailable(error.to_string()));
             match form {
-                Form::Short => copy_slots(&segment.short, slots, &mut records)?,
-                Form::Named(_) if !copier.finds_any(&segment.short) => {}
-                Form::Named(_) => copier.copy(&segment.records()?, slots, &mut records)?,
-                Form::Full => copy_slots(&segment.records()?, slots, &mut records)?,
+                Form::Short => copy_slots(&part.short, slots, &mut records)?,
+                Form::Named(_) if copier.needs_labels(&part.short, slots) => {
+                    copier.copy(&full()?, slots, &mut records)?
+                }
+                Form::Named(_) => copier.copy(&part.short, slots, &mut records)?,
+                Form::Full => copy_slots(&full()?, slots, &mut records)?,
             }
             if records.len() > TAIL_BYTES {
                 return Err(JournalError::Unavailable("the segments are too large for one response".to_owned()));
@@ -123,7 +127,7 @@ impl Tails {
         let mut bytes = 0;
         for tail in self.0.lock().values_mut() {
             let fits = |(written, segment): &&(Instant, Written)| {
-                bytes += segment.object.len() + segment.short.len();
+                bytes += segment.size_bytes();
                 written.elapsed() < TAIL_AGE && bytes <= TAIL_BYTES
             };
             let dropped = tail.segments.len() - tail.segments.iter().rev().take_while(fits).count();

@@ -137,6 +137,20 @@ impl Journal {
         Ok(())
     }
 
+    /// Closes the cuts that were opened before `time`, in ms, so that their series leave the memory sooner. Young cuts stay open, which
+    /// limits the number of blocks.
+    ///
+    /// # Errors
+    /// [`JournalError`](crate::JournalError) if the bucket fails.
+    pub async fn close_early(&self, time: i64) -> Result<()> {
+        let state = self.catalog.state();
+        let is_due = |cut: &&Cut| cut.opened < time && elapsed(cut.opened, self.now()) >= self.timing.quiet;
+        for cut in state.cuts.values().filter(|cut| cut.closed.is_none()).filter(is_due) {
+            self.catalog.append(|state| state.close(cut.number)).await?;
+        }
+        Ok(())
+    }
+
     /// Writes all samples that any member has acknowledged to blocks, without waiting for the end of their windows.
     ///
     /// # Errors

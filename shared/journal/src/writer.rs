@@ -1,7 +1,8 @@
 //! Collects requests and writes them as segments.
 
+use crate::batch::{Batch, MAX_BATCH_BYTES};
 use crate::error::{JournalError, Result};
-use crate::segment::{self, Batch, MAX_BATCH_BYTES};
+use crate::segment;
 use crate::sizing::Sizing;
 use crate::storage::{key, log_folder};
 use crate::tails::{TAIL_AGE, Written};
@@ -74,8 +75,7 @@ struct Queue {
 impl Queue {
     /// Returns the time for the next segment.
     fn due(&self, interval: Duration, sizing: &Sizing, now: Instant) -> Option<Instant> {
-        let is_full =
-            self.waiting.iter().map(|request| request.batch.records.len()).sum::<usize>() >= sizing.full_bytes();
+        let is_full = self.waiting.iter().map(|request| request.batch.size()).sum::<usize>() >= sizing.full_bytes();
         let due = match self.started {
             Some(started) if !is_full => started + if self.running == 0 { interval } else { interval.max(SLOW) },
             _ => now,
@@ -86,10 +86,11 @@ impl Queue {
     fn start_segment(&mut self, sizing: &Sizing, now: Instant) -> (Batch, Vec<oneshot::Sender<()>>) {
         // With a backlog, the oldest requests would time out during their upload, and no request would ever succeed.
         self.waiting.make_contiguous().sort_by_key(|request| !sizing.has_time(now - request.arrived));
-        let (mut batch, mut senders) = (Batch::default(), Vec::new());
-        while batch.records.len() < sizing.full_bytes()
+        let (mut batch, mut senders, mut size) = (Batch::default(), Vec::new(), 0);
+        while size < sizing.full_bytes()
             && let Some(request) = self.waiting.pop_front()
         {
+            size += request.batch.size();
             batch.append(request.batch);
             senders.push(request.written);
         }
@@ -105,7 +106,7 @@ impl Journal {
     /// # Errors
     /// [`JournalError`] if they were not written in time. They may still be written, and writing them again does no harm.
     pub async fn write(&self, window: i64, batch: Batch) -> Result<()> {
-        if batch.records.len() > MAX_BATCH_BYTES {
+        if batch.size() > MAX_BATCH_BYTES {
             return Err(JournalError::Unavailable(format!("the samples take more than {MAX_BATCH_BYTES} bytes")));
         }
         let (written, receiver) = oneshot::channel();
@@ -177,7 +178,7 @@ impl Journal {
                 queue.waiting.retain(|request| !request.written.is_closed());
                 while queue.due(self.timing.interval, &sizing, now).is_some_and(|due| due <= now) {
                     let (log, (batch, senders)) = (queue.idle.pop(), queue.start_segment(&sizing, now));
-                    let (bytes, write) = (batch.records.len(), self.write_segment(window, log, batch, senders));
+                    let (bytes, write) = (batch.size(), self.write_segment(window, log, batch, senders));
                     running.push(async move { (window, bytes, now, write.await) });
                 }
             }
@@ -193,7 +194,7 @@ impl Journal {
                     queue.idle.extend(log);
                 }
                 () = self.inbox.arrived.notified() => {}
-                () = sleep_until(due.unwrap_or(now + TAIL_AGE)) => {}
+                () = sleep_until(due.unwrap_or(now + TAIL_AGE / 4)) => {}
             }
         }
     }
@@ -207,7 +208,7 @@ impl Journal {
         senders: Vec<oneshot::Sender<()>>,
     ) -> Option<Log> {
         let samples = batch.samples;
-        let written = compute(move || Written::new(&batch)).await;
+        let written = compute(move || Written::new(batch)).await;
         let started = self.now();
         let attempts = async {
             let written = written.inspect_err(|error| tracing::error!(%error, "cannot compress a segment")).ok()?;

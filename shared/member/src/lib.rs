@@ -69,8 +69,6 @@ pub struct JournalSettings {
     pub hash: bool,
     /// Maximum number of exemplars of each stream.
     pub max_exemplars: usize,
-    /// See [`Parts::reads_labels`].
-    pub reads_labels: bool,
     /// The intervals and delays.
     pub timing: Timing,
 }
@@ -162,8 +160,8 @@ pub async fn join(
     tracing::info!(name, journal = id, "joining the journal");
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: id });
     let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));
-    let (reads_labels, timing) = (settings.reads_labels, settings.timing);
-    let journal = Arc::new(Journal::new(Parts { name, catalog, peers, blocks, head, reads_labels, timing, metrics }));
+    let timing = settings.timing;
+    let journal = Arc::new(Journal::new(Parts { name, catalog, peers, blocks, head, timing, metrics }));
 
     let ready = process.readiness.latch("loading the recent series");
     process.tasks.spawn("members", move |stop| async move {

@@ -238,3 +238,21 @@ async fn blocks_wait_for_owners_that_are_behind() {
         assert_eq!(world.lock().in_blocks.len() == 60, without.is_none());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_that_is_closed_early_leaves_the_memory_before_the_end_of_its_window() {
+    let (world, _process) = single().await;
+    let (member, time) = (world.member(0).unwrap(), START + 10 * WINDOW);
+    send(Arc::clone(&world), time).await;
+    let since = member.now() + 1;
+    member.close_early(since).await.unwrap();
+    sleep(Duration::from_secs(60)).await;
+    assert_eq!(times(&member.head).len(), 1, "a young cut stays open");
+    member.close_early(since).await.unwrap();
+    send(Arc::clone(&world), time + 1).await;
+    sleep(Duration::from_secs(60)).await;
+    member.close_early(since).await.unwrap();
+    sleep(Duration::from_secs(60)).await;
+    assert!(times(&member.head).into_iter().eq([time + 1]));
+    assert!(world.lock().in_blocks.contains_key(&time));
+}

@@ -20,9 +20,10 @@ use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const ROWS: [&str; 5] = [
+const ROWS: [&str; 6] = [
     "CPU time per million samples",
     "memory per series and copy, KiB",
+    "the same at its peak",
     "bytes between members per sample",
     "instant p99: kB from members",
     "restart after kill, s",
@@ -70,10 +71,11 @@ impl Load {
         self.scrapes.iter().flatten().map(|request| request.samples as f64).sum()
     }
 
-    /// Sends all samples without pauses. Returns the figures of the first two rows.
-    async fn send(&self, url: &str, processes: &[Farview], copies: f64) -> anyhow::Result<[f64; 2]> {
+    /// Sends all samples without pauses. Returns the figures of the first three rows.
+    async fn send(&self, url: &str, processes: &[Farview], copies: f64) -> anyhow::Result<[f64; 3]> {
         let pids = pids(processes);
         usage::idle(&pids).await?;
+        usage::reset_peak_memory(&pids)?;
         let (cpu, memory) = (usage::cpu(&pids)?, usage::memory(&pids));
         for scrape in &self.scrapes {
             try_join_all(scrape.iter().map(|request| remote_write::post(url, &[], request.clone()))).await?;
@@ -82,10 +84,11 @@ impl Load {
         tokio::time::sleep(Duration::from_secs(2)).await;
         usage::idle(&pids).await?;
         let series = self.samples() / self.scrapes.len() as f64;
-        Ok([
-            (usage::cpu(&pids)? - cpu) / self.samples() * 1e6,
-            (usage::memory(&pids) - memory) * 1_024.0 / series / copies,
-        ])
+        let cpu = (usage::cpu(&pids)? - cpu) / self.samples() * 1e6;
+        // The buffers for samples without pauses are as large as those for millions of series. Each system gets time to free them.
+        tokio::time::sleep(Duration::from_secs(6)).await;
+        let growth = |now: f64| (now - memory) * 1_024.0 / series / copies;
+        Ok([cpu, growth(usage::memory(&pids)), growth(usage::peak_memory(&pids))])
     }
 
     /// Waits until a system answers with all samples.
@@ -101,11 +104,11 @@ impl Load {
         dir: &Path,
         url: &str,
         members: &mut [Farview],
-    ) -> anyhow::Result<[f64; 5]> {
+    ) -> anyhow::Result<[f64; 6]> {
         let addresses: Vec<_> = members.iter().map(|member| member.grpc).collect();
         let traffic = || usage::traffic(addresses.iter().copied()).unwrap_or(f64::NAN);
         let (before, copies) = (traffic(), members.len().min(2) as f64);
-        let [cpu, memory] = self.send(url, members, copies).await?;
+        let [cpu, memory, peak] = self.send(url, members, copies).await?;
         let between = if members.len() > 1 { (traffic() - before) / self.samples() } else { f64::NAN };
 
         let query = servers::query(build, dir, &Vec::from_iter(&*members), &[]).await?;
@@ -129,18 +132,18 @@ impl Load {
         let restart = began.elapsed().as_secs_f64();
         let query = servers::query(build, dir, &Vec::from_iter(&*members), &[]).await?;
         self.stored(&Subject::new(build.column(), [&query])).await?;
-        Ok([cpu, memory, between, read, restart])
+        Ok([cpu, memory, peak, between, read, restart])
     }
 
-    async fn measure_peer(&self, process: Farview, subject: Subject) -> anyhow::Result<[f64; 5]> {
+    async fn measure_peer(&self, process: Farview, subject: Subject) -> anyhow::Result<[f64; 6]> {
         let processes = [process];
-        let [cpu, memory] = self.send(&servers::write_url(&processes[0]), &processes, 1.0).await?;
+        let [cpu, memory, peak] = self.send(&servers::write_url(&processes[0]), &processes, 1.0).await?;
         self.stored(&subject).await?;
-        Ok([cpu, memory, f64::NAN, f64::NAN, f64::NAN])
+        Ok([cpu, memory, peak, f64::NAN, f64::NAN, f64::NAN])
     }
 
     /// Starts a new system, and returns its figures for [`ROWS`].
-    async fn measure(&self, run: &Run, dir: &Path, kind: Kind<'_>) -> anyhow::Result<[f64; 5]> {
+    async fn measure(&self, run: &Run, dir: &Path, kind: Kind<'_>) -> anyhow::Result<[f64; 6]> {
         let dir = &servers::folder(dir, "turn")?;
         match kind {
             Kind::One(build) => {
