@@ -1,8 +1,8 @@
-//! The HTTP routes for senders: headers, compression and responses.
+//! The HTTP routes for senders: headers and responses.
 
+use crate::compression::{BUFFER_COPIES, decompress};
 use crate::config::{CertificateField, OtlpFlags};
 use crate::intake::{Intake, Outcome};
-use crate::memory::Memory;
 use crate::otlp;
 use crate::receiver::{Receiver, check_limit};
 use crate::refusal::Refusal;
@@ -18,16 +18,11 @@ use bytes::Bytes;
 use farview_bootstrap::{Access, ClientCertificate, Right};
 use farview_telemetry::HttpMetrics;
 use futures::StreamExt;
-use std::io::Read;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 const PROTOBUF: &str = "application/x-protobuf";
 const JSON: &str = "application/json";
-/// Number of bytes to decompress before more memory is reserved.
-const STEP: u64 = 256 << 10;
-/// A buffer whose size is not known in advance is copied when it grows. The window of zstd can be as large as one more copy.
-const BUFFER_COPIES: usize = 2;
 /// The paths of Mimir and Cortex, whose senders name their tenant in the header `X-Scope-OrgID`.
 const MIMIR_PATHS: [&str; 3] = ["/api/v1/push", "/api/prom/push", "/otlp/v1/metrics"];
 
@@ -81,10 +76,6 @@ fn normalised(request: &Request, name: HeaderName) -> Option<String> {
     Some(String::from_utf8_lossy(request.headers().get(name)?.as_bytes()).to_lowercase().replace([' ', '"'], ""))
 }
 
-fn unsupported(header: &str, found: &str, expected: &str) -> Refusal {
-    Refusal::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, format!("unsupported {header} {found:?}, expected {expected}"))
-}
-
 async fn write(State(receiver): State<Arc<Receiver>>, request: Request) -> Result<Response, Refusal> {
     // Thanos accepts any media type, and some senders rely on that.
     let content_type = normalised(&request, header::CONTENT_TYPE).unwrap_or_default();
@@ -92,7 +83,7 @@ async fn write(State(receiver): State<Arc<Receiver>>, request: Request) -> Resul
         None | Some("prometheus.writerequest") => Version::V1,
         Some("io.prometheus.write.v2.request") => Version::V2,
         Some(_) => {
-            return Err(unsupported(
+            return Err(Refusal::unsupported(
                 "Content-Type",
                 &content_type,
                 "proto=prometheus.WriteRequest or proto=io.prometheus.write.v2.Request",
@@ -119,7 +110,7 @@ async fn export(
     let (format, media_type) = match content_type.split(';').next() {
         Some(PROTOBUF) => (otlp::Format::Protobuf, PROTOBUF),
         Some(JSON) => (otlp::Format::Json, JSON),
-        _ => return Err(unsupported("Content-Type", &content_type, &format!("{PROTOBUF} or {JSON}"))),
+        _ => return Err(Refusal::unsupported("Content-Type", &content_type, &format!("{PROTOBUF} or {JSON}"))),
     };
     let decode = move |body: &Bytes, intake: &mut Intake| otlp::decode(format, body, &flags, intake);
     let (head, body) = match accept(&receiver, request, "identity", decode).await {
@@ -185,26 +176,4 @@ fn certified_tenant(request: &Request, field: CertificateField) -> Result<String
     };
     let missing = || format!("the certificate of the sender has no {field:?} (--receive.tenant-certificate-field)");
     request.extensions().get().and_then(read).ok_or_else(|| Refusal::invalid(missing()))
-}
-
-fn decompress(encoding: &str, body: Vec<u8>, memory: &mut Memory) -> Result<Vec<u8>, Refusal> {
-    let malformed =
-        |error: std::io::Error| Refusal::invalid(format!("the body is not compressed with {encoding}: {error}"));
-    let mut reader: Box<dyn Read> = match encoding {
-        "" | "identity" => return Ok(body),
-        "snappy" => {
-            memory.add(snap::raw::decompress_len(&body).map_err(|error| malformed(error.into()))?)?;
-            return snap::raw::Decoder::new().decompress_vec(&body).map_err(|error| malformed(error.into()));
-        }
-        "gzip" => Box::new(flate2::read::MultiGzDecoder::new(std::io::Cursor::new(body))),
-        "zstd" => Box::new(zstd::Decoder::new(std::io::Cursor::new(body)).map_err(malformed)?),
-        _ => return Err(unsupported("Content-Encoding", encoding, "snappy, gzip or zstd")),
-    };
-    let mut out = Vec::new();
-    loop {
-        match reader.by_ref().take(STEP).read_to_end(&mut out).map_err(malformed)? {
-            0 => return Ok(out),
-            read => memory.add(read * (BUFFER_COPIES + usize::from(encoding == "zstd")))?,
-        }
-    }
 }

@@ -1,6 +1,6 @@
 //! The receiver: stores samples that arrive by remote write or OTLP in a journal, and serves them until stores have their blocks.
 //!
-//! - [`http`] and [`grpc`] accept requests. [`remote_write`] and [`otlp`] decode them.
+//! - [`http`] and [`grpc`] accept requests. [`compression`], [`remote_write`] and [`otlp`] decode them.
 //! - [`intake`] checks their series and converts them to records, and [`receiver`] writes these to the journal.
 //! - [`tenants`] has the external labels and limits of each tenant. At a limit, [`admission`] refuses new series of the metrics that
 //!   [`growth`] has found. [`memory`] limits the requests themselves.
@@ -10,6 +10,7 @@
 
 mod admission;
 mod app;
+mod compression;
 mod config;
 mod fuzzing;
 mod growth;

@@ -20,6 +20,10 @@ impl Refusal {
         Self::new(StatusCode::BAD_REQUEST, text)
     }
 
+    pub(crate) fn unsupported(header: &str, found: &str, expected: &str) -> Self {
+        Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, format!("unsupported {header} {found:?}, expected {expected}"))
+    }
+
     pub(crate) fn too_large(text: String) -> Self {
         Self::new(StatusCode::PAYLOAD_TOO_LARGE, text)
     }
