@@ -514,6 +514,27 @@ async fn queries_are_told_that_the_bucket_refuses_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn queries_are_told_that_no_store_serves_the_blocks_of_a_receiver() {
+    let dir = tempfile::tempdir().unwrap();
+    let (server, address, time) = (s3(dir.path()).await, free().unwrap(), now() - 4 * 3_600_000);
+    let args = [
+        format!("--objstore.config={}", server.yaml("bucket")),
+        format!("--tsdb.path={}", dir.path().join("receive").display()),
+        format!("--remote-write.address={address}"),
+        "--tsdb.retention=15d".to_owned(),
+    ];
+    let receiver = start(dir.path(), "receive", &args).await;
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", receiver.grpc)]).await;
+    push(&format!("http://{address}"), time).await;
+    flush(&receiver.url()).await;
+    wait_for_pushes(&query, 1).await;
+    // Samples leave the memory an hour after their block is written, by the clock of the bucket.
+    server.inject(|_, _| Some(Fault::Ahead(Duration::from_mins(62))));
+    let warns = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("no store is an endpoint"));
+    query.until(COUNT, &[], "a warning", warns).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bucket_without_conditional_writes_gets_only_the_blocks() {
     let dir = tempfile::tempdir().unwrap();
     let server = s3(dir.path()).await;

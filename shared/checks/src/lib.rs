@@ -205,18 +205,4 @@ pub fn diagnose(report: &Report) -> Diagnosis {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_manual_lists_exactly_the_checks() {
-        let page = std::fs::read_to_string("../../docs/doctor.md").unwrap();
-        let checks = page.split("\n## ").find(|section| section.starts_with("Checks")).unwrap();
-        let mut listed: Vec<&str> =
-            checks.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
-        let mut ids: Vec<&str> = CHECKS.iter().chain(SYMPTOMS).map(|check| check.id).collect();
-        listed.sort_unstable();
-        ids.sort_unstable();
-        assert_eq!(listed, ids);
-    }
-}
+mod tests;

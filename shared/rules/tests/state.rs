@@ -164,6 +164,19 @@ fn a_query_in_a_template_is_sent_once_for_all_alerts() {
     assert_eq!((queries.len(), output.template_expansions, output.template_errors.len()), (1, 4, 2));
 }
 
+#[test]
+fn alerts_fire_without_their_huge_annotations_at_the_limit() {
+    let mut state =
+        alert("annotations: {short: '{{ $labels.n }}', huge: '{{ range 1000 }}{{ $labels.text }}{{ end }}'}");
+    let text = "x".repeat(500);
+    let sample = |n: usize| Sample::float(Labels::from_pairs([("n", n.to_string().as_str()), ("text", &text)]), 0, 1.0);
+    let output = state.evaluate(&at(0), (0..40).map(sample).collect(), &mut |_| Ok(Vec::new())).unwrap();
+    // 33 texts of 500 kB fit into 16 MiB.
+    assert_eq!(output.template_errors.len(), 7, "{:?}", output.template_errors);
+    assert!(output.template_errors.iter().all(|error| error.contains("16 MiB")));
+    assert_eq!((state.state(), output.samples.len()), (Firing, 2 * 40));
+}
+
 proptest! {
     #[test]
     fn a_restart_between_two_evaluations_changes_nothing(holds in prop::collection::vec(prop::bool::weighted(0.8), 1..40), hold in 0..15) {

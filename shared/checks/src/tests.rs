@@ -1,0 +1,109 @@
+//! Tests of the list of checks, and of the conditions of single checks.
+
+use super::*;
+use farview_facts::prometheus::Prometheus;
+use farview_facts::query::{Endpoint, Query};
+use farview_facts::ruler::Ruler;
+use farview_facts::{Problem, Service};
+
+const NOW: i64 = 100 * DAY;
+
+#[test]
+fn the_manual_lists_exactly_the_checks() {
+    let page = std::fs::read_to_string("../../docs/doctor.md").unwrap();
+    let checks = page.split("\n## ").find(|section| section.starts_with("Checks")).unwrap();
+    let mut listed: Vec<&str> = checks.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
+    let mut ids: Vec<&str> = CHECKS.iter().chain(SYMPTOMS).map(|check| check.id).collect();
+    listed.sort_unstable();
+    ids.sort_unstable();
+    assert_eq!(listed, ids);
+}
+
+fn service(component: &str) -> Service {
+    let (id, host) = (component.to_owned(), component.to_owned());
+    Service { id, host, component: component.to_owned(), started: Some(NOW - HOUR), ..Service::default() }
+}
+
+fn problem(age: i64) -> Problem {
+    Problem { since: NOW - age, error: "the cause".to_owned() }
+}
+
+/// Returns the findings of `check` about a service and a query service that has it as an endpoint.
+fn findings(check: &str, below: &Service, endpoint: &Endpoint) -> Vec<Finding> {
+    let endpoints = vec![Endpoint { service: Some(below.id.clone()), ..endpoint.clone() }];
+    let query = Service {
+        flags: [("query.replica-label".to_owned(), "replica".to_owned())].into(),
+        query: Some(Query { endpoints, ..Query::default() }),
+        ..service("query")
+    };
+    let report = Report { received: NOW, sent: NOW, services: vec![query, below.clone()] };
+    diagnose(&report).findings.into_iter().filter(|finding| finding.check == check).collect()
+}
+
+fn severities(check: &str, below: &Service) -> Vec<Severity> {
+    findings(check, below, &Endpoint::default()).iter().map(|finding| finding.severity).collect()
+}
+
+#[test]
+fn a_prometheus_without_samples_is_reported_if_it_has_targets_and_had_time() {
+    for (targets, age, samples, expected) in
+        [(vec![7], HOUR, 0, 1), (vec![7], HOUR, 3, 0), (vec![], HOUR, 0, 0), (vec![7], MINUTE, 0, 0)]
+    {
+        let prometheus = Some(Ok(Prometheus { targets, ..Prometheus::default() }));
+        let sidecar = Service { prometheus, started: Some(NOW - age), ..service("sidecar") };
+        let endpoint = Endpoint { trial: Some(Ok(samples)), ..Endpoint::default() };
+        assert_eq!(findings("no-new-samples", &sidecar, &endpoint).len(), expected, "{age} ms, {samples} samples");
+    }
+}
+
+#[test]
+fn failing_reads_are_reported_unless_their_cause_is() {
+    let endpoint = Endpoint { trial: Some(Err("the cause".to_owned())), ..Endpoint::default() };
+    assert_eq!(findings("reads-failing", &service("sidecar"), &endpoint).len(), 1);
+    assert_eq!(severities("reads-failing", &service("sidecar")), []);
+    let unreachable = Service { prometheus: Some(Err("refused".to_owned())), ..service("sidecar") };
+    assert!(findings("reads-failing", &unreachable, &endpoint).is_empty());
+}
+
+#[test]
+fn problems_of_senders_are_reported() {
+    let refusing = Service { refused_samples: Some(problem(MINUTE)), ..service("receive") };
+    let mixing = Service { twin_senders: Some(problem(MINUTE)), ..service("receive") };
+    assert_eq!(severities("samples-refused", &refusing), [Severity::Warning]);
+    assert_eq!(severities("samples-refused", &mixing), []);
+    assert_eq!(severities("senders-with-equal-labels", &mixing), [Severity::Critical]);
+    assert_eq!(severities("senders-with-equal-labels", &refusing), []);
+}
+
+#[test]
+fn a_pushed_replica_label_must_be_known_to_the_receiver_and_the_query_service() {
+    use Severity::{Advice, Critical};
+    for (label, is_external, expected) in [
+        ("replica", true, vec![]),
+        ("replica", false, vec![Advice]),
+        ("agent", true, vec![Critical]),
+        ("agent", false, vec![Critical, Advice]),
+    ] {
+        let pushed_replica_labels = [(label.to_owned(), is_external)].into();
+        let receiver = Service { pushed_replica_labels, ..service("receive") };
+        assert_eq!(severities("pushed-replicas", &receiver), expected, "{label}, external: {is_external}");
+    }
+}
+
+#[test]
+fn a_stalled_group_is_reported_after_the_retries_of_a_restart() {
+    for (age, expected) in [(1_000, vec![]), (MINUTE, vec![Severity::Critical])] {
+        let stalled_groups = vec![("slo".to_owned(), problem(age))];
+        let ruler = Ruler { stalled_groups, query_services: vec![("query".to_owned(), None)], ..Ruler::default() };
+        assert_eq!(severities("rules-stalled", &Service { ruler: Some(ruler), ..service("rule") }), expected);
+    }
+}
+
+#[test]
+fn a_note_that_is_also_announced_is_reported_once() {
+    let store = Service { notes: vec!["blocks: one is damaged".to_owned()], ..service("store") };
+    let endpoint = Endpoint { notices: vec!["one is damaged".to_owned()], ..Endpoint::default() };
+    assert_eq!(severities("notice", &store), [Severity::Warning]);
+    assert_eq!(findings("notice", &service("store"), &endpoint).len(), 1);
+    assert_eq!(findings("notice", &store, &endpoint).len(), 1);
+}
