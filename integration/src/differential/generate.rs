@@ -71,6 +71,9 @@ impl Iterator for Questions {
         }
         let step = self.pick(&[1_000, 7_000, 15_000, 30_000, 60_000, 300_000]);
         let end = start + step * self.rng.random_range(0..40);
+        // Where only some series have begun or ended, `info` in Prometheus 3.5 uses the labels of another series.
+        let inside = |t: i64| if text.contains("info(") { t.clamp(START + 60_000, START + LENGTH - 60_000) } else { t };
+        let (start, end) = (inside(start), inside(end));
         Some(Question { text, start, end, step })
     }
 }
@@ -443,7 +446,11 @@ impl Questions {
                 let name = self.word(&["clamp_min", "clamp_max", "round"]);
                 format!("{name}({inner}, {})", self.number())
             }
-            _ => format!("{}({inner})", self.word(ONE)),
+            _ => match self.word(ONE) {
+                // These functions magnify the last digit of a computed argument, which may differ between Go and Rust.
+                name @ ("sin" | "cos" | "tan") => format!("{name}({})", self.selector()),
+                name => format!("{name}({inner})"),
+            },
         }
     }
 
