@@ -54,13 +54,26 @@ impl Run {
         // The second condition bounds the work for each sample of a long series whose samples arrive in any order.
         let compressed = self.compressed as usize;
         if self.loose >= MIN_LOOSE && self.points.len() - compressed >= compressed / 8 {
-            // If the points cannot be compressed, they stay, and their readers get the error.
-            if let Ok(points) = compress(&self.points, conflicts) {
-                self.points = points;
-            }
-            (self.compressed, self.loose) = (u32::try_from(self.points.len()).unwrap_or(u32::MAX), 0);
+            self.compress(conflicts);
         }
         Ok(range)
+    }
+
+    /// Compresses the new points and frees the space for further ones. More points can still be added.
+    pub(crate) fn shrink(&mut self, conflicts: &mut u64) {
+        // A single point is smaller than a chunk.
+        if self.loose > 1 {
+            self.compress(conflicts);
+        }
+        self.points.shrink_to_fit();
+    }
+
+    fn compress(&mut self, conflicts: &mut u64) {
+        // If the points cannot be compressed, they stay, and their readers get the error.
+        if let Ok(points) = compress(&self.points, conflicts) {
+            self.points = points;
+        }
+        (self.compressed, self.loose) = (u32::try_from(self.points.len()).unwrap_or(u32::MAX), 0);
     }
 
     /// Returns the number of chunks. Without any, the points count as one.

@@ -146,6 +146,8 @@ impl Content {
         self.bytes -= series.run_bytes();
         let at = series.runs.iter().position(|run| run.cut == cut).unwrap_or(series.runs.len());
         if at == series.runs.len() {
+            // The other cuts rarely get further samples, but stay in memory for an hour or more.
+            series.runs.iter_mut().for_each(|run| run.shrink(conflicts));
             series.runs.reserve_exact(1);
             series.runs.push(Run::new(cut));
         }

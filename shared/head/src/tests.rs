@@ -156,6 +156,18 @@ fn two_hours_of_a_counter_are_compressed() {
 }
 
 #[test]
+fn the_last_samples_of_a_cut_are_compressed_when_the_next_cut_begins() {
+    let head = Head::new(0);
+    let add = |cut, time: i64| head.add(cut, &record(1, time * 15_000, 1.0, true), Slots::ALL).unwrap();
+    assert_eq!((0..7).map(|time| add(1, time)).sum::<u64>(), 0);
+    let before = head.streams()[0].usage().bytes;
+    add(2, 8);
+    assert!(head.streams()[0].usage().bytes < before, "{before}, {:?}", head.streams()[0].usage());
+    add(1, 7);
+    assert_eq!(read(&head, TimeRange::ALL), Vec::from_iter((0..9).map(|time| (time * 15_000, (true, 1.0)))));
+}
+
+#[test]
 fn memory_stays_the_same_while_all_series_are_replaced_again_and_again() {
     let head = Head::new(0);
     let usage = (0..50u32).map(|cut| {
