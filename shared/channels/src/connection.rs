@@ -14,7 +14,6 @@ use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
 
-use crate::congestion::Congestion;
 use crate::silence::{OpenCall, Watchdog};
 use crate::status::TransportError;
 use crate::{Event, Failure};
@@ -92,7 +91,7 @@ pub(crate) struct Connection {
     reports: OnceLock<mpsc::Sender<Report>>,
     /// Number of open calls.
     calls: watch::Sender<usize>,
-    congestion: Arc<Congestion>,
+    watchdog: Watchdog,
 }
 
 impl Connection {
@@ -118,14 +117,16 @@ impl Connection {
         let authority = address.to_string().parse().unwrap_or_else(|_| Authority::from_static("endpoint"));
         let scheme = if config.tls { Scheme::HTTPS } else { Scheme::HTTP };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
-        let (calls, congestion) = (watch::Sender::new(0), Arc::clone(&watchdog.congestion));
+        let calls = watch::Sender::new(0);
         let (checker, uri) = (sender.clone(), health_uri(&scheme, &authority));
-        tokio::spawn(watchdog.run(calls.subscribe(), move || check_health(checker.clone(), uri.clone())));
-        Self { id, address, scheme, authority, config, sender, closed, reports: OnceLock::new(), calls, congestion }
+        tokio::spawn(watchdog.clone().run(calls.subscribe(), move || check_health(checker.clone(), uri.clone())));
+        Self { id, address, scheme, authority, config, sender, closed, reports: OnceLock::new(), calls, watchdog }
     }
 
     pub(crate) fn is_congested(&self) -> bool {
-        self.congestion.is_congested(|| check_health(self.sender.clone(), health_uri(&self.scheme, &self.authority)))
+        self.watchdog
+            .congestion
+            .is_congested(|| check_health(self.sender.clone(), health_uri(&self.scheme, &self.authority)))
     }
 
     /// Marks the beginning of a call. The server must show signs of life until the result is dropped.
@@ -198,7 +199,9 @@ impl Connection {
     }
 
     fn status(&self, error: &hyper::Error, unsent: bool) -> tonic::Status {
-        TransportError { whom: self.address.to_string(), problem: with_causes(error), unsent }.into_status()
+        // hyper does not tell queued calls why the connection has ended.
+        let problem = self.watchdog.verdict().unwrap_or_else(|| with_causes(error));
+        TransportError { whom: self.address.to_string(), problem, unsent }.into_status()
     }
 }
 

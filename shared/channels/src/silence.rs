@@ -24,6 +24,7 @@ const STEPS: u32 = 12;
 const QUIET_STEPS: u32 = 2;
 
 /// Watches one connection.
+#[derive(Debug, Clone)]
 pub(crate) struct Watchdog {
     limit: Duration,
     has_received: Arc<AtomicBool>,
@@ -70,6 +71,11 @@ impl Watchdog {
         (this, WatchedReader { reader, limit, has_received, frozen, congestion })
     }
 
+    /// Returns the reason if the watchdog has ended the connection.
+    pub(crate) fn verdict(&self) -> Option<String> {
+        self.frozen.is_cancelled().then(|| describe(self.limit))
+    }
+
     /// Runs until the connection is dropped or frozen. `calls` is the number of open calls. `check` sends a health check.
     pub(crate) async fn run<F: Future>(self, mut calls: watch::Receiver<usize>, check: impl Fn() -> F) {
         while !self.limit.is_zero() && calls.wait_for(|open| *open > 0).await.is_ok() {
@@ -106,9 +112,12 @@ impl<R: AsyncRead + Unpin> AsyncRead for WatchedReader<R> {
             return read;
         }
         std::task::ready!(self.frozen.as_mut().poll(cx));
-        let text = format!("no answer for {:?}, not even to a health check (--farview.silence-timeout)", self.limit);
-        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
+        Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, describe(self.limit))))
     }
+}
+
+fn describe(limit: Duration) -> String {
+    format!("no answer for {limit:?}, not even to a health check (--farview.silence-timeout)")
 }
 
 #[cfg(test)]

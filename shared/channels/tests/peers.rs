@@ -383,3 +383,22 @@ async fn a_call_may_take_long_but_ends_when_its_server_is_silent() {
     assert!(status.message().contains("no answer for 3s"), "{status:?}");
     until(&set, "not in use", |peers| peers.peers()[0].live().is_none()).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 8)]
+async fn a_call_that_follows_one_to_a_frozen_server_names_the_silence_too() {
+    let server = Server::start("a").await;
+    let proxy = Proxy::start(server.addr).await;
+    let channel = ChannelConfig { silence_timeout: Duration::from_secs(1), ..ChannelConfig::default() };
+    let config = PeerConfig { probe_interval: NEVER, probe_timeout: NEVER, failures: u32::MAX, ..quick() };
+    let set = Feed::new(&[proxy.addr.into()]).follow(dialer(channel, None), config);
+    until_healthy(&set, 1).await;
+    proxy.freeze(true);
+    // Some of the second calls are queued on the old connection while it ends.
+    let twice = |channel: farview_channels::Channel| async move {
+        [ask(channel.clone()).await.unwrap_err(), ask(channel).await.unwrap_err()]
+    };
+    let callers: tokio::task::JoinSet<_> = (0..50).map(|_| twice(only(&set).channel())).collect();
+    for status in callers.join_all().await.concat() {
+        assert!(status.message().contains("--farview.silence-timeout"), "{status}");
+    }
+}
