@@ -8,6 +8,7 @@ use crate::timing::elapsed;
 use crate::{Export, Journal, compute};
 use farview_head::record::SeriesId;
 use farview_model::{Labels, Slots};
+use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,6 +17,8 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 
 /// Maximum number of rounds in which new slots catch up before they are served.
 const CATCH_UP_ROUNDS: usize = 5;
+/// Number of slots that are copied at a time. One by one, a member would wait for 128 round trips for each cut.
+const CONCURRENT_SLOTS: usize = 8;
 /// Rounds for which queries wait are at most this many times as frequent as the regular ones.
 const MAX_SPEEDUP: u32 = 5;
 
@@ -286,13 +289,22 @@ impl Journal {
         let mut next: BTreeMap<u64, u64> = cut.logs.keys().map(|log| (*log, u64::MAX)).collect();
         let mut others = self.peers.members();
         let snapshots = self.storage.list(&snapshot_folder(cut.number)).await.unwrap_or_default();
-        for slot in slots.iter() {
+        let get = async |slot: u8, mut others: Vec<(String, Slots)>| {
             let export = match self.fetch(&mut others, cut.number, slot, false, 1).await {
                 Ok(mut exports) => exports.remove(0),
                 Err(_) => self.read_snapshot(cut.number, slot, &snapshots).await?,
             };
-            self.add(cut.number, export.records, slots).await?;
-            next.iter_mut().for_each(|(log, next)| *next = export.next.get(log).map_or(1, |theirs| *theirs.min(next)));
+            Ok::<_, JournalError>((export, others))
+        };
+        for batch in Vec::from_iter(slots.iter()).chunks(CONCURRENT_SLOTS) {
+            let requests = Vec::from_iter(batch.iter().map(|slot| get(*slot, others.clone())));
+            for (export, working) in try_join_all(requests).await? {
+                others.retain(|other| working.contains(other));
+                self.add(cut.number, export.records, slots).await?;
+                for (log, next) in &mut next {
+                    *next = export.next.get(log).map_or(1, |theirs| *theirs.min(next));
+                }
+            }
         }
         Ok(next)
     }

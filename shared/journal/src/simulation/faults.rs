@@ -256,3 +256,16 @@ async fn a_cut_that_is_closed_early_leaves_the_memory_before_the_end_of_its_wind
     assert!(times(&member.head).into_iter().eq([time + 1]));
     assert!(world.lock().in_blocks.contains_key(&time));
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_member_does_not_wait_for_a_round_trip_for_each_slot() {
+    let (world, mut processes) = group().await;
+    send(Arc::clone(&world), START).await;
+    sleep(Duration::from_secs(3)).await;
+    let (latency, before) = (Duration::from_millis(200), times(&world.member(0).unwrap().head));
+    world.lock().export_latency = Some(latency);
+    processes[0] = start(&world, 0, share(0));
+    sleep(latency * share(0).len() / 4).await;
+    let member = world.member(0).unwrap();
+    assert_eq!((member.slots(), times(&member.head)), (share(0), before));
+}

@@ -10,6 +10,7 @@ use farview_head::Head;
 use farview_head::record::SeriesId;
 use farview_model::{Labels, Samples, Slots, TimeRange};
 use farview_series::ChunkData;
+use futures::future::OptionFuture;
 use parking_lot::{Mutex, MutexGuard};
 use rand::rngs::SmallRng;
 use rand::{Rng, SeedableRng};
@@ -72,6 +73,8 @@ pub(super) struct State {
     pub(super) refuses_writes: bool,
     /// Time that the bucket needs for each segment.
     pub(super) latency: Duration,
+    /// Time that another member needs to deliver a slot.
+    pub(super) export_latency: Option<Duration>,
     /// Bandwidth that all uploads of segments share, in bytes per second.
     pub(super) bandwidth: Option<usize>,
     /// Time that has passed in addition to the simulated one, in ms.
@@ -305,6 +308,8 @@ impl Peers for Access {
         if self.world.has_fault(10) {
             self.request(|_| {}).await?;
         }
+        let latency = self.world.lock().export_latency;
+        OptionFuture::from(latency.map(sleep)).await;
         self.peer(member)?.export(cut, slot, complete && !self.lacks(Safeguard::WholeCut)).await
     }
 
