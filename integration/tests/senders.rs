@@ -121,6 +121,12 @@ async fn strict_queries_succeed_while_two_of_three_members_shut_down() {
     let (mut receivers, query) = three(dir.path(), &dns, &["--farview.drain-delay=8s"]).await;
     push(&receivers.url, now()).await;
     wait_for_pushes(&query, 1).await;
+    // Each member reads new samples at its own time, and the next query may ask the other owner.
+    until("both owners have each series", async || {
+        let series = receivers.members.iter().map(|member| member.metric("prometheus_tsdb_head_series", ""));
+        futures::future::try_join_all(series).await.unwrap().iter().sum::<f64>() >= (2 * SERIES) as f64
+    })
+    .await;
     let ask = async || {
         let answer = query.query(COUNT, STRICT).await.unwrap();
         assert_eq!(count(&answer), SERIES, "{}", answer.json);
