@@ -71,7 +71,8 @@ impl Iterator for Questions {
         }
         let step = self.pick(&[1_000, 7_000, 15_000, 30_000, 60_000, 300_000]);
         let end = start + step * self.rng.random_range(0..40);
-        // Where only some series have begun or ended, `info` in Prometheus 3.5 uses the labels of another series.
+        // In Prometheus 3.5, `info` returns wrong labels at steps where an input series has no sample.
+        // The test series start and end at different times, so these queries stay a minute away from both ends of the data.
         let inside = |t: i64| if text.contains("info(") { t.clamp(START + 60_000, START + LENGTH - 60_000) } else { t };
         let (start, end) = (inside(start), inside(end));
         Some(Question { text, start, end, step })
