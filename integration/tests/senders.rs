@@ -3,12 +3,13 @@
 use crate::receive::{COUNT, SERIES, count, now, push, start, start_all, wait_for_pushes};
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::{Answer, http};
-use farview_integration::receivers::Receivers;
+use farview_integration::receivers::{Receivers, settled};
 use farview_integration::{Farview, binary};
 use farview_testkit::dns::DnsServer;
 use farview_testkit::ports::free;
 use farview_testkit::{poll, until};
 use serde_json::{Value, json};
+use std::net::SocketAddr;
 use std::path::Path;
 
 const STRICT: &[(&str, &str)] = &[("partial_response", "false")];
@@ -144,6 +145,43 @@ async fn strict_queries_succeed_while_two_of_three_members_shut_down() {
         () = asking => {}
     }
     ask().await;
+}
+
+#[tokio::test]
+async fn series_that_a_member_has_handed_over_are_found_or_reported() {
+    let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 4].map(|()| free().unwrap()));
+    let (senders, bucket) = ([(); 4].map(|()| free().unwrap()), folder_bucket(dir.path()));
+    let member = |n: usize, journal: &str, siblings: &[SocketAddr]| {
+        let name = format!("r{n}");
+        let mut own = vec![
+            format!("--objstore.config={bucket}"),
+            format!("--tsdb.path={}", dir.path().join(&name).display()),
+            format!("--remote-write.address={}", senders[n]),
+            format!("--farview.journal-name={journal}"),
+            format!("--farview.receive-name={name}"),
+            "--farview.receive-hold=4s".to_owned(),
+        ];
+        own.extend(siblings.iter().map(|port| format!("--farview.receive-service={port}")));
+        Farview::start(&binary().unwrap(), dir.path(), &name, "receive", (free().unwrap(), ports[n]), &own).unwrap()
+    };
+    // Two receivers may have the same series, so that the query service asks them which one does.
+    let ([mut other, mut first], time) = ([member(0, "other", &[]), member(1, "shared", &ports[1..])], now());
+    for (n, receiver) in [&mut other, &mut first].into_iter().enumerate() {
+        receiver.ready().await.unwrap();
+        push(&format!("http://{}", senders[n]), time - 60_000 * n as i64).await;
+    }
+    // The query service does not learn that two members join.
+    let [a, b, ..] = ports.map(|port| format!("--endpoint={port}"));
+    let flags = [&a, &b, "--farview.probe-interval=1h", "--query.small-query-chunks=0"];
+    let query = start(dir.path(), "query", &flags.map(str::to_owned)).await;
+    wait_for_pushes(&query, 2).await;
+    let members = [first, member(2, "shared", &ports[1..]), member(3, "shared", &ports[1..])];
+    settled(&members).await.unwrap();
+    for n in 0..SERIES {
+        let text = format!("sum(count_over_time(pushed{{n=\"{n}\"}}[1d]))");
+        let answer = query.query(&text, &[]).await.unwrap();
+        assert!(count(&answer) == 2 || !answer.is_complete(), "{text}: {}", answer.json);
+    }
 }
 
 #[tokio::test]

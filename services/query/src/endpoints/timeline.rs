@@ -39,6 +39,17 @@ fn open(info: &EndpointInfo, request: &FingerprintsRequest) -> Fingerprints {
     all
 }
 
+/// Adds the announced times to the answer of a member that may have handed over slots. The answer describes the slots that it has, but
+/// the query asks it for those that it has announced.
+fn with_former_slots(mut answer: Fingerprints, info: &EndpointInfo, request: &FingerprintsRequest) -> Fingerprints {
+    if info.shards.is_some() && answer.data_version != info.data_version {
+        for (labels, times) in open(info, request).sets {
+            answer.sets.entry(labels).or_default().extend(times);
+        }
+    }
+    answer
+}
+
 /// Returns the times at which an endpoint may have samples, including late ones that it would accept.
 pub(crate) fn announced_times(info: &EndpointInfo) -> TimeRange {
     let extents = info.leaf.iter().flatten().flat_map(|holding| &holding.extents);
@@ -57,6 +68,7 @@ impl Timeline {
         let mut all = BTreeMap::new();
         for (endpoint, answer) in answers {
             let Some(info) = endpoint.live.as_ref().map(|live| &live.identity) else { continue };
+            let answer = answer.map(|answer| with_former_slots(answer, info, &this.request));
             let known = answer.clone().unwrap_or_else(|| open(info, &this.request));
             this.add(endpoint, info, &known);
             this.answers.insert(endpoint.address.clone(), answer);
