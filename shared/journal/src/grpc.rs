@@ -1,6 +1,7 @@
 //! Client and server of the gRPC service `farview.Journal`.
 
 use crate::error::{JournalError, Result};
+use crate::owner::CONCURRENT_SLOTS;
 use crate::{Export, Form, Journal, Peers, Recent, compute};
 use async_trait::async_trait;
 use bytes::Bytes;
@@ -20,7 +21,9 @@ use tonic::{Request, Response, Status};
 
 /// Timeout for the calls for which a round or a query waits.
 const SHORT_TIMEOUT: Duration = Duration::from_millis(500);
-const EXPORT_TIMEOUT: Duration = Duration::from_secs(30);
+/// Timeout for the data of one slot. It allows 30 seconds for each of the slots that share the line. The connection to a frozen member
+/// ends after a few seconds of silence.
+const EXPORT_TIMEOUT: Duration = Duration::from_secs(30 * CONCURRENT_SLOTS as u64);
 const KNOWN_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 2 << 30;
 /// Size from which records are compressed, in bytes.

@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 /// Maximum number of rounds in which new slots catch up before they are served.
 const CATCH_UP_ROUNDS: usize = 5;
 /// Number of slots that are copied at a time. One by one, a member would wait for 128 round trips for each cut.
-const CONCURRENT_SLOTS: usize = 8;
+pub(crate) const CONCURRENT_SLOTS: usize = 8;
 /// Rounds for which queries wait are at most this many times as frequent as the regular ones.
 const MAX_SPEEDUP: u32 = 5;
 
