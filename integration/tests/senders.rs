@@ -147,22 +147,29 @@ async fn strict_queries_succeed_while_two_of_three_members_shut_down() {
     ask().await;
 }
 
+/// Starts the receiver `r{n}` with its addresses for remote write and gRPC. Its bucket is `dir`.
+fn start_member(dir: &Path, n: usize, (writes, grpc): (SocketAddr, SocketAddr), args: &[String]) -> Farview {
+    let name = format!("r{n}");
+    let own = [
+        format!("--objstore.config={}", folder_bucket(dir)),
+        format!("--tsdb.path={}", dir.join(&name).display()),
+        format!("--remote-write.address={writes}"),
+    ];
+    Farview::start(&binary().unwrap(), dir, &name, "receive", (free().unwrap(), grpc), &[&own, args].concat()).unwrap()
+}
+
 #[tokio::test]
 async fn series_that_a_member_has_handed_over_are_found_or_reported() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), [(); 4].map(|()| free().unwrap()));
-    let (senders, bucket) = ([(); 4].map(|()| free().unwrap()), folder_bucket(dir.path()));
+    let senders = [(); 4].map(|()| free().unwrap());
     let member = |n: usize, journal: &str, siblings: &[SocketAddr]| {
-        let name = format!("r{n}");
         let mut own = vec![
-            format!("--objstore.config={bucket}"),
-            format!("--tsdb.path={}", dir.path().join(&name).display()),
-            format!("--remote-write.address={}", senders[n]),
             format!("--farview.journal-name={journal}"),
-            format!("--farview.receive-name={name}"),
+            format!("--farview.receive-name=r{n}"),
             "--farview.receive-hold=4s".to_owned(),
         ];
         own.extend(siblings.iter().map(|port| format!("--farview.receive-service={port}")));
-        Farview::start(&binary().unwrap(), dir.path(), &name, "receive", (free().unwrap(), ports[n]), &own).unwrap()
+        start_member(dir.path(), n, (senders[n], ports[n]), &own)
     };
     // Two receivers may have the same series, so that the query service asks them which one does.
     let ([mut other, mut first], time) = ([member(0, "other", &[]), member(1, "shared", &ports[1..])], now());
@@ -187,17 +194,10 @@ async fn series_that_a_member_has_handed_over_are_found_or_reported() {
 #[tokio::test]
 async fn answers_say_that_members_have_different_labels() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), [free().unwrap(), free().unwrap()]);
-    let (senders, bucket) = ([free().unwrap(), free().unwrap()], folder_bucket(dir.path()));
+    let senders = [free().unwrap(), free().unwrap()];
     let member = |n: usize| {
-        let name = format!("r{n}");
-        let own = [
-            format!("--objstore.config={bucket}"),
-            format!("--tsdb.path={}", dir.path().join(&name).display()),
-            format!("--remote-write.address={}", senders[n]),
-            format!("--label=receiver=\"{name}\""),
-            format!("--farview.receive-service={}", ports[1 - n]),
-        ];
-        Farview::start(&binary().unwrap(), dir.path(), &name, "receive", (free().unwrap(), ports[n]), &own).unwrap()
+        let own = [format!("--label=receiver=\"r{n}\""), format!("--farview.receive-service={}", ports[1 - n])];
+        start_member(dir.path(), n, (senders[n], ports[n]), &own)
     };
     let _members = [member(0), member(1)];
     let flags = [
