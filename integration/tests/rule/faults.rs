@@ -1,6 +1,6 @@
-//! Kills rulers, query services and Alertmanager in turn, while alerts keep firing and resolving.
+//! Freezes rulers, and kills rulers, query services and Alertmanager in turn, while alerts keep firing and resolving.
 
-use super::{addresses, assert_each_second, now, rule_arguments, start};
+use super::{addresses, arrival, assert_each_second, now, rule_arguments, start};
 use farview_integration::alerts::{Inbox, Received, start_alertmanager};
 use farview_integration::binary;
 use farview_integration::blocks::folder_bucket;
@@ -21,7 +21,7 @@ const FOR: i64 = 2;
 const HOLDS: i64 = 5;
 
 /// Each group also has an alert that always fires, and records the time.
-fn rules() -> String {
+fn rules(groups: i64) -> String {
     let group = |n: i64| {
         let clock = format!("floor(vector(time() - {n}))");
         let episode =
@@ -32,7 +32,7 @@ fn rules() -> String {
             {"record": "clock", "expr": "vector(time())"},
         ]})
     };
-    json!({"groups": Vec::from_iter((0..GROUPS).map(group))}).to_string()
+    json!({"groups": Vec::from_iter((0..groups).map(group))}).to_string()
 }
 
 /// Returns the messages of each episode that lies between two times, by its group and its start in s.
@@ -47,13 +47,64 @@ fn episodes(inbox: &Inbox, from: i64, until: i64) -> BTreeMap<(i64, i64), Vec<Re
     all
 }
 
+/// Checks that each episode has fired, has the right times, and has not fired again after it was resolved.
+fn assert_fired_once(episodes: &BTreeMap<(i64, i64), Vec<Received>>, rulers: &Rulers) {
+    for ((_, start), all) in episodes {
+        let (firing, resolved) = all.split_at(all.iter().take_while(|alert| alert.is_firing()).count());
+        let is_right = !firing.is_empty()
+            && all.iter().all(|alert| alert.starts_at == (start + FOR) * 1_000)
+            && resolved.iter().all(|alert| alert.ends_at == (start + HOLDS) * 1_000);
+        assert!(is_right, "{all:#?}\n{}", rulers.logs());
+    }
+}
+
+/// Freezes the member that evaluates the first group while its alert fires, until another member has sent a whole later episode.
+async fn freeze_a_member(has_journal: bool) {
+    let (dir, dns) = (tempfile::tempdir().unwrap(), DnsServer::start().await.unwrap());
+    let inbox = Inbox::start(None).await.unwrap();
+    let builder = Prometheus::builder().version(Version::Three).arg("--web.enable-remote-write-receiver");
+    let prometheus = builder.start().await.unwrap();
+    let mut args = rule_arguments(dir.path(), &rules(1), &inbox);
+    args[3] = "--resend-delay=5s".to_owned();
+    args.push(format!("--query={}", prometheus.url()));
+    if !has_journal {
+        args.push(format!("--remote-write.config={{remote_write: [{{url: '{}/api/v1/write'}}]}}", prometheus.url()));
+    }
+    let bucket = folder_bucket(&dir.path().join("bucket"));
+    let rulers = Rulers::start(&binary().unwrap(), dir.path(), &dns, &bucket, &args).unwrap();
+    rulers.settled().await.unwrap();
+    let (owner, began) = (rulers.owner_of("group-0").await.unwrap(), now());
+    let is_new = |alert: &Received| alert.is_firing() && alert.starts_at > began + (FOR + 1) * 1_000;
+    let first = arrival(&inbox, "Episode", began, is_new).await;
+
+    rulers.members[owner].signal("STOP").await.unwrap();
+    // The first message has expired by then, so that the member does not repeat it if it has missed the response.
+    let is_whole = |alert: &Received| !alert.is_firing() && alert.ends_at > first.ends_at;
+    arrival(&inbox, "Episode", began, is_whole).await;
+    rulers.members[owner].signal("CONT").await.unwrap();
+
+    rulers.settled().await.unwrap();
+    assert_eq!(rulers.owner_of("group-0").await.unwrap(), owner);
+    let returned = now();
+    let last = arrival(&inbox, "Episode", returned, |alert| !alert.is_firing() && alert.starts_at > returned).await;
+    let (from, until) = (first.starts_at - FOR * 1_000, last.starts_at + (PERIOD - FOR) * 1_000);
+    let found = episodes(&inbox, from - 1, until + 1);
+    assert_eq!(found.len() as i64, (until - from) / 1_000 / PERIOD, "{found:#?}\n{}", rulers.logs());
+    assert_fired_once(&found, &rulers);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_that_was_frozen_does_not_repeat_old_alerts() {
+    tokio::join!(freeze_a_member(true), freeze_a_member(false));
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn alerts_arrive_once_whatever_is_killed() {
     let rounds = std::env::var("FARVIEW_RULE_ROUNDS").map_or(5, |rounds| rounds.parse().unwrap());
     let (dir, dns) = (tempfile::tempdir().unwrap(), DnsServer::start().await.unwrap());
     let mut alertmanager = start_alertmanager(dir.path()).await.unwrap();
     let (inbox, reference) = (Inbox::start(Some(alertmanager.http)).await.unwrap(), Inbox::start(None).await.unwrap());
-    let (of_queries, mut args) = ([addresses(), addresses()], rule_arguments(dir.path(), &rules(), &inbox));
+    let (of_queries, mut args) = ([addresses(), addresses()], rule_arguments(dir.path(), &rules(GROUPS), &inbox));
     // Alerts last for 20 s. The ratio to the time of a takeover is still much worse than with the default of a minute.
     args[3] = "--resend-delay=5s".to_owned();
     args.extend(of_queries.map(|(http, _)| format!("--query={http}")));
@@ -123,13 +174,7 @@ async fn alerts_arrive_once_whatever_is_killed() {
     };
     let found = poll("all alerts have arrived", has_all).await.unwrap();
     assert!(found.keys().eq(&expected));
-    for ((_, start), all) in &found {
-        let (firing, resolved) = all.split_at(all.iter().take_while(|alert| alert.is_firing()).count());
-        let is_right = !firing.is_empty()
-            && all.iter().all(|alert| alert.starts_at == (start + FOR) * 1_000)
-            && resolved.iter().all(|alert| alert.ends_at == (start + HOLDS) * 1_000);
-        assert!(is_right, "{all:#?}\n{}", rulers.logs());
-    }
+    assert_fired_once(&found, &rulers);
     for n in 0..GROUPS {
         let (mut always, group) = (inbox.named("Always"), n.to_string());
         always.retain(|alert| alert.labels["group"] == group && alert.arrived > began);

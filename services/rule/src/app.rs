@@ -202,11 +202,12 @@ impl farview_bootstrap::App for App {
         let finder = Finder { lookup, interval: config.alerts.lookup_interval.get(), metrics: dns, connections: 1 };
         let (catch_up, outage_tolerance) = (rules.catch_up.as_millis(), rules.outage_tolerance.as_millis());
         let (members, progress) = (Arc::clone(&membership.members), progress_labels("group", ""));
+        let is_divided = !config.members.services.is_empty();
         let recent = |(journal, store)| Recent {
             journal,
             store,
             members: Arc::clone(&members),
-            is_divided: !config.members.services.is_empty(),
+            is_divided,
             caught_up: Default::default(),
         };
         // Relabelling may remove external labels, and add others.
@@ -216,6 +217,7 @@ impl farview_bootstrap::App for App {
             client: Arc::clone(&client),
             external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
             ignored: rules.ignored_labels.clone(),
+            is_divided,
             outage_tolerance,
             max_age: catch_up.saturating_add(outage_tolerance),
         };

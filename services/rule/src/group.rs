@@ -9,12 +9,14 @@
 //! The task can be dropped at any point and started again with the same rules.
 
 mod inputs;
+mod overlap;
 mod past;
 mod resume;
 mod rule;
 mod scope;
 mod visibility;
 
+pub(crate) use overlap::shared_progress;
 pub(crate) use rule::RuleRun;
 pub(crate) use scope::{Scope, Shared};
 
@@ -65,7 +67,18 @@ impl GroupRun {
         // Boxed, because the task of each group would otherwise keep room for it.
         Box::pin(self.begin()).await;
         let schedule = self.scope.group().schedule;
+        // The time of the last restore after another member had got ahead.
+        let mut restored = None;
         loop {
+            if self.is_overtaken(restored).await {
+                tracing::info!(
+                    group = self.scope.group().id,
+                    "another member has evaluated the group, continuing its state"
+                );
+                self.rules.iter_mut().for_each(RuleRun::reset);
+                (self.overruns, self.is_hurried, restored) = (0, false, Some(now()));
+                Box::pin(self.begin()).await;
+            }
             let t = schedule.latest(now());
             if self.rules.iter().any(|rule| rule.is_due(t)) {
                 self.is_iterating = true;
@@ -86,6 +99,13 @@ impl GroupRun {
                 sleep(duration((schedule.next(t) - now()).clamp(1, 10_000))).await;
             }
         }
+    }
+
+    /// Returns whether the group has missed times, and another member has evaluated one of them after the time `since`.
+    async fn is_overtaken(&self, since: Option<i64>) -> bool {
+        let (schedule, cursor) = (self.scope.group().schedule, self.rules.iter().filter_map(RuleRun::cursor).max());
+        cursor.is_some_and(|cursor| cursor < schedule.previous(schedule.latest(now())))
+            && self.scope.has_progress(|past| past.evaluated > cursor.max(since)).await
     }
 
     /// Records the progress of an evaluation that was interrupted. Its alerts may have been sent, and the next process must find them.

@@ -26,6 +26,10 @@ pub(crate) fn gap_labels(group: &str, rule: &str, pattern: &Pattern) -> Labels {
     progress_labels(group, rule).with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values)))
 }
 
+fn progress_matchers(group: &GroupEntry) -> [Matcher; 2] {
+    [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule_group", &group.id)]
+}
+
 pub(crate) struct History {
     /// `None` with remote write.
     pub(crate) recent: Option<Recent>,
@@ -34,6 +38,8 @@ pub(crate) struct History {
     pub(crate) external: Labels,
     /// `--restore-ignored-label`
     pub(crate) ignored: Vec<String>,
+    /// Whether the ruler is one of several members.
+    pub(crate) is_divided: bool,
     /// `--for-outage-tolerance`, in ms.
     pub(crate) outage_tolerance: i64,
     /// Maximum age of the progress that is read, in ms.
@@ -54,6 +60,13 @@ pub(crate) struct Past {
     pub(crate) alerts: Saved,
 }
 
+impl Past {
+    /// Returns the last evaluation time of a rule, if it is known.
+    pub(crate) fn cursor(&self, rule: &str) -> Option<i64> {
+        self.behind.get(rule).copied().or(self.evaluated)
+    }
+}
+
 /// The reason why the past of a group is unknown.
 #[derive(Debug)]
 pub(crate) enum Unreadable {
@@ -72,11 +85,28 @@ impl std::fmt::Display for Unreadable {
     }
 }
 
+impl From<Failure> for Unreadable {
+    fn from(failure: Failure) -> Self {
+        match failure {
+            Failure::Unavailable(text) => Self::Unavailable(text),
+            Failure::Rejected(text) => Self::Incomplete(text),
+        }
+    }
+}
+
+fn loading(error: anyhow::Error) -> Unreadable {
+    Unreadable::Loading(error.to_string())
+}
+
+fn selector(matchers: &[Matcher]) -> String {
+    format!("{{{}}}", matchers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
+}
+
 impl History {
     /// Reads the past of a group up to the time `until`.
     pub(crate) async fn read(&self, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
         let (interval, offset) = (group.schedule.interval, group.query_offset);
-        let progress = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule_group", &group.id)];
+        let progress = progress_matchers(group);
         let range = TimeRange::new(until.saturating_sub(self.max_age).saturating_sub(interval), until);
         // The journal does not depend on what a query service has discovered. Queries add what is older, or was written by Thanos.
         let mut journal = self.recent.as_ref();
@@ -84,6 +114,38 @@ impl History {
         if marks.is_empty() && journal.take().is_some() {
             marks = self.latest(None, self.own(&progress), range).await?;
         }
+        let mut past = self.past_of(marks, until);
+        let alerts = group.group.rules.iter().filter(|rule| rule.alerting.is_some());
+        let names = alerts.map(|rule| regex::escape(&rule.name)).collect::<Vec<_>>().join("|");
+        let Some(names) = Matcher::new(MatchOp::Regex, "alertname", &names).ok().filter(|_| !names.is_empty()) else {
+            return Ok(past);
+        };
+        let newest = past.evaluated.unwrap_or(until) - offset;
+        let oldest = past.behind.values().copied().chain(past.evaluated).min().unwrap_or(until) - offset;
+        let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
+        let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
+        past.alerts = self.alerts(journal, &names, range).await?;
+        Ok(past)
+    }
+
+    /// Reads the furthest progress of a group that any member has written in the range, without the alerts.
+    pub(crate) async fn furthest(&self, group: &GroupEntry, range: TimeRange) -> Result<Past, Unreadable> {
+        let all = self.own(&progress_matchers(group));
+        // The last sample may be from a member that is behind.
+        let of_group = [&all[..], &[Matcher::equal("rule", "")]].concat();
+        let mut marks = match &self.recent {
+            Some(recent) => recent.largest(of_group, range).await.map_err(loading)?,
+            None => {
+                let text = format!("max_over_time({}[{}ms])", selector(&of_group), range.maxt - range.mint);
+                self.client.query(Query::instant("restore", &text, range.maxt)).await?.samples
+            }
+        };
+        marks.extend(self.latest(self.recent.as_ref(), all, range).await?);
+        Ok(self.past_of(marks, range.maxt))
+    }
+
+    /// Interprets samples of [`EVALUATED`].
+    fn past_of(&self, marks: Vec<Sample>, until: i64) -> Past {
         let mut past = Past::default();
         for Sample { labels, value, .. } in marks.into_iter().map(|mark| self.without_own_labels(mark)) {
             let time = ((value * 1_000.0).round() as i64).clamp(0, until);
@@ -97,17 +159,7 @@ impl History {
             }
             past.marks.push(labels);
         }
-        let alerts = group.group.rules.iter().filter(|rule| rule.alerting.is_some());
-        let names = alerts.map(|rule| regex::escape(&rule.name)).collect::<Vec<_>>().join("|");
-        let Some(names) = Matcher::new(MatchOp::Regex, "alertname", &names).ok().filter(|_| !names.is_empty()) else {
-            return Ok(past);
-        };
-        let newest = past.evaluated.unwrap_or(until) - offset;
-        let oldest = past.behind.values().copied().chain(past.evaluated).min().unwrap_or(until) - offset;
-        let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
-        let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
-        past.alerts = self.alerts(journal, &names, range).await?;
-        Ok(past)
+        past
     }
 
     async fn alerts(&self, journal: Option<&Recent>, names: &Matcher, range: TimeRange) -> Result<Saved, Unreadable> {
@@ -155,9 +207,7 @@ impl History {
         range: TimeRange,
     ) -> Result<Vec<Sample>, Unreadable> {
         let mut samples = match journal {
-            Some(recent) => {
-                recent.latest(matchers, range).await.map_err(|error| Unreadable::Loading(error.to_string()))?
-            }
+            Some(recent) => recent.latest(matchers, range).await.map_err(loading)?,
             None => self.query(matchers, range).await?,
         };
         // Replicas may have written the same series. The newest sample counts.
@@ -169,18 +219,10 @@ impl History {
     }
 
     async fn query(&self, matchers: Vec<Matcher>, range: TimeRange) -> Result<Vec<Sample>, Unreadable> {
-        let selector = format!("{{{}}}", matchers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","));
+        let selector = selector(&matchers);
         let (t, lookback) = (range.maxt, range.maxt - range.mint);
         // Unlike a range, an instant selector respects stale markers.
-        let ask = async |text: &str| match self
-            .client
-            .query(Query { lookback, ..Query::instant("restore", text, t) })
-            .await
-        {
-            Ok(answer) => Ok(answer),
-            Err(Failure::Unavailable(text)) => Err(Unreadable::Unavailable(text)),
-            Err(Failure::Rejected(text)) => Err(Unreadable::Incomplete(text)),
-        };
+        let ask = async |text: &str| self.client.query(Query { lookback, ..Query::instant("restore", text, t) }).await;
         let mut answer = ask(&selector).await?;
         if answer.samples.is_empty() {
             // One source has all series of a group, so the missing ones matter only if nothing was found. Most groups have no alerts.

@@ -1,6 +1,7 @@
 //! Runs the groups that belong to this member, and starts them again when the rules or the members change.
 
 mod files;
+mod resend;
 
 pub(crate) use files::RuleFiles;
 
@@ -11,8 +12,7 @@ use crate::{blocking, now, plan};
 use farview_bootstrap::CancellationToken;
 use farview_member::Membership;
 use farview_model::Slots;
-use farview_model::rules::AlertState;
-use farview_rules::{Alert, Notification, Rule, Sample, carry_over};
+use farview_rules::{Rule, Sample, carry_over};
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use std::time::Duration;
@@ -57,13 +57,6 @@ pub(crate) struct Manager {
 /// Rules with the same identity continue each other's state, as in Prometheus, but also in another group or file.
 fn identity(rule: &Rule) -> (&str, &BTreeMap<String, String>, bool) {
     (&rule.name, &rule.labels, rule.alerting.is_some())
-}
-
-/// The notifier sets the end.
-fn firing(alert: &Alert) -> Notification {
-    let (labels, annotations, starts_at) =
-        (alert.labels.clone(), alert.annotations.clone(), alert.fired_at.unwrap_or(alert.active_at));
-    Notification { labels, annotations, starts_at, ends_at: 0, resolved: false }
 }
 
 impl Manager {
@@ -185,26 +178,12 @@ impl Manager {
                 .output
                 .push(run.state.series().iter().map(|labels| Sample::stale(labels.clone(), t)).collect(), true);
         }
-        self.resend(now);
+        let board = Arc::clone(&self.board.borrow());
+        let incomplete =
+            board.rules.iter().flatten().filter(|rule| matches!(rule.lock().health, Health::Incomplete(_)));
+        self.shared.metrics.incomplete_rules.set(incomplete.count() as i64);
+        resend::resend(&self.shared, &board, now).await;
         Ok(())
-    }
-
-    /// Sends the firing alerts that no evaluation has sent, because their rules lack data or are slow.
-    fn resend(&self, now: i64) {
-        let (board, mut incomplete) = (self.board.borrow(), 0);
-        for number in board.own_groups() {
-            let period = board.book.groups[number].schedule.interval.max(self.shared.resend_delay);
-            for (rule, status) in board.rules_of(number) {
-                let mut status = status.lock();
-                incomplete += i64::from(matches!(status.health, Health::Incomplete(_)));
-                if status.resend_at <= now && !status.alerts.is_empty() {
-                    let alerts = status.alerts.iter().filter(|alert| alert.state == AlertState::Firing);
-                    self.shared.notifier.push(alerts.map(firing).collect(), &board.book.rules[rule].rule.query, period);
-                    status.resend_at = now.saturating_add(period);
-                }
-            }
-        }
-        self.shared.metrics.incomplete_rules.set(incomplete);
     }
 
     async fn end_tasks(&mut self) -> anyhow::Result<Vec<GroupRun>> {
@@ -312,7 +291,8 @@ impl Manager {
         );
         for number in board.own_groups() {
             let (group, shared) = (&book.groups[number], Arc::clone(&self.shared));
-            let scope = Scope { shared, board: Arc::clone(&board), number, metrics: metrics.group(group) };
+            let (board, metrics) = (Arc::clone(&board), metrics.group(group));
+            let scope = Scope { shared, board, number, metrics, overlap: Default::default() };
             let rules = runs[group.rules.clone()].iter_mut().filter_map(Option::take).collect();
             let (mut group, stop) = (GroupRun::new(scope, rules), self.stop_tasks.clone());
             self.tasks.spawn(async move {

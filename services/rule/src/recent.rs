@@ -56,15 +56,37 @@ impl Recent {
         *caught_up = stored;
     }
 
-    /// Returns the last sample of each series, from this member and from the owners of the other slots.
+    /// Returns the last sample of each series.
     pub(crate) async fn latest(&self, matchers: Vec<Matcher>, range: TimeRange) -> anyhow::Result<Vec<Sample>> {
+        self.read(matchers, range, |values| values.len().checked_sub(1)).await
+    }
+
+    /// Returns the sample with the largest value of each series.
+    pub(crate) async fn largest(&self, matchers: Vec<Matcher>, range: TimeRange) -> anyhow::Result<Vec<Sample>> {
+        let pick = |values: &[f64]| {
+            (0..values.len()).filter(|at| !values[*at].is_nan()).max_by(|a, b| values[*a].total_cmp(&values[*b]))
+        };
+        self.read(matchers, range, pick).await
+    }
+
+    /// Returns one sample of each series, from this member and from the owners of the other slots. `pick` returns its position.
+    async fn read(
+        &self,
+        matchers: Vec<Matcher>,
+        range: TimeRange,
+        pick: fn(&[f64]) -> Option<usize>,
+    ) -> anyhow::Result<Vec<Sample>> {
         // Without a new read of the journal, the progress of a group and the state of its alerts could be from different evaluations.
         let request = |slots| request(range.mint, matchers.clone(), slots);
         let (own, mut frames) = (self.journal.slots(), Vec::new());
+        let (mut left, mut own_error) = (Slots::ALL, None);
         if !own.is_empty() {
-            frames = self.select(None, request(own)).await?;
+            // A member that is behind, or whose last write has failed, refers to the other owners.
+            match self.select(None, request(own)).await {
+                Ok(found) => (frames, left) = (found, left.difference(own)),
+                Err(error) => own_error = Some(error),
+            }
         }
-        let mut left = Slots::ALL.difference(own);
         for sibling in self.members.siblings() {
             let slots = sibling.slots.intersection(left);
             // After an error, the other owner of the slots is asked.
@@ -75,17 +97,20 @@ impl Recent {
                 left = left.difference(slots);
             }
         }
+        if let Some(error) = own_error.filter(|_| !left.is_empty()) {
+            return Err(error.into());
+        }
         anyhow::ensure!(left.is_empty(), "{} of {} parts of the journal are not loaded", left.len(), Slots::COUNT);
-        let (reader, mut latest) = (SeriesReader::new("", DedupFunc::default()), Vec::new());
+        let (reader, mut picked) = (SeriesReader::new("", DedupFunc::default()), Vec::new());
         for frame in frames {
             let Frame::Series(all) = frame else { continue };
             for series in all {
                 let mut samples = Samples::default();
                 reader.read(&series.chunks, range, &mut samples)?;
-                let last = samples.timestamps.last().zip(samples.values.last());
-                latest.extend(last.map(|(t, value)| Sample::float(series.labels, *t, *value)));
+                let at = pick(&samples.values);
+                picked.extend(at.map(|at| Sample::float(series.labels, samples.timestamps[at], samples.values[at])));
             }
         }
-        Ok(latest)
+        Ok(picked)
     }
 }

@@ -34,7 +34,7 @@ impl RuleRun {
     pub(super) fn resume(&mut self, scope: &Scope, past: &Past) {
         let (schedule, rule) = (scope.group().schedule, Arc::clone(self.state.rule()));
         let began = self.new_since.take().unwrap_or_else(now);
-        let evaluated = past.behind.get(&rule.name).copied().or(past.evaluated);
+        let evaluated = past.cursor(&rule.name);
         let cursor = evaluated.unwrap_or(schedule.latest(began));
         let doubt = self.resume_gaps(scope, past, cursor);
         let next = if let Some(first) = self.first_time {

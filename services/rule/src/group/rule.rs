@@ -86,6 +86,13 @@ impl RuleRun {
         }
     }
 
+    /// Drops the state, so that it is restored as after a start.
+    pub(super) fn reset(&mut self) {
+        *self.status.lock() = RuleStatus::default();
+        let (number, plan, status) = (self.number, self.plan.take(), Arc::clone(&self.status));
+        *self = Self { number, plan, status, ..Self::new(Arc::clone(self.state.rule())) };
+    }
+
     /// Takes the place of a rule with the same name and other labels. The old series end when the new ones begin.
     pub(crate) fn replace(&mut self, old: &Self) {
         self.state.add_series(old.state.series().iter().cloned());
@@ -302,6 +309,11 @@ impl RuleRun {
         if self.is_taken_over {
             Box::pin(self.repeat_last_evaluation(scope)).await;
         }
+        let is_over = || is_past || now() - t >= scope.group().schedule.interval;
+        // This is asked first, because the task must not be dropped between a change of the state and its notifications.
+        let is_sent = self.state.rule().alerting.is_some()
+            && is_over()
+            && scope.has_progress(|past| past.cursor(&self.state.rule().name) >= Some(t)).await;
         let output = match result {
             Ok(samples) => {
                 Self::evaluate(&mut self.state, scope, t, samples, doubt).await.map_err(|error| error.to_string())
@@ -327,8 +339,8 @@ impl RuleRun {
         }
         let mut notifications = self.state.notifications(&scope.context(t));
         // Of the past, only changes are sent. The alerts that still fire are sent when the rule has reached the present.
-        let is_over = is_past || now() - t >= schedule.interval;
-        notifications.retain(|alert| !is_over || alert.resolved || alert.starts_at >= t);
+        let is_over = is_over();
+        notifications.retain(|alert| !is_sent && (!is_over || alert.resolved || alert.starts_at >= t));
         shared.notifier.push(notifications, &entry.rule.query, schedule.interval.max(shared.resend_delay));
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));

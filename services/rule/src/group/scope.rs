@@ -1,8 +1,9 @@
 //! The clients and settings with which the rules of a group are evaluated.
 
+use super::overlap::Overlap;
 use crate::book::GroupEntry;
 use crate::client::Client;
-use crate::history::History;
+use crate::history::{History, Past};
 use crate::metrics::{GroupMetrics, Metrics};
 use crate::notifier::Notifier;
 use crate::output::{Output, Ticket};
@@ -58,6 +59,7 @@ pub(crate) struct Scope {
     /// The number of the group in the book.
     pub(crate) number: usize,
     pub(crate) metrics: GroupMetrics,
+    pub(crate) overlap: Overlap,
 }
 
 impl Scope {
@@ -67,6 +69,11 @@ impl Scope {
 
     pub(super) fn context(&self, t: i64) -> Context<'_> {
         self.shared.context(self.group(), t)
+    }
+
+    /// Returns whether `is_enough` accepts the furthest progress that any member has stored for the group.
+    pub(super) async fn has_progress(&self, is_enough: impl Fn(&Past) -> bool) -> bool {
+        self.overlap.has(&self.shared.history, self.group(), is_enough).await
     }
 
     /// Returns the positions in the group of the rules whose results the rule at a position reads.
