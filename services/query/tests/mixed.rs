@@ -16,9 +16,14 @@ use tonic::{Request, Response, Status};
 
 /// Starts one of two replicated Thanos sidecars.
 async fn replica(name: &str) -> RunningStore {
+    replica_with_targets(name, &["both"]).await
+}
+
+/// Starts a replica that has an `up` series for each of the sorted `instances`.
+async fn replica_with_targets(name: &str, instances: &[&str]) -> RunningStore {
     let labels = [("cluster", "c"), ("replica", name)];
-    let up = series(&[("__name__", "up"), ("cluster", "c"), ("replica", name)], 1.0);
-    let running = store(info(&labels), answers(vec![Frame::Series(vec![up])])).await;
+    let up = |instance| series(&[("__name__", "up"), ("cluster", "c"), ("instance", instance), ("replica", name)], 1.0);
+    let running = store(info(&labels), answers(vec![Frame::Series(instances.iter().copied().map(up).collect())])).await;
     *running.fake.metrics.lock() = vec!["up".to_owned()];
     running
 }
@@ -67,21 +72,23 @@ async fn a_thanos_query_above_succeeds_while_a_replica_is_down() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_replica_with_unique_series_is_reported_as_missing() {
-    let (a, b) = (replica("a").await, replica("b").await);
+    let (a, b) = (replica_with_targets("a", &["both", "only_a"]).await, replica_with_targets("b", &["both"]).await);
     a.fake.metrics.lock().push("only_a".to_owned());
     let query = query(&[&a, &b], &["--query.replica-label=replica"]).await;
-    eventually("the replicas have been compared", async || {
-        !a.fake.label_ranges.lock().is_empty() && !b.fake.label_ranges.lock().is_empty()
-    })
-    .await;
+    // The first request for label values starts the comparison. The second one asks for the metrics of the unique
+    // target, and is sent after the result is stored.
+    eventually("the replicas have been compared", async || a.fake.label_ranges.lock().len() >= 2).await;
     let strict = async |promql| query.instant(promql, "&partial_response=false").await;
-    assert_eq!(strict("only_a").await.status, 200);
+    let (metric, target) = (r#"only_a{instance="both"}"#, r#"up{instance="only_a"}"#);
+    assert_eq!((strict(metric).await.status, strict(target).await.status), (200, 200));
     drop(a);
-    eventually("the unique series are reported as missing", async || strict("only_a").await.status == 503).await;
-    let partial = query.instant("only_a", "").await;
-    assert!(partial.warnings().contains("its data are not in this answer"), "{partial:?}");
+    for promql in [metric, target] {
+        eventually("the unique series are reported as missing", async || strict(promql).await.status == 503).await;
+        let partial = query.instant(promql, "").await;
+        assert!(partial.warnings().contains("its data are not in this answer"), "{promql}: {partial:?}");
+    }
     // Series that both replicas had are complete.
-    let whole = strict("up").await;
+    let whole = strict(r#"up{instance="both"}"#).await;
     assert_eq!(whole.status, 200, "{whole:?}");
     assert!(whole.json()["warnings"].is_null(), "{whole:?}");
 }
