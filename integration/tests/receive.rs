@@ -530,7 +530,7 @@ async fn queries_are_told_that_no_store_serves_the_blocks_of_a_receiver() {
     wait_for_pushes(&query, 1).await;
     // Samples leave the memory an hour after their block is written, by the clock of the bucket.
     server.inject(|_, _| Some(Fault::Ahead(Duration::from_mins(62))));
-    let warns = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("no store is an endpoint"));
+    let warns = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("no endpoint serves their blocks"));
     query.until(COUNT, &[], "a warning", warns).await.unwrap();
 }
 

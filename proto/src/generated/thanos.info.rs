@@ -158,7 +158,7 @@ pub struct FarviewShards {
     /// Set by receivers: the external labels that all members must have in common.
     #[prost(message, optional, tag = "8")]
     pub common_labels: ::core::option::Option<super::LabelSet>,
-    /// Set by receivers: the first and the last time of the samples that only blocks have, in ms.
+    /// Set by receivers: the first and the last time of the samples that only blocks have, in ms. A third time is the start of the newest of these blocks.
     #[prost(sint64, repeated, tag = "9")]
     pub in_blocks: ::prost::alloc::vec::Vec<i64>,
 }

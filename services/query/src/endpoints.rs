@@ -10,6 +10,7 @@ pub(crate) mod selector;
 pub(crate) mod siblings;
 pub(crate) mod timeline;
 mod unique_series;
+mod unserved;
 
 pub(crate) use crate::ledger::{Api, EndpointCriteria};
 
@@ -177,6 +178,7 @@ impl Endpoints {
         let peers = PeerSet::follow(addresses, Arc::clone(&dialer), probe, peer_config, vitals);
         let now = farview_host::now();
         let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), now);
+        ledger.tenant_label = config.web.enforce_tenancy.then(|| config.web.tenant_label.clone());
         ledger.observe(&names(&configured, &peers.peers()), now);
         let ledger = Arc::new(RwLock::new(ledger));
         let selector = Selector::new(flags.selector.parse()?.unwrap_or_default())?;
@@ -365,7 +367,7 @@ impl Endpoints {
         if !missing.is_empty() {
             self.explain(&mut missing, &all);
         }
-        let (known, unserved) = (all.len(), unserved(&all, criteria));
+        let (known, unserved) = (all.len(), unserved::until(&all, &missing, criteria));
         let mut skipped = Vec::new();
         let (mut chosen, mut spares) = (Vec::new(), Vec::new());
         for mut endpoint in all {
@@ -425,18 +427,6 @@ impl Endpoints {
     }
 }
 
-/// See [`Matching::unserved`].
-fn unserved(all: &[Endpoint], criteria: &EndpointCriteria<'_>) -> Option<i64> {
-    let may_serve_blocks = |info: &EndpointInfo| !matches!(info.role(), Role::Sidecar | Role::Receive | Role::Rule);
-    if criteria.api != Api::Store || all.iter().any(|endpoint| endpoint.info.as_deref().is_none_or(may_serve_blocks)) {
-        return None;
-    }
-    let matching =
-        all.iter().flat_map(|one| &one.info).filter(|info| info.label_sets.iter().any(|set| criteria.may_match(set)));
-    let in_blocks = matching.filter_map(|info| info.shards.as_ref()?.in_blocks);
-    in_blocks.filter(|range| range.overlaps(criteria.range)).map(|range| range.maxt).max()
-}
-
 /// Returns the configured names with the state of their members.
 fn names(configured: &ConfiguredEndpoints, peers: &FanOut<EndpointInfo>) -> Vec<Name> {
     configured.names(|address| {
@@ -465,7 +455,7 @@ pub(crate) struct Matching {
     pub(crate) known: usize,
     /// DNS names whose addresses have not been confirmed for a long time.
     pub(crate) stale: Vec<String>,
-    /// The time until which matching samples of receivers are only in blocks, if no endpoint serves blocks. In ms.
+    /// The time until which matching samples of receivers are only in blocks that no endpoint serves. In ms.
     pub(crate) unserved: Option<i64>,
 }
 

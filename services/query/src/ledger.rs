@@ -11,6 +11,7 @@ mod coverage;
 mod criteria;
 mod exchange;
 mod missing;
+mod pseudonym;
 mod record;
 mod succession;
 #[cfg(test)]
@@ -121,6 +122,8 @@ pub struct Ledger {
     expect_for: Duration,
     replica_labels: Vec<String>,
     started: SystemTime,
+    /// The label of the tenants, if their names must not be shared.
+    pub(crate) tenant_label: Option<String>,
 }
 
 impl Ledger {
@@ -128,7 +131,17 @@ impl Ledger {
     /// available endpoint has withdrawn, remain expected for `expect_for`. With zero, only strict names are expected.
     pub fn new(expect_for: Duration, replica_labels: Vec<String>, now: SystemTime) -> Self {
         let (names, listed, present, absent, declarations) = Default::default();
-        Self { names, listed, present, absent, declarations, expect_for, replica_labels, started: now }
+        Self {
+            names,
+            listed,
+            present,
+            absent,
+            declarations,
+            expect_for,
+            replica_labels,
+            started: now,
+            tenant_label: None,
+        }
     }
 
     /// Records the whole configuration and the state of all members.

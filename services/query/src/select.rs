@@ -149,8 +149,8 @@ impl Fanout {
         }
         if let Some(until) = matching.unserved.filter(|_| run.is_outermost) {
             let text = format!(
-                "pushed samples until {} are only in the bucket, and no store is an endpoint; run 'farview store' on the bucket \
-                 of the receivers, whose --tsdb.retention has no effect",
+                "pushed samples until {} are only in the bucket, and no endpoint serves their blocks; run 'farview store' without \
+                 --max-time on the bucket of the receivers, whose --tsdb.retention has no effect",
                 farview_model::time::rfc3339_seconds(until)
             );
             if strict {

@@ -1,8 +1,8 @@
 //! Tests that configured endpoints are expected, and that restarts do not fail strict requests.
 
 use crate::stage::{Answer, Query, RunningStore, answers, eventually, info, query, series, store, streams};
-use farview_model::ErrorKind;
-use farview_storeapi::{EndpointInfo, Frame, StoreError};
+use farview_model::{ErrorKind, Labels, Slots, TimeRange};
+use farview_storeapi::{EndpointInfo, Frame, ShardsInfo, StoreError};
 use farview_testkit::dns::DnsServer;
 use futures::StreamExt;
 use std::sync::atomic::Ordering;
@@ -154,5 +154,57 @@ async fn a_prometheus_that_has_not_scraped_is_only_an_info_if_it_has_a_replica()
     for (stores, kind) in [(&[&back][..], "warnings"), (&[&back, &other], "infos")] {
         let answer = ready(query(stores, &["--query.replica-label=replica"]).await).await.instant("up", "").await;
         assert!(answer.json()[kind].to_string().contains("has not scraped"), "{answer:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn siblings_expect_the_data_of_a_tenant_without_learning_its_name() {
+    let of_tenant = async |name| store(info(&[("tenant_id", name)]), answers(Vec::new())).await;
+    let (dns, paris, rome) = (DnsServer::start().await.unwrap(), of_tenant("paris").await, of_tenant("rome").await);
+    let status = async |query: &Query, tenant: &str| {
+        let request = format!("GET /api/v1/query?query=up{STRICT} HTTP/1.0\r\nTHANOS-TENANT: {tenant}\r\n\r\n");
+        query.send(&request).await.status
+    };
+    publish(&dns, &[&paris, &rome]);
+    let first = ready(start(&dns, &["--query.enforce-tenancy"]).await).await;
+    publish(&dns, &[&paris]);
+    eventually("the loss is known", async || status(&first, "rome").await == 503).await;
+
+    let sibling = format!("--farview.query-service={}", first.grpc);
+    let seen = ready(start(&dns, &[&sibling]).await).await.instant("up", "").await.warnings();
+    assert!(seen.contains(&rome.address.to_string()) && !seen.contains("rome"), "{seen}");
+    let second = ready(start(&dns, &[&sibling, "--query.enforce-tenancy"]).await).await;
+    assert_eq!([status(&second, "paris").await, status(&second, "rome").await], [200, 503]);
+    let successor = of_tenant("rome").await;
+    publish(&dns, &[&paris, &successor]);
+    eventually("the data are back", async || status(&second, "rome").await == 200).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn pushed_samples_are_reported_unless_a_store_has_their_blocks() {
+    let shards = ShardsInfo {
+        slots: Slots::ALL,
+        identities: vec![1; Slots::COUNT.into()],
+        common_labels: Some(Labels::empty()),
+        in_blocks: Some(TimeRange::new(0, 7_200_000)),
+        newest_block: Some(3_600_000),
+        ..ShardsInfo::default()
+    };
+    let receiver =
+        EndpointInfo { component: "receive".to_owned(), shards: Some(shards), ..info(&[("tenant_id", "a")]) };
+    let receiver = store(receiver, answers(Vec::new())).await;
+    for (label, maxt, reported) in [
+        ("cluster", 7_200_000, [true, true, false]),
+        ("tenant_id", 2_000_000, [false, true, false]),
+        ("tenant_id", 3_600_000, [false; 3]),
+    ] {
+        let mut blocks = EndpointInfo { component: "store".to_owned(), ..info(&[(label, "b")]) };
+        blocks.store.as_mut().unwrap().range.maxt = maxt;
+        let blocks = store(blocks, answers(Vec::new())).await;
+        let query = ready(query(&[&receiver, &blocks], &[]).await).await;
+        for (time, is_reported) in [1_000, 5_000, 9_000].into_iter().zip(reported) {
+            let answer = query.get(&format!("/api/v1/query?query=up&time={time}")).await;
+            assert_eq!(answer.warnings().contains("only in the bucket"), is_reported, "{label} {maxt} {time}");
+        }
     }
 }

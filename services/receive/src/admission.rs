@@ -3,15 +3,15 @@
 //! Only the metrics that have grown are restricted, and only their series with the label that has caused it. Series that exist go on. Each member
 //! decides from the series in its own memory, so the members need not agree.
 
-use crate::growth::{self, Cause};
+use crate::growth;
 use crate::refusal::Refusal;
 use crate::tenants::Tenants;
 use arc_swap::ArcSwap;
 use axum::http::StatusCode;
 use farview_head::Stream;
-use farview_journal::Journal;
+use farview_journal::{Explosion, Growth, Journal};
 use farview_model::time::rfc3339_seconds;
-use farview_model::{ExternalLabels, Labels, METRIC_NAME, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
 use farview_storeapi::SelectRequest;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
@@ -26,6 +26,10 @@ const BYTES_PER_SERIES: u64 = 2 << 10;
 const RESTRICTED_FROM: u64 = 80;
 /// Time without a refused series after which a restriction ends below the limit, in ms.
 const LIFTED_AFTER: i64 = 10 * 60_000;
+/// Time after which the other members have a restriction too, in ms. Until then, its series would get into the next cut.
+const SPREAD_AFTER: i64 = 10_000;
+/// Time without a refused series after which their sender has probably been corrected, in ms.
+const STOPPED_AFTER: i64 = 60_000;
 /// Time for which answers mention a restriction that has ended, in ms.
 const MENTIONED_FOR: i64 = 3 * 3_600_000;
 /// Number of new series that a restriction admits below the limit: in each round, and at most at once. A corrected sender can so create its
@@ -46,7 +50,8 @@ enum Limit {
 struct State {
     /// The last time at which the limit was exceeded or a series was refused, in ms.
     needed: i64,
-    has_refused: bool,
+    /// The last time at which a series was refused, in ms.
+    refused: Option<i64>,
     allowance: u32,
     lifted: Option<i64>,
 }
@@ -55,9 +60,7 @@ struct State {
 #[derive(Debug)]
 pub(crate) struct Restriction {
     tenant: String,
-    /// The external labels of the tenant.
-    external: Labels,
-    cause: Cause,
+    series: Explosion,
     limit: Limit,
     /// In ms.
     pub(crate) since: i64,
@@ -66,15 +69,11 @@ pub(crate) struct Restriction {
 
 impl Restriction {
     pub(crate) fn is_new_name(&self, metric: &str) -> bool {
-        matches!(&self.cause, Cause::Names(known) if !known.contains(metric))
+        matches!(&self.series.growth, Growth::Names(known) if !known.contains(metric))
     }
 
     pub(crate) fn applies_to(&self, labels: &[(&str, &str)]) -> bool {
-        let name = labels.iter().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value);
-        match &self.cause {
-            Cause::Label { metric, label } => metric == name && labels.iter().any(|(own, _)| own == label),
-            Cause::Names(_) => self.is_new_name(name),
-        }
+        self.series.includes(labels.iter().copied())
     }
 
     /// Returns whether a new series is stored nevertheless.
@@ -83,7 +82,7 @@ impl Restriction {
         let left = state.allowance.checked_sub(1);
         match left {
             Some(left) => state.allowance = left,
-            None => (state.needed, state.has_refused) = (now, true),
+            None => (state.needed, state.refused) = (now, Some(now)),
         }
         left.is_some()
     }
@@ -94,25 +93,20 @@ impl Restriction {
     }
 
     fn affects(&self, request: &SelectRequest) -> bool {
-        let Some(matchers) = ExternalLabels::new(self.external.clone()).strip(&request.matchers) else { return false };
-        let mut names = matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
-        let may_select = match &self.cause {
-            Cause::Label { metric, .. } => names.all(|matcher| matcher.matches(metric)),
-            Cause::Names(known) => !names.any(|matcher| known.contains(matcher.value())),
-        };
-        may_select && request.range.overlaps(TimeRange::new(self.since, self.state.lock().lifted.unwrap_or(i64::MAX)))
+        self.series.may_match(&request.matchers)
+            && request.range.overlaps(TimeRange::new(self.since, self.state.lock().lifted.unwrap_or(i64::MAX)))
     }
 }
 
 impl fmt::Display for Restriction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (tenant, since) = (&self.tenant, rfc3339_seconds(self.since));
-        match &self.cause {
-            Cause::Label { metric, label } => write!(
+        match &self.series.growth {
+            Growth::Label { metric, label } => write!(
                 f,
                 "the label \"{label:.100}\" of the metric \"{metric:.200}\" has too many values, so its new series are refused"
             )?,
-            Cause::Names(_) => {
+            Growth::Names(_) => {
                 write!(f, "the label \"{METRIC_NAME}\" has too many values, so new metrics are refused")?
             }
         }
@@ -164,15 +158,21 @@ impl Verdict {
         self.restrictions.iter().filter(|one| one.affects(request)).take(3).map(ToString::to_string)
     }
 
-    /// Returns the start of the last restriction that has refused series for lack of memory, in ms.
-    pub(crate) fn last_explosion(&self) -> Option<i64> {
-        let all = self.restrictions.iter().filter(|one| one.limit == Limit::Memory && one.state.lock().has_refused);
-        all.map(|one| one.since).max()
+    /// Returns the series that were refused for lack of memory, and the time before which cuts should be closed for them, in ms. That is
+    /// when the restriction began, and later when the sender stopped.
+    pub(crate) fn explosions(&self, now: i64) -> Option<(i64, Vec<Explosion>)> {
+        let due = self.restrictions.iter().filter(|one| one.limit == Limit::Memory).filter_map(|one| {
+            let refused = one.state.lock().refused?;
+            let time = if now - refused >= STOPPED_AFTER { refused } else { one.since };
+            (now - time >= SPREAD_AFTER).then(|| (time, one.series.clone()))
+        });
+        let (times, series): (Vec<_>, _) = due.unzip();
+        Some((times.into_iter().max()?, series))
     }
 
     /// Returns the oldest restriction in force that has refused series.
     pub(crate) fn refusing(&self) -> Option<&Arc<Restriction>> {
-        self.restrictions.iter().find(|one| matches!(*one.state.lock(), State { has_refused: true, lifted: None, .. }))
+        self.restrictions.iter().find(|one| matches!(*one.state.lock(), State { refused: Some(_), lifted: None, .. }))
     }
 }
 
@@ -245,15 +245,16 @@ impl Admission {
             let all = streams.iter().map(|stream| (tenant_of(stream), stream.select(&[], TimeRange::ALL, Slots::ALL)));
             for (tenant, cause) in growth::causes(&all.collect::<Vec<_>>()) {
                 let is_same = |one: &Arc<Restriction>| {
-                    let is_names = |cause: &Cause| matches!(cause, Cause::Names(_));
+                    let is_names = |cause: &Growth| matches!(cause, Growth::Names(_));
                     one.tenant == tenant
-                        && (one.cause == cause || is_names(&one.cause) && is_names(&cause))
+                        && (one.series.growth == cause || is_names(&one.series.growth) && is_names(&cause))
                         && one.state.lock().lifted.is_none()
                 };
                 if !restrictions.iter().any(is_same) {
                     let external = tenants.external_labels(&tenant).unwrap_or_default();
-                    let state = Mutex::new(State { needed: now, has_refused: false, allowance: 0, lifted: None });
-                    let restriction = Restriction { tenant, external, cause, limit, since: now, state };
+                    let state = Mutex::new(State { needed: now, refused: None, allowance: 0, lifted: None });
+                    let restriction =
+                        Restriction { tenant, series: Explosion::new(&external, cause), limit, since: now, state };
                     tracing::warn!("{restriction}");
                     restrictions.push(Arc::new(restriction));
                 }
@@ -331,5 +332,14 @@ mod tests {
                 && !restriction.applies_to(&[(METRIC_NAME, "m")])
         );
         assert_eq!([admitted(20 * MINUTE, 5), admitted(21 * MINUTE, 500)], [5, 500]);
+
+        // At the limit for memory, cuts are closed when the explosion begins, and again when it ends.
+        let admission = Admission::new(1 << 10);
+        admission.decide(head.streams(), &tenants, 0, |own| own as u64);
+        let verdict = admission.verdict.load();
+        let closed_before = |now| verdict.explosions(now).map(|(time, _)| time);
+        assert_eq!(closed_before(MINUTE), None);
+        assert!(!verdict.of("t")[0].admit(5 * MINUTE));
+        assert_eq!([closed_before(5 * MINUTE), closed_before(6 * MINUTE)], [Some(0), Some(5 * MINUTE)]);
     }
 }

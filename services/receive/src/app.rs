@@ -107,11 +107,10 @@ async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
         let problem = labels.problem();
         problem.iter().filter(|_| problem != logged).for_each(|text| tracing::warn!("{text}"));
         logged = problem;
-        // Until the other members refuse the series too, these would get into the next cut.
-        let explosion = receiver.admission.verdict.load().last_explosion();
-        if let Some(since) = explosion.filter(|since| receiver.journal.now() - since >= 10_000) {
+        let due = receiver.admission.verdict.load().explosions(receiver.journal.now());
+        if let Some((time, explosions)) = due {
             // After a failure, the next round tries again.
-            let _ = tokio::time::timeout(Duration::from_secs(5), receiver.journal.close_early(since)).await;
+            let _ = tokio::time::timeout(Duration::from_secs(5), receiver.journal.close_early(time, &explosions)).await;
         }
         let receiver = Arc::clone(&receiver);
         let _ =

@@ -1,6 +1,7 @@
 //! Finds the metrics and labels that have caused the growth of the series in memory.
 
 use farview_head::{Selection, SeriesRef};
+use farview_journal::Growth;
 use farview_model::METRIC_NAME;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, HashMap, HashSet};
@@ -9,15 +10,6 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 const MAX_CAUSES: usize = 100;
 /// Maximum number of series of a metric whose labels are compared.
 const MAX_COMPARED: usize = 2_000;
-
-/// The series of a tenant that have grown.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Cause {
-    /// Those of a metric with this label, which has the most values.
-    Label { metric: String, label: String },
-    /// Those whose metric has none of these names. The growth is in the names themselves.
-    Names(HashSet<String>),
-}
 
 #[derive(Default)]
 struct Count<'a> {
@@ -45,7 +37,7 @@ impl Count<'_> {
 }
 
 /// Returns the greatest causes, each with its tenant. Together, they have half of the newest quarter of the series.
-pub(crate) fn causes(streams: &[(String, Selection)]) -> Vec<(String, Cause)> {
+pub(crate) fn causes(streams: &[(String, Selection)]) -> Vec<(String, Growth)> {
     let all =
         || streams.iter().flat_map(|(tenant, series)| series.iter().map(move |one| (tenant.as_str(), one))).enumerate();
     let mut starts: Vec<(i64, usize)> = all().map(|(at, (_, series))| (series.range().mint, at)).collect();
@@ -79,10 +71,10 @@ pub(crate) fn causes(streams: &[(String, Selection)]) -> Vec<(String, Cause)> {
     });
     let cause = |((tenant, metric), _): ((&str, Option<&str>), usize)| {
         let cause = match metric {
-            Some(metric) => Cause::Label { metric: metric.to_owned(), label: metrics[&(tenant, metric)].label() },
+            Some(metric) => Growth::Label { metric: metric.to_owned(), label: metrics[&(tenant, metric)].label() },
             None => {
                 let established = metrics.iter().filter(|((own, _), count)| *own == tenant && !is_new_name(count));
-                Cause::Names(established.map(|((_, metric), _)| (*metric).to_owned()).collect())
+                Growth::Names(established.map(|((_, metric), _)| (*metric).to_owned()).collect())
             }
         };
         (tenant.to_owned(), cause)
@@ -98,7 +90,7 @@ mod tests {
     use farview_model::{Labels, STALE_NAN_BITS, Slots, TimeRange};
 
     /// Each item is a metric, a label with its value, and a sample.
-    fn causes_of(samples: impl Iterator<Item = (String, (&'static str, usize), i64, f64)>) -> Vec<Cause> {
+    fn causes_of(samples: impl Iterator<Item = (String, (&'static str, usize), i64, f64)>) -> Vec<Growth> {
         let (head, mut out) = (Head::new(0), RecordWriter::new(&Labels::empty()));
         for (metric, (label, value), time, sample) in samples {
             let mut points = Vec::new();
@@ -123,13 +115,13 @@ mod tests {
     fn a_larger_rollout_at_the_same_time_is_not_the_cause() {
         let rollout = pods(0..600, 2, f64::from_bits(STALE_NAN_BITS)).chain(pods(3000..3600, 2, 1.0));
         let requests = (0..400).map(|number| ("bad".to_owned(), ("id", number), 2, 1.0));
-        let expected = Cause::Label { metric: "bad".to_owned(), label: "id".to_owned() };
+        let expected = Growth::Label { metric: "bad".to_owned(), label: "id".to_owned() };
         assert_eq!(causes_of(pods(0..3000, 1, 1.0).chain(rollout).chain(requests)), [expected]);
     }
 
     #[test]
     fn an_id_in_the_names_of_metrics_is_one_cause() {
         let names = (0..1000).map(|number| (format!("request_{number}"), ("pod", 0), 2, 1.0));
-        assert_eq!(causes_of(pods(0..3000, 1, 1.0).chain(names)), [Cause::Names(["good".to_owned()].into())]);
+        assert_eq!(causes_of(pods(0..3000, 1, 1.0).chain(names)), [Growth::Names(["good".to_owned()].into())]);
     }
 }

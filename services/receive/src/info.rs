@@ -28,6 +28,7 @@ impl Info for ReceiverInfo {
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
         (shards.common_labels, shards.in_blocks) = (Some(self.labels.own.clone()), journal.dropped());
+        shards.newest_block = journal.newest_dropped();
         // Query services use this answer for some seconds. It must therefore cover the samples that may arrive meanwhile: late ones, and
         // those of new tenants, which match the common labels.
         let oldest = window_of(journal.now().saturating_sub(rules.max_age));

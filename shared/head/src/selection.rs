@@ -49,8 +49,8 @@ pub struct Selection {
 /// A series of a [`Selection`].
 #[derive(Debug, Clone, Copy)]
 pub struct SeriesRef<'a> {
-    pairs: &'a Pairs,
-    series: &'a Selected,
+    pub(crate) pairs: &'a Pairs,
+    pub(crate) series: &'a Selected,
 }
 
 impl Selection {

@@ -6,7 +6,7 @@ use crate::index::Index;
 use crate::pairs::numbers;
 use crate::record::{self, Kind, Record, RecordWriter, SeriesId};
 use crate::run::Run;
-use crate::selection::{Points, Selected, Selection};
+use crate::selection::{Points, Selected, Selection, SeriesRef};
 use crate::wire::put_unsigned;
 use farview_model::metadata::{Exemplar, MetricMetadata};
 use farview_model::{Labels, Matcher, Slots, TimeRange};
@@ -14,7 +14,7 @@ use farview_series::AggrChunk;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use parking_lot::{Mutex, RwLock};
 use smallvec::SmallVec;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
@@ -257,6 +257,24 @@ impl Stream {
             }
             content.bytes -= freed;
             if content.series.iter().any(|series| series.runs.is_empty()) {
+                content.remove_empty();
+            }
+        });
+    }
+
+    /// Removes those series for which `is_removed` returns true, of the series that have all their samples in `cuts`.
+    pub fn remove_series(&self, cuts: &BTreeSet<u64>, is_removed: impl Fn(SeriesRef<'_>) -> bool) {
+        self.change(|content| {
+            let mut removed = TimeRange::EMPTY;
+            for series in content.series.iter_mut().filter(|one| one.runs.iter().all(|run| cuts.contains(&run.cut))) {
+                let selected = series.selected();
+                if is_removed(SeriesRef { pairs: &content.index.pairs, series: &selected }) {
+                    removed = removed.union(selected.range);
+                    series.runs.clear();
+                }
+            }
+            if content.series.iter().any(|series| series.runs.is_empty()) {
+                content.changes.remove(removed, TimeRange::ALL);
                 content.remove_empty();
             }
         });

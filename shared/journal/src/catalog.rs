@@ -3,6 +3,7 @@
 //! The next number is free only for a member that has read all entries before it. Therefore every entry was decided with knowledge of all
 //! earlier ones, and the members need no lock.
 
+use crate::Explosion;
 use crate::error::{JournalError, Result};
 use crate::storage::{CATALOG, Storage, key};
 use crate::timing::{WINDOW, elapsed};
@@ -41,8 +42,15 @@ pub(crate) enum Event {
     /// A member starts a log.
     Log { cut: u64, window: i64, member: String },
     /// No more logs are added to a cut. A new member starts to read at the entry `from` of the newest such event. `newest_window` is the
-    /// newest one with a closed cut, including this one.
-    Close { cut: u64, late: bool, from: u64, newest_window: i64 },
+    /// newest one with a closed cut, including this one. The ended series of the `explosions` leave the memory early.
+    Close {
+        cut: u64,
+        late: bool,
+        from: u64,
+        newest_window: i64,
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        explosions: Vec<Explosion>,
+    },
     /// A cut does not wait for a damaged segment any longer.
     Skip { cut: u64, log: u64, segment: u64 },
     /// The blocks of a cut are in the bucket.
@@ -65,6 +73,10 @@ pub struct Cut {
     pub(crate) opened: i64,
     pub(crate) closed: Option<i64>,
     pub(crate) done: Option<i64>,
+    /// Number of samples in its blocks.
+    pub(crate) samples: u64,
+    /// The series because of which it was closed early.
+    pub(crate) explosions: Arc<[Explosion]>,
 }
 
 impl Cut {
@@ -98,12 +110,14 @@ impl State {
                 }
                 self.change(cut, |cut| cut.logs.extend([(number, member)]));
             }
-            Event::Close { cut, late, from, newest_window } => {
+            Event::Close { cut, late, from, newest_window, explosions } => {
                 (self.from, self.newest_window) = (from, Some(newest_window));
-                self.change(cut, |cut| (cut.closed, cut.is_late) = (Some(time), late));
+                self.change(cut, |cut| {
+                    (cut.closed, cut.is_late, cut.explosions) = (Some(time), late, explosions.into())
+                });
             }
             Event::Skip { cut, log, segment } => self.change(cut, |cut| cut.skipped.extend([(log, segment)])),
-            Event::Done { cut, .. } => self.change(cut, |cut| cut.done = Some(time)),
+            Event::Done { cut, samples } => self.change(cut, |cut| (cut.done, cut.samples) = (Some(time), samples)),
             Event::Deleted { cut } => drop(self.cuts.remove(&cut)),
         }
     }
@@ -133,6 +147,11 @@ impl State {
 
     /// Returns the event that closes a cut, if it is open.
     pub(crate) fn close(&self, cut: u64) -> Option<Event> {
+        self.close_for(cut, &[])
+    }
+
+    /// Like [`Self::close`], for a cut that is closed because of these series.
+    pub(crate) fn close_for(&self, cut: u64, explosions: &[Explosion]) -> Option<Event> {
         let window = self.cuts.get(&cut).filter(|cut| cut.closed.is_none())?.window;
         let newest_window = self.newest_window.unwrap_or(window).max(window);
         Some(Event::Close {
@@ -140,6 +159,7 @@ impl State {
             late: self.newest_window >= Some(window),
             from: *self.cuts.keys().next()?,
             newest_window,
+            explosions: explosions.to_vec(),
         })
     }
 }

@@ -199,7 +199,7 @@ impl Journal {
     }
 
     async fn follow(&self, reader: &Mutex<Reader>) {
-        let mut logs = BTreeSet::new();
+        let (mut logs, mut evicted) = (BTreeSet::new(), BTreeMap::new());
         loop {
             let started = Instant::now();
             let mut reader = reader.lock().await;
@@ -219,6 +219,7 @@ impl Journal {
                 let (head, logs) = (Arc::clone(&self.head), logs.clone());
                 compute(move || head.retain(|cut, _| cut >= known || logs.contains(&cut))).await;
             }
+            self.evict(reader.slots, &mut evicted).await;
             drop(reader);
             sleep_until(started + self.timing.round / MAX_SPEEDUP).await;
             let _ = timeout_at(started + self.timing.round, self.round_wanted.notified()).await;

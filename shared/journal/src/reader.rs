@@ -99,8 +99,11 @@ impl Reader {
 impl Journal {
     /// Returns the cuts whose samples belong in memory.
     pub(crate) fn served<'a>(&self, state: &'a State) -> Vec<&'a Cut> {
-        let is_served = |cut: &&Cut| cut.done.is_none_or(|done| elapsed(done, self.now()) < self.timing.keep_samples);
-        state.cuts.values().filter(is_served).collect()
+        state.cuts.values().filter(|cut| !self.is_dropped(cut)).collect()
+    }
+
+    pub(crate) fn is_dropped(&self, cut: &Cut) -> bool {
+        cut.done.is_some_and(|done| elapsed(done, self.now()) >= self.timing.keep_samples)
     }
 
     /// Reads the catalog and all logs to their ends.

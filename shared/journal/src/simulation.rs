@@ -39,6 +39,7 @@ fn timing(without: Option<Safeguard>) -> Timing {
         write_timeout: seconds(40),
         keep_samples: unless(Safeguard::KeepSamples, 10),
         keep_segments: unless(Safeguard::KeepSegments, 15),
+        keep_explosions: seconds(2),
         keep_markers: seconds(600),
         ..Timing::default()
     }

@@ -84,15 +84,19 @@ impl Journal {
     /// Returns the times whose samples have left the memory, if there are any.
     pub fn dropped(&self) -> Option<TimeRange> {
         let state = self.catalog.state();
-        let is_dropped =
-            |cut: &&Cut| cut.done.is_some_and(|done| elapsed(done, self.now()) >= self.timing.keep_samples);
         let first = state
             .cuts
             .values()
-            .filter(is_dropped)
+            .filter(|cut| self.is_dropped(cut))
             .map(|cut| cut.window)
             .chain(state.has_deleted_cuts().then_some(i64::MIN));
         Some(TimeRange::new(first.min()?, self.complete_from() - 1))
+    }
+
+    /// Returns the start of the newest window with samples that have left the memory in the last hours, in ms.
+    pub fn newest_dropped(&self) -> Option<i64> {
+        let state = self.catalog.state();
+        state.cuts.values().filter(|cut| cut.samples > 0 && self.is_dropped(cut)).map(|cut| cut.window).max()
     }
 
     /// Describes the samples that this member should have and may lack, and a wrong clock.
@@ -180,6 +184,7 @@ impl JournalStore {
         missing.into_iter().try_for_each(|text| Err(unavailable(text)))?;
         let mut all = Vec::new();
         for matchers in selectors {
+            self.journal.evicted(matchers, range).map_or(Ok(()), |text| Err(unavailable(text)))?;
             let streams = |found: Vec<(Arc<Stream>, _)>| Vec::from_iter(found.into_iter().map(|(stream, _)| stream));
             all.extend(self.search((matchers.clone(), range, slots), 0, streams).await);
         }
@@ -314,7 +319,8 @@ impl Store for JournalStore {
             return self.pending(request).await;
         }
         let (mut scope, mut infos) = (self.scope(request.slots, request.range).await?, Vec::new());
-        for notice in self.remarks.iter().flat_map(|remarks| remarks(&request)) {
+        let evicted = self.journal.evicted(&request.matchers, request.range).map(Notice::Info);
+        for notice in self.remarks.iter().flat_map(|remarks| remarks(&request)).chain(evicted) {
             match notice {
                 Notice::Warning(text) => scope.missing.push(text),
                 Notice::Info(text) => infos.extend(request.remark(text)),

@@ -40,6 +40,8 @@ pub struct Timing {
     pub skip_after: Duration,
     /// Time for which samples stay in memory after their blocks were written. Meanwhile, stores find the blocks and older queries end.
     pub keep_samples: Duration,
+    /// The same for the ended series of an [`Explosion`](crate::Explosion). By default, stores list the bucket every 3 minutes.
+    pub keep_explosions: Duration,
     /// Time for which segments are kept after their blocks were written. It is much longer than `keep_samples`, because new owners read them.
     pub keep_segments: Duration,
     /// Time for which end markers and entries of the catalog are kept. They stop members that wake up from a suspension.
@@ -61,6 +63,7 @@ impl Default for Timing {
             takeover: Duration::from_mins(20),
             skip_after: Duration::from_hours(1),
             keep_samples: Duration::from_hours(1),
+            keep_explosions: Duration::from_mins(4),
             keep_segments: Duration::from_hours(6),
             keep_markers: Duration::from_hours(30 * 24),
         }

@@ -6,7 +6,7 @@ use crate::catalog::{Cut, Event, State};
 use crate::error::Result;
 use crate::storage::{CATALOG, key, log_folder, snapshot_folder};
 use crate::timing::elapsed;
-use crate::{Export, Journal, compute};
+use crate::{Explosion, Export, Journal, compute};
 use bytes::Bytes;
 use farview_head::{Head, count_samples};
 use farview_model::Slots;
@@ -137,16 +137,16 @@ impl Journal {
         Ok(())
     }
 
-    /// Closes the cuts that were opened before `time`, in ms, so that their series leave the memory sooner. Young cuts stay open, which
-    /// limits the number of blocks.
+    /// Closes the cuts that were opened before `time`, in ms, so that the series of `explosions` leave the memory sooner. Young cuts stay
+    /// open, which limits the number of blocks.
     ///
     /// # Errors
     /// [`JournalError`](crate::JournalError) if the bucket fails.
-    pub async fn close_early(&self, time: i64) -> Result<()> {
+    pub async fn close_early(&self, time: i64, explosions: &[Explosion]) -> Result<()> {
         let state = self.catalog.state();
         let is_due = |cut: &&Cut| cut.opened < time && elapsed(cut.opened, self.now()) >= self.timing.quiet;
         for cut in state.cuts.values().filter(|cut| cut.closed.is_none()).filter(is_due) {
-            self.catalog.append(|state| state.close(cut.number)).await?;
+            self.catalog.append(|state| state.close_for(cut.number, explosions)).await?;
         }
         Ok(())
     }

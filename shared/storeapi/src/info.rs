@@ -150,6 +150,8 @@ pub struct ShardsInfo {
     pub common_labels: Option<Labels>,
     /// For a receiver, the times whose samples have left its memory for blocks.
     pub in_blocks: Option<TimeRange>,
+    /// A time within `in_blocks` at or after which these blocks certainly have a sample, in ms.
+    pub newest_block: Option<i64>,
 }
 
 /// The StoreAPI capabilities and data of an endpoint.
@@ -244,6 +246,7 @@ impl EndpointInfo {
                     is_leaving: shards.is_leaving,
                     common_labels: shards.common_labels.as_ref().map(labels_from_proto),
                     in_blocks: shards.in_blocks.first_chunk().map(|&[mint, maxt]| TimeRange::new(mint, maxt)),
+                    newest_block: shards.in_blocks.get(2).copied(),
                 })
             }),
             missing: farview.missing.into_iter().map(MissingData::from_proto).collect(),
@@ -319,7 +322,12 @@ impl EndpointInfo {
                     zone: shards.zone.clone(),
                     is_leaving: shards.is_leaving,
                     common_labels: shards.common_labels.as_ref().map(labels_to_proto),
-                    in_blocks: shards.in_blocks.iter().flat_map(|range| [range.mint, range.maxt]).collect(),
+                    in_blocks: shards
+                        .in_blocks
+                        .iter()
+                        .flat_map(|range| [range.mint, range.maxt])
+                        .chain(shards.newest_block)
+                        .collect(),
                 }),
                 missing: self.missing.iter().map(MissingData::to_proto).collect(),
                 leaf: self.leaf.as_ref().map(|all| LeafInfo { holdings: all.iter().map(Holding::to_proto).collect() }),

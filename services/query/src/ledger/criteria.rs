@@ -1,5 +1,6 @@
 //! The properties of a request that decide which endpoints it needs.
 
+use super::pseudonym;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_storeapi::EndpointInfo;
 use serde::{Deserialize, Serialize};
@@ -94,6 +95,10 @@ impl EndpointCriteria<'_> {
 
     /// Reports whether series with these external labels may match.
     pub fn may_match(&self, labels: &Labels) -> bool {
-        self.matchers.iter().all(|matcher| labels.get(matcher.name()).is_none_or(|value| matcher.matches(value)))
+        self.matchers.iter().all(|matcher| {
+            labels
+                .get(matcher.name())
+                .is_none_or(|value| matcher.matches(value) || pseudonym::may_match(matcher, value))
+        })
     }
 }

@@ -1,12 +1,13 @@
 //! Declarations that an endpoint is gone for good, and the expectations that query services share with each other.
 
 use super::record::{Record, State};
-use super::{Api, Ledger, elapsed};
+use super::{Api, Ledger, elapsed, pseudonym};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::EndpointInfo;
 use serde::{Deserialize, Serialize};
-use std::collections::{BTreeMap, HashSet};
+use std::cell::LazyCell;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 /// Time for which a declaration is kept for query services that are unreachable.
@@ -187,13 +188,38 @@ impl Ledger {
         if !with_records {
             return Expectations { gone, ..Expectations::default() };
         }
-        let records =
-            self.records().enumerate().map(|(n, record)| SharedRecord::new(record, n < self.present.len(), now));
+        let records = self
+            .records()
+            .enumerate()
+            .map(|(n, record)| SharedRecord::new(&self.without_tenants(record), n < self.present.len(), now));
         let listed = self
             .listed
             .iter()
             .map(|(address, listing)| (address.clone(), listing.is_newcomer.then(|| elapsed(listing.since, now))));
         Expectations { gone, records: records.collect(), listed: listed.collect() }
+    }
+
+    /// Returns a record that shows neither the names nor the metrics of tenants, if these are kept apart.
+    fn without_tenants(&self, record: &Record) -> Record {
+        let Some(label) = &self.tenant_label else { return record.clone() };
+        let data = record.data.iter().map(|(labels, range)| (pseudonym::hide(labels, label), *range));
+        Record { data: data.collect(), metric_names: Vec::new(), ..record.clone() }
+    }
+
+    /// Restores the names of those tenants in adopted records that an available endpoint announces.
+    pub(super) fn reveal_tenants(&mut self) {
+        let Some(label) = &self.tenant_label else { return };
+        let tenant = |labels: &Labels| labels.only(|name| name == label);
+        let known = LazyCell::new(|| {
+            let tenants = self.present.values().flat_map(|(record, _)| record.data.keys()).map(tenant);
+            HashMap::<_, _>::from_iter(tenants.map(|tenant| (pseudonym::hide(&tenant, label), tenant)))
+        });
+        for record in &mut self.absent {
+            let hidden = Vec::from_iter(record.data.extract_if(.., |labels, _| pseudonym::is_hidden(labels, label)));
+            for (labels, range) in hidden {
+                record.data.insert(known.get(&tenant(&labels)).map(|name| labels.with(name)).unwrap_or(labels), range);
+            }
+        }
     }
 
     /// Adopts the declarations of a sibling, and its records of endpoints that this service could not see itself. Names

@@ -35,6 +35,7 @@ impl Ledger {
         if self.absent.is_empty() {
             return;
         }
+        self.reveal_tenants();
         self.absent.sort_by_key(|record| Reverse(record.last_seen));
         // Each endpoint takes only one place, and the strongest evidence counts first.
         for evidence in [Evidence::Address, Evidence::Data, Evidence::Bucket, Evidence::Disk, Evidence::Replica] {

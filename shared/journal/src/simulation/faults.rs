@@ -3,7 +3,7 @@
 use super::world::{START, Safeguard, World, times};
 use super::{MEMBERS, Process, is_tidy, send, send_in_series, share, single, start};
 use crate::storage::CATALOG;
-use crate::{Batch, JournalStore, WINDOW};
+use crate::{Batch, Explosion, Growth, JournalStore, WINDOW};
 use farview_head::record::{self, RecordWriter};
 use farview_model::{Labels, Matcher, Samples, Slots, TimeRange};
 use farview_series::ChunkData;
@@ -245,13 +245,13 @@ async fn a_cut_that_is_closed_early_leaves_the_memory_before_the_end_of_its_wind
     let (member, time) = (world.member(0).unwrap(), START + 10 * WINDOW);
     send(Arc::clone(&world), time).await;
     let since = member.now() + 1;
-    member.close_early(since).await.unwrap();
+    member.close_early(since, &[]).await.unwrap();
     sleep(Duration::from_secs(60)).await;
     assert_eq!(times(&member.head).len(), 1, "a young cut stays open");
-    member.close_early(since).await.unwrap();
+    member.close_early(since, &[]).await.unwrap();
     send(Arc::clone(&world), time + 1).await;
     sleep(Duration::from_secs(60)).await;
-    member.close_early(since).await.unwrap();
+    member.close_early(since, &[]).await.unwrap();
     sleep(Duration::from_secs(60)).await;
     assert!(times(&member.head).into_iter().eq([time + 1]));
     assert!(world.lock().in_blocks.contains_key(&time));
@@ -268,4 +268,29 @@ async fn a_member_does_not_wait_for_a_round_trip_for_each_slot() {
     sleep(latency * share(0).len() / 4).await;
     let member = world.member(0).unwrap();
     assert_eq!((member.slots(), times(&member.head)), (share(0), before));
+}
+
+#[tokio::test(start_paused = true)]
+async fn ended_series_of_an_explosion_leave_all_members_early_and_answers_say_so() {
+    for (tenant, label, is_evicted) in [("a", "n", true), ("b", "n", false), ("a", "other", false)] {
+        let (world, _processes) = group().await;
+        let member = world.member(0).unwrap();
+        let (time, members) = (member.now(), || (0..MEMBERS).map(|member| world.member(member).unwrap()));
+        send_in_series(Arc::clone(&world), time - 2, "ends".to_owned()).await;
+        send_in_series(Arc::clone(&world), time - 1, "goes on".to_owned()).await;
+        let growth = Growth::Label { metric: String::new(), label: label.to_owned() };
+        let explosions = [Explosion::new(&Labels::from_pairs([("tenant_id", tenant)]), growth)];
+        let cut = *member.catalog.refresh().await.unwrap().cuts.keys().next().unwrap();
+        member.catalog.append(|state| state.close_for(cut, &explosions)).await.unwrap().unwrap();
+        send_in_series(Arc::clone(&world), time + WINDOW, "goes on".to_owned()).await;
+        while member.catalog.state().undone(cut).is_some() {
+            sleep(member.timing.round).await;
+        }
+        sleep(2 * member.timing.keep_explosions).await;
+        let is_held = |time| members().any(|member| times(&member.head).contains(&time));
+        assert_eq!([is_held(time - 2), is_held(time - 1)], [!is_evicted, true]);
+        assert!(world.lock().in_blocks.contains_key(&(time - 2)));
+        assert_eq!(ask(&world, TimeRange::new(time - 2, time)).await.1, tenant == "a");
+        assert!(!ask(&world, TimeRange::new(member.now(), member.now())).await.1);
+    }
 }

@@ -1,0 +1,51 @@
+//! Finds pushed samples that have left the memory of the receivers, and whose blocks no store serves.
+//!
+//! A receiver of Thanos serves its blocks for `--tsdb.retention`. Its installation may therefore have no store for them, or one with `--max-time`.
+
+use super::Endpoint;
+use crate::ledger::{Api, EndpointCriteria, Missing};
+use farview_model::{Labels, TimeRange};
+use farview_storeapi::{Component, EndpointInfo, Role};
+
+/// Returns the time until which matching samples are not served, in ms.
+pub(super) fn until(all: &[Endpoint], missing: &[Missing], criteria: &EndpointCriteria<'_>) -> Option<i64> {
+    // The ledger reports the stores that are away.
+    let is_unknown = |endpoint: &Endpoint| match endpoint.info.as_ref().map(|info| info.role()) {
+        Some(Role::Sidecar | Role::Receive | Role::Rule) => false,
+        Some(Role::Store) => endpoint.live.is_none(),
+        Some(Role::Query | Role::Other) | None => true,
+    };
+    if criteria.api != Api::Store
+        || all.iter().any(is_unknown)
+        || missing.iter().any(|one| one.component == Component::STORE)
+    {
+        return None;
+    }
+    let announced = || all.iter().filter_map(|endpoint| endpoint.info.as_deref());
+    let unserved = announced().filter_map(|receiver| {
+        let shards = receiver.shards.as_ref()?;
+        let in_blocks = shards.in_blocks.filter(|range| range.overlaps(criteria.range))?;
+        receiver.label_sets.iter().find(|set| criteria.may_match(set))?;
+        let stores = Vec::from_iter(announced().filter(|info| info.role() == Role::Store));
+        if stores.is_empty() {
+            return Some(in_blocks);
+        }
+        // Without a recent block, the retention may have deleted all of them.
+        let (newest, common) = (shards.newest_block?, shards.common_labels.as_ref()?);
+        let stores =
+            stores.into_iter().filter(|store| store.label_sets.iter().any(|set| may_be_of(set, receiver, common)));
+        let served = stores.map(|store| store.range().maxt).max().unwrap_or(i64::MIN);
+        (served < newest).then(|| TimeRange::new(served + 1, in_blocks.maxt))
+    });
+    unserved.filter(|range| range.overlaps(criteria.range)).map(|range| range.maxt).max()
+}
+
+/// Reports whether a receiver may have written blocks with these labels. Their tenant may have stopped sending, and the compactor may have removed
+/// replica labels.
+fn may_be_of(block: &Labels, receiver: &EndpointInfo, common: &Labels) -> bool {
+    let mut streams = receiver.label_sets.iter().filter(|set| *set != common);
+    let has_tenant =
+        |stream: &Labels| stream.iter().any(|(name, _)| common.get(name).is_none() && block.get(name).is_some());
+    common.iter().all(|(name, value)| block.get(name).is_none_or(|own| own == value))
+        && streams.next().is_none_or(has_tenant)
+}

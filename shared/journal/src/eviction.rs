@@ -1,0 +1,118 @@
+//! Removes the ended series of a metric with too many series from the memory, a few minutes after their blocks were written.
+//!
+//! Other samples stay for an hour, so that every store has found their blocks. The catalog names the metric, so all members remove the same
+//! series and mention them in their answers.
+
+use crate::catalog::{Cut, State};
+use crate::timing::elapsed;
+use crate::{Journal, compute};
+use farview_model::time::rfc3339_seconds;
+use farview_model::{ExternalLabels, Labels, METRIC_NAME, MatchOp, Matcher, Slots, TimeRange};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The series of a tenant that have grown.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Growth {
+    /// Those of a metric with a label.
+    Label {
+        /// The name of the metric.
+        metric: String,
+        /// Its label with the most values.
+        label: String,
+    },
+    /// Those whose metric has none of these names. The growth is in the names themselves.
+    Names(BTreeSet<String>),
+}
+
+/// Series that have grown beyond a limit.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Explosion {
+    /// The external labels of their tenant.
+    external: BTreeMap<String, String>,
+    /// The series within the tenant.
+    pub growth: Growth,
+}
+
+impl Explosion {
+    /// Describes the series of the tenant with these external labels.
+    pub fn new(external: &Labels, growth: Growth) -> Self {
+        Self { external: external.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(), growth }
+    }
+
+    /// Returns whether a series of the tenant is one of them.
+    pub fn includes<'a>(&self, mut labels: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> bool {
+        let name = labels.clone().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value);
+        match &self.growth {
+            Growth::Label { metric, label } => metric == name && labels.any(|(own, _)| own == label),
+            Growth::Names(known) => !known.contains(name),
+        }
+    }
+
+    /// Returns whether a selector may match one of the series.
+    pub fn may_match(&self, matchers: &[Matcher]) -> bool {
+        let external = ExternalLabels::new(Labels::from_pairs(self.external.clone()));
+        let Some(matchers) = external.strip(matchers) else { return false };
+        let mut names = matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
+        match &self.growth {
+            Growth::Label { metric, .. } => names.all(|matcher| matcher.matches(metric)),
+            Growth::Names(known) => !names.any(|name| name.op() == MatchOp::Equal && known.contains(name.value())),
+        }
+    }
+}
+
+impl Journal {
+    /// Returns the cuts in memory that name explosions and have their blocks, with the times of their closing and of their blocks.
+    fn evicting<'a>(&self, state: &'a State) -> impl Iterator<Item = (&'a Cut, i64, i64)> {
+        let cuts = self.served(state).into_iter().filter(|cut| !cut.explosions.is_empty());
+        cuts.filter_map(|cut| Some((cut, cut.closed?, cut.done?)))
+    }
+
+    /// Removes the series that are due. `evicted` has the slots for which that was done, by cut.
+    pub(crate) async fn evict(&self, slots: Slots, evicted: &mut BTreeMap<u64, Slots>) {
+        let state = self.catalog.state();
+        evicted.retain(|cut, _| state.cuts.contains_key(cut));
+        for (cut, closed, done) in Vec::from_iter(self.evicting(&state)) {
+            if elapsed(done, self.now()) < self.timing.keep_explosions
+                || evicted.insert(cut.number, slots) == Some(slots)
+            {
+                continue;
+            }
+            // The samples of a later block would stay in memory for longer than answers mention this cut.
+            let in_blocks = state.cuts.values().filter(|other| other.done.is_some_and(|other| other <= done));
+            let in_blocks: BTreeSet<u64> = in_blocks.map(|other| other.number).collect();
+            let (head, explosions) = (Arc::clone(&self.head), Arc::clone(&cut.explosions));
+            compute(move || {
+                for stream in head.streams() {
+                    let has = |(name, value): (&String, &String)| stream.external().get(name) == Some(value);
+                    let own = Vec::from_iter(explosions.iter().filter(|one| one.external.iter().all(has)));
+                    if !own.is_empty() {
+                        stream.remove_series(&in_blocks, |series| {
+                            series.range().maxt <= closed && own.iter().any(|one| one.includes(series.pairs()))
+                        });
+                    }
+                }
+            })
+            .await;
+        }
+    }
+
+    /// Describes the series for a selector that may have left the memory early.
+    pub(crate) fn evicted(&self, matchers: &[Matcher], range: TimeRange) -> Option<String> {
+        let state = self.catalog.state();
+        let cuts = self.evicting(&state).filter(|(_, closed, _)| range.mint <= *closed);
+        let all = cuts.flat_map(|(cut, closed, _)| cut.explosions.iter().map(move |one| (closed, one)));
+        let (closed, one) = all.filter(|(_, one)| one.may_match(matchers)).max_by_key(|(closed, _)| *closed)?;
+        let series = match &one.growth {
+            Growth::Label { metric, label } => format!("the metric \"{metric:.200}\" with the label \"{label:.100}\""),
+            Growth::Names(_) => "new metrics".to_owned(),
+        };
+        Some(format!(
+            "series of {series} that ended before {} leave the memory of the receivers early, because there were too many; \
+             they are missing until a store has loaded their block",
+            rfc3339_seconds(closed)
+        ))
+    }
+}
