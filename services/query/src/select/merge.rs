@@ -1,6 +1,6 @@
 //! Merges the series of all endpoints.
 
-use super::sources::{Part, join_pushed};
+use super::sources::{Part, join_copies};
 use super::stream::EndpointTask;
 use super::{Batch, FRAMES_AHEAD, Fanout, Message, StreamError, cancelled, criteria, size_bytes};
 use crate::call::Timing;
@@ -84,7 +84,7 @@ impl Merger {
             if let Some(&input) = merge.needs().first() {
                 self.feed(&mut merge, input).await?;
             } else if let Some(mut series) = merge.pop() {
-                join_pushed(&mut series);
+                join_copies(&mut series);
                 batch.push(series);
             }
         }

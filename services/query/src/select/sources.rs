@@ -2,8 +2,8 @@
 //! chunk. Other services remove the replica labels and do not send the source, so that each of them is queried once for
 //! each replica that it announces.
 
-use farview_model::{Labels, MatchOp, Matcher};
-use farview_series::{ChunkSeries, Source};
+use farview_model::{Labels, MatchOp, Matcher, TimeRange};
+use farview_series::{AggrChunk, ChunkSeries, Source};
 use farview_storeapi::{EndpointInfo, SelectRequest};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -131,27 +131,50 @@ impl<'a> SourceTagger<'a> {
     }
 }
 
-/// Gives the raw chunks of a pushed series one source for each replica, so that all their samples are used. A receiver can have late samples
-/// between those of a block. As different sources, one of the two would only fill the gaps of the other.
-pub(crate) fn join_pushed(series: &mut ChunkSeries) {
-    let mut pushed: Vec<Arc<Source>> = Vec::new();
-    for source in series.chunks.iter().filter_map(|chunk| chunk.source.as_ref()) {
-        if source.endpoint.starts_with(JOURNAL) && pushed.iter().all(|known| known.replica != source.replica) {
-            pushed.push(Arc::clone(source));
+/// Gives the raw chunks of a replica one source if they are one sequence of samples, whichever endpoints have sent them.
+///
+/// A receiver can have late samples between those of a block. As different sources, one of the two would only fill the gaps of the other. And the
+/// gaps of a replica would depend on which of its chunks a sidecar and a store have sent.
+pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
+    let mut sources: Vec<Arc<Source>> = Vec::new();
+    for source in chunks.iter().filter_map(|chunk| chunk.source.as_ref()).filter(|source| source.resolution == 0) {
+        if !sources.iter().any(|known| Arc::ptr_eq(known, source)) {
+            sources.push(Arc::clone(source));
         }
     }
-    for own in pushed {
-        let sources = series.chunks.iter_mut().filter_map(|chunk| chunk.source.as_mut());
-        sources
-            .filter(|source| source.resolution == 0 && source.replica == own.replica)
-            .for_each(|source| source.clone_from(&own));
+    let is_pushed = |source: &Source| source.endpoint.starts_with(JOURNAL);
+    sources.sort_by(|a, b| is_pushed(a).cmp(&is_pushed(b)).then_with(|| b.cmp(a)));
+    while let Some(own) = sources.pop() {
+        sources.retain(|other| {
+            let is_copy = other.replica == own.replica && (is_pushed(&own) || are_copies(chunks, [&own, other]));
+            if is_copy {
+                let all = chunks.iter_mut().filter_map(|chunk| chunk.source.as_mut());
+                all.filter(|source| Arc::ptr_eq(source, other)).for_each(|source| source.clone_from(&own));
+            }
+            !is_copy
+        });
     }
+}
+
+/// Reports whether the chunks of two sources overlap only where one was cut at an end of the requested range. Equal chunks have been removed.
+/// Other overlaps come from different servers with the same labels.
+fn are_copies(chunks: &[AggrChunk], sources: [&Arc<Source>; 2]) -> bool {
+    let mut last = [TimeRange::EMPTY; 2];
+    chunks.iter().all(|chunk| {
+        let is_own = |source: &&Arc<Source>| chunk.source.as_ref().is_some_and(|own| Arc::ptr_eq(own, source));
+        let Some(side) = sources.iter().position(is_own) else { return true };
+        last[side] = chunk.range();
+        let [a, b] = last;
+        a.intersect(b).is_empty() || (a.mint == b.mint) != (a.maxt == b.maxt)
+    })
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use farview_model::TimeRange;
+    use farview_model::Samples;
+    use farview_series::{DedupFunc, Merge, SeriesReader};
+    use farview_storeapi::fingerprints::hash;
 
     fn parts_of(sets: &[&[(&str, &str)]], without: &[&str], matchers: Vec<Matcher>) -> Vec<Part> {
         let label_sets = sets.iter().map(|set| Labels::from_pairs(set.iter().copied())).collect();
@@ -203,5 +226,45 @@ mod tests {
         let many: Vec<[(&str, &str); 1]> = many.iter().map(|value| [("replica", value.as_str())]).collect();
         let many: Vec<&[(&str, &str)]> = many.iter().map(|set| &set[..]).collect();
         assert_eq!(parts_of(&many, &["replica"], Vec::new()), [Part::default()]);
+    }
+
+    /// Returns the combined times of sources, each with its endpoint, its replica and the times of its chunks.
+    fn combined(sources: &[(&str, &str, &[&[i64]])], range: TimeRange) -> Vec<i64> {
+        let mut merge = Merge::new(sources.len());
+        for (input, (endpoint, replica, chunks)) in sources.iter().enumerate() {
+            let samples = |times: &[i64]| Samples {
+                timestamps: times.to_vec(),
+                values: vec![1.0; times.len()],
+                ..Samples::default()
+            };
+            let chunks = chunks.iter().flat_map(|times| AggrChunk::pack(&samples(times)).unwrap()).collect();
+            let mut series = vec![ChunkSeries { labels: Labels::empty(), chunks }];
+            let part = Part { matchers: Vec::new(), replica: Some(Labels::from_pairs([("replica", replica)])) };
+            SourceTagger::new(endpoint, &part, &[]).tag(&mut series);
+            merge.feed(input, series).unwrap();
+            merge.finish(input);
+        }
+        let (mut series, mut samples) = (merge.pop().unwrap(), Samples::default());
+        join_copies(&mut series);
+        SeriesReader::new("", DedupFunc::Fill).read(&series.chunks, range, &mut samples).unwrap();
+        samples.timestamps
+    }
+
+    #[test]
+    fn gaps_do_not_depend_on_the_endpoints_that_have_a_replica() {
+        for seed in 0..200 {
+            // The timestamps of cAdvisor are up to 20 s before the scrapes.
+            let [a, b] = [0, 15_000].map(|phase| {
+                Vec::from_iter((0..60).map(|n| n * 30_000 + phase - (hash((seed, phase, n)) % 20_000) as i64))
+            });
+            let (range, whole) = (TimeRange::new(a[5], a[59]), [&a[..30], &a[30..]]);
+            let expected = combined(&[("2", "a", &whole), ("2", "b", &[&b])], range);
+            for (sidecar, store) in [(&[&a[5..30], &a[30..]][..], &whole[..]), (&whole[1..], &whole[..1])] {
+                let found = combined(&[("1", "a", sidecar), ("2", "a", store), ("2", "b", &[&b])], range);
+                assert_eq!(found, expected, "seed {seed}");
+            }
+            let mislabelled = combined(&[("1", "a", &whole), ("2", "a", &[&b])], range);
+            assert_eq!(mislabelled, expected, "seed {seed}");
+        }
     }
 }
