@@ -15,15 +15,21 @@ use futures::TryStreamExt;
 const PLAIN: [&str; 2] = ["--store.read-blocks=false", "--store.leaf.prometheus-aggregates=false"];
 
 /// Two sidecars of the same Prometheus.
-struct Sidecars {
-    with: Farview,
-    without: Farview,
+pub(super) struct Sidecars {
+    pub(super) with: Farview,
+    pub(super) without: Farview,
 }
 
-/// Returns the series, with the time range and the samples of each chunk.
-async fn select(sidecar: &Farview, range: TimeRange) -> Vec<(Labels, Vec<(TimeRange, Vec<i64>, Vec<u64>)>)> {
+/// A series, with the time range and the samples of each chunk.
+type Decoded = (Labels, Vec<(TimeRange, Vec<i64>, Vec<u64>)>);
+
+async fn select(sidecar: &Farview, range: TimeRange) -> Vec<Decoded> {
+    select_matching(sidecar, &[Matcher::equal("cluster", "east")], range).await
+}
+
+async fn select_matching(sidecar: &Farview, matchers: &[Matcher], range: TimeRange) -> Vec<Decoded> {
     let channel = tonic::transport::Channel::from_shared(format!("http://{}", sidecar.grpc)).unwrap();
-    let request = SelectRequest::new(range, vec![Matcher::equal("cluster", "east")]);
+    let request = SelectRequest::new(range, matchers.to_vec());
     let frames = StoreClient::new(channel.connect_lazy()).select(&request, &CallOptions::default()).await.unwrap();
     let frames: Vec<_> = frames.try_collect().await.unwrap();
     let series = frames.into_iter().flat_map(|frame| match frame.frame {
@@ -43,7 +49,11 @@ async fn select(sidecar: &Farview, range: TimeRange) -> Vec<(Labels, Vec<(TimeRa
 
 impl Sidecars {
     async fn start(stage: &Stage, prometheus: &Prometheus) -> Self {
-        let (with, without) = tokio::join!(stage.beside(prometheus, &[]), stage.beside(prometheus, &PLAIN));
+        Self::start_with(stage, prometheus, &[]).await
+    }
+
+    pub(super) async fn start_with(stage: &Stage, prometheus: &Prometheus, flags: &[&str]) -> Self {
+        let (with, without) = tokio::join!(stage.beside(prometheus, flags), stage.beside(prometheus, &PLAIN));
         Self { with, without }
     }
 
@@ -51,7 +61,7 @@ impl Sidecars {
         stage.twins_over(&[&self.with], &[&self.without], &[]).await
     }
 
-    async fn count(&self, name: &str) -> usize {
+    pub(super) async fn count(&self, name: &str) -> usize {
         self.with.metric(&format!("farview_sidecar_{name}"), "").await.unwrap() as usize
     }
 
@@ -65,8 +75,14 @@ impl Sidecars {
 
     /// Checks that both have the same samples, in chunks that do not overlap. Returns their number, and whether blocks were read.
     async fn same(&self, range: TimeRange) -> (usize, bool) {
-        let before = self.count("disk_reads_total").await;
-        let (with, without) = tokio::join!(select(&self.with, range), select(&self.without, range));
+        self.same_matching(&[Matcher::equal("cluster", "east")], range, "disk_reads_total").await
+    }
+
+    /// Like [`Self::same`], for a selector. Returns whether a counter of the sidecar has grown.
+    pub(super) async fn same_matching(&self, matchers: &[Matcher], range: TimeRange, counter: &str) -> (usize, bool) {
+        let before = self.count(counter).await;
+        let (with, without) =
+            tokio::join!(select_matching(&self.with, matchers, range), select_matching(&self.without, matchers, range));
         assert_eq!(with.len(), without.len(), "{range:?}");
         let mut count = 0;
         for ((labels, ours), (expected, theirs)) in with.iter().zip(&without) {
@@ -76,7 +92,7 @@ impl Sidecars {
             assert_eq!((labels, &ours), (expected, &theirs), "{range:?}");
             count += ours.len();
         }
-        (count, self.count("disk_reads_total").await > before)
+        (count, self.count(counter).await > before)
     }
 }
 
@@ -227,7 +243,7 @@ async fn prometheus_3_evaluates_simple_instant_aggregations() {
     for version in Version::ALL {
         let stage = Stage::new();
         let prometheus = stage.prometheus((version, "a"), &scrape(0, 15_000), "").await;
-        let sidecars = Sidecars::start(&stage, &prometheus).await;
+        let sidecars = Sidecars::start_with(&stage, &prometheus, &["--store.head-cache-size=0"]).await;
         sidecars.until_blocks(2).await;
         let twins = sidecars.twins(&stage).await;
         let mut simple = vec![

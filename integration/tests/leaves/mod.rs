@@ -2,6 +2,7 @@
 
 mod disk;
 mod fleet;
+mod head;
 mod replicas;
 mod stage;
 mod timeline;

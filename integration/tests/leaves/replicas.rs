@@ -8,7 +8,8 @@ use farview_testkit::prometheus::{Prometheus, Version};
 /// Starts a replica that scrapes every `interval` ms.
 async fn replica(stage: &Stage, version: Version, number: usize, interval: i64) -> (Farview, Prometheus) {
     let prometheus = stage.prometheus((version, ["a", "b", "c"][number]), &scrape(number as i64, interval), "").await;
-    (stage.beside(&prometheus, &[]).await, prometheus)
+    // With its head cache, a sidecar does not wait for a frozen Prometheus.
+    (stage.beside(&prometheus, &["--store.head-cache-size=0"]).await, prometheus)
 }
 
 #[tokio::test]

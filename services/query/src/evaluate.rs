@@ -316,10 +316,11 @@ impl QueryEngine {
         let span = tracing::info_span!(target: spans::TARGET, "evaluate", query = query.text, when = ?query.when);
         let source = self.source(run, query.max_resolution, query.shard, span);
         let engine = Arc::clone(&self.engine);
-        let mut evaluated = farview_host::spawn_blocking(move || match query.when {
+        let evaluated = farview_host::spawn_blocking(move || match query.when {
             When::Instant(t) => engine.instant(&context, &source, &query.text, t),
             When::Range { start, end, step } => engine.range(&context, &source, &query.text, start, end, step),
         });
+        let mut evaluated = std::pin::pin!(evaluated);
         let mut idle_check = tokio::time::interval_at(Instant::now() + IDLE_CHECK_INTERVAL, IDLE_CHECK_INTERVAL);
         let answer = loop {
             tokio::select! {
@@ -333,7 +334,6 @@ impl QueryEngine {
             }
         };
         drop(guard);
-        let answer = answer.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()));
         // The calls to endpoints end at the deadline too. Without this check, the response would sometimes be a partial one.
         if Instant::now() >= run.deadline {
             return Err(QueryError::Engine(Error::Timeout));

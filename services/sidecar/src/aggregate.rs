@@ -36,7 +36,11 @@ impl PrometheusStore {
             && snapshot.renamed_in(range).chain(snapshot.unscraped_in(range)).next().is_none();
         let view = self.timeline.recent();
         // The engine needs no request to Prometheus for these.
-        if !is_same || self.reads_blocks && range.maxt < view.border() || view.lacks(&reduced.matchers) {
+        if !is_same
+            || self.reads_blocks && range.maxt < view.border()
+            || view.lacks(&reduced.matchers)
+            || self.head.has(&reduced.matchers)
+        {
             return None;
         }
         let mut held = self.budget.child("--store.limits.request-bytes", self.limits.request_bytes).reserve(0).ok()?;

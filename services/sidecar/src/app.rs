@@ -2,6 +2,7 @@
 
 use crate::config::Config;
 use crate::facts::PrometheusFacts;
+use crate::head::HeadCache;
 use crate::heartbeat::Heartbeat;
 use crate::info::SidecarInfo;
 use crate::metrics::{Metrics, ReloaderMetrics};
@@ -14,7 +15,7 @@ use crate::timeline::Timeline;
 use crate::upload::{Upload, UploadChecks};
 use axum::Router;
 use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
-use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers};
+use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers, fit_memory};
 use farview_httpclient::HttpClientConfig;
 use farview_leaf::{LeafLimits, LeafService};
 use farview_model::Budget;
@@ -110,7 +111,23 @@ impl farview_bootstrap::App for App {
         let timeout = Duration::from(config.store.request_timeout);
         let min_time = config.store.min_time;
         let timeline = timeline(&config, &process, &prometheus, &metrics);
+        let flags = &config.store;
+        let size = if flags.read_blocks && flags.fingerprints { flags.head_cache_size.get() } else { 0 };
+        let head = Arc::new(HeadCache {
+            timeline: Arc::clone(&timeline),
+            prometheus: prometheus.clone(),
+            timeout: config.prometheus.config_timeout.into(),
+            folder: config.upload.tsdb_path.join("wal"),
+            max_bytes: fit_memory("--store.head-cache-size", size, 15) as usize,
+            metrics: metrics.clone(),
+            loaded: Default::default(),
+        });
+        if size > 0 {
+            let head = Arc::clone(&head);
+            process.tasks.spawn("head cache", move |stop| head.run(stop));
+        }
         let store = Arc::new(PrometheusStore {
+            head,
             prometheus: prometheus.clone(),
             state: Arc::clone(&state),
             limits: Limits {

@@ -132,6 +132,10 @@ pub(crate) struct StoreFlags {
     /// Read the finished blocks in --tsdb.path from their files, and ask Prometheus only for newer samples.
     #[arg(long = "store.read-blocks", default_value_t = true)]
     pub(crate) read_blocks: bool,
+    /// Memory for a copy of the recent samples of small and often requested metrics. It needs --store.read-blocks and
+    /// --store.fingerprints. 0 disables it.
+    #[arg(long = "store.head-cache-size", default_value = "64MiB")]
+    pub(crate) head_cache_size: ByteSize,
     /// Let Prometheus 3 evaluate simple instant aggregations instead of reading its samples.
     #[arg(long = "store.leaf.prometheus-aggregates", default_value_t = true)]
     pub(crate) prometheus_aggregates: bool,

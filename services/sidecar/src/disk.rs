@@ -6,7 +6,7 @@ use crate::timeline::Timeline;
 use farview_model::{Budget, Matcher, TimeRange};
 use farview_prometheus::Reader;
 use std::sync::Arc;
-pub(crate) use stream::DiskStream;
+pub(crate) use stream::{DiskStream, trim};
 
 /// Starts to read the beginning of `range`. Returns the series, and the rest of the range. Returns `None` if Prometheus has to answer alone.
 pub(crate) async fn read(

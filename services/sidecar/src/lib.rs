@@ -16,6 +16,7 @@ mod app;
 mod config;
 mod disk;
 mod facts;
+mod head;
 mod heartbeat;
 mod info;
 mod metrics;

@@ -23,6 +23,10 @@ pub(crate) struct Metrics {
     pub(crate) disk_blocks: Gauge,
     /// Requests that read blocks from their files.
     pub(crate) disk_reads: Counter,
+    /// Memory of the head cache.
+    pub(crate) head_cache_bytes: Gauge,
+    /// Requests that the head cache has answered.
+    pub(crate) head_cache_reads: Counter,
     /// Aggregations that Prometheus has evaluated.
     pub(crate) aggregations: Counter,
 }
@@ -61,6 +65,16 @@ impl Metrics {
             "farview_sidecar_disk_reads",
             "Requests that read blocks from their files",
             metrics.disk_reads.clone(),
+        );
+        registry.register(
+            "farview_sidecar_head_cache_bytes",
+            "Estimated memory of the recent samples that the sidecar has read from the write-ahead log",
+            metrics.head_cache_bytes.clone(),
+        );
+        registry.register(
+            "farview_sidecar_head_cache_reads",
+            "Requests whose recent samples came from the head cache instead of Prometheus",
+            metrics.head_cache_reads.clone(),
         );
         registry.register(
             "farview_sidecar_prometheus_aggregations",

@@ -3,6 +3,7 @@
 mod relay;
 
 use crate::disk;
+use crate::head::HeadCache;
 use crate::metrics::Metrics;
 use crate::state::{CurrentSnapshot, Snapshot};
 use crate::timeline::Timeline;
@@ -13,7 +14,7 @@ use farview_model::labels::is_legacy_name;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, ErrorKind, Labels, Matcher, TimeRange, Warnings};
 use farview_prometheus::{Prometheus, ReadRequest};
-use farview_series::LabelRewriter;
+use farview_series::{ChunkSeries, LabelRewriter};
 use farview_storeapi::{
     AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, SelectRequest, SelectStream, Store, StoreError,
 };
@@ -45,6 +46,7 @@ pub(crate) struct PrometheusStore {
     pub(crate) budget: Arc<Budget>,
     pub(crate) metrics: Metrics,
     pub(crate) timeline: Arc<Timeline>,
+    pub(crate) head: Arc<HeadCache>,
     /// `--store.read-blocks`
     pub(crate) reads_blocks: bool,
     /// `--store.leaf.prometheus-aggregates`
@@ -112,7 +114,8 @@ impl PrometheusStore {
         if request.skip_chunks {
             let (mut sets, warnings) = self.prometheus.series(&matchers, range, 0, self.limits.timeout).await?;
             sets.sort();
-            parts.push(Part::new(Source::Listed(sets.into_iter()), relabel()?));
+            let series = Vec::from_iter(sets.into_iter().map(|labels| ChunkSeries { labels, chunks: Vec::new() }));
+            parts.push(Part::new(Source::Listed { series: series.into_iter(), _held: None }, relabel()?));
             return Ok(Some(OpenResponse { parts, warnings, generation }));
         }
         if self.reads_blocks
@@ -124,7 +127,15 @@ impl PrometheusStore {
             parts.push(Part::new(Source::Disk(stream), relabel()?));
             range = rest;
         }
-        if !range.is_empty() {
+        if range.is_empty() {
+            return Ok(Some(OpenResponse { parts, warnings: Vec::new(), generation }));
+        }
+        if let Some(series) = self.head.read(&matchers, range).await
+            && let Ok(held) = budget.reserve(series.iter().map(|one| one.size_bytes() as u64).sum())
+        {
+            self.metrics.head_cache_reads.inc();
+            parts.push(Part::new(Source::Listed { series: series.into_iter(), _held: Some(held) }, relabel()?));
+        } else {
             let (hints, external) = (request.hints.clone(), snapshot.external.clone());
             let read = ReadRequest { matchers, range, hints, external, budget: Arc::clone(&budget) };
             parts.push(Part::new(self.read(read).await?, relabel()?.expect_merged()));
@@ -159,6 +170,9 @@ impl Store for PrometheusStore {
         let Some(response) = self.open(&request, true).await? else { return Ok(Box::pin(futures::stream::empty())) };
         let (answer, frames) = AnswerWriter::new(&request, self.limits.answer);
         let relay = Relay { store: self.clone(), request, answer, last: None };
+        if !response.parts.iter().any(Part::is_remote) {
+            return Ok(farview_storeapi::written_by(relay.run(response), frames));
+        }
         // Runs on the thread that reads the response, so that the series are not sent between threads one by one.
         self.prometheus.reader.spawn(relay.run(response));
         Ok(frames)

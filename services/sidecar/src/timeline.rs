@@ -20,12 +20,14 @@ use prometheus_client::metrics::gauge::Gauge;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-pub(crate) use view::View;
+pub(crate) use view::{HeadState, View};
 
 /// Interval for reading the folder between requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum interval for comparing the folder with Prometheus while they differ. Most differences last only while it starts or compacts.
 const MAX_BACKOFF: Duration = Duration::from_secs(5);
+/// Time for which a request waits for the check of another one, before it passes its own to a thread.
+const LOCK_WAIT: Duration = Duration::from_micros(100);
 
 /// The data of Prometheus over time.
 pub(crate) struct Timeline {
@@ -60,8 +62,9 @@ impl Timeline {
     /// Returns a view with all changes that Prometheus has written until now.
     pub(crate) async fn current(self: &Arc<Self>) -> Arc<View> {
         // The check costs less than passing the work to another thread.
-        if let Some(mut folder) = self.folder.try_lock().filter(|folder| folder.is_unchanged()) {
-            folder.update();
+        if let Some(mut folder) = self.folder.try_lock_for(LOCK_WAIT)
+            && folder.advance_if_unchanged()
+        {
             return self.publish(&folder);
         }
         self.with_folder(|_| ()).await;
@@ -137,7 +140,7 @@ impl Timeline {
 }
 
 /// Runs a function that reads files.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(work).await {
         Ok(result) => result,
         Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),

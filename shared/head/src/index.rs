@@ -66,6 +66,13 @@ impl Index {
         }
     }
 
+    /// Returns the number of series with a pair.
+    pub(crate) fn count(&self, name: &str, value: &str) -> usize {
+        let is_it = |pair: &u32| self.pairs.get(*pair).1 == value;
+        let pair = self.names.get(name).and_then(|values| values.find(self.hasher.hash_one(value), is_it));
+        pair.map_or(0, |pair| self.lists[*pair as usize].len as usize)
+    }
+
     /// Returns the series that the most selective matcher accepts, or `None` if all matchers accept series without their label.
     pub(crate) fn candidates(&self, matchers: &[Matcher]) -> Option<Vec<u32>> {
         let mut required: Vec<&Matcher> = matchers.iter().filter(|matcher| !matcher.matches_empty()).collect();

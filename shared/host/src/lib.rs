@@ -4,10 +4,11 @@
 //! simulation.
 
 mod net;
+mod pool;
 mod threads;
 
 pub use net::{Listener, Stream, connect};
-pub use threads::{spawn_blocking, spawn_thread, wait};
+pub use threads::{compute, spawn_blocking, wait};
 
 use futures::future::BoxFuture;
 use std::io;

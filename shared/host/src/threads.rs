@@ -1,37 +1,56 @@
 //! Threads that compute and wait for tasks in between.
 //!
 //! A simulated clock must stand still while such a thread computes, and go on while it waits. Threads that never wait for a timer or for the
-//! network can use Tokio's `spawn_blocking`.
+//! network can use [`compute`].
 
-use crate::simulation;
-use std::io;
+use crate::{pool, simulation};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::pin;
 use std::task::Poll;
+use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
-use tokio::task::JoinHandle;
 
-/// Runs a function that may call [`wait`] on a blocking thread of the runtime.
-pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
-    let Some(simulation) = simulation() else { return tokio::task::spawn_blocking(work) };
-    let (sender, result) = oneshot::channel();
-    let thread = simulation.run_thread(Box::new(move || drop(sender.send(catch_unwind(AssertUnwindSafe(work))))));
-    tokio::spawn(async move {
-        thread.await;
-        result.await.expect("the thread has run").unwrap_or_else(|panic| resume_unwind(panic))
-    })
+/// Returns the task for a function, and the future of its result. A panic continues in this future.
+fn prepare<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> (pool::Task, impl Future<Output = T>) {
+    let (sender, receiver) = oneshot::channel();
+    let task: pool::Task = Box::new(move |finished| {
+        let result = catch_unwind(AssertUnwindSafe(work));
+        finished();
+        drop(sender.send(result));
+    });
+    let result = async {
+        match receiver.await {
+            Ok(result) => result.unwrap_or_else(|panic| resume_unwind(panic)),
+            // The runtime is shutting down.
+            Err(_) => std::future::pending().await,
+        }
+    };
+    (task, result)
 }
 
-/// Runs a function that may call [`wait`] on a new thread.
-///
-/// # Errors
-/// If the system cannot create the thread.
-pub fn spawn_thread(name: &str, work: impl FnOnce() + Send + 'static) -> io::Result<()> {
-    if simulation().is_some() {
-        spawn_blocking(work);
-        return Ok(());
+fn start(task: pool::Task) {
+    // The paused clock of a test waits only for the threads of Tokio.
+    let is_test = Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread;
+    if let Some(task) = if is_test { Some(task) } else { pool::start(task) } {
+        tokio::task::spawn_blocking(|| task(&|| ()));
     }
-    std::thread::Builder::new().name(name.to_owned()).spawn(work).map(drop)
+}
+
+/// Starts a function that does not wait for tasks on another thread. The caller limits the number of these threads.
+pub fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> {
+    let (task, result) = prepare(work);
+    start(task);
+    result
+}
+
+/// Like [`compute`], for a function that may call [`wait`].
+pub fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = T> {
+    let (task, result) = prepare(work);
+    match simulation() {
+        Some(simulation) => drop(tokio::spawn(simulation.run_thread(Box::new(|| task(&|| ()))))),
+        None => start(task),
+    }
+    result
 }
 
 /// Blocks the thread until a future is ready. The future must not need a runtime, as is the case for receivers of channels.

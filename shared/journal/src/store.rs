@@ -28,6 +28,8 @@ const ROUND_WAIT: Duration = Duration::from_secs(2);
 const SENDER_DELAY: Duration = Duration::from_mins(5);
 /// Maximum number of requests that search for series at a time. The remaining threads are free for new samples.
 const CONCURRENT_SEARCHES: usize = 4;
+/// A search among more series runs in another thread. For fewer ones, waking the thread costs more than the search.
+const MAX_SERIES_IN_TASK: usize = 200;
 const SERIES_PER_FRAME: usize = 512;
 /// Maximum size of the points that a request copies during its search, in bytes. Larger answers can have parts of later writes.
 const MAX_COPIED_BYTES: usize = 1 << 20;
@@ -243,15 +245,17 @@ impl JournalStore {
         Ok(Box::pin(futures::stream::iter(frame)))
     }
 
-    /// Passes the matching series of each stream to `collect`, in another thread. Copies their points up to `budget` bytes.
+    /// Passes the matching series of each stream to `collect`. Copies their points up to `budget` bytes.
     async fn search<T: Send + 'static>(
         &self,
         (matchers, range, slots): (Vec<Matcher>, TimeRange, Slots),
         mut budget: usize,
         collect: impl FnOnce(Vec<(Arc<Stream>, Selection)>) -> T + Send + 'static,
     ) -> T {
-        let turn = Arc::clone(&self.searches).acquire_owned().await;
         let streams = self.journal.head.streams();
+        let sizes = streams.iter().map(|stream| stream.count_of_metric(&matchers));
+        let is_small = sizes.sum::<Option<usize>>().is_some_and(|count| count <= MAX_SERIES_IN_TASK);
+        let turn = if is_small { None } else { Arc::clone(&self.searches).acquire_owned().await.ok() };
         let search = move || {
             let _turn = turn;
             let select = |stream: Arc<Stream>| {
@@ -261,7 +265,7 @@ impl JournalStore {
             };
             collect(streams.into_iter().filter_map(select).collect())
         };
-        compute(search).await
+        if is_small { search() } else { compute(search).await }
     }
 
     /// Returns the values of `label`, or the label names.
@@ -330,12 +334,12 @@ impl Store for JournalStore {
         let budget = if request.skip_chunks { 0 } else { MAX_COPIED_BYTES };
         let found = self.search(selection, budget, move |streams| in_order(streams, &copy)).await;
         let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
-        tokio::spawn(async move {
+        let task = async move {
             if let Err(Stop::Failed(error)) = send(&journal, &request, (scope, infos), found, &mut answer).await {
                 answer.fail(error).await;
             }
-        });
-        Ok(frames)
+        };
+        Ok(farview_storeapi::written_by(task, frames))
     }
 
     async fn label_names(&self, request: LabelsRequest) -> Result<LabelsAnswer, StoreError> {

@@ -15,7 +15,7 @@ use farview_storeapi::query::series_to_proto;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::sync::{OnceCell, OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
@@ -137,17 +137,13 @@ impl LeafService {
             runtime: tokio::runtime::Handle::current(),
             span: tracing::Span::current(),
         };
-        let (sender, mut evaluated) = oneshot::channel();
-        let evaluate = move || {
-            let answer = engine.fragment(&context, &source, &source.request.fragment);
-            drop(permit);
-            let _ = sender.send(answer);
-        };
-        // The evaluation waits for reads of files, which need the few blocking threads of the runtime.
-        farview_host::spawn_thread("leaf", evaluate).map_err(internal)?;
+        let mut evaluated = std::pin::pin!(farview_host::spawn_blocking(move || {
+            let _permit = permit;
+            engine.fragment(&context, &source, &source.request.fragment)
+        }));
         let answer = loop {
             match tokio::time::timeout(PROGRESS_INTERVAL, &mut evaluated).await {
-                Ok(answer) => break answer.map_err(internal)?,
+                Ok(answer) => break answer,
                 Err(_) if progress.has_advanced() => _ = out.messages.try_send(Ok(EvaluateResponse::default())),
                 Err(_) => {}
             }

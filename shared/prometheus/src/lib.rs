@@ -25,7 +25,7 @@ pub use own_metrics::OwnMetrics;
 pub use query::InstantAnswer;
 pub use remote_read::{ReadRequest, ReadStream, Reader};
 pub use storage::Storage;
-pub use wal::WalTail;
+pub use wal::{WalEntry, WalTail};
 
 /// Maximum size of a response that is read into memory, in bytes.
 const MAX_ANSWER_BYTES: usize = 256 << 20;

@@ -1,9 +1,11 @@
-//! Follows the write-ahead log of a running Prometheus, to learn the timestamps of the samples that it accepts, and the names of new metrics.
+//! Follows the write-ahead log of a running Prometheus, to learn the series and samples that it accepts.
 //!
 //! The format is described in `tsdb/docs/format/wal.md` of Prometheus. Prometheus writes a sample to the log before queries can see it.
 
-use bytes::Buf;
-use farview_model::histogram::CUSTOM_BUCKETS_SCHEMA;
+mod record;
+
+use farview_model::METRIC_NAME;
+pub use record::WalEntry;
 use std::fs::File;
 use std::io::{Error, ErrorKind, Result};
 use std::os::unix::fs::{FileExt, MetadataExt};
@@ -90,9 +92,49 @@ impl WalTail {
     /// replaced. The reader cannot continue after an error.
     pub fn read(&mut self, sample: &mut impl FnMut(i64), metric: &mut impl FnMut(&[u8])) -> Result<()> {
         self.records(&mut |record| match record {
-            [1, series @ ..] => metric_names(series, metric).ok_or_else(|| invalid("a record of series is incomplete")),
-            _ => timestamps(record, sample),
+            [3, ..] => Err(invalid("series were deleted")),
+            _ => record::decode(record, &mut |entry| match entry {
+                WalEntry::Series(_, labels) => {
+                    labels
+                        .iter()
+                        .filter(|(name, _)| *name == METRIC_NAME.as_bytes())
+                        .for_each(|(_, value)| metric(value));
+                }
+                WalEntry::Sample(_, t, _) => sample(t),
+                WalEntry::Deletion(_) => {}
+            }),
         })
+    }
+
+    /// Reads to the end of the log, and calls `each` with all entries. `check` is called after each record, and can end the reading.
+    ///
+    /// # Errors
+    /// The error of `check`, or as for [`Self::read`], except for deletions.
+    pub fn read_entries(&mut self, each: &mut impl FnMut(WalEntry<'_>), check: &impl Fn() -> Result<()>) -> Result<()> {
+        self.records(&mut |record| record::decode(record, each).and_then(|()| check()))
+    }
+
+    /// Reads the last checkpoint of the log in `folder` and all later segments, as Prometheus does when it starts.
+    ///
+    /// # Errors
+    /// If a segment is missing, or as for [`Self::read_entries`].
+    pub fn replay(folder: &Path, each: &mut impl FnMut(WalEntry<'_>), check: &impl Fn() -> Result<()>) -> Result<Self> {
+        let checkpoints = std::fs::read_dir(folder)?.flatten().filter_map(|entry| {
+            Some((entry.file_name().to_str()?.strip_prefix("checkpoint.")?.parse::<u32>().ok()?, entry.path()))
+        });
+        let mut first = 0;
+        if let Some((last, path)) = checkpoints.max() {
+            Self::at_segment(&path, Some(0))?.read_entries(each, check)?;
+            first = last.saturating_add(1);
+        }
+        let mut this = Self::at_segment(folder, Some(first))?;
+        this.read_entries(each, check)?;
+        Ok(this)
+    }
+
+    /// Returns the segment and the offset up to which the log was read.
+    pub fn position(&self) -> (u32, u64) {
+        (self.segment, self.offset)
     }
 
     /// Reports whether nothing was written since the last read.
@@ -184,96 +226,6 @@ impl WalTail {
     }
 }
 
-/// Calls `metric` with the name of each series in a record of series.
-fn metric_names(series: &[u8], metric: &mut impl FnMut(&[u8])) -> Option<()> {
-    let mut fields = Fields(series);
-    while !fields.0.is_empty() {
-        // The number of the series.
-        fields.floats(1)?;
-        for _ in 0..fields.unsigned()? {
-            let (name, value) = (fields.text()?, fields.text()?);
-            if name == farview_model::METRIC_NAME.as_bytes() {
-                metric(value);
-            }
-        }
-    }
-    Some(())
-}
-
-/// Calls `sample` with the timestamps of a record.
-fn timestamps(record: &[u8], sample: &mut impl FnMut(i64)) -> Result<()> {
-    let Some((kind, rest)) = record.split_first() else { return Ok(()) };
-    let skip_value: fn(&mut Fields<'_>) -> Option<()> = match kind {
-        // Exemplars, markers of mapped chunks and metadata.
-        4..=6 => return Ok(()),
-        2 => |fields| fields.floats(1),
-        3 => return Err(invalid("series were deleted")),
-        7 | 9 => |fields| fields.histogram(false),
-        8 | 10 => |fields| fields.histogram(true),
-        other => return Err(invalid(format!("unknown type of record {other}"))),
-    };
-    let mut fields = Fields(rest);
-    let mut read = || {
-        // The first series and timestamp, to which those of the samples are relative.
-        fields.floats(1)?;
-        let base = fields.0.try_get_i64().ok()?;
-        while !fields.0.is_empty() {
-            fields.signed()?;
-            sample(base.wrapping_add(fields.signed()?));
-            skip_value(&mut fields)?;
-        }
-        Some(())
-    };
-    if rest.is_empty() { Ok(()) } else { read().ok_or_else(|| invalid("a record of samples is incomplete")) }
-}
-
-/// The rest of a record. The methods consume fields.
-struct Fields<'a>(&'a [u8]);
-
-impl<'a> Fields<'a> {
-    fn text(&mut self) -> Option<&'a [u8]> {
-        let len = usize::try_from(self.unsigned()?).ok()?;
-        self.0.split_off(..len)
-    }
-
-    fn unsigned(&mut self) -> Option<u64> {
-        prost::encoding::decode_varint(&mut self.0).ok()
-    }
-
-    fn signed(&mut self) -> Option<i64> {
-        self.unsigned().map(|zigzag| (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
-    }
-
-    fn floats(&mut self, count: u64) -> Option<()> {
-        self.0 = self.0.get(usize::try_from(count.checked_mul(8)?).ok()?..)?;
-        Some(())
-    }
-
-    fn integers(&mut self, count: u64) -> Option<()> {
-        (0..count).try_for_each(|_| self.unsigned().map(drop))
-    }
-
-    fn histogram(&mut self, is_float: bool) -> Option<()> {
-        let counts = if is_float { Self::floats } else { Self::integers };
-        self.0.try_get_u8().ok()?;
-        let schema = self.signed()?;
-        // The zero threshold, the zero count and the count, and the sum.
-        self.floats(1)?;
-        counts(self, 2)?;
-        self.floats(1)?;
-        for _positive_and_negative in 0..2 {
-            let spans = self.unsigned()?;
-            self.integers(spans.checked_mul(2)?)?;
-        }
-        for _positive_and_negative in 0..2 {
-            let buckets = self.unsigned()?;
-            counts(self, buckets)?;
-        }
-        let bounds = if schema == i64::from(CUSTOM_BUCKETS_SCHEMA) { self.unsigned()? } else { 0 };
-        self.floats(bounds)
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -331,8 +283,7 @@ mod tests {
 
         #[test]
         fn no_record_causes_a_panic(kind in 0..12u8, rest in prop::collection::vec(any::<u8>(), 0..200)) {
-            let _ = timestamps(&[&[kind][..], &rest].concat(), &mut |_| ());
-            metric_names(&rest, &mut |_| ());
+            let _ = record::decode(&[&[kind][..], &rest].concat(), &mut |_| ());
         }
     }
 
@@ -357,7 +308,12 @@ mod tests {
                 [&[0, schema], float, count, count, float, &[1, 0, 2, 0, 2], count, count, &[0], &bounds].concat();
             let (record, mut seen) =
                 ([&[kind], float, &9i64.to_be_bytes(), &[0, 0], &value, &[2, 5], &value].concat(), Vec::new());
-            timestamps(&record, &mut |t| seen.push(t)).unwrap();
+            record::decode(&record, &mut |entry| {
+                if let WalEntry::Sample(_, t, None) = entry {
+                    seen.push(t)
+                }
+            })
+            .unwrap();
             assert_eq!(seen, [9, 6], "{kind}");
         }
     }

@@ -3,6 +3,7 @@
 use crate::{Frame, PartialResponse, SelectRequest, SelectStream, StoreError};
 use farview_series::ChunkSeries;
 use farview_tsdb::MAX_SAMPLES;
+use futures::FutureExt;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -53,6 +54,15 @@ pub struct AnswerWriter {
     requested: u64,
     partial_response: PartialResponse,
     sent: Sent,
+}
+
+/// Starts the task that writes `frames`. A small answer is written at once, so that its headers, frames and status leave in one packet.
+pub fn written_by(task: impl Future<Output = ()> + Send + 'static, frames: SelectStream) -> SelectStream {
+    let mut task = Box::pin(task);
+    if task.as_mut().now_or_never().is_none() {
+        tokio::spawn(task);
+    }
+    frames
 }
 
 impl AnswerWriter {

@@ -35,7 +35,7 @@ pub mod store;
 pub mod times;
 pub mod wire;
 
-pub use answer::{AnswerLimits, AnswerWriter, Sent, Stop};
+pub use answer::{AnswerLimits, AnswerWriter, Sent, Stop, written_by};
 pub use client::{CallOptions, FrameStream, StoreClient};
 pub use error::StoreError;
 pub use frame::{DecodedFrame, Frame};

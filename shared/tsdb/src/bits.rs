@@ -124,6 +124,10 @@ impl BitWriter {
         Self { bytes, word: 0, used: 0 }
     }
 
+    pub(crate) fn capacity(&self) -> usize {
+        self.bytes.capacity()
+    }
+
     pub(crate) fn into_bytes(mut self) -> Vec<u8> {
         let rest = self.used.div_ceil(8) as usize;
         self.bytes.extend_from_slice(&self.word.to_be_bytes()[..rest]);

@@ -24,3 +24,4 @@ pub use chunk::{Chunk, ChunkError, Encoding, MAX_SAMPLES};
 pub use format::{FormatError, FormatFault, Section};
 pub use histogram::EncodeError;
 pub use tombstones::Tombstones;
+pub use xor::XorAppender;

@@ -300,31 +300,71 @@ impl Window {
 /// Encodes at most 65,535 samples with timestamps in ascending order.
 pub(crate) fn encode(timestamps: &[i64], values: &[f64]) -> Vec<u8> {
     debug_assert_eq!(timestamps.len(), values.len());
-    let count = u16::try_from(timestamps.len()).expect("a chunk has at most 65,535 samples");
-    let mut bytes = Vec::with_capacity(16 + timestamps.len() * 3);
-    bytes.extend_from_slice(&count.to_be_bytes());
-    let mut bits = BitWriter::new(bytes);
-    let mut writer = XorWriter::default();
-    let mut delta = 0i64;
-    for (i, (t, value)) in timestamps.iter().zip(values).enumerate() {
-        match i {
-            0 => {
-                bits.varint(*t);
-                bits.bits(value.to_bits(), 64);
-            }
-            _ => {
-                let next = t.wrapping_sub(timestamps[i - 1]);
-                if i == 1 {
-                    bits.uvarint(next as u64);
-                } else {
-                    put_delta_of_delta(&mut bits, next.wrapping_sub(delta));
-                }
-                delta = next;
-                writer.put(&mut bits, values[i - 1].to_bits(), value.to_bits());
-            }
-        }
+    assert!(u16::try_from(timestamps.len()).is_ok(), "a chunk has at most 65,535 samples");
+    let mut chunk = XorAppender::with_capacity(16 + timestamps.len() * 3);
+    timestamps.iter().zip(values).for_each(|(t, value)| chunk.push(*t, *value));
+    chunk.into_bytes()
+}
+
+/// An XOR chunk to which samples are added one by one.
+#[derive(Debug, Clone, Default)]
+pub struct XorAppender {
+    bits: BitWriter,
+    writer: XorWriter,
+    count: u16,
+    /// The last sample, and the difference to the timestamp before it.
+    t: i64,
+    delta: i64,
+    value: u64,
+}
+
+impl XorAppender {
+    fn with_capacity(bytes: usize) -> Self {
+        Self { bits: BitWriter::new(Vec::with_capacity(bytes)), ..Self::default() }
     }
-    bits.into_bytes()
+
+    /// Adds a sample that is later than the last one. A chunk has at most 65,535 samples.
+    #[inline(always)]
+    pub fn push(&mut self, t: i64, value: f64) {
+        if self.count == 0 {
+            // Room for the number of samples.
+            self.bits.bits(0, 16);
+            self.bits.varint(t);
+            self.bits.bits(value.to_bits(), 64);
+        } else {
+            let delta = t.wrapping_sub(self.t);
+            match self.count {
+                1 => self.bits.uvarint(delta as u64),
+                _ => put_delta_of_delta(&mut self.bits, delta.wrapping_sub(self.delta)),
+            }
+            self.delta = delta;
+            self.writer.put(&mut self.bits, self.value, value.to_bits());
+        }
+        (self.t, self.value, self.count) = (t, value.to_bits(), self.count + 1);
+    }
+
+    /// Returns the number of samples.
+    pub fn count(&self) -> usize {
+        self.count.into()
+    }
+
+    /// Returns the last sample.
+    pub fn last(&self) -> Option<(i64, f64)> {
+        (self.count > 0).then(|| (self.t, f64::from_bits(self.value)))
+    }
+
+    /// Returns the size of its buffer, in bytes.
+    pub fn capacity(&self) -> usize {
+        self.bits.capacity()
+    }
+
+    /// Returns the data of the chunk.
+    pub fn into_bytes(self) -> Vec<u8> {
+        let mut bytes = self.bits.into_bytes();
+        bytes.resize(bytes.len().max(2), 0);
+        bytes[..2].copy_from_slice(&self.count.to_be_bytes());
+        bytes
+    }
 }
 
 pub(crate) fn put_delta_of_delta(bits: &mut BitWriter, dod: i64) {

@@ -21,7 +21,11 @@ use farview_promql::answer_json;
 use farview_promql::engine::{Stats, Timings, Value};
 use serde_json::json;
 use std::sync::Arc;
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
+
+/// Limits the number of threads for explanations, which do not wait in the queue of the queries.
+static EXPLAINING: Semaphore = Semaphore::const_new(32);
 
 fn required<'a>(params: &'a Params, name: &str) -> Result<&'a str, ApiError> {
     params.get(name).ok_or_else(|| ApiError::parameter(name, "it is missing"))
@@ -89,8 +93,12 @@ async fn explain(api: &Api, params: &Params, (start, end, step): (i64, i64, i64)
     let _cancel = run.cancelled.clone().drop_guard();
     let plan =
         ExplainSource(api.engine.source(&run, resolution_for(api, params, step)?, None, tracing::Span::current()));
-    let explained = farview_host::spawn_blocking(move || engine.explain(&plan, &query, start, end, step)).await;
-    let tree = explained.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))?;
+    let turn = EXPLAINING.acquire().await;
+    let explain = move || {
+        let _turn = turn;
+        engine.explain(&plan, &query, start, end, step)
+    };
+    let tree = farview_host::spawn_blocking(explain).await?;
     Ok(response::local(&response::explanation(&tree)))
 }
 

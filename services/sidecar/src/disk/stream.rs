@@ -108,24 +108,32 @@ impl Input {
         let (mut all, mut stored, mut ahead) = (Vec::with_capacity(references.len()), Vec::new(), ReadAhead::default());
         for series in self.block.series_at(references, range, usize::MAX)? {
             self.block.chunks_ahead(&series, &mut ahead, None, &mut stored)?;
-            let mut chunks = Vec::with_capacity(stored.len());
-            for chunk in stored.drain(..) {
-                let ChunkData::Raw(raw) = &chunk.data else {
-                    bail!("{} is downsampled", self.block.folder().display())
-                };
-                if range.intersect(chunk.range()) == chunk.range() {
-                    chunks.push(chunk);
-                    continue;
-                }
-                // Samples outside of the range would change how the gaps of a replica are filled.
-                samples.clear();
-                raw.decode(range, samples)?;
-                chunks.extend(AggrChunk::encode(raw.encoding, samples)?);
-            }
+            let chunks =
+                trim(stored.drain(..), range, samples).with_context(|| self.block.folder().display().to_string())?;
             if !chunks.is_empty() {
                 all.push(ChunkSeries { labels: series.labels, chunks });
             }
         }
         Ok(Some(all))
     }
+}
+
+/// Removes the samples outside of a time range, which would change how the gaps of a replica are filled. `samples` is a buffer.
+pub(crate) fn trim(
+    chunks: impl ExactSizeIterator<Item = AggrChunk>,
+    range: TimeRange,
+    samples: &mut Samples,
+) -> anyhow::Result<Vec<AggrChunk>> {
+    let mut trimmed = Vec::with_capacity(chunks.len());
+    for chunk in chunks {
+        let ChunkData::Raw(raw) = &chunk.data else { bail!("a chunk is downsampled") };
+        if range.intersect(chunk.range()) == chunk.range() {
+            trimmed.push(chunk);
+            continue;
+        }
+        samples.clear();
+        raw.decode(range, samples)?;
+        trimmed.extend(AggrChunk::encode(raw.encoding, samples)?);
+    }
+    Ok(trimmed)
 }

@@ -2,7 +2,7 @@
 
 use super::PrometheusStore;
 use crate::disk::DiskStream;
-use farview_model::{ErrorKind, Labels};
+use farview_model::{ErrorKind, Labels, Reservation};
 use farview_prometheus::ReadStream;
 use farview_series::{ChunkSeries, LabelRewriteError, LabelRewriter, Merge};
 use farview_storeapi::{AnswerWriter, Frame, SelectRequest, Stop, StoreError};
@@ -29,8 +29,11 @@ pub(crate) struct Part {
 }
 
 pub(crate) enum Source {
-    /// Series without samples.
-    Listed(std::vec::IntoIter<Labels>),
+    /// Series that are in memory.
+    Listed {
+        series: std::vec::IntoIter<ChunkSeries>,
+        _held: Option<Reservation>,
+    },
     Remote(Box<ReadStream>),
     Disk(DiskStream),
 }
@@ -40,14 +43,17 @@ impl Part {
         Self { source: Some(source), relabel }
     }
 
+    pub(crate) fn is_remote(&self) -> bool {
+        matches!(self.source, Some(Source::Remote(_)))
+    }
+
     /// Returns at least `count` series in their final order, unless the source has ended.
     async fn next(&mut self, count: usize) -> Result<Vec<ChunkSeries>, StopReason> {
         let mut ordered = Vec::new();
         while let Some(source) = self.source.as_mut().filter(|_| ordered.len() < count) {
             let batch = match source {
-                Source::Listed(sets) => {
-                    let series = sets.take(count).map(|labels| ChunkSeries { labels, chunks: Vec::new() });
-                    Some(series.collect::<Vec<_>>()).filter(|series| !series.is_empty())
+                Source::Listed { series, .. } => {
+                    Some(Vec::from_iter(series.take(count))).filter(|some| !some.is_empty())
                 }
                 Source::Remote(stream) => stream.next().await?,
                 Source::Disk(stream) => stream.next().await.map_err(StopReason::Unreadable)?,

@@ -2,7 +2,7 @@
 
 use super::block::{Block, size};
 use super::log::{Log, RECENT, add_metric};
-use super::view::View;
+use super::view::{HeadState, View};
 use anyhow::{Context, bail, ensure};
 use farview_block::BlockId;
 use farview_model::TimeRange;
@@ -49,6 +49,9 @@ struct Confirmed {
     oldest_late: Option<i64>,
     /// Whether the log knows all metrics.
     has_metrics: bool,
+    /// See [`HeadState`].
+    blocks_end: i64,
+    oldest: i64,
 }
 
 /// The state of the folder before Prometheus is asked.
@@ -96,9 +99,14 @@ impl Folder {
         std::fs::metadata(&self.path).and_then(|folder| folder.modified()).ok()
     }
 
-    /// Reports whether [`Folder::update`] has nothing to read.
-    pub(super) fn is_unchanged(&self) -> bool {
-        self.listed == self.modified() && self.log.as_ref().is_none_or(|log| log.tail.is_at_end())
+    /// Does the same as [`Folder::update`] if there is nothing to read, and returns whether that is so.
+    pub(super) fn advance_if_unchanged(&mut self) -> bool {
+        let now = unix_millis(SystemTime::now());
+        let is_unchanged = self.listed == self.modified()
+            && (self.listed.is_some() || self.confirmed.is_none())
+            && self.log.as_ref().is_none_or(|log| log.tail.is_at_end());
+        self.log.iter_mut().filter(|_| is_unchanged).for_each(|log| log.advance(now));
+        is_unchanged
     }
 
     /// Reports whether Prometheus has confirmed everything that is followed.
@@ -174,6 +182,8 @@ impl Folder {
             memory_from: in_order_from.min(oldest_late),
             oldest_late: Some(oldest_late).filter(|oldest| *oldest > i64::MIN),
             has_metrics: false,
+            blocks_end,
+            oldest: storage.head_mint,
         };
         let compared = self.compare_log(before, &storage);
         match self.log.as_mut().filter(|_| compared.is_ok()) {
@@ -224,6 +234,9 @@ impl Folder {
                 view.memory_from = confirmed.memory_from.min(view.oldest_late);
                 view.memory = log.fingerprints(from);
                 view.metrics = log.metrics.clone().filter(|_| confirmed.has_metrics);
+                let Confirmed { blocks_end, oldest, .. } = *confirmed;
+                view.head = (blocks_end <= oldest).then_some(HeadState { epoch: log.epoch, blocks_end, oldest });
+                view.log_position = log.tail.position();
             }
             // Samples may arrive for any time.
             None if self.has_late_log || self.late_window > 0 => {}

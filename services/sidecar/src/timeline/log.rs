@@ -70,10 +70,15 @@ impl Log {
         })
     }
 
-    /// Reads the new entries of the log. `now` is in Unix ms. After an error, this value must be replaced.
-    pub(super) fn update(&mut self, now: i64) -> io::Result<()> {
+    /// Gives fingerprints to the times that have become old enough at `now`, in Unix ms.
+    pub(super) fn advance(&mut self, now: i64) {
         // The clock may have been set back.
         self.horizon = self.horizon.max(now - RECENT);
+    }
+
+    /// Reads the new entries of the log. `now` is in Unix ms. After an error, this value must be replaced.
+    pub(super) fn update(&mut self, now: i64) -> io::Result<()> {
+        self.advance(now);
         // The horizon may pass a sample before queries see it.
         let (late_until, changed) = (self.horizon + COMMIT_TIME.as_millis() as i64, Instant::now());
         let mut sample = |t: i64| {

@@ -26,6 +26,20 @@ pub(crate) struct View {
     late_window: i64,
     /// Whether answers have samples of other servers, which may be older than any of its own.
     reads_remote: bool,
+    /// Set if the write-ahead log has all samples after the blocks.
+    pub(crate) head: Option<HeadState>,
+    /// The segment and the offset up to which that log was read.
+    pub(crate) log_position: (u32, u64),
+}
+
+/// While these values stay the same, the memory of Prometheus changes only by the entries of its log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct HeadState {
+    pub(super) epoch: u64,
+    /// The first time after all blocks, in ms.
+    pub(crate) blocks_end: i64,
+    /// The time of the oldest sample in order that Prometheus has reported, in ms.
+    pub(crate) oldest: i64,
 }
 
 /// Moves a time to the start of the blocks that contain it. A border within a block would cut its chunks.
@@ -41,7 +55,17 @@ impl View {
     pub(super) fn unknown(late_window: i64, reads_remote: bool) -> Self {
         let memory = vec![Fingerprint::raw(TimeRange::ALL, UNSETTLED)];
         let (memory_from, oldest_late) = (i64::MIN, i64::MAX);
-        Self { blocks: Arc::default(), memory_from, memory, oldest_late, metrics: None, late_window, reads_remote }
+        Self {
+            blocks: Arc::default(),
+            memory_from,
+            memory,
+            oldest_late,
+            metrics: None,
+            late_window,
+            reads_remote,
+            head: None,
+            log_position: (0, 0),
+        }
     }
 
     /// Reports whether Prometheus certainly has no series for a selector.
