@@ -5,6 +5,7 @@
 use super::lane::{are_finite, is_edge_gap, min_distance_if_even, shortest_distance};
 use super::list::List;
 use super::nearby::{self, is_gap};
+use super::steps::MAX_DISTANCE;
 use crate::{ChunkData, Reading};
 use farview_model::{Samples, TimeRange};
 use farview_tsdb::ChunkError;
@@ -63,7 +64,7 @@ impl Floats<'_> {
 }
 
 /// Fills the gaps of a source with the samples of `second`. `first` contains its floats, whose chunks end at the indices `ends`. Returns `false` and
-/// leaves `first` unchanged if this simple way is not sufficient: at the ends of `range`, with stale markers, and if a counter would decrease.
+/// leaves `first` unchanged if this simple way is not sufficient: at the ends of `range`, with stale markers, and near a decrease of a counter.
 pub(super) fn fill_gaps(
     first: &mut Samples,
     ends: &[usize],
@@ -102,7 +103,13 @@ pub(super) fn fill_gaps(
         let added = begin..found.timestamps.len();
         let values = &found.values[added.clone()];
         let around = [first.values[at], first.values[at + 1]];
-        let increases = || values.is_sorted() && values.iter().all(|value| (around[0]..=around[1]).contains(value));
+        let increases = || {
+            // The second source may have missed a recent counter reset.
+            let recent = first.timestamps.partition_point(|t| *t < first.timestamps[at].saturating_sub(MAX_DISTANCE));
+            first.values[recent.saturating_sub(1)..=at].is_sorted()
+                && values.is_sorted()
+                && values.iter().all(|value| (around[0]..=around[1]).contains(value))
+        };
         if !are_finite(values) || !found.start_timestamps.is_empty() || counter && !values.is_empty() && !increases() {
             return Ok(false);
         }
@@ -113,4 +120,36 @@ pub(super) fn fill_gaps(
         first.values.splice(at..at, found.values[added].iter().copied());
     }
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::combine::combine;
+    use crate::{AggrChunk, DedupFunc, SeriesReader, Source};
+    use farview_model::{Labels, Samples, TimeRange};
+    use std::sync::Arc;
+
+    #[test]
+    fn a_gap_after_a_counter_reset_is_filled_as_in_the_general_way() {
+        for reset in 1..50 {
+            let (mut a, mut b) = (Samples::default(), Samples::default());
+            for n in 0..100 {
+                if !(50..60).contains(&n) {
+                    a.push(n * 10_000, if (reset..50).contains(&n) { 1.0 } else { 10.0 });
+                }
+                b.push(n * 10_000 + 4_000, 10.0);
+            }
+            let mut chunks = Vec::new();
+            for (name, samples) in [("a", &a), ("b", &b)] {
+                let replica = Labels::from_pairs([("replica", name)]);
+                let source = Some(Arc::new(Source { replica, resolution: 0, endpoint: String::new() }));
+                let packed = AggrChunk::pack(samples).unwrap().into_iter();
+                chunks.extend(packed.map(|chunk| AggrChunk { source: source.clone(), ..chunk }));
+            }
+            let (range, mut found, mut expected) = (TimeRange::new(0, 990_000), Samples::default(), Samples::default());
+            SeriesReader::new("rate", DedupFunc::Fill).read(&chunks, range, &mut found).unwrap();
+            combine(vec![a, b], range, true, &mut expected);
+            assert_eq!(found, expected, "reset at scrape {reset}");
+        }
+    }
 }
