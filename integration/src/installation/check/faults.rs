@@ -96,6 +96,10 @@ pub(super) async fn prometheus(installation: &mut Installation) -> anyhow::Resul
     for (cluster, container) in &killed[1..] {
         installation.clusters.container(cluster, container)?.kill().await?;
     }
+    // The head caches of the sidecars answer until their next heartbeat. The first answer without west must be an error.
+    let lacks_west = |answer: &Answer| answer.status != 200 || !has_cluster(answer, "west");
+    let first = installation.global().until(PODS, &[STRICT], "an answer without west", lacks_west).await?;
+    ensure!(first.status != 200, "a strict query succeeded without west: {}", first.json);
     let answer = installation.global().query(PODS, &[]).await?;
     show(&answer);
     ensure!(
