@@ -6,17 +6,22 @@ use farview_integration::Farview;
 use farview_testkit::prometheus::{Prometheus, Version};
 
 /// Starts a replica that scrapes every `interval` ms.
-async fn replica(stage: &Stage, version: Version, number: usize, interval: i64) -> (Farview, Prometheus) {
+async fn replica(
+    stage: &Stage,
+    version: Version,
+    number: usize,
+    interval: i64,
+    flags: &[&str],
+) -> (Farview, Prometheus) {
     let prometheus = stage.prometheus((version, ["a", "b", "c"][number]), &scrape(number as i64, interval), "").await;
-    // With its head cache, a sidecar does not wait for a frozen Prometheus.
-    (stage.beside(&prometheus, &["--store.head-cache-size=0"]).await, prometheus)
+    (stage.beside(&prometheus, flags).await, prometheus)
 }
 
 #[tokio::test]
 async fn a_faster_replica_is_preferred() {
     let stage = Stage::new();
     let ((a, _a), (b, _b)) =
-        tokio::join!(replica(&stage, Version::Three, 0, 60_000), replica(&stage, Version::Three, 1, 30_000));
+        tokio::join!(replica(&stage, Version::Three, 0, 60_000, &[]), replica(&stage, Version::Three, 1, 30_000, &[]));
     let twins = stage.twins_over(&[&a, &b], &[&b], &[]).await;
     twins.same(&graph("sum(count_over_time(requests_total{instance='10.0.0.40:80'}[5m]))", 65..85), &[]).await;
 }
@@ -38,7 +43,9 @@ async fn random_queries_over_a_pair_and_its_store_have_the_same_answers() {
 #[tokio::test]
 async fn a_replica_answers_for_one_that_is_frozen_or_lost() {
     let stage = Stage::new();
-    let (a, b) = tokio::join!(replica(&stage, Version::Three, 0, 15_000), replica(&stage, Version::Two, 1, 15_000));
+    // With its head cache, a sidecar does not wait for a frozen Prometheus.
+    let start = |version, number| replica(&stage, version, number, 15_000, &["--store.head-cache-size=0"]);
+    let (a, b) = tokio::join!(start(Version::Three, 0), start(Version::Two, 1));
     let mut replicas = [a, b];
     let questions =
         [graph("sum by (job) (rate(requests_total[5m]))", 90..119), instant("rate(requests_total[5m])", 97)];
@@ -75,7 +82,7 @@ async fn a_replica_answers_for_one_that_is_frozen_or_lost() {
 async fn replicas_that_fail_within_their_answers_are_reported() {
     let stage = Stage::new();
     let ((a, first), (b, second)) =
-        tokio::join!(replica(&stage, Version::Three, 0, 15_000), replica(&stage, Version::Three, 1, 15_000));
+        tokio::join!(replica(&stage, Version::Three, 0, 15_000, &[]), replica(&stage, Version::Three, 1, 15_000, &[]));
     let question = graph("sum by (job) (rate(requests_total[5m]))", 90..119);
     // A replica stops after some frames, or before the first one.
     for (faulty, limit) in [(0, "series=150"), (1, "series=150"), (1, "samples=1")] {

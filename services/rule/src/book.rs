@@ -171,8 +171,7 @@ impl Book {
             let Ok(expr) = parse(&entry.rule.expr, &defaults.parse) else { continue };
             let own = self.groups[entry.group].rules.clone();
             for (selector, reach) in reaches(&expr) {
-                let name = selector.matchers.iter().find(|m| m.name() == METRIC_NAME && m.op() == MatchOp::Equal);
-                let candidates = match name.map(Matcher::value) {
+                let candidates = match farview_model::metric_of(&selector.matchers) {
                     None | Some(ALERTS | ALERTS_FOR_STATE) => own.clone().collect(),
                     Some(name) => recorders.get(name).cloned().unwrap_or_default(),
                 };

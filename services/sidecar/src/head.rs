@@ -11,7 +11,7 @@ use crate::timeline::{HeadState, Timeline, View, blocking};
 use anyhow::{Context, ensure};
 use farview_bootstrap::CancellationToken;
 use farview_model::time::unix_millis;
-use farview_model::{Budget, Labels, METRIC_NAME, MatchOp, Matcher, Samples, TimeRange};
+use farview_model::{Budget, Labels, METRIC_NAME, Matcher, Samples, TimeRange, metric_of};
 use farview_prometheus::{Prometheus, ReadRequest, WalTail};
 use farview_series::{ChunkData, ChunkSeries};
 use parking_lot::Mutex;
@@ -77,10 +77,6 @@ impl Loaded {
     }
 }
 
-fn metric_name(matchers: &[Matcher]) -> Option<&str> {
-    matchers.iter().find(|one| one.name() == METRIC_NAME && one.op() == MatchOp::Equal).map(Matcher::value)
-}
-
 /// Removes the samples outside of a time range, and the series without others.
 fn trimmed(mut all: Vec<ChunkSeries>, range: TimeRange) -> anyhow::Result<Vec<ChunkSeries>> {
     let mut samples = Samples::default();
@@ -108,18 +104,20 @@ fn digest(all: &[ChunkSeries], range: TimeRange, (mut count, mut sum): (usize, u
 impl HeadCache {
     /// Reports whether [`Self::read`] will probably have the series of a selector.
     pub(crate) fn has(&self, matchers: &[Matcher]) -> bool {
-        let (Some(mut loaded), Some(name)) = (self.loaded.try_lock(), metric_name(matchers)) else { return false };
-        loaded.as_mut().is_some_and(|loaded| loaded.table.request(name).is_some())
+        let (Some(mut loaded), Some(name)) = (self.loaded.try_lock(), metric_of(matchers)) else { return false };
+        // Otherwise, `read` counts the request.
+        loaded.as_mut().is_some_and(|Loaded { table, .. }| table.count(name).or_else(|| table.request(name)).is_some())
     }
 
     /// Returns the series as remote read would, but without the external labels. Returns `None` if Prometheus has to answer.
     pub(crate) async fn read(self: &Arc<Self>, matchers: &[Matcher], range: TimeRange) -> Option<Vec<ChunkSeries>> {
-        let name = metric_name(matchers).filter(|_| self.max_bytes > 0)?;
+        let name = metric_of(matchers).filter(|_| self.max_bytes > 0)?;
         let view = self.timeline.current().await;
         view.head.filter(|head| head.blocks_end <= range.mint)?;
         if let Some(mut guard) = self.loaded.try_lock() {
             let loaded = guard.as_mut().filter(|loaded| loaded.is_for(&view))?;
-            if !loaded.is_behind(&view) && loaded.table.request(name)? <= MAX_SERIES_IN_TASK {
+            if !loaded.is_behind(&view) && loaded.table.count(name) <= Some(MAX_SERIES_IN_TASK) {
+                loaded.table.request(name)?;
                 let series = loaded.table.select(name, matchers, range)?;
                 drop(guard);
                 return trimmed(series, range).ok();
@@ -157,7 +155,13 @@ impl HeadCache {
                 backoff = match self.load(state, demand.clone(), stop.clone()).await {
                     Ok(()) => POLL_INTERVAL,
                     Err(error) => {
-                        tracing::debug!(error = format!("{error:#}"), "the head cache cannot be loaded");
+                        let error = format!("{error:#}");
+                        // The first attempts usually fail while Prometheus starts.
+                        if (MAX_BACKOFF / 32..MAX_BACKOFF / 16).contains(&backoff) {
+                            tracing::info!(error, "the head cache cannot be loaded, using remote read instead");
+                        } else {
+                            tracing::debug!(error, "the head cache cannot be loaded");
+                        }
                         MAX_BACKOFF.min(2 * backoff)
                     }
                 };

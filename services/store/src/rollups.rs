@@ -2,8 +2,8 @@
 
 use crate::block::Block;
 use farview_block::rollups::{Rollup, State};
-use farview_model::rollup::{Marker, Role, WINDOW, expired_label, metric_of};
-use farview_model::{Deletion, Labels, Matcher, TimeRange, TimeSet};
+use farview_model::rollup::{Marker, Role, WINDOW, expired_label};
+use farview_model::{Deletion, Labels, Matcher, TimeRange, TimeSet, metric_of};
 use farview_series::ChunkSeries;
 use farview_storeapi::SelectRequest;
 use std::collections::BTreeMap;

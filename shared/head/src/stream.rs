@@ -9,7 +9,7 @@ use crate::run::Run;
 use crate::selection::{Points, Selected, Selection, SeriesRef};
 use crate::wire::put_unsigned;
 use farview_model::metadata::{Exemplar, MetricMetadata};
-use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
 use farview_series::AggrChunk;
 use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use parking_lot::{Mutex, RwLock};
@@ -340,10 +340,8 @@ impl Stream {
 
     /// Returns the number of series of the metric that a selector names. Returns `None` if it names none, or if the stream is being changed.
     pub fn count_of_metric(&self, matchers: &[Matcher]) -> Option<usize> {
-        let name = matchers
-            .iter()
-            .find(|one| one.name() == METRIC_NAME && one.op() == MatchOp::Equal && !one.matches_empty())?;
-        Some(self.content.try_read()?.index.count(METRIC_NAME, name.value()))
+        let name = farview_model::metric_of(matchers).filter(|name| !name.is_empty())?;
+        Some(self.content.try_read()?.index.count(METRIC_NAME, name))
     }
 
     /// Keeps the IDs of the series that the stream has, or with `is_known = false` those of the others.

@@ -2,7 +2,7 @@
 
 use crate::LeafRequest;
 use farview_model::labels::is_legacy_name;
-use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, Series, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, Series, TimeRange};
 use farview_promql::ast::{AggregateOp, Duration, Extension, Node};
 use farview_promql::engine::{Answer, Stats, Value};
 use farview_promql::parse;
@@ -64,9 +64,9 @@ impl SimpleAggregation {
             }
             _ => return None,
         };
-        let name = selector.matchers.iter().find(|one| one.name() == METRIC_NAME && one.op() == MatchOp::Equal)?;
+        let name = farview_model::metric_of(&selector.matchers)?;
         // For other names the result has an info, whose text depends on the version.
-        let is_counter = ["_total", "_sum", "_count", "_bucket"].iter().any(|end| name.value().ends_with(end));
+        let is_counter = ["_total", "_sum", "_count", "_bucket"].iter().any(|end| name.ends_with(end));
         let is_simple = matches!(
             aggregate.op,
             AggregateOp::Sum | AggregateOp::Count | AggregateOp::Min | AggregateOp::Max | AggregateOp::Group

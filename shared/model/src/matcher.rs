@@ -1,5 +1,6 @@
 //! Label matchers, as in `{job="api",code=~"5.."}`.
 
+use crate::METRIC_NAME;
 use crate::labels::is_legacy_name;
 use crate::pattern::{Pattern, PatternError};
 use crate::quote::quote;
@@ -85,6 +86,11 @@ pub struct Matcher {
     name: String,
     value: String,
     pattern: Option<Pattern>,
+}
+
+/// Returns the name of the only metric that a selector matches.
+pub fn metric_of(matchers: &[Matcher]) -> Option<&str> {
+    matchers.iter().find(|matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal).map(Matcher::value)
 }
 
 impl Matcher {

@@ -8,7 +8,7 @@
 
 pub mod windows;
 
-use crate::{FloatHistogram, Labels, LabelsBuilder, METRIC_NAME, MatchOp, Matcher, TimeRange, TimeSet};
+use crate::{FloatHistogram, Labels, LabelsBuilder, METRIC_NAME, TimeRange, TimeSet};
 
 /// Length of a window, in ms.
 pub const WINDOW: i64 = 5 * 60_000;
@@ -149,11 +149,6 @@ impl Marker {
             is_expired: labels.get(EXPIRED_LABEL).is_some(),
         })
     }
-}
-
-/// Returns the name of the only metric that a selector matches.
-pub fn metric_of(matchers: &[Matcher]) -> Option<&str> {
-    matchers.iter().find(|matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal).map(Matcher::value)
 }
 
 /// Returns the message for a query that needs a detail label at times at which only roll-ups remain.

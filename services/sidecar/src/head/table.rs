@@ -172,6 +172,11 @@ impl Table {
     /// Counts a request for a metric. Returns the number of its series if the table has them.
     pub(super) fn request(&mut self, name: &str) -> Option<usize> {
         self.metrics[*self.names.get(name.as_bytes())?].requests += 1;
+        self.count(name)
+    }
+
+    /// Returns the number of series of a metric if the table has them.
+    pub(super) fn count(&self, name: &str) -> Option<usize> {
         self.series_of(name).map(BTreeMap::len)
     }
 

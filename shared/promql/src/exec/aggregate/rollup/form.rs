@@ -5,7 +5,7 @@ use crate::exec::{Column, Grid};
 use crate::grid::Windows;
 use crate::plan;
 use crate::run::Run;
-use farview_model::rollup::{self, MARGIN, MAX_GAP, WINDOW, metric_of};
+use farview_model::rollup::{self, MARGIN, MAX_GAP, WINDOW};
 use farview_model::{CounterResetHint, TimeRange};
 use std::sync::Arc;
 
@@ -65,7 +65,9 @@ impl<'a> Form<'a> {
             return None;
         }
         let Some(function) = function else { return Some(Err("roll-ups do not have this aggregation or function")) };
-        let Some(metric) = metric_of(&selector.matchers) else { return Some(Err("the selector has no metric name")) };
+        let Some(metric) = farview_model::metric_of(&selector.matchers) else {
+            return Some(Err("the selector has no metric name"));
+        };
         let this = Self { aggregate, function, func, selector, metric, span, windows };
         Some(this.obstacle(run).map_or(Ok(this), Err))
     }
