@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 /// Minimum number of new points before they are compressed.
 const MIN_LOOSE: u16 = 8;
-/// Minimum growth of the buffer, in bytes. It is the size of four floats.
-const GROWTH: usize = 64;
+/// Minimum growth of the buffer, in bytes. It is the size of two floats.
+const GROWTH: usize = 32;
 
 #[derive(Debug)]
 pub(crate) struct Run {
