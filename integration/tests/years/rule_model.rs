@@ -13,7 +13,8 @@ pub(crate) const INTERVAL: i64 = 10_000;
 /// The load of a cluster changes at multiples of this time, ms.
 const PERIOD: i64 = 7 * INTERVAL;
 
-/// `early` reads a later rule, and therefore its previous result. `late` reads the result of the same time.
+/// `early` reads a later rule, and therefore its previous result. `late` reads the result of the same time. The group `slow` takes
+/// longer than its interval.
 pub(crate) const RULES: &str = "groups:
 - name: direct
   rules:
@@ -26,6 +27,11 @@ pub(crate) const RULES: &str = "groups:
   - {record: early, expr: 'time() - max(order:time)'}
   - {record: 'order:time', expr: vector(time())}
   - {record: late, expr: 'time() - max(order:time)'}
+- name: slow
+  rules:
+  - {alert: Slow, expr: absent(slow)}
+  - {record: 'slow:1m', expr: 'absent_over_time(slow[1m])'}
+  - {record: 'slow:2m', expr: 'absent_over_time(slow[2m])'}
 - name: chain
   rules:
   - {record: 'chain:time', expr: vector(time())}

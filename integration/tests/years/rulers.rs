@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tempfile::TempDir;
 
-/// Time within which a takeover, or the return of a cluster, must have its effect on alerts, ms.
+/// Time within which the return of a cluster must have its effect on alerts, ms.
 const RECOVERY: i64 = 2 * INTERVAL;
 
 pub(crate) struct Rulers {
@@ -166,10 +166,11 @@ impl Rulers {
         Ok(list(&json["data"]["result"]).map(series).collect())
     }
 
-    /// Compares the firing alerts with those that the complete data give for the last evaluations.
-    async fn check_alerts(&mut self) -> anyhow::Result<()> {
+    /// Compares the firing alerts with those that the complete data give for the last evaluations. `first_times` has an
+    /// evaluation time of each alert about the load.
+    async fn check_alerts(&mut self, first_times: [i64; 2]) -> anyhow::Result<()> {
         let (json, now) = (self.get("alerts").await?, self.site.clock.now());
-        if now - self.disturbed < RECOVERY {
+        if now - self.disturbed < INTERVAL {
             return Ok(());
         }
         let text = |alert: &Value, name: &str| alert["labels"][name].as_str().unwrap_or_default().to_owned();
@@ -178,21 +179,23 @@ impl Rulers {
         for (cluster, name) in CLUSTERS.iter().enumerate() {
             let is_away =
                 self.sidecars.iter().filter(|(of, ..)| *of == cluster).all(|(.., until)| now < until + RECOVERY);
-            for alert in ["Direct", "Recorded"] {
+            for (alert, first) in ["Direct", "Recorded"].into_iter().zip(first_times) {
                 let key = (alert.to_owned(), (*name).to_owned());
-                // The last evaluation is up to one interval ago, and may wait for the one before.
-                let expected: BTreeSet<bool> =
-                    (0..=4).map(|step| self.model.fires(cluster, now - step * INTERVAL / 2)).collect();
+                // An alert may be at most one interval later than in Prometheus.
+                let last = now - (now - first) % INTERVAL;
+                let expected = BTreeSet::from([last - INTERVAL, last].map(|time| self.model.fires(cluster, time)));
                 let may_keep_its_state = is_away && self.firing.contains(&key) == firing.contains(&key);
                 let is_right = expected.contains(&firing.contains(&key)) || may_keep_its_state;
                 ensure!(is_right, "at {}, {key:?} should fire: {expected:?}, but the alerts are {json}", rfc3339(now));
             }
         }
-        ensure!(
-            firing.contains(&("Both".to_owned(), String::new())),
-            "at {}, the alert over both clusters has ended: {json}",
-            rfc3339(now)
-        );
+        for alert in ["Both", "Slow"] {
+            ensure!(
+                firing.contains(&(alert.to_owned(), String::new())),
+                "at {}, {alert} has ended: {json}",
+                rfc3339(now)
+            );
+        }
         self.firing = firing;
         Ok(())
     }
@@ -232,6 +235,8 @@ impl Rulers {
     pub(crate) async fn run(&mut self, rounds: i64) -> anyhow::Result<()> {
         tokio::time::sleep(millis(5 * INTERVAL)).await;
         let (from, long_outage) = (self.site.clock.now() - INTERVAL, self.random.random_range(0..rounds));
+        let first = async |stamp| self.times(stamp, from - MINUTE).await?.first().copied().context("no evaluation");
+        let first_times = [first("direct:time").await?, first("chain:time").await?];
         for round in 0..rounds {
             let now = rfc3339(self.site.clock.now());
             if round == long_outage {
@@ -247,7 +252,7 @@ impl Rulers {
                 self.log.push(format!("{now} {text}"));
             }
             tokio::time::sleep(millis(self.random.random_range(INTERVAL / 2..3 * INTERVAL / 2))).await;
-            self.check_alerts().await?;
+            self.check_alerts(first_times).await?;
         }
         let last = self.sidecars.iter().map(|(.., until)| *until - self.site.clock.now()).max().unwrap_or(0);
         tokio::time::sleep(millis(last.max(0) + 3 * MINUTE)).await;

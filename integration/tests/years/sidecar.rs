@@ -5,7 +5,7 @@ use crate::site::Site;
 use async_trait::async_trait;
 use farview_bootstrap::{GrpcServer, HttpServer, Process, Servers};
 use farview_leaf::{LeafLimits, LeafService, LeafStore};
-use farview_model::{Budget, Labels, Matcher, Slots};
+use farview_model::{Budget, Labels, Matcher, Slots, metric_of};
 use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse};
 use farview_series::{ChunkSeries, LabelRewriter};
@@ -19,6 +19,8 @@ use std::time::Duration;
 use tonic::{Request, Response, Status};
 
 const MEMORY: u64 = 1 << 30;
+/// Duration of a request for the metric `slow`.
+const SLOW_READ: Duration = Duration::from_secs(4);
 
 /// The state of a Prometheus as its sidecar sees it.
 #[derive(Default)]
@@ -58,6 +60,9 @@ impl Info for Sidecar {
 #[async_trait]
 impl Store for Sidecar {
     async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
+        if metric_of(&request.matchers) == Some("slow") {
+            tokio::time::sleep(SLOW_READ).await;
+        }
         let (view, budget, mut found) = (self.0.lock(), Budget::root("sidecar", MEMORY), Vec::new());
         let external = &view.info.label_sets[0];
         let matches = |labels: &Labels, matcher: &Matcher| {
