@@ -38,8 +38,8 @@ async fn evaluated(query: &Farview) -> f64 {
 }
 
 #[tokio::test]
-async fn a_moved_range_evaluates_only_new_steps_and_the_ends_of_a_pair() {
-    for (replicas, per_move) in [(1, 1.0), (2, 21.0)] {
+async fn a_moved_range_evaluates_only_new_steps_and_the_end_of_a_pair() {
+    for (replicas, per_move) in [(1, 1.0), (2, 11.0)] {
         let stage = with_replicas(replicas);
         let store = stage.store(&[]).await;
         let query = stage.query(&[&store], &[]).await;
@@ -117,20 +117,94 @@ async fn the_last_steps_do_not_depend_on_the_time_after_the_query() {
 }
 
 #[tokio::test]
+async fn the_first_steps_do_not_depend_on_the_start_of_the_query() {
+    let (stage, range) = (Stage::new(), minutes(0, 60));
+    // The first replica sees a counter reset, and then has a gap. The second one is late, and still has the old value.
+    for replica in 0..2 {
+        let scrapes = (0..240).filter(|n| replica == 1 || !(121..130).contains(n));
+        let value = |n: i64| if n < 120 + 2 * replica { 1_000 + n } else { n - 119 };
+        let (timestamps, values) = scrapes.map(|n| (START + n * 15_000 + replica * 1_000, value(n) as f64)).unzip();
+        let labels = Labels::from_pairs([("__name__", "c_total")]);
+        stage.upload(&stage.block(
+            [Series { labels, timestamps, values, ..Series::default() }],
+            replica as usize,
+            range,
+        ));
+    }
+    let store = stage.store(&[]).await;
+    let query = stage.query(&[&store], &[]).await;
+    let points = async |from| {
+        let reply = Request::graph("resets(c_total[1m])", minutes(from, 50), MINUTE).uncached(&query).await;
+        reply.json["data"]["result"][0]["values"].as_array().unwrap().clone()
+    };
+    let all = points(10).await;
+    for from in 29..35 {
+        assert_eq!(points(from).await, all[from as usize - 10..], "{from}");
+    }
+}
+
+#[tokio::test]
+async fn a_store_without_the_metric_does_not_affect_the_cache() {
+    let (with, without) = (with_replicas(1), Stage::new());
+    let upload = |name, from| {
+        let (labels, range) = (Labels::from_pairs([("__name__", name)]), minutes(from, from + 20));
+        without.upload(&without.block([Series { labels, ..counter("late", 0, range) }], 0, range));
+    };
+    let stores = [with.store(&[]).await, without.store(&[]).await];
+    let query = with.query(&stores.each_ref(), &["--farview.probe-interval=200ms"]).await;
+    let graph = |text| Request::graph(text, minutes(10, 300), MINUTE);
+    graph(RATES).until_kept(&query).await;
+    for (name, selector, from) in [("other", "other", 100), (REQUESTS, "istio_requests_total{pod=''}", 200)] {
+        upload(name, from);
+        until("the block is read", async || {
+            graph(selector).uncached(&query).await.json["data"]["result"][0].is_object()
+        })
+        .await;
+        let before = evaluated(&query).await;
+        let reply = graph(RATES).until_kept(&query).await;
+        assert_eq!(reply.difference(&graph(RATES).uncached(&query).await), None);
+        assert_eq!(evaluated(&query).await > before, name == REQUESTS);
+    }
+}
+
+#[tokio::test]
+async fn a_moved_range_over_downsampled_data_is_cached_in_parts() {
+    let (stage, start) = (Stage::new(), START / (2 * DAY) * (2 * DAY));
+    let mesh = Mesh { workloads: 1, pods: 1, interval: MINUTE, ..Mesh::SMALL };
+    // Only the first block is long enough to be downsampled.
+    for replica in 0..2 {
+        let (labels, range) =
+            ([("cluster", "east"), ("replica", &replica.to_string())], TimeRange::new(start, start + 3 * DAY - 1));
+        mesh.write_blocks(&stage.bucket, &labels, replica, range, 2 * DAY).unwrap();
+    }
+    stage.compact(&["--rollups.disable"]).await;
+    let store = stage.store(&[]).await;
+    let query = stage.query(&[&store], &[]).await;
+    for text in [
+        "sum by (response_code) (rate(istio_requests_total[1h]))",
+        "rate(istio_requests_total[20m])",
+        "sum(container_memory_working_set_bytes)",
+    ] {
+        let graph = |hours: i64, resolution| {
+            let range = TimeRange::new(start + hours * HOUR, start + (hours + 40) * HOUR);
+            Request::graph(text, range, 30 * MINUTE).with("max_source_resolution", resolution)
+        };
+        let first = graph(3, "5m").until_kept(&query).await;
+        assert!(first.difference(&graph(3, "0s").uncached(&query).await).is_some(), "{text} reads raw data");
+        for hours in [4, 7, 9, 15, 20, 1] {
+            assert_eq!(graph(hours, "5m").same(&query).await.cache, "fwd=partial", "{text} {hours}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn blocks_of_a_deduplicating_compactor_are_cached() {
     let stage = with_replicas(2);
     let store = stage.store(&["--ignore-deletion-marks-delay=0s"]).await;
     let query = stage.query(&[&store], &["--farview.probe-interval=200ms"]).await;
     let graph = |from| Request::graph(RATES, minutes(from, 290 + from), MINUTE);
     graph(0).until_kept(&query).await;
-    let mut compact = tokio::process::Command::new(farview_integration::binary().unwrap());
-    compact.args([
-        "compact",
-        "--consistency-delay=0s",
-        "--http-address=127.0.0.1:0",
-        "--deduplication.replica-label=replica",
-    ]);
-    assert!(compact.args(stage.bucket_args()).kill_on_drop(true).output().await.unwrap().status.success());
+    stage.compact(&["--deduplication.replica-label=replica"]).await;
     let replicas = Request::to("label/replica/values", minutes(0, 100));
     until("the store has the new blocks", async || replicas.uncached(&query).await.json["data"][0].is_null()).await;
     graph(0).until_kept(&query).await;
@@ -292,9 +366,7 @@ async fn queries_that_depend_on_their_range_are_kept_only_as_a_whole() {
     let (stage, days) = (Stage::new(), minutes(0, 3 * 24 * 60));
     let mesh = Mesh { release_interval: DAY / 3, interval: MINUTE, ..MESH };
     mesh.write_blocks(&stage.bucket, &[("cluster", "east")], 0, days, 2 * DAY).unwrap();
-    let mut compact = tokio::process::Command::new(farview_integration::binary().unwrap());
-    compact.args(["compact", "--consistency-delay=0s", "--http-address=127.0.0.1:0"]).args(stage.bucket_args());
-    assert!(compact.kill_on_drop(true).output().await.unwrap().status.success());
+    stage.compact(&[]).await;
     let store = stage.store(&["--ignore-deletion-marks-delay=0s"]).await;
     let query = stage.query(&[&store], &[]).await;
     for (text, resolution, moved) in [

@@ -85,6 +85,13 @@ impl Stage {
         ]
     }
 
+    /// Runs a compactor until it has nothing to do.
+    pub(crate) async fn compact(&self, flags: &[&str]) {
+        let mut compact = tokio::process::Command::new(farview_integration::binary().unwrap());
+        compact.args(["compact", "--consistency-delay=0s", "--http-address=127.0.0.1:0"]).args(flags);
+        assert!(compact.args(self.bucket_args()).kill_on_drop(true).output().await.unwrap().status.success());
+    }
+
     pub(crate) async fn store(&self, flags: &[&str]) -> Farview {
         let [bucket, folder] = self.bucket_args();
         self.start("store", &[&[&bucket, &folder, "--sync-block-duration=1s"], flags].concat()).await

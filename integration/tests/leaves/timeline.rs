@@ -166,14 +166,14 @@ async fn receivers_and_rulers_evaluate_their_own_metrics_and_do_not_affect_other
     ];
     let ruler = stage.start("rule", args, &[&journal, r#"--label=ruler="global""#]).await;
     let twins = stage.twins(&[&store, &receiver, &ruler], &[]).await;
-    for (text, leaves) in [("sum(stored)", &[&store][..]), ("sum(count_over_time(pushed[5m]))", &[&store, &receiver])] {
+    for (text, leaves) in [("sum(stored)", &[&store]), ("sum(count_over_time(pushed[5m]))", &[&receiver])] {
         twins.expect_plan(&recent(text), &[(31, leaves)]).await;
         assert!(points(&twins, &recent(text)).await > 10, "{text}");
     }
-    assert_eq!(twins.counts().await, (3, 0));
+    assert_eq!(twins.counts().await, (2, 0));
     let has_result = |answer: &Answer| !answer.vector().is_empty();
     twins.with.until("sum(one)", &[], "the recorded series", has_result).await.unwrap();
-    assert!(twins.counts().await.0 > 3 && twins.counts().await.1 == 0);
+    assert!(twins.counts().await.0 > 2 && twins.counts().await.1 == 0);
 }
 
 #[tokio::test]

@@ -446,6 +446,25 @@ pub mod leaf_server {
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ManyFingerprintsRequest {
+    #[prost(message, repeated, tag = "1")]
+    pub requests: ::prost::alloc::vec::Vec<FingerprintsRequest>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ManyFingerprintsResponse {
+    /// One for each request, in the same order.
+    #[prost(message, repeated, tag = "1")]
+    pub results: ::prost::alloc::vec::Vec<FingerprintsResult>,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FingerprintsResult {
+    /// Unset after an error.
+    #[prost(message, optional, tag = "1")]
+    pub response: ::core::option::Option<FingerprintsResponse>,
+    #[prost(string, tag = "2")]
+    pub error: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FingerprintsRequest {
     #[prost(int64, tag = "1")]
     pub min_time: i64,
@@ -608,6 +627,31 @@ pub mod fingerprints_client {
             req.extensions_mut().insert(GrpcMethod::new("farview.Fingerprints", "List"));
             self.inner.unary(req, path, codec).await
         }
+        /// Like List, for the requests of concurrent queries.
+        pub async fn list_many(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ManyFingerprintsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ManyFingerprintsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/farview.Fingerprints/ListMany",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("farview.Fingerprints", "ListMany"));
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -629,6 +673,14 @@ pub mod fingerprints_server {
             request: tonic::Request<super::FingerprintsRequest>,
         ) -> std::result::Result<
             tonic::Response<super::FingerprintsResponse>,
+            tonic::Status,
+        >;
+        /// Like List, for the requests of concurrent queries.
+        async fn list_many(
+            &self,
+            request: tonic::Request<super::ManyFingerprintsRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ManyFingerprintsResponse>,
             tonic::Status,
         >;
     }
@@ -739,6 +791,51 @@ pub mod fingerprints_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ListSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/farview.Fingerprints/ListMany" => {
+                    #[allow(non_camel_case_types)]
+                    struct ListManySvc<T: Fingerprints>(pub Arc<T>);
+                    impl<
+                        T: Fingerprints,
+                    > tonic::server::UnaryService<super::ManyFingerprintsRequest>
+                    for ListManySvc<T> {
+                        type Response = super::ManyFingerprintsResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::ManyFingerprintsRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Fingerprints>::list_many(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ListManySvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

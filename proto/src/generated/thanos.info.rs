@@ -100,6 +100,9 @@ pub struct FarviewInfo {
     /// Set by stores: the series that are being deleted from the bucket.
     #[prost(message, repeated, tag = "1102")]
     pub deletions: ::prost::alloc::vec::Vec<FarviewDeletion>,
+    /// Set by stores: they have found all blocks that receivers uploaded before this Unix time in ms.
+    #[prost(int64, tag = "1103")]
+    pub listed_until: i64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewDeletion {

@@ -1,6 +1,7 @@
 //! Sends the requests of a query to an endpoint and its replicas. A [`Call`] owns the order of the replicas, the hedge, the timeout, the load
 //! and the statistics. A caller chooses only the [`Kind`] of its request.
 
+pub(crate) mod batches;
 pub(crate) mod replicas;
 pub(crate) mod stragglers;
 mod timing;

@@ -10,7 +10,7 @@ pub(crate) mod selector;
 pub(crate) mod siblings;
 pub(crate) mod timeline;
 mod unique_series;
-mod unserved;
+pub(crate) mod unserved;
 
 pub(crate) use crate::ledger::{Api, EndpointCriteria};
 

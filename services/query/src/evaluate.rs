@@ -19,6 +19,7 @@ use active::{ActiveQueries, ActiveQuery};
 use anyhow::Context;
 use farview_leaf::Settings;
 use farview_model::{Budget, Reservation, Resolution, ShardInfo};
+use farview_promql::divide::Grid;
 use farview_promql::engine::{Answer, Engine, EngineOptions, Error, QueryContext, Value};
 use farview_promql::parse;
 use farview_series::DedupFunc;
@@ -221,6 +222,17 @@ impl QueryEngine {
         }
     }
 
+    /// Returns the time that a range query reads before its first window, in ms. Replicas and windows of downsampled data are combined
+    /// depending on their neighbours, so that the first steps would otherwise depend on the start.
+    pub(crate) fn margin(&self, run: &QueryRun, max_resolution: i64) -> i64 {
+        let is_needed = match run.replica_labels.is_empty() {
+            true => max_resolution >= Resolution::FiveMinutes.millis(),
+            // The other algorithms give the results of Thanos.
+            false => self.dedup == DedupFunc::Fill,
+        };
+        if is_needed { Grid::margin(max_resolution) } else { 0 }
+    }
+
     /// Returns the source of the series for a query with this maximum resolution, in ms.
     pub(crate) fn source(
         &self,
@@ -238,6 +250,7 @@ impl QueryEngine {
             leaves: self.leaves(run, max_resolution),
             shard,
             max_resolution,
+            margins: [self.margin(run, max_resolution), 0],
             runtime: tokio::runtime::Handle::current(),
             span,
         }
@@ -314,7 +327,8 @@ impl QueryEngine {
             analyze: query.analyze,
         };
         let span = tracing::info_span!(target: spans::TARGET, "evaluate", query = query.text, when = ?query.when);
-        let source = self.source(run, query.max_resolution, query.shard, span);
+        let mut source = self.source(run, query.max_resolution, query.shard, span);
+        source.margins[1] = query.margin_after;
         let engine = Arc::clone(&self.engine);
         let evaluated = farview_host::spawn_blocking(move || match query.when {
             When::Instant(t) => engine.instant(&context, &source, &query.text, t),

@@ -8,6 +8,7 @@ use crate::endpoints::{Api, Endpoint, EndpointCriteria};
 use crate::ledger::Missing;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, TimeRange, Warnings};
+use farview_storeapi::fingerprints::hash;
 use farview_storeapi::status::MESSAGE_SIZE;
 use farview_storeapi::{Cause, MissingData, Notice, PartialResponse, StoreError, notice};
 pub(crate) use notes::Notes;
@@ -42,6 +43,8 @@ pub(crate) struct QueryRun {
     pub(crate) timeline: Option<Arc<Timeline>>,
     /// Whether no query service above this one can add data from its own endpoints.
     pub(crate) is_outermost: bool,
+    /// The value of [`farview_facts::ruler::METRICS_HEADER`].
+    pub(crate) ruler_metrics: Option<u64>,
     /// Start of the time in which the evaluation only waits for endpoints. `None` while it computes.
     waiting_since: Mutex<Option<Instant>>,
     report: Mutex<Report>,
@@ -184,6 +187,7 @@ impl QueryRun {
             budget,
             timeline: None,
             is_outermost: false,
+            ruler_metrics: None,
             waiting_since: Mutex::default(),
             report: Mutex::default(),
         })
@@ -201,6 +205,7 @@ impl QueryRun {
         let mut fork = Self::new(self.partial_response, replica_labels, store_matchers, tenant, self.timeout, budget);
         if let Some(fork) = Arc::get_mut(&mut fork) {
             (fork.deadline, fork.timeline, fork.is_outermost) = (self.deadline, timeline, self.is_outermost);
+            fork.ruler_metrics = self.ruler_metrics;
         }
         fork
     }
@@ -209,6 +214,14 @@ impl QueryRun {
     pub(crate) fn criteria<'a>(&'a self, range: TimeRange, matchers: &'a [Matcher], api: Api) -> EndpointCriteria<'a> {
         let Self { store_matchers, replica_labels, .. } = self;
         EndpointCriteria { range, matchers, store_matchers, replica_labels, api }
+    }
+
+    /// Reports whether the sender of the query has confirmed that an endpoint has no metric for a selector.
+    pub(crate) fn is_needless_ruler(&self, endpoint: &Endpoint, matchers: &[Matcher]) -> bool {
+        self.ruler_metrics.zip(endpoint.info.as_ref()).is_some_and(|(confirmed, info)| {
+            let criteria = EndpointCriteria { matchers, ..EndpointCriteria::ALL };
+            !criteria.may_select(&info.metric_names) && hash(&info.metric_names) == confirmed
+        })
     }
 
     /// Runs a function that blocks the evaluation until endpoints answer, and records that it waits.
@@ -341,7 +354,7 @@ impl QueryRun {
         match notice.cause(unix_millis(farview_host::now())) {
             Cause::Missing(missing) => report.add_missing_data(missing),
             Cause::Coarser(resolution) => report.coarser = report.coarser.max(Some(resolution)),
-            Cause::NotScraped | Cause::NothingMatched | Cause::Other => {}
+            Cause::NotScraped | Cause::Evicted(_) | Cause::NothingMatched | Cause::Other => {}
         }
         match notice {
             Notice::Info(text) => report.infos.add(format!("{address}: {text}")),

@@ -16,6 +16,7 @@ mod timeline;
 pub(crate) mod usage;
 
 use crate::call::Calls;
+use crate::call::batches::Batches;
 use crate::call::replicas::{self, Group, REPLICA_QUERIED};
 use crate::config::Config;
 use crate::endpoints::selector::take_matchers;
@@ -26,6 +27,7 @@ use farview_model::labels::parse_pair;
 use farview_model::time::unix_millis;
 use farview_model::{BudgetExceeded, ErrorKind, Labels, Reservation, TimeRange};
 use farview_series::ChunkSeries;
+use farview_storeapi::fingerprints::{Fingerprints, FingerprintsRequest, MAX_REQUESTS};
 use farview_storeapi::{EndpointInfo, PartialResponse, Role, SelectRequest, StoreError, times};
 use farview_telemetry::GrpcMetrics;
 use merge::{MergeTask, Merger};
@@ -63,6 +65,7 @@ pub(crate) struct Fanout {
     pub(crate) max_series: u64,
     /// `--query.fingerprint-timeout`
     pub(crate) timeline_timeout: Duration,
+    timelines: Batches<FingerprintsRequest, Fingerprints>,
     /// `--selector-label`
     pub(crate) selector_labels: Labels,
     /// The metrics that requests have selected.
@@ -115,6 +118,7 @@ impl Fanout {
             calls: Calls::new(&config.limits, calls),
             max_series: config.limits.max_series,
             timeline_timeout: config.frontend.fingerprint_timeout.into(),
+            timelines: Batches::new(MAX_REQUESTS),
             selector_labels: selector_labels(&config.endpoint.selector_labels)?,
             usage: Usage::new(config.query.max_used_metrics, unix_millis(farview_host::now())),
             sizes: Sizes::new(config.query.small_query_chunks),
@@ -221,6 +225,7 @@ impl Fanout {
             one.info.as_ref().is_none_or(|info| !needed_range(info, &request).is_empty()) || request.range.is_empty()
         });
         spares.extend(needless.into_iter().filter(Endpoint::divides_blocks));
+        endpoints.retain(|one| !run.is_needless_ruler(one, &request.matchers));
         // Receivers and rulers announce their whole retention, and mostly have no series for a selector.
         if let Some(timeline) = run.timeline.as_ref().filter(|it| it.describes(&request.matchers, request.range)) {
             let is_member = |one: &Endpoint| one.info.as_ref().is_some_and(|info| info.is_journal_member());

@@ -1,8 +1,10 @@
 //! Tests that configured endpoints are expected, and that restarts do not fail strict requests.
 
 use crate::stage::{Answer, Query, RunningStore, answers, eventually, info, query, series, store, streams};
+use farview_facts::ruler::METRICS_HEADER;
 use farview_model::{ErrorKind, Labels, Slots, TimeRange};
-use farview_storeapi::{EndpointInfo, Frame, ShardsInfo, StoreError};
+use farview_storeapi::fingerprints::hash;
+use farview_storeapi::{EndpointInfo, Frame, Notice, ShardsInfo, StoreError, notice};
 use farview_testkit::dns::DnsServer;
 use futures::StreamExt;
 use std::sync::atomic::Ordering;
@@ -180,19 +182,21 @@ async fn siblings_expect_the_data_of_a_tenant_without_learning_its_name() {
     eventually("the data are back", async || status(&second, "rome").await == 200).await;
 }
 
+/// Returns the announcement of a receiver with all slots.
+fn receiver_info(shards: ShardsInfo) -> EndpointInfo {
+    let identities = vec![1; Slots::COUNT.into()];
+    let shards = ShardsInfo { slots: Slots::ALL, identities, common_labels: Some(Labels::empty()), ..shards };
+    EndpointInfo { component: "receive".to_owned(), shards: Some(shards), ..info(&[("tenant_id", "a")]) }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn pushed_samples_are_reported_unless_a_store_has_their_blocks() {
     let shards = ShardsInfo {
-        slots: Slots::ALL,
-        identities: vec![1; Slots::COUNT.into()],
-        common_labels: Some(Labels::empty()),
         in_blocks: Some(TimeRange::new(0, 7_200_000)),
         newest_block: Some(3_600_000),
         ..ShardsInfo::default()
     };
-    let receiver =
-        EndpointInfo { component: "receive".to_owned(), shards: Some(shards), ..info(&[("tenant_id", "a")]) };
-    let receiver = store(receiver, answers(Vec::new())).await;
+    let receiver = store(receiver_info(shards), answers(Vec::new())).await;
     for (label, maxt, reported) in [
         ("cluster", 7_200_000, [true, true, false]),
         ("tenant_id", 2_000_000, [false, true, false]),
@@ -206,5 +210,44 @@ async fn pushed_samples_are_reported_unless_a_store_has_their_blocks() {
             let answer = query.get(&format!("/api/v1/query?query=up&time={time}")).await;
             assert_eq!(answer.warnings().contains("only in the bucket"), is_reported, "{label} {maxt} {time}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn evicted_series_are_reported_until_a_store_has_listed_their_block() {
+    let notice = Notice::Info(notice::evicted("some series", 5_000));
+    let receiver = store(receiver_info(ShardsInfo::default()), answers(vec![Frame::Warning(notice.to_string())])).await;
+    for (label, listed_until, is_served) in
+        [("tenant_id", 4_000, false), ("cluster", 6_000, false), ("tenant_id", 6_000, true)]
+    {
+        let blocks = EndpointInfo { component: "store".to_owned(), listed_until, ..info(&[(label, "a")]) };
+        let blocks = store(blocks, answers(Vec::new())).await;
+        let query = ready(query(&[&receiver, &blocks], &[]).await).await;
+        assert_eq!(
+            query.instant("up", STRICT).await.status,
+            if is_served { 200 } else { 503 },
+            "{label} {listed_until}"
+        );
+        assert_eq!(query.instant("up", "").await.warnings().contains("some series"), !is_served);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_is_left_out_only_for_metrics_that_it_has_confirmed_not_to_have() {
+    let metric_names = vec!["old".to_owned()];
+    let ruler = EndpointInfo { component: "rule".to_owned(), metric_names, ..info(&[("ruler", "a")]) };
+    let ruler = store(ruler, answers(Vec::new())).await;
+    let query = ready(query(&[&ruler], &[]).await).await;
+    for (text, written, is_asked) in
+        [("up", &["old"][..], false), ("old", &["old"], true), ("new", &["new", "old"], true)]
+    {
+        let request =
+            format!("GET /api/v1/query?query=sum({text}) HTTP/1.0\r\n{METRICS_HEADER}: {}\r\n\r\n", hash(written));
+        assert!(query.send(&request).await.is_complete());
+        assert_eq!(
+            ruler.fake.requests.lock().iter().any(|request| request.matchers[0].value() == text),
+            is_asked,
+            "{text}"
+        );
     }
 }

@@ -12,7 +12,7 @@ use crate::config::QueryFlags;
 use crate::lack::Lack;
 use crate::servers::Servers;
 use farview_channels::{Channel, ServicePeers};
-use farview_facts::ruler::UNSEEN_HEADER;
+use farview_facts::ruler::{METRICS_HEADER, UNSEEN_HEADER};
 use farview_httpclient::{describe, root_cause};
 use farview_model::Labels;
 use farview_model::number::push_time;
@@ -27,7 +27,7 @@ use prometheus_client::metrics::family::Family;
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -150,6 +150,8 @@ pub(crate) struct Client {
     pub(crate) local: Option<Local>,
     /// The external labels of this ruler. The results of its replicas never count as missing.
     pub(crate) ruler: Labels,
+    /// The value of [`METRICS_HEADER`]; 0 before the rules are loaded.
+    pub(crate) metrics: AtomicU64,
     method: Method,
     only_prometheus_params: bool,
     timeout: Duration,
@@ -173,6 +175,7 @@ impl Client {
             grpc,
             local: None,
             ruler: Labels::empty(),
+            metrics: AtomicU64::new(0),
             method: if flags.method == "GET" { Method::GET } else { Method::POST },
             only_prometheus_params: flags.only_prometheus_params,
             timeout: flags.timeout.get(),
@@ -328,6 +331,7 @@ impl Client {
     fn request(&self, request: RequestBuilder, query: Query<'_>) -> RequestBuilder {
         // Compression would cost more CPU time than the query, and a cache may have older data.
         let request = request.header("accept-encoding", "identity").header("cache-control", "no-store");
+        let request = request.header(METRICS_HEADER, self.metrics.load(Ordering::Relaxed));
         let name = query.unseen_ruler.and_then(|name| HeaderValue::from_str(name).ok());
         let request = name.into_iter().fold(request, |request, name| request.header(UNSEEN_HEADER, name));
         let parameters = self.parameters(query);

@@ -34,6 +34,12 @@ pub(crate) struct RulerInfo {
     pub(crate) stored_names: Mutex<Option<(Instant, Slots, BTreeSet<String>)>>,
 }
 
+/// Returns the names of all metrics that the rules write.
+pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
+    let recorded = board.book.rules.iter().filter(|entry| entry.rule.alerting.is_none()).map(|entry| &*entry.rule.name);
+    recorded.chain([ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, EVALUATED]).collect()
+}
+
 impl RulerInfo {
     /// Returns the names of all metrics that the rules write or that are in memory, so that a query for others does not miss this ruler.
     fn metric_names(&self, journal: &Journal, board: &Board) -> Vec<String> {
@@ -45,10 +51,8 @@ impl RulerInfo {
             let names: BTreeSet<&str> = series.iter().flat_map(|all| all.iter()).map(|one| one.metric_name()).collect();
             (Instant::now(), slots, names.into_iter().map(str::to_owned).collect())
         });
-        let recorded =
-            board.book.rules.iter().filter(|entry| entry.rule.alerting.is_none()).map(|entry| &entry.rule.name);
-        let mut names = BTreeSet::from([ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, EVALUATED]);
-        names.extend(recorded.chain(&*stored).map(String::as_str));
+        let mut names = written_names(board);
+        names.extend(stored.iter().map(String::as_str));
         if names.len() > MAX_NAMES { Vec::new() } else { names.into_iter().map(str::to_owned).collect() }
     }
 }

@@ -7,14 +7,17 @@ pub(crate) use files::RuleFiles;
 
 use crate::book::{Book, GroupEntry};
 use crate::group::{GroupRun, RuleRun, Scope, Shared};
+use crate::info::written_names;
 use crate::status::{Board, Files, Health};
 use crate::{blocking, now, plan};
 use farview_bootstrap::CancellationToken;
 use farview_member::Membership;
 use farview_model::Slots;
 use farview_rules::{Rule, Sample, carry_over};
+use farview_storeapi::fingerprints::hash;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
@@ -284,6 +287,7 @@ impl Manager {
             rules: runs.iter().map(|run| run.as_ref().map(|run| Arc::clone(&run.status))).collect(),
             book: Arc::clone(&book),
         });
+        self.shared.client.metrics.store(hash(Vec::from_iter(written_names(&board))), Ordering::Relaxed);
         let metrics = &self.shared.metrics;
         metrics.forget(
             before.own_groups().map(|at| &before.book.groups[at]),

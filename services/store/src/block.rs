@@ -9,7 +9,7 @@ use crate::metrics::ReadMetrics;
 use crate::pieces::{Pieces, Source};
 use bytes::Bytes;
 use farview_block::{BlockId, BlockMeta, BlockObjects, FetchedBlock};
-use farview_model::{ExternalLabels, TimeRange};
+use farview_model::{ExternalLabels, METRIC_NAME, TimeRange};
 use farview_objstore::{Bucket, Purpose};
 use parking_lot::Mutex;
 use std::ops::Range;
@@ -157,6 +157,13 @@ impl Block {
     /// Returns the index header.
     pub(crate) async fn header(&self) -> Result<Arc<Loaded>, ReadError> {
         self.access.headers.get(self.id, &self.objects).await
+    }
+
+    /// Reports whether the block may have series of one of these metrics. It does not wait for the bucket.
+    pub(crate) async fn may_have(&self, metrics: &[&str]) -> bool {
+        let has =
+            |loaded: Arc<Loaded>| metrics.iter().any(|name| loaded.header.postings.find(METRIC_NAME, name).is_some());
+        self.quarantined().is_some() || self.access.headers.local(self.id, &self.objects).await.is_none_or(has)
     }
 
     /// Ensures that the index header is on disk.

@@ -70,6 +70,14 @@ impl Headers {
         loaded
     }
 
+    /// Returns the header of a block if it is in memory or on disk.
+    pub(crate) async fn local(&self, id: BlockId, objects: &Arc<BlockObjects>) -> Option<Arc<Loaded>> {
+        match self.loaded.get(&id).await {
+            None if self.path(id)?.exists() => self.get(id, objects).await.ok(),
+            loaded => loaded,
+        }
+    }
+
     /// Ensures that the header is on disk, without keeping it in memory.
     pub(crate) async fn prepare(&self, id: BlockId, objects: &Arc<BlockObjects>) -> Result<(), ReadError> {
         match self.path(id) {

@@ -6,13 +6,14 @@ use crate::select::Limits;
 use crate::status::Status;
 use crate::{announced, leaf};
 use arc_swap::ArcSwap;
-use farview_model::{ErrorKind, Slots, TimeRange, rollup};
+use farview_model::{ErrorKind, Labels, Slots, TimeRange, metric_of, rollup};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
 use farview_storeapi::fingerprints::{
     Fingerprint, FingerprintSource, Fingerprints, FingerprintsRequest, UNSETTLED, hash,
 };
 use farview_storeapi::{Component, EndpointInfo, StoreError, StoreInfo, TsdbInfo};
+use std::collections::HashSet;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use tonic::{Request, Response, Status as GrpcStatus, async_trait};
@@ -36,7 +37,7 @@ impl Info for BucketInfo {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, GrpcStatus> {
         // Read the slots first, so that the block set read afterwards has all their blocks.
         let mut shards = self.shards.as_ref().map(Shards::info);
-        let (set, status) = (self.blocks.load_full(), self.status.load_full());
+        let (status, set) = (self.status.load_full(), self.blocks.load_full());
         if status.synced == 0 {
             let why = status.listing_error.clone().unwrap_or_else(|| "the bucket has not been listed yet".to_owned());
             return Err(StoreError::new(ErrorKind::Unavailable, why).into());
@@ -71,6 +72,7 @@ impl Info for BucketInfo {
         let info = EndpointInfo {
             rollups: rollups.reduce(TimeRange::union),
             deletions: self.deletions.all(),
+            listed_until: status.listed_until.min(served.maxt),
             label_sets: tsdbs.iter().map(|tsdb| tsdb.labels.clone()).collect(),
             component: Component::STORE.to_owned(),
             store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs }),
@@ -108,6 +110,28 @@ impl FingerprintSource for BucketInfo {
             let fingerprint = Fingerprint { range: block.range.intersect(served), resolution, hash };
             all.add(&request, block.external.labels(), fingerprint);
         }
+        let names = request.selectors.iter().map(|matchers| metric_of(matchers).filter(|name| !name.is_empty()));
+        if let Some(names) = names.collect::<Option<Vec<_>>>() {
+            let streams = streams_with(&set, &all, &names, request.range).await;
+            all.sets.retain(|labels, _| streams.contains(labels));
+        }
         Ok(all)
     }
+}
+
+/// Returns those external labels of `all` whose blocks may have one of the metrics within a time range.
+async fn streams_with<'a>(
+    set: &'a BlockSet,
+    all: &Fingerprints,
+    names: &[&str],
+    range: TimeRange,
+) -> HashSet<&'a Labels> {
+    let mut found = HashSet::new();
+    for block in set.announced().filter(|block| block.range.overlaps(range)) {
+        let labels = block.external.labels();
+        if all.sets.contains_key(labels) && !found.contains(labels) && block.may_have(names).await {
+            found.insert(labels);
+        }
+    }
+    found
 }

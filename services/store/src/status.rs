@@ -24,6 +24,8 @@ pub(crate) struct Status {
     pub(crate) synced: i64,
     /// The same time by two local clocks. The first one stops while a machine is suspended, and the second one can be set back.
     pub(crate) synced_locally: Option<(Instant, SystemTime)>,
+    /// See [`farview_storeapi::EndpointInfo::listed_until`].
+    pub(crate) listed_until: i64,
     /// Set if listings have failed for a long time: unknown blocks may have samples up to this time, in ms.
     pub(crate) failed_until: Option<i64>,
     /// Blocks that cannot be served, with the reason as text.

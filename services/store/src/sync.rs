@@ -183,6 +183,7 @@ impl Syncer {
     /// Runs one sync and returns whether it succeeded.
     async fn sync(&mut self) -> bool {
         let start = Instant::now();
+        let listed_until = self.access.bucket.now() - self.selection.consistency_delay.min(MAX_JOURNAL_DELAY);
         self.metrics.syncs.inc();
         match self.fetch().await {
             Ok(fetched) => {
@@ -192,7 +193,12 @@ impl Syncer {
                 }
                 self.fetched = Arc::new(fetched);
                 let synced_locally = Some((Instant::now(), farview_host::now()));
-                self.publish(Status { synced: self.access.bucket.now(), synced_locally, ..Status::default() });
+                self.publish(Status {
+                    synced: self.access.bucket.now(),
+                    synced_locally,
+                    listed_until,
+                    ..Status::default()
+                });
                 self.metrics.sync_duration.observe(start.elapsed().as_secs_f64());
                 self.readiness.note("bucket", None);
                 if self.latch.open() {

@@ -8,9 +8,14 @@ use crate::timing::elapsed;
 use crate::{Journal, compute};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{ExternalLabels, Labels, METRIC_NAME, MatchOp, Matcher, Slots, TimeRange};
+use farview_storeapi::notice;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
+
+/// Answers mention an eviction this long before it is due, because they take time to read their series.
+const NOTICE_AHEAD: Duration = Duration::from_secs(30);
 
 /// The series of a tenant that have grown.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -102,17 +107,14 @@ impl Journal {
     /// Describes the series for a selector that may have left the memory early.
     pub(crate) fn evicted(&self, matchers: &[Matcher], range: TimeRange) -> Option<String> {
         let state = self.catalog.state();
-        let cuts = self.evicting(&state).filter(|(_, closed, _)| range.mint <= *closed);
-        let all = cuts.flat_map(|(cut, closed, _)| cut.explosions.iter().map(move |one| (closed, one)));
-        let (closed, one) = all.filter(|(_, one)| one.may_match(matchers)).max_by_key(|(closed, _)| *closed)?;
+        let is_due = |done: i64| elapsed(done, self.now()) + NOTICE_AHEAD >= self.timing.keep_explosions;
+        let cuts = self.evicting(&state).filter(|(_, closed, done)| range.mint <= *closed && is_due(*done));
+        let all = cuts.flat_map(|(cut, closed, done)| cut.explosions.iter().map(move |one| (closed, done, one)));
+        let (closed, done, one) = all.filter(|(.., one)| one.may_match(matchers)).max_by_key(|(_, done, _)| *done)?;
         let series = match &one.growth {
             Growth::Label { metric, label } => format!("the metric \"{metric:.200}\" with the label \"{label:.100}\""),
             Growth::Names(_) => "new metrics".to_owned(),
         };
-        Some(format!(
-            "series of {series} that ended before {} leave the memory of the receivers early, because there were too many; \
-             they are missing until a store has loaded their block",
-            rfc3339_seconds(closed)
-        ))
+        Some(notice::evicted(&format!("series of {series} that ended before {}", rfc3339_seconds(closed)), done))
     }
 }

@@ -179,7 +179,7 @@ impl LeafSource {
         if self.store.separates_replicas(self.request.slots) && series.chunks.iter().any(is_replica) {
             return Err(StoreError::new(ErrorKind::Execution, "other receivers may have replicas of a series"));
         }
-        if self.request.fragment.grid.margins != [0; 2]
+        if self.request.fragment.is_part()
             && series.chunks.iter().any(AggrChunk::has_raw_histograms)
             && series.chunks.windows(2).any(|pair| pair[0].source != pair[1].source)
         {

@@ -75,6 +75,15 @@ pub struct Fragment {
     pub grid: Grid,
 }
 
+impl Fragment {
+    /// Reports whether other steps of the query are evaluated elsewhere.
+    pub fn is_part(&self) -> bool {
+        let [before, after] = self.grid.margins;
+        // A whole range query has a margin before its start too.
+        after > 0 || before > 0 && (self.step == 0 || self.grid.start > self.start)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -122,7 +122,7 @@ impl Engine {
         step: i64,
     ) -> Result<Answer, Error> {
         let expr = self.parse(query)?;
-        let when = When::range(&expr, start, end, step)?;
+        let when = When::range(source, &expr, start, end, step)?;
         self.evaluate(cx, source, (&expr, Some(query)), when)
     }
 
@@ -139,7 +139,7 @@ impl Engine {
         end: i64,
         step: i64,
     ) -> Result<Answer, Error> {
-        let when = When::range(expr, start, end, step)?;
+        let when = When::range(source, expr, start, end, step)?;
         self.evaluate(cx, source, (expr, None), when)
     }
 
@@ -155,7 +155,7 @@ impl Engine {
         if !has_steps || expr.value_type() != ValueType::Vector {
             return Err(Error::Invalid("expected an instant vector and at least one step".to_owned()));
         }
-        let when = if step == 0 { When::instant(start) } else { When::range(&expr, start, end, step)? };
+        let when = if step == 0 { When::instant(start) } else { When::range(source, &expr, start, end, step)? };
         self.evaluate(cx, source, (&expr, Some(&fragment.query)), When { fragment: Some(grid), ..when })
     }
 
@@ -173,7 +173,7 @@ impl Engine {
         step: i64,
     ) -> Result<OperatorNode, Error> {
         let expr = self.parse(query)?;
-        let when = if step == 0 { When::instant(start) } else { When::range(&expr, start, end, step)? };
+        let when = if step == 0 { When::instant(start) } else { When::range(source, &expr, start, end, step)? };
         let cx = QueryContext::default();
         let tree = self.with_stack(|| {
             let run = Run { text: Some(query), ..self.run(&cx, source, when, Profile::recording(false)) };
@@ -275,8 +275,9 @@ impl When {
         Self { grid: Grid::instant(t), end: t, instant: true, fragment: None }
     }
 
-    fn range(expr: &Expr, start: i64, end: i64, step: i64) -> Result<Self, Error> {
-        Ok(Self { grid: range_grid(expr, start, end, step)?, end, instant: false, fragment: None })
+    fn range(source: &dyn Queryable, expr: &Expr, start: i64, end: i64, step: i64) -> Result<Self, Error> {
+        let grid = Grid { margins: source.margins(), ..range_grid(expr, start, end, step)? };
+        Ok(Self { grid, end, instant: false, fragment: None })
     }
 }
 

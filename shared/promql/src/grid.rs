@@ -12,7 +12,7 @@ pub struct Grid {
     pub step: i64,
     /// Number of steps.
     pub count: usize,
-    /// The time that selectors read before the first window and after the last one, if this is a part of a longer grid.
+    /// The time that selectors read before the first window and after the last one. With it, a step has the same value in every grid.
     pub margins: [i64; 2],
 }
 

@@ -34,6 +34,11 @@ pub trait Queryable: Send + Sync {
         Ok(Division::default())
     }
 
+    /// Returns the [margins](crate::divide::Grid::margins) of a range query, in ms.
+    fn margins(&self) -> [i64; 2] {
+        [0; 2]
+    }
+
     /// Returns the range from the first to the last time with [roll-ups](farview_model::rollup), if the query may use them.
     fn rollups(&self) -> Option<TimeRange> {
         None

@@ -6,20 +6,24 @@ use crate::info::{labels_from_proto, labels_to_proto};
 use crate::request::{matchers_from_proto, matchers_to_proto};
 use async_trait::async_trait;
 use bytes::Bytes;
-use farview_model::{Labels, Matcher, TimeRange};
+use farview_model::{ErrorKind, Labels, Matcher, TimeRange};
 use farview_proto::farview as wire;
 use farview_proto::farview::fingerprints_client::FingerprintsClient;
 use farview_proto::farview::fingerprints_server::FingerprintsServer;
+use futures::future::join_all;
 use std::collections::BTreeMap;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 use tonic::body::Body;
 use tonic::client::GrpcService;
 use tonic::codegen::StdError;
-use tonic::{Request, Response, Status};
+use tonic::{Code, Request, Response, Status};
 
 /// The hash of samples that may change without notice.
 pub const UNSETTLED: u64 = 0;
+
+/// Maximum number of requests in one call.
+pub const MAX_REQUESTS: usize = 16;
 
 /// Returns a hash that is not [`UNSETTLED`], and equal in all processes of one build.
 pub fn hash(value: impl Hash) -> u64 {
@@ -57,6 +61,18 @@ pub struct FingerprintsRequest {
     pub labels_only: bool,
 }
 
+impl FingerprintsRequest {
+    fn to_proto(&self) -> wire::FingerprintsRequest {
+        let selector = |matchers: &Vec<Matcher>| wire::FingerprintSelector { matchers: matchers_to_proto(matchers) };
+        wire::FingerprintsRequest {
+            min_time: self.range.mint,
+            max_time: self.range.maxt,
+            selectors: self.selectors.iter().map(selector).collect(),
+            labels_only: self.labels_only,
+        }
+    }
+}
+
 /// The fingerprints of an endpoint.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Fingerprints {
@@ -76,30 +92,41 @@ impl Fingerprints {
         }
     }
 
-    /// Requests the fingerprints from the endpoint at the other end of a gRPC channel.
+    /// Sends up to [`MAX_REQUESTS`] requests to the endpoint at the other end of a gRPC channel. Returns the result of each.
     ///
     /// # Errors
     /// If the call fails, or the response is larger than `max_message_bytes`.
     pub async fn request<T>(
         channel: T,
-        request: &FingerprintsRequest,
+        requests: &[FingerprintsRequest],
         max_message_bytes: usize,
-    ) -> Result<Self, StoreError>
+    ) -> Result<Vec<Result<Self, StoreError>>, StoreError>
     where
-        T: GrpcService<Body>,
+        T: GrpcService<Body> + Clone,
         T::Error: Into<StdError>,
         T::ResponseBody: http_body::Body<Data = Bytes> + Send + 'static,
         <T::ResponseBody as http_body::Body>::Error: Into<StdError> + Send,
     {
-        let selector = |matchers: &Vec<Matcher>| wire::FingerprintSelector { matchers: matchers_to_proto(matchers) };
-        let request = wire::FingerprintsRequest {
-            min_time: request.range.mint,
-            max_time: request.range.maxt,
-            selectors: request.selectors.iter().map(selector).collect(),
-            labels_only: request.labels_only,
-        };
         let mut client = FingerprintsClient::new(channel).max_decoding_message_size(max_message_bytes);
-        let response = client.list(request).await?.into_inner();
+        if requests.len() > 1 {
+            let requests = requests.iter().map(FingerprintsRequest::to_proto).collect();
+            let result = |one: wire::FingerprintsResult| {
+                one.response.map(Self::from_proto).ok_or_else(|| StoreError::new(ErrorKind::Unavailable, one.error))
+            };
+            match client.list_many(wire::ManyFingerprintsRequest { requests }).await {
+                // The endpoint has an earlier version.
+                Err(status) if status.code() == Code::Unimplemented => {}
+                response => return Ok(response?.into_inner().results.into_iter().map(result).collect()),
+            }
+        }
+        let one = |request: &FingerprintsRequest| {
+            let (mut client, request) = (client.clone(), request.to_proto());
+            async move { Ok(Self::from_proto(client.list(request).await?.into_inner())) }
+        };
+        Ok(join_all(requests.iter().map(one)).await)
+    }
+
+    fn from_proto(response: wire::FingerprintsResponse) -> Self {
         let mut this = Self { data_version: response.data_version, ..Self::default() };
         for set in response.sets {
             let labels = set.labels.as_ref().map(labels_from_proto).unwrap_or_default();
@@ -109,7 +136,7 @@ impl Fingerprints {
                 hash: one.hash,
             }));
         }
-        Ok(this)
+        this
     }
 
     fn to_proto(&self) -> wire::FingerprintsResponse {
@@ -155,5 +182,21 @@ impl wire::fingerprints_server::Fingerprints for FingerprintService {
         let selectors = selectors.iter().map(|one| matchers_from_proto(&one.matchers)).collect::<Result<_, _>>()?;
         let request = FingerprintsRequest { range: TimeRange::new(min_time, max_time), selectors, labels_only };
         Ok(Response::new(self.0.fingerprints(request).await?.to_proto()))
+    }
+
+    async fn list_many(
+        &self,
+        request: Request<wire::ManyFingerprintsRequest>,
+    ) -> Result<Response<wire::ManyFingerprintsResponse>, Status> {
+        let requests = request.into_inner().requests;
+        if requests.len() > MAX_REQUESTS {
+            return Err(Status::invalid_argument(format!("a call may have at most {MAX_REQUESTS} requests")));
+        }
+        let results = join_all(requests.into_iter().map(|one| self.list(Request::new(one)))).await;
+        let results = results.into_iter().map(|result| match result {
+            Ok(response) => wire::FingerprintsResult { response: Some(response.into_inner()), error: String::new() },
+            Err(status) => wire::FingerprintsResult { response: None, error: status.message().to_owned() },
+        });
+        Ok(Response::new(wire::ManyFingerprintsResponse { results: results.collect() }))
     }
 }

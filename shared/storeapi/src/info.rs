@@ -110,6 +110,8 @@ pub struct EndpointInfo {
     pub rollups: Option<TimeRange>,
     /// The series that are being deleted from the bucket of a store. Query services hide them.
     pub deletions: Vec<Deletion>,
+    /// A store has found all blocks that receivers uploaded before this time, in Unix ms; 0 if it is unknown.
+    pub listed_until: i64,
 }
 
 /// Data that are missing from answers.
@@ -205,6 +207,7 @@ impl EndpointInfo {
         Self {
             rollups: farview.rollups.first_chunk().map(|&[mint, maxt]| TimeRange::new(mint, maxt)),
             deletions: farview.deletions.iter().filter_map(deletion).collect(),
+            listed_until: farview.listed_until,
             label_sets,
             component: response.component_type,
             store: response.store.map(|store| StoreInfo {
@@ -313,6 +316,7 @@ impl EndpointInfo {
                 metric_names: self.metric_names.clone(),
                 rollups: self.rollups.iter().flat_map(|range| [range.mint, range.maxt]).collect(),
                 deletions: self.deletions.iter().map(deletion).collect(),
+                listed_until: self.listed_until,
                 shards: self.shards.as_ref().map(|shards| info::FarviewShards {
                     group: shards.group.clone(),
                     member: shards.member.clone(),

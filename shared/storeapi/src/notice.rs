@@ -14,6 +14,9 @@ const MAX_SETS: usize = 3;
 /// The units of a resolution, with their lengths in ms.
 const UNITS: [(&str, i64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
 
+/// The words before the time in the message about evicted series.
+const EVICTED: &str = "; they are missing until a store has loaded the block that was uploaded at ";
+
 /// The prefix of infos in protobuf messages. Clients that do not know it show them as warnings.
 const INFO: &str = "info: ";
 
@@ -45,6 +48,8 @@ pub enum Cause {
     Coarser(i64),
     /// Prometheus has restarted and has not scraped yet.
     NotScraped,
+    /// Series have left the memory of a receiver early. Their block was uploaded at this time, in Unix ms.
+    Evicted(i64),
     /// No store of a Thanos query service matches the request. Nothing is missing.
     NothingMatched,
     /// Anything else.
@@ -75,6 +80,8 @@ impl Notice {
             Cause::Missing(missing)
         } else if let Some(resolution) = parse_coarser(text) {
             Cause::Coarser(resolution)
+        } else if let Some(uploaded) = parse_evicted(text) {
+            Cause::Evicted(uploaded)
         } else if text.contains("has not scraped all targets yet") {
             Cause::NotScraped
         } else if text.contains("No StoreAPIs matched for this query") {
@@ -124,6 +131,18 @@ pub fn coarser(range: TimeRange, resolution: i64) -> Notice {
 pub fn not_scraped(labels: &Labels, due: i64) -> String {
     let due = rfc3339(due);
     format!("Prometheus {labels} has restarted and has not scraped all targets yet: samples after {due} are missing")
+}
+
+/// Returns the message about `series` that have left the memory of a receiver. `uploaded` is the time of their block, in Unix ms.
+pub fn evicted(series: &str, uploaded: i64) -> String {
+    format!(
+        "{series} leave the memory of the receivers early, because there were too many{EVICTED}{}",
+        rfc3339(uploaded)
+    )
+}
+
+fn parse_evicted(text: &str) -> Option<i64> {
+    Some(text.rsplit_once(EVICTED)?.1.parse::<jiff::Timestamp>().ok()?.as_millisecond())
 }
 
 /// Removes the addresses that query services have put before a message. Returns the last one, and the rest.
@@ -257,6 +276,7 @@ mod tests {
         let notice = coarser(TimeRange::new(0, 1_000), 300_000);
         assert!(notice.text().ends_with("only data with a resolution of 5m; max_source_resolution=5m includes them"));
         assert_eq!(cause(notice.text()), Cause::Coarser(300_000));
+        assert_eq!(cause(&evicted("some series", 7_000)), Cause::Evicted(7_000));
         assert_eq!(cause(&not_scraped(&west, 0)), Cause::NotScraped);
         assert_eq!(cause(&format!("block 7 cannot be read: {text}")), Cause::Other);
     }

@@ -5,6 +5,7 @@ use crate::request::{QueryRun, Tenant};
 use axum::extract::{ConnectInfo, FromRequest, Request};
 use axum::http::{HeaderMap, header};
 use farview_bootstrap::WholeQuery;
+use farview_facts::ruler::METRICS_HEADER;
 use farview_model::{Budget, ErrorKind, Matcher};
 use farview_promql::{duration, parse};
 use farview_storeapi::PartialResponse;
@@ -198,6 +199,7 @@ impl Params {
         let mut run = QueryRun::new(partial, replica_labels, store_matchers, tenant, timeout, budget);
         if let Some(run) = Arc::get_mut(&mut run) {
             run.is_outermost = true;
+            run.ruler_metrics = self.headers.get(METRICS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         }
         Ok(run)
     }

@@ -159,7 +159,8 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
     });
     let shard = shard.transpose()?.flatten();
     let asker = params.asker(&api.settings);
-    let mut query = Query { text: text.to_owned(), when, max_resolution, lookback_delta, shard, analyze, asker };
+    let mut query =
+        Query { text: text.to_owned(), when, margin_after: 0, max_resolution, lookback_delta, shard, analyze, asker };
     let completeness = params.switch("completeness", false)?;
     let describes_evaluation = analyze || completeness || params.get("stats").is_some();
     let bypass = params.no_store().or(describes_evaluation.then_some("the request asks for details of the evaluation"));
@@ -213,11 +214,13 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
             end.push_str(&format!(",\"analysis\":{analysis}"));
         }
         if completeness {
-            let points = match when {
-                When::Instant(t) => TimeRange::new(t, t),
-                When::Range { start, end, .. } => TimeRange::new(start, end),
+            let (points, margin) = match when {
+                When::Instant(t) => (TimeRange::new(t, t), 0),
+                When::Range { start, end, .. } => {
+                    (TimeRange::new(start, end), api.engine.margin(run, query.max_resolution))
+                }
             };
-            end.push_str(&format!(",\"completeness\":{}", response::completeness(run, points)));
+            end.push_str(&format!(",\"completeness\":{}", response::completeness(run, points, margin)));
         }
     }
     end.push('}');

@@ -135,14 +135,16 @@ pub(crate) fn missing_data(missing: &MissingData) -> Json {
 }
 
 /// Returns the data for `completeness=true`: the numbers of expected, answering, failed and unknown endpoints, and the
-/// points of the answer that missing data may affect.
-pub(crate) fn completeness(run: &QueryRun, points: TimeRange) -> Json {
+/// points of the answer that missing data may affect. `margin` is the time that was read before the first window, in ms.
+pub(crate) fn completeness(run: &QueryRun, points: TimeRange, margin: i64) -> Json {
+    let with_margin = TimeRange::new(points.mint.saturating_sub(margin), points.maxt);
     let endpoint_stats = run.endpoint_stats();
     let missing: Vec<MissingSource> = run.missing_sources();
     let failed = endpoint_stats.values().filter(|stats| stats.error.is_some()).count();
     let unknown = missing.iter().filter(|source| !source.known).count();
     let gaps = run.gaps().into_iter().filter_map(|gap| {
-        let TimeRange { mint, maxt } = Some(gap.affected_points(points)).filter(|range| !range.is_empty())?;
+        let TimeRange { mint, maxt } =
+            Some(gap.affected_points(with_margin).intersect(points)).filter(|range| !range.is_empty())?;
         Some(json!({ "endpoint": gap.endpoint, "minTime": mint, "maxTime": maxt }))
     });
     json!({

@@ -25,6 +25,7 @@ async fn scraped(api: &Api, params: &Params, now: i64) -> Result<Vec<(i64, f64)>
     let query = Query {
         text: format!("min(min_over_time({COMPLETE}[2h]))"),
         when: When::Range { start: now - PERIOD, end: now, step: 2 * HOUR },
+        margin_after: 0,
         max_resolution: HOUR,
         lookback_delta: None,
         shard: None,

@@ -54,12 +54,11 @@ impl Steps {
         vec![Part { name: format!("{}..{end}", self.start), steps: 0..self.count }]
     }
 
-    /// Returns the parts in order. The first and the last `margin` steps may depend on where the query begins and ends, and have parts of
-    /// their own. The query must have more than twice as many.
+    /// Returns the parts in order. The last `margin` steps may depend on where the query ends, and are a part of their own. The query
+    /// must have more steps than that.
     pub(super) fn parts(self, margin: i64) -> Vec<Part> {
         let (first, phase) = (self.start.div_euclid(self.step), self.start.rem_euclid(self.step));
-        let mut parts = vec![Part { name: format!("{margin}/{}..", self.start), steps: 0..margin }];
-        let (mut from, until) = (margin, self.count - margin);
+        let (mut parts, mut from, until) = (Vec::new(), 0, self.count - margin);
         while from < until {
             let number = (first + from).div_euclid(PART);
             let end = ((number + 1) * PART - first).min(until);

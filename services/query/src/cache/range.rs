@@ -141,8 +141,9 @@ impl Cache {
             let expr = engine.engine.parse(&query.text).map_err(|_| "the query is invalid")?;
             Reach::of(&expr, TimeRange::new(steps.start, end), lookback, query.max_resolution)?
         };
-        let range = reach.read_by(steps.times(&steps.of_whole_parts()), Grid::MARGIN);
-        let read = reach.read_by(steps.times(&(0..steps.count)), Grid::MARGIN);
+        let widest = Grid::margin(query.max_resolution);
+        let range = reach.read_by(steps.times(&steps.of_whole_parts()), widest);
+        let read = reach.read_by(steps.times(&(0..steps.count)), widest);
         let is_recent = end > unix_millis(farview_host::now()) - RECENT;
         if is_recent && end - steps.start < SHORT_RANGE {
             let selectors: Vec<_> = reach.selectors.iter().map(|matchers| run.tenant.restrict(matchers)).collect();
@@ -152,11 +153,17 @@ impl Cache {
         }
         let request = FingerprintsRequest { range, selectors: reach.selectors.clone(), labels_only: false };
         let timeline = Arc::new(self.timeline(run, &request).await?);
-        let margin = if timeline.has_several_sources(read, &run.replica_labels) { Grid::MARGIN } else { 0 };
+        let margin = if timeline.has_downsampled(read, query.max_resolution) {
+            widest
+        } else if timeline.has_several_sources(read, &run.replica_labels) {
+            Grid::MARGIN
+        } else {
+            0
+        };
         let is_undivided = reach.depends_on_range
             || steps.count <= 4 * steps.covering(margin)
-            // The extrapolation of a rate depends on whether the series has several resolutions in the whole time range.
-            || timeline.has_downsampled(read, query.max_resolution)
+            // The info about roll-ups is for all steps, so such an answer has no reusable parts. A recent one cannot be kept as a whole either.
+            || !is_recent && margin > Grid::MARGIN && engine.fanout.endpoints.rollups().is_some_and(|times| times.overlaps(read))
             // The other algorithms stay with a replica, so that their choice depends on all earlier samples.
             || margin > 0 && engine.dedup != DedupFunc::Fill && !run.replica_labels.is_empty();
         let parts = if is_undivided { steps.undivided(end) } else { steps.parts(steps.covering(margin)) };
@@ -263,11 +270,11 @@ impl Cache {
         (used, held): (Vec<UsedEntry>, Vec<Reservation>),
         runs: &[Range<i64>],
     ) -> Result<Option<Evaluated>, QueryError> {
-        let (steps, margin) = (plan.steps, plan.steps.covering(plan.margin));
+        let steps = plan.steps;
         let evaluate = |own: &Range<i64>| {
-            let times = steps.times(&((own.start - margin).max(0)..(own.end + margin).min(steps.count)));
+            let (times, margin_after) = (steps.times(own), plan.margin.min((steps.count - own.end) * steps.step));
             let when = When::Range { start: times.mint, end: times.maxt, step: steps.step };
-            Evaluated::of(&self.engine, run, Query { when, ..query.clone() })
+            Evaluated::of(&self.engine, run, Query { when, margin_after, ..query.clone() })
         };
         let fresh = match try_join_all(runs.iter().map(evaluate)).await {
             // The entries may have taken the memory that the runs need.

@@ -40,6 +40,21 @@ pub(super) fn until(all: &[Endpoint], missing: &[Missing], criteria: &EndpointCr
     unserved.filter(|range| range.overlaps(criteria.range)).map(|range| range.maxt).max()
 }
 
+/// Reports whether stores have blocks of a receiver, and all of them have listed the bucket after a time, in Unix ms.
+pub(crate) fn has_listed(all: &[Endpoint], receiver: &Endpoint, time: i64) -> bool {
+    let Some(receiver) = receiver.info.as_deref() else { return false };
+    let Some(common) = receiver.shards.as_ref().and_then(|shards| shards.common_labels.as_ref()) else { return false };
+    let live = all.iter().filter_map(|endpoint| Some(&endpoint.live.as_ref()?.identity));
+    let stores = Vec::from_iter(live.filter(|info| info.role() == Role::Store));
+    let own = stores.iter().filter(|store| store.label_sets.iter().any(|set| may_be_of(set, receiver, common)));
+    // The block may belong to a member that has no other block of the receiver.
+    let with_members = own.flat_map(|own| {
+        let is_member = |other: &EndpointInfo| own.shards.iter().zip(&other.shards).any(|(a, b)| a.group == b.group);
+        stores.iter().filter(move |other| is_member(other)).chain([own])
+    });
+    with_members.map(|store| store.listed_until).min() > Some(time)
+}
+
 /// Reports whether a receiver may have written blocks with these labels. Their tenant may have stopped sending, and the compactor may have removed
 /// replica labels.
 fn may_be_of(block: &Labels, receiver: &EndpointInfo, common: &Labels) -> bool {

@@ -29,6 +29,8 @@ pub(crate) struct FanoutQueryable {
     pub(crate) shard: Option<ShardInfo>,
     /// Maximum resolution of downsampled data, ms. 0 for raw data.
     pub(crate) max_resolution: i64,
+    /// See [`Queryable::margins`].
+    pub(crate) margins: [i64; 2],
     /// Runtime and tracing span for calls to endpoints. The engine calls this type from its own threads.
     pub(crate) runtime: Handle,
     pub(crate) span: Span,
@@ -83,6 +85,10 @@ impl Queryable for FanoutQueryable {
         self.leaves.divide(divisible).map_err(source_error)
     }
 
+    fn margins(&self) -> [i64; 2] {
+        self.margins
+    }
+
     fn rollups(&self) -> Option<TimeRange> {
         let is_allowed = self.max_resolution >= rollup::WINDOW && self.shard.is_none();
         is_allowed.then(|| self.fanout.endpoints.rollups()).flatten()
@@ -104,6 +110,10 @@ impl Queryable for ExplainSource {
 
     fn distribute(&self, aggregation: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
         Ok(self.0.distribution.as_ref().and_then(|all| all.explain(&self.0.fanout, &self.0.run, aggregation)))
+    }
+
+    fn margins(&self) -> [i64; 2] {
+        self.0.margins
     }
 
     fn rollups(&self) -> Option<TimeRange> {

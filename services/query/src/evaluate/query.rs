@@ -10,6 +10,8 @@ pub(crate) struct Query {
     pub(crate) text: String,
     /// The evaluation times, ms: one time, or a range with a step.
     pub(crate) when: When,
+    /// The time that is read after the last step, if the steps are a part of a longer query, ms.
+    pub(crate) margin_after: i64,
     /// Maximum resolution of downsampled data, ms.
     pub(crate) max_resolution: i64,
     /// Overrides the lookback delta, ms.

@@ -190,7 +190,8 @@ impl Leaves {
             if matching.chosen.iter().any(|endpoint| !endpoint.extra_matchers.is_empty()) {
                 return Err("--selector.relabel-config excludes a part of an endpoint");
             }
-            endpoints.extend(matching.chosen.into_iter().map(|endpoint| (endpoint.address.clone(), endpoint)));
+            let needed = matching.chosen.into_iter().filter(|one| !self.run.is_needless_ruler(one, &select.matchers));
+            endpoints.extend(needed.map(|endpoint| (endpoint.address.clone(), endpoint)));
         }
         Ok(endpoints)
     }

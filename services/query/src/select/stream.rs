@@ -3,7 +3,7 @@
 use super::sources::{Part, SourceTagger};
 use super::{Fanout, Message, StreamError, cancelled, size_bytes};
 use crate::call::{Attempt, Kind, Target};
-use crate::endpoints::Endpoint;
+use crate::endpoints::{Endpoint, unserved};
 use crate::request::QueryRun;
 use farview_model::{ErrorKind, Labels, Slots};
 use farview_series::ChunkSeries;
@@ -150,12 +150,19 @@ impl EndpointTask {
             // The request is one of several to the same endpoint. Another one may match.
             Cause::NothingMatched if !self.part.matchers.is_empty() => return Ok(()),
             Cause::NotScraped if self.replica_has_scraped(endpoint) => notice = Notice::Info(notice.text().to_owned()),
+            Cause::Evicted(uploaded) if self.is_in_store(endpoint, uploaded) => return Ok(()),
+            Cause::Evicted(_) => notice = Notice::Warning(notice.text().to_owned()),
             _ => {}
         }
         if matches!(notice, Notice::Warning(_)) {
             self.fanout.add_warning_gaps(&self.run, endpoint, &notice, &self.request);
         }
         self.run.add_notice(&endpoint.address, &notice)
+    }
+
+    /// Reports whether stores serve a block that the receiver `endpoint` has uploaded at a time, in Unix ms.
+    fn is_in_store(&self, endpoint: &Endpoint, uploaded: i64) -> bool {
+        unserved::has_listed(&self.fanout.endpoints.all(), endpoint, uploaded)
     }
 
     /// Reports whether a replica has the samples that the Prometheus of `endpoint` has missed during its restart.

@@ -65,10 +65,17 @@ impl Fanout {
         {
             return None;
         }
-        let kind = Kind::Optional(self.timeline_timeout.min(run.remaining() / 4), "--query.fingerprint-timeout");
-        let mut call = self.calls.to(std::slice::from_ref(endpoint), run, kind);
-        let answer = call.send(|to| Fingerprints::request(to.channel, request, self.calls.max_message_bytes)).await;
         let log = |error: &StoreError| tracing::debug!(endpoint = endpoint.address, %error, "the endpoint has no fingerprints");
-        answer.inspect_err(log).ok().map(|(answer, _)| answer)
+        let limit = self.timeline_timeout.min(run.remaining() / 4);
+        let send = |requests: Vec<_>| async move {
+            let kind = Kind::Optional(limit, "--query.fingerprint-timeout");
+            let mut call = self.calls.to(std::slice::from_ref(endpoint), run, kind);
+            let answers =
+                call.send(|to| Fingerprints::request(to.channel, &requests, self.calls.max_message_bytes)).await;
+            let answers = answers.inspect_err(log).map(|(answers, _)| answers).unwrap_or_default();
+            answers.into_iter().map(|answer| answer.inspect_err(log).ok()).collect()
+        };
+        // The call may be that of a query with more time.
+        tokio::time::timeout(limit + limit / 4, self.timelines.ask(&endpoint.address, request, send)).await.ok()?
     }
 }

@@ -44,7 +44,7 @@ impl LeafStore for Grpc {
     fn divide(&self, request: &LeafRequest, divisible: &Divisible, budget: &Arc<Budget>) -> Division {
         let mut settings = request.settings.clone();
         // Margins and the limits of this service apply to series that pass through it.
-        let may_divide = request.fragment.grid.margins == [0; 2] && self.limits == AnswerLimits::default();
+        let may_divide = !request.fragment.is_part() && self.limits == AnswerLimits::default();
         let Some(tenant) = self.tenancy.tenant(&settings.tenant).ok().filter(|_| may_divide) else {
             return Division::default();
         };
