@@ -3,6 +3,7 @@
 use crate::input::{BlockReader, Piece};
 use crate::join::Joiner;
 use crate::output::BlockWriter;
+use crate::twins::Twins;
 use crate::{CompactionError, Input, Options, Overlap, Progress, Written, job};
 use farview_block::{BlockId, BlockMeta, Stats};
 use farview_model::{Samples, TimeRange};
@@ -46,15 +47,18 @@ fn series(
     resolution: i64,
 ) -> Result<(), CompactionError> {
     let joiner = Joiner::new(inputs, Overlap::Merge);
-    let (mut pieces, mut samples) = (Vec::new(), Samples::default());
+    let (mut pieces, mut samples, mut twins) = (Vec::new(), Samples::default(), Twins::default());
     for input in inputs {
         while !input.is_done {
             pieces.clear();
             input.read_chunks(0, &mut pieces)?;
             joiner.join(&mut pieces)?;
-            let coarse = coarser(&pieces, from, resolution, &mut samples);
-            pieces = coarse.map_err(|error| joiner.culprit(&pieces, &error.to_string()))?;
-            output.add(&input.labels, &pieces)?;
+            let coarse = twins.result(&pieces, || {
+                let coarse = coarser(&pieces, from, resolution, &mut samples)?;
+                let size = coarse.iter().map(|piece| size_of::<Piece>() + piece.chunk.stored().len()).sum();
+                Ok::<_, ChunkError>((coarse, size))
+            });
+            output.add(&input.labels, coarse.map_err(|error| joiner.culprit(&pieces, &error.to_string()))?)?;
             input.advance()?;
         }
     }

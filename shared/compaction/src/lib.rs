@@ -15,11 +15,13 @@ mod join;
 mod merge;
 mod options;
 mod output;
+mod queue;
 mod remove;
 mod roll_up;
 mod spool;
 mod steps;
 mod symbols;
+mod twins;
 mod window;
 
 pub use downsample::downsample;

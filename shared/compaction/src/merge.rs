@@ -3,8 +3,10 @@
 use crate::input::BlockReader;
 use crate::join::Joiner;
 use crate::output::BlockWriter;
+use crate::queue::Queue;
 use crate::{CompactionError, Input, Options, Overlap, Progress, Written, job};
 use farview_block::BlockId;
+use farview_model::TimeRange;
 use farview_objstore::Bucket;
 use std::sync::Arc;
 
@@ -36,15 +38,8 @@ pub async fn merge(
 fn series(inputs: &mut [BlockReader], output: &mut BlockWriter, overlap: Overlap) -> Result<(), CompactionError> {
     let joiner = Joiner::new(inputs, overlap);
     let (mut labels, mut pieces) = (Vec::new(), Vec::new());
-    while let Some(least) = inputs.iter().filter(|input| !input.is_done).map(|input| &input.labels).min() {
-        labels.clone_from(least);
-        pieces.clear();
-        for (number, input) in inputs.iter_mut().enumerate() {
-            if !input.is_done && input.labels == labels {
-                input.read_chunks(number, &mut pieces)?;
-                input.advance()?;
-            }
-        }
+    let mut queue = Queue::new(inputs);
+    while queue.next(TimeRange::ALL, &mut labels, &mut pieces)? {
         joiner.join(&mut pieces)?;
         output.add(&labels, &pieces)?;
     }

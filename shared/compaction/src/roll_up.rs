@@ -6,9 +6,9 @@
 mod runs;
 mod totals;
 
-use crate::input::BlockReader;
 use crate::job::{self, Reading};
 use crate::join::Joiner;
+use crate::queue::Queue;
 use crate::spool::Spool;
 use crate::{CompactionError, Input, Options, Overlap, Progress, Written, symbols};
 use farview_block::BlockId;
@@ -74,19 +74,8 @@ fn add_up(
     let (mut labels, mut pieces, mut key) = (Key::new(), Vec::new(), Key::new());
     let (mut groups, mut size) = (HashMap::<Key, Totals>::new(), 0);
     let (mut metric, mut pad) = (Metric::default(), Scratchpad::default());
-    let least = |inputs: &[BlockReader], labels: &mut Key| {
-        let least = inputs.iter().filter(|input| !input.is_done).map(|input| &input.labels).min();
-        least.map(|least| labels.clone_from(least)).is_some()
-    };
-    while least(inputs, &mut labels) {
-        pieces.clear();
-        for (number, input) in
-            inputs.iter_mut().enumerate().filter(|(_, input)| !input.is_done && input.labels == labels)
-        {
-            input.limit_to(with_margin(range));
-            input.read_chunks(number, &mut pieces)?;
-            input.advance()?;
-        }
+    let mut queue = Queue::new(inputs);
+    while queue.next(with_margin(range), &mut labels, &mut pieces)? {
         // A query reads roll-ups only by the name of a metric.
         let Some((_, symbol)) = labels.iter().find(|label| Some(label.0) == name && !pieces.is_empty()) else {
             continue;
@@ -104,7 +93,7 @@ fn add_up(
         }
         let Some(totals) = groups.get_mut(&key) else { continue };
         let before = totals.size();
-        let added = joiner.open(&pieces).and_then(|chunks| totals.add(&metric.name, &chunks, &mut pad));
+        let added = totals.add(&metric.name, &pieces, &joiner, &mut pad);
         added.map_err(|error| joiner.culprit(&pieces, &error.to_string()))?;
         size += totals.size() - before;
         if size > memory {

@@ -100,6 +100,7 @@ impl Numbers {
     }
 
     /// Returns the number at a position, or `None` if the list is shorter.
+    #[inline(always)]
     pub(crate) fn get(&mut self, position: u32) -> io::Result<Option<u32>> {
         let at = position as usize;
         match self {

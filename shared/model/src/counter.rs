@@ -29,26 +29,32 @@ pub trait CounterValue: Clone {
 }
 
 impl CounterValue for f64 {
+    #[inline]
     fn is_missing(&self) -> bool {
         self.is_nan()
     }
 
+    #[inline]
     fn count(&self) -> f64 {
         *self
     }
 
+    #[inline]
     fn is_reset(&self, previous: &Self) -> bool {
         self < previous
     }
 
+    #[inline]
     fn plus(&self, other: &Self) -> Self {
         self + other
     }
 
+    #[inline]
     fn minus(&self, other: &Self) -> Self {
         self - other
     }
 
+    #[inline]
     fn times(&self, factor: f64) -> Self {
         self * factor
     }

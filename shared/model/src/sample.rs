@@ -8,6 +8,7 @@ use std::sync::Arc;
 pub const STALE_NAN_BITS: u64 = 0x7FF0_0000_0000_0002;
 
 /// Returns whether `value` is the stale marker. It has one specific bit pattern and does not include other NaNs.
+#[inline]
 pub fn is_stale_nan(value: f64) -> bool {
     value.to_bits() == STALE_NAN_BITS
 }

@@ -42,31 +42,37 @@ impl TimeRange {
     pub const EMPTY: Self = Self { mint: i64::MAX, maxt: i64::MIN };
 
     /// Creates the range `[mint, maxt]`.
+    #[inline]
     pub const fn new(mint: i64, maxt: i64) -> Self {
         Self { mint, maxt }
     }
 
     /// Returns whether the range contains `t`.
+    #[inline]
     pub const fn contains(self, t: i64) -> bool {
         self.mint <= t && t <= self.maxt
     }
 
     /// Returns whether the ranges have a millisecond in common.
+    #[inline]
     pub const fn overlaps(self, other: Self) -> bool {
         self.mint <= other.maxt && other.mint <= self.maxt && !self.is_empty() && !other.is_empty()
     }
 
     /// Returns whether the range is empty.
+    #[inline]
     pub const fn is_empty(self) -> bool {
         self.mint > self.maxt
     }
 
     /// Returns the smallest range that contains both ranges, including the time between them.
+    #[inline]
     pub fn union(self, other: Self) -> Self {
         Self { mint: self.mint.min(other.mint), maxt: self.maxt.max(other.maxt) }
     }
 
     /// Returns the intersection of the ranges, which may be empty.
+    #[inline]
     pub fn intersect(self, other: Self) -> Self {
         Self { mint: self.mint.max(other.mint), maxt: self.maxt.min(other.maxt) }
     }

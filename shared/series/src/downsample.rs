@@ -95,6 +95,9 @@ fn batches(times: &[i64], resolution: i64) -> impl Iterator<Item = std::ops::Ran
 }
 
 fn floats(times: &[i64], values: &[f64], resolution: i64, out: &mut Vec<AggrChunk>) {
+    // Usually only the last sample is a stale marker.
+    let count = values.iter().rposition(|value| !is_stale_nan(*value)).map_or(0, |last| last + 1);
+    let (times, values) = (&times[..count], &values[..count]);
     if !are_finite(values) && values.iter().copied().any(is_stale_nan) {
         let good = times.iter().zip(values).filter(|(_, value)| !is_stale_nan(**value));
         let (times, values): (Vec<i64>, Vec<f64>) = good.map(|(t, value)| (*t, *value)).unzip();

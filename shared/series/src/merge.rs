@@ -174,6 +174,9 @@ pub(crate) fn join_chunks(into: &mut Vec<AggrChunk>, more: &mut Vec<AggrChunk>) 
 
 /// Removes duplicate chunks. The chunks are sorted, so duplicates are next to other chunks with the same time range.
 fn drop_equal_chunks(chunks: &mut Vec<AggrChunk>) {
+    if chunks.is_sorted_by(|a, b| (a.mint, a.maxt) < (b.mint, b.maxt)) {
+        return;
+    }
     let mut kept: Vec<AggrChunk> = Vec::with_capacity(chunks.len());
     for chunk in chunks.drain(..) {
         let mut same_range = kept.iter_mut().rev().take_while(|k| (k.mint, k.maxt) == (chunk.mint, chunk.maxt));

@@ -134,6 +134,7 @@ impl Order {
 }
 
 /// Reads the number of samples at the start of a chunk. Rejects a number that the data cannot contain.
+#[inline]
 pub(crate) fn sample_count(encoding: Encoding, data: &[u8]) -> Result<usize, ChunkError> {
     let Some(head) = data.get(..2) else { return Err(ChunkError::Truncated { offset: 0, len: data.len() }) };
     let count = usize::from(u16::from_be_bytes([head[0], head[1]]));

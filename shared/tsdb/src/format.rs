@@ -281,6 +281,7 @@ pub(crate) fn framed(section: Section, bytes: &[u8]) -> Result<&[u8], FormatErro
     Ok(content)
 }
 
+#[inline]
 pub(crate) fn put_uvarint(out: &mut Vec<u8>, mut value: u64) {
     while value >= 0x80 {
         out.push(value as u8 | 0x80);

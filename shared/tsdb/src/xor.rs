@@ -367,11 +367,12 @@ impl XorAppender {
     }
 }
 
+#[inline(always)]
 pub(crate) fn put_delta_of_delta(bits: &mut BitWriter, dod: i64) {
-    if dod == 0 {
-        bits.bits(0, 1);
-        return;
-    }
+    if dod == 0 { bits.bits(0, 1) } else { put_changed_delta(bits, dod) }
+}
+
+fn put_changed_delta(bits: &mut BitWriter, dod: i64) {
     for (prefix, prefix_len, width) in [(0b10, 2, 14), (0b110, 3, 17), (0b1110, 4, 20)] {
         if -((1i64 << (width - 1)) - 1) <= dod && dod <= 1 << (width - 1) {
             bits.bits(prefix << width | dod as u64 & ((1 << width) - 1), prefix_len + width);

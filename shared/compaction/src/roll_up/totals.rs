@@ -1,5 +1,8 @@
 //! The totals of one group.
 
+use crate::input::Piece;
+use crate::join::Joiner;
+use crate::twins::Twins;
 use farview_block::rollups::with_margin;
 use farview_model::counter::CounterValue;
 use farview_model::rollup::windows::{Growth, Points};
@@ -57,10 +60,17 @@ impl<V> Track<V> {
 }
 
 /// Buffers that are used for one series after the other.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(super) struct Scratchpad {
     samples: Samples,
-    growths: Vec<Growth<f64>>,
+    growths: Twins<Growths>,
+}
+
+/// The growth of one series.
+#[derive(Default)]
+struct Growths {
+    floats: Vec<Growth<f64>>,
+    histograms: Vec<Growth<Histogram>>,
 }
 
 /// The columns of a group.
@@ -92,6 +102,7 @@ impl Totals {
         floats.chain(self.histograms.values().map(|track| track.values.len() * HISTOGRAM_BYTES)).sum()
     }
 
+    #[inline]
     fn add_float(&mut self, column: Column, end: i64, value: f64) {
         if self.range.contains(end) {
             self.floats[column as usize].add(end, value, |a, b| combine(column, *a, *b));
@@ -104,27 +115,41 @@ impl Totals {
         }
     }
 
-    /// Adds a series of `metric`. Its chunks are sorted by time.
-    pub(super) fn add(&mut self, metric: &str, chunks: &[AggrChunk], pad: &mut Scratchpad) -> Result<(), ChunkError> {
+    /// Adds a series of `metric`.
+    pub(super) fn add(
+        &mut self,
+        metric: &str,
+        pieces: &[Piece],
+        joiner: &Joiner,
+        pad: &mut Scratchpad,
+    ) -> Result<(), ChunkError> {
         let Scratchpad { samples, growths } = pad;
         let range = with_margin(self.range);
-        let read = |func: &str, samples: &mut Samples| {
+        let read = |func: &str, chunks: &[AggrChunk], samples: &mut Samples| {
             samples.clear();
             SeriesReader::new(func, DedupFunc::Fill).read(chunks, range, samples)
         };
-        read("rate", samples)?;
-        Points::floats(samples).growths(range.maxt, growths);
-        growths.drain(..).for_each(|growth| self.add_float(Column::Growth, window_of(growth.to), growth.amount));
-        let mut growths = Vec::new();
-        Points::histograms(samples).growths(range.maxt, &mut growths);
-        growths.into_iter().for_each(|growth| self.add_histogram(Column::Growth, window_of(growth.to), growth.amount));
+        let mut opened = None;
+        let Growths { floats, histograms } = growths.result(pieces, || {
+            read("rate", opened.insert(joiner.open(pieces)?), samples)?;
+            let mut all = Growths::default();
+            Points::floats(samples).growths(range.maxt, &mut all.floats);
+            Points::histograms(samples).growths(range.maxt, &mut all.histograms);
+            let size = all.floats.capacity() * size_of::<Growth<f64>>() + all.histograms.len() * HISTOGRAM_BYTES;
+            Ok::<_, ChunkError>((all, size))
+        })?;
+        floats.iter().for_each(|one| self.add_float(Column::Growth, window_of(one.to), one.amount));
+        histograms
+            .iter()
+            .for_each(|one| self.add_histogram(Column::Growth, window_of(one.to), Arc::clone(&one.amount)));
         if !Column::Sum.exists_for(metric) {
             return Ok(());
         }
+        let (is_read, chunks) = (opened.is_some(), opened.map_or_else(|| joiner.open(pieces), Ok)?);
         // Counters are adjusted where the replica changes, and downsampled data have an aggregate for each function.
         let is_raw = !chunks.iter().any(AggrChunk::is_downsampled);
-        if !is_raw || chunks.iter().any(|chunk| chunk.source != chunks[0].source) {
-            read("", samples)?;
+        if !is_read || !is_raw || chunks.iter().any(|chunk| chunk.source != chunks[0].source) {
+            read("", &chunks, samples)?;
         }
         let float = |end, value: &f64| {
             self.add_float(Column::Sum, end, *value);
@@ -141,7 +166,7 @@ impl Totals {
             return Ok(());
         }
         for (column, func) in [(Column::Min, "min_over_time"), (Column::Max, "max_over_time")] {
-            read(func, samples)?;
+            read(func, &chunks, samples)?;
             Points::floats(samples).within(|end, value| self.add_float(column, end, *value));
         }
         Ok(())

@@ -99,6 +99,10 @@ impl<V: CounterValue> Points<'_, V> {
     /// Returns the growth from sample `first` to sample `last`, with resets.
     fn change(&self, first: usize, last: usize) -> V {
         let values = self.values;
+        // A loop without a branch can be vectorized.
+        if !values[first..=last].array_windows().fold(false, |any, [before, value]| any | value.is_reset(before)) {
+            return values[last].minus(&values[first]);
+        }
         let mut resets = (first + 1..=last).filter(|at| values[*at].is_reset(&values[at - 1])).chain([last + 1]);
         let before = values[resets.next().unwrap_or(last + 1) - 1].minus(&values[first]);
         resets.fold(before, |sum, next| values[next - 1].plus(&sum))
