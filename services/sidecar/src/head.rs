@@ -81,7 +81,7 @@ impl Loaded {
 fn trimmed(mut all: Vec<ChunkSeries>, range: TimeRange) -> anyhow::Result<Vec<ChunkSeries>> {
     let mut samples = Samples::default();
     for series in &mut all {
-        series.chunks = crate::disk::trim(series.chunks.drain(..), range, &mut samples)?;
+        crate::disk::trim(&mut series.chunks, range, &mut samples)?;
     }
     all.retain(|series| !series.chunks.is_empty());
     Ok(all)

@@ -5,9 +5,9 @@ use bytes::Bytes;
 use farview_mapped::Mapped;
 use farview_model::{ExternalLabels, Labels, Matcher, TimeRange};
 use farview_series::AggrChunk;
+use farview_series::numbered::{Batch, IndexLabels};
 use farview_tsdb::index::{
-    ChunkMeta, INDEX_HEAD_LEN, IndexVersion, LabelReader, PostingsOffsets, SeriesEntry, SeriesRef, Symbols, TOC_LEN,
-    Toc, series,
+    ChunkMeta, INDEX_HEAD_LEN, IndexVersion, PostingsOffsets, SeriesEntry, SeriesRef, Symbols, TOC_LEN, Toc, series,
 };
 use farview_tsdb::segment::{self, SEGMENT_HEAD_LEN, SegmentChunk};
 use farview_tsdb::{ChunkError, Tombstones};
@@ -17,6 +17,7 @@ use std::io;
 use std::ops::Range;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 /// Number of bytes that are first read for a series in the index. Longer series need a second read.
 const SERIES_GUESS: u64 = 4 << 10;
@@ -24,6 +25,8 @@ const SERIES_GUESS: u64 = 4 << 10;
 const READ_AT_ONCE: u64 = 1 << 20;
 /// Assumed size of the last chunk of a read, in bytes. Longer chunks need a second read.
 const CHUNK_GUESS: u64 = 4 << 10;
+/// Number of series after which a rewrite frees the texts of their labels.
+const SERIES_PER_READER: usize = 1_024;
 
 /// A file for positioned reads.
 #[derive(Debug)]
@@ -229,7 +232,7 @@ impl LocalBlock {
     ) -> Result<Vec<LocalSeries>, LocalBlockError> {
         let mut out = Vec::with_capacity(found.len().min(max_series));
         let (mut entry, mut ahead) = (SeriesEntry::default(), ReadAhead::default());
-        let mut reader = LabelReader::new(&self.symbols);
+        let mut reader = IndexLabels::new(&self.symbols, self.external_labels.labels(), 0);
         for &reference in found {
             self.read_series(reference, range, &mut entry, &mut ahead)?;
             if entry.chunks.is_empty() {
@@ -238,11 +241,31 @@ impl LocalBlock {
             if out.len() == max_series {
                 return Err(LocalBlockError::TooManySeries { limit: max_series });
             }
-            let (labels, _) = reader.labels(&entry).map_err(LocalBlockError::format(&self.index.path))?;
-            let labels = self.external_labels.merge(&labels);
-            out.push(LocalSeries { labels, reference, chunks: entry.chunks.clone() });
+            reader.read(&entry).map_err(LocalBlockError::format(&self.index.path))?;
+            out.push(LocalSeries { labels: reader.labels(), reference, chunks: entry.chunks.clone() });
         }
         Ok(out)
+    }
+
+    /// Like [`LocalBlock::series_at`], with the labels as numbers and with the chunks.
+    ///
+    /// # Errors
+    /// [`LocalBlockError`] if a file cannot be read or is corrupt.
+    pub fn batch(&self, found: &[SeriesRef], range: TimeRange) -> Result<Batch, LocalBlockError> {
+        let (mut entry, mut index, mut segments) = (SeriesEntry::default(), ReadAhead::default(), ReadAhead::default());
+        let mut reader = IndexLabels::new(&self.symbols, self.external_labels.labels(), found.len());
+        let (mut counts, mut chunks) = (Vec::with_capacity(found.len()), Vec::new());
+        for &reference in found {
+            let before = chunks.len();
+            self.read_series(reference, range, &mut entry, &mut index)?;
+            self.read_chunks(reference, &entry.chunks, &mut segments, None, &mut chunks)?;
+            if chunks.len() > before {
+                reader.read(&entry).map_err(LocalBlockError::format(&self.index.path))?;
+                reader.keep();
+                counts.push(chunks.len() - before);
+            }
+        }
+        Ok(Batch { sets: Arc::new(reader.finish()), first: 0, counts, chunks })
     }
 
     /// Writes index and segments of the same series to the folder `into`. `change` converts each chunk into any number of chunks. Deleted
@@ -257,11 +280,15 @@ impl LocalBlock {
     ) -> Result<BlockSummary, LocalBlockError> {
         let mut writer = LocalBlockWriter::create(into, self.symbols.iter())?;
         let (mut entry, mut index, mut segments) = (SeriesEntry::default(), ReadAhead::default(), ReadAhead::default());
-        let mut reader = LabelReader::new(&self.symbols);
-        for reference in postings::matching(&self.postings, &[], |range| self.posting_list(range))? {
+        let new_reader = || IndexLabels::new(&self.symbols, &Labels::empty(), 0);
+        let mut reader = new_reader();
+        for (reference, count) in self.matching(&[])?.into_iter().zip(1..) {
+            if count % SERIES_PER_READER == 0 {
+                reader = new_reader();
+            }
             self.read_series(reference, TimeRange::ALL, &mut entry, &mut index)?;
-            let (labels, _) = reader.labels(&entry).map_err(LocalBlockError::format(&self.index.path))?;
-            let series = LocalSeries { labels, reference, chunks: std::mem::take(&mut entry.chunks) };
+            reader.read(&entry).map_err(LocalBlockError::format(&self.index.path))?;
+            let series = LocalSeries { labels: reader.labels(), reference, chunks: std::mem::take(&mut entry.chunks) };
             let mut chunks = Vec::with_capacity(series.chunks.len());
             self.chunks_ahead(&series, &mut segments, None, &mut chunks)?;
             let mut changed = Vec::with_capacity(chunks.len());
@@ -313,11 +340,21 @@ impl LocalBlock {
         &self,
         series: &LocalSeries,
         ahead: &mut ReadAhead,
+        unknown: Option<&mut BTreeSet<u8>>,
+        out: &mut Vec<AggrChunk>,
+    ) -> Result<(), LocalBlockError> {
+        self.read_chunks(series.reference, &series.chunks, ahead, unknown, out)
+    }
+
+    fn read_chunks(
+        &self,
+        series: SeriesRef,
+        mut rest: &[ChunkMeta],
+        ahead: &mut ReadAhead,
         mut unknown: Option<&mut BTreeSet<u8>>,
         out: &mut Vec<AggrChunk>,
     ) -> Result<(), LocalBlockError> {
-        let deleted = self.tombstones.of(series.reference);
-        let mut rest = &series.chunks[..];
+        let deleted = self.tombstones.of(series);
         while let Some(first) = rest.first() {
             // Chunks that start shortly after this one, in the same segment, are part of the same read.
             let start = first.reference.0;

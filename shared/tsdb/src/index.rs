@@ -22,7 +22,7 @@ pub use matching::{failing, passing};
 pub use postings::Postings;
 pub use postings_offsets::{PostingsEntry, PostingsOffsets};
 pub use series::{ChunkMeta, ChunkRef, SeriesEntry, SeriesRef};
-pub use symbols::{LabelReader, Symbols};
+pub use symbols::Symbols;
 pub use toc::{TOC_LEN, Toc};
 pub use writer::{IndexSummary, IndexWriteError, IndexWriter, Scratch, SymbolTable};
 

@@ -1,16 +1,17 @@
 //! Reads the series of several blocks as remote read returns them: sorted, without overlaps, and cut to the time range.
 
 use anyhow::{Context, bail};
-use farview_localblock::{LocalBlock, ReadAhead};
+use farview_localblock::LocalBlock;
 use farview_model::{Budget, Matcher, Reservation, Samples, TimeRange};
 use farview_prometheus::Reader;
-use farview_series::{AggrChunk, ChunkData, ChunkSeries, Merge, merge_overlaps};
+use farview_series::numbered::{Batch, NumberedMerge};
+use farview_series::{AggrChunk, ChunkData, ChunkSeries, merge_overlaps};
 use farview_tsdb::index::SeriesRef;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
 
 /// Number of series that are read from a block at once.
-const SERIES_AHEAD: usize = 32;
+const SERIES_AHEAD: usize = 128;
 /// Maximum numbers of series and chunks in a batch. The last series may exceed the latter.
 const BATCH_SERIES: usize = 256;
 const BATCH_CHUNKS: usize = 16 << 10;
@@ -51,7 +52,7 @@ type Advanced = anyhow::Result<(Cursor, Vec<ChunkSeries>)>;
 
 struct Cursor {
     inputs: Vec<Input>,
-    merge: Merge,
+    merge: NumberedMerge,
     range: TimeRange,
     _held: Reservation,
 }
@@ -77,55 +78,41 @@ impl Cursor {
             held.grow((references.capacity() * size_of::<SeriesRef>()) as u64)?;
             inputs.push(Input { block, references, done: 0 });
         }
-        Ok(Self { merge: Merge::new(inputs.len()), inputs, range, _held: held })
+        Ok(Self { merge: NumberedMerge::new(inputs.len(), None), inputs, range, _held: held })
     }
 
     /// Reads a batch.
     fn advance(mut self) -> Advanced {
         let (mut batch, mut chunks, mut samples) = (Vec::new(), 0, Samples::default());
         while !self.merge.is_done() && batch.len() < BATCH_SERIES && chunks < BATCH_CHUNKS {
-            if let Some(&input) = self.merge.needs().first() {
-                match self.inputs[input].next(self.range, &mut samples)? {
-                    Some(series) => self.merge.feed(input, series)?,
-                    None => self.merge.finish(input),
-                }
+            if let Some(input) = self.merge.needs() {
+                self.merge.feed(self.inputs[input].next(self.range)?);
             } else if let Some(mut series) = self.merge.pop() {
+                trim(&mut series.chunks, self.range, &mut samples).with_context(|| series.labels.to_string())?;
                 if !series.chunks.is_sorted_by(|a, b| a.maxt < b.mint) {
                     series.chunks = merge_overlaps(&series.chunks).with_context(|| series.labels.to_string())?;
                 }
                 chunks += series.chunks.len();
-                batch.push(series);
+                batch.extend(Some(series).filter(|series| !series.chunks.is_empty()));
             }
+            self.merge.take_error().map_or(Ok(()), Err)?;
         }
         Ok((self, batch))
     }
 }
 
 impl Input {
-    fn next(&mut self, range: TimeRange, samples: &mut Samples) -> anyhow::Result<Option<Vec<ChunkSeries>>> {
+    fn next(&mut self, range: TimeRange) -> anyhow::Result<Option<Batch>> {
         let Some(references) = self.references[self.done..].chunks(SERIES_AHEAD).next() else { return Ok(None) };
         self.done += references.len();
-        let (mut all, mut stored, mut ahead) = (Vec::with_capacity(references.len()), Vec::new(), ReadAhead::default());
-        for series in self.block.series_at(references, range, usize::MAX)? {
-            self.block.chunks_ahead(&series, &mut ahead, None, &mut stored)?;
-            let chunks =
-                trim(stored.drain(..), range, samples).with_context(|| self.block.folder().display().to_string())?;
-            if !chunks.is_empty() {
-                all.push(ChunkSeries { labels: series.labels, chunks });
-            }
-        }
-        Ok(Some(all))
+        Ok(Some(self.block.batch(references, range)?))
     }
 }
 
 /// Removes the samples outside of a time range, which would change how the gaps of a replica are filled. `samples` is a buffer.
-pub(crate) fn trim(
-    chunks: impl ExactSizeIterator<Item = AggrChunk>,
-    range: TimeRange,
-    samples: &mut Samples,
-) -> anyhow::Result<Vec<AggrChunk>> {
+pub(crate) fn trim(chunks: &mut Vec<AggrChunk>, range: TimeRange, samples: &mut Samples) -> anyhow::Result<()> {
     let mut trimmed = Vec::with_capacity(chunks.len());
-    for chunk in chunks {
+    for chunk in chunks.drain(..) {
         let ChunkData::Raw(raw) = &chunk.data else { bail!("a chunk is downsampled") };
         if range.intersect(chunk.range()) == chunk.range() {
             trimmed.push(chunk);
@@ -135,5 +122,7 @@ pub(crate) fn trim(
         raw.decode(range, samples)?;
         trimmed.extend(AggrChunk::encode(raw.encoding, samples)?);
     }
-    Ok(trimmed)
+    trimmed.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+    *chunks = trimmed;
+    Ok(())
 }

@@ -1,10 +1,8 @@
 //! The symbols of an index: every label name and value once, sorted.
 
-use super::{INDEX_HEAD_LEN, IndexVersion, SeriesEntry};
+use super::{INDEX_HEAD_LEN, IndexVersion};
 use crate::format::{Cursor, FormatError, Section, framed};
 use bytes::Bytes;
-use farview_model::Labels;
-use farview_model::labels::LabelsTemplate;
 
 /// The position of every 32nd symbol is held in memory.
 const SAMPLE_INTERVAL: usize = 32;
@@ -104,80 +102,5 @@ impl Symbols {
     pub fn iter(&self) -> impl Iterator<Item = &str> {
         let mut cursor = Cursor::new(Section::Symbols, &self.section, FIRST_SYMBOL);
         (0..self.count).map_while(move |_| cursor.text().ok())
-    }
-}
-
-/// Number of symbols that a [`LabelReader`] caches.
-const CACHED_SYMBOLS: usize = 512;
-
-/// Resolves the labels of series. Consecutive series in an index have most of their symbols in common, so only the others become texts.
-#[derive(Debug)]
-pub struct LabelReader<'a> {
-    symbols: &'a Symbols,
-    /// The last symbols with their references, by reference modulo the number of cached symbols.
-    last: Vec<Option<(u32, &'a str)>>,
-    pairs: Vec<(&'a str, &'a str)>,
-    changes: Vec<(usize, &'a str)>,
-    template: LabelsTemplate,
-    /// The symbols of the labels in `template`. Empty if it cannot be used.
-    previous: Vec<(u32, u32)>,
-}
-
-impl<'a> LabelReader<'a> {
-    /// Creates a reader for the series of the index with these symbols.
-    pub fn new(symbols: &'a Symbols) -> Self {
-        let (pairs, changes, template, previous) = Default::default();
-        Self { symbols, last: vec![None; CACHED_SYMBOLS], pairs, changes, template, previous }
-    }
-
-    /// Returns the labels of a series, and whether they are sorted and unique in the index. Prometheus up to 2.8 wrote labels in the
-    /// order in which it received them. Such a series may be at the wrong position in the index. If a label occurs twice, the first value
-    /// is used.
-    ///
-    /// # Errors
-    /// [`FormatError`] if there is no such symbol.
-    pub fn labels(&mut self, series: &SeriesEntry) -> Result<(Labels, bool), FormatError> {
-        if self.has_only_new_values(series)? {
-            self.template.replace(self.changes.iter().copied());
-            self.previous.copy_from_slice(&series.labels);
-            return Ok((self.template.labels(), true));
-        }
-        self.pairs.clear();
-        self.previous.clear();
-        for (name, value) in &series.labels {
-            let pair = (self.text(*name)?, self.text(*value)?);
-            self.pairs.push(pair);
-        }
-        if self.template.reset(self.pairs.iter().copied()) {
-            self.previous.extend(&series.labels);
-            return Ok((self.template.labels(), true));
-        }
-        Ok((Labels::from_pairs(self.pairs.iter().rev().copied()), self.pairs.is_sorted_by(|a, b| a.0 < b.0)))
-    }
-
-    /// Returns whether a series has the same names as the previous one, and then puts its other values into `changes`.
-    fn has_only_new_values(&mut self, series: &SeriesEntry) -> Result<bool, FormatError> {
-        self.changes.clear();
-        if self.previous.is_empty() || self.previous.len() != series.labels.len() {
-            return Ok(false);
-        }
-        for (at, (name, value)) in series.labels.iter().enumerate() {
-            if (*name, *value) != self.previous[at] {
-                let text = self.text(*value)?;
-                if *name != self.previous[at].0 || text.is_empty() {
-                    return Ok(false);
-                }
-                self.changes.push((at, text));
-            }
-        }
-        Ok(true)
-    }
-
-    fn text(&mut self, reference: u32) -> Result<&'a str, FormatError> {
-        let last = &mut self.last[reference as usize % CACHED_SYMBOLS];
-        match last {
-            Some((known, text)) if *known == reference => Ok(text),
-            _ => Ok(last.insert((reference, self.symbols.get(reference)?)).1),
-        }
     }
 }
