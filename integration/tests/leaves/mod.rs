@@ -13,7 +13,9 @@ use farview_integration::differential::Question;
 use farview_integration::panels::PANELS;
 use farview_model::{Labels, Series, TimeRange};
 use farview_testkit::poll;
-use farview_workload::REQUESTS;
+use farview_workload::{DAY, REQUESTS};
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
 use stage::{MINUTE, START, Stage, ask, graph};
 use std::collections::BTreeSet;
 
@@ -260,6 +262,29 @@ async fn a_large_aggregation_is_spread_over_the_stores_and_survives_one_of_them(
 }
 
 #[tokio::test]
+async fn a_store_helps_with_a_large_aggregation_over_a_slot_that_it_does_not_own() {
+    let (stage, start) = (Stage::new(), START / (14 * DAY) * (14 * DAY) + DAY);
+    let text = format!("sum by (source_workload) (rate({REQUESTS}[10m]))");
+    let days = Question { start, end: start + 6 * DAY, step: 10 * MINUTE, text };
+    let blocks = stage.history(TimeRange::new(days.start, days.end));
+    let mut stores = Vec::from(stage.dividing_stores(&stage.bucket(&Vec::from_iter(&blocks))).await);
+    let twins = stage.twins(&Vec::from_iter(&stores), &["--query.small-query-chunks=1", "--query.cache-size=0"]).await;
+    twins.same(&days, &[]).await;
+    // The two owners have the first parts.
+    let parts = twins.explained(&days).await;
+    let helper = stores.iter().position(|store| parts[2]["leaves"][0] == store.grpc.to_string());
+    let helper = stores.remove(helper.unwrap());
+    farview_testkit::until("the helper has read series", async || {
+        assert!(twins.same(&days, &[]).await.is_complete());
+        helper.metric("thanos_bucket_store_series_result_series_sum", "").await.unwrap() > 0.0
+    })
+    .await;
+    drop(helper);
+    twins.same(&days, &[]).await;
+    assert_eq!(twins.counts().await.1, 0);
+}
+
+#[tokio::test]
 async fn series_that_differ_only_in_unread_labels_stay_apart() {
     let stage = Stage::new();
     // A label set is a prefix of others, which the external label `zone` puts before it.
@@ -292,6 +317,19 @@ async fn series_that_differ_only_in_unread_labels_stay_apart() {
         assert_eq!(with.json["data"]["result"], without.json["data"]["result"], "{text}");
     }
     assert_eq!(twins.counts().await, (5, 0));
+    let mut random = StdRng::seed_from_u64(farview_testkit::seed());
+    for _ in 0..100 {
+        let mut pick = |all: &[&'static str]| all[random.random_range(0..all.len())];
+        let selector = pick(&["m_total", "n_total", "m_total{pod!='p'}", "n_total{__unit__=''}", "{a='1'}"]);
+        let inner =
+            pick(&["@", "rate(@[5m])", "last_over_time(@[1m])", "-@", "abs(@)", "@ > 9e5", "@ / @", "timestamp(@)"]);
+        let grouping =
+            pick(&["", "by (a)", "by (zone, pod)", "by (__name__)", "by (none)", "without (pod)", "without ()"]);
+        let op = pick(&["sum", "avg", "min", "max", "count", "group", "stddev"]);
+        let text = format!("{op} {grouping} ({})", inner.replace('@', selector));
+        let from = random.random_range(0..120);
+        twins.same(&graph(&text, from..120), &[]).await;
+    }
     // These series become equal without their metric names and units.
     for text in ["sum(rate(n_total[5m]))", "sum(rate({__name__=~'._total', __unit__=''}[5m]))"] {
         assert_eq!(twins.same(&graph(text, 0..120), &[]).await.status, 422, "{text}");

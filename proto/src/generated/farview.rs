@@ -55,6 +55,9 @@ pub struct EvaluateRequest {
     /// Whether the caller reads `columns`.
     #[prost(bool, tag = "22")]
     pub takes_columns: bool,
+    /// Set for a store that does not own the requested slots: the identities that their owners announce for them.
+    #[prost(fixed64, repeated, tag = "23")]
+    pub slot_identities: ::prost::alloc::vec::Vec<u64>,
     /// Set for the first replica of a pair: its replica labels. It evaluates only the series that it has without a gap.
     #[prost(message, optional, tag = "30")]
     pub first_replica: ::core::option::Option<super::thanos::LabelSet>,

@@ -30,6 +30,9 @@ const FIRST_QUARANTINE: Duration = Duration::from_secs(30);
 /// Maximum duration of a quarantine.
 const MAX_QUARANTINE: Duration = Duration::from_secs(15 * 60);
 
+/// Time for which the index header of a block of another store is kept after its last use.
+const KEEP_BORROWED: Duration = Duration::from_hours(6);
+
 /// Estimated size of a series in the index, in bytes. Most series are smaller; longer ones are read again.
 const SERIES_LEN: u64 = 4 << 10;
 /// Estimated size of the last chunk of a series, in bytes.
@@ -85,6 +88,8 @@ pub(crate) struct Block {
     generation: AtomicU32,
     /// Whether the index is known to have series that are out of order.
     misplaced: AtomicBool,
+    /// The last time at which it was requested although another store owns it.
+    borrowed: Mutex<Option<Instant>>,
     access: Access,
     health: Mutex<Health>,
 }
@@ -123,6 +128,7 @@ impl Block {
             misplaced: AtomicBool::new(false),
             access,
             health: Mutex::default(),
+            borrowed: Mutex::default(),
         }
     }
 
@@ -164,6 +170,17 @@ impl Block {
         let has =
             |loaded: Arc<Loaded>| metrics.iter().any(|name| loaded.header.postings.find(METRIC_NAME, name).is_some());
         self.quarantined().is_some() || self.access.headers.local(self.id, &self.objects).await.is_none_or(has)
+    }
+
+    /// Records a request for a block of another store. Returns whether its index header is in memory or on disk.
+    pub(crate) async fn borrow(&self) -> bool {
+        *self.borrowed.lock() = Some(Instant::now());
+        self.access.headers.local(self.id, &self.objects).await.is_some()
+    }
+
+    /// Reports whether [`Self::borrow`] was called recently.
+    pub(crate) fn is_borrowed(&self) -> bool {
+        self.borrowed.lock().is_some_and(|time| time.elapsed() < KEEP_BORROWED)
     }
 
     /// Ensures that the index header is on disk.

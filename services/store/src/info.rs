@@ -57,8 +57,7 @@ impl Info for BucketInfo {
         notices.extend(set.blocks.values().filter_map(|block| block.quarantined()));
         let mut hasher = DefaultHasher::new();
         set.announced().for_each(|block| block.id.hash(&mut hasher));
-        // Hash the limits as configured: the resolved time of a relative limit differs at every call.
-        let limits = format!("{:?} {:?}", self.limits.min_time, self.limits.max_time);
+        let limits = self.limits.identity();
         limits.hash(&mut hasher);
         if let Some(shards) = &mut shards {
             shards.identities = set.identities(shards.slots, &limits);

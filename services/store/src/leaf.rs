@@ -1,14 +1,17 @@
-//! The store as a leaf: the times for which it has blocks, and the check that it has the blocks of a sidecar.
+//! The store as a leaf: the times for which it has blocks, and the checks that it has the blocks of a sidecar or of another store.
 
 use crate::block::Block;
 use crate::block_set::BlockSet;
 use crate::select::BucketStore;
+use arc_swap::ArcSwap;
 use farview_block::BlockId;
 use farview_block::lineage::is_filtered;
-use farview_leaf::LeafStore;
+use farview_leaf::{LeafRequest, LeafStore};
 use farview_model::{Labels, Slots, TimeRange};
 use farview_storeapi::{Extent, Holding};
+use futures::future::BoxFuture;
 use std::collections::{BTreeMap, HashSet};
+use std::sync::Arc;
 
 /// Maximum distance between two blocks of one extent, in ms. A block of Prometheus begins only with its first sample.
 const MAX_DISTANCE: i64 = 10 * 60_000;
@@ -57,6 +60,30 @@ fn is_unchanged(block: &Block) -> bool {
 impl LeafStore for BucketStore {
     fn reduces_labels(&self) -> bool {
         true
+    }
+
+    fn as_helper<'a>(&'a self, request: &'a LeafRequest) -> BoxFuture<'a, Option<Arc<dyn LeafStore>>> {
+        Box::pin(async {
+            let (set, slots) = (self.all_blocks.load_full(), request.slots?);
+            (set.identities(slots, &self.limits.identity()) == request.slot_identities).then_some(())?;
+            let range = TimeRange::new(request.fragment.start, request.fragment.end);
+            let mut lacking = Vec::new();
+            for block in set.blocks.values().filter(|block| slots.contains(block.slot) && block.range.overlaps(range)) {
+                if block.resolution <= request.settings.max_resolution && !block.borrow().await {
+                    lacking.push(Arc::clone(block));
+                }
+            }
+            if lacking.is_empty() {
+                return Some(Arc::new(Self { blocks: Arc::new(ArcSwap::new(set)), ..self.clone() }) as _);
+            }
+            // An owner is faster than the download. After an error, the next request tries again.
+            tokio::spawn(async move {
+                for block in lacking {
+                    drop(block.header().await);
+                }
+            });
+            None
+        })
     }
 
     fn has_blocks(&self, blocks: &Holding, slots: Option<Slots>) -> bool {

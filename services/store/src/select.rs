@@ -109,6 +109,11 @@ impl Limits {
         }
     }
 
+    /// Describes the time limits as they are configured. The resolved time of a relative limit differs at every call.
+    pub(crate) fn identity(&self) -> String {
+        format!("{:?} {:?}", self.min_time, self.max_time)
+    }
+
     /// Returns the time range that is currently served, in ms.
     pub(crate) fn range(&self) -> TimeRange {
         let now = unix_millis(farview_host::now());
@@ -117,8 +122,11 @@ impl Limits {
 }
 
 /// Implements [`Store`] for the blocks of a bucket.
+#[derive(Clone)]
 pub(crate) struct BucketStore {
     pub(crate) blocks: Arc<ArcSwap<BlockSet>>,
+    /// The blocks of all slots. They are read for parts of large aggregations.
+    pub(crate) all_blocks: Arc<ArcSwap<BlockSet>>,
     pub(crate) status: Arc<ArcSwap<Status>>,
     pub(crate) successors: Successors,
     pub(crate) deletions: Deletions,
@@ -143,6 +151,7 @@ impl BucketStore {
         Self {
             successors: Successors::new(Arc::clone(&blocks)),
             deletions: Deletions::default(),
+            all_blocks: Arc::default(),
             blocks,
             status,
             limits: Limits::new(config, total_bytes),

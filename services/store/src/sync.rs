@@ -66,6 +66,7 @@ pub(crate) struct Syncer {
     reads_deletions: bool,
     access: Access,
     blocks: Arc<ArcSwap<BlockSet>>,
+    all_blocks: Arc<ArcSwap<BlockSet>>,
     status: Arc<ArcSwap<Status>>,
     successors: Successors,
     selection: Selection,
@@ -109,6 +110,7 @@ impl Syncer {
             reads_deletions: flags.deletions_interval.get().is_zero(),
             access,
             blocks: Arc::clone(&store.blocks),
+            all_blocks: Arc::clone(&store.all_blocks),
             status: Arc::clone(&store.status),
             successors: store.successors.clone(),
             selection: Selection {
@@ -296,33 +298,34 @@ impl Syncer {
             let (external, mint) = (block.meta.external_labels(), block.meta.range().mint);
             (schemes.slot(external.labels(), mint), schemes.other_slots(external.labels(), mint))
         };
+        let of_all_slots = blocks.clone();
         filter::by_shard(&mut blocks, &mut excluded, |block| {
             let (slot, others) = slots_of(block);
             slots.contains(slot) || !slots.intersection(others).is_empty()
         });
         let others = blocks.iter().map(|(id, block)| (*id, slots_of(block).1));
         let other_slots = others.filter(|(_, others)| !others.is_empty()).collect();
-        let before = self.blocks.load();
-        let rollups = self.rollups.select(&listed, &before.rollups, |Rollup { block, streams, .. }| {
+        let (before, all_before) = (self.blocks.load(), self.all_blocks.load());
+        let all_rollups = self.rollups.select(&listed, &all_before.rollups, |Rollup { block, streams, .. }| {
             let is_kept = |labels| relabel(&Labels::from_pairs(labels), &self.selection.rules).is_some();
-            let is_own = block.meta.range().overlaps(self.limits.range()) && streams.keys().all(is_kept);
-            Some(slots_of(block).0).filter(|slot| is_own && slots.contains(*slot))
+            let is_selected = block.meta.range().overlaps(self.limits.range()) && streams.keys().all(is_kept);
+            is_selected.then(|| slots_of(block).0)
         });
-        let mut served = BTreeMap::new();
-        for (id, block) in &blocks {
-            let known = before
+        let rollups = all_rollups.iter().filter(|one| slots.contains(one.block.slot)).cloned().collect();
+        let (mut all, mut served) = (BTreeMap::new(), BTreeMap::new());
+        for (id, block) in &of_all_slots {
+            let known = all_before
                 .blocks
                 .get(id)
                 .filter(|known| known.meta == block.meta && known.objects.files == block.objects.files);
-            let block = match known {
-                Some(known) => Arc::clone(known),
-                None => {
-                    self.metrics.block_loads.inc();
-                    Arc::new(Block::new(block, slots_of(block).0, self.access.clone()))
-                }
-            };
+            let block =
+                known.cloned().unwrap_or_else(|| Arc::new(Block::new(block, slots_of(block).0, self.access.clone())));
             block.set_vanished(self.vanished.contains_key(id).then_some(&vanished));
-            served.insert(*id, block);
+            if blocks.contains_key(id) {
+                self.metrics.block_loads.inc_by((known.is_none() || !before.blocks.contains_key(id)).into());
+                served.insert(*id, Arc::clone(&block));
+            }
+            all.insert(*id, block);
         }
         let gone = before.blocks.keys().filter(|id| !served.contains_key(id)).count();
         self.metrics.block_drops.inc_by(gone as u64);
@@ -344,8 +347,15 @@ impl Syncer {
             partial: fetched.partial.keys().copied().collect(),
             ..status
         };
-        let ids: BTreeSet<BlockId> = served.keys().copied().collect();
-        self.blocks.store(Arc::new(BlockSet::new(served, slots).with_other_slots(other_slots).with_rollups(rollups)));
+        let borrowed = all.values().filter(|block| block.is_borrowed()).map(|block| block.id);
+        let ids: BTreeSet<BlockId> = served.keys().copied().chain(borrowed).collect();
+        let own = Arc::new(BlockSet::new(served, slots).with_other_slots(other_slots).with_rollups(rollups));
+        let all = match slots == Slots::ALL {
+            true => Arc::clone(&own),
+            false => Arc::new(BlockSet::new(all, Slots::ALL).with_rollups(all_rollups)),
+        };
+        self.all_blocks.store(all);
+        self.blocks.store(own);
         self.status.store(Arc::new(status));
         self.access.headers.retain(&ids);
     }

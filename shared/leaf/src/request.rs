@@ -19,6 +19,8 @@ pub struct LeafRequest {
     pub settings: Settings,
     /// The slots to read, for stores that divide the blocks.
     pub slots: Option<Slots>,
+    /// Set for a store that does not own the slots: the [identities](farview_storeapi::ShardsInfo::identities) of their blocks.
+    pub slot_identities: Vec<u64>,
     /// External labels of the series to evaluate, without replica labels.
     pub own: Vec<Labels>,
     /// The same for series that other leaves evaluate. A series that is neither own nor foreign is an error.
@@ -86,6 +88,7 @@ impl LeafRequest {
                 max_bytes: message.max_bytes,
             },
             slots,
+            slot_identities: message.slot_identities,
             own: message.own.iter().map(labels_from_proto).collect(),
             foreign: message.foreign.iter().map(labels_from_proto).collect(),
             required: message.required.into_iter().map(Holding::from_proto).collect(),
@@ -117,6 +120,7 @@ impl LeafRequest {
             own: self.own.iter().map(labels_to_proto).collect(),
             foreign: self.foreign.iter().map(labels_to_proto).collect(),
             required: self.required.iter().map(Holding::to_proto).collect(),
+            slot_identities: self.slot_identities.clone(),
             first_replica: None,
         };
         client::call(message, (&settings.tenant, self.slots), options)

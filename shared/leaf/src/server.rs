@@ -86,8 +86,8 @@ impl LeafService {
         LeafServer::new(Self { store, limits, gate, engine: Arc::default() })
     }
 
-    fn admit(&self, request: &LeafRequest) -> Result<OwnedSemaphorePermit, StoreError> {
-        if let Some(blocks) = request.required.iter().find(|blocks| !self.store.has_blocks(blocks, request.slots)) {
+    fn admit(&self, store: &dyn LeafStore, request: &LeafRequest) -> Result<OwnedSemaphorePermit, StoreError> {
+        if let Some(blocks) = request.required.iter().find(|blocks| !store.has_blocks(blocks, request.slots)) {
             let text = format!("the leaf lacks blocks of the Prometheus with {}", blocks.labels);
             return Err(StoreError::new(ErrorKind::NotFound, text));
         }
@@ -111,13 +111,18 @@ impl LeafService {
     }
 
     async fn respond(&self, request: Arc<LeafRequest>, out: &Caller) -> Result<(), StoreError> {
-        let permit = self.admit(&request)?;
+        let store = match request.slot_identities.is_empty() {
+            true => Some(Arc::clone(&self.store)),
+            false => self.store.as_helper(&request).await,
+        };
+        let store =
+            store.ok_or_else(|| StoreError::new(ErrorKind::NotFound, "the store has not loaded these slots"))?;
+        let permit = self.admit(&*store, &request)?;
         let engine = self.engine_for(&request).await?;
         let budget = self.limits.budget.child("--store.limits.request-bytes", self.limits.request_bytes);
         let budget = budget.child("--query.max-query-bytes", request.settings.max_bytes);
         // The engine allocates a value for each step of a scalar without asking the budget.
         let _steps = budget.reserve((request.fragment.grid.count as u64).min(u32::MAX.into()) * 8)?;
-        let store = Arc::clone(&self.store);
         if let Some(simple) = SimpleAggregation::of(&request)
             && let Some(answer) = store.aggregate(&request, &simple).await
             && let Some(answer) = simple.answer(&request, answer)

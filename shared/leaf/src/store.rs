@@ -14,6 +14,11 @@ pub trait LeafStore: Store {
         false
     }
 
+    /// Returns a store with the blocks of [`LeafRequest::slot_identities`], if this one can read them at once.
+    fn as_helper<'a>(&'a self, _: &'a LeafRequest) -> BoxFuture<'a, Option<Arc<dyn LeafStore>>> {
+        Box::pin(async { None })
+    }
+
     /// Reports whether the store knows [`kept_labels`](farview_storeapi::SelectRequest::kept_labels). It must then check the order of the
     /// series itself, and send each one in one piece.
     fn reduces_labels(&self) -> bool {

@@ -55,7 +55,8 @@ pub(crate) fn group_with_spares(mut endpoints: Vec<Endpoint>, spares: &[Endpoint
     groups
 }
 
-fn shards(endpoint: &Endpoint) -> Option<&ShardsInfo> {
+/// Returns the slots that an available endpoint announces.
+pub(crate) fn shards(endpoint: &Endpoint) -> Option<&ShardsInfo> {
     endpoint.live.as_ref()?.identity.shards.as_ref()
 }
 

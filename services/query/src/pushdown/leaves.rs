@@ -12,7 +12,7 @@ mod plan;
 mod spread;
 
 use super::Explained;
-use crate::call::replicas::{self, Group};
+use crate::call::replicas::{self, Group, shards};
 use crate::endpoints::timeline::Timeline;
 use crate::endpoints::{Api, Endpoint};
 use crate::metrics::Metrics;
@@ -32,6 +32,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+
+const SMALL: &str = "the query reads few chunks (--query.small-query-chunks)";
 
 /// The use of leaves in one query. Its functions must be called in the context of the runtime, and may block the thread.
 pub(crate) struct Leaves {
@@ -77,6 +79,7 @@ impl Leaves {
         }
         Ok(self.division(stretches, |steps, assignment| {
             let task = |part: &Part| Task {
+                helper: self.helper(part, &endpoints),
                 request: self.request(&divisible, steps, assignment, part),
                 endpoints: part.leaves.iter().filter_map(|address| endpoints.get(address)).cloned().collect(),
             };
@@ -111,7 +114,32 @@ impl Leaves {
             planned.unwrap_or_else(|reason| (plan::from_series(divisible, reason), ByAddress::new()));
         let selects = divisible.aggregation.selects.iter().map(|select| (&select.matchers[..], select.range));
         let (worth, margin) = (self.fanout.sizes.stores_for(selects), Grid::margin(self.settings.max_resolution));
-        (spread::spread(stretches, divisible, worth, margin), endpoints)
+        let members = |owner: &str| endpoints.get(owner).map(|owner| self.members(owner)).unwrap_or_default();
+        let addresses = |owner: &str| members(owner).into_iter().map(|member| member.address).collect();
+        (spread::spread(stretches, divisible, worth, margin, addresses), endpoints)
+    }
+
+    /// Returns the leaves that divide the blocks with a store.
+    fn members(&self, store: &Endpoint) -> Vec<Endpoint> {
+        let Some(own) = shards(store).filter(|_| self.run.store_matchers.is_empty()) else { return Vec::new() };
+        let is_member = |other: &&Endpoint| {
+            shards(other).is_some_and(|theirs| theirs.group == own.group) && other.info.as_deref().is_some_and(is_leaf)
+        };
+        self.fanout.endpoints.all().iter().filter(is_member).cloned().collect()
+    }
+
+    /// Returns the helper of a part, and the identities of the blocks that it needs.
+    fn helper(&self, part: &Part, endpoints: &ByAddress) -> Option<(Endpoint, Vec<u64>)> {
+        let (address, slots, owner) = (part.helper.as_ref()?, part.slots?, endpoints.get(part.leaves.first()?)?);
+        let (helper, owned) = (self.members(owner).into_iter().find(|one| one.address == *address)?, shards(owner)?);
+        // The owner may have blocks that its announcement lacks.
+        let answer = self.run.timeline.as_ref().and_then(|timeline| timeline.answer(&owner.address));
+        if answer.is_some_and(|answer| owner.info.as_ref().is_none_or(|info| info.data_version != answer.data_version))
+        {
+            return None;
+        }
+        let identities = owned.slots.iter().zip(&owned.identities).filter(|(slot, _)| slots.contains(*slot));
+        Some((helper, identities.map(|(_, identity)| *identity).collect()))
     }
 
     fn plan_for(&self, divisible: &Divisible, endpoints: &ByAddress) -> Result<Vec<Stretch>, &'static str> {
@@ -146,7 +174,7 @@ impl Leaves {
             return Ok(stretches);
         }
         if size == Size::Small {
-            return Err("the query reads few chunks (--query.small-query-chunks)");
+            return Err(SMALL);
         }
         match confirmed {
             Some(_) => Ok(stretches),
@@ -173,6 +201,11 @@ impl Leaves {
         if let Some(obstacle) = self.obstacle.or(self.has_failed.load(Ordering::Relaxed).then_some("a leaf has failed"))
         {
             return Err(obstacle);
+        }
+        // Rules send many small queries, for which even a single leaf costs more than their series.
+        let selects = divisible.aggregation.selects.iter().map(|select| (&select.matchers[..], select.range));
+        if self.run.ruler_metrics.is_some() && self.fanout.sizes.of(selects) == Size::Small {
+            return Err(SMALL);
         }
         let mut endpoints = ByAddress::new();
         for select in &divisible.aggregation.selects {
@@ -221,6 +254,7 @@ impl Leaves {
             lookback: all.lookback,
             settings: self.settings.clone(),
             slots: part.slots,
+            slot_identities: Vec::new(),
             own: part.groups.clone(),
             foreign: others.flat_map(|other| other.groups.iter().cloned()).collect(),
             required: part.required.clone(),

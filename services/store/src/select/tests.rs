@@ -41,6 +41,7 @@ async fn far(folder: &Path, budget: u64) -> (BucketStore, Arc<Line>) {
         fetched.blocks.iter().map(|(id, block)| (*id, Arc::new(Block::new(block, 0, access.clone())))).collect();
     let blocks = Arc::new(ArcSwap::from_pointee(BlockSet::new(served, Slots::ALL)));
     let store = BucketStore {
+        all_blocks: Arc::default(),
         deletions: Deletions::default(),
         successors: Successors::new(Arc::clone(&blocks)),
         blocks,

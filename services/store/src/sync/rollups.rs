@@ -57,7 +57,7 @@ impl Rollups {
         Ok(())
     }
 
-    /// Returns the roll-ups to serve. `slot` returns `None` for those of other stores.
+    /// Returns the roll-ups to serve. `slot` returns `None` for those that the flags exclude.
     pub(super) fn select(
         &self,
         blocks: &Blocks,

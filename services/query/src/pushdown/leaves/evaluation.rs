@@ -19,6 +19,8 @@ use tracing::Instrument;
 pub(super) struct Task {
     pub(super) request: LeafRequest,
     pub(super) endpoints: Vec<Endpoint>,
+    /// A store that is asked first, with its [`LeafRequest::slot_identities`].
+    pub(super) helper: Option<(Endpoint, Vec<u64>)>,
 }
 
 /// Steps that leaves are evaluating. Dropping it cancels the calls.
@@ -59,6 +61,14 @@ pub(super) fn start(
 impl Task {
     /// Asks the preferred leaf, and one more if that one is away or makes no progress. Another leaf would repeat a refusal.
     async fn ask(&self, leaves: &Leaves) -> Result<LeafAnswer, StoreError> {
+        if let Some((helper, slot_identities)) = self.helper.clone() {
+            let request = LeafRequest { slot_identities, ..self.request.clone() };
+            let task = Self { request, endpoints: vec![helper], helper: None };
+            match task.ask_one_of(&task.endpoints, leaves).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => tracing::debug!(%error, "a store cannot help, asking an owner of the blocks"),
+            }
+        }
         match (self.ask_one_of(&self.endpoints, leaves).await, &self.endpoints[..]) {
             (Err(error), [_, others @ ..])
                 if !others.is_empty() && matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout) =>

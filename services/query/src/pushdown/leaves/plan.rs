@@ -43,11 +43,13 @@ pub(super) struct Part {
     pub(super) is_share: bool,
     /// Whether the leaves are stores.
     pub(super) is_store: bool,
+    /// A store that does not own the slots, and is asked before the leaves.
+    pub(super) helper: Option<String>,
 }
 
 impl Assignment {
     pub(super) fn places(&self) -> Vec<String> {
-        self.parts.iter().filter_map(|part| part.leaves.first().cloned()).collect()
+        self.parts.iter().filter_map(|part| part.helper.as_ref().or(part.leaves.first()).cloned()).collect()
     }
 }
 
@@ -153,7 +155,15 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
             None => {
                 let leaves = leaves.into_iter().map(str::to_owned).collect();
                 let (groups, is_store) = (vec![group.clone()], pieces[0].holder.info.role() == Role::Store);
-                parts.push(Part { leaves, groups, slots, required: Vec::new(), is_share: false, is_store });
+                parts.push(Part {
+                    leaves,
+                    groups,
+                    slots,
+                    required: Vec::new(),
+                    is_share: false,
+                    is_store,
+                    helper: None,
+                });
             }
         }
     }
@@ -191,6 +201,7 @@ fn add_share(parts: &mut Vec<Part>, piece: &Piece<'_>) {
                 required: Vec::new(),
                 is_share: true,
                 is_store: false,
+                helper: None,
             });
         }
     }

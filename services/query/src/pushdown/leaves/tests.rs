@@ -68,7 +68,7 @@ fn spread_over(stores: f64, query: &str, holders: &[Holder<'_>], max_resolution:
     Engine::new(EngineOptions::default()).unwrap().explain(&recorder, query, 0, 99 * MINUTE, MINUTE).unwrap();
     let divisible = recorder.0.into_inner().unwrap();
     let pieces = pieces::list(holders, &divisible, &["replica".to_owned()], max_resolution);
-    let texts = spread::spread(plan::plan(&pieces, &divisible), &divisible, stores, 0).into_iter().map(
+    let texts = spread::spread(plan::plan(&pieces, &divisible), &divisible, stores, 0, |_| Vec::new()).into_iter().map(
         |Stretch { steps, assignment }| {
             let mut words = vec![format!("{steps:?}")];
             for part in assignment.into_iter().flat_map(|assignment| assignment.parts) {
