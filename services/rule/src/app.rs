@@ -38,7 +38,7 @@ use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc, oneshot, watch};
 use tower_http::cors::CorsLayer;
 
-/// The interval at which a journal in a folder is read. Rules that read the results of others wait for it.
+/// The interval at which several members read a journal in a folder. Rules that read the results of others wait for it.
 const FOLDER_ROUND: Duration = Duration::from_millis(200);
 /// Maximum number of groups that fill gaps at a time.
 const FILLERS: usize = 4;
@@ -90,7 +90,9 @@ async fn join(
         );
         BucketConfig::folder(folder)
     });
-    let in_folder = Timing { interval: FOLDER_INTERVAL, round: FOLDER_ROUND, ..Timing::default() };
+    // A single member reads the journal when one of its rules waits.
+    let round = if config.members.services.is_empty() { Timing::default().round } else { FOLDER_ROUND };
+    let in_folder = Timing { interval: FOLDER_INTERVAL, round, ..Timing::default() };
     let settings = JournalSettings {
         name: results.journal.clone(),
         timing: if blocks.is_folder() { in_folder } else { Timing::default() },

@@ -9,7 +9,7 @@ use crate::book::{Book, GroupEntry};
 use crate::group::{GroupRun, RuleRun, Scope, Shared};
 use crate::info::written_names;
 use crate::status::{Board, Files, Health};
-use crate::{blocking, now, plan};
+use crate::{blocking, duration, now, plan};
 use farview_bootstrap::CancellationToken;
 use farview_member::Membership;
 use farview_model::Slots;
@@ -21,10 +21,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep_until, timeout};
 
-/// Interval at which the members and the alerts are checked.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The members and the alerts are checked this many times in the interval of the fastest group.
+const CHECKS_PER_INTERVAL: i64 = 20;
+/// The shortest and the longest time between two checks, in ms.
+const CHECK_DELAYS: (i64, i64) = (250, 1_000);
 /// Interval at which the files are read. A change is loaded when it has lasted this long, because a file may be half written.
 const FILE_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time for sending the last results and alerts at shutdown.
@@ -97,15 +99,18 @@ impl Manager {
         mut reloads: mpsc::Receiver<Reload>,
         stop: CancellationToken,
     ) -> anyhow::Result<()> {
-        let [mut checks, mut polls] = [CHECK_INTERVAL, FILE_INTERVAL].map(interval);
-        [&mut checks, &mut polls].into_iter().for_each(|one| one.set_missed_tick_behavior(MissedTickBehavior::Delay));
+        let (mut next_check, mut polls) = (Instant::now(), interval(FILE_INTERVAL));
+        polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut seen = self.loaded;
         loop {
             tokio::select! {
                 () = stop.cancelled() => break,
                 Some(ended) = self.tasks.join_next() => drop(ended?),
                 Some(reply) = reloads.recv() => drop(reply.send(self.reload().await?)),
-                _ = checks.tick() => self.check().await?,
+                () = sleep_until(next_check) => {
+                    self.check().await?;
+                    next_check = Instant::now() + self.check_delay();
+                }
                 _ = polls.tick() => {
                     let files = Arc::clone(&self.files);
                     let current = blocking(move || files.fingerprint()).await;
@@ -121,6 +126,12 @@ impl Manager {
             tracing::warn!("some results or alerts were not sent before the shutdown");
         }
         Ok(())
+    }
+
+    fn check_delay(&self) -> Duration {
+        let fastest =
+            self.book.groups.iter().map(|group| group.schedule.interval).min().filter(|_| self.division.is_some());
+        duration((fastest.unwrap_or(0) / CHECKS_PER_INTERVAL).clamp(CHECK_DELAYS.0, CHECK_DELAYS.1))
     }
 
     async fn load(&mut self) -> Result<(), String> {

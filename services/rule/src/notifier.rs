@@ -31,7 +31,7 @@ const MAX_BATCH: usize = 256;
 const RESOLVED_WAIT: i64 = 3_600_000;
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// Interval at which the addresses of the Alertmanagers are compared with those in use.
-const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]

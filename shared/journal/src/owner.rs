@@ -51,6 +51,11 @@ impl Journal {
         2 * self.timing.round
     }
 
+    /// Reads the journal again without waiting for the next round.
+    pub fn read_soon(&self) {
+        self.round_wanted.notify_one();
+    }
+
     /// Returns whether the lag is the usual one.
     pub(crate) fn is_current(&self, reader: &Reader) -> bool {
         self.lag(reader) <= self.usual_lag()
@@ -221,8 +226,8 @@ impl Journal {
             }
             self.evict(reader.slots, &mut evicted).await;
             drop(reader);
-            sleep_until(started + self.timing.round / MAX_SPEEDUP).await;
             let _ = timeout_at(started + self.timing.round, self.round_wanted.notified()).await;
+            sleep_until(started + self.timing.interval.min(self.timing.round / MAX_SPEEDUP)).await;
         }
     }
 

@@ -62,8 +62,10 @@ impl Visibility {
         if timeout_at(deadline, shared.output.stored(pending.ticket)).await.is_err() {
             return;
         }
-        if let Some(recent) = shared.history.recent.as_ref().filter(|_| pending.is_urgent) {
-            recent.catch_up(pending.ticket, &shared.output).await;
+        match &shared.history.recent {
+            Some(recent) if pending.is_urgent => recent.catch_up(pending.ticket, &shared.output).await,
+            Some(recent) if !recent.is_divided => recent.journal.read_soon(),
+            _ => {}
         }
         if let Some(probe) = probe
             && !self.look_for(probe, deadline, shared).await
