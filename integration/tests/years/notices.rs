@@ -72,7 +72,7 @@ fn parse(text: &str, history: &History<'_>) -> anyhow::Result<Option<Named>> {
     let has = |words| text.contains(words);
     Ok(if has("so its data may be missing") {
         any(Subject::Unknown)
-    } else if let Cause::Missing(missing) = farview_storeapi::Notice::parse(text).cause(0)
+    } else if let Cause::Missing(missing) = farview_storeapi::Notice::parse(text, 0).cause
         && !has(" is new and ")
     {
         // An endpoint with several label sets is named with the labels that they have in common.

@@ -302,6 +302,9 @@ pub struct FarviewCovered {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SeriesResponse {
+    /// The meaning of the warning. Without it, the client has to read the text.
+    #[prost(message, optional, tag = "1000")]
+    pub farview_notice: ::core::option::Option<FarviewNotice>,
     #[prost(oneof = "series_response::Result", tags = "1, 2, 3, 4")]
     pub result: ::core::option::Option<series_response::Result>,
 }
@@ -317,6 +320,36 @@ pub mod series_response {
         Hints(::prost_types::Any),
         #[prost(message, tag = "4")]
         Batch(super::SeriesBatch),
+    }
+}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FarviewNotice {
+    /// The affected times in Unix ms, both inclusive.
+    #[prost(int64, tag = "1")]
+    pub min_time: i64,
+    #[prost(int64, tag = "2")]
+    pub max_time: i64,
+    #[prost(oneof = "farview_notice::Cause", tags = "3, 4, 5, 6, 7")]
+    pub cause: ::core::option::Option<farview_notice::Cause>,
+}
+/// Nested message and enum types in `FarviewNotice`.
+pub mod farview_notice {
+    #[derive(Clone, PartialEq, ::prost::Oneof)]
+    pub enum Cause {
+        #[prost(message, tag = "3")]
+        Missing(super::info::FarviewMissingData),
+        /// Some times have only data of this resolution, in ms.
+        #[prost(int64, tag = "4")]
+        Coarser(i64),
+        /// Prometheus has restarted and has not scraped yet.
+        #[prost(bool, tag = "5")]
+        NotScraped(bool),
+        /// Series have left the memory of a receiver. Their block was uploaded at this time, in Unix ms.
+        #[prost(int64, tag = "6")]
+        Evicted(i64),
+        /// No store of a Thanos query service matches the request.
+        #[prost(bool, tag = "7")]
+        NothingMatched(bool),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -7,7 +7,7 @@ use crate::endpoints::timeline::Timeline;
 use crate::endpoints::{Api, Endpoint, EndpointCriteria};
 use crate::ledger::Missing;
 use farview_model::time::unix_millis;
-use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, TimeRange, Warnings};
+use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, TimeRange};
 use farview_storeapi::fingerprints::hash;
 use farview_storeapi::status::MESSAGE_SIZE;
 use farview_storeapi::{Cause, MissingData, Notice, PartialResponse, StoreError, notice};
@@ -53,27 +53,19 @@ pub(crate) struct QueryRun {
 /// Everything that is reported with the answer in addition to its data.
 #[derive(Debug, Default)]
 struct Report {
-    warnings: Warnings,
-    infos: Warnings,
-    incomplete: bool,
+    /// By [`Notice::is_info`] and text.
+    notices: BTreeMap<(bool, String), Notice>,
     endpoint_stats: BTreeMap<String, EndpointStats>,
     missing: Vec<MissingSource>,
-    missing_data: Vec<MissingData>,
     skipped: BTreeMap<String, &'static str>,
     gaps: Vec<Gap>,
     /// Addresses of the endpoints that failed.
     failed: BTreeSet<String>,
-    /// Finest resolution of data that are too coarse for the request, where there are no finer ones, ms.
-    coarser: Option<i64>,
 }
 
 impl Report {
-    fn add_missing_data(&mut self, missing: MissingData) {
-        // Each selector of a query reports the same sources, possibly a second later.
-        let same = |other: &MissingData| other.endpoint == missing.endpoint && other.labels == missing.labels;
-        if !self.missing_data.iter().any(same) {
-            self.missing_data.push(missing);
-        }
+    fn add(&mut self, notice: Notice) {
+        self.notices.insert((notice.is_info, notice.text.clone()), notice);
     }
 }
 
@@ -220,7 +212,7 @@ impl QueryRun {
     pub(crate) fn is_needless_ruler(&self, endpoint: &Endpoint, matchers: &[Matcher]) -> bool {
         self.ruler_metrics.zip(endpoint.info.as_ref()).is_some_and(|(confirmed, info)| {
             let criteria = EndpointCriteria { matchers, ..EndpointCriteria::ALL };
-            !criteria.may_select(&info.metric_names) && hash(&info.metric_names) == confirmed
+            !criteria.may_select(&info.metric_names) && hash((&info.label_sets, &info.metric_names)) == confirmed
         })
     }
 
@@ -250,21 +242,13 @@ impl QueryRun {
 
     /// Adds a warning and marks the answer as incomplete.
     pub(crate) fn warn(&self, text: impl Into<String>) {
-        let mut report = self.report.lock();
-        report.incomplete = true;
-        report.warnings.add(text);
+        self.report.lock().add(Notice::warning(text));
     }
 
     /// Records an unavailable source: as an info if a replica answers for it, otherwise as a warning.
     pub(crate) fn add_missing(&self, missing: &Missing, text: String) {
         let mut report = self.report.lock();
-        report.incomplete = true;
-        report.add_missing_data(missing.into());
-        if missing.replica_answers {
-            report.infos.add(text.clone());
-        } else {
-            report.warnings.add(text.clone());
-        }
+        report.add(Notice::about(missing.into(), text.clone()));
         let labels = missing.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
         let source = MissingSource { endpoint: missing.address.clone(), labels, reason: text, known: !missing.unknown };
         if !report.missing.iter().any(|other| other.endpoint == source.endpoint && other.labels == source.labels) {
@@ -331,11 +315,9 @@ impl QueryRun {
         };
         let text = notice::failed(&missing, sets, error) + times;
         let mut report = self.report.lock();
-        report.incomplete = true;
         report.endpoint_stats.entry(endpoint.address.clone()).or_default().error = Some(error.to_string());
         report.failed.insert(endpoint.address.clone());
-        report.add_missing_data(missing);
-        if replica_answers { report.infos.add(text) } else { report.warnings.add(text) }
+        report.add(Notice::about(missing, text));
     }
 
     /// Reports whether an endpoint has failed in this request.
@@ -348,21 +330,12 @@ impl QueryRun {
     /// # Errors
     /// Returns the warning as an error if partial answers are not allowed: endpoints without a strict mode return a
     /// warning where they should fail.
-    pub(crate) fn add_notice(&self, address: &str, notice: &Notice) -> Result<(), StoreError> {
-        let mut report = self.report.lock();
-        report.incomplete = true;
-        match notice.cause(unix_millis(farview_host::now())) {
-            Cause::Missing(missing) => report.add_missing_data(missing),
-            Cause::Coarser(resolution) => report.coarser = report.coarser.max(Some(resolution)),
-            Cause::NotScraped | Cause::Evicted(_) | Cause::NothingMatched | Cause::Other => {}
+    pub(crate) fn add_notice(&self, address: &str, notice: Notice) -> Result<(), StoreError> {
+        let text = format!("{address}: {}", notice.text);
+        if !notice.is_info && self.partial_response == PartialResponse::Abort {
+            return Err(StoreError::new(ErrorKind::Unavailable, format!("endpoint {text}")).external());
         }
-        match notice {
-            Notice::Info(text) => report.infos.add(format!("{address}: {text}")),
-            Notice::Warning(text) if self.partial_response == PartialResponse::Abort => {
-                return Err(StoreError::new(ErrorKind::Unavailable, format!("endpoint {address}: {text}")).external());
-            }
-            Notice::Warning(text) => report.warnings.add(format!("{address}: {text}")),
-        }
+        self.report.lock().add(Notice { text, ..notice });
         Ok(())
     }
 
@@ -372,35 +345,38 @@ impl QueryRun {
         address: &str,
         texts: impl IntoIterator<Item = impl AsRef<str>>,
     ) -> Result<(), StoreError> {
-        texts.into_iter().try_for_each(|text| self.add_notice(address, &Notice::parse(text.as_ref())))
+        let now = unix_millis(farview_host::now());
+        texts.into_iter().try_for_each(|text| self.add_notice(address, Notice::parse(text.as_ref(), now)))
     }
 
-    /// Returns the warnings for a client of this service's gRPC APIs, as [`Notice`] describes. Infos are left out for
-    /// clients that do not distinguish them.
+    /// Returns the warnings, and then the infos if the client distinguishes them.
+    pub(crate) fn notices(&self, takes_infos: bool) -> Vec<Notice> {
+        self.report.lock().notices.values().filter(|notice| takes_infos || !notice.is_info).cloned().collect()
+    }
+
+    /// Returns the [notices](Self::notices) for a gRPC API that has only texts.
     pub(crate) fn grpc_warnings(&self, takes_infos: bool) -> Vec<String> {
-        let Notes { mut warnings, infos, .. } = self.notes();
-        if takes_infos {
-            warnings.extend(infos.into_iter().map(|text| Notice::Info(text).to_string()));
-        }
-        warnings
+        self.notices(takes_infos).iter().map(ToString::to_string).collect()
     }
 
     /// Returns the current warnings and infos.
     pub(crate) fn notes(&self) -> Notes {
-        let report = self.report.lock();
-        let [warnings, infos] = [&report.warnings, &report.infos].map(|all| all.iter().map(str::to_owned).collect());
-        Notes { warnings, infos, complete: !report.incomplete }
+        let all = &self.report.lock().notices;
+        let texts = |infos| all.values().filter(|one| one.is_info == infos).map(|one| one.text.clone()).collect();
+        Notes { warnings: texts(false), infos: texts(true), complete: all.is_empty() }
     }
 
     /// Reports whether the answer is complete: every endpoint that may have matching data has answered.
     pub(crate) fn is_complete(&self) -> bool {
-        !self.report.lock().incomplete
+        self.report.lock().notices.is_empty()
     }
 
     /// Returns the resolution with which the answer would have data for all times, if it lacks data because they are too
     /// coarse for the request, ms.
     pub(crate) fn coarser_resolution(&self) -> Option<i64> {
-        self.report.lock().coarser
+        let coarser =
+            |notice: &Notice| if let Cause::Coarser(resolution) = notice.cause { Some(resolution) } else { None };
+        self.report.lock().notices.values().filter_map(coarser).max()
     }
 
     /// Returns the statistics of all queried endpoints, by address.
@@ -422,7 +398,11 @@ impl QueryRun {
 
     /// Returns the missing data, including those that query services below this one reported.
     pub(crate) fn missing_data(&self) -> Vec<MissingData> {
-        self.report.lock().missing_data.clone()
+        let missing = |notice: Notice| if let Cause::Missing(data) = notice.cause { Some(*data) } else { None };
+        // Each selector of a query reports the same sources, possibly a second later.
+        let mut seen = BTreeSet::new();
+        let all = self.notices(true).into_iter().filter_map(missing);
+        all.filter(|data| seen.insert((data.endpoint.clone(), data.labels.clone()))).collect()
     }
 
     /// Returns the sources that were unavailable.

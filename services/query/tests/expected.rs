@@ -150,7 +150,7 @@ async fn a_query_service_may_fail_during_a_request_if_its_sibling_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prometheus_that_has_not_scraped_is_only_an_info_if_it_has_a_replica() {
-    let remark = Frame::Warning("Prometheus has restarted and has not scraped all targets yet".to_owned());
+    let remark = Frame::Warning(Notice::parse("Prometheus has restarted and has not scraped all targets yet", 0));
     let back = store(info(&[("cluster", "east"), ("replica", "a")]), answers(vec![up("east"), remark])).await;
     let other = sidecar("east", "b").await;
     for (stores, kind) in [(&[&back][..], "warnings"), (&[&back, &other], "infos")] {
@@ -215,8 +215,8 @@ async fn pushed_samples_are_reported_unless_a_store_has_their_blocks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn evicted_series_are_reported_until_a_store_has_listed_their_block() {
-    let notice = Notice::Info(notice::evicted("some series", 5_000));
-    let receiver = store(receiver_info(ShardsInfo::default()), answers(vec![Frame::Warning(notice.to_string())])).await;
+    let notice = notice::evicted("some series", 5_000);
+    let receiver = store(receiver_info(ShardsInfo::default()), answers(vec![Frame::Warning(notice)])).await;
     for (label, listed_until, is_served) in
         [("tenant_id", 4_000, false), ("cluster", 6_000, false), ("tenant_id", 6_000, true)]
     {
@@ -238,11 +238,14 @@ async fn a_ruler_is_left_out_only_for_metrics_that_it_has_confirmed_not_to_have(
     let ruler = EndpointInfo { component: "rule".to_owned(), metric_names, ..info(&[("ruler", "a")]) };
     let ruler = store(ruler, answers(Vec::new())).await;
     let query = ready(query(&[&ruler], &[]).await).await;
-    for (text, written, is_asked) in
-        [("up", &["old"][..], false), ("old", &["old"], true), ("new", &["new", "old"], true)]
-    {
-        let request =
-            format!("GET /api/v1/query?query=sum({text}) HTTP/1.0\r\n{METRICS_HEADER}: {}\r\n\r\n", hash(written));
+    for (text, sender, written, is_asked) in [
+        ("up", "a", &["old"][..], false),
+        ("old", "a", &["old"], true),
+        ("new", "a", &["new", "old"], true),
+        ("other", "b", &["old"], true),
+    ] {
+        let confirmed = hash(([Labels::from_pairs([("ruler", sender)])], written));
+        let request = format!("GET /api/v1/query?query=sum({text}) HTTP/1.0\r\n{METRICS_HEADER}: {confirmed}\r\n\r\n");
         assert!(query.send(&request).await.is_complete());
         assert_eq!(
             ruler.fake.requests.lock().iter().any(|request| request.matchers[0].value() == text),

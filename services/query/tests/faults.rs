@@ -5,7 +5,7 @@ use crate::stage::{NO_TIMEOUTS, RunningStore, answers, eventually, info, query, 
 use farview_model::{ErrorKind, Labels};
 use farview_proto::thanos;
 use farview_series::ChunkSeries;
-use farview_storeapi::{EndpointInfo, Frame, StoreError, StoreInfo};
+use farview_storeapi::{EndpointInfo, Frame, Notice, StoreError, StoreInfo};
 use futures::{StreamExt, stream};
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -84,7 +84,7 @@ async fn a_running_query_is_listed_and_can_be_cancelled() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_warning_of_an_endpoint_is_forwarded() {
-    let frames = vec![Frame::Series(vec![west_series("a")]), Frame::Warning("half of it is missing".to_owned())];
+    let frames = vec![Frame::Series(vec![west_series("a")]), Frame::Warning(Notice::warning("half of it is missing"))];
     assert_reported(store(info(WEST), answers(frames)).await, &[], "half of it is missing").await;
 }
 
@@ -119,7 +119,8 @@ async fn chunks_with_an_unknown_encoding_are_reported() {
             ..Default::default()
         }],
     };
-    let message = thanos::SeriesResponse { result: Some(thanos::series_response::Result::Series(series)) };
+    let message =
+        thanos::SeriesResponse { result: Some(thanos::series_response::Result::Series(series)), farview_notice: None };
     assert_reported(verbatim(info(WEST), message).await, &[], "encoding 9 is not known").await;
 }
 
@@ -404,7 +405,9 @@ async fn missing_data_of_a_lower_query_are_reported() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_store_with_several_label_sets_is_named_by_a_global_query() {
-    let label_sets = ["a", "b"].map(|replica| Labels::from_pairs([("cluster", "west"), ("replica", replica)])).to_vec();
+    // The text of the warning has only three of them.
+    let label_sets =
+        ["a", "b", "c", "d"].map(|replica| Labels::from_pairs([("cluster", "west"), ("replica", replica)])).to_vec();
     let fails = streams(|| stream::iter([Err(StoreError::new(ErrorKind::Unavailable, "the bucket is gone"))]).boxed());
     let faulty = store(EndpointInfo { component: "store".to_owned(), label_sets, ..info(WEST) }, fails).await;
     let lower = query(&[&faulty], &[]).await;

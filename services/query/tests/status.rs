@@ -2,7 +2,7 @@
 
 use crate::stage::{answers, info, query, series, store};
 use farview_model::{ErrorKind, Labels, TimeRange};
-use farview_storeapi::{Extent, Frame, Holding, StoreError, TsdbInfo};
+use farview_storeapi::{Extent, Frame, Holding, Notice, StoreError, TsdbInfo};
 use serde_json::json;
 use std::sync::Arc;
 
@@ -62,7 +62,7 @@ async fn tenants_see_only_their_own_queries_and_uses() {
 #[tokio::test(flavor = "multi_thread")]
 async fn gaps_of_a_sidecar_below_exclude_the_times_that_stores_have() {
     let warning = "sidecar a:1 with {cluster=\"west\"} is missing for 5s, its data are not in this answer: refused; missing from 1970-01-01T00:20:00Z";
-    let below = store(info(&[("region", "eu")]), answers(vec![Frame::Warning(warning.to_owned())])).await;
+    let below = store(info(&[("region", "eu")]), answers(vec![Frame::Warning(Notice::parse(warning, 0))])).await;
     let mut bucket = info(WEST);
     "store".clone_into(&mut bucket.component);
     let uploaded = TsdbInfo { labels: Labels::from_pairs(WEST.iter().copied()), range: TimeRange::new(0, 1_799_999) };
@@ -95,4 +95,29 @@ async fn sidecar_that_fails_during_a_request_names_the_times_that_the_bucket_may
         assert!(answer["warnings"][0].as_str().unwrap().ends_with(end), "{answer}");
         assert_eq!(answer["data"]["completeness"]["gaps"][0]["minTime"], first_gap, "{answer}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn series_with_equal_samples_count_like_others() {
+    let mut found = Vec::new();
+    for values in [[1.0; 3], [1.0, 2.0, 3.0]] {
+        let one = |(pod, value)| series(&[("__name__", "m_total"), ("cluster", "west"), ("pod", pod)], value);
+        let west =
+            store(info(WEST), answers(vec![Frame::Series(["a", "b", "c"].into_iter().zip(values).map(one).collect())]))
+                .await;
+        let query = query(&[&west], &["--enable-feature=promql-per-step-stats"]).await;
+        for text in ["count(m_total)", "count(rate(m_total[25s]))", "count+by(__name__)(rate(m_total[1m]))"] {
+            let answer = query
+                .get(&format!("/api/v1/query_range?query={text}&start=1030&end=1090&step=30&stats=all"))
+                .await
+                .json();
+            assert_eq!(
+                answer["data"]["result"],
+                json!([{"metric": {}, "values": [[1030, "3"], [1060, "3"], [1090, "3"]]}])
+            );
+            found.push(answer["data"]["stats"]["samples"].clone());
+        }
+    }
+    assert_eq!(found[1]["totalQueryableSamples"], 27);
+    assert_eq!(found[..3], found[3..]);
 }

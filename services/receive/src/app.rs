@@ -199,7 +199,7 @@ impl farview_bootstrap::App for App {
         );
         let (admission, common) = (Arc::clone(&receiver.admission), labels.clone());
         let store = store.with_remarks(Arc::new(move |request: &SelectRequest| {
-            admission.verdict.load().remarks(request).map(Notice::Info).chain(common.notice(request)).collect()
+            admission.verdict.load().remarks(request).map(Notice::info).chain(common.notice(request)).collect()
         }));
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes =

@@ -62,8 +62,7 @@ impl CommonLabels {
     /// As a replica label, the label hides samples. Otherwise, the answer shows all parts of each series.
     pub(crate) fn notice(&self, request: &SelectRequest) -> Option<Notice> {
         let label = self.difference()?;
-        let kind = if request.without_replica_labels.contains(&label) { Notice::Warning } else { Notice::Info };
-        Some(kind(describe(&label)))
+        Some(Notice { is_info: !request.without_replica_labels.contains(&label), ..Notice::warning(describe(&label)) })
     }
 }
 

@@ -104,10 +104,10 @@ pub(crate) struct Answer {
 impl Answer {
     /// Adds a warning. Thanos marks only those of PromQL, so all others may mean missing data. Over gRPC, infos arrive as warnings too.
     fn add_warning(&mut self, text: String, replica_labels: Option<&str>) {
-        let notice = Notice::parse(&text);
-        let is_note = matches!(notice, Notice::Info(_))
+        let notice = Notice::parse(&text, 0);
+        let is_note = notice.is_info
             || text.starts_with("PromQL ")
-            || notice.cause(0) == Cause::NothingMatched
+            || notice.cause == Cause::NothingMatched
             || text.ends_with(" annotations omitted");
         if is_note { self.notes.push(text) } else { self.missing.push(Lack::parse(text, replica_labels)) }
     }

@@ -34,8 +34,8 @@ impl Lack {
 
     /// Reads the warning of a query service. `replica_labels` is `None` if it has not named them.
     pub(crate) fn parse(text: String, replica_labels: Option<&str>) -> Self {
-        let notice = Notice::parse(&text);
-        let endpoint = if let Cause::Missing(data) = notice.cause(0) { Some(Box::new(data)) } else { None };
+        let notice = Notice::parse(&text, 0);
+        let endpoint = if let Cause::Missing(data) = &notice.cause { Some(data.clone()) } else { None };
         let is_replica = |name: &str| replica_labels.is_some_and(|all| all.split(',').any(|label| label == name));
         let labels = endpoint.as_ref().map(|data| data.labels.without(is_replica)).unwrap_or_default();
         let source = match (&endpoint, notice.origin()) {

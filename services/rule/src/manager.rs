@@ -298,7 +298,8 @@ impl Manager {
             rules: runs.iter().map(|run| run.as_ref().map(|run| Arc::clone(&run.status))).collect(),
             book: Arc::clone(&book),
         });
-        self.shared.client.metrics.store(hash(Vec::from_iter(written_names(&board))), Ordering::Relaxed);
+        let client = &self.shared.client;
+        client.metrics.store(hash(([&client.ruler], Vec::from_iter(written_names(&board)))), Ordering::Relaxed);
         let metrics = &self.shared.metrics;
         metrics.forget(
             before.own_groups().map(|at| &before.book.groups[at]),

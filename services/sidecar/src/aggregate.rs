@@ -33,7 +33,8 @@ impl PrometheusStore {
             && self.limits.answer == AnswerLimits::default()
             && request.own.contains(&group)
             && !snapshot.label_names.iter().any(|name| is_replaced(name))
-            && snapshot.renamed_in(range).chain(snapshot.unscraped_in(range)).next().is_none();
+            && snapshot.renamed_in(range).next().is_none()
+            && snapshot.unscraped_in(range).is_none();
         let view = self.timeline.recent();
         // The engine needs no request to Prometheus for these.
         if !is_same

@@ -100,7 +100,7 @@ impl Info for SidecarInfo {
                 let notices = snapshot.upload_blocker.iter().chain(&snapshot.duplicate_notice).cloned();
                 notices
                     .chain(snapshot.renamed_in(TimeRange::ALL))
-                    .chain(snapshot.unscraped_in(TimeRange::ALL))
+                    .chain(snapshot.unscraped_in(TimeRange::ALL).map(|notice| notice.text))
                     .collect()
             },
             // Only a request for series returns the remark about renamed blocks.

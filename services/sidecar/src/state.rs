@@ -4,6 +4,7 @@ use arc_swap::ArcSwap;
 use farview_block::Renamed;
 use farview_model::time::{rfc3339, unix_millis};
 use farview_model::{Labels, TimeRange};
+use farview_storeapi::{Notice, notice};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
@@ -104,8 +105,8 @@ impl Snapshot {
     }
 
     /// Returns a message if `range` lacks samples because Prometheus has not scraped since its restart.
-    pub(crate) fn unscraped_in(&self, range: TimeRange) -> Option<String> {
+    pub(crate) fn unscraped_in(&self, range: TimeRange) -> Option<Notice> {
         let due = self.scrape_due.filter(|due| *due < range.maxt.min(unix_millis(SystemTime::now())))?;
-        Some(farview_storeapi::notice::not_scraped(&self.external, due))
+        Some(notice::not_scraped(&self.external, due))
     }
 }

@@ -435,7 +435,7 @@ async fn prometheus_that_is_back_is_named_until_it_has_scraped() {
             let request = SelectRequest::new(range, vec![Matcher::equal("job", "none")]);
             let mut frames = StoreClient::new(stage.channel()).select(&request, &CallOptions::default()).await.unwrap();
             let frame = frames.next().await.map(|frame| frame.unwrap().frame);
-            matches!(frame, Some(Frame::Warning(text)) if text.contains("has not scraped all targets yet"))
+            matches!(frame, Some(Frame::Warning(notice)) if notice.text.contains("has not scraped all targets yet"))
         };
         assert!(!is_named(TimeRange::ALL).await, "a new Prometheus has missed nothing");
         let targets = format!(r#"[{{"targets": ["{}"]}}]"#, prometheus.addr());

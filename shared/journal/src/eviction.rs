@@ -8,7 +8,7 @@ use crate::timing::elapsed;
 use crate::{Journal, compute};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{ExternalLabels, Labels, METRIC_NAME, MatchOp, Matcher, Slots, TimeRange};
-use farview_storeapi::notice;
+use farview_storeapi::{Notice, notice};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -105,7 +105,7 @@ impl Journal {
     }
 
     /// Describes the series for a selector that may have left the memory early.
-    pub(crate) fn evicted(&self, matchers: &[Matcher], range: TimeRange) -> Option<String> {
+    pub(crate) fn evicted(&self, matchers: &[Matcher], range: TimeRange) -> Option<Notice> {
         let state = self.catalog.state();
         let is_due = |done: i64| elapsed(done, self.now()) + NOTICE_AHEAD >= self.timing.keep_explosions;
         let cuts = self.evicting(&state).filter(|(_, closed, done)| range.mint <= *closed && is_due(*done));

@@ -120,7 +120,7 @@ impl Journal {
         if !is_confirmed(&known)
             && let Some(left) = MAX_LAG.checked_sub(self.lag(&known.reader))
         {
-            self.round_wanted.notify_one();
+            self.read_soon();
             if timeout(left + Duration::from_millis(1), progress.wait_for(is_confirmed)).await.is_err() {
                 limit = Duration::ZERO;
             }
@@ -186,7 +186,7 @@ impl JournalStore {
         missing.into_iter().try_for_each(|text| Err(unavailable(text)))?;
         let mut all = Vec::new();
         for matchers in selectors {
-            self.journal.evicted(matchers, range).map_or(Ok(()), |text| Err(unavailable(text)))?;
+            self.journal.evicted(matchers, range).map_or(Ok(()), |notice| Err(unavailable(notice.text)))?;
             let streams = |found: Vec<(Arc<Stream>, _)>| Vec::from_iter(found.into_iter().map(|(stream, _)| stream));
             all.extend(self.search((matchers.clone(), range, slots), 0, streams).await);
         }
@@ -323,11 +323,11 @@ impl Store for JournalStore {
             return self.pending(request).await;
         }
         let (mut scope, mut infos) = (self.scope(request.slots, request.range).await?, Vec::new());
-        let evicted = self.journal.evicted(&request.matchers, request.range).map(Notice::Info);
+        let evicted = self.journal.evicted(&request.matchers, request.range);
         for notice in self.remarks.iter().flat_map(|remarks| remarks(&request)).chain(evicted) {
-            match notice {
-                Notice::Warning(text) => scope.missing.push(text),
-                Notice::Info(text) => infos.extend(request.remark(text)),
+            match notice.is_info {
+                true => infos.extend(request.remark(notice)),
+                false => scope.missing.push(notice.text),
             }
         }
         let (selection, copy) = ((request.matchers.clone(), request.range, scope.slots), request.clone());
@@ -384,7 +384,7 @@ async fn send(
     let text = |pair: &[Found; 2]| {
         format!("several series became {}, because external labels replace their own labels", pair[0].labels)
     };
-    if let Some(remark) = clash.and_then(|pair| request.remark(text(pair))) {
+    if let Some(remark) = clash.and_then(|pair| request.remark(Notice::info(text(pair)))) {
         answer.frame(remark).await?;
     }
     let mut groups = found.chunk_by(|a, b| a.number == b.number).peekable();

@@ -122,7 +122,7 @@ impl LeafSource {
             let mut received = match frames.next().await.transpose()? {
                 Some(Frame::Series(series)) => series,
                 // The query service reports the warning when it reads the series.
-                Some(Frame::Warning(text)) => return Err(StoreError::new(ErrorKind::Unavailable, text)),
+                Some(Frame::Warning(notice)) => return Err(StoreError::new(ErrorKind::Unavailable, notice.text)),
                 Some(Frame::Hints(_)) => continue,
                 None => {
                     is_done = true;

@@ -1,6 +1,6 @@
 //! Writes the answer to a request for series: applies its limits and stops when the client is done.
 
-use crate::{Frame, PartialResponse, SelectRequest, SelectStream, StoreError};
+use crate::{Frame, Notice, PartialResponse, SelectRequest, SelectStream, StoreError};
 use farview_series::ChunkSeries;
 use farview_tsdb::MAX_SAMPLES;
 use futures::FutureExt;
@@ -128,7 +128,7 @@ impl AnswerWriter {
     pub async fn missing(&self, error: StoreError) -> Result<(), Stop> {
         match self.partial_response {
             PartialResponse::Abort => Err(error.into()),
-            PartialResponse::Warn => self.frame(Frame::Warning(error.message)).await,
+            PartialResponse::Warn => self.frame(Frame::Warning(Notice::warning(error.message))).await,
         }
     }
 

@@ -3,7 +3,7 @@
 //! StoreAPI has no mechanism for this. Thanos supports three encodings and fails a query if it receives another one.
 //! Therefore only these are used, unless the client lists more in the gRPC metadata of its call.
 
-use crate::{Frame, PartialResponse, StoreError};
+use crate::{Frame, Notice, PartialResponse, StoreError};
 use farview_model::ErrorKind;
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};
 use farview_tsdb::Encoding;
@@ -80,7 +80,7 @@ pub(crate) fn recode(frame: Frame, to: Encodings, policy: PartialResponse) -> Ve
     {
         return vec![Err(StoreError::new(ErrorKind::Corrupt, first.clone()))];
     }
-    missing.into_iter().map(Frame::Warning).chain([series]).map(Ok).collect()
+    missing.into_iter().map(Notice::warning).map(Frame::Warning).chain([series]).map(Ok).collect()
 }
 
 #[cfg(test)]

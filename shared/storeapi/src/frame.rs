@@ -6,9 +6,12 @@
 
 mod sources;
 
+use crate::Notice;
 use crate::wire::{Cursor, Field, FrameError, LabelFields, LabelsDecoder};
 use bytes::{BufMut, Bytes, BytesMut};
 use farview_model::Labels;
+use farview_model::time::unix_millis;
+use farview_proto::thanos::{SeriesResponse, series_response};
 use farview_series::chunk_series::Aggregated;
 use farview_series::{AggrChunk, ChunkData, ChunkSeries, Source};
 use farview_tsdb::{Chunk, Encoding};
@@ -17,11 +20,14 @@ use prost_types::Any;
 use smallvec::SmallVec;
 use sources::Sources;
 use std::sync::Arc;
+use std::time::SystemTime;
 
 /// gRPC metadata key with which a client asks for [`LabelFormat::Changes`].
 pub(crate) const LABELS_METADATA_KEY: &str = "farview-labels";
 /// Field number of the changed label values in a series.
 const CHANGES: u64 = 1_000;
+/// Field number of the meaning of a warning.
+const NOTICE: u64 = 1_000;
 /// Maximum size of the labels that a frame sends as changes, in bytes. A server puts at most 4 MiB of series into a frame.
 const MAX_CHANGED_BYTES: usize = 16 << 20;
 
@@ -41,7 +47,7 @@ pub enum Frame {
     /// Series, sorted by labels.
     Series(Vec<ChunkSeries>),
     /// A description of missing data.
-    Warning(String),
+    Warning(Notice),
     /// Hints, identified by type (`hintspb.SeriesResponseHints`).
     Hints(Any),
 }
@@ -67,7 +73,7 @@ impl DecodedFrame {
     pub fn decode(frame: Bytes) -> Result<Self, FrameError> {
         let mut unknown_encodings = Vec::new();
         let mut cursor = Cursor::new(&frame);
-        let mut content = None;
+        let (mut content, mut meaning) = (None, None);
         while let Some((number, field)) = cursor.field()? {
             let Field::Bytes(start, end) = field else { continue };
             content = match number {
@@ -77,15 +83,24 @@ impl DecodedFrame {
                     &mut Decoding::default(),
                     &mut unknown_encodings,
                 )?])),
-                2 => Some(Frame::Warning(cursor.text(start, end)?.to_owned())),
+                2 => Some(Frame::Warning(Notice::parse(cursor.text(start, end)?, unix_millis(SystemTime::now())))),
                 3 => {
                     let any = Any::decode(&frame[start..end])
                         .map_err(|_| cursor.within(start, end).error("the hints are not a google.protobuf.Any"))?;
                     Some(Frame::Hints(any))
                 }
                 4 => Some(Frame::Series(batch(cursor.within(start, end), &mut unknown_encodings)?)),
+                NOTICE => {
+                    let invalid =
+                        |_| cursor.within(start, end).error("the meaning of a warning is not a FarviewNotice");
+                    meaning = Some(Message::decode(&frame[start..end]).map_err(invalid)?);
+                    content
+                }
                 _ => content,
             };
+        }
+        if let (Some(Frame::Warning(notice)), Some(meaning)) = (&mut content, meaning) {
+            notice.set_meaning(meaning);
         }
         let bytes = frame.len();
         // An empty message is valid protobuf. It is treated as a frame without series.
@@ -365,9 +380,9 @@ impl Frame {
     pub fn encode(&self, format: LabelFormat, out: &mut BytesMut) {
         match self {
             Self::Series(series) => put_all_series(out, series, format),
-            Self::Warning(text) => {
-                put_key_len(out, 2, text.len());
-                out.put_slice(text.as_bytes());
+            Self::Warning(notice) => {
+                let result = Some(series_response::Result::Warning(notice.to_string()));
+                out.put_slice(&SeriesResponse { result, farview_notice: Some(notice.meaning()) }.encode_to_vec());
             }
             Self::Hints(any) => {
                 put_key_len(out, 3, any.encoded_len());

@@ -1,8 +1,8 @@
 //! The information that an endpoint returns over the Info API.
 
-use crate::Holding;
 pub use crate::labels::{labels_from_proto, labels_to_proto};
 use crate::request::{matchers_from_proto, matchers_to_proto};
+use crate::{Holding, MissingData};
 use bytes::Bytes;
 use farview_model::{Deletion, Labels, Slots, TimeRange};
 use farview_proto::farview::LeafInfo;
@@ -112,23 +112,6 @@ pub struct EndpointInfo {
     pub deletions: Vec<Deletion>,
     /// A store has found all blocks that receivers uploaded before this time, in Unix ms; 0 if it is unknown.
     pub listed_until: i64,
-}
-
-/// Data that are missing from answers.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct MissingData {
-    /// The component that held the data: `sidecar`, `store`, …
-    pub component: String,
-    /// The address of the endpoint.
-    pub endpoint: String,
-    /// The external labels of the data.
-    pub labels: Labels,
-    /// The time since which the data are missing, Unix ms.
-    pub since: i64,
-    /// The reason why they are missing.
-    pub problem: String,
-    /// Whether a replica with the same data answers.
-    pub replica_answers: bool,
 }
 
 /// The shards of a store that divides the blocks of a bucket with other stores.
@@ -348,29 +331,5 @@ impl fmt::Display for MissingData {
             write!(f, " with {}", self.labels)?;
         }
         write!(f, " is unavailable: {}", self.problem)
-    }
-}
-
-impl MissingData {
-    fn from_proto(missing: info::FarviewMissingData) -> Self {
-        Self {
-            component: missing.component,
-            endpoint: missing.endpoint,
-            labels: missing.labels.as_ref().map(labels_from_proto).unwrap_or_default(),
-            since: missing.since,
-            problem: missing.problem,
-            replica_answers: missing.replica_answers,
-        }
-    }
-
-    fn to_proto(&self) -> info::FarviewMissingData {
-        info::FarviewMissingData {
-            component: self.component.clone(),
-            endpoint: self.endpoint.clone(),
-            labels: Some(labels_to_proto(&self.labels)),
-            since: self.since,
-            problem: self.problem.clone(),
-            replica_answers: self.replica_answers,
-        }
     }
 }

@@ -1,12 +1,14 @@
 //! Messages that accompany an answer.
 //!
-//! The gRPC APIs carry them as text, which Thanos and earlier versions pass on. Only this file writes and reads the texts that have a
-//! [`Cause`]. Their wording is therefore a part of the protocol.
+//! A stream of series carries the [`Cause`] of a message beside its text. The other APIs, Thanos and earlier versions pass on only the text.
+//! Only this file writes and reads the texts that have a cause, and their wording is a part of the protocol.
 
 use crate::{MissingData, StoreError, times};
 use farview_model::quote::unquote;
 use farview_model::time::rfc3339;
 use farview_model::{ErrorKind, Labels, TimeRange};
+use farview_proto::thanos::FarviewNotice;
+use farview_proto::thanos::farview_notice::Cause as WireCause;
 use std::fmt;
 
 /// Maximum number of label sets in the message about a failed endpoint.
@@ -20,30 +22,24 @@ const EVICTED: &str = "; they are missing until a store has loaded the block tha
 /// The prefix of infos in protobuf messages. Clients that do not know it show them as warnings.
 const INFO: &str = "info: ";
 
-/// A message that accompanies an answer. The gRPC APIs only have warnings, so an info is sent as a warning with a prefix.
+/// A message that accompanies an answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Notice {
-    /// Data are missing.
-    Warning(String),
-    /// The answer lacks nothing, or a replica has the missing data.
-    Info(String),
-}
-
-impl Notice {
-    /// Parses a warning of a protobuf message.
-    pub fn parse(text: &str) -> Self {
-        match text.strip_prefix(INFO) {
-            Some(info) => Self::Info(info.to_owned()),
-            None => Self::Warning(text.to_owned()),
-        }
-    }
+pub struct Notice {
+    /// The message for the user.
+    pub text: String,
+    /// Whether the answer lacks nothing, or a replica has the missing data. The gRPC APIs send an info as a warning with a prefix.
+    pub is_info: bool,
+    /// The reason.
+    pub cause: Cause,
+    /// The times that the message is about.
+    pub times: TimeRange,
 }
 
 /// The reason for a notice.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Cause {
     /// A query service lacks the data of an endpoint. The labels are those that all of these data have.
-    Missing(MissingData),
+    Missing(Box<MissingData>),
     /// Some times have only data of this resolution, in ms. It is coarser than the request allows.
     Coarser(i64),
     /// Prometheus has restarted and has not scraped yet.
@@ -57,38 +53,57 @@ pub enum Cause {
 }
 
 impl Notice {
-    /// Returns the message.
-    pub fn text(&self) -> &str {
-        let (Self::Warning(text) | Self::Info(text)) = self;
-        text
+    /// Creates a warning without a particular cause. Its text may end with [`times::describe`].
+    pub fn warning(text: impl Into<String>) -> Self {
+        let text = text.into();
+        Self { times: times::parse(&text), text, is_info: false, cause: Cause::Other }
     }
 
-    /// Returns the times that the message is about.
-    pub fn times(&self) -> TimeRange {
-        times::parse(self.text())
+    /// Creates an info without a particular cause.
+    pub fn info(text: impl Into<String>) -> Self {
+        Self { is_info: true, ..Self::warning(text) }
+    }
+
+    /// Creates a notice about missing data, with a text of [`missing`] or [`failed`]. It is an info if a replica answers.
+    pub fn about(data: MissingData, text: String) -> Self {
+        Self { is_info: data.replica_answers, cause: Cause::Missing(Box::new(data)), ..Self::warning(text) }
+    }
+
+    /// Reads a warning of which only the text is known. `now` is in Unix ms.
+    pub fn parse(text: &str, now: i64) -> Self {
+        let notice = text.strip_prefix(INFO).map_or_else(|| Self::warning(text), Self::info);
+        Self { cause: parse_cause(without_addresses(&notice.text).1, now), ..notice }
     }
 
     /// Returns the address of the endpoint that has sent the message, if a query service has forwarded it.
     pub fn origin(&self) -> Option<&str> {
-        without_addresses(self.text()).0
+        without_addresses(&self.text).0
     }
 
-    /// Returns the reason. `now` is in Unix ms.
-    pub fn cause(&self, now: i64) -> Cause {
-        let text = without_addresses(self.text()).1;
-        if let Some(missing) = parse_missing(text, now) {
-            Cause::Missing(missing)
-        } else if let Some(resolution) = parse_coarser(text) {
-            Cause::Coarser(resolution)
-        } else if let Some(uploaded) = parse_evicted(text) {
-            Cause::Evicted(uploaded)
-        } else if text.contains("has not scraped all targets yet") {
-            Cause::NotScraped
-        } else if text.contains("No StoreAPIs matched for this query") {
-            Cause::NothingMatched
-        } else {
-            Cause::Other
-        }
+    /// Replaces the cause and the times by those that the sender has stated.
+    pub(crate) fn set_meaning(&mut self, meaning: FarviewNotice) {
+        self.cause = match meaning.cause {
+            Some(WireCause::Missing(data)) => Cause::Missing(Box::new(MissingData::from_proto(data))),
+            Some(WireCause::Coarser(resolution)) => Cause::Coarser(resolution),
+            Some(WireCause::NotScraped(_)) => Cause::NotScraped,
+            Some(WireCause::Evicted(uploaded)) => Cause::Evicted(uploaded),
+            Some(WireCause::NothingMatched(_)) => Cause::NothingMatched,
+            None => Cause::Other,
+        };
+        self.times = TimeRange::new(meaning.min_time, meaning.max_time);
+    }
+
+    /// Returns the cause and the times.
+    pub(crate) fn meaning(&self) -> FarviewNotice {
+        let cause = match &self.cause {
+            Cause::Missing(data) => Some(WireCause::Missing(data.to_proto())),
+            Cause::Coarser(resolution) => Some(WireCause::Coarser(*resolution)),
+            Cause::NotScraped => Some(WireCause::NotScraped(true)),
+            Cause::Evicted(uploaded) => Some(WireCause::Evicted(*uploaded)),
+            Cause::NothingMatched => Some(WireCause::NothingMatched(true)),
+            Cause::Other => None,
+        };
+        FarviewNotice { min_time: self.times.mint, max_time: self.times.maxt, cause }
     }
 }
 
@@ -119,26 +134,43 @@ pub fn failed<'a>(data: &MissingData, sets: impl Iterator<Item = &'a Labels>, er
 /// Returns the notice about times that have only data of a coarser resolution, in ms.
 pub fn coarser(range: TimeRange, resolution: i64) -> Notice {
     let (unit, length) = UNITS.into_iter().find(|(_, length)| resolution % length == 0).unwrap_or(UNITS[3]);
-    let (from, until, resolution) =
-        (rfc3339(range.mint), rfc3339(range.maxt), format!("{}{unit}", resolution / length));
-    Notice::Info(format!(
-        "between {from} and {until} there are only data with a resolution of {resolution}; \
-         max_source_resolution={resolution} includes them"
-    ))
+    let (from, until, name) = (rfc3339(range.mint), rfc3339(range.maxt), format!("{}{unit}", resolution / length));
+    let text = format!(
+        "between {from} and {until} there are only data with a resolution of {name}; max_source_resolution={name} includes them"
+    );
+    Notice { cause: Cause::Coarser(resolution), ..Notice::info(text) }
 }
 
-/// Returns the message about a Prometheus that has missed its scrapes since the time `due`, in ms.
-pub fn not_scraped(labels: &Labels, due: i64) -> String {
+/// Returns the notice about a Prometheus that has missed its scrapes since the time `due`, in ms.
+pub fn not_scraped(labels: &Labels, due: i64) -> Notice {
     let due = rfc3339(due);
-    format!("Prometheus {labels} has restarted and has not scraped all targets yet: samples after {due} are missing")
+    let text = format!(
+        "Prometheus {labels} has restarted and has not scraped all targets yet: samples after {due} are missing"
+    );
+    Notice { cause: Cause::NotScraped, ..Notice::info(text) }
 }
 
-/// Returns the message about `series` that have left the memory of a receiver. `uploaded` is the time of their block, in Unix ms.
-pub fn evicted(series: &str, uploaded: i64) -> String {
-    format!(
-        "{series} leave the memory of the receivers early, because there were too many{EVICTED}{}",
-        rfc3339(uploaded)
-    )
+/// Returns the notice about `series` that have left the memory of a receiver. `uploaded` is the time of their block, in Unix ms.
+pub fn evicted(series: &str, uploaded: i64) -> Notice {
+    let time = rfc3339(uploaded);
+    let text = format!("{series} leave the memory of the receivers early, because there were too many{EVICTED}{time}");
+    Notice { cause: Cause::Evicted(uploaded), ..Notice::info(text) }
+}
+
+fn parse_cause(text: &str, now: i64) -> Cause {
+    if let Some(missing) = parse_missing(text, now) {
+        Cause::Missing(Box::new(missing))
+    } else if let Some(resolution) = parse_coarser(text) {
+        Cause::Coarser(resolution)
+    } else if let Some(uploaded) = parse_evicted(text) {
+        Cause::Evicted(uploaded)
+    } else if text.contains("has not scraped all targets yet") {
+        Cause::NotScraped
+    } else if text.contains("No StoreAPIs matched for this query") {
+        Cause::NothingMatched
+    } else {
+        Cause::Other
+    }
 }
 
 fn parse_evicted(text: &str) -> Option<i64> {
@@ -218,10 +250,7 @@ fn take_quoted(text: &str) -> Option<(String, &str)> {
 /// Formats the notice as a warning of a protobuf message.
 impl fmt::Display for Notice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Warning(text) => f.write_str(text),
-            Self::Info(text) => write!(f, "{INFO}{text}"),
-        }
+        write!(f, "{}{}", if self.is_info { INFO } else { "" }, self.text)
     }
 }
 
@@ -230,7 +259,7 @@ mod tests {
     use super::*;
 
     fn cause(text: &str) -> Cause {
-        Notice::parse(&format!("q:1: [::1]:2: {text}")).cause(100_000)
+        Notice::parse(&format!("q:1: [::1]:2: {text}"), 100_000).cause
     }
 
     #[test]
@@ -261,23 +290,23 @@ mod tests {
         ] {
             let text = missing(&data, is_known, 100_000);
             assert_eq!(text, format!("{} s:1 {state}: reset: by peer", data.component));
-            assert_eq!(cause(&text), Cause::Missing(data));
+            assert_eq!(cause(&text), Cause::Missing(data.into()));
         }
         let (store, error) =
             (data("store", r#"{team="a"}"#, 100_000, false), StoreError::new(ErrorKind::Timeout, "reset: by peer"));
         let text = failed(&store, [&store.labels, &west].into_iter(), &error);
         let sets = r#"{team="a"}, {team="a", zone="west"}"#;
         assert_eq!(text, format!("store s:1 with {sets} is late, its data are missing or incomplete: reset: by peer"));
-        assert_eq!(cause(&text), Cause::Missing(store.clone()));
+        assert_eq!(cause(&text), Cause::Missing(store.clone().into()));
         for count in [0, 5] {
             let text = failed(&store, std::iter::repeat_n(&west, count), &error);
-            assert_eq!(cause(&text), Cause::Missing(MissingData { labels: Labels::empty(), ..store.clone() }));
+            assert_eq!(cause(&text), Cause::Missing(MissingData { labels: Labels::empty(), ..store.clone() }.into()));
         }
         let notice = coarser(TimeRange::new(0, 1_000), 300_000);
-        assert!(notice.text().ends_with("only data with a resolution of 5m; max_source_resolution=5m includes them"));
-        assert_eq!(cause(notice.text()), Cause::Coarser(300_000));
-        assert_eq!(cause(&evicted("some series", 7_000)), Cause::Evicted(7_000));
-        assert_eq!(cause(&not_scraped(&west, 0)), Cause::NotScraped);
+        assert!(notice.text.ends_with("only data with a resolution of 5m; max_source_resolution=5m includes them"));
+        assert_eq!(cause(&notice.text), Cause::Coarser(300_000));
+        assert_eq!(cause(&evicted("some series", 7_000).text), Cause::Evicted(7_000));
+        assert_eq!(cause(&not_scraped(&west, 0).text), Cause::NotScraped);
         assert_eq!(cause(&format!("block 7 cannot be read: {text}")), Cause::Other);
     }
 
@@ -293,8 +322,8 @@ mod tests {
 
     #[test]
     fn notices_survive_a_protobuf_message() {
-        for notice in [Notice::Warning("half of it".to_owned()), Notice::Info("its replica answers".to_owned())] {
-            assert_eq!(Notice::parse(&notice.to_string()), notice);
+        for notice in [Notice::warning("half of it"), Notice::info("its replica answers")] {
+            assert_eq!(Notice::parse(&notice.to_string(), 0), notice);
         }
     }
 }

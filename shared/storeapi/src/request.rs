@@ -108,11 +108,9 @@ impl SelectRequest {
 
     /// Returns a frame with a remark for a response from which no data are missing. Returns `None` if the client would
     /// treat it as an error: with partial responses disabled, Thanos' query fails on every warning.
-    pub fn remark(&self, text: String) -> Option<Frame> {
-        match self.partial_response {
-            PartialResponse::Warn => Some(Frame::Warning(text)),
-            PartialResponse::Abort => self.sources.then(|| Frame::Warning(Notice::Info(text).to_string())),
-        }
+    pub fn remark(&self, notice: Notice) -> Option<Frame> {
+        let is_info = self.partial_response == PartialResponse::Abort;
+        (self.sources || !is_info).then_some(Frame::Warning(Notice { is_info, ..notice }))
     }
 
     /// Converts a protobuf request.

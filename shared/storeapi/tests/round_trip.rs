@@ -5,8 +5,8 @@ use farview_model::{ErrorKind, FloatHistogram, Labels, Matcher, Samples, TimeRan
 use farview_proto::thanos;
 use farview_series::{AggrChunk, ChunkData, ChunkSeries};
 use farview_storeapi::{
-    CallOptions, Frame, LabelsAnswer, LabelsRequest, PartialResponse, SelectRequest, SelectStream, Store, StoreClient,
-    StoreError, StoreServer,
+    CallOptions, Frame, LabelsAnswer, LabelsRequest, Notice, PartialResponse, SelectRequest, SelectStream, Store,
+    StoreClient, StoreError, StoreServer,
 };
 use farview_tsdb::{Chunk, Encoding};
 use futures::{StreamExt, stream};
@@ -72,14 +72,15 @@ impl Store for TestStore {
             let without_chunks = ChunkSeries { chunks: Vec::new(), ..series(0) };
             return Ok(stream::iter([Ok(Frame::Series(vec![without_chunks, series(1)]))]).boxed());
         }
-        let frames = vec![Ok(Frame::Series((0..10).map(series).collect())), Ok(Frame::Warning("half".into()))];
+        let frames =
+            vec![Ok(Frame::Series((0..10).map(series).collect())), Ok(Frame::Warning(Notice::warning("half")))];
         let end: SelectStream = match mode.as_str() {
             "fail" => stream::iter([Err(StoreError::new(ErrorKind::Corrupt, "block 7 is broken"))]).boxed(),
             "endless" => {
                 let guard = SetOnDrop(Arc::clone(&self.dropped));
                 stream::repeat_with(move || {
                     let _held = &guard;
-                    Ok(Frame::Warning("again".into()))
+                    Ok(Frame::Warning(Notice::warning("again")))
                 })
                 .boxed()
             }

@@ -132,8 +132,8 @@ impl Store for Grpc {
                     Err(Stop::Failed(error)) => return answer.fail(error).await,
                 }
             }
-            for text in run.grpc_warnings(takes_infos) {
-                if answer.frame(Frame::Warning(text)).await.is_err() {
+            for notice in run.notices(takes_infos) {
+                if answer.frame(Frame::Warning(notice)).await.is_err() {
                     return;
                 }
             }

@@ -444,10 +444,10 @@ fn a_warning_can_be_parsed() {
     assert_eq!(service.set("sidecars", [sidecar("b:1", "east/b")]).wait(77_000).named(), ["(a:1)", "w:1"]);
     let now = service.now;
     for missing in service.missing(EndpointCriteria::ALL) {
-        let notice = farview_storeapi::Notice::Warning(format!("q:1: {}", missing.text(now)));
+        let text = format!("q:1: {}", missing.text(now));
         assert_eq!(
-            notice.cause(farview_model::time::unix_millis(now)),
-            farview_storeapi::Cause::Missing((&missing).into())
+            farview_storeapi::Notice::parse(&text, farview_model::time::unix_millis(now)).cause,
+            farview_storeapi::Cause::Missing(Box::new((&missing).into()))
         );
     }
 }

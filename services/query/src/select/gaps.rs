@@ -4,7 +4,6 @@ use super::Fanout;
 use crate::endpoints::Endpoint;
 use crate::ledger::{Announcement, Api, EndpointCriteria};
 use crate::request::QueryRun;
-use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Cause, Notice, Role, SelectRequest};
 
@@ -34,13 +33,13 @@ impl Fanout {
         notice: &Notice,
         request: &SelectRequest,
     ) {
-        let sidecar = match notice.cause(unix_millis(farview_host::now())) {
+        let sidecar = match &notice.cause {
             Cause::Missing(missing) if Role::of(&missing.component) == Role::Sidecar => Some(missing),
             _ => None,
         };
-        let range = endpoint.announced_range().intersect(notice.times());
+        let range = endpoint.announced_range().intersect(notice.times);
         let criteria = run.criteria(request.range, &request.matchers, Api::Store);
-        for gap in self.not_uploaded(range, sidecar.as_ref().map(|missing| &missing.labels), &criteria) {
+        for gap in self.not_uploaded(range, sidecar.map(|missing| &missing.labels), &criteria) {
             run.add_gap(&endpoint.address, gap, request.range);
         }
     }

@@ -131,7 +131,7 @@ impl EndpointTask {
                         *last = Some(end);
                     }
                 }
-                Frame::Warning(text) => self.report(call.endpoint, Notice::parse(&text))?,
+                Frame::Warning(notice) => self.report(call.endpoint, notice)?,
                 Frame::Hints(_) => {}
             }
             next =
@@ -146,18 +146,18 @@ impl EndpointTask {
 
     /// Adds a notice of an endpoint to the report of the request.
     fn report(&self, endpoint: &Endpoint, mut notice: Notice) -> Result<(), StoreError> {
-        match notice.cause(0) {
+        match notice.cause {
             // The request is one of several to the same endpoint. Another one may match.
             Cause::NothingMatched if !self.part.matchers.is_empty() => return Ok(()),
-            Cause::NotScraped if self.replica_has_scraped(endpoint) => notice = Notice::Info(notice.text().to_owned()),
+            Cause::NotScraped if self.replica_has_scraped(endpoint) => notice.is_info = true,
             Cause::Evicted(uploaded) if self.is_in_store(endpoint, uploaded) => return Ok(()),
-            Cause::Evicted(_) => notice = Notice::Warning(notice.text().to_owned()),
+            Cause::Evicted(_) => notice.is_info = false,
             _ => {}
         }
-        if matches!(notice, Notice::Warning(_)) {
+        if !notice.is_info {
             self.fanout.add_warning_gaps(&self.run, endpoint, &notice, &self.request);
         }
-        self.run.add_notice(&endpoint.address, &notice)
+        self.run.add_notice(&endpoint.address, notice)
     }
 
     /// Reports whether stores serve a block that the receiver `endpoint` has uploaded at a time, in Unix ms.
@@ -172,7 +172,7 @@ impl EndpointTask {
             endpoints.matching(&criteria).chosen.iter().filter_map(Endpoint::announcement).collect();
         others.retain(|(address, info)| {
             *address != endpoint.address
-                && !info.notices.iter().any(|notice| Notice::parse(notice).cause(0) == Cause::NotScraped)
+                && !info.notices.iter().any(|notice| Notice::parse(notice, 0).cause == Cause::NotScraped)
         });
         endpoints.replaceable(&others, &criteria).contains(&endpoint.address)
     }
@@ -181,7 +181,7 @@ impl EndpointTask {
         call.record(|stats| stats.add(frame));
         for encoding in &frame.unknown_encodings {
             let text = format!("chunk encoding {encoding} is not known to this version; its samples are missing");
-            self.run.add_notice(&call.endpoint.address, &Notice::Warning(text))?;
+            self.run.add_notice(&call.endpoint.address, Notice::warning(text))?;
         }
         Ok(())
     }

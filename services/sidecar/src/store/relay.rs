@@ -5,7 +5,7 @@ use crate::disk::DiskStream;
 use farview_model::{ErrorKind, Labels, Reservation};
 use farview_prometheus::ReadStream;
 use farview_series::{ChunkSeries, LabelRewriteError, LabelRewriter, Merge};
-use farview_storeapi::{AnswerWriter, Frame, SelectRequest, Stop, StoreError};
+use farview_storeapi::{AnswerWriter, Frame, Notice, SelectRequest, Stop, StoreError};
 use std::collections::BTreeSet;
 
 /// Maximum number of times that a response is restarted because the labels of Prometheus have changed.
@@ -159,7 +159,7 @@ impl Relay {
     async fn relay(&mut self, response: OpenResponse) -> Result<(), StopReason> {
         let OpenResponse { mut parts, warnings, generation } = response;
         for warning in warnings {
-            self.answer.frame(Frame::Warning(warning)).await?;
+            self.answer.frame(Frame::Warning(Notice::warning(warning))).await?;
         }
         let (mut merge, resume) = (Merge::new(parts.len()), self.last.clone());
         loop {
@@ -189,9 +189,13 @@ impl Relay {
         let clashes: BTreeSet<String> = parts.iter().flat_map(|part| part.relabel.clashes()).collect();
         // The warning is relevant only if the response has series.
         let renamed = snapshot.renamed_in(self.request.range).filter(|_| self.answer.sent().series > 0 || has_more);
-        let messages: Vec<String> =
-            clashes.into_iter().chain(renamed).chain(snapshot.unscraped_in(self.request.range)).collect();
-        for frame in messages.into_iter().filter_map(|text| self.request.remark(text)) {
+        let notices: Vec<Notice> = clashes
+            .into_iter()
+            .chain(renamed)
+            .map(Notice::info)
+            .chain(snapshot.unscraped_in(self.request.range))
+            .collect();
+        for frame in notices.into_iter().filter_map(|notice| self.request.remark(notice)) {
             self.answer.frame(frame).await?;
         }
         Ok(())

@@ -101,7 +101,7 @@ impl Stage {
                     all.extend(series);
                 }
                 // This one follows each restart for a moment, and has a test of its own.
-                Frame::Warning(text) if text.contains("has not scraped all targets yet") => {}
+                Frame::Warning(notice) if notice.text.contains("has not scraped all targets yet") => {}
                 other => panic!("{other:?}"),
             }
         }

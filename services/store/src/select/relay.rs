@@ -83,9 +83,9 @@ impl Relay {
         // Thanos' query treats every warning as an error if partial responses are disabled, so only clients that know infos get this
         // message.
         if let Some(notice) = self.coarser.take().filter(|_| self.request.select.takes_infos) {
-            self.answer.frame(Frame::Warning(notice.to_string())).await?;
+            self.answer.frame(Frame::Warning(notice)).await?;
         }
-        if let Some(frame) = self.expired.take().and_then(|text| self.request.select.remark(text)) {
+        if let Some(frame) = self.expired.take().and_then(|text| self.request.select.remark(Notice::info(text))) {
             self.answer.frame(frame).await?;
         }
         let batch = self.request.select.batch_size.max(1);
@@ -137,7 +137,9 @@ impl Relay {
             Some(Ok(batch)) => {
                 held[1] = Some((batch.held, batch.listed));
                 self.chunk_bytes += batch.needed;
-                for frame in batch.messages.into_iter().filter_map(|text| self.request.select.remark(text)) {
+                for frame in
+                    batch.messages.into_iter().filter_map(|text| self.request.select.remark(Notice::info(text)))
+                {
                     self.answer.frame(frame).await?;
                 }
                 for number in batch.unknown_encodings {

@@ -110,7 +110,7 @@ impl Stage {
                     assert!(series.len() <= request.batch_size.max(1), "{} series in a frame", series.len());
                     answer.series.extend(series);
                 }
-                Frame::Warning(text) => answer.warnings.push(text),
+                Frame::Warning(notice) => answer.warnings.push(notice.to_string()),
                 Frame::Hints(_) => answer.hints += 1,
             }
         }

@@ -1,5 +1,7 @@
 use super::*;
+use crate::{Cause, MissingData};
 use farview_model::Labels;
+use farview_model::TimeRange;
 use farview_proto::thanos;
 use proptest::prelude::*;
 
@@ -41,10 +43,34 @@ fn arb_series() -> impl Strategy<Value = ChunkSeries> {
         .prop_map(|(pairs, chunks)| ChunkSeries { labels: Labels::from_pairs(pairs), chunks })
 }
 
+/// Returns notices whose text does not show their cause.
+fn arb_notice() -> impl Strategy<Value = Notice> {
+    let missing = |(series, since, replica_answers): (ChunkSeries, _, _)| {
+        let [component, endpoint, problem] = ["store", "s:1", "reset"].map(str::to_owned);
+        Cause::Missing(Box::new(MissingData {
+            component,
+            endpoint,
+            labels: series.labels,
+            since,
+            problem,
+            replica_answers,
+        }))
+    };
+    let cause = prop_oneof![
+        (arb_series(), any::<i64>(), any::<bool>()).prop_map(missing),
+        any::<i64>().prop_map(Cause::Coarser),
+        any::<i64>().prop_map(Cause::Evicted),
+        prop::sample::select(vec![Cause::NotScraped, Cause::NothingMatched, Cause::Other]),
+    ];
+    (".{0,200}|No StoreAPIs matched for this query", cause, any::<(bool, i64, i64)>()).prop_map(
+        |(text, cause, (is_info, mint, maxt))| Notice { text, is_info, cause, times: TimeRange::new(mint, maxt) },
+    )
+}
+
 fn arb_frame() -> impl Strategy<Value = Frame> {
     prop_oneof![
         proptest::collection::vec(arb_series(), 0..5).prop_map(Frame::Series),
-        ".{0,200}".prop_map(Frame::Warning),
+        arb_notice().prop_map(Frame::Warning),
         ("[a-z./]{0,30}", proptest::collection::vec(any::<u8>(), 0..50))
             .prop_map(|(type_url, value)| Frame::Hints(Any { type_url, value })),
     ]
@@ -130,7 +156,9 @@ fn unknown_encodings_are_reported_and_the_rest_is_decoded() {
         labels: vec![thanos::Label { name: "a".into(), value: "b".into() }],
         chunks: vec![chunk(17), chunk(6), chunk(-5), chunk(3), chunk(0)],
     };
-    let wire = thanos::SeriesResponse { result: Some(thanos::series_response::Result::Series(series)) }.encode_to_vec();
+    let wire =
+        thanos::SeriesResponse { result: Some(thanos::series_response::Result::Series(series)), farview_notice: None }
+            .encode_to_vec();
     let decoded = DecodedFrame::decode(wire.into()).unwrap();
     assert_eq!(decoded.unknown_encodings, ["18", "7", "-4"]);
     let Frame::Series(series) = decoded.frame else { panic!("a series frame") };
@@ -141,7 +169,17 @@ fn unknown_encodings_are_reported_and_the_rest_is_decoded() {
 fn unsorted_labels_are_rejected() {
     let label = |name: &str| thanos::Label { name: name.into(), value: "x".into() };
     let series = thanos::Series { labels: vec![label("b"), label("a")], chunks: vec![] };
-    let wire = thanos::SeriesResponse { result: Some(thanos::series_response::Result::Series(series)) }.encode_to_vec();
+    let wire =
+        thanos::SeriesResponse { result: Some(thanos::series_response::Result::Series(series)), farview_notice: None }
+            .encode_to_vec();
     let error = DecodedFrame::decode(wire.into()).unwrap_err();
     assert!(error.to_string().contains("not sorted"), "{error}");
+}
+
+#[test]
+fn a_warning_of_an_earlier_version_gets_its_cause_from_the_text() {
+    let notice = crate::notice::coarser(TimeRange::new(0, 1_000), 300_000);
+    let result = Some(series_response::Result::Warning(notice.to_string()));
+    let wire = SeriesResponse { result, farview_notice: None }.encode_to_vec();
+    assert_eq!(DecodedFrame::decode(wire.into()).unwrap().frame, Frame::Warning(notice));
 }
