@@ -35,6 +35,8 @@ struct Setup {
     /// Whether an object store is configured.
     has_bucket: bool,
     has_rules: bool,
+    /// Whether the default gRPC port would let other machines bypass the access file.
+    hides_grpc: bool,
     data_dir: String,
     /// `--web.route-prefix`
     route_prefix: String,
@@ -61,6 +63,9 @@ impl Setup {
                     has_prometheus,
                     has_bucket,
                     has_rules: is_set("rule-file"),
+                    hides_grpc: is_set("farview.access-file")
+                        && !is_set("grpc-address")
+                        && !is_set("grpc-server-tls-client-ca"),
                     data_dir,
                     route_prefix,
                 });
@@ -105,7 +110,10 @@ fn services() -> Vec<Service> {
             arguments: |setup| setup.with_bucket(&[("wait", "true"), ("farview.yield", "true")]),
             ..Service::of::<farview_compact::App>(|setup| setup.has_blocks() && setup.own.compaction)
         },
-        Service::of::<farview_query::App>(|_| true),
+        Service {
+            arguments: |setup| Vec::from_iter(setup.hides_grpc.then(|| ("grpc-address", "127.0.0.1:10901".to_owned()))),
+            ..Service::of::<farview_query::App>(|_| true)
+        },
     ]
 }
 
@@ -365,6 +373,23 @@ mod tests {
     fn conflicting_flags_name_the_service_to_run_instead() {
         for flag in ["--selector.relabel-config=[]", "--store.shards=auto", "--farview.sidecar-service=dns+a:1"] {
             assert!(refused(&[flag]).contains("run 'farview s"), "{flag}: {}", refused(&[flag]));
+        }
+    }
+
+    #[test]
+    fn an_access_file_closes_the_grpc_port_unless_that_is_configured() {
+        let access = "--farview.access-file=users.yml";
+        for (flags, is_local) in [
+            (&[access][..], true),
+            (&[access, "--grpc-address=:1"], false),
+            (&[access, "--grpc-server-tls-client-ca=ca.crt"], false),
+            (&[], false),
+        ] {
+            let matches =
+                farview_config::command::<Config>().0.no_binary_name(true).try_get_matches_from(flags).unwrap();
+            let setup = Setup::read(OwnFlags { compaction: true, receive: true }, &matches).unwrap();
+            let arguments = (services().pop().unwrap().arguments)(&setup);
+            assert_eq!(arguments == [("grpc-address", "127.0.0.1:10901".to_owned())], is_local, "{flags:?}");
         }
     }
 
