@@ -117,6 +117,11 @@ impl Cache {
         }
     }
 
+    /// Returns the size of the cache in bytes, unless it has a tier outside of the process.
+    pub(crate) fn capacity(&self) -> Option<u64> {
+        self.memory.as_ref().filter(|_| self.outer.is_none())?.policy().max_capacity()
+    }
+
     /// Returns the number and total size of the entries in memory.
     pub(crate) fn held(&self) -> (u64, u64) {
         self.memory.as_ref().map_or((0, 0), |memory| (memory.entry_count(), memory.weighted_size()))

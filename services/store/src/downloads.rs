@@ -12,13 +12,15 @@ tokio::task_local! {
 #[derive(Debug)]
 pub(crate) struct Downloads {
     read: AtomicU64,
+    /// The part of them that are series of indexes.
+    series: AtomicU64,
     /// Maximum number of bytes; 0 for no limit.
     limit: u64,
 }
 
 impl Downloads {
     pub(crate) fn new(limit: u64) -> Arc<Self> {
-        Arc::new(Self { read: AtomicU64::new(0), limit })
+        Arc::new(Self { read: AtomicU64::new(0), series: AtomicU64::new(0), limit })
     }
 
     /// Runs `work` and counts its reads for this request.
@@ -51,4 +53,9 @@ pub(crate) fn count(bytes: u64) -> Result<(), ReadError> {
         )))
     });
     counted.unwrap_or(Ok(()))
+}
+
+/// Counts bytes of series, and returns how many the request has read before.
+pub(crate) fn count_series(bytes: u64) -> u64 {
+    CURRENT.try_with(|current| current.series.fetch_add(bytes, Ordering::Relaxed)).unwrap_or(0)
 }

@@ -4,6 +4,7 @@
 //! each other are read with one request.
 
 use crate::cache::{Cache, Content, File, Key, Part};
+use crate::downloads;
 use crate::error::ReadError;
 use crate::metrics::CacheMetrics;
 use bytes::{Bytes, BytesMut};
@@ -64,6 +65,9 @@ impl Pieces {
             Read::Series => self.metrics.count_lookups("Series", pieces.len(), hits),
             Read::Chunks => self.metrics.chunk_cache(pieces.len(), hits),
         }
+        // A query over a year would otherwise fill the cache with series that other queries do not need.
+        let is_scan = matches!((self.read, source), (Read::Series, Source::CacheFirst))
+            && self.cache.capacity().is_some_and(|all| downloads::count_series(range.end - range.start) > all / 2);
         let mut at = 0;
         while at < pieces.len() {
             let missing = pieces[at..].iter().take_while(|piece| piece.is_none()).count();
@@ -76,8 +80,10 @@ impl Pieces {
             for i in 0..missing {
                 let from = (i * self.len as usize).min(bytes.len());
                 let piece = bytes.slice(from..(from + self.len as usize).min(bytes.len()));
-                // Copy the piece, because a slice would keep the whole response in memory.
-                self.cache.put(key(first + (at + i) as u64), Bytes::copy_from_slice(&piece));
+                if !is_scan {
+                    // Copy the piece, because a slice would keep the whole response in memory.
+                    self.cache.put(key(first + (at + i) as u64), Bytes::copy_from_slice(&piece));
+                }
                 pieces[at + i] = Some(piece);
             }
             at += missing;
@@ -167,5 +173,24 @@ mod tests {
         assert_eq!(std::mem::take(&mut *fetched.lock()), vec![90..100; 1]);
         assert_eq!(read(11..25, Source::Bucket)[..], object[11..25]);
         assert_eq!(*fetched.lock(), vec![10..30; 1], "cached data are ignored");
+    }
+
+    #[tokio::test]
+    async fn one_request_fills_only_half_of_the_index_cache() {
+        let (pieces, file) = (Pieces { read: Read::Series, ..pieces(99_000, 10_000) }, file(80_000));
+        for (first, expected) in [(0, 0..8), (0, 5..8), (6, 6..8), (6, 8..8)] {
+            let fetched = Mutex::new(Vec::new());
+            let fetch = |range: Range<u64>| {
+                fetched.lock().push(range.start / 10_000);
+                async { Ok(Bytes::from(object(10_000))) }
+            };
+            let request = async {
+                for piece in first..8 {
+                    pieces.read(file, piece * 10_000..(piece + 1) * 10_000, Source::CacheFirst, fetch).await.unwrap();
+                }
+            };
+            downloads::Downloads::new(0).of(request).await;
+            assert_eq!(*fetched.lock(), Vec::from_iter(expected));
+        }
     }
 }
