@@ -95,10 +95,19 @@ impl Labels {
     }
 
     /// Returns the value of a label, or `None` if the set does not have it.
+    #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
-        // Comparing first bytes and lengths is enough for nearly all other names.
-        let first = name.bytes().next();
-        self.iter().take_while(|(n, _)| n.bytes().next() <= first).find(|(n, _)| *n == name).map(|(_, value)| value)
+        let (packed, name, mut at) = (self.0.as_bytes(), name.as_bytes(), 0);
+        loop {
+            let place = text_at(packed, at)?;
+            let (value, own) = (text_at(packed, place.end)?, &packed[place]);
+            // Comparing first bytes and lengths is enough for nearly all other names.
+            match own.first().cmp(&name.first()) {
+                Ordering::Greater => return None,
+                Ordering::Equal if own == name => return Some(&self.0[value]),
+                _ => at = value.end,
+            }
+        }
     }
 
     /// Returns the metric name, or an empty string if the set has none.

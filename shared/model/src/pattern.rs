@@ -8,8 +8,10 @@ mod shape;
 mod template;
 mod translate;
 
+use parking_lot::Mutex;
 use regex_syntax::hir::Hir;
 pub(crate) use shape::Shape;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 pub use template::Template;
 
@@ -23,6 +25,11 @@ const MAX_DEPTH: u32 = 1_000;
 const MAX_ERROR_LEN: usize = 1_000;
 /// Maximum count of a repetition, as in Go. It also applies to the product of the counts of nested repetitions.
 const MAX_REPEAT: u32 = 1_000;
+/// Maximum number of compiled patterns that are kept, and the maximum length of each one in bytes.
+const KEPT: (usize, usize) = (256, 256);
+
+/// Recently compiled patterns. Rules and dashboards repeat theirs, and compiling one costs as much as a small query.
+static COMPILED: Mutex<BTreeMap<Box<str>, Pattern>> = Mutex::new(BTreeMap::new());
 
 /// An error in a pattern.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -112,10 +119,22 @@ impl Pattern {
         if let Some(shape) = Shape::of_names(pattern) {
             return Ok(Self { shape: Arc::new(shape), regex: None });
         }
+        if let Some(known) = COMPILED.lock().get(pattern) {
+            return Ok(known.clone());
+        }
         let (translated, hir) = translate_and_parse(pattern)?;
         let shape = Shape::of(&hir, pattern);
         let regex = if shape.decides() { None } else { Some(build(&translated)?) };
-        Ok(Self { shape: Arc::new(shape), regex })
+        let this = Self { shape: Arc::new(shape), regex };
+        // Counted repetitions and Unicode classes can make a large program of a short pattern.
+        if pattern.len() <= KEPT.1 && !["{", r"\p", r"\P"].iter().any(|large| pattern.contains(large)) {
+            let mut compiled = COMPILED.lock();
+            if compiled.len() >= KEPT.0 {
+                compiled.clear();
+            }
+            compiled.insert(pattern.into(), this.clone());
+        }
+        Ok(this)
     }
 
     #[inline]

@@ -53,6 +53,8 @@ pub struct Object {
     pub tag: Option<String>,
 }
 
+/// Maximum size of a range that is read from a folder before the size of its file is known, in bytes.
+const MAX_DIRECT_READ: u64 = 8 << 20;
 /// Number of times that a write to a folder is repeated.
 const FOLDER_RETRIES: u32 = 5;
 
@@ -264,6 +266,15 @@ impl Bucket {
 
     async fn read(&self, key: &str, location: &Key, range: Range<u64>) -> Result<Bytes, BucketError> {
         let wanted = range.end - range.start;
+        // `object_store` opens a file in a thread of its own, which costs more than a small read. It still describes any error.
+        if let Some(path) = self.shared.store.folder.as_ref().map(|folder| folder.join(location.as_ref()))
+            && wanted <= MAX_DIRECT_READ
+            && let Ok(bytes) = read_file(|| std::fs::File::open(path), range.clone()).await
+            && bytes.len() as u64 == wanted
+        {
+            self.shared.metrics.fetched(&self.shared.name, "get_range", self.purpose.name(), wanted);
+            return Ok(bytes);
+        }
         let options = GetOptions { range: Some(GetRange::Bounded(range)), ..GetOptions::default() };
         let result =
             self.shared.store.get_opts(location, options).await.map_err(|error| self.error("get", key, error))?;
@@ -279,9 +290,9 @@ impl Bucket {
         wanted: u64,
     ) -> Result<Bytes, BucketError> {
         let bytes = match result.payload {
-            GetResultPayload::File(file, _) => {
-                read_file(file, result.range).await.map_err(|error| self.failed("get", key, error.to_string()))?
-            }
+            GetResultPayload::File(file, _) => read_file(|| Ok(file), result.range)
+                .await
+                .map_err(|error| self.failed("get", key, error.to_string()))?,
             GetResultPayload::Stream(stream) => {
                 joined(stream, wanted).await.map_err(|error| self.error("get", key, error))?
             }
@@ -422,11 +433,15 @@ impl Bucket {
 
 /// Reads a range of a file at once. As a stream, it would arrive in pieces of 8 KiB, each through another thread. `GetResult::bytes`
 /// would fill the memory with zeros first.
-async fn read_file(mut file: std::fs::File, range: Range<u64>) -> io::Result<Bytes> {
+async fn read_file(
+    open: impl FnOnce() -> io::Result<std::fs::File> + Send + 'static,
+    range: Range<u64>,
+) -> io::Result<Bytes> {
     // The allocator keeps freed memory for the thread that allocated it, and there are many more blocking threads than others.
     let len = range.end - range.start;
     let mut bytes = Vec::with_capacity(len as usize);
     let read = move || {
+        let mut file = open()?;
         file.seek(SeekFrom::Start(range.start))?;
         file.take(len).read_to_end(&mut bytes)?;
         Ok(bytes.into())

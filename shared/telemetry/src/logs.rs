@@ -78,6 +78,9 @@ pub fn init(flags: &LogFlags, tracer: Option<&Tracer>) {
     let noisy = NOISY.iter().map(|name| (*name, level.min(Level::WARN)));
     // Spans are excluded because they are only meant for the tracer, and their fields would make log lines longer.
     let filter = Targets::new().with_default(level).with_targets(noisy).with_target(spans::TARGET, LevelFilter::OFF);
+    // The filters of the layers alone would let the registry create each span, even if no layer uses it.
+    let wanted =
+        Targets::new().with_default(level.max(Level::INFO)).with_target(spans::TARGET, tracer.map(|_| Level::INFO));
     let lines = tracing_subscriber::fmt::layer()
         .event_format(Lines::new(flags.format))
         .fmt_fields(format::Fields)
@@ -95,5 +98,5 @@ pub fn init(flags: &LogFlags, tracer: Option<&Tracer>) {
         let ours = Targets::new().with_targets([(spans::TARGET, Level::INFO), ("farview", Level::INFO)]);
         t.layer::<Registry>().with_filter(ours)
     });
-    let _ = tracing_subscriber::registry().with(sent).with(lines).with(recent).try_init();
+    let _ = tracing_subscriber::registry().with(sent).with(lines).with(recent).with(wanted).try_init();
 }

@@ -86,9 +86,10 @@ impl Entry {
     /// Returns the series, or `None` if they are malformed.
     pub(super) fn series(&self, step: i64) -> Option<Vec<Series>> {
         let decode = |bytes: &Bytes| {
-            let StoredSeries { labels, steps, values, histograms } = StoredSeries::decode(bytes.clone()).ok()?;
+            let StoredSeries { labels, steps, values, histograms } = StoredSeries::decode(&bytes[..]).ok()?;
+            let labels = Labels::from_sorted(labels.chunks_exact(2).map(|pair| (&*pair[0], &*pair[1])))?;
             (steps.len() == values.len()).then(|| Series {
-                labels: Labels::from_pairs(labels.chunks_exact(2).map(|pair| (&pair[0], &pair[1]))),
+                labels,
                 timestamps: steps.iter().map(|k| self.first.saturating_add(step.saturating_mul((*k).into()))).collect(),
                 values,
                 histograms: histograms

@@ -182,7 +182,13 @@ impl Table {
 
     /// Returns the sorted series of a metric that match, with the chunks that overlap `range`.
     pub(super) fn select(&self, name: &str, matchers: &[Matcher], range: TimeRange) -> Option<Vec<ChunkSeries>> {
-        let matches = |labels: &Labels| matchers.iter().all(|one| one.matches(labels.get(one.name()).unwrap_or("")));
+        // Consecutive series mostly fail the same matcher, so that one is tested first.
+        let mut matchers =
+            Vec::from_iter(matchers.iter().filter(|one| one.name() != METRIC_NAME || !one.matches(name)));
+        let mut matches = |labels: &Labels| {
+            let failed = matchers.iter().position(|one| !one.matches(labels.get(one.name()).unwrap_or("")));
+            failed.inspect(|at| matchers.swap(0, *at)).is_none()
+        };
         let found = self.series_of(name)?.iter().filter(|(labels, _)| matches(labels)).map(|(labels, at)| {
             Some(ChunkSeries { labels: labels.clone(), chunks: self.series[*at].as_ref()?.1.chunks(range).collect() })
         });

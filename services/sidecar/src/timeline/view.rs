@@ -1,7 +1,7 @@
 //! The data of Prometheus at one moment.
 
 use super::block::Block;
-use farview_model::{METRIC_NAME, MatchOp, Matcher, TimeRange};
+use farview_model::{Matcher, TimeRange, metric_of};
 use farview_storeapi::Extent;
 use farview_storeapi::fingerprints::{Fingerprint, UNSETTLED, hash};
 use std::collections::HashSet;
@@ -70,9 +70,8 @@ impl View {
 
     /// Reports whether Prometheus certainly has no series for a selector.
     pub(crate) fn lacks(&self, matchers: &[Matcher]) -> bool {
-        let mut names = matchers.iter().filter(|one| one.name() == METRIC_NAME && one.op() == MatchOp::Equal);
-        let is_absent = |all: &HashSet<u64>, name: &str| !name.is_empty() && !all.contains(&hash(name.as_bytes()));
-        self.metrics.as_ref().is_some_and(|all| names.any(|name| is_absent(all, name.value())))
+        let name = metric_of(matchers).filter(|name| !name.is_empty());
+        self.metrics.as_ref().zip(name).is_some_and(|(all, name)| !all.contains(&hash(name.as_bytes())))
     }
 
     /// Returns the time before which samples are read from the blocks.
@@ -155,7 +154,7 @@ mod tests {
             let (view, open) = (View::unknown(late_window, reads_remote), TimeRange::new(from, i64::MAX));
             assert_eq!(view.extents(9_000), [Extent::raw(open)]);
             assert_eq!(view.fingerprints(TimeRange::ALL, 9_000, false), [Fingerprint::raw(open, UNSETTLED)]);
-            assert!(view.border() == i64::MIN && !view.lacks(&[Matcher::equal(METRIC_NAME, "up")]));
+            assert!(view.border() == i64::MIN && !view.lacks(&[Matcher::equal(farview_model::METRIC_NAME, "up")]));
         }
     }
 }

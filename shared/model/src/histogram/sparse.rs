@@ -27,6 +27,7 @@ impl Count for f64 {
         value
     }
 
+    #[inline(always)]
     fn add(&mut self, value: f64) {
         *self += value;
     }
@@ -49,6 +50,7 @@ impl Count for Sum {
         Self::new(value)
     }
 
+    #[inline(always)]
     fn add(&mut self, value: f64) {
         Self::add(self, value);
     }

@@ -206,3 +206,14 @@ proptest! {
         prop_assert!(compile(&pattern).unwrap().is_match(&text));
     }
 }
+
+#[test]
+fn kept_patterns_match_like_new_ones_and_are_limited() {
+    for number in (0..3 * KEPT.0).flat_map(|number| [number; 2]) {
+        let pattern = Pattern::new(&format!("a+{number}b+")).unwrap();
+        assert!(pattern.is_match(&format!("aa{number}b")) && !pattern.is_match(&format!("aa{}b", number + 1)));
+        assert!(COMPILED.lock().len() <= KEPT.0);
+    }
+    Pattern::new(".{900}x+").unwrap();
+    assert!(!COMPILED.lock().contains_key(".{900}x+"));
+}
