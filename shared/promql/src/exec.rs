@@ -166,7 +166,7 @@ fn raw(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, Error> {
                     let mut samples = Samples::default();
                     source.samples.read(range, &mut samples)?;
                     range_fn::drop_stale(&mut samples);
-                    scan::count_read(run, run.tally.scope(), windows, &samples, None);
+                    scan::count_read(run, run.tally.scope(), windows, (&samples, 1), None);
                     range_fn::samples_per_step(windows, &samples, &mut |_, seen| {
                         run.tally.add(run.tally.scope(), seen, |each| each(0, seen));
                     });

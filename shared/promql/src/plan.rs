@@ -8,7 +8,7 @@ use crate::grid::{Grid, Windows};
 use crate::parse::durations;
 use crate::run::Run;
 use crate::select::Select;
-use farview_model::{METRIC_NAME, MatchOp, Matcher, TimeRange};
+use farview_model::{METRIC_NAME, Matcher, TimeRange};
 
 /// The operators that enclose a selector, up to the next binary operator.
 #[derive(Debug, Clone, Default)]
@@ -117,7 +117,7 @@ pub(crate) fn select(matchers: &[Matcher], range: TimeRange, window: i64, grid: 
 
 /// Returns whether all series that match have the same metric name.
 pub(crate) fn has_one_name(matchers: &[Matcher]) -> bool {
-    matchers.iter().any(|matcher| matcher.name() == METRIC_NAME && matcher.op() == MatchOp::Equal)
+    farview_model::metric_of(matchers).is_some()
 }
 
 /// Returns whether a label describes the metric and is removed together with the metric name.

@@ -40,6 +40,7 @@ impl<V> Default for CounterTotal<V> {
 impl<V: CounterValue> CounterTotal<V> {
     /// Adds a sample. Returns the total at its timestamp, or `None` if the sample only sets the value from which the
     /// total continues.
+    #[inline(always)]
     pub fn add(&mut self, t: i64, value: V) -> Option<V> {
         if value.is_missing() {
             self.lacks_raw_value |= self.last.as_ref().is_some_and(|(last_t, _)| t == *last_t);

@@ -52,6 +52,7 @@ impl<'a> BitReader<'a> {
         }
         let value = match count as u32 {
             count if count <= MIN_PEEKED => self.peek() >> (64 - count),
+            64 if self.at.is_multiple_of(8) => self.peek(),
             count => peek_wide(self.bytes, self.at, count),
         };
         self.skip(count)?;
@@ -59,7 +60,15 @@ impl<'a> BitReader<'a> {
     }
 
     /// Reads an unsigned LEB128 number, which need not start at a byte boundary.
+    #[inline]
     pub(crate) fn uvarint(&mut self) -> Result<u64, EndOfData> {
+        // A timestamp has six bytes, and seven can be read at once.
+        let word = self.peek().swap_bytes();
+        let len = (!word & 0x0080_8080_8080_8080).trailing_zeros() + 1;
+        if len < MIN_PEEKED {
+            self.skip(len as usize)?;
+            return Ok(crate::format::join_sevens(word & ((1 << len) - 1)));
+        }
         let mut value = 0u64;
         for shift in (0..70).step_by(7) {
             let byte = self.bits(8)?;

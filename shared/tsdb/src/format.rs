@@ -103,8 +103,30 @@ impl FormatError {
 
 /// Returns the checksum that is used in all files of a block.
 pub(crate) fn crc32c(bytes: &[u8]) -> u32 {
+    // The library needs longer to prepare its parallel loops than this takes for a usual chunk.
+    #[cfg(target_arch = "x86_64")]
+    if let Some(sse) = fearless_simd::Level::new().as_sse4_2().filter(|_| bytes.len() < 2_048) {
+        return short_crc32c(sse, bytes);
+    }
     crc_fast::crc32_iscsi(bytes)
 }
+
+#[cfg(target_arch = "x86_64")]
+fearless_simd::kernel!(
+    #[inline]
+    fn short_crc32c(sse: Sse4_2, bytes: &[u8]) -> u32 {
+        use std::arch::x86_64::{_mm_crc32_u8, _mm_crc32_u64};
+        let (words, rest) = bytes.as_chunks();
+        let mut sum = u32::MAX;
+        for word in words {
+            sum = _mm_crc32_u64(sum.into(), u64::from_le_bytes(*word)) as u32;
+        }
+        for byte in rest {
+            sum = _mm_crc32_u8(sum, *byte);
+        }
+        !sum
+    }
+);
 
 /// Reads one field after the other. Errors contain the section and the position.
 ///
@@ -249,6 +271,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads the checksum of `content` and compares it.
+    #[inline]
     pub(crate) fn checksum_of(&mut self, content: &[u8]) -> Result<(), FormatError> {
         let at = self.at;
         let (stored, computed) = (self.u32()?, crc32c(content));
@@ -262,7 +285,7 @@ impl<'a> Cursor<'a> {
 
 /// Joins the low seven bits of eight bytes, the least significant byte first.
 #[inline]
-fn join_sevens(bytes: u64) -> u64 {
+pub(crate) fn join_sevens(bytes: u64) -> u64 {
     let pairs = bytes & 0x007f_007f_007f_007f | (bytes & 0x7f00_7f00_7f00_7f00) >> 1;
     let fours = pairs & 0x0000_3fff_0000_3fff | (pairs & 0x3fff_0000_3fff_0000) >> 2;
     fours & 0x0fff_ffff | (fours & 0x0fff_ffff_0000_0000) >> 4
@@ -316,5 +339,12 @@ mod tests {
             let error = Cursor::new(Section::Series, &long, 0).uvarint().unwrap_err();
             assert!(!error.is_truncated());
         }
+    }
+
+    #[test]
+    fn checksums_of_all_lengths_are_those_of_the_library() {
+        let bytes = Vec::from_iter((0..2_100u32).map(|at| (at * at / 7) as u8));
+        (0..bytes.len())
+            .for_each(|len| assert_eq!(crc32c(&bytes[..len]), crc_fast::crc32_iscsi(&bytes[..len]), "{len}"));
     }
 }

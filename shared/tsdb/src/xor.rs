@@ -32,8 +32,8 @@ pub(crate) fn decode(
     let (read, result) = samples(data, range.maxt, order, &mut timestamps[before..], &mut values[before..]);
     timestamps.truncate(before + read);
     values.truncate(before + read);
-    let early = timestamps[before..].partition_point(|t| *t < range.mint);
-    if early > 0 {
+    if timestamps.get(before).is_some_and(|first| *first < range.mint) {
+        let early = timestamps[before..].partition_point(|t| *t < range.mint);
         timestamps.drain(before..before + early);
         values.drain(before..before + early);
     }
@@ -95,7 +95,8 @@ fn samples(data: &[u8], maxt: i64, order: Order, times: &mut [i64], values: &mut
 
 /// Reads samples as long as they have the same interval, and returns their number. Prometheus aligns timestamps, so this is usually
 /// nearly the whole chunk. The last bytes and all errors are left to [`others`]. Returning to this loop after each late sample is 20 to
-/// 50 % slower if one scrape in 20 is late. Decoding the timestamps in a second pass is no faster.
+/// 50 % slower if one scrape in 20 is late. Decoding the timestamps in a second pass is no faster, and neither is skipping runs of
+/// equal values within a chunk.
 #[inline(always)]
 fn on_time(bits: &mut BitReader<'_>, last: &mut Sample, maxt: i64, times: &mut [i64], values: &mut [f64]) -> usize {
     let Sample { mut t, delta, mut value, mut window } = *last;

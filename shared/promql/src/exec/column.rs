@@ -34,6 +34,14 @@ impl Bits {
         self.0[k / 64] |= 1 << (k % 64);
     }
 
+    pub(crate) fn set_range(&mut self, Range { mut start, end }: Range<usize>) {
+        while start < end {
+            let count = (end - start).min(64 - start % 64);
+            self.0[start / 64] |= u64::MAX >> (64 - count) << (start % 64);
+            start += count;
+        }
+    }
+
     #[inline(always)]
     pub(crate) fn clear(&mut self, k: usize) {
         self.0[k / 64] &= !(1 << (k % 64));

@@ -211,23 +211,31 @@ pub(crate) fn drop_stale(samples: &mut Samples) {
         #[inline(always)]
         || samples.values.iter().fold(false, |any, value| any | value.is_nan()),
     );
-    if has_nan && samples.values.iter().copied().any(is_stale_nan) {
-        let keep: Vec<bool> = samples.values.iter().map(|value| !is_stale_nan(*value)).collect();
-        retain(&mut samples.timestamps, &keep);
-        retain(&mut samples.values, &keep);
-        retain(&mut samples.start_timestamps, &keep);
+    if has_nan {
+        let stale = positions(&samples.values, |value| is_stale_nan(*value));
+        remove(&mut samples.timestamps, &stale);
+        remove(&mut samples.values, &stale);
+        remove(&mut samples.start_timestamps, &stale);
     }
     if samples.histograms.iter().any(|histogram| histogram.is_stale()) {
-        let keep: Vec<bool> = samples.histograms.iter().map(|histogram| !histogram.is_stale()).collect();
-        retain(&mut samples.histogram_timestamps, &keep);
-        retain(&mut samples.histograms, &keep);
-        retain(&mut samples.histogram_start_timestamps, &keep);
+        let stale = positions(&samples.histograms, |histogram| histogram.is_stale());
+        remove(&mut samples.histogram_timestamps, &stale);
+        remove(&mut samples.histogram_start_timestamps, &stale);
+        samples.histograms.retain(|histogram| !histogram.is_stale());
     }
 }
 
-fn retain<T>(items: &mut Vec<T>, keep: &[bool]) {
-    let mut keep = keep.iter();
-    items.retain(|_| *keep.next().unwrap_or(&true));
+fn positions<T>(items: &[T], is_wanted: impl Fn(&T) -> bool) -> Vec<usize> {
+    (0..items.len()).filter(|at| is_wanted(&items[*at])).collect()
+}
+
+/// Removes the items at ascending positions, unless the column is empty.
+fn remove<T: Copy>(items: &mut Vec<T>, positions: &[usize]) {
+    let len = items.len();
+    for (removed, at) in positions.iter().enumerate().take(len) {
+        items.copy_within(at + 1..positions.get(removed + 1).copied().unwrap_or(len), at - removed);
+    }
+    items.truncate(len.saturating_sub(positions.len()));
 }
 
 /// The samples of one window: the floats `lo..hi` and the histograms `hlo..hhi` of the series.

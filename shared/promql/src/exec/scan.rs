@@ -147,6 +147,7 @@ pub(super) fn instant<'a>(
         range,
         grid,
         kernel: Kernel::Instant(what, windows, span),
+        ignores_name: false,
         names,
         lost_metadata: Arc::default(),
         scope: run.tally.scope(),
@@ -178,6 +179,9 @@ pub(super) fn range<'a>(
         range,
         grid: windows.grid,
         kernel: Kernel::Range(work),
+        ignores_name: names == Names::DropNow
+            && select.kept.is_some()
+            && !enclosing.kept.iter().flatten().any(|name| plan::is_metadata(name)),
         names,
         lost_metadata: Arc::default(),
         scope: run.tally.scope(),
@@ -250,6 +254,8 @@ struct Leaf {
     grid: Grid,
     kernel: Kernel,
     names: Names,
+    /// Whether nothing reads the metric name of the result, so that the labels need not be copied without it.
+    ignores_name: bool,
     /// Set if metadata labels were removed from a series together with the metric name.
     lost_metadata: Arc<AtomicBool>,
     scope: Scope,
@@ -293,6 +299,11 @@ impl Operator for Scan<'_> {
         let buffers = run.options().workers.min(batch.len()).max(self.spare.get_mut().len());
         let decoded = self.largest as u64 * EXPANSION * buffers as u64;
         self.hold = Some(run.hold(columns + decoded, 0)?);
+        let has_metadata = |labels: &Labels| labels.get("__type__").is_some() || labels.get("__unit__").is_some();
+        if self.leaf.names == Names::DropNow && batch.iter().any(|series| has_metadata(&series.labels)) {
+            self.leaf.lost_metadata.store(true, Ordering::Relaxed);
+            self.leaf.ignores_name = false;
+        }
         let (leaf, spare) = (&self.leaf, &self.spare);
         let one = |lent: &mut Lent<'_>, group| leaf.evaluate_group(run, &mut lent.scratch, group);
         let mut twins = Twins::of(batch);
@@ -322,12 +333,20 @@ impl Leaf {
             let Some(series) = first.series.take() else { continue };
             let mut column = Column::new(series.labels, self.grid.count);
             let findings = self.evaluate_samples(run, scratch, &*series.samples, &mut column)?;
+            let mut copies = 1;
             for slot in group.iter_mut() {
                 let Some(twin) = slot.series.take_if(|other| other.samples.is_same(&*series.samples)) else { continue };
-                slot.column =
-                    self.finish(run, &scratch.samples, findings, Column { labels: twin.labels, ..column.clone() });
+                let (values, present, histograms) =
+                    (column.values.clone(), column.present.clone(), column.histograms.clone());
+                slot.column = self.finish(
+                    run,
+                    findings,
+                    Column { labels: twin.labels, values, present, histograms, drop_name: false },
+                );
+                copies += 1;
             }
-            first.column = self.finish(run, &scratch.samples, findings, column);
+            self.count(run, &scratch.samples, &column, findings.samples, copies);
+            first.column = self.finish(run, findings, column);
         }
         Ok(())
     }
@@ -365,46 +384,60 @@ impl Leaf {
         })
     }
 
-    /// Adds the annotations and statistics for a series. Returns its column unless it is empty.
-    fn finish(&self, run: &Run<'_>, samples: &Samples, findings: Findings, mut column: Column) -> Option<Column> {
-        let seen = findings.samples;
-        self.reader.add(seen);
+    /// Adds the statistics for `copies` series with the same samples, of which the windows have `seen`.
+    fn count(&self, run: &Run<'_>, samples: &Samples, column: &Column, seen: u64, copies: u64) {
+        self.reader.add(seen * copies);
         match &self.kernel {
-            Kernel::Instant(_, _, span) => {
-                findings.annotate(&run.annotations, column.labels.metric_name(), *span, *span);
-                let read = column.present.count() as u64;
+            Kernel::Instant(..) => {
+                let read = column.present.count() as u64 * copies;
                 run.counters.samples_read.fetch_add(read, Ordering::Relaxed);
-                run.tally.read(self.scope, read, |each| column.present.iter().for_each(|k| each(k, 1)));
+                run.tally.read(self.scope, read, |each| column.present.iter().for_each(|k| each(k, copies)));
             }
             Kernel::Range(work) => {
-                work.annotate(run, &column.labels, findings, &column);
                 let Task { windows, extension, function, .. } = work.task;
                 let is_plain =
                     samples.histograms.is_empty() && extension == Extension::None && function.anchored().is_none();
                 let is_disjoint = windows.range < windows.grid.step && windows.at.is_none();
-                count_read(run, self.scope, windows, samples, (is_plain && is_disjoint).then_some(seen));
+                count_read(run, self.scope, windows, (samples, copies), (is_plain && is_disjoint).then_some(seen));
             }
         }
-        run.tally.add(self.scope, seen, |each| match &self.kernel {
+        run.tally.add(self.scope, seen * copies, |each| match &self.kernel {
             Kernel::Instant(..) => column.present.iter().for_each(|k| {
-                each(k, column.histogram(k).map_or(1, |histogram| histogram.sample_count() as u64));
+                each(k, column.histogram(k).map_or(1, |histogram| histogram.sample_count() as u64) * copies);
             }),
-            Kernel::Range(work) => range_fn::samples_per_step(work.task.windows, samples, each),
+            Kernel::Range(work) => {
+                range_fn::samples_per_step(work.task.windows, samples, &mut |k, count| each(k, count * copies))
+            }
         });
+    }
+
+    /// Adds the annotations for a series. Returns its column unless it is empty.
+    fn finish(&self, run: &Run<'_>, findings: Findings, mut column: Column) -> Option<Column> {
+        match &self.kernel {
+            Kernel::Instant(_, _, span) => {
+                findings.annotate(&run.annotations, column.labels.metric_name(), *span, *span)
+            }
+            Kernel::Range(work) => work.annotate(run, &column.labels, findings, &column),
+        }
         if column.present.is_empty() {
             return None;
         }
-        if self.names == Names::DropNow && ["__type__", "__unit__"].iter().any(|name| column.labels.get(name).is_some())
-        {
-            self.lost_metadata.store(true, Ordering::Relaxed);
+        // The warnings of an aggregation about histograms have the name.
+        if !self.ignores_name || column.histograms.is_some() {
+            self.names.apply(&mut column);
         }
-        self.names.apply(&mut column);
         Some(column)
     }
 }
 
-/// Counts the samples in the windows of a range selector as read, each of them once. `known` is their number, if the caller has it.
-pub(super) fn count_read(run: &Run<'_>, scope: Scope, windows: Windows, samples: &Samples, known: Option<u64>) {
+/// Counts the samples in the windows of a range selector as read, once for each copy. `known` is their number, if the caller has it.
+pub(super) fn count_read(
+    run: &Run<'_>,
+    scope: Scope,
+    windows: Windows,
+    (samples, copies): (&Samples, u64),
+    known: Option<u64>,
+) {
     let mut read = 0;
     if let Some(known) = known {
         read = known;
@@ -417,8 +450,10 @@ pub(super) fn count_read(run: &Run<'_>, scope: Scope, windows: Windows, samples:
             read += times.partition_point(|t| *t <= maxt).saturating_sub(times.partition_point(|t| *t < mint)) as u64;
         }
     }
-    run.counters.samples_read.fetch_add(read, Ordering::Relaxed);
-    run.tally.read(scope, read, |each| range_fn::new_samples_per_step(windows, samples, each));
+    run.counters.samples_read.fetch_add(read * copies, Ordering::Relaxed);
+    run.tally.read(scope, read * copies, |each| {
+        range_fn::new_samples_per_step(windows, samples, |k, new| each(k, new * copies))
+    });
 }
 
 /// Sets the counter reset hint of histograms that have none. Prometheus does this if only counts and sums are used, and

@@ -3,7 +3,7 @@
 use super::columns::{Columns, is_stale_marker};
 use super::nearby::{self, MAX_DISTANCES, MIN_DISTANCES, Times, is_gap};
 use crate::{AggrChunk, Reading};
-use farview_model::{Samples, TimeRange};
+use farview_model::{Samples, TimeRange, vectorized};
 use farview_tsdb::ChunkError;
 use smallvec::{SmallVec, smallvec};
 use std::ops::Range;
@@ -151,6 +151,13 @@ impl<'a> Lane<'a> {
 
     /// Returns the times of the samples around a position, including stale markers, and the index of its own time among them.
     fn around(&mut self, position: Position) -> Result<(Times, usize), ChunkError> {
+        let (own, end) = (&self.read(position.segment, i64::MAX)?.range, position.at + 2 + MAX_DISTANCES);
+        if own.start + MAX_DISTANCES <= position.at && end <= own.end {
+            return Ok((
+                Times::from_slice(&self.columns.samples.timestamps[position.at - MAX_DISTANCES..end]),
+                MAX_DISTANCES,
+            ));
+        }
         let (t, mut times) = (self.columns.time(position.at), Times::new());
         for segment in (0..=position.segment).rev() {
             let all = self.times(segment)?;
@@ -202,7 +209,11 @@ impl<'a> Lane<'a> {
     pub(super) fn is_gap(&mut self, position: Position, end: i64) -> Result<bool, ChunkError> {
         let distance = end.saturating_sub(self.columns.time(position.at));
         let min_distance = self.read(position.segment, i64::MAX)?.min_distance;
-        Ok(min_distance.is_none_or(|least| is_gap(distance, least)) && is_gap(distance, self.interval(position)?))
+        if min_distance.is_some_and(|least| !is_gap(distance, least)) {
+            return Ok(false);
+        }
+        let (times, at) = self.around(position)?;
+        nearby::is_gap_at(&times, at, distance).map_or_else(|| Ok(is_gap(distance, self.interval(position)?)), Ok)
     }
 
     /// Returns whether a scrape is missing between an end of the requested range and the nearest sample.
@@ -336,7 +347,12 @@ pub(super) fn is_edge_gap(distance: i64, interval: i64) -> bool {
 
 /// Returns the shortest distance between `times`, if they are enough to show the scrape interval.
 pub(super) fn shortest_distance(times: &[i64]) -> Option<i64> {
-    times.windows(2).map(|pair| pair[1] - pair[0]).min().filter(|_| times.len() > MAX_DISTANCES)
+    (times.len() > MAX_DISTANCES).then(|| {
+        vectorized(
+            #[inline(always)]
+            || times.iter().zip(&times[1..]).fold(i64::MAX, |least, (a, b)| least.min(b - a)),
+        )
+    })
 }
 
 /// Returns whether floats are evenly spaced, cover `range` without a gap and have no stale marker among them.

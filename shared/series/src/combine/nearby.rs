@@ -12,27 +12,41 @@ const REACH: i64 = 4 * 60_000;
 /// Room for a sample, the next one, and those on both sides.
 pub(super) type Times = SmallVec<[i64; 2 * MAX_DISTANCES + 2]>;
 
-/// Returns the distances near the one that follows the sample at the index `at`.
-fn distances(times: &[i64], at: usize) -> impl ExactSizeIterator<Item = i64> + Clone {
+/// Returns the samples whose distances are near the one that follows the sample at the index `at`; `None` if there are too few.
+#[inline(always)]
+fn near(times: &[i64], at: usize) -> Option<&[i64]> {
     let (before, after) = (&times[at.saturating_sub(MAX_DISTANCES)..at], times.get(at + 2..).unwrap_or_default());
-    let next = times.get(at + 1).unwrap_or(&times[at]);
-    let earlier = before.iter().filter(|t| times[at].saturating_sub(**t) <= REACH).count();
-    let later = after.iter().take(MAX_DISTANCES).filter(|t| t.saturating_sub(*next) <= REACH).count();
+    let (from, until) =
+        (times[at].saturating_sub(REACH), times.get(at + 1).unwrap_or(&times[at]).saturating_add(REACH));
+    let earlier = before.len() - before.partition_point(|t| *t < from);
+    let later = after[..after.len().min(MAX_DISTANCES)].partition_point(|t| *t <= until);
     let (begin, end) = (at.saturating_sub(earlier.max(MIN_DISTANCES)), at + 2 + later.max(MIN_DISTANCES));
-    times[begin..end.min(times.len())].windows(2).map(|pair| pair[1] - pair[0])
+    Some(&times[begin..end.min(times.len())]).filter(|near| near.len() > MIN_DISTANCES)
+}
+
+/// Returns the number of distances between `times` that are shorter than `limit`.
+#[inline(always)]
+fn count_below(times: &[i64], limit: i64) -> usize {
+    times.array_windows().map(|[a, b]| ((b - a).wrapping_sub(limit) as u64 >> 63) as usize).sum()
 }
 
 /// Returns the median of the distances near the sample at the index `at`, in ms; `None` if there are too few.
 pub(super) fn interval(times: &[i64], at: usize) -> Option<i64> {
-    let mut distances: Times = distances(times, at).collect();
-    let middle = distances.len().checked_sub(1)? / 2;
-    (distances.len() >= MIN_DISTANCES).then(|| *distances.select_nth_unstable(middle).1)
+    let near = near(times, at)?;
+    // Counting has no branches, and is faster than sorting so few values. Each count narrows the range of the median.
+    let (middle, mut median, mut beyond) = ((near.len() - 2) / 2, -1, i64::MAX);
+    for distance in near.array_windows().map(|[a, b]| b - a) {
+        if (median < distance) & (distance < beyond) {
+            (median, beyond) =
+                if count_below(near, distance) <= middle { (distance, beyond) } else { (median, distance) };
+        }
+    }
+    Some(median)
 }
 
 /// Returns whether `distance` is a gap for the [`interval`] at the index `at`. This is faster than finding the interval.
 pub(super) fn is_gap_at(times: &[i64], at: usize, distance: i64) -> Option<bool> {
-    let all = distances(times, at);
-    (all.len() >= MIN_DISTANCES).then(|| 2 * all.clone().filter(|other| is_gap(distance, *other)).count() >= all.len())
+    near(times, at).map(|near| 2 * count_below(near, distance - distance / 3) >= near.len() - 1)
 }
 
 /// Returns whether a distance between two samples is a gap: more than 1.5 scrape intervals.
@@ -46,6 +60,14 @@ mod tests {
     use proptest::prelude::*;
 
     proptest! {
+        #[test]
+        fn the_interval_is_the_lower_median(mut distances in prop::collection::vec(1..9i64, 4..17), distance in 0..15i64) {
+            let times = Vec::from_iter((0..=distances.len()).map(|count| distances[..count].iter().sum::<i64>()));
+            distances.sort_unstable();
+            let median = distances[(distances.len() - 1) / 2];
+            prop_assert_eq!((interval(&times, 0), is_gap_at(&times, 0, distance)), (Some(median), Some(is_gap(distance, median))));
+        }
+
         #[test]
         fn distant_samples_do_not_change_the_interval(
             distances in prop::collection::vec(10_000..50_000i64, 0..120),

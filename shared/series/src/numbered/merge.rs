@@ -149,7 +149,8 @@ impl NumberedMerge {
         }
         let Some(head) = input.waiting.pop() else { return };
         if let Some(before) = input.head.take() {
-            if dictionary.compare(&head.labels, &before.labels).is_lt() {
+            // Only a series that has overtaken another one can be out of order.
+            if !input.waiting.is_empty() && dictionary.compare(&head.labels, &before.labels).is_lt() {
                 let [before, after] = [before, head].map(|entry| dictionary.texts.labels(&entry.labels));
                 *input = Input::default();
                 return self.errors.push(OrderError { input: index, before, after });

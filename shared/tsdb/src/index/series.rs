@@ -93,6 +93,7 @@ pub fn decode(bytes: &[u8], range: TimeRange, out: &mut SeriesEntry) -> Result<u
     let mut cursor = Cursor::new(Section::Series, &bytes[..start + len], start);
     let labels = bounded(&mut cursor, 2, "there are more labels than the series can hold")?;
     out.labels.resize(labels, (0, 0));
+    // Comparing the bytes with those of the previous series is no faster than decoding them.
     for label in &mut out.labels {
         *label = (symbol(&mut cursor)?, symbol(&mut cursor)?);
     }

@@ -263,9 +263,12 @@ fn to_column(series: Series, grid: Grid) -> Column {
         let since = t.checked_sub(grid.start).filter(|since| *since >= 0 && since % grid.step == 0)?;
         usize::try_from(since / grid.step).ok().filter(|k| *k < grid.count)
     };
+    // Most samples follow the previous one, and need no division.
+    let mut next = 0;
     for (t, value) in series.timestamps.iter().zip(series.values) {
-        if let Some(k) = step(*t) {
+        if let Some(k) = (next < grid.count && grid.at(next) == *t).then_some(next).or_else(|| step(*t)) {
             column.set(k, value);
+            next = k + 1;
         }
     }
     for (t, histogram) in series.histograms {

@@ -212,8 +212,12 @@ fn of_rollup(
             runs.flat_map(|run| ignored.outside(TimeRange::new(run[0], run[run.len() - 1])).iter().collect::<Vec<_>>()),
         );
     }
-    let floats = samples.timestamps.iter().zip(&samples.values).filter(|(t, _)| !ignored.contains(**t));
-    slots.windows(floats.map(|(t, value)| (*t, *value)), form.combine(), &mut parts.floats);
+    for TimeRange { mint, maxt } in ignored.outside(TimeRange::ALL).iter() {
+        let times = &samples.timestamps;
+        let used = times.partition_point(|t| *t < mint)..times.partition_point(|t| *t <= maxt);
+        let floats = times[used.clone()].iter().copied().zip(samples.values[used].iter().copied());
+        slots.windows(floats, form.combine(), &mut parts.floats);
+    }
     let histograms =
         samples.histogram_timestamps.iter().zip(&samples.histograms).filter(|(t, _)| !ignored.contains(**t));
     slots.windows(histograms.map(|(t, value)| (*t, Arc::clone(value))), form.combine(), &mut parts.histograms);

@@ -111,7 +111,7 @@ fn rates(task: &Task, samples: &Samples, layouts: &mut Layouts, out: &mut Column
         )
     };
     if starts.is_empty() && (!counter || !falls()) {
-        return layouts.of(windows, times, per_second).evaluate(values, counter, out);
+        return layouts.evaluate(task, samples, per_second, out);
     }
     let fell = |i: &usize| values[*i] < values[*i - 1] || (!starts.is_empty() && restarted(task, samples, *i));
     let resets: Vec<usize> = (1..values.len()).filter(fell).collect();
@@ -503,10 +503,13 @@ mod tests {
             let windows = Windows { grid, at: None, offset: 0, range: range * 7_500 };
             let [mut found, mut expected] = [(); 2].map(|()| Column::new(Labels::empty(), grid.count));
             let mut layouts = Layouts::default();
-            for earlier in [&times[times.len() / 2..], &times] {
-                layouts.of(windows, earlier, 7.0);
+            let (function, extension) = (if counter { RangeFn::Rate } else { RangeFn::Delta }, crate::ast::Extension::None);
+            let task = Task { function, windows, params: Vec::new(), start_timestamps: false, extension, lookback: 0 };
+            let from = |at: usize| Samples { timestamps: times[at..].to_vec(), values: values[at..].to_vec(), ..Samples::default() };
+            for earlier in [times.len() / 2, 0] {
+                layouts.evaluate(&task, &from(earlier), 7.0, &mut found.clone());
             }
-            let mut seen = layouts.of(windows, &times, 7.0).evaluate(&values, counter, &mut found);
+            let mut seen = layouts.evaluate(&task, &from(0), 7.0, &mut found);
             each_float_window(windows, &times, |k, lo, hi| {
                 let (count, result) = (hi - lo, values[hi - 1] - values[lo]);
                 seen -= count as u64;

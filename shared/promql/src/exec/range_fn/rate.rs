@@ -2,8 +2,9 @@
 //!
 //! The series of one target have the same timestamps. The samples of each window and its extrapolation are found once for all of them.
 
-use super::{Covered, Extrapolation, TimeCursor, Windows};
+use super::{Extrapolation, Task, TimeCursor, Windows};
 use crate::exec::column::{Bits, Column};
+use farview_model::Samples;
 
 /// Number of layouts that are kept. Series that began at different times alternate in the order of labels.
 const KEPT: usize = 4;
@@ -20,13 +21,11 @@ pub(super) struct Layouts {
 
 /// The windows with at least two samples.
 #[derive(Default)]
-pub(super) struct Layout {
+struct Layout {
     /// The timestamps to which it applies. Empty if it is not kept.
     times: Vec<i64>,
     steps: Vec<Step>,
     present: Option<Bits>,
-    /// The divisor that makes a rate of a difference.
-    per_second: f64,
     /// Number of samples in all windows.
     seen: u64,
 }
@@ -36,13 +35,37 @@ struct Step {
     /// Indices of the first and the last sample.
     first: usize,
     last: usize,
-    covered: Covered,
     /// The factor of the difference, unless a counter is near zero.
     factor: f64,
 }
 
+impl Step {
+    #[inline(always)]
+    fn ends(&self, windows: Windows, times: &[i64]) -> Extrapolation {
+        let (first_t, last_t, count) = (times[self.first], times[self.last], self.last + 1 - self.first);
+        Extrapolation { end: windows.end(self.k), range: windows.range, first_t, last_t, count, counter_start: None }
+    }
+}
+
 impl Layouts {
-    pub(super) fn of(&mut self, windows: Windows, times: &[i64], per_second: f64) -> &Layout {
+    /// Evaluates a series. `per_second` makes a rate of a difference. Returns the number of samples in all windows.
+    pub(super) fn evaluate(&mut self, task: &Task, samples: &Samples, per_second: f64, out: &mut Column) -> u64 {
+        let (times, values, is_counter) = (&samples.timestamps[..], &samples.values[..], task.function.is_counter());
+        let Layout { steps, present, seen, .. } = self.of(task.windows, times, per_second);
+        present.iter().for_each(|present| out.present.clone_from(present));
+        let results = &mut out.values[..];
+        for step in steps {
+            let (first, result) = (values[step.first], values[step.last] - values[step.first]);
+            results[step.k] = result * step.factor;
+            // The extrapolation before the first sample is shorter than 1.1 times the sampled time. Few steps are this near to zero.
+            if first < 1.2 * result && is_counter {
+                results[step.k] = result * (step.ends(task.windows, times).factor(Some((result, first))) / per_second);
+            }
+        }
+        *seen
+    }
+
+    fn of(&mut self, windows: Windows, times: &[i64], per_second: f64) -> &Layout {
         let is_same = |layout: &Layout| {
             layout.times.first() == times.first() && layout.present.is_some() && layout.times == times
         };
@@ -60,50 +83,31 @@ impl Layout {
         self.times.clear();
         self.times.extend(if times.len() <= MAX_SAMPLES { times } else { &[] });
         self.steps.clear();
-        (self.per_second, self.seen) = (per_second, 0);
-        let present = self.present.insert(Bits::none(windows.grid.count));
-        let (mut start, mut stop) = (TimeCursor::default(), TimeCursor::default());
-        // Most windows lie in the same way over their samples as the previous one, and need no division.
-        let (mut lay, mut covered, mut factor) = ((0, 0, 0), Covered::default(), 0.0);
+        let (mut start, mut stop, mut seen) = (TimeCursor::default(), TimeCursor::default(), 0);
+        // Most windows lie over their samples like the previous one, or like the one before a late scrape, and need no division.
+        let [mut recent, mut earlier] = [((0, 0, 0), 0.0); 2];
         for k in windows.steps_over([times]) {
             let end = windows.end(k);
             let (lo, hi) = (start.advance(times, end.saturating_sub(windows.range)), stop.advance(times, end));
             let count = hi.saturating_sub(lo);
-            self.seen += count as u64;
+            seen += count as u64;
             if count > 1 {
-                let (first_t, last_t) = (times[lo], times[hi - 1]);
-                if lay != (end - first_t, end - last_t, count) {
-                    lay = (end - first_t, end - last_t, count);
-                    covered = Extrapolation { end, range: windows.range, first_t, last_t, count, counter_start: None }
-                        .covered();
-                    factor = covered.factor() / per_second;
+                let (step, lay) =
+                    (Step { k, first: lo, last: hi - 1, factor: 0.0 }, (end - times[lo], end - times[hi - 1], count));
+                if recent.0 != lay {
+                    (recent, earlier) = (earlier, recent);
+                    if recent.0 != lay {
+                        recent = (lay, step.ends(windows, times).factor(None) / per_second);
+                    }
                 }
-                present.set(k);
-                self.steps.push(Step { k, first: lo, last: hi - 1, covered, factor });
+                self.steps.push(Step { factor: recent.1, ..step });
             }
         }
-    }
-
-    /// Evaluates a series with these timestamps. Returns the number of samples in all windows.
-    pub(super) fn evaluate(&self, values: &[f64], counter: bool, out: &mut Column) -> u64 {
-        self.present.iter().for_each(|present| out.present.clone_from(present));
-        let (results, mut near_zero) = (&mut out.values[..], 0);
-        // A branch could not be predicted here. Without resets, only the first steps of a counter are near zero.
-        for (Step { k, first, last, covered, factor }, count) in self.steps.iter().zip(1..) {
-            let (first, result) = (values[*first], values[*last] - values[*first]);
-            results[*k] = result * factor;
-            near_zero = std::hint::select_unpredictable(
-                covered.is_far_from_zero(result, first) | (result == 0.0),
-                near_zero,
-                count,
-            );
+        self.seen = seen;
+        let present = self.present.insert(Bits::none(windows.grid.count));
+        match &self.steps[..] {
+            all @ [first, .., last] if last.k - first.k + 1 == all.len() => present.set_range(first.k..last.k + 1),
+            all => all.iter().for_each(|step| present.set(step.k)),
         }
-        for Step { k, first, last, covered, .. } in &self.steps[..if counter { near_zero } else { 0 }] {
-            let (first, result) = (values[*first], values[*last] - values[*first]);
-            if !covered.is_far_from_zero(result, first) && result != 0.0 {
-                results[*k] = result * (covered.not_below_zero(result, first).factor() / self.per_second);
-            }
-        }
-        self.seen
     }
 }

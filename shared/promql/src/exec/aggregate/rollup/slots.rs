@@ -100,15 +100,14 @@ impl Slots {
     }
 
     /// Divides growths among the slots that they overlap.
-    pub(super) fn spread<V: CounterValue>(&self, growths: impl Iterator<Item = Growth<V>>, out: &mut Vec<(usize, V)>) {
-        let mut slot = 0;
-        for Growth { from, to, amount } in growths {
-            // Most growths are in the slot of the one before.
-            if matches!(self.borders.get(slot..slot + 2), Some([start, end]) if *start <= from && to <= *end) {
-                push(out, Combine::Sum, slot, amount);
-                continue;
-            }
-            slot = self.borders.partition_point(|border| *border <= from).saturating_sub(1);
+    pub(super) fn spread<V: CounterValue>(
+        &self,
+        mut growths: impl Iterator<Item = Growth<V>>,
+        out: &mut Vec<(usize, V)>,
+    ) {
+        let mut next = growths.next();
+        while let Some(Growth { from, to, amount }) = next {
+            let slot = self.borders.partition_point(|border| *border <= from).saturating_sub(1);
             for (slot, [start, end]) in
                 (slot..).zip(self.borders[slot..].array_windows()).take_while(|(_, [start, _])| *start < to)
             {
@@ -119,6 +118,16 @@ impl Slots {
                     }
                     _ => {}
                 }
+            }
+            next = growths.next();
+            // Most growths are in the slot of the one before.
+            if let Some((slot, mut sum)) = out.pop() {
+                let (start, end) = (self.borders[slot], self.borders[slot + 1]);
+                while let Some(one) = next.as_ref().filter(|one| start <= one.from && one.to <= end) {
+                    sum = sum.plus(&one.amount);
+                    next = growths.next();
+                }
+                out.push((slot, sum));
             }
         }
     }
