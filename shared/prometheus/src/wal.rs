@@ -333,4 +333,20 @@ mod tests {
         let damaged = WalTail::open(dir.path());
         assert_eq!(damaged.unwrap_err().to_string(), "a fragment has a wrong checksum");
     }
+
+    #[test]
+    fn samples_with_start_timestamps_have_times_but_no_values() {
+        let value = &1.5f64.to_be_bytes()[..];
+        // The start timestamps are 7, the same, none, the same, and 9.
+        let samples = [&[11, 10, 100, 14][..], &[2, 0, 1], &[2, 2, 0], &[5, 3, 1], &[2, 0, 2, 4]];
+        let (record, mut seen) = (samples.map(|head| [head, value].concat()).concat(), Vec::new());
+        let mut each = |entry: WalEntry<'_>| {
+            if let WalEntry::Sample(number, t, value) = entry {
+                seen.push((number, t, value));
+            }
+        };
+        record::decode(&record, &mut each).unwrap();
+        assert_eq!(seen, [(5, 50, None), (6, 50, None), (7, 51, Some(1.5)), (4, 48, Some(1.5)), (5, 50, None)]);
+        assert!(record::decode(&record[..record.len() - 1], &mut |_| ()).is_err());
+    }
 }

@@ -10,7 +10,7 @@ use std::io::Result;
 pub enum WalEntry<'a> {
     /// A new series, with the names and values of its labels.
     Series(u64, &'a [(&'a [u8], &'a [u8])]),
-    /// A sample with its time in ms. The value is `None` for a native histogram.
+    /// A sample with its time in ms. The value is `None` for a native histogram, and for a sample with a start timestamp.
     Sample(u64, i64, Option<f64>),
     /// Samples of a series were deleted.
     Deletion(u64),
@@ -27,6 +27,7 @@ pub(super) fn decode(record: &[u8], each: &mut impl FnMut(WalEntry<'_>)) -> Resu
         // Exemplars, markers of mapped chunks and metadata.
         4..=6 => Some(()),
         7..=10 => samples(fields, |fields| fields.histogram(matches!(kind, 8 | 10)).map(|()| None), each),
+        11 => samples_with_starts(fields, each),
         other => return Err(invalid(format!("unknown type of record {other}"))),
     };
     decoded.ok_or_else(|| invalid(format!("a record of type {kind} is incomplete")))
@@ -60,6 +61,29 @@ fn samples(
         each(WalEntry::Sample(number, t, value(&mut fields)?));
     }
     Some(())
+}
+
+/// Decodes the record `SamplesV2`, which Prometheus writes with `--enable-feature=st-storage`.
+fn samples_with_starts(mut fields: Fields<'_>, each: &mut impl FnMut(WalEntry<'_>)) -> Option<()> {
+    if fields.0.is_empty() {
+        return Some(());
+    }
+    // A series is relative to the previous one, and times are relative to the first ones.
+    let (mut number, first_time, first_start) = (fields.signed()?.cast_unsigned(), fields.signed()?, fields.signed()?);
+    let (mut t, mut start) = (first_time, first_start);
+    loop {
+        let value = fields.0.try_get_f64().ok()?;
+        each(WalEntry::Sample(number, t, (start == 0).then_some(value)));
+        if fields.0.is_empty() {
+            return Some(());
+        }
+        (number, t) = (number.wrapping_add_signed(fields.signed()?), first_time.wrapping_add(fields.signed()?));
+        start = match fields.0.try_get_u8().ok()? {
+            0 => 0,
+            1 => start,
+            _ => first_start.wrapping_add(fields.signed()?),
+        };
+    }
 }
 
 fn deletions(mut fields: Fields<'_>, each: &mut impl FnMut(WalEntry<'_>)) -> Option<()> {
