@@ -371,6 +371,15 @@ fn sums_over_pods_that_are_replaced_match_those_of_raw_data() {
 }
 
 #[test]
+fn a_gauge_within_an_hour_is_the_average_of_that_hour() {
+    let minutes = Vec::from_iter(steady(MINUTE, 7_000).into_iter().map(|(t, _)| (t, (t / MINUTE) as f64)));
+    let hourly = Stored::new(false).with("a", HOUR, &minutes);
+    for (minute, expected) in [(600, 569.5), (601, 629.5), (655, 629.5), (660, 629.5)] {
+        assert_eq!(hourly.value("x", minute * MINUTE), Some(expected), "{minute}");
+    }
+}
+
+#[test]
 fn rates_over_six_windows_follow_the_traffic_of_a_day() {
     // The rate is between 0.2 and 1.8.
     let (day, scrapes) = (std::f64::consts::TAU / 86_400.0, steady(MINUTE, 7_000));
