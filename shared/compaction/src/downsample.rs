@@ -8,9 +8,9 @@ use crate::{CompactionError, Input, Options, Overlap, Progress, Written, job};
 use farview_block::{BlockId, BlockMeta, Stats};
 use farview_model::{Samples, TimeRange};
 use farview_objstore::Bucket;
-use farview_series::ChunkData;
+use farview_series::AggrChunk;
 use farview_series::downsample::{downsample_aggregates, downsample_raw};
-use farview_tsdb::ChunkError;
+use farview_tsdb::{Chunk, ChunkError};
 use std::sync::Arc;
 
 /// Downsamples one block to `resolution` ms and writes the chunks and the index of block `id`. The input must have a finer resolution.
@@ -71,11 +71,7 @@ fn coarser(pieces: &[Piece], from: i64, resolution: i64, samples: &mut Samples) 
         downsample_aggregates(&chunks, from, resolution)?
     } else {
         samples.clear();
-        for chunk in &chunks {
-            if let ChunkData::Raw(raw) = &chunk.data {
-                raw.decode(TimeRange::ALL, samples)?;
-            }
-        }
+        Chunk::decode_all(chunks.iter().filter_map(AggrChunk::raw), TimeRange::ALL, samples)?;
         downsample_raw(samples, resolution)?
     };
     Ok(coarse.into_iter().map(|chunk| Piece::new(chunk, 0)).collect())

@@ -60,7 +60,14 @@ impl AggrChunk {
         TimeRange::new(self.mint, self.maxt)
     }
 
+    /// Returns the samples unless they are downsampled.
+    #[inline]
+    pub fn raw(&self) -> Option<&Chunk> {
+        if let ChunkData::Raw(raw) = &self.data { Some(raw) } else { None }
+    }
+
     /// Returns whether the chunk has aggregates.
+    #[inline]
     pub fn is_downsampled(&self) -> bool {
         matches!(self.data, ChunkData::Aggregated(_))
     }

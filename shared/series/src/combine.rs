@@ -22,7 +22,7 @@ pub(crate) mod windows;
 use crate::{AggrChunk, ChunkData, Reading};
 use columns::Columns;
 use farview_model::{Samples, TimeRange};
-use farview_tsdb::{ChunkError, MAX_SAMPLES};
+use farview_tsdb::{Chunk, ChunkError, MAX_SAMPLES};
 use lane::Lane;
 use list::List;
 use smallvec::SmallVec;
@@ -89,9 +89,9 @@ fn read_floats(list: &List<'_>, out: &mut Samples) -> Result<Option<SmallVec<[us
     }
     let mut ends = SmallVec::with_capacity(list.chunks.len());
     for chunk in &list.chunks {
-        Reading::Average.read(chunk, TimeRange::ALL, out)?;
-        ends.push(out.timestamps.len());
+        ends.push(ends.last().copied().unwrap_or(out.timestamps.len()) + chunk.num_samples()?);
     }
+    Chunk::decode_all(list.chunks.iter().filter_map(|chunk| chunk.raw()), TimeRange::ALL, out)?;
     Ok(Some(ends))
 }
 

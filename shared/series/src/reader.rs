@@ -6,10 +6,10 @@ use crate::combine::windows::{Sources, single};
 use crate::counter::CounterTotal;
 use crate::dedup::float_pair::{self, Replica};
 use crate::dedup::{DedupFunc, dedup};
-use crate::{AggrChunk, ChunkData, Reading, Source};
+use crate::{AggrChunk, Reading, Source};
 use farview_model::downsampled::whole_windows;
 use farview_model::{Samples, TimeRange};
-use farview_tsdb::ChunkError;
+use farview_tsdb::{Chunk, ChunkError};
 
 /// Returns whether `func` reads counters, which must not decrease where the source changes.
 pub fn is_counter_func(func: &str) -> bool {
@@ -138,15 +138,15 @@ impl SeriesReader {
             }
             return Ok(());
         }
+        if chunks.clone().any(AggrChunk::is_downsampled) {
+            return chunks.into_iter().try_for_each(|chunk| self.reading.read(chunk, range, out));
+        }
         // Reserve the memory once, so that long series are not copied repeatedly as they grow.
-        let count = chunks.clone().map(|chunk| match &chunk.data {
-            ChunkData::Raw(raw) => raw.num_samples().unwrap_or(0),
-            ChunkData::Aggregated(_) => 0,
-        });
-        let count = count.sum();
+        let raw = chunks.filter_map(AggrChunk::raw);
+        let count = raw.clone().map(|chunk| chunk.num_samples().unwrap_or(0)).sum();
         out.timestamps.reserve(count);
         out.values.reserve(count);
-        chunks.into_iter().try_for_each(|chunk| self.reading.read(chunk, range, out))
+        Chunk::decode_all(raw, range, out)
     }
 
     /// Returns whether each chunk begins after the end of the previous one.

@@ -40,6 +40,34 @@ impl Chunk {
         self.decode_ordered(range, Order::Increasing, out)
     }
 
+    /// Like [`Chunk::decode`] for one chunk after the other, but faster.
+    ///
+    /// # Errors
+    /// The errors of [`Chunk::decode`].
+    pub fn decode_all<'a>(
+        chunks: impl IntoIterator<Item = &'a Self>,
+        range: TimeRange,
+        out: &mut Samples,
+    ) -> Result<(), ChunkError> {
+        let mut chunks = chunks.into_iter().fuse();
+        while let Some(first) = chunks.next() {
+            let (mut group, mut count) = ([first; 4], 1);
+            for chunk in chunks.by_ref().take(3) {
+                group[count] = chunk;
+                count += 1;
+            }
+            #[cfg(target_arch = "x86_64")]
+            if count > 1 && out.start_timestamps.is_empty() && group.iter().all(|one| one.encoding == Encoding::Xor) {
+                let data = group.map(|chunk| &chunk.data[..]);
+                if xor::four::decode(&data[..count], range, &mut out.timestamps, &mut out.values).is_some() {
+                    continue;
+                }
+            }
+            group[..count].iter().try_for_each(|chunk| chunk.decode(range, out))?;
+        }
+        Ok(())
+    }
+
     /// Like [`Chunk::decode`], for the counter of downsampled data. Two of its timestamps may be repeated: that of the first sample, in
     /// the first window, and the last one, with the last raw value.
     ///
@@ -74,6 +102,11 @@ impl Chunk {
     /// writes at most [`MAX_SAMPLES`].
     pub fn encode_xor(timestamps: &[i64], values: &[f64]) -> Self {
         Self { encoding: Encoding::Xor, data: xor::encode(timestamps, values).into() }
+    }
+
+    /// Like [`Chunk::encode_xor`], but smaller for integers with a few fractions among them. The bytes differ from those of Prometheus.
+    pub fn encode_xor_tight(timestamps: &[i64], values: &[f64]) -> Self {
+        Self { encoding: Encoding::Xor, data: xor::encode_tight(timestamps, values).into() }
     }
 
     /// Like [`Chunk::encode_xor`], but as an XOR2 chunk with start timestamps. `starts` is empty if no sample has one.

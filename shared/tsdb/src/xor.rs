@@ -3,6 +3,9 @@
 //! A chunk starts with the number of samples in two bytes. Each sample has the second difference of its timestamp in a prefix code, and
 //! the XOR of its value and the previous one without leading and trailing zeros.
 
+#[cfg(target_arch = "x86_64")]
+pub(crate) mod four;
+
 use crate::bits::{BitReader, BitWriter, EndOfData, MIN_PEEKED, peek, peek_wide};
 use crate::encoding::{ChunkError, Encoding, Order, TIMES_OUT_OF_ORDER};
 use crate::varbit::signed;
@@ -144,8 +147,8 @@ fn on_time(bits: &mut BitReader<'_>, last: &mut Sample, maxt: i64, times: &mut [
 }
 
 /// Reads any samples after the second. The state is in local variables, and functions for rare cases get it by value, so that it stays in
-/// registers. Branches select the case, because most samples are like the previous one. Code without branches is 40 % slower even with late scrapes, and so is
-/// decoding several chunks at a time.
+/// registers. Branches select the case, because most samples are like the previous one. Without vector instructions, code without
+/// branches is 40 % slower even with late scrapes.
 #[inline(always)]
 fn others(
     bits: BitReader<'_>,
@@ -304,6 +307,27 @@ pub(crate) fn encode(timestamps: &[i64], values: &[f64]) -> Vec<u8> {
     assert!(u16::try_from(timestamps.len()).is_ok(), "a chunk has at most 65,535 samples");
     let mut chunk = XorAppender::with_capacity(16 + timestamps.len() * 3);
     timestamps.iter().zip(values).for_each(|(t, value)| chunk.push(*t, *value));
+    chunk.into_bytes()
+}
+
+/// Like [`encode`], but replaces a window that is much wider than needed. Prometheus keeps it, so that one fraction among integers makes
+/// all later samples of the chunk several times as large. Any decoder reads the result.
+pub(crate) fn encode_tight(timestamps: &[i64], values: &[f64]) -> Vec<u8> {
+    /// Number of values that decide whether a new window is worth its bits.
+    const AHEAD: usize = 8;
+    /// A new window takes 11 bits, and is usually widened again a few times.
+    const COST: u32 = 44;
+    assert!(u16::try_from(timestamps.len()).is_ok(), "a chunk has at most 65,535 samples");
+    let mut chunk = XorAppender::with_capacity(16 + timestamps.len() * 3);
+    for (at, (t, value)) in timestamps.iter().zip(values).enumerate() {
+        chunk.writer.window.take_if(|(leading, trailing)| {
+            let next = values[at - 1..].array_windows().take(AHEAD).map(|[a, b]| a.to_bits() ^ b.to_bits());
+            let all = next.fold(0, |all, xor| all | xor);
+            let unused = all.leading_zeros().min(31) + all.trailing_zeros();
+            all != 0 && unused.saturating_sub(*leading + *trailing) * AHEAD as u32 > COST
+        });
+        chunk.push(*t, *value);
+    }
     chunk.into_bytes()
 }
 

@@ -47,6 +47,44 @@ fn bits(values: &[f64]) -> Vec<u64> {
     values.iter().map(|value| value.to_bits()).collect()
 }
 
+#[test]
+fn a_fraction_does_not_enlarge_the_rest_of_a_tight_chunk() {
+    let (times, mut values): (Vec<i64>, Vec<f64>) = (0..500).map(|n| (n, (600 + n * n % 97) as f64)).unzip();
+    let integers = Chunk::encode_xor(&times, &values).data.len();
+    values[5] = 1_000.1;
+    assert!(Chunk::encode_xor(&times, &values).data.len() > 4 * integers);
+    assert!(Chunk::encode_xor_tight(&times, &values).data.len() < integers + 30);
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(3_000))]
+
+    #[test]
+    fn several_chunks_give_the_samples_and_errors_of_single_ones(
+        all in prop::collection::vec(prop_oneof![9 => scraped_samples(), 1 => arb_samples()], 0..7),
+        (damaged, bit, is_cut) in (0..10usize, any::<prop::sample::Index>(), prop::bool::weighted(0.2)),
+        (from, length) in (-2_000_000..1_000_000i64, 0..8_000_000i64),
+    ) {
+        let mut chunks = Vec::from_iter(all.iter().map(|(times, values)| Chunk::encode_xor_tight(times, values)));
+        if let Some(chunk) = chunks.get_mut(damaged) {
+            let (mut data, bit) = (chunk.data.to_vec(), bit.index(8 * chunk.data.len()));
+            if is_cut { data.truncate(bit / 8) } else { data[bit / 8] ^= 1 << (bit % 8) }
+            chunk.data = data.into();
+        }
+        let from = 1_700_000_000_000 + from;
+        for range in [TimeRange::ALL, TimeRange::new(from, from + length)] {
+            let (mut single, mut several) = (Samples::default(), Samples::default());
+            let expected = chunks.iter().try_for_each(|chunk| chunk.decode(range, &mut single));
+            prop_assert_eq!(Chunk::decode_all(&chunks, range, &mut several), expected);
+            prop_assert_eq!(&several.timestamps, &single.timestamps);
+            prop_assert_eq!(bits(&several.values), bits(&single.values));
+            if damaged >= all.len() && range == TimeRange::ALL {
+                prop_assert_eq!(bits(&several.values), Vec::from_iter(all.iter().flat_map(|(_, values)| bits(values))));
+            }
+        }
+    }
+}
+
 proptest! {
     #[test]
     fn written_chunks_can_be_read_back((timestamps, values) in arb_samples()) {

@@ -50,7 +50,7 @@ fn pack(samples: &Samples) -> Result<Vec<Piece>, CompactionError> {
         return Ok(AggrChunk::pack(samples).map_err(internal)?.into_iter().map(|chunk| Piece::new(chunk, 0)).collect());
     }
     let piece = |(times, values): (&[i64], &[f64])| {
-        let chunk = ChunkData::Raw(Chunk::encode_xor(times, values)).to_stored();
+        let chunk = ChunkData::Raw(Chunk::encode_xor_tight(times, values)).to_stored();
         Piece { mint: times[0], maxt: times[times.len() - 1], chunk, input: 0 }
     };
     Ok(samples.timestamps.chunks(CHUNK_WINDOWS).zip(samples.values.chunks(CHUNK_WINDOWS)).map(piece).collect())

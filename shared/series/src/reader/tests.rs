@@ -1,8 +1,8 @@
 use super::*;
+use crate::ChunkData;
 use crate::chunk_series::Aggregated;
 use crate::downsample::{downsample_aggregates, downsample_raw};
 use farview_model::FloatHistogram;
-use farview_tsdb::Chunk;
 use proptest::prelude::*;
 use std::sync::Arc;
 
