@@ -35,9 +35,9 @@ fn read(file: &Bytes) -> Option<()> {
         (index::series::SeriesSection::new(&section, toc.series, version), SeriesEntry::default());
     while let Ok(Some(reference)) = series.next(&mut entry) {
         reference.offset(version);
-        for (name, value) in &entry.labels {
+        for (name, value) in entry.labels.iter() {
             if let Some(symbols) = &symbols {
-                let _ = (symbols.get(*name), symbols.get(*value));
+                let _ = (symbols.get(name), symbols.get(value));
             }
         }
         assert!(entry.chunks.is_sorted_by_key(|chunk| chunk.mint));

@@ -178,8 +178,8 @@ impl BlockReader {
             .map_err(|error| files.corrupt(0, error.at_base(self.at)))?;
         std::mem::swap(&mut self.last, &mut self.labels);
         self.labels.clear();
-        for (name, value) in &self.entry.labels {
-            match (self.symbols.get(*name)?, self.symbols.get(*value)?) {
+        for (name, value) in self.entry.labels.iter() {
+            match (self.symbols.get(name)?, self.symbols.get(value)?) {
                 (Some(name), Some(value)) => self.labels.push((name, value)),
                 _ => return Err(files.corrupt(0, format!("the series at byte {} has an unknown symbol", self.at))),
             }

@@ -140,7 +140,9 @@ impl LeafSource {
                 received = std::iter::from_fn(|| merge.pop()).collect();
             }
             for series in received {
-                if self.is_own(&series.labels)? {
+                if batch.last().is_some_and(|last: &ChunkSeries| last.labels == series.labels)
+                    || self.is_own(&series.labels)?
+                {
                     self.check_divisible(&series)?;
                     bytes += series.size_bytes() as u64;
                     batch.push(series);

@@ -74,7 +74,7 @@ impl AggrChunk {
 
     /// Returns whether the chunk has native histograms that are not downsampled.
     pub fn has_raw_histograms(&self) -> bool {
-        matches!(&self.data, ChunkData::Raw(raw) if !raw.encoding.is_float())
+        self.raw().is_some_and(|raw| !raw.encoding.is_float())
     }
 
     /// Returns the number of samples in the chunk.

@@ -177,7 +177,7 @@ fn indices(c: &mut Criterion) {
             for reference in &refs {
                 let bytes = &index[reference.offset(IndexVersion::V2) as usize..];
                 series::decode(bytes, TimeRange::new(0, 0), &mut entry).unwrap();
-                let pairs = entry.labels.iter().map(|(n, v)| (symbols.get(*n).unwrap(), symbols.get(*v).unwrap()));
+                let pairs = entry.labels.iter().map(|(n, v)| (symbols.get(n).unwrap(), symbols.get(v).unwrap()));
                 black_box(Labels::from_sorted(pairs).unwrap());
             }
         });

@@ -207,21 +207,6 @@ impl<'a> Cursor<'a> {
         Ok(value)
     }
 
-    /// Reads a number of up to three bytes, unless it is near the end. Branches are faster here if the lengths follow a pattern, as
-    /// those of the symbols of consecutive series do.
-    #[inline(always)]
-    pub(crate) fn short_uvarint(&mut self) -> Option<u32> {
-        let [a, b, c] = self.bytes.get(self.at..)?.first_chunk()?.map(u32::from);
-        let (value, len) = match () {
-            () if a < 0x80 => (a, 1),
-            () if b < 0x80 => (a & 0x7f | b << 7, 2),
-            () if c < 0x80 => (a & 0x7f | (b & 0x7f) << 7 | c << 14, 3),
-            () => return None,
-        };
-        self.at += len;
-        Some(value)
-    }
-
     /// Returns the next number and its length.
     #[inline(never)]
     fn bytewise_uvarint(self) -> Result<(u64, usize), FormatError> {

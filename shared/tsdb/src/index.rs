@@ -9,6 +9,7 @@
 //! read. [`IndexHeader`] contains the parts of an index in object storage that a store keeps locally.
 
 mod header;
+mod labels;
 mod matching;
 pub mod postings;
 mod postings_offsets;
@@ -18,6 +19,7 @@ mod toc;
 mod writer;
 
 pub use header::{IndexHeader, IndexHeaderError};
+pub use labels::LabelRefs;
 pub use matching::{failing, passing};
 pub use postings::Postings;
 pub use postings_offsets::{PostingsEntry, PostingsOffsets};

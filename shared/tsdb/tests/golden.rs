@@ -51,7 +51,7 @@ impl Index {
         let (mut all, mut entry) = (BTreeMap::new(), SeriesEntry::default());
         while let Some(reference) = section.next(&mut entry).unwrap() {
             let text = |symbol| self.symbols.get(symbol).unwrap().to_owned();
-            let labels = entry.labels.iter().map(|(name, value)| (text(*name), text(*value))).collect();
+            let labels = entry.labels.iter().map(|(name, value)| (text(name), text(value))).collect();
             all.insert(reference, (labels, entry.clone()));
         }
         all

@@ -161,7 +161,7 @@ fn a_series_is_read_with_the_chunks_that_overlap() {
     let bytes = series_bytes();
     let mut entry = SeriesEntry::default();
     assert_eq!(series::decode(&bytes, TimeRange::ALL, &mut entry), Ok(bytes.len()));
-    assert_eq!(entry.labels, [(1, 2), (3, 4)]);
+    assert_eq!(Vec::from_iter(entry.labels.iter()), [(1, 2), (3, 4)]);
     let chunks = |entry: &SeriesEntry| -> Vec<(i64, i64, u32, u32)> {
         entry.chunks.iter().map(|c| (c.mint, c.maxt, c.reference.segment(), c.reference.offset())).collect()
     };
@@ -378,7 +378,7 @@ proptest! {
             series::decode(&index[reference.offset(IndexVersion::V2) as usize..], TimeRange::ALL, &mut entry).unwrap();
             prop_assert_eq!(&entry.chunks, metas);
             let text = |symbol: &u32| symbols.get(*symbol).unwrap();
-            prop_assert!(entry.labels.iter().map(|(n, v)| (text(n), text(v))).eq(labels.iter()));
+            prop_assert!(entry.labels.iter().map(|(n, v)| (text(&n), text(&v))).eq(labels.iter()));
             for (name, value) in labels.iter() {
                 let list = postings::decode(&part(table.find(name, value).unwrap())).unwrap().to_vec();
                 prop_assert!(list.contains(reference));

@@ -3,10 +3,10 @@
 use super::sets::LabelSets;
 use farview_model::Labels;
 use farview_tsdb::FormatError;
-use farview_tsdb::index::{SeriesEntry, Symbols};
+use farview_tsdb::index::{LabelRefs, SeriesEntry, Symbols};
 
-/// Number of symbols whose numbers are cached.
-const CACHED_SYMBOLS: usize = 1_024;
+/// Number of labels whose numbers are cached.
+const CACHED_LABELS: usize = 1_024;
 
 /// Collects the labels of series of one index. Consecutive series have most of their symbols in common, so only the others are looked up.
 #[derive(Debug)]
@@ -14,22 +14,23 @@ pub struct IndexLabels<'a> {
     symbols: &'a Symbols,
     sets: LabelSets,
     expected: usize,
-    /// References of symbols with their numbers, by reference modulo [`CACHED_SYMBOLS`].
-    cached: Vec<Option<(u32, u32)>>,
-    added: Vec<[u32; 2]>,
+    /// The references of labels with their numbers, by a hash of the references.
+    cached: Vec<Option<((u32, u32), u32)>>,
+    added: Vec<u32>,
     /// The labels of the series that was read last.
-    current: Vec<[u32; 2]>,
-    /// Its symbols, each with its index in `current`. Empty unless each of them is there.
-    previous: Vec<((u32, u32), usize)>,
+    current: Vec<u32>,
+    previous: LabelRefs,
+    /// The reference of each name in `previous`, with its index in `current`. Empty unless each of them is there.
+    names: Vec<(u32, usize)>,
 }
 
 impl<'a> IndexLabels<'a> {
     /// Creates a reader for up to `expected` series. Each of them gets the labels `added`, which replace those with the same names.
     pub fn new(symbols: &'a Symbols, added: &Labels, expected: usize) -> Self {
         let mut sets = LabelSets::default();
-        let added = added.iter().map(|(name, value)| [name, value].map(|text| sets.texts.push(text))).collect();
-        let (cached, current, previous) = (vec![None; CACHED_SYMBOLS], Vec::new(), Vec::new());
-        Self { symbols, sets, expected, cached, added, current, previous }
+        let added = added.iter().map(|label| sets.texts.push(label)).collect();
+        let (cached, current, names) = (vec![None; CACHED_LABELS], Vec::new(), Vec::new());
+        Self { symbols, sets, expected, cached, added, current, previous: LabelRefs::default(), names }
     }
 
     /// Reads the labels of a series, and returns whether they are sorted and unique in the index. Prometheus up to 2.8 wrote labels in
@@ -38,51 +39,54 @@ impl<'a> IndexLabels<'a> {
     /// # Errors
     /// [`FormatError`] if a symbol does not exist.
     pub fn read(&mut self, series: &SeriesEntry) -> Result<bool, FormatError> {
-        if self.replace_values(series)? {
+        if self.replace_values(&series.labels) {
             return Ok(true);
         }
-        self.previous.clear();
+        self.names.clear();
         self.current.clone_from(&self.added);
-        for (name, value) in &series.labels {
-            let numbers = [self.number(*name)?, self.number(*value)?];
-            self.current.push(numbers);
+        for label in series.labels.iter() {
+            let number = self.number(label, None)?;
+            self.current.push(number);
         }
         let (texts, current) = (&self.sets.texts, &mut self.current);
-        let is_sorted = current[self.added.len()..].is_sorted_by(|a, b| texts.get(a[0]) < texts.get(b[0]));
-        current.sort_by_key(|[name, _]| texts.get(*name));
-        current.dedup_by_key(|[name, _]| texts.get(*name));
-        current.retain(|[_, value]| !texts.get(*value).is_empty());
-        if is_sorted && current.len() == series.labels.len() + self.added.len() {
-            let own = (0..current.len()).filter(|at| !self.added.contains(&current[*at]));
-            self.previous.extend(series.labels.iter().copied().zip(own));
+        let count = current.len();
+        let is_sorted = current[self.added.len()..].is_sorted_by(|a, b| texts.name(*a) < texts.name(*b));
+        current.sort_by_key(|label| texts.name(*label));
+        current.dedup_by_key(|label| texts.name(*label));
+        current.retain(|label| !texts.value(*label).is_empty());
+        if is_sorted && current.len() == count {
+            let own = (0..count).filter(|at| !self.added.contains(&current[*at]));
+            self.names.extend(series.labels.iter().map(|(name, _)| name).zip(own));
         }
         Ok(is_sorted)
     }
 
-    /// Updates the current labels, and returns true, if a series has the same names as the previous one.
-    fn replace_values(&mut self, series: &SeriesEntry) -> Result<bool, FormatError> {
-        if self.previous.is_empty() || self.previous.len() != series.labels.len() {
-            return Ok(false);
-        }
-        for (index, &(name, value)) in series.labels.iter().enumerate() {
-            let (known, at) = self.previous[index];
-            if (name, value) != known {
-                let number = self.number(value)?;
-                if name != known.0 || self.sets.texts.get(number).is_empty() {
-                    return Ok(false);
-                }
-                (self.previous[index].0.1, self.current[at][1]) = (value, number);
-            }
-        }
-        Ok(true)
+    /// Updates the current labels, and returns true, if a series has the same names as the previous one and valid values.
+    fn replace_values(&mut self, labels: &LabelRefs) -> bool {
+        let mut previous = std::mem::take(&mut self.previous);
+        let is_replaced = previous.change_to(labels, |index, value| {
+            let Some(&(name, at)) = self.names.get(index) else { return false };
+            let Ok(number) = self.number((name, value), Some(self.current[at])) else { return false };
+            self.current[at] = number;
+            !self.sets.texts.value(number).is_empty()
+        });
+        self.previous = previous;
+        is_replaced && !self.names.is_empty()
     }
 
-    fn number(&mut self, reference: u32) -> Result<u32, FormatError> {
-        let cached = &mut self.cached[reference as usize % CACHED_SYMBOLS];
-        match *cached {
-            Some((known, number)) if known == reference => Ok(number),
-            _ => Ok(cached.insert((reference, self.sets.texts.push(self.symbols.get(reference)?))).1),
+    /// Returns the number of a label. `other` is that of a label with the same name, if the caller has one.
+    #[inline]
+    fn number(&mut self, label @ (name, value): (u32, u32), other: Option<u32>) -> Result<u32, FormatError> {
+        let cached = &mut self.cached[name.wrapping_mul(389).wrapping_add(value) as usize % CACHED_LABELS];
+        if let Some((_, number)) = cached.filter(|(known, _)| *known == label) {
+            return Ok(number);
         }
+        let number = match other {
+            Some(other) => self.sets.texts.push_value(other, self.symbols.get(value)?),
+            None => self.sets.texts.push((self.symbols.get(name)?, self.symbols.get(value)?)),
+        };
+        *cached = Some((label, number));
+        Ok(number)
     }
 
     /// Returns a value of the series that was read last, or an empty string.

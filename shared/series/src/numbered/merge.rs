@@ -11,13 +11,13 @@ use std::vec::IntoIter;
 
 /// Size of the dictionary from which the texts of earlier series are removed, in bytes.
 const MAX_TEXT_BYTES: usize = if cfg!(test) { 64 } else { 1 << 20 };
-/// Stands for a text of a batch that is not in the dictionary yet.
+/// Stands for a label of a batch that is not in the dictionary yet.
 const UNKNOWN: u32 = u32::MAX;
 
 /// A series with the numbers of the dictionary.
 #[derive(Debug, Default)]
 struct Entry {
-    labels: Vec<[u32; 2]>,
+    labels: Vec<u32>,
     chunks: Vec<AggrChunk>,
 }
 
@@ -28,7 +28,7 @@ struct Input {
     at: usize,
     counts: IntoIter<usize>,
     chunks: IntoIter<AggrChunk>,
-    /// The number in the dictionary for each text of `sets`.
+    /// The number in the dictionary for each label of `sets`.
     numbers: Vec<u32>,
     /// The series that was read last, until it moves to `waiting`.
     next: Option<Entry>,
@@ -44,14 +44,14 @@ impl Input {
     fn read(&mut self, dictionary: &mut Dictionary, spare: &mut Vec<Entry>) -> Option<Entry> {
         let count = self.counts.next()?;
         let mut entry = spare.pop().unwrap_or_default();
-        let own = self.sets.numbers(self.at);
-        own.clone_into(&mut entry.labels);
-        for text in entry.labels.as_flattened_mut() {
-            let number = &mut self.numbers[*text as usize];
+        let (own, numbers) = (self.sets.numbers(self.at), &mut self.numbers[..]);
+        entry.labels.resize(own.len(), 0);
+        for (label, own) in entry.labels.iter_mut().zip(own) {
+            let number = &mut numbers[*own as usize];
             if *number == UNKNOWN {
-                *number = dictionary.number(self.sets.texts.get(*text));
+                *number = dictionary.number(&self.sets.texts, *own);
             }
-            *text = *number;
+            *label = *number;
         }
         entry.chunks.extend(self.chunks.by_ref().take(count));
         self.at += 1;
@@ -124,8 +124,8 @@ impl NumberedMerge {
             input.numbers.fill(UNKNOWN);
             input.waiting.iter_mut().chain(&mut input.next).chain(&mut input.head)
         });
-        for text in entries.chain(&mut self.current).flat_map(|entry| entry.labels.as_flattened_mut()) {
-            *text = new.number(self.dictionary.texts.get(*text));
+        for text in entries.chain(&mut self.current).flat_map(|entry| &mut entry.labels) {
+            *text = new.number(&self.dictionary.texts, *text);
         }
         self.max_text_bytes = MAX_TEXT_BYTES.max(4 * new.texts.size_bytes());
         self.dictionary = new;

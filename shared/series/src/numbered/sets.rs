@@ -11,41 +11,64 @@ fn item(ends: &[usize], at: usize) -> Range<usize> {
     at.checked_sub(1).map_or(0, |before| ends[before])..ends[at]
 }
 
-/// Names and values of labels, by their numbers.
+/// Labels by their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Texts {
     all: String,
-    ends: Vec<usize>,
+    /// The positions of each name and its value.
+    bounds: Vec<[Range<usize>; 2]>,
 }
 
 impl Texts {
-    /// Adds a text and returns its number.
-    pub(super) fn push(&mut self, text: &str) -> u32 {
+    /// Adds a label and returns its number.
+    pub(super) fn push(&mut self, (name, value): (&str, &str)) -> u32 {
+        let bounds = [self.append(name), self.append(value)];
+        self.bounds.push(bounds);
+        self.bounds.len() as u32 - 1
+    }
+
+    /// Adds a label with the name of another one, and returns its number.
+    pub(super) fn push_value(&mut self, other: u32, value: &str) -> u32 {
+        let bounds = [self.bounds[other as usize][0].clone(), self.append(value)];
+        self.bounds.push(bounds);
+        self.bounds.len() as u32 - 1
+    }
+
+    fn append(&mut self, text: &str) -> Range<usize> {
         self.all.push_str(text);
-        self.ends.push(self.all.len());
-        self.ends.len() as u32 - 1
+        self.all.len() - text.len()..self.all.len()
     }
 
     #[inline]
-    pub(super) fn get(&self, number: u32) -> &str {
-        &self.all[item(&self.ends, number as usize)]
+    pub(super) fn name(&self, number: u32) -> &str {
+        &self.all[self.bounds[number as usize][0].clone()]
+    }
+
+    #[inline]
+    pub(super) fn value(&self, number: u32) -> &str {
+        &self.all[self.bounds[number as usize][1].clone()]
+    }
+
+    #[inline]
+    pub(super) fn get(&self, number: u32) -> (&str, &str) {
+        (self.name(number), self.value(number))
     }
 
     pub(super) fn len(&self) -> usize {
-        self.ends.len()
+        self.bounds.len()
     }
 
     pub(super) fn size_bytes(&self) -> usize {
-        self.all.capacity() + size_of_val(&self.ends[..])
+        self.all.capacity() + size_of_val(&self.bounds[..])
     }
 
     /// Returns the texts of the labels with these numbers.
-    pub(super) fn pairs<'a>(&'a self, labels: &'a [[u32; 2]]) -> impl Iterator<Item = (&'a str, &'a str)> + Clone {
-        labels.iter().map(|[name, value]| (self.get(*name), self.get(*value)))
+    pub(super) fn pairs<'a>(&'a self, labels: &'a [u32]) -> impl Iterator<Item = (&'a str, &'a str)> + Clone {
+        labels.iter().map(|label| self.get(*label))
     }
 
     /// Returns the set of sorted labels with these numbers.
-    pub(super) fn labels(&self, labels: &[[u32; 2]]) -> Labels {
+    pub(super) fn labels(&self, labels: &[u32]) -> Labels {
         Labels::from_sorted(self.pairs(labels)).unwrap_or_else(|| Labels::from_pairs(self.pairs(labels)))
     }
 }
@@ -54,8 +77,8 @@ impl Texts {
 #[derive(Debug, Default)]
 pub struct LabelSets {
     pub(super) texts: Texts,
-    /// The numbers of name and value.
-    labels: Vec<[u32; 2]>,
+    /// The numbers of the labels of all sets.
+    labels: Vec<u32>,
     ends: Vec<usize>,
 }
 
@@ -82,25 +105,21 @@ impl LabelSets {
 
     /// Returns the approximate memory of the list, in bytes.
     pub fn size_bytes(&self) -> usize {
-        self.texts.size_bytes() + (self.labels.capacity() + self.ends.capacity()) * size_of::<u64>()
+        self.texts.size_bytes() + self.labels.capacity() * size_of::<u32>() + self.ends.capacity() * size_of::<usize>()
     }
 
     /// Appends a set. It shares the texts that the previous set has at the same positions.
     pub fn push(&mut self, labels: &Labels) {
         let mut previous = self.len().checked_sub(1).map_or(0..0, |last| item(&self.ends, last));
-        for (name, value) in labels.iter() {
-            let known = previous.next().map(|at| self.labels[at]);
-            let numbers = [(0, name), (1, value)].map(|(part, text)| {
-                let same = known.map(|known| known[part]).filter(|number| self.texts.get(*number) == text);
-                same.unwrap_or_else(|| self.texts.push(text))
-            });
-            self.labels.push(numbers);
+        for label in labels.iter() {
+            let same = previous.next().map(|at| self.labels[at]).filter(|number| self.texts.get(*number) == label);
+            self.labels.push(same.unwrap_or_else(|| self.texts.push(label)));
         }
         self.ends.push(self.labels.len());
     }
 
     /// Appends a set of known texts. `expected` is the number of sets that the list may have in the end.
-    pub(super) fn push_numbers(&mut self, labels: &[[u32; 2]], expected: usize) {
+    pub(super) fn push_numbers(&mut self, labels: &[u32], expected: usize) {
         /// Maximum number of labels of a set for which memory is reserved in advance.
         const USUAL: usize = 48;
         if self.is_empty() {
@@ -112,7 +131,7 @@ impl LabelSets {
     }
 
     #[inline]
-    pub(super) fn numbers(&self, at: usize) -> &[[u32; 2]] {
+    pub(super) fn numbers(&self, at: usize) -> &[u32] {
         &self.labels[item(&self.ends, at)]
     }
 }

@@ -1,6 +1,7 @@
 //! The series of an index, with their labels and chunks.
 
 use super::IndexVersion;
+use super::labels::LabelRefs;
 use crate::format::{Cursor, FormatError, FormatFault, Section};
 use farview_model::TimeRange;
 
@@ -56,8 +57,8 @@ pub struct ChunkMeta {
 /// A series. Callers can reuse an entry for many reads to avoid allocations.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SeriesEntry {
-    /// References to the symbols of name and value for each label, sorted by name.
-    pub labels: Vec<(u32, u32)>,
+    /// Its labels.
+    pub labels: LabelRefs,
     /// Its chunks, sorted by start time even if the index has them in another order.
     pub chunks: Vec<ChunkMeta>,
 }
@@ -80,7 +81,6 @@ pub fn encoded_len(head: &[u8]) -> Result<u64, FormatError> {
 /// # Errors
 /// [`FormatError`] if the series is truncated or malformed, or its checksum is wrong. The content of `out` is then not usable.
 pub fn decode(bytes: &[u8], range: TimeRange, out: &mut SeriesEntry) -> Result<usize, FormatError> {
-    out.labels.clear();
     out.chunks.clear();
     let mut frame = Cursor::new(Section::Series, bytes, 0);
     let len = frame.size()?;
@@ -92,11 +92,7 @@ pub fn decode(bytes: &[u8], range: TimeRange, out: &mut SeriesEntry) -> Result<u
     frame.checksum_of(content)?;
     let mut cursor = Cursor::new(Section::Series, &bytes[..start + len], start);
     let labels = bounded(&mut cursor, 2, "there are more labels than the series can hold")?;
-    out.labels.resize(labels, (0, 0));
-    // Comparing the bytes with those of the previous series is no faster than decoding them.
-    for label in &mut out.labels {
-        *label = (symbol(&mut cursor)?, symbol(&mut cursor)?);
-    }
+    out.labels.read(&mut cursor, labels)?;
     chunks(&mut cursor, range, &mut out.chunks)?;
     Ok(frame.at())
 }
@@ -132,14 +128,6 @@ fn bounded(cursor: &mut Cursor<'_>, least: usize, reason: &'static str) -> Resul
         return Err(cursor.malformed(reason));
     }
     Ok(count)
-}
-
-#[inline(always)]
-fn symbol(cursor: &mut Cursor<'_>) -> Result<u32, FormatError> {
-    if let Some(reference) = cursor.short_uvarint() {
-        return Ok(reference);
-    }
-    u32::try_from(cursor.uvarint()?).map_err(|_| cursor.malformed("the reference of a symbol is too large"))
 }
 
 /// Iterates over the series of a section that is in memory.
