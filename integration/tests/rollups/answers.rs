@@ -25,7 +25,7 @@ const ELIGIBLE: [(&str, [f64; 2]); 15] = [
 ];
 
 /// Queries that must not use roll-ups, with the reason in their explanation.
-const OTHERS: [(&str, &str); 9] = [
+const OTHERS: [(&str, &str); 10] = [
     ("sum by (pod) (rate(istio_requests_total[1h]))", "the query needs the label pod"),
     ("sum(rate(istio_requests_total{instance!=''}[1h]))", "the query needs the label instance"),
     ("sum without (instance) (rate(istio_requests_total[1h]))", "the query needs the label pod"),
@@ -34,6 +34,7 @@ const OTHERS: [(&str, &str); 9] = [
     ("sum(irate(istio_requests_total[1h]))", "roll-ups do not have this aggregation or function"),
     ("avg(rate(istio_requests_total[1h]))", "roll-ups do not have this aggregation or function"),
     ("count(istio_request_duration_milliseconds_bucket)", "roll-ups of buckets answer only rate and increase"),
+    ("max(istio_request_duration_milliseconds_sum)", "roll-ups of the sums of histograms have no minimum and maximum"),
     ("sum({__name__=~'container_memory.*'})", "the selector has no metric name"),
 ];
 

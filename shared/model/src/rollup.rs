@@ -77,8 +77,13 @@ impl Column {
     }
 
     /// Returns whether roll-ups of a metric have this column. Most series are buckets, which are read only with `rate` and `increase`.
+    /// The extremes of a histogram's sum only tell the age of pods, and would take a seventh of the bytes.
     pub fn exists_for(self, metric: &str) -> bool {
-        self == Self::Growth || !metric.ends_with("_bucket")
+        match self {
+            Self::Growth => true,
+            Self::Sum | Self::Count => !metric.ends_with("_bucket"),
+            Self::Min | Self::Max => !metric.ends_with("_bucket") && !metric.ends_with("_sum"),
+        }
     }
 }
 

@@ -90,6 +90,12 @@ fn combine(column: Column, a: f64, b: f64) -> f64 {
     }
 }
 
+/// Rounds a growth to about seven digits, which halves the size of fractions. Integers stay exact.
+fn shorten(growth: f64) -> f64 {
+    let short = growth as f32;
+    if short.is_normal() && short.abs() < (1 << f32::MANTISSA_DIGITS) as f32 { short.into() } else { growth }
+}
+
 impl Totals {
     /// Creates totals for the windows that end in `range`.
     pub(super) fn new(range: TimeRange) -> Self {
@@ -161,6 +167,9 @@ impl Totals {
             self.add_float(Column::Count, end, 1.0);
         };
         Points::histograms(samples).at_ends(&samples.timestamps, histogram, |value| value.is_stale());
+        if !Column::Min.exists_for(metric) {
+            return Ok(());
+        }
         if is_raw {
             self.add_extremes(&samples.timestamps, &samples.values);
             return Ok(());
@@ -199,7 +208,10 @@ impl Totals {
     /// Returns the columns that have values, each with the kind of its histograms.
     pub(super) fn take(self) -> impl Iterator<Item = (Column, &'static str, Samples)> {
         let floats = Column::ALL.into_iter().zip(self.floats).map(|(column, track)| {
-            let (timestamps, values) = track.points().unzip();
+            let (timestamps, values) = track
+                .points()
+                .map(|(t, value)| (t, if column == Column::Growth { shorten(value) } else { value }))
+                .unzip();
             (column, "", Samples { timestamps, values, ..Samples::default() })
         });
         let histograms = self.histograms.into_iter().map(|((column, buckets), track)| {
@@ -211,5 +223,22 @@ impl Totals {
             (column, buckets, Samples { histogram_timestamps, histograms, ..Samples::default() })
         });
         floats.chain(histograms).filter(|(.., samples)| !samples.is_empty())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_digits_of_fractions_are_rounded() {
+        for exact in [0.0, 3.0625, 16_777_215.0, 16_777_217.0, 1e300, 1e-300, f64::INFINITY] {
+            assert_eq!(shorten(exact), exact);
+        }
+        for fraction in [0.1, 1e-9, 123_456.789] {
+            assert!(
+                (shorten(fraction) / fraction - 1.0).abs() < 1e-7 && shorten(fraction).to_bits().trailing_zeros() >= 29
+            );
+        }
     }
 }

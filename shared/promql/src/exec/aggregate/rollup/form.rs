@@ -75,7 +75,10 @@ impl<'a> Form<'a> {
     fn obstacle(&self, run: &Run<'_>) -> Option<&'static str> {
         let (options, is_selector) = (run.options(), self.function == Function::Selector);
         if !self.columns().iter().all(|column| column.exists_for(self.metric)) {
-            Some("roll-ups of buckets answer only rate and increase")
+            Some(match rollup::Column::Sum.exists_for(self.metric) {
+                true => "roll-ups of the sums of histograms have no minimum and maximum",
+                false => "roll-ups of buckets answer only rate and increase",
+            })
         } else if !is_selector && self.windows.range < 2 * WINDOW {
             Some("the range is shorter than 10m")
         } else if is_selector && !(WINDOW..=MAX_GAP).contains(&self.windows.range) {
