@@ -42,7 +42,15 @@ mod subquery;
 pub(crate) trait Operator {
     /// Returns the next batch, which may be empty; `None` at the end.
     fn next(&mut self, run: &Run<'_>) -> Result<Option<Vec<Column>>, Error>;
+
+    /// Like [`Operator::next`], but only lends each column, so that equal values need no copy. Returns false at the end.
+    fn visit(&mut self, run: &Run<'_>, each: Visitor<'_>) -> Result<bool, Error> {
+        let Some(batch) = self.next(run)? else { return Ok(false) };
+        batch.iter().try_for_each(each).map(|()| true)
+    }
 }
+
+pub(crate) type Visitor<'v> = &'v mut dyn FnMut(&Column) -> Result<(), Error>;
 
 pub(crate) type Op<'a> = Box<dyn Operator + 'a>;
 

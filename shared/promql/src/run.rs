@@ -41,6 +41,42 @@ pub(crate) struct Run<'a> {
 }
 
 impl Run<'_> {
+    /// Calls `work` for each of `items`, whose samples take `bytes` bytes. Each thread gets one of the `spare` buffers.
+    ///
+    /// The calling thread works too. Workers spin for a while after each task, so it is cheaper to wake only those that are needed.
+    pub(crate) fn in_parallel<T: Send, S: Default + Send>(
+        &self,
+        items: &mut [T],
+        bytes: usize,
+        spare: &mut Vec<S>,
+        work: impl Fn(&mut S, &mut T) -> Result<(), Error> + Sync,
+    ) -> Result<(), Error> {
+        /// Number of parts for each thread at which all of them finish at about the same time.
+        const PARTS: usize = 8;
+        /// Size of the samples for which it pays to wake another worker, in bytes.
+        const WORKER_BYTES: usize = 64 << 10;
+        let threads = (1 + bytes / WORKER_BYTES).min(self.options().workers).min(items.len()).max(1);
+        spare.resize_with(spare.len().max(threads), S::default);
+        let (own, others) = spare[..threads].split_at_mut(1);
+        if others.is_empty() {
+            return items.iter_mut().try_for_each(|item| work(&mut own[0], item));
+        }
+        let (parts, failure) =
+            (Mutex::new(items.chunks_mut(items.len().div_ceil(threads * PARTS))), Mutex::new(Ok(())));
+        let help = |buffers: &mut S| {
+            if let Err(error) =
+                std::iter::from_fn(|| parts.lock().next()).flatten().try_for_each(|item| work(buffers, item))
+            {
+                *failure.lock() = Err(error);
+            }
+        };
+        self.pool.in_place_scope(|scope| {
+            others.iter_mut().for_each(|buffers| scope.spawn(|_| help(buffers)));
+            help(&mut own[0]);
+        });
+        failure.into_inner()
+    }
+
     /// Returns an error if the query was cancelled or has reached its deadline. It is cheap enough to be called for
     /// every batch.
     pub(crate) fn check(&self) -> Result<(), Error> {

@@ -29,17 +29,23 @@ struct Groups {
     grouping: Grouping,
     index: HashMap<String, usize>,
     key: String,
+    /// The labels of the previous series, and its group. Many series are equal in the labels that a source keeps.
+    last: Option<(Labels, usize)>,
 }
 
 impl Groups {
     fn new(grouping: Grouping) -> Self {
-        Self { grouping, index: HashMap::new(), key: String::new() }
+        Self { grouping, index: HashMap::new(), key: String::new(), last: None }
     }
 
     /// Returns the index of the group of a series, and its labels if the group is new.
     fn of(&mut self, column: &Column) -> (usize, Option<Labels>) {
+        if let Some((_, at)) = self.last.as_ref().filter(|(labels, _)| *labels == column.labels) {
+            return (*at, None);
+        }
         column.labels.write_key(|name| self.grouping.keeps(name), &mut self.key);
         if let Some(at) = self.index.get(&self.key) {
+            self.last = Some((column.labels.clone(), *at));
             return (*at, None);
         }
         let next = self.index.len();

@@ -15,13 +15,9 @@ impl Bits {
     }
 
     pub(crate) fn all(len: usize) -> Self {
-        let mut words: SmallVec<[u64; 2]> = smallvec![u64::MAX; len.div_ceil(64)];
-        if !len.is_multiple_of(64)
-            && let Some(last) = words.last_mut()
-        {
-            *last = (1 << (len % 64)) - 1;
-        }
-        Self(words)
+        let mut all = Self::none(len);
+        all.set_range(0..len);
+        all
     }
 
     #[inline(always)]
@@ -89,10 +85,6 @@ impl Bits {
         let range = first * 64 + self.0[first].trailing_zeros() as usize
             ..(last + 1) * 64 - self.0[last].leading_zeros() as usize;
         (range.len() == self.count()).then_some(range)
-    }
-
-    pub(crate) fn contains(&self, other: &Self) -> bool {
-        self.0.iter().zip(&other.0).all(|(a, b)| a & b == *b)
     }
 
     /// Iterates over the steps in the set.

@@ -1,7 +1,7 @@
 //! Operators that depend only on labels or on the presence of samples.
 
 use super::names::Names;
-use super::{Bits, Collected, Column, Grid, Op, Operator, Point, build, collect, join_equal, same_labels};
+use super::{Bits, Collected, Column, Grid, Op, Operator, Point, Visitor, build, collect, join_equal, same_labels};
 use crate::ast::*;
 use crate::error::Error;
 use crate::plan::Enclosing;
@@ -16,7 +16,13 @@ use std::sync::atomic::{AtomicBool, Ordering as AtomicOrdering};
 /// otherwise only one with samples at the same step.
 pub(crate) struct Unique<'a> {
     op: Op<'a>,
-    seen: HashMap<Labels, Bits>,
+    seen: Seen,
+}
+
+/// The series that an operator has returned.
+#[derive(Default)]
+struct Seen {
+    steps: HashMap<Labels, Bits>,
     hold: Option<Hold>,
     /// Whether duplicates are an error even if they have no step in common.
     any_duplicate: bool,
@@ -28,39 +34,48 @@ pub(crate) struct Unique<'a> {
 
 impl<'a> Unique<'a> {
     pub(crate) fn new(op: Op<'a>) -> Self {
-        Self { op, seen: HashMap::new(), hold: None, any_duplicate: false, one_name: None }
+        Self { op, seen: Seen::default() }
     }
 
     /// Creates the operator for the output of a range function. `one_name` is given if all series had the same metric
     /// name. The flag is set when metadata labels are removed from one of them.
     pub(crate) fn after_range_function(op: Op<'a>, one_name: Option<Arc<AtomicBool>>) -> Self {
-        Self { any_duplicate: true, one_name, ..Self::new(op) }
+        Self { op, seen: Seen { any_duplicate: true, one_name, ..Seen::default() } }
     }
 }
 
 impl Operator for Unique<'_> {
     fn next(&mut self, run: &Run<'_>) -> Result<Option<Vec<Column>>, Error> {
         let Some(batch) = self.op.next(run)? else { return Ok(None) };
+        batch.iter().try_for_each(|column| self.seen.add(run, column))?;
+        Ok(Some(batch))
+    }
+
+    fn visit(&mut self, run: &Run<'_>, each: Visitor<'_>) -> Result<bool, Error> {
+        self.op.visit(run, &mut |column| self.seen.add(run, column).and_then(|()| each(column)))
+    }
+}
+
+impl Seen {
+    fn add(&mut self, run: &Run<'_>, column: &Column) -> Result<(), Error> {
         if run.options().delayed_name_removal
             || self.one_name.as_ref().is_some_and(|lost| !lost.load(AtomicOrdering::Relaxed))
         {
-            return Ok(Some(batch));
+            return Ok(());
         }
-        let bytes = batch.iter().map(|column| (column.labels.size_bytes() + column.len() / 8 + 64) as u64).sum();
+        let bytes = (column.labels.size_bytes() + column.len() / 8 + 64) as u64;
         match &mut self.hold {
             Some(hold) => hold.grow(run, bytes, 0)?,
             none => *none = Some(run.hold(bytes, 0)?),
         }
-        for column in &batch {
-            match self.seen.get_mut(&column.labels) {
-                None => {
-                    self.seen.insert(column.labels.clone(), column.present.clone());
-                }
-                Some(present) if self.any_duplicate || present.overlaps(&column.present) => return Err(same_labels()),
-                Some(present) => present.add(&column.present),
+        match self.steps.get_mut(&column.labels) {
+            None => {
+                self.steps.insert(column.labels.clone(), column.present.clone());
             }
+            Some(present) if self.any_duplicate || present.overlaps(&column.present) => return Err(same_labels()),
+            Some(present) => present.add(&column.present),
         }
-        Ok(Some(batch))
+        Ok(())
     }
 }
 

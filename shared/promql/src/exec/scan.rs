@@ -7,7 +7,7 @@ use super::names::Names;
 use super::range_fn::{self, Buffers, Findings, RangeFn, Task, Windows};
 use super::resolution::ResolutionCheck;
 use super::scalar::Params;
-use super::{Column, Grid, Op, Operator, labels};
+use super::{Column, Grid, Op, Operator, Visitor, labels, without_name};
 use crate::annotations::Note;
 use crate::ast::*;
 use crate::error::Error;
@@ -17,8 +17,6 @@ use crate::run::{Hold, Run};
 use crate::source::{SampleSource, SeriesStream};
 use crate::tally::Scope;
 use farview_model::{CounterResetHint, FloatHistogram, Labels, Matcher, Samples, TimeRange};
-use parking_lot::Mutex;
-use rayon::prelude::*;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use twins::{Slot, Twins};
@@ -218,33 +216,15 @@ struct Scan<'a> {
     leaf: Leaf,
     /// Reservation for the batch that was returned last.
     hold: Option<Hold>,
-    /// The buffers that no worker uses at the moment. New ones for long series would cost many page faults.
-    spare: Mutex<Vec<Scratch>>,
+    /// The buffers of the workers. New ones for long series would cost many page faults.
+    spare: Vec<Scratch>,
     /// Compressed size of the largest series that the buffers have held, in bytes.
     largest: usize,
 }
 
 impl<'a> Scan<'a> {
     fn new(stream: Box<dyn SeriesStream>, params: Params<'a>, leaf: Leaf) -> Self {
-        Self { stream, params, leaf, hold: None, spare: Mutex::default(), largest: 0 }
-    }
-}
-
-/// Buffers that return to the spare ones when they are dropped.
-struct Lent<'s> {
-    scratch: Scratch,
-    spare: &'s Mutex<Vec<Scratch>>,
-}
-
-impl<'s> Lent<'s> {
-    fn of(spare: &'s Mutex<Vec<Scratch>>) -> Self {
-        Self { scratch: spare.lock().pop().unwrap_or_default(), spare }
-    }
-}
-
-impl Drop for Lent<'_> {
-    fn drop(&mut self) {
-        self.spare.lock().push(std::mem::take(&mut self.scratch));
+        Self { stream, params, leaf, hold: None, spare: Vec::new(), largest: 0 }
     }
 }
 
@@ -272,22 +252,29 @@ struct Scratch {
     buffers: Buffers,
 }
 
-/// Compressed size, in bytes, below which a batch is evaluated on the calling thread, because distributing it would
-/// take longer.
-const SMALL_BATCH_BYTES: usize = 64 << 10;
-
 /// Maximum ratio of decoded to compressed size. A sample has at least 1.3 bytes compressed and 16 bytes decoded.
 const EXPANSION: u64 = 12;
 
 impl Operator for Scan<'_> {
     fn next(&mut self, run: &Run<'_>) -> Result<Option<Vec<Column>>, Error> {
+        Ok(self.evaluate(run)?.map(Twins::into_columns))
+    }
+
+    fn visit(&mut self, run: &Run<'_>, each: Visitor<'_>) -> Result<bool, Error> {
+        self.evaluate(run)?.map_or(Ok(false), |batch| batch.visit(each).map(|()| true))
+    }
+}
+
+impl Scan<'_> {
+    /// Evaluates the next batch.
+    fn evaluate(&mut self, run: &Run<'_>) -> Result<Option<Twins>, Error> {
         run.check()?;
         self.hold = None;
         if let Kernel::Range(work) = &mut self.leaf.kernel {
             work.ready(run, &mut self.params)?;
         }
         let Some(batch) = self.stream.next()? else {
-            self.spare.get_mut().clear();
+            self.spare.clear();
             return Ok(None);
         };
         run.counters.series.fetch_add(batch.len() as u64, Ordering::Relaxed);
@@ -296,7 +283,7 @@ impl Operator for Scan<'_> {
         // Reserve memory for the columns of the batch, and for the decoded samples of one series per worker.
         let columns = batch.len() as u64 * Column::bytes_for(self.leaf.grid.count);
         self.largest = self.largest.max(largest);
-        let buffers = run.options().workers.min(batch.len()).max(self.spare.get_mut().len());
+        let buffers = run.options().workers.min(batch.len()).max(self.spare.len());
         let decoded = self.largest as u64 * EXPANSION * buffers as u64;
         self.hold = Some(run.hold(columns + decoded, 0)?);
         let has_metadata = |labels: &Labels| labels.get("__type__").is_some() || labels.get("__unit__").is_some();
@@ -304,17 +291,11 @@ impl Operator for Scan<'_> {
             self.leaf.lost_metadata.store(true, Ordering::Relaxed);
             self.leaf.ignores_name = false;
         }
-        let (leaf, spare) = (&self.leaf, &self.spare);
-        let one = |lent: &mut Lent<'_>, group| leaf.evaluate_group(run, &mut lent.scratch, group);
-        let mut twins = Twins::of(batch);
-        if total < SMALL_BATCH_BYTES || run.options().workers < 2 {
-            let mut lent = Lent::of(spare);
-            twins.groups().try_for_each(|group| one(&mut lent, group))?;
-        } else {
-            let groups: Vec<_> = twins.groups().collect();
-            run.pool.install(|| groups.into_par_iter().try_for_each_init(|| Lent::of(spare), one))?;
-        }
-        Ok(Some(twins.into_columns()))
+        let (leaf, mut twins) = (&self.leaf, Twins::of(batch));
+        run.in_parallel(&mut twins::groups(&mut twins.sorted()), total, &mut self.spare, |scratch, group| {
+            leaf.evaluate_group(run, scratch, group)
+        })?;
+        Ok(Some(twins))
     }
 }
 
@@ -327,26 +308,22 @@ impl Leaf {
         }
     }
 
-    /// Replaces series that may have the same samples by their columns.
-    fn evaluate_group(&self, run: &Run<'_>, scratch: &mut Scratch, mut group: &mut [Slot]) -> Result<(), Error> {
-        while let Some(first) = group.split_off_first_mut() {
-            let Some(series) = first.series.take() else { continue };
-            let mut column = Column::new(series.labels, self.grid.count);
-            let findings = self.evaluate_samples(run, scratch, &*series.samples, &mut column)?;
-            let mut copies = 1;
-            for slot in group.iter_mut() {
-                let Some(twin) = slot.series.take_if(|other| other.samples.is_same(&*series.samples)) else { continue };
-                let (values, present, histograms) =
-                    (column.values.clone(), column.present.clone(), column.histograms.clone());
-                slot.column = self.finish(
-                    run,
-                    findings,
-                    Column { labels: twin.labels, values, present, histograms, drop_name: false },
-                );
-                copies += 1;
+    /// Evaluates series that may have the same samples.
+    fn evaluate_group(&self, run: &Run<'_>, scratch: &mut Scratch, mut group: &mut [&mut Slot]) -> Result<(), Error> {
+        while let Some(slot) = group.split_off_first_mut() {
+            let Some(samples) = slot.samples.take() else { continue };
+            let (mut column, mut copies) = (Column::new(slot.labels.clone(), self.grid.count), 1);
+            let findings = self.evaluate_samples(run, scratch, &*samples, &mut column)?;
+            self.finish(run, findings, &mut slot.labels, &column);
+            for twin in group.iter_mut() {
+                if twin.samples.take_if(|other| other.is_same(&*samples)).is_some() {
+                    self.finish(run, findings, &mut twin.labels, &column);
+                    (twin.first, copies) = (slot.first, copies + 1);
+                }
             }
             self.count(run, &scratch.samples, &column, findings.samples, copies);
-            first.column = self.finish(run, findings, column);
+            column.drop_name = self.names == Names::DropLater;
+            slot.column = (!column.present.is_empty()).then_some(column);
         }
         Ok(())
     }
@@ -411,22 +388,19 @@ impl Leaf {
         });
     }
 
-    /// Adds the annotations for a series. Returns its column unless it is empty.
-    fn finish(&self, run: &Run<'_>, findings: Findings, mut column: Column) -> Option<Column> {
+    /// Adds the annotations for a series with these results, and removes its name if necessary.
+    fn finish(&self, run: &Run<'_>, findings: Findings, labels: &mut Labels, column: &Column) {
         match &self.kernel {
-            Kernel::Instant(_, _, span) => {
-                findings.annotate(&run.annotations, column.labels.metric_name(), *span, *span)
-            }
-            Kernel::Range(work) => work.annotate(run, &column.labels, findings, &column),
-        }
-        if column.present.is_empty() {
-            return None;
+            Kernel::Instant(_, _, span) => findings.annotate(&run.annotations, labels.metric_name(), *span, *span),
+            Kernel::Range(work) => work.annotate(run, labels, findings, column),
         }
         // The warnings of an aggregation about histograms have the name.
-        if !self.ignores_name || column.histograms.is_some() {
-            self.names.apply(&mut column);
+        if self.names == Names::DropNow
+            && (!self.ignores_name || column.histograms.is_some())
+            && !column.present.is_empty()
+        {
+            *labels = without_name(labels);
         }
-        Some(column)
     }
 }
 
@@ -447,7 +421,10 @@ pub(super) fn count_read(
         // The windows have no gaps between them.
         let TimeRange { mint, maxt } = windows.bounds();
         for times in [&samples.timestamps, &samples.histogram_timestamps] {
-            read += times.partition_point(|t| *t <= maxt).saturating_sub(times.partition_point(|t| *t < mint)) as u64;
+            // Only the few samples of the margins are outside.
+            let outside =
+                times.iter().take_while(|t| **t < mint).count() + times.iter().rev().take_while(|t| **t > maxt).count();
+            read += times.len().saturating_sub(outside) as u64;
         }
     }
     run.counters.samples_read.fetch_add(read * copies, Ordering::Relaxed);

@@ -9,7 +9,6 @@ use crate::error::Error;
 use crate::run::{Hold, Run};
 use crate::tally::Scope;
 use farview_model::{CounterResetHint, FloatHistogram, Samples};
-use rayon::prelude::*;
 use std::sync::Arc;
 
 /// Builds a range function over the windows of a subquery. `op` evaluates the inner expression on the grid `inner`.
@@ -50,26 +49,20 @@ impl Operator for Subquery<'_> {
         run.check()?;
         self.hold = None;
         self.leaf.work.ready(run, &mut self.params)?;
-        let Some(batch) = self.op.next(run)? else { return Ok(None) };
+        let Some(mut batch) = self.op.next(run)? else { return Ok(None) };
         let leaf = &self.leaf;
         let steps = leaf.work.task.windows.grid.count;
         let columns = batch.len() as u64 * Column::bytes_for(steps);
         let samples = 16 * leaf.inner.count as u64 * run.options().workers as u64;
         self.hold = Some(run.hold(columns + samples, 0)?);
-        let one = |scratch: &mut Scratch, column: Column| leaf.evaluate_series(run, scratch, &column);
-        let work = batch.len() * (leaf.inner.count + steps);
-        let columns: Result<Vec<Column>, Error> = if work < SMALL_WORK || run.options().workers < 2 {
-            let mut scratch = Scratch::default();
-            batch.into_iter().map(|column| one(&mut scratch, column)).collect()
-        } else {
-            run.pool.install(|| batch.into_par_iter().map_init(Scratch::default, one).collect())
-        };
-        Ok(Some(columns?.into_iter().filter(|column| !column.present.is_empty()).collect()))
+        let bytes = batch.len() * Column::bytes_for(leaf.inner.count + steps) as usize;
+        run.in_parallel(&mut batch, bytes, &mut Vec::new(), |scratch, column| {
+            leaf.evaluate_series(run, scratch, column).map(|result| *column = result)
+        })?;
+        batch.retain(|column| !column.present.is_empty());
+        Ok(Some(batch))
     }
 }
-
-/// Maximum number of input and output points for which a batch is evaluated on the calling thread.
-const SMALL_WORK: usize = 10_000;
 
 impl Leaf {
     fn evaluate_series(&self, run: &Run<'_>, scratch: &mut Scratch, inner: &Column) -> Result<Column, Error> {

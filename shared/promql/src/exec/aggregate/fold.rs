@@ -29,21 +29,22 @@ impl Operator for Fold<'_> {
         let Some(mut input) = self.input.take() else { return Ok(None) };
         let mut hold = run.hold(0, 0)?;
         let mut groups: Vec<Group> = Vec::new();
-        while let Some(batch) = input.next(run)? {
-            run.check()?;
-            for column in &batch {
-                let (at, new) = self.groups.of(column);
-                if let Some(labels) = new {
-                    hold.grow(run, Group::bytes_for(self.function, self.count), self.count as u64)?;
-                    groups.push(Group::new(labels, self.function, self.count));
-                }
-                let group = &mut groups[at];
-                group.drop_name |= column.drop_name;
-                group.add(self.function, column);
-                if column.has_histograms() {
-                    group.add_histograms(run, self, column, &mut hold)?;
-                }
+        let mut add = |column: &Column| {
+            let (at, new) = self.groups.of(column);
+            if let Some(labels) = new {
+                hold.grow(run, Group::bytes_for(self.function, self.count), self.count as u64)?;
+                groups.push(Group::new(labels, self.function, self.count));
             }
+            let group = &mut groups[at];
+            group.drop_name |= column.drop_name;
+            group.add(self.function, column);
+            if column.has_histograms() {
+                group.add_histograms(run, self, column, &mut hold)?;
+            }
+            Ok(())
+        };
+        while input.visit(run, &mut add)? {
+            run.check()?;
         }
         let columns = groups.into_iter().map(|group| group.finish(run, self.function, self.span));
         Ok(Some(columns.filter(|column| !column.present.is_empty()).collect()))
@@ -131,12 +132,11 @@ impl Group {
     fn add(&mut self, function: AggregateOp, column: &Column) {
         match function {
             AggregateOp::Sum => {
-                // Adding to an initial zero is exact, except that it loses the sign of -0. The fast path is therefore
-                // used only after the first value.
+                // Adding to an initial zero is exact, except that it loses the sign of -0. So does adding the compensation.
                 if column.histograms.is_none()
-                    && self.present.contains(&column.present)
                     && let Some(steps) = column.present.as_range()
                 {
+                    self.present.add(&column.present);
                     let sums = self.values[steps.clone()].iter_mut().zip(&mut self.extra[steps.clone()]);
                     let pairs = sums.zip(&column.values[steps]);
                     return vectorized(
@@ -148,12 +148,8 @@ impl Group {
                         },
                     );
                 }
-                self.each(column, |group, k, value, first| {
-                    if first {
-                        group.values[k] = value;
-                    } else {
-                        (group.values[k], group.extra[k]) = kahan_add(value, group.values[k], group.extra[k]);
-                    }
+                self.each(column, |group, k, value, _| {
+                    (group.values[k], group.extra[k]) = kahan_add(value, group.values[k], group.extra[k]);
                 });
             }
             AggregateOp::Avg => {

@@ -25,7 +25,6 @@ use farview_model::{Labels, Samples, TimeRange, TimeSet};
 use form::{Form, Function};
 use found::Found;
 use hashbrown::HashMap;
-use rayon::prelude::*;
 use slots::{Parts, Slots, Table};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -127,12 +126,14 @@ struct Totals {
 impl Operator for RolledUp<'_> {
     fn next(&mut self, run: &Run<'_>) -> Result<Option<Vec<Column>>, Error> {
         let Some((mut found, mut details)) = self.inputs.take() else { return Ok(None) };
-        let (form, mut masks) = (&self.form, Masks::new());
+        let (form, mut masks, mut spare) = (&self.form, Masks::new(), Vec::new());
         let slots = Slots::new(form.windows, form.function);
         let (values, counts) = (Table::new(&slots, form.combine()), Table::new(&slots, form.combine()));
         let mut totals = Totals { grouping: Grouping::of(form.aggregate), values, counts, hold: run.hold(0, 0)? };
         for batch in std::mem::take(&mut found.series).chunks(BATCH) {
-            let all = each(run, batch, |series, samples| of_rollup(form, &slots, &found.ignored, series, samples))?;
+            let all = each(run, batch, &mut spare, |series, samples| {
+                of_rollup(form, &slots, &found.ignored, series, samples)
+            })?;
             for (series, one) in batch.iter().zip(all) {
                 let labels = series.labels.without(rollup::is_internal);
                 masks.entry(labels.clone()).or_default().extend(one.windows.iter());
@@ -141,7 +142,7 @@ impl Operator for RolledUp<'_> {
         }
         while let Some(batch) = details.next()? {
             let lists = &found.detail_labels;
-            let all = each(run, &batch, |series, samples| {
+            let all = each(run, &batch, &mut spare, |series, samples| {
                 let keys =
                     lists.iter().map(|list| series.labels.without(|name| list.iter().any(|detail| detail == name)));
                 let masks: Vec<&TimeSet> = keys.filter_map(|key| masks.get(&key)).collect();
@@ -183,14 +184,19 @@ impl RolledUp<'_> {
 fn each(
     run: &Run<'_>,
     batch: &[SourceSeries],
+    spare: &mut Vec<Samples>,
     of: impl Fn(&SourceSeries, &mut Samples) -> Result<Contribution, Error> + Sync,
 ) -> Result<Vec<Contribution>, Error> {
     run.check()?;
-    let one = |samples: &mut Samples, series| {
+    let bytes: usize = batch.iter().map(|series| series.samples.size_bytes()).sum();
+    let mut all = Vec::from_iter(batch.iter().map(|series| (series, Contribution::default())));
+    run.in_parallel(&mut all, bytes, spare, |samples, (series, one)| {
         samples.clear();
-        of(series, samples).map(|one| Contribution { samples: samples.len() as u64, ..one })
-    };
-    run.pool.install(|| batch.par_iter().map_init(Samples::default, one).collect())
+        *one = of(series, samples)?;
+        one.samples = samples.len() as u64;
+        Ok(())
+    })?;
+    Ok(all.into_iter().map(|(_, one)| one).collect())
 }
 
 /// Returns the contribution of a column of a roll-up, without the `ignored` windows.

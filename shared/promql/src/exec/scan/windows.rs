@@ -69,7 +69,8 @@ pub(super) fn newest(samples: &Samples, steps: Windows, out: &mut Column) -> u64
                 .and_then(|window| last(window.t).filter(|(time, ..)| *time == window.t))
         };
         // Within an hour, its own aggregate is closer than that of the previous hour, which Thanos returns.
-        let is_within_hour = current.is_some_and(|window| window.resolution > MAX_INTERVAL && t > window.span.mint);
+        let is_within_hour =
+            current.is_some_and(|window| window.resolution >= Resolution::OneHour.millis() && t > window.span.mint);
         match if is_within_hour { own().or(newest) } else { newest.or_else(own) } {
             Some((_, 0, at)) if !is_stale_nan(samples.values[at]) => {
                 out.set(k, samples.values[at]);
