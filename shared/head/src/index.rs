@@ -7,22 +7,49 @@ use hashbrown::{DefaultHashBuilder, HashMap, HashTable};
 use std::hash::BuildHasher;
 
 /// Memory of a pair without its text and its list, in bytes.
-const PAIR_OVERHEAD: usize = 96;
+const PAIR_OVERHEAD: usize = 104;
 
-/// The ascending numbers of the series that have a pair. They are kept as differences, most of which take one byte.
+/// The ascending numbers of the series that have a pair. Most follow each other, because the series of a target arrive together.
 #[derive(Debug, Default)]
 struct List {
+    /// The differences between the numbers, beginning at -1. A zero and a count stand for that many differences of 1.
     differences: Vec<u8>,
-    last: u32,
+    /// Number of further differences of 1.
+    ones: u32,
+    /// The last number plus 1.
+    end: u32,
     len: u32,
 }
 
 impl List {
+    fn push(&mut self, number: u32) {
+        if number == self.end {
+            self.ones += 1;
+        } else {
+            match std::mem::take(&mut self.ones) {
+                0 => {}
+                1 => self.differences.push(1),
+                ones => {
+                    self.differences.push(0);
+                    put_unsigned(&mut self.differences, ones.into());
+                }
+            }
+            put_unsigned(&mut self.differences, (number + 1 - self.end).into());
+        }
+        (self.end, self.len) = (number + 1, self.len + 1);
+    }
+
     fn iter(&self) -> impl Iterator<Item = u32> {
-        numbers(&self.differences).scan(0, |number, difference| {
-            *number += difference;
-            Some(*number)
-        })
+        let (mut rest, mut end) = (numbers(&self.differences).chain([0, self.ones]), 0);
+        let runs = std::iter::from_fn(move || {
+            let run = match rest.next()? {
+                0 => end..end + rest.next()?,
+                difference => end + difference - 1..end + difference,
+            };
+            end = run.end;
+            Some(run)
+        });
+        runs.flatten()
     }
 }
 
@@ -60,9 +87,8 @@ impl Index {
         for pair in numbers(labels) {
             let list = &mut self.lists[pair as usize];
             self.bytes -= list.differences.capacity();
-            put_unsigned(&mut list.differences, (series - list.last).into());
+            list.push(series);
             self.bytes += list.differences.capacity();
-            (list.last, list.len) = (series, list.len + 1);
         }
     }
 
@@ -100,4 +126,20 @@ impl Index {
 
 fn listed_values(matcher: &Matcher) -> Option<&[String]> {
     matcher.set_matches().filter(|_| matches!(matcher.op(), MatchOp::Equal | MatchOp::Regex))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use proptest::prelude::*;
+
+    proptest! {
+        #[test]
+        fn a_list_has_the_numbers_that_were_added(runs in proptest::collection::vec((0..2_000u32, prop_oneof![1..4u32, 1..300u32]), 0..20)) {
+            let all = std::collections::BTreeSet::from_iter(runs.iter().flat_map(|(start, len)| start.saturating_sub(100)..start.saturating_sub(100) + len));
+            let mut list = List::default();
+            all.iter().for_each(|number| list.push(*number));
+            prop_assert!(list.iter().eq(all) && list.differences.len() <= 5 * runs.len());
+        }
+    }
 }

@@ -46,7 +46,10 @@ pub fn in_order<'a>(
                     pairs.len() as u32 - 1
                 })
             });
-            all.extend(numbers(&own.labels).filter_map(|own| *positions.entry(own).or_insert_with(|| position(own))));
+            all.extend(
+                numbers(selection.sets.get(own.labels))
+                    .filter_map(|own| *positions.entry(own).or_insert_with(|| position(own))),
+            );
             all.extend(added.clone());
             found.push((stream, series, start..all.len()));
         }

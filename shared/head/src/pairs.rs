@@ -1,6 +1,6 @@
 //! The labels of a stream. Each pair of name and value is kept once, and a series has only the numbers of its pairs.
 
-use crate::wire::Reader;
+use crate::wire::{Reader, put_bytes};
 use std::cmp::Ordering;
 use std::sync::Arc;
 
@@ -42,6 +42,23 @@ impl Pairs {
     pub(crate) fn compare(&self, a: &[u8], b: &[u8]) -> Ordering {
         let different = numbers(a).zip(numbers(b)).find(|(a, b)| a != b);
         different.map_or(a.len().cmp(&b.len()), |(a, b)| self.get(a).cmp(&self.get(b)))
+    }
+}
+
+/// The numbers of the pairs of many series. An allocation for each series would take half as much again.
+#[derive(Debug, Default)]
+pub(crate) struct Sets(Vec<u8>);
+
+impl Sets {
+    /// Adds the varints of a series, and returns their position.
+    pub(crate) fn push(&mut self, labels: &[u8]) -> usize {
+        let position = self.0.len();
+        put_bytes(&mut self.0, labels);
+        position
+    }
+
+    pub(crate) fn get(&self, position: usize) -> &[u8] {
+        Reader(&self.0[position..]).bytes().expect("the position is from `push`")
     }
 }
 

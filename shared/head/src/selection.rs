@@ -1,7 +1,7 @@
 //! Series that were found in a stream. They can be read while the stream changes.
 
 use crate::RecordError;
-use crate::pairs::Pairs;
+use crate::pairs::{Pairs, Sets};
 use crate::record::SeriesId;
 use crate::run::chunks;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
@@ -11,7 +11,8 @@ use std::sync::Arc;
 #[derive(Debug)]
 pub(crate) struct Selected {
     pub(crate) id: SeriesId,
-    pub(crate) labels: Arc<[u8]>,
+    /// Its position in the sets.
+    pub(crate) labels: usize,
     pub(crate) range: TimeRange,
     pub(crate) has_ended: bool,
     pub(crate) points: Option<Arc<Points>>,
@@ -43,6 +44,7 @@ impl Points {
 #[derive(Debug)]
 pub struct Selection {
     pub(crate) pairs: Pairs,
+    pub(crate) sets: Sets,
     pub(crate) series: Vec<Selected>,
 }
 
@@ -50,6 +52,7 @@ pub struct Selection {
 #[derive(Debug, Clone, Copy)]
 pub struct SeriesRef<'a> {
     pub(crate) pairs: &'a Pairs,
+    pub(crate) sets: &'a Sets,
     pub(crate) series: &'a Selected,
 }
 
@@ -61,12 +64,12 @@ impl Selection {
 
     /// Returns the series.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = SeriesRef<'_>> + Clone {
-        self.series.iter().map(|series| SeriesRef { pairs: &self.pairs, series })
+        self.series.iter().map(|series| SeriesRef { pairs: &self.pairs, sets: &self.sets, series })
     }
 
     pub(crate) fn keep_matching(&mut self, matchers: &[Matcher]) {
         self.series.retain(|series| {
-            let series = SeriesRef { pairs: &self.pairs, series };
+            let series = SeriesRef { pairs: &self.pairs, sets: &self.sets, series };
             matchers.iter().all(|matcher| matcher.matches(series.get(matcher.name()).unwrap_or_default()))
         });
     }
@@ -95,7 +98,7 @@ impl<'a> SeriesRef<'a> {
 
     /// Returns the names and values of its labels, without the external ones.
     pub fn pairs(self) -> impl Iterator<Item = (&'a str, &'a str)> + Clone {
-        self.pairs.of(&self.series.labels)
+        self.pairs.of(self.sets.get(self.series.labels))
     }
 
     /// Returns the value of a label.

@@ -3,7 +3,7 @@
 use crate::RecordError;
 use crate::changes::Changes;
 use crate::index::Index;
-use crate::pairs::numbers;
+use crate::pairs::{Sets, numbers};
 use crate::record::{self, Kind, Record, RecordWriter, SeriesId};
 use crate::run::Run;
 use crate::selection::{Points, Selected, Selection, SeriesRef};
@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::BuildHasher;
 use std::sync::Arc;
 
-/// Memory of a series besides [`Series`], its labels and its points: headers, rounding and its place in the table. In bytes.
+/// Memory of a series besides [`Series`], its labels and its points: unused parts of allocations, and its place in the table. In bytes.
 const SERIES_OVERHEAD: usize = 64;
 
 /// The data with the same external labels.
@@ -42,8 +42,8 @@ pub struct Usage {
 #[derive(Debug)]
 struct Series {
     id: SeriesId,
-    /// The numbers of its pairs, as varints.
-    labels: Arc<[u8]>,
+    /// Its position in [`Content::sets`].
+    labels: usize,
     slot: u8,
     runs: SmallVec<[Run; 1]>,
 }
@@ -52,7 +52,7 @@ impl Series {
     fn selected(&self) -> Selected {
         let range = self.runs.iter().fold(TimeRange::EMPTY, |range, run| range.union(run.range));
         let has_ended = self.runs.iter().all(|run| run.has_ended || run.range.maxt < range.maxt);
-        Selected { id: self.id, labels: Arc::clone(&self.labels), range, has_ended, points: None }
+        Selected { id: self.id, labels: self.labels, range, has_ended, points: None }
     }
 
     fn runs_in(&self, range: TimeRange) -> impl Iterator<Item = &Run> {
@@ -99,6 +99,7 @@ impl Note {
 #[derive(Debug, Default)]
 struct Content {
     series: Vec<Series>,
+    sets: Sets,
     /// Positions in `series`. A sender can choose the IDs, so they are hashed again with a random key.
     by_id: HashTable<u32>,
     hasher: DefaultHashBuilder,
@@ -119,8 +120,9 @@ impl Content {
 
     fn insert(&mut self, series: Series) -> usize {
         let (number, hash) = (self.series.len(), |id: &SeriesId| self.hasher.hash_one(id));
-        self.index.add(number as u32, &series.labels);
-        self.bytes += size_of::<Series>() + SERIES_OVERHEAD + series.labels.len() + series.run_bytes();
+        let labels = self.sets.get(series.labels);
+        self.index.add(number as u32, labels);
+        self.bytes += size_of::<Series>() + SERIES_OVERHEAD + labels.len() + series.run_bytes();
         self.by_id.insert_unique(hash(&series.id), number as u32, |other| hash(&self.series[*other as usize].id));
         self.series.push(series);
         number
@@ -138,7 +140,7 @@ impl Content {
             None if record.kind == Kind::Known => return Err(RecordError("the labels of a series are missing")),
             None => {
                 let pairs = record::sorted_pairs(record.key)?.into_iter();
-                let labels = pack(pairs.map(|(name, value)| self.index.number(name, value)));
+                let labels = self.sets.push(&pack(pairs.map(|(name, value)| self.index.number(name, value))));
                 self.insert(Series { id, labels, slot: record.slot(), runs: SmallVec::new() })
             }
         };
@@ -158,7 +160,7 @@ impl Content {
 
     /// Removes the series without samples, and the pairs that only they have.
     fn remove_empty(&mut self) {
-        let Self { series, index, exemplars, metadata, changes, .. } = std::mem::take(self);
+        let Self { series, sets, index, exemplars, metadata, changes, .. } = std::mem::take(self);
         let (pairs, bytes) = ({ index }.pairs, exemplars.keys().chain(metadata.keys()).map(Note::size_bytes).sum());
         *self = Self { exemplars, metadata, changes, bytes, ..Self::default() };
         let mut renumbered = HashMap::new();
@@ -167,7 +169,7 @@ impl Content {
                 let (name, value) = pairs.get(old);
                 *renumbered.entry(old).or_insert_with(|| self.index.number(name, value))
             };
-            let labels = pack(numbers(&series.labels).map(renumber));
+            let labels = self.sets.push(&pack(numbers(sets.get(series.labels)).map(renumber)));
             self.insert(Series { labels, ..series });
         }
     }
@@ -189,10 +191,10 @@ impl Content {
     }
 }
 
-fn pack(pairs: impl Iterator<Item = u32>) -> Arc<[u8]> {
+fn pack(pairs: impl Iterator<Item = u32>) -> Vec<u8> {
     let mut labels = Vec::with_capacity(96);
     pairs.for_each(|number| put_unsigned(&mut labels, number.into()));
-    labels.into()
+    labels
 }
 
 impl Stream {
@@ -268,7 +270,7 @@ impl Stream {
             let mut removed = TimeRange::EMPTY;
             for series in content.series.iter_mut().filter(|one| one.runs.iter().all(|run| cuts.contains(&run.cut))) {
                 let selected = series.selected();
-                if is_removed(SeriesRef { pairs: &content.index.pairs, series: &selected }) {
+                if is_removed(SeriesRef { pairs: &content.index.pairs, sets: &content.sets, series: &selected }) {
                     removed = removed.union(selected.range);
                     series.runs.clear();
                 }
@@ -285,7 +287,9 @@ impl Stream {
         let content = self.content.read();
         let in_slot = content.series.iter().filter(|series| series.slot == slot);
         let mut runs: Vec<(&[u8], &Run)> = in_slot
-            .filter_map(|series| Some((&*series.labels, series.runs.iter().find(|run| run.cut == cut)?)))
+            .filter_map(|series| {
+                Some((content.sets.get(series.labels), series.runs.iter().find(|run| run.cut == cut)?))
+            })
             .collect();
         runs.sort_unstable_by(|a, b| content.index.pairs.compare(a.0, b.0));
         let (mut out, mut key) = (RecordWriter::new(&self.external), Vec::new());
@@ -328,10 +332,14 @@ impl Stream {
         let take = |left: usize, run: &Run| left.checked_sub(size_of::<Run>() + run.points.len());
         let left = present.iter().flat_map(|series| series.runs_in(range)).try_fold(*budget, take);
         *budget = left.unwrap_or(*budget);
-        let selected =
-            |series: &Series| Selected { points: left.map(|_| Arc::new(series.points(range))), ..series.selected() };
+        let mut sets = Sets::default();
+        let selected = |series: &Series| Selected {
+            labels: sets.push(content.sets.get(series.labels)),
+            points: left.map(|_| Arc::new(series.points(range))),
+            ..series.selected()
+        };
         let series = present.into_iter().map(selected).collect();
-        let mut found = Selection { pairs: content.index.pairs.clone(), series };
+        let mut found = Selection { pairs: content.index.pairs.clone(), sets, series };
         // Regular expressions can be slow, and must not delay new samples.
         drop(content);
         found.keep_matching(matchers);
