@@ -2,6 +2,8 @@
 //!
 //! Google's XML API differs mainly in the names of some headers, so the server can also simulate Google Cloud Storage.
 
+mod listing;
+
 use anyhow::Context as _;
 use bytes::Bytes;
 use futures::future::BoxFuture;
@@ -103,6 +105,7 @@ impl S3Server {
         let mut builder = S3ServiceBuilder::new(files);
         if !google {
             builder.set_auth(SimpleAuth::from_single(ACCESS_KEY, SECRET_KEY));
+            builder.set_route(listing::FolderListing(root.to_owned()));
         }
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.context("bind the S3 server")?;
         let address = listener.local_addr()?;
