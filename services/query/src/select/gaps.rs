@@ -2,7 +2,7 @@
 
 use super::Fanout;
 use crate::endpoints::Endpoint;
-use crate::ledger::{Announcement, Api, EndpointCriteria};
+use crate::ledger::{Announcement, Api, EndpointCriteria, Ledger};
 use crate::request::QueryRun;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Cause, Notice, Role, SelectRequest};
@@ -19,8 +19,17 @@ impl Fanout {
             return vec![endpoint.announced_range()];
         };
         // The ledger knows whether Prometheus may have late samples that the blocks in the bucket lack.
-        let missing = self.endpoints.ledger().missing(others, criteria, farview_host::now());
-        let own = missing.into_iter().find(|missing| missing.address == endpoint.address);
+        let find = |ledger: &Ledger| {
+            ledger
+                .missing(others, criteria, farview_host::now())
+                .into_iter()
+                .find(|missing| missing.address == endpoint.address)
+        };
+        let mut own = find(&self.endpoints.ledger());
+        // A request can reach a new sidecar before the ledger has its announcement.
+        if own.as_ref().is_some_and(|missing| missing.unknown) {
+            own = find(&self.endpoints.current_ledger());
+        }
         let not_uploaded = || self.not_uploaded(endpoint.announced_range(), sidecar.label_sets.first(), criteria);
         own.map_or_else(not_uploaded, |missing| missing.gaps)
     }
