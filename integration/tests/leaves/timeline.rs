@@ -173,7 +173,10 @@ async fn receivers_and_rulers_evaluate_their_own_metrics_and_do_not_affect_other
     assert_eq!(twins.counts().await, (2, 0));
     let has_result = |answer: &Answer| !answer.vector().is_empty();
     twins.with.until("sum(one)", &[], "the recorded series", has_result).await.unwrap();
-    assert!(twins.counts().await.0 > 2 && twins.counts().await.1 == 0);
+    // The first sample may have arrived after the plan of that query, which then had no leaf.
+    let (before, _) = twins.counts().await;
+    twins.with.until("max(one)", &[], "the recorded series", has_result).await.unwrap();
+    assert_eq!(twins.counts().await, (before + 1, 0));
 }
 
 #[tokio::test]
