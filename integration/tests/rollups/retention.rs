@@ -33,6 +33,22 @@ async fn totals_stay_when_all_blocks_have_expired() {
             "{text}: {warnings}"
         );
     }
+    for text in [
+        "container_memory_working_set_bytes",
+        "stddev(container_memory_working_set_bytes)",
+        "max(rate(istio_requests_total[1h]))",
+        "max(istio_request_duration_milliseconds_sum)",
+        "sum(istio_request_duration_milliseconds_bucket)",
+        "sum by (replica) (container_memory_working_set_bytes)",
+    ] {
+        let warnings = ask(&query, text, DAYS.maxt, "auto").await.warnings().join("\n");
+        assert_eq!(warnings.matches("have expired before 2023-11-25").count(), 1, "{text}: {warnings}");
+    }
+    let short = ask(&query, "sum(rate(istio_requests_total[5m]))", DAYS.maxt, "auto").await;
+    assert!(short.json["infos"].to_string().contains("need a range of at least 10m"), "{short:?}");
+    for text in [MEMORY, "never_scraped", "istio_requests_total{response_code='418'}"] {
+        assert_eq!(ask(&query, text, DAYS.maxt, "auto").await.warnings(), [""; 0], "{text}");
+    }
     // A query that asks for no resolution gets the only one that is left.
     let time = (START + DAY) / 1_000;
     let instant = query.query(MEMORY, &[("time", &time.to_string())]).await.unwrap();
@@ -87,6 +103,24 @@ async fn the_first_entry_that_matches_a_series_decides() {
         }
     }
     assert!(ask(&query, PODS, DAYS.maxt, "auto").await.warnings().join("").contains("the label pod of"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_metrics_with_the_labels_of_an_expired_selector_get_a_warning() {
+    let site = Site::new();
+    site.upload(&MESH, 0, DAYS);
+    site.compact(&[
+        "--downsampling.disable",
+        "--retention.config=[{series: '{pod!=\"\", response_code!=\"\"}', raw: 30d}]",
+    ])
+    .await;
+    let [_store, query] = site.serve(&[]).await;
+    for (metric, count) in [("container_memory_working_set_bytes", 0), ("istio_requests_total", 1)] {
+        let answer = ask(&query, &format!("stddev({metric})"), DAYS.maxt, "auto").await;
+        assert_eq!((answer.warnings().len(), points(&answer).len()), (count, 1 - count), "{:?}", answer.warnings());
+        let raw = ask(&query, &format!("sum({metric})"), DAYS.maxt, "0s").await;
+        assert_eq!(raw.json["infos"].as_array().map_or(0, Vec::len), count, "{}", raw.json["infos"]);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

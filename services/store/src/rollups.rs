@@ -1,19 +1,36 @@
 //! The roll-ups that a store serves ([`farview_model::rollup`]), and their selection for a request.
 
 use crate::block::Block;
+use crate::error::ReadError;
+use crate::read::labels::{self, Question};
+use crate::read::postings::LazyConfig;
 use farview_block::rollups::{Rollup, State};
-use farview_model::rollup::{Marker, Role, WINDOW, expired_label};
+use farview_model::rollup::{DETAILS_LABEL, Marker, Role, WINDOW, expired_label};
+use farview_model::time::rfc3339_seconds;
 use farview_model::{Deletion, Labels, Matcher, TimeRange, TimeSet, metric_of};
 use farview_series::ChunkSeries;
 use farview_storeapi::SelectRequest;
-use std::collections::BTreeMap;
+use futures::{StreamExt, stream};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// Number of roll-ups that are searched for expired series at a time.
+const CHECKS_AT_ONCE: usize = 8;
 
 /// A roll-up that is served.
 #[derive(Debug, Clone)]
 pub(crate) struct Served {
     pub(crate) block: Arc<Block>,
     pub(crate) rollup: Arc<Rollup>,
+}
+
+/// The expired series of a request whose totals remain.
+#[derive(Default)]
+pub(crate) struct Expired {
+    /// The message for times whose roll-ups cannot answer the query.
+    pub(crate) warning: Option<String>,
+    /// The times whose roll-ups are coarser than the request allows, with their resolution in ms.
+    pub(crate) coarser: Vec<(TimeRange, i64)>,
 }
 
 /// A block with the matchers that are not about its external labels.
@@ -116,23 +133,53 @@ impl<'a> Matching<'a> {
         (blocks, markers.filter(|series| !series.chunks.is_empty()).collect())
     }
 
-    /// Returns the roll-ups whose details have expired.
-    fn outliving(&self) -> impl Iterator<Item = &Served> {
-        self.all.iter().map(|(one, _)| *one).filter(|one| one.rollup.has_outlived(&self.request.matchers))
+    /// Finds the series that the request needs and that have expired, although roll-ups have their totals.
+    pub(crate) async fn expired(&self, lazy_config: LazyConfig) -> Expired {
+        let (request, mut expired) = (self.request, Expired::default());
+        // Other clients cannot read roll-ups.
+        if !request.takes_infos || request.skip_chunks {
+            return expired;
+        }
+        let (mut label, mut checks, mut until) = (None, Vec::new(), None);
+        for (one, matchers) in self.all.iter().filter(|(one, _)| one.rollup.has_outlived(&request.matchers)) {
+            match self.needed_detail(&one.rollup) {
+                Some(name) => label = label.max(Some((one.block.range.maxt, name))),
+                None if self.is_used(one) => {}
+                None => checks.push(async move { (one, self.has_totals(one, matchers, lazy_config).await) }),
+            }
+        }
+        let checked: Vec<_> = stream::iter(checks).buffered(CHECKS_AT_ONCE).collect().await;
+        // If in doubt, the answer says that series have expired.
+        for (Served { block, rollup }, _) in checked.into_iter().filter(|(_, found)| !matches!(found, Ok(false))) {
+            let resolution = rollup.description.resolution.max(WINDOW);
+            match resolution > request.max_resolution {
+                true => expired.coarser.push((block.range.intersect(request.range), resolution)),
+                false => until = until.max(Some(block.range.maxt)),
+            }
+        }
+        let label = label.map(|(until, name)| expired_label(self.metric, name, until));
+        Expired { warning: label.or_else(|| Some(expired_series(self.metric, until?))), ..expired }
     }
 
-    /// Returns a warning if the request needs a label that has expired.
-    pub(crate) fn expired_label(&self) -> Option<String> {
-        let (until, label) =
-            self.outliving().filter_map(|one| Some((one.block.range.maxt, self.needed_detail(&one.rollup)?))).max()?;
-        Some(expired_label(self.metric, label, until))
+    /// Returns whether the query reads a roll-up whose details have expired.
+    fn is_used(&self, one: &Served) -> bool {
+        match self.request.is_for_rollups() {
+            true => self.obstacle(one, &[], true).is_none(),
+            false => !self.request.covered.is_empty(),
+        }
     }
 
-    /// Returns the times at which a request could be answered only from roll-ups, if it allowed their resolution, and this resolution in ms.
-    pub(crate) fn coarser_only(&self) -> impl Iterator<Item = (TimeRange, i64)> {
-        let usable = self.outliving().filter(|one| self.needed_detail(&one.rollup).is_none());
-        let all = usable
-            .map(|one| (one.block.range.intersect(self.request.range), one.rollup.description.resolution.max(WINDOW)));
-        all.filter(|(_, resolution)| *resolution > self.request.max_resolution)
+    /// Returns whether a roll-up has totals of expired series for the request. A retention by `pod` spares a metric without that label.
+    async fn has_totals(&self, one: &Served, matchers: &[Matcher], lazy_config: LazyConfig) -> Result<bool, ReadError> {
+        let (range, mut names, mut details) = (self.request.range, BTreeSet::new(), BTreeSet::new());
+        labels::read(&one.block, Question::Names, matchers, range, lazy_config, &mut names).await?;
+        labels::read(&one.block, Question::Values(DETAILS_LABEL), matchers, range, lazy_config, &mut details).await?;
+        names.extend(details.iter().flat_map(|list| list.split(',')).map(str::to_owned));
+        Ok(!names.is_empty() && one.rollup.has_outlived_with(&self.request.matchers, &names))
     }
+}
+
+fn expired_series(metric: &str, until: i64) -> String {
+    let until = rfc3339_seconds(until.saturating_add(1));
+    format!("series of {metric} have expired before {until}; their roll-ups remain, but cannot answer this query")
 }

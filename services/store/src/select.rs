@@ -17,7 +17,7 @@ use crate::error::ReadError;
 use crate::metrics::RequestMetrics;
 use crate::read::labels::{self, Question};
 use crate::read::postings::LazyConfig;
-use crate::rollups::Matching;
+use crate::rollups::{Expired, Matching};
 use crate::status::Status;
 use crate::successors::Successors;
 use arc_swap::ArcSwap;
@@ -171,8 +171,6 @@ struct Plan {
     coarser: Option<(TimeRange, i64)>,
     /// The series that describe roll-ups.
     markers: Vec<ChunkSeries>,
-    /// Message about a label that only exists for later times.
-    expired: Option<String>,
 }
 
 impl BucketStore {
@@ -208,23 +206,23 @@ impl BucketStore {
 
     /// Returns the plan for a request for series or for roll-ups.
     fn plan_series(&self, request: &SelectRequest) -> Result<Plan, StoreError> {
-        let set = self.blocks.load();
-        let rollups = Matching::new(&set.rollups, request, self.limits.range());
-        // Other clients cannot read roll-ups.
-        let expired = rollups.expired_label().filter(|_| request.takes_infos);
         if request.is_for_rollups() {
+            let set = self.blocks.load();
+            let rollups = Matching::new(&set.rollups, request, self.limits.range());
             check_slots(&set, request.slots)?;
             let (blocks, markers) = rollups.choose(&self.deletions.all());
-            return Ok(Plan { blocks, markers, expired, ..Plan::default() });
+            return Ok(Plan { blocks, markers, ..Plan::default() });
         }
         let (resolutions, hints) = (Resolutions::of(request), request.any_hints.as_ref());
-        let plan = self.plan(request.range, &request.matchers, resolutions, request.slots, hints, &request.covered)?;
-        let totals = (!request.skip_chunks && request.covered.is_empty()).then(|| rollups.coarser_only());
-        Ok(Plan {
-            coarser: plan.coarser.into_iter().chain(totals.into_iter().flatten()).reduce(either),
-            expired: expired.filter(|_| !request.skip_chunks),
-            ..plan
-        })
+        self.plan(request.range, &request.matchers, resolutions, request.slots, hints, &request.covered)
+    }
+
+    /// Finds the expired series that a request needs, within its limits.
+    async fn expired(&self, request: &SelectRequest) -> Result<Expired, StoreError> {
+        let (set, timeout) = (self.blocks.load_full(), self.limits.timeout);
+        let rollups = Matching::new(&set.rollups, request, self.limits.range());
+        let reading = Downloads::new(self.limits.downloaded).of(rollups.expired(self.limits.lazy_config));
+        tokio::time::timeout(timeout, reading).await.map_err(|_| timeout_error(timeout))
     }
 
     /// Waits for the concurrency limit.
@@ -363,6 +361,8 @@ impl Store for BucketStore {
     async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
         let plan = self.plan_series(&request)?;
         let permit = self.acquire_permit().await?;
+        let expired = self.expired(&request).await?;
+        let coarser = plan.coarser.into_iter().chain(expired.coarser).reduce(either);
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         // Half of the memory is for lists of series, half for chunks.
         let useful = read_ahead::useful_bytes(self.limits.cores, plan.blocks.len());
@@ -392,9 +392,9 @@ impl Store for BucketStore {
         let relay = Relay {
             inputs: inputs.collect(),
             missing: plan.missing,
-            coarser: plan.coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution)),
+            coarser: coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution)),
             markers: plan.markers,
-            expired: plan.expired,
+            expired: expired.warning,
             request: task,
             metrics: self.metrics.clone(),
             answer,

@@ -72,6 +72,11 @@ impl Filters {
         Self(all.iter().map(parse).collect())
     }
 
+    /// Returns the names of the labels by which they select.
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().flat_map(|(matchers, _)| matchers).map(Matcher::name)
+    }
+
     /// Returns whether they may have removed series of a selector that `other` has not removed.
     pub(crate) fn remove_more(&self, other: &Self, selector: &[Matcher]) -> bool {
         let mut own =

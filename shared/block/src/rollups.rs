@@ -204,6 +204,13 @@ impl Rollup {
         !has_all_times && !self.description.is_within(whole())
     }
 
+    /// Like [`Rollup::has_outlived`], for a selector whose series have no other labels than `names`.
+    pub fn has_outlived_with(&self, selector: &[Matcher], names: &BTreeSet<String>) -> bool {
+        let absent = self.remains.iter().flat_map(|(_, filters)| filters.names()).filter(|name| !names.contains(*name));
+        let absent = absent.map(|name| Matcher::equal(name, ""));
+        self.has_outlived(&Vec::from_iter(selector.iter().cloned().chain(absent)))
+    }
+
     /// Returns whether series of a selector may have expired in it, although blocks still have them.
     pub fn has_lost(&self, selector: &[Matcher]) -> bool {
         self.remains.iter().any(|(_, filters)| self.filters.remove_more(filters, selector))

@@ -172,7 +172,7 @@ pub fn details_of(labels: &Labels) -> impl Iterator<Item = &str> {
 pub struct Covered(pub std::collections::BTreeMap<Labels, TimeSet>);
 
 impl Covered {
-    /// Returns whether no time is covered.
+    /// Returns whether the query uses no roll-ups.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }

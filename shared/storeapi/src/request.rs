@@ -160,7 +160,7 @@ impl SelectRequest {
         let hints = self.hints.as_ref();
         let (mint, maxt) = times(self.range);
         let covered = self.covered.0.iter().flat_map(|(labels, times)| {
-            times.iter().map(|range| thanos::FarviewCovered {
+            times.iter().chain(times.is_empty().then_some(TimeRange::EMPTY)).map(|range| thanos::FarviewCovered {
                 labels: Some(labels_to_proto(labels)),
                 min_time: range.mint,
                 max_time: range.maxt,

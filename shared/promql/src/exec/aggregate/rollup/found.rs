@@ -75,7 +75,9 @@ impl Found {
                 Role::Unusable => {
                     reasons.entry(marker.reason.clone()).or_default().extend(within(times.clone()).iter())
                 }
-                Role::Partial | Role::Pending => {}
+                // No time is covered, but stores must know that the query uses roll-ups.
+                Role::Partial => _ = complete.entry(marker.external.clone()).or_default(),
+                Role::Pending => {}
             }
         }
         reasons.retain(|_, times| !times.is_empty());
