@@ -80,7 +80,7 @@ async fn a_refreshed_dashboard_of_a_mesh_has_the_same_answers() {
 }
 
 #[tokio::test]
-async fn only_the_steps_with_an_info_are_evaluated_again() {
+async fn an_info_about_some_steps_is_cached_with_them() {
     let (stage, range) = (Stage::new(), minutes(0, 300));
     let timestamps: Vec<i64> = (range.mint..range.maxt).step_by(MINUTE as usize).collect();
     // In two minutes, a bucket has more observations than the next one.
@@ -90,16 +90,32 @@ async fn only_the_steps_with_an_info_are_evaluated_again() {
         timestamps: timestamps.clone(),
         ..Series::default()
     };
-    let first = |minute| if (190..192).contains(&minute) { 7.0 } else { 1.0 };
+    let first = |minute| if [30, 190].contains(&minute) { 7.0 } else { 1.0 };
     stage.upload(&stage.block([bucket("1", &first), bucket("2", &|_| 5.0), bucket("+Inf", &|_| 9.0)], 0, range));
     let store = stage.store(&[]).await;
     let query = stage.query(&[&store], &[]).await;
-    let graph = |until| Request::graph("histogram_quantile(0.5, h_bucket)", minutes(10, until), MINUTE);
-    assert!(graph(290).same(&query).await.json["infos"].to_string().contains("over 2 samples"));
-    let before = evaluated(&query).await;
-    assert_eq!(graph(290).same(&query).await.cache, "fwd=partial");
-    assert!(evaluated(&query).await - before <= 64.0);
-    assert_eq!(graph(150).same(&query).await.cache, "hit");
+    let text = "histogram_quantile(0.5, h_bucket)";
+    for (from, until, cache, samples) in [
+        (10, 150, "fwd=miss", 1),
+        (10, 290, "fwd=partial", 2),
+        (10, 290, "hit", 2),
+        (31, 190, "hit", 1),
+        (31, 189, "hit", 0),
+    ] {
+        let answer = Request::graph(text, TimeRange::new(START + from * MINUTE, START + until * MINUTE), MINUTE)
+            .same(&query)
+            .await;
+        let infos = answer.json["infos"].to_string();
+        assert_eq!(answer.cache, cache, "{from} to {until}");
+        assert!(
+            if samples == 0 { infos == "null" } else { infos.contains(&format!("over {samples} samples")) },
+            "{infos}"
+        );
+    }
+    let subquery = Request::graph(&format!("max_over_time({text}[10m:1m])"), minutes(10, 290), MINUTE);
+    for _ in 0..2 {
+        assert_eq!(subquery.same(&query).await.cache, "fwd=miss");
+    }
 }
 
 #[tokio::test]

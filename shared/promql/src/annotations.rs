@@ -3,7 +3,7 @@
 use crate::ast::Span;
 use crate::parse::line_and_column;
 use crate::quote::quote;
-use farview_model::TimeRange;
+use farview_model::classic::Repair;
 use farview_model::number::{format_g, format_g_rounded};
 use parking_lot::Mutex;
 use std::cmp::Reverse;
@@ -32,7 +32,44 @@ impl Severity {
 /// Its position is that of the part of the query that Prometheus evaluates last, and does not depend on the order in
 /// which workers finish.
 #[derive(Debug, Default)]
-pub struct Annotations(Mutex<BTreeMap<(Severity, String), Annotation>>);
+pub struct Annotations {
+    messages: Mutex<BTreeMap<(Severity, String), Annotation>>,
+    /// The origins of the messages about raised buckets, by time. Incomplete if there are [`MAX_RAISED`].
+    raised: Mutex<BTreeMap<Place, Raised>>,
+}
+
+/// The time, position and name of a [`Raised`].
+type Place = (i64, [u32; 2], String);
+
+/// Maximum number of [`Raised`] that a query keeps.
+const MAX_RAISED: usize = 20_000;
+
+/// Buckets of classic histograms that were raised to be monotonic, at one step.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Raised {
+    /// The evaluation time, in ms.
+    pub time: i64,
+    /// The position of the histograms in the query.
+    pub span: Span,
+    /// The name of the metric. May be empty.
+    pub name: String,
+    /// The bounds of the buckets, and the largest difference.
+    pub repair: Repair,
+    /// The number of histograms.
+    pub samples: u64,
+}
+
+fn merged(a: Repair, b: Repair) -> Repair {
+    Repair {
+        min_bucket: a.min_bucket.min(b.min_bucket),
+        max_bucket: a.max_bucket.max(b.max_bucket),
+        max_diff: a.max_diff.max(b.max_diff),
+    }
+}
+
+fn named(name: &str) -> String {
+    if name.is_empty() { String::new() } else { format!(" for metric name {}", quote(name)) }
+}
 
 #[derive(Debug, Clone)]
 struct Annotation {
@@ -49,9 +86,7 @@ pub(crate) enum Detail {
     /// Buckets of classic histograms that were raised to be monotonic: their bounds, the largest difference and the
     /// time range in ms.
     Raised {
-        min_bucket: f64,
-        max_bucket: f64,
-        max_diff: f64,
+        repair: Repair,
         samples: u64,
         mint: i64,
         maxt: i64,
@@ -63,12 +98,10 @@ impl Detail {
         match (self, other) {
             (Self::Occurrences(n), Self::Occurrences(more)) => *n += more,
             (
-                Self::Raised { min_bucket, max_bucket, max_diff, samples, mint, maxt },
-                Self::Raised { min_bucket: b, max_bucket: c, max_diff: d, samples: n, mint: from, maxt: to },
+                Self::Raised { repair, samples, mint, maxt },
+                Self::Raised { repair: other, samples: n, mint: from, maxt: to },
             ) => {
-                *min_bucket = min_bucket.min(b);
-                *max_bucket = max_bucket.max(c);
-                *max_diff = max_diff.max(d);
+                *repair = merged(*repair, other);
                 *samples += n;
                 *mint = (*mint).min(from);
                 *maxt = (*maxt).max(to);
@@ -81,7 +114,7 @@ impl Detail {
         match self {
             Self::Occurrences(n) if n > 1 => format!(" ({n} occurrences)"),
             Self::None | Self::Occurrences(_) => String::new(),
-            Self::Raised { min_bucket, max_bucket, max_diff, samples, mint, maxt } => {
+            Self::Raised { repair: Repair { min_bucket, max_bucket, max_diff }, samples, mint, maxt } => {
                 let time = |t: i64| {
                     jiff::Timestamp::from_millisecond(t)
                         .map_or_else(|_| t.to_string(), |t| t.strftime("%FT%TZ").to_string())
@@ -118,7 +151,7 @@ impl Annotations {
     }
 
     pub(crate) fn add(&self, severity: Severity, span: Span, text: String, detail: Detail) {
-        let mut all = self.0.lock();
+        let mut all = self.messages.lock();
         match all.entry((severity, text)) {
             std::collections::btree_map::Entry::Vacant(slot) => {
                 slot.insert(Annotation { span, detail });
@@ -134,39 +167,58 @@ impl Annotations {
         }
     }
 
+    /// Adds an info about raised buckets.
+    pub fn raise(&self, raised: Raised) {
+        let Raised { time, span, repair, samples, .. } = raised;
+        let text = "input to histogram_quantile needed to be fixed for monotonicity (see https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile)";
+        let detail = Detail::Raised { repair, samples, mint: time, maxt: time };
+        self.add(Severity::Info, span, format!("{text}{}", named(&raised.name)), detail);
+        self.remember(raised);
+    }
+
+    fn remember(&self, new: Raised) {
+        let (key, mut all) = ((new.time, [new.span.start, new.span.end], new.name.clone()), self.raised.lock());
+        if let Some(known) = all.get_mut(&key) {
+            (known.repair, known.samples) = (merged(known.repair, new.repair), known.samples + new.samples);
+        } else if all.len() < MAX_RAISED {
+            all.insert(key, new);
+        }
+    }
+
     /// Adds the annotations of other steps of the same query.
     pub fn absorb(&self, other: Self) {
-        for ((severity, text), Annotation { span, detail }) in other.0.into_inner() {
+        other.raised.into_inner().into_values().for_each(|raised| self.remember(raised));
+        for ((severity, text), Annotation { span, detail }) in other.messages.into_inner() {
             self.add(severity, span, text, detail);
         }
     }
 
     /// Returns whether there are no annotations.
     pub fn is_empty(&self) -> bool {
-        self.0.lock().is_empty()
+        self.messages.lock().is_empty()
     }
 
     /// Returns the annotations that are about the expression, and thus hold for any steps.
     pub fn about_the_expression(&self) -> Self {
-        let mut all = self.0.lock().clone();
+        let mut all = self.messages.lock().clone();
         all.retain(|(_, text), _| is_about_the_expression(text));
-        Self(Mutex::new(all))
+        Self { messages: Mutex::new(all), ..Self::default() }
     }
 
-    /// Returns the evaluation times that the other annotations are about, in ms. All times if they do not tell.
-    pub fn times(&self) -> TimeRange {
-        let times = |((_, text), entry): (&(Severity, String), &Annotation)| match entry.detail {
-            Detail::Raised { mint, maxt, .. } => TimeRange::new(mint, maxt),
-            _ if is_about_the_expression(text) => TimeRange::EMPTY,
-            _ => TimeRange::ALL,
-        };
-        self.0.lock().iter().map(times).fold(TimeRange::EMPTY, TimeRange::union)
+    /// Returns the other annotations for each step, sorted by time. Returns `None` if the steps of any are unknown.
+    pub fn by_step(&self) -> Option<Vec<Raised>> {
+        let are_known =
+            self.messages.lock().iter().all(|((_, text), entry)| {
+                matches!(entry.detail, Detail::Raised { .. }) || is_about_the_expression(text)
+            });
+        let raised = self.raised.lock();
+        (are_known && raised.len() < MAX_RAISED).then(|| raised.values().cloned().collect())
     }
 
     /// Returns all messages with this severity and their positions in `query`.
     pub fn texts(&self, severity: Severity, query: &str) -> Vec<String> {
         let prefix = severity.prefix();
-        let all = self.0.lock();
+        let all = self.messages.lock();
         let of_kind = all.iter().filter(|((s, _), _)| *s == severity);
         of_kind
             .map(|((_, text), entry)| {
@@ -231,7 +283,6 @@ pub(crate) enum Note<'a> {
     QuantileSkewed(&'a str),
     FractionExcludesNan(&'a str),
     StartOverlaps { name: &'a str, times: u64 },
-    Raised { name: &'a str, detail: Detail },
     RatioCapped { got: f64, capped: f64 },
 }
 
@@ -239,8 +290,6 @@ impl Note<'_> {
     /// Adds the message for the expression at `span`.
     pub(crate) fn add(self, to: &Annotations, span: Span) {
         use Severity::{Info, Warning};
-        let named =
-            |name: &str| if name.is_empty() { String::new() } else { format!(" for metric name {}", quote(name)) };
         let mut detail = Detail::None;
         let (severity, text) = match self {
             Self::QuantileOutOfRange(q) => {
@@ -320,11 +369,6 @@ impl Note<'_> {
                 let text = "input to histogram_fraction has NaN observations, which are excluded from all fractions";
                 (Info, format!("{text}{}", named(name)))
             }
-            Self::Raised { name, detail: raised } => {
-                detail = raised;
-                let text = "input to histogram_quantile needed to be fixed for monotonicity (see https://prometheus.io/docs/prometheus/latest/querying/functions/#histogram_quantile)";
-                (Info, format!("{text}{}", named(name)))
-            }
         };
         to.add(severity, span, text, detail);
     }
@@ -358,11 +402,23 @@ mod tests {
         let all = Annotations::default();
         for (bucket, diff, t) in [(0.5, 2.0, 60_000), (1.0, 12.345, 0)] {
             let (min_bucket, max_bucket) = (bucket, bucket);
-            let detail = Detail::Raised { min_bucket, max_bucket, max_diff: diff, samples: 1, mint: t, maxt: t };
-            Note::Raised { name: "", detail }.add(&all, Span::default());
+            let repair = Repair { min_bucket, max_bucket, max_diff: diff };
+            all.raise(Raised { time: t, span: Span::default(), name: String::new(), repair, samples: 1 });
         }
         let text = &all.texts(Severity::Info, "x")[0];
         let end = ", from buckets 0.5 to 1, with a max diff of 12, over 2 samples from 1970-01-01T00:00:00Z to 1970-01-01T00:01:00Z (1:1)";
         assert!(text.ends_with(end), "{text}");
+    }
+
+    #[test]
+    fn steps_are_unknown_with_other_messages_or_too_many_steps() {
+        let repair = Repair { min_bucket: 1.0, max_bucket: 2.0, max_diff: 3.0 };
+        let raised = |time, samples| Raised { time, span: Span::default(), name: String::new(), repair, samples };
+        let (few, many) = (Annotations::default(), Annotations::default());
+        [7, 5, 7].into_iter().for_each(|time| few.raise(raised(time, 1)));
+        assert_eq!(few.by_step(), Some(vec![raised(5, 1), raised(7, 2)]));
+        Note::MixedTypes("m").add(&few, Span::default());
+        (0..=MAX_RAISED).for_each(|time| many.raise(raised(time as i64, 1)));
+        assert_eq!((few.by_step(), many.by_step()), (None, None));
     }
 }

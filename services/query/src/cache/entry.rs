@@ -1,7 +1,10 @@
 //! The format of a cached part of an answer. Its version is in the key.
 
 use bytes::Bytes;
+use farview_model::classic::Repair;
 use farview_model::{Labels, Series, TimeRange};
+use farview_promql::annotations::Raised;
+use farview_promql::ast::Span;
 use farview_proto::prometheus_copy::Histogram;
 use farview_storeapi::histogram;
 use prost::Message;
@@ -28,6 +31,30 @@ pub(super) struct Entry {
     /// Names or values of labels.
     #[prost(string, repeated, tag = "7")]
     pub(super) values: Vec<String>,
+    /// The annotations of single steps.
+    #[prost(message, repeated, tag = "8")]
+    raised: Vec<StoredRaised>,
+}
+
+/// A [`Raised`].
+#[derive(Clone, PartialEq, Message)]
+struct StoredRaised {
+    #[prost(sint64, tag = "1")]
+    time: i64,
+    #[prost(uint32, tag = "2")]
+    start: u32,
+    #[prost(uint32, tag = "3")]
+    end: u32,
+    #[prost(string, tag = "4")]
+    name: String,
+    #[prost(double, tag = "5")]
+    min_bucket: f64,
+    #[prost(double, tag = "6")]
+    max_bucket: f64,
+    #[prost(double, tag = "7")]
+    max_diff: f64,
+    #[prost(uint64, tag = "8")]
+    samples: u64,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -76,6 +103,24 @@ impl Entry {
 
     pub(super) fn times(&self) -> TimeRange {
         TimeRange::new(self.first, self.last)
+    }
+
+    /// Keeps those annotations that are about its steps.
+    pub(super) fn set_raised(&mut self, all: &[Raised]) {
+        let encode = |Raised { time, span: Span { start, end }, name, repair, samples }| {
+            let Repair { min_bucket, max_bucket, max_diff } = repair;
+            StoredRaised { time, start, end, name, min_bucket, max_bucket, max_diff, samples }
+        };
+        self.raised = all.iter().filter(|one| self.times().contains(one.time)).cloned().map(encode).collect();
+    }
+
+    /// Returns the annotations of the steps within `times`.
+    pub(super) fn raised(&self, times: TimeRange) -> impl Iterator<Item = Raised> {
+        let decode = |StoredRaised { time, start, end, name, min_bucket, max_bucket, max_diff, samples }| {
+            let repair = Repair { min_bucket, max_bucket, max_diff };
+            Raised { time, span: Span { start, end }, name, repair, samples }
+        };
+        self.raised.iter().filter(move |one| times.contains(one.time)).cloned().map(decode)
     }
 
     /// Reports whether it was computed with the fingerprints that have this digest.

@@ -15,7 +15,7 @@ use crate::select::sizes::Size;
 use farview_leaf::series::memory_size;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, Reservation, Series, TimeRange};
-use farview_promql::annotations::Annotations;
+use farview_promql::annotations::{Annotations, Raised};
 use farview_promql::divide::Grid;
 use farview_promql::engine::Value;
 use farview_series::DedupFunc;
@@ -65,13 +65,13 @@ impl Plan {
         TimeRange::new(self.reach.read_by(times, self.margin).mint, end)
     }
 
-    /// Returns the first consecutive steps of a part that read only settled data up to the time `newest`, and are not `annotated`.
-    fn settled(&self, part: &Part, newest: i64, annotated: TimeRange) -> Range<i64> {
+    /// Returns the first consecutive steps of a part that read only settled data up to the time `newest`.
+    fn settled(&self, part: &Part, newest: i64) -> Range<i64> {
         let mut unsettled = self.timeline.unsettled(self.read_by(&part.steps));
         unsettled.push(TimeRange::new(newest.saturating_add(1), i64::MAX));
         let are_settled = |steps: &Range<i64>| {
-            let (times, read) = (self.steps.times(steps), self.read_by_entry(self.steps.times(steps)));
-            !unsettled.iter().any(|range| range.overlaps(read)) && !annotated.overlaps(times)
+            let read = self.read_by_entry(self.steps.times(steps));
+            !unsettled.iter().any(|range| range.overlaps(read))
         };
         if are_settled(&part.steps) {
             return part.steps.clone();
@@ -212,17 +212,18 @@ impl Cache {
             return Ok(Some((answer, status)));
         }
 
-        // Steps with an annotation are evaluated each time, so that the annotation is right for any range.
-        let (notes, annotated) = match answer.annotations.times() {
-            _ if plan.is_undivided => (Notes::COMPLETE.with(&answer.annotations, text), TimeRange::EMPTY),
-            times => (
-                Notes::COMPLETE.with(&answer.annotations.about_the_expression(), text),
-                if plan.reach.has_subquery && !times.is_empty() { TimeRange::ALL } else { times },
-            ),
+        let (notes, raised) = match answer.annotations.by_step() {
+            _ if plan.is_undivided => (Notes::COMPLETE.with(&answer.annotations, text), Vec::new()),
+            // The times within a subquery are not those of the steps.
+            Some(raised) if raised.is_empty() || !plan.reach.has_subquery => {
+                (Notes::COMPLETE.with(&answer.annotations.about_the_expression(), text), raised)
+            }
+            // The annotations would be wrong for another range.
+            _ => return Ok(Some((answer, status))),
         };
         let (mut new, mut is_worthwhile, newest) = (Vec::new(), false, storage.newest());
         for (((part, key), cached), old_notes) in plan.parts.iter().zip(keys).zip(cached).zip(old_notes) {
-            let settled = if cached == part.steps { 0..0 } else { plan.settled(part, newest, annotated) };
+            let settled = if cached == part.steps { 0..0 } else { plan.settled(part, newest) };
             let gain = settled.end - settled.start - (cached.end - cached.start).max(0);
             if gain > 0 {
                 is_worthwhile |= cached.is_empty() || settled == part.steps || gain >= steps.covering(MIN_GAIN);
@@ -230,7 +231,7 @@ impl Cache {
             }
         }
         if is_worthwhile {
-            answer.value = Value::Matrix(self.keep(storage, run, plan, new, matrix(answer.value)).await);
+            answer.value = Value::Matrix(self.keep(storage, run, plan, new, matrix(answer.value), raised).await);
         }
         Ok(Some((answer, status)))
     }
@@ -243,6 +244,7 @@ impl Cache {
         plan: Plan,
         new: Vec<NewEntry>,
         series: Vec<Series>,
+        raised: Vec<Raised>,
     ) -> Vec<Series> {
         let Ok(after) = self.timeline(run, &plan.request).await else { return series };
         let storage = storage.clone();
@@ -254,6 +256,7 @@ impl Cache {
                 let mut entry =
                     Entry::new(times, plan.steps.step, digest, series.iter().filter_map(|one| cut(one, times)));
                 (entry.warnings, entry.infos) = (notes.warnings, notes.infos);
+                entry.set_raised(&raised);
                 Some((key, entry))
             }));
             series
@@ -287,6 +290,9 @@ impl Cache {
         let notes = Notes::merged(notes.chain(fresh.iter().map(|one| one.notes.clone())));
         let coarser = fresh.iter().filter_map(|one| one.coarser).max();
         let annotations = Annotations::default();
+        for (entry, ranges) in &used {
+            ranges.iter().flat_map(|range| entry.raised(steps.times(range))).for_each(|one| annotations.raise(one));
+        }
         let take = |one: Evaluated| {
             annotations.absorb(one.annotations);
             (matrix(one.value), one.memory)

@@ -5,7 +5,7 @@ use super::labels::barrier;
 use super::names::Names;
 use super::scalar::Params;
 use super::{Bits, Column, Grid, Op, Operator, build as build_vector, join_equal, labels};
-use crate::annotations::{Detail, Note};
+use crate::annotations::{Note, Raised};
 use crate::ast::*;
 use crate::error::Error;
 use crate::plan::{self, Enclosing};
@@ -214,16 +214,8 @@ impl<'c> Groups<'c> {
                         copy.extend_from_slice(buckets);
                         let found = bucket_quantile(quantiles.q[k], &mut copy);
                         if let Some(repair) = found.repair {
-                            let t = grid.at(k);
-                            let detail = Detail::Raised {
-                                min_bucket: repair.min_bucket,
-                                max_bucket: repair.max_bucket,
-                                max_diff: repair.max_diff,
-                                samples: 1,
-                                mint: t,
-                                maxt: t,
-                            };
-                            run.note(span, Note::Raised { name, detail });
+                            let (time, name) = (grid.at(k), name.to_owned());
+                            run.annotations.raise(Raised { time, span, name, repair, samples: 1 });
                         }
                         quantiles.at(k, &base).set(k, found.value);
                     }
