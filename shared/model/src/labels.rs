@@ -94,6 +94,17 @@ impl Labels {
         Iter(&self.0)
     }
 
+    /// Returns the bytes of the names, in order. This is faster than [`Labels::iter`].
+    #[inline]
+    pub fn names(&self) -> impl Iterator<Item = &[u8]> {
+        let (packed, mut at) = (self.as_bytes(), 0);
+        std::iter::from_fn(move || {
+            let name = text_at(packed, at)?;
+            at = text_at(packed, name.end)?.end;
+            Some(&packed[name])
+        })
+    }
+
     /// Returns the value of a label, or `None` if the set does not have it.
     #[inline]
     pub fn get(&self, name: &str) -> Option<&str> {
@@ -163,19 +174,21 @@ impl Labels {
         if other.is_empty() {
             return self.clone();
         }
-        let (mut own, mut others) = (self.iter().peekable(), other.iter().peekable());
-        let merged = std::iter::from_fn(|| {
-            let order = match (own.peek(), others.peek()) {
-                (Some((a, _)), Some((b, _))) => a.cmp(b),
-                (Some(_), None) => Ordering::Less,
-                _ => Ordering::Greater,
-            };
-            if order.is_eq() {
-                own.next();
+        let (own, mut at) = (self.as_bytes(), 0);
+        let mut packed = String::with_capacity(own.len() + other.0.len());
+        for (name, value) in other.iter() {
+            // Copy the labels before this one at once.
+            let (start, mut end) = (at, at);
+            while let Some(place) = text_at(own, at).filter(|place| own[place.clone()] <= *name.as_bytes()) {
+                at = text_at(own, place.end).map_or(own.len(), |value| value.end);
+                end = if own[place] == *name.as_bytes() { end } else { at };
             }
-            if order.is_lt() { own.next() } else { others.next() }
-        });
-        Self::from_sorted(merged).expect("two sorted sets, merged, are sorted")
+            packed.push_str(&self.0[start..end]);
+            push_text(&mut packed, name);
+            push_text(&mut packed, value);
+        }
+        packed.push_str(&self.0[at..]);
+        Self(packed.into())
     }
 
     /// Calls `each` with the index and the value of each label of `next` that has another value than here. Returns false, possibly after
@@ -531,6 +544,13 @@ mod tests {
         fn order_is_that_of_the_pairs(a in pairs(), b in pairs()) {
             let [x, y] = [&a, &b].map(Labels::from_pairs);
             prop_assert_eq!(x.cmp(&y), a.cmp(&b));
+        }
+
+        #[test]
+        fn labels_can_be_added(a in pairs(), b in pairs()) {
+            let both = Labels::from_pairs(&a).with(&Labels::from_pairs(&b));
+            prop_assert!(both.names().eq(both.iter().map(|(name, _)| name.as_bytes())));
+            prop_assert_eq!(both, Labels::from_pairs(a.iter().chain(&b)));
         }
 
         #[test]

@@ -220,10 +220,11 @@ impl LabelRewriter {
         }
         let is_dropped = |name: &str| self.dropped.iter().any(|label| label == name);
         if self.order == Order::Added && self.stack.is_empty() {
-            let last = series.labels.iter().try_fold("", |_, (name, _)| (!is_dropped(name)).then_some(name));
+            let is_kept = |name: &&[u8]| self.dropped.iter().all(|label| label.as_bytes() != *name);
+            let last = series.labels.names().try_fold(&[][..], |_, name| Some(name).filter(is_kept));
             // With a label after the added ones, a series need not wait for longer label sets.
-            if last.is_some_and(|last| *last > *self.bound) {
-                out.push(ChunkSeries { labels: join(&series.labels, &self.external), chunks: series.chunks });
+            if last.is_some_and(|last| last > self.bound.as_bytes()) {
+                out.push(ChunkSeries { labels: series.labels.with(&self.external), chunks: series.chunks });
                 return Ok(());
             }
         }
@@ -245,7 +246,7 @@ impl LabelRewriter {
             self.flush_top(out);
         }
         // Adding labels keeps the order, except that a prefix of other label sets has to wait for them.
-        let mut relabelled = ChunkSeries { labels: join(&own, &self.external), chunks: series.chunks };
+        let mut relabelled = ChunkSeries { labels: own.with(&self.external), chunks: series.chunks };
         if self.order == Order::Added
             && leading.len() < own.len()
             && self.stack.last().is_none_or(|run| run.leading != leading)
@@ -314,17 +315,6 @@ fn is_prefix(leading: &Labels, longer: &Labels) -> bool {
     longer.as_bytes().starts_with(leading.as_bytes())
 }
 
-/// Merges two label sets that have no name in common.
-fn join(own: &Labels, external: &Labels) -> Labels {
-    let (mut own, mut external) = (own.iter().peekable(), external.iter().peekable());
-    let merged = std::iter::from_fn(|| match (own.peek(), external.peek()) {
-        (Some(a), Some(b)) if a.0 > b.0 => external.next(),
-        (None, Some(_)) => external.next(),
-        _ => own.next(),
-    });
-    Labels::from_sorted(merged).unwrap_or_default()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -385,7 +375,7 @@ mod tests {
             }
             let mut out = Vec::new();
             for (n, set) in sets.iter().enumerate() {
-                relabel.push(series(&join(set, &external), n as i64), &mut out).unwrap();
+                relabel.push(series(&set.with(&external), n as i64), &mut out).unwrap();
             }
             relabel.finish(&mut out);
             prop_assert_eq!(out, expected);

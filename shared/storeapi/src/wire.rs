@@ -48,7 +48,7 @@ impl<'a> Cursor<'a> {
         FrameError { offset: self.at, len: self.frame.len(), reason }
     }
 
-    #[inline]
+    #[inline(always)]
     fn varint(&mut self) -> Result<u64, FrameError> {
         let bytes = &self.frame[self.at..self.end];
         if let Some(first) = bytes.first()
@@ -72,7 +72,7 @@ impl<'a> Cursor<'a> {
     ///
     /// # Errors
     /// [`FrameError`] if the field is malformed.
-    #[inline]
+    #[inline(always)]
     pub fn field(&mut self) -> Result<Option<(u64, Field)>, FrameError> {
         if self.at == self.end {
             return Ok(None);

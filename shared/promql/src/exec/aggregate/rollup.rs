@@ -26,6 +26,7 @@ use form::{Form, Function};
 use found::Found;
 use hashbrown::HashMap;
 use slots::{Parts, Slots, Table};
+use std::cell::LazyCell;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
@@ -140,13 +141,16 @@ impl Operator for RolledUp<'_> {
                 self.add(run, &mut totals, &labels, one)?;
             }
         }
+        let masked = masks.values().fold(TimeRange::EMPTY, |all, mask| all.union(mask.hull()));
         while let Some(batch) = details.next()? {
-            let lists = &found.detail_labels;
             let all = each(run, &batch, &mut spare, |series, samples| {
-                let keys =
-                    lists.iter().map(|list| series.labels.without(|name| list.iter().any(|detail| detail == name)));
-                let masks: Vec<&TimeSet> = keys.filter_map(|key| masks.get(&key)).collect();
-                of_details(run, form, &slots, &|t| masks.iter().any(|mask| mask.contains(t)), series, samples)
+                let key = |list: &Vec<String>| series.labels.without(|name| list.iter().any(|detail| detail == name));
+                // Most series begin after the last roll-up.
+                let own = LazyCell::new(|| {
+                    Vec::from_iter(found.detail_labels.iter().filter_map(|list| masks.get(&key(list))))
+                });
+                let is_hidden = |t| masked.contains(t) && own.iter().any(|mask| mask.contains(t));
+                of_details(run, form, &slots, is_hidden, series, samples)
             })?;
             batch.iter().zip(all).try_for_each(|(series, one)| self.add(run, &mut totals, &series.labels, one))?;
         }
@@ -199,6 +203,18 @@ fn each(
     Ok(all.into_iter().map(|(_, one)| one).collect())
 }
 
+/// Adds the runs of consecutive windows to `out`. `times` are the ends of windows, in ascending order.
+fn add_runs(mut times: &[i64], out: &mut TimeSet) {
+    while let [first, .., last] | [first @ last] = *times {
+        let count = match last - first == (times.len() as i64 - 1) * WINDOW {
+            true => times.len(),
+            false => 1 + times.array_windows().take_while(|[a, b]| b - a == WINDOW).count(),
+        };
+        out.add(TimeRange::new(first, times[count - 1]));
+        times = &times[count..];
+    }
+}
+
 /// Returns the contribution of a column of a roll-up, without the `ignored` windows.
 fn of_rollup(
     form: &Form<'_>,
@@ -212,17 +228,13 @@ fn of_rollup(
     let is_count =
         form.aggregate.op == AggregateOp::Avg && series.labels.get(COLUMN_LABEL) == Some(rollup::Column::Count.name());
     let parts = if is_count { &mut one.counts } else { &mut one.values };
-    for times in [&samples.timestamps, &samples.histogram_timestamps] {
-        let runs = times.chunk_by(|a, b| b - a == WINDOW);
-        one.windows.extend(
-            runs.flat_map(|run| ignored.outside(TimeRange::new(run[0], run[run.len() - 1])).iter().collect::<Vec<_>>()),
-        );
-    }
+    add_runs(&samples.timestamps, &mut one.windows);
+    add_runs(&samples.histogram_timestamps, &mut one.windows);
+    one.windows = one.windows.without(ignored);
     for TimeRange { mint, maxt } in ignored.outside(TimeRange::ALL).iter() {
         let times = &samples.timestamps;
         let used = times.partition_point(|t| *t < mint)..times.partition_point(|t| *t <= maxt);
-        let floats = times[used.clone()].iter().copied().zip(samples.values[used].iter().copied());
-        slots.windows(floats, form.combine(), &mut parts.floats);
+        slots.float_windows(&times[used.clone()], &samples.values[used], form.combine(), &mut parts.floats);
     }
     let histograms =
         samples.histogram_timestamps.iter().zip(&samples.histograms).filter(|(t, _)| !ignored.contains(**t));
@@ -235,7 +247,7 @@ fn of_details(
     run: &Run<'_>,
     form: &Form<'_>,
     slots: &Slots,
-    is_hidden: &dyn Fn(i64) -> bool,
+    is_hidden: impl Fn(i64) -> bool,
     series: &SourceSeries,
     samples: &mut Samples,
 ) -> Result<Contribution, Error> {
@@ -245,7 +257,7 @@ fn of_details(
         .annotate(&run.annotations, samples);
     match form.function {
         Function::Rate | Function::Increase => {
-            let (mut floats, mut histograms) = (Vec::new(), Vec::new());
+            let (mut floats, mut histograms) = (Vec::with_capacity(samples.values.len() / 4), Vec::new());
             Points::floats(samples).growths(range.maxt, &mut floats);
             Points::histograms(samples).growths(range.maxt, &mut histograms);
             let is_shown = |to| !is_hidden(window_of(to));
@@ -274,4 +286,17 @@ fn of_details(
         }
     }
     Ok(one)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_window_ends_a_run() {
+        let mut runs = TimeSet::default();
+        add_runs(&[1, 2, 3, 5, 7, 8, 10].map(|k| k * WINDOW), &mut runs);
+        let found: Vec<_> = runs.iter().map(|run| (run.mint / WINDOW, run.maxt / WINDOW)).collect();
+        assert_eq!(found, [(1, 3), (5, 5), (7, 8), (10, 10)]);
+    }
 }

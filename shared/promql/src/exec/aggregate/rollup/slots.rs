@@ -35,6 +35,13 @@ fn either<V: CounterValue>(how: Combine, a: Option<&V>, b: Option<&V>) -> Option
     a.zip(b).map(|(a, b)| combine(how, a, b)).or_else(|| a.or(b).cloned())
 }
 
+/// Adds floats in an order that can be vectorized.
+fn sum(values: &[f64]) -> f64 {
+    let (rows, rest) = values.as_chunks::<8>();
+    let sums: [f64; 8] = rows.iter().fold([0.0; 8], |sums, row| std::array::from_fn(|at| sums[at] + row[at]));
+    sums.iter().chain(rest).sum()
+}
+
 /// Appends a value for a slot, which is not before the last one.
 #[inline(always)]
 fn push<V: CounterValue>(out: &mut Vec<(usize, V)>, how: Combine, slot: usize, value: V) {
@@ -97,6 +104,29 @@ impl Slots {
                 push(out, how, next - 1, value);
             }
         }
+    }
+
+    /// Like [`Slots::windows`], but faster if a slot has many windows.
+    pub(super) fn float_windows(
+        &self,
+        mut times: &[i64],
+        mut values: &[f64],
+        how: Combine,
+        out: &mut Vec<(usize, f64)>,
+    ) {
+        if !matches!(self.function, Function::Rate | Function::Increase) {
+            return self.windows(times.iter().copied().zip(values.iter().copied()), how, out);
+        }
+        let mut borders = self.borders.iter().peekable();
+        let until_border = || {
+            let from = times.first()? - WINDOW;
+            while borders.next_if(|border| **border <= from).is_some() {}
+            let border = **borders.peek()?;
+            let most = times.len().min((border.abs_diff(from) / WINDOW as u64) as usize);
+            let count = times[..most].partition_point(|t| *t <= border).max(1);
+            Some(Growth { from, to: times.split_off(..count)?[count - 1], amount: sum(values.split_off(..count)?) })
+        };
+        self.spread(std::iter::from_fn(until_border), out);
     }
 
     /// Divides growths among the slots that they overlap.
@@ -218,13 +248,14 @@ mod tests {
         #[test]
         fn a_step_has_the_growth_and_the_maximum_of_its_range(
             values in prop::collection::vec(prop::option::of(0..100u8), 1..60),
-            (start, step, range, count) in (0..10 * WINDOW, 1..8 * WINDOW, 2 * WINDOW..30 * WINDOW, 1..20usize),
+            (start, step, range, count) in (0..10 * WINDOW, 1..20 * WINDOW, 2 * WINDOW..30 * WINDOW, 1..20usize),
         ) {
             let points = || (1..).zip(&values).filter_map(|(i, value)| Some((i * WINDOW, f64::from((*value)?))));
             let windows = Windows { grid: Grid { start, step, count, margins: [0; 2] }, at: None, offset: 0, range };
             for (function, how) in [(Function::Increase, Combine::Sum), (Function::OverTime, Combine::Max)] {
                 let (slots, mut parts) = (Slots::new(windows, function), Parts::default());
-                slots.windows(points(), how, &mut parts.floats);
+                let (times, floats): (Vec<_>, Vec<_>) = points().unzip();
+                slots.float_windows(&times, &floats, how, &mut parts.floats);
                 let mut table = Table::new(&slots, how);
                 table.add(&Labels::empty(), parts);
                 let columns = table.into_columns(&slots);
