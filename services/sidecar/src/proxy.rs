@@ -1,7 +1,6 @@
 //! Serves rules, targets, metadata, exemplars and TSDB statistics from Prometheus' HTTP API, and adds the external labels.
 
 use crate::state::CurrentSnapshot;
-use crate::store::with_external;
 use async_trait::async_trait;
 use farview_model::metadata::{ExemplarSeries, MetricMetadata, TsdbStatus};
 use farview_model::rules::{RuleFilter, RuleGroup, RuleType};
@@ -56,7 +55,7 @@ impl FederatedApis for Proxy {
         for group in &mut groups {
             group.rules.retain(|rule| filter.selects_name(&rule.name));
             // Active alerts keep the labels of Prometheus. Only rules get the external labels, as in Thanos.
-            group.rules.iter_mut().for_each(|rule| rule.labels = with_external(&rule.labels, &external));
+            group.rules.iter_mut().for_each(|rule| rule.labels = rule.labels.with(&external));
         }
         Ok((groups, Vec::new()))
     }
@@ -65,11 +64,11 @@ impl FederatedApis for Proxy {
         let external = self.external()?;
         let mut targets: Targets = self.get("/api/v1/targets", &[("state", state.name().to_owned())]).await?;
         for target in &mut targets.active_targets {
-            target.labels = with_external(&target.labels, &external);
-            target.discovered_labels = with_external(&target.discovered_labels, &external);
+            target.labels = target.labels.with(&external);
+            target.discovered_labels = target.discovered_labels.with(&external);
         }
         for target in &mut targets.dropped_targets {
-            target.discovered_labels = with_external(&target.discovered_labels, &external);
+            target.discovered_labels = target.discovered_labels.with(&external);
         }
         Ok((targets, Vec::new()))
     }
@@ -97,7 +96,7 @@ impl FederatedApis for Proxy {
         let external = self.external()?;
         let params = [("query", query), ("start", seconds(range.mint)), ("end", seconds(range.maxt))];
         let mut all: Vec<ExemplarSeries> = self.get("/api/v1/query_exemplars", &params).await?;
-        all.iter_mut().for_each(|series| series.series_labels = with_external(&series.series_labels, &external));
+        all.iter_mut().for_each(|series| series.series_labels = series.series_labels.with(&external));
         Ok((all, Vec::new()))
     }
 

@@ -12,7 +12,7 @@ use farview_config::TimeOrDuration;
 use farview_leaf::{LeafRequest, LeafStore, SimpleAggregation, SimpleAnswer};
 use farview_model::labels::is_legacy_name;
 use farview_model::time::unix_millis;
-use farview_model::{Budget, ErrorKind, Labels, Matcher, TimeRange, Warnings};
+use farview_model::{Budget, ErrorKind, Matcher, TimeRange, Warnings};
 use farview_prometheus::{Prometheus, ReadRequest};
 use farview_series::{ChunkSeries, LabelRewriter};
 use farview_storeapi::{
@@ -240,13 +240,4 @@ fn answer(mut values: Vec<String>, warnings: Vec<String>, limit: usize) -> Label
     let mut answer = LabelsAnswer { values, warnings: Warnings::default() };
     warnings.into_iter().for_each(|warning| answer.warnings.add(warning));
     answer
-}
-
-/// Adds the external labels to a label set. They replace labels of the same name.
-pub(crate) fn with_external(labels: &Labels, external: &Labels) -> Labels {
-    let mut builder = farview_model::LabelsBuilder::new(labels);
-    external.iter().for_each(|(name, value)| {
-        builder.set(name, value);
-    });
-    builder.build()
 }

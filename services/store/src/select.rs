@@ -17,7 +17,7 @@ use crate::error::ReadError;
 use crate::metrics::RequestMetrics;
 use crate::read::labels::{self, Question};
 use crate::read::postings::LazyConfig;
-use crate::rollups::{Expired, Matching};
+use crate::rollups::Matching;
 use crate::status::Status;
 use crate::successors::Successors;
 use arc_swap::ArcSwap;
@@ -205,11 +205,9 @@ impl BucketStore {
     }
 
     /// Returns the plan for a request for series or for roll-ups.
-    fn plan_series(&self, request: &SelectRequest) -> Result<Plan, StoreError> {
+    fn plan_series(&self, request: &SelectRequest, set: &BlockSet, rollups: &Matching<'_>) -> Result<Plan, StoreError> {
         if request.is_for_rollups() {
-            let set = self.blocks.load();
-            let rollups = Matching::new(&set.rollups, request, self.limits.range());
-            check_slots(&set, request.slots)?;
+            check_slots(set, request.slots)?;
             let (blocks, markers) = rollups.choose(&self.deletions.all());
             return Ok(Plan { blocks, markers, ..Plan::default() });
         }
@@ -217,11 +215,9 @@ impl BucketStore {
         self.plan(request.range, &request.matchers, resolutions, request.slots, hints, &request.covered)
     }
 
-    /// Finds the expired series that a request needs, within its limits.
-    async fn expired(&self, request: &SelectRequest) -> Result<Expired, StoreError> {
-        let (set, timeout) = (self.blocks.load_full(), self.limits.timeout);
-        let rollups = Matching::new(&set.rollups, request, self.limits.range());
-        let reading = Downloads::new(self.limits.downloaded).of(rollups.expired(self.limits.lazy_config));
+    /// Applies the limits of a request for its time and its downloads.
+    async fn within_limits<T>(&self, reading: impl Future<Output = T>) -> Result<T, StoreError> {
+        let (reading, timeout) = (Downloads::new(self.limits.downloaded).of(reading), self.limits.timeout);
         tokio::time::timeout(timeout, reading).await.map_err(|_| timeout_error(timeout))
     }
 
@@ -237,9 +233,7 @@ impl BucketStore {
 
     /// Reads labels within the limits of a request.
     async fn labels(&self, question: Question<'_>, request: &LabelsRequest) -> Result<LabelsAnswer, StoreError> {
-        let reading = Downloads::new(self.limits.downloaded).of(self.read_labels(question, request));
-        let timeout = self.limits.timeout;
-        tokio::time::timeout(timeout, reading).await.unwrap_or_else(|_| Err(timeout_error(timeout)))
+        self.within_limits(self.read_labels(question, request)).await?
     }
 
     async fn read_labels(&self, question: Question<'_>, request: &LabelsRequest) -> Result<LabelsAnswer, StoreError> {
@@ -359,9 +353,11 @@ impl Drop for RequestPermit {
 #[async_trait]
 impl Store for BucketStore {
     async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
-        let plan = self.plan_series(&request)?;
+        let set = self.blocks.load_full();
+        let rollups = Matching::new(&set.rollups, &request, self.limits.range());
+        let plan = self.plan_series(&request, &set, &rollups)?;
         let permit = self.acquire_permit().await?;
-        let expired = self.expired(&request).await?;
+        let expired = self.within_limits(rollups.expired(self.limits.lazy_config)).await?;
         let coarser = plan.coarser.into_iter().chain(expired.coarser).reduce(either);
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         // Half of the memory is for lists of series, half for chunks.
