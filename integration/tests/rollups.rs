@@ -100,8 +100,12 @@ impl Site {
 }
 
 async fn query_over(dir: &Path, endpoints: &[&Farview]) -> Farview {
-    let own = ["--query.replica-label=replica", "--query.auto-downsampling", "--farview.probe-interval=200ms"]
-        .map(str::to_owned);
+    query_with(dir, endpoints, &[]).await
+}
+
+async fn query_with(dir: &Path, endpoints: &[&Farview], flags: &[&str]) -> Farview {
+    let own = ["--query.replica-label=replica", "--query.auto-downsampling", "--farview.probe-interval=200ms"];
+    let own = own.iter().chain(flags).map(ToString::to_string);
     let flags: Vec<String> = endpoints.iter().map(|one| format!("--endpoint={}", one.grpc)).chain(own).collect();
     let query = start(dir, "query", &flags).await;
     query.until("count(up)", &[], "all endpoints", Answer::is_complete).await.unwrap();

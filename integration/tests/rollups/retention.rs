@@ -114,10 +114,21 @@ async fn only_metrics_with_the_labels_of_an_expired_selector_get_a_warning() {
         "--retention.config=[{series: '{pod!=\"\", response_code!=\"\"}', raw: 30d}]",
     ])
     .await;
-    let [_store, query] = site.serve(&[]).await;
+    let [store, query] = site.serve(&[]).await;
+    let cached = query_with(site.dir.path(), &[&store], &["--query.cache-size=16MiB"]).await;
+    let global = query_with(site.dir.path(), &[&cached], &["--query.cache-size=16MiB"]).await;
     for (metric, count) in [("container_memory_working_set_bytes", 0), ("istio_requests_total", 1)] {
-        let answer = ask(&query, &format!("stddev({metric})"), DAYS.maxt, "auto").await;
-        assert_eq!((answer.warnings().len(), points(&answer).len()), (count, 1 - count), "{:?}", answer.warnings());
+        for (number, service) in [&query, &cached, &cached, &global, &global].into_iter().enumerate() {
+            let answer = ask(service, &format!("stddev({metric})"), DAYS.maxt, "auto").await;
+            assert_eq!(
+                (answer.warnings().len(), points(&answer).len()),
+                (count, 1 - count),
+                "{number}: {:?}",
+                answer.warnings()
+            );
+            let totals = ask(service, &format!("sum({metric})"), DAYS.maxt, "auto").await;
+            assert!(uses_rollups(&totals) && totals.warnings().is_empty(), "{number}: {:?}", totals.warnings());
+        }
         let raw = ask(&query, &format!("sum({metric})"), DAYS.maxt, "0s").await;
         assert_eq!(raw.json["infos"].as_array().map_or(0, Vec::len), count, "{}", raw.json["infos"]);
     }

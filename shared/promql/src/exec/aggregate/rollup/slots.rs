@@ -252,10 +252,15 @@ mod tests {
         ) {
             let points = || (1..).zip(&values).filter_map(|(i, value)| Some((i * WINDOW, f64::from((*value)?))));
             let windows = Windows { grid: Grid { start, step, count, margins: [0; 2] }, at: None, offset: 0, range };
-            for (function, how) in [(Function::Increase, Combine::Sum), (Function::OverTime, Combine::Max)] {
+            // Histograms take the general way.
+            let ways = [(Function::Increase, Combine::Sum, true), (Function::Increase, Combine::Sum, false), (Function::OverTime, Combine::Max, false)];
+            for (function, how, is_general) in ways {
                 let (slots, mut parts) = (Slots::new(windows, function), Parts::default());
                 let (times, floats): (Vec<_>, Vec<_>) = points().unzip();
-                slots.float_windows(&times, &floats, how, &mut parts.floats);
+                match is_general {
+                    true => slots.windows(points(), how, &mut parts.floats),
+                    false => slots.float_windows(&times, &floats, how, &mut parts.floats),
+                }
                 let mut table = Table::new(&slots, how);
                 table.add(&Labels::empty(), parts);
                 let columns = table.into_columns(&slots);
