@@ -1,6 +1,7 @@
 //! Tests roll-ups, retention by series and deletion with the data of a mesh.
 
 mod answers;
+mod cancellation;
 mod deletion;
 mod random;
 mod retention;
@@ -133,7 +134,10 @@ fn points(answer: &Answer) -> Points {
     };
     let series = |series: &Value| {
         let lists = ["values", "histograms"].into_iter().filter_map(|key| series[key].as_array()).flatten();
-        (series["metric"].to_string(), lists.chain(series.get("value")).map(point).collect())
+        (
+            series["metric"].to_string(),
+            lists.chain(series.get("value")).chain(series.get("histogram")).map(point).collect(),
+        )
     };
     answer.json["data"]["result"].as_array().unwrap().iter().map(series).collect()
 }

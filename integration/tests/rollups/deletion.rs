@@ -6,11 +6,11 @@ use farview_integration::process::http;
 use farview_model::{Labels, Series};
 use farview_testkit::poll;
 
-const SECRET: &str = "jane@example.com";
-const LOGINS: &str = "sum by (user) (count_over_time(logins[1h]))";
+pub(super) const SECRET: &str = "jane@example.com";
+pub(super) const LOGINS: &str = "sum by (user) (count_over_time(logins[1h]))";
 
 /// Creates a site that also has the metric `logins` for two users.
-fn with_logins() -> Site {
+pub(super) fn with_logins() -> Site {
     let site = Site::new();
     let login = |user| {
         let timestamps: Vec<i64> = (DAYS.mint..DAYS.maxt).step_by(MINUTE as usize).collect();
@@ -30,14 +30,22 @@ fn with_logins() -> Site {
     site
 }
 
-async fn delete_series(site: &Site, args: &[&str]) -> String {
+pub(super) async fn delete_series(site: &Site, args: &[&str]) -> String {
     let (is_done, said) = tools(&site.bucket, &[&["bucket", "delete-series"], args].concat()).await;
     assert!(is_done, "{said}");
     said
 }
 
+/// Returns the error for the cancellation of the deletion whose ID is at the start of `said`.
+pub(super) async fn refusal_to_cancel(site: &Site, said: &str) -> String {
+    let (is_done, refusal) =
+        tools(&site.bucket, &["bucket", "delete-series", &format!("--cancel={}", &said[..26])]).await;
+    assert!(!is_done, "{refusal}");
+    refusal
+}
+
 /// Returns the number of different answers that contain the secret.
-async fn sightings(query: &Farview) -> usize {
+pub(super) async fn sightings(query: &Farview) -> usize {
     let mut answers = Vec::new();
     for resolution in ["0s", "5m"] {
         answers.extend([
@@ -52,7 +60,7 @@ async fn sightings(query: &Farview) -> usize {
     texts.iter().filter(|text| text.contains(SECRET)).count()
 }
 
-async fn wait_for_sightings(query: &Farview, count: usize) {
+pub(super) async fn wait_for_sightings(query: &Farview, count: usize) {
     let check = async || {
         Some(sightings(query).await).filter(|found| *found != count).map_or(Ok(()), |found| Err(found.to_string()))
     };
@@ -60,7 +68,7 @@ async fn wait_for_sightings(query: &Farview, count: usize) {
 }
 
 /// Returns the files that contain the secret.
-fn traces(folder: &Path) -> Vec<PathBuf> {
+pub(super) fn traces(folder: &Path) -> Vec<PathBuf> {
     let trace = |path: PathBuf| match std::fs::read(&path) {
         Ok(bytes) => Vec::from_iter(bytes.windows(SECRET.len()).any(|part| part == SECRET.as_bytes()).then_some(path)),
         Err(_) => traces(&path),
@@ -85,9 +93,6 @@ async fn deleted_series_are_hidden_at_once_and_leave_no_trace_in_the_bucket() {
     wait_for_sightings(&query, 6).await;
 
     let said = delete_series(&site, &[&selector, "--grace=0s", "--max-time=-1d"]).await;
-    let (is_done, refusal) =
-        tools(&site.bucket, &["bucket", "delete-series", &format!("--cancel={}", &said[..26])]).await;
-    assert!(!is_done && refusal.contains("cannot be cancelled"), "{refusal}");
     let mut log = site.compact(&[]).await;
     let status = delete_series(&site, &[]).await;
     assert!(
@@ -99,6 +104,7 @@ async fn deleted_series_are_hidden_at_once_and_leave_no_trace_in_the_bucket() {
     assert!(status.contains(": finished at ") && status.contains("the disk of a Prometheus server"), "{status}");
     assert!(!log.contains(SECRET) && !status.contains(SECRET));
     assert_eq!(traces(&site.bucket), [] as [PathBuf; 0]);
+    assert!(refusal_to_cancel(&site, &said).await.contains("there is no open deletion"));
 
     let [_store, query] = site.serve(&[]).await;
     assert_eq!(sightings(&query).await, 0);
@@ -177,4 +183,17 @@ async fn an_invalid_request_is_reported_and_does_not_stop_the_others() {
     let result = site.try_compact(&["--delete-delay=0s", "--downsampling.disable"]).await;
     assert!(is_reported(&result), "{result:?}");
     assert_eq!((traces(&site.bucket), site.rollups().len()), (Vec::new(), 1));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_by_pod_ends_although_its_roll_ups_have_just_been_merged() {
+    let site = Site::new();
+    for range in farview_workload::blocks::windows(DAYS, 8 * HOUR).take(2) {
+        site.upload(&MESH, 0, range);
+        site.compact(&["--downsampling.disable"]).await;
+    }
+    delete_series(&site, &["--match=istio_requests_total{pod!=''}", "--grace=0s", "--max-time=-1d"]).await;
+    site.compact(&["--downsampling.disable", "--delete-delay=0s"]).await;
+    let status = delete_series(&site, &[]).await;
+    assert!(status.contains(": finished at "), "{status}");
 }

@@ -7,6 +7,7 @@ use crate::server::{Flags, Server};
 use crate::service::{HTTP, Service};
 use crate::world::{CLUSTERS, LONGEST_FAULT, World};
 use crate::{DAY, HOUR, MINUTE};
+use farview_block::deletions::{self, Listings, OPEN, kept_blocks};
 use farview_block::{DeletionDelays, MarkFile, NoCompactMark, deletable, delete};
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
@@ -206,7 +207,9 @@ impl World {
         let (bucket, fetched) = (Line::new(&self.site.storage).bucket(), self.blocks().await);
         if self.random.random() {
             let delays = DeletionDelays { marked: 2 * DAY, consistency: 30 * MINUTE };
-            for (id, _) in deletable(&fetched, self.now(), delays) {
+            let listings = Listings::new(&bucket).fetch().await?;
+            let kept = kept_blocks(&deletions::read(&bucket, OPEN, &[]).await?, listings.each_ref());
+            for (id, _) in deletable(&fetched, self.now(), delays).into_iter().filter(|(id, _)| !kept.contains(id)) {
                 delete(&bucket, id).await?;
             }
             return Ok(Some("the bucket is cleaned up by hand".to_owned()));

@@ -4,6 +4,7 @@ use crate::bucket::Line;
 use crate::check::Comparison;
 use crate::clock::millis;
 use crate::compactors::{Compactors, choose_retention};
+use crate::deletions::Mistake;
 use crate::doubts::Doubts;
 use crate::notices::{self, History, Subject};
 use crate::query::{Answer, Request};
@@ -45,6 +46,7 @@ pub(crate) struct Tally {
     pub(crate) from_rollups: usize,
     /// Deletions that have been finished.
     pub(crate) deletions: usize,
+    pub(crate) cancellations: usize,
 }
 
 pub(crate) struct World {
@@ -63,6 +65,7 @@ pub(crate) struct World {
     pub(crate) sender: Sender,
     /// Time at which series are deleted next.
     pub(crate) next_deletion: i64,
+    pub(crate) mistake: Option<Mistake>,
     log: Vec<String>,
 }
 
@@ -88,6 +91,7 @@ impl World {
             tally: Tally::default(),
             sender: Sender::new(now),
             next_deletion: now + 4 * DAY,
+            mistake: None,
             log: Vec::new(),
             site,
             random,
@@ -147,6 +151,7 @@ impl World {
         if !stores_first || self.site.clock.pending() > MINUTE {
             self.wake().await?;
         }
+        self.cancel_deletion().await?;
         let slow = self.slow_down();
         for resolution in 0..RESOLUTIONS.len() {
             self.check(resolution, self.all_time()).await?;

@@ -358,7 +358,7 @@ pub(crate) struct WebFlags {
     /// Enable /api/v1/admin/tsdb/delete_series, with which everybody who reaches the HTTP port can delete series.
     #[arg(long = "web.enable-admin-api")]
     pub(crate) enable_admin_api: bool,
-    /// Time for which a deletion over the admin API can be cancelled, before blocks are changed.
+    /// Time for which a deletion over the admin API only hides the series, before blocks are changed.
     #[arg(long = "farview.deletion-grace", default_value = "24h")]
     pub(crate) deletion_grace: PromDuration,
     /// Maximum age of the listing that the web page shows. The bucket is listed for the page only while somebody looks at it.

@@ -2,10 +2,11 @@
 
 use crate::group::{HOUR, is_live, is_tombstone};
 use crate::removal::may_contain;
+use crate::tidy::marked_at;
 use anyhow::{Context, ensure};
 use farview_block::deletions::Request;
 use farview_block::rollups::{State, assess};
-use farview_block::{BlockId, Fetched, JOURNALS};
+use farview_block::{Fetched, JOURNALS};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{Deletion, TimeRange};
 use farview_objstore::Bucket;
@@ -21,20 +22,17 @@ pub(crate) fn request(selector: &str, range: TimeRange, grace: i64, now: i64) ->
     let matchers = parse_selector(selector).context("invalid selector")?;
     let range = TimeRange::new(range.mint, range.maxt.min(now));
     ensure!(!range.is_empty(), "the time range is empty: its start must be before its end, and not in the future");
-    Ok(Request {
-        id: BlockId::generate_at(now),
-        deletion: Deletion { matchers, range },
-        due: now.saturating_add(grace),
-        finished: None,
-    })
+    Ok(Request::new(Deletion { matchers, range }, now, now.saturating_add(grace)))
 }
 
 /// Returns the reasons why a request is not finished. `rollups` must have been listed before `blocks`, and both after `now`.
+/// Blocks that were marked for deletion until `marked_until` do not count. Both times are in ms.
 pub(crate) async fn remaining(
     bucket: &Bucket,
     request: &Request,
     [rollups, blocks]: [&Fetched; 2],
     now: i64,
+    marked_until: i64,
 ) -> anyhow::Result<Vec<String>> {
     let mut reasons = Vec::new();
     let mut count = |what: &str, count: usize| reasons.extend((count > 0).then(|| format!("{what}: {count}")));
@@ -47,7 +45,8 @@ pub(crate) async fn remaining(
         .iter()
         .filter(|rollup| rollup.state == State::Outdated && rollup.block.meta.range().overlaps(request.deletion.range));
     count("roll-ups that it has to make again", outdated.count());
-    count("old blocks that it deletes after --delete-delay", marked.len());
+    let waiting = marked.iter().filter(|block| marked_at(block).is_none_or(|time| time > marked_until));
+    count("old blocks that it deletes after --delete-delay", waiting.count());
     count(
         "blocks whose meta.json cannot be read",
         [rollups, blocks].iter().map(|all| all.failed.len() + all.corrupt.len()).sum(),
@@ -60,7 +59,7 @@ pub(crate) async fn remaining(
     );
     let uploaded = request.deletion.range.maxt.saturating_add(UPLOADED);
     if now < request.due {
-        reasons.insert(0, format!("it can be cancelled until {}", rfc3339_seconds(request.due)));
+        reasons.insert(0, format!("blocks are not changed before {}", rfc3339_seconds(request.due)));
     } else if now < uploaded {
         reasons.push(format!("blocks with such samples can be uploaded until {}", rfc3339_seconds(uploaded)));
     }

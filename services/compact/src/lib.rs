@@ -8,13 +8,14 @@
 //! - [`schedule`]: repeats compaction, downsampling, retention and cleanup, each in its own loop. [`members`] divides the work among several
 //!   compactors.
 //! - [`rolling`] plans roll-ups. [`removal`] removes deleted and expired series from blocks, and [`deletion`] and [`admin`] handle the
-//!   requests for that. [`service`] combines these with the work on blocks.
+//!   requests for that. [`cancel`] takes a deletion back. [`service`] combines these with the work on blocks.
 //! - [`web`] and [`overview`]: the Blocks page of the web UI, and its HTTP API.
 //! - [`tools`]: the bucket tools that do a part of the compactor's work.
 //! - [`storage`] and [`worker`] connect the compactor to a bucket and to the library that creates blocks. The tests use a simulation instead.
 
 mod admin;
 mod app;
+mod cancel;
 mod claim;
 mod config;
 mod deletion;
@@ -50,6 +51,7 @@ mod work;
 mod worker;
 
 pub use app::App;
+pub use cancel::cancel_deletion;
 pub use config::Config;
 pub use stepped::SteppedCompactor;
 pub use tools::bucket_tools;

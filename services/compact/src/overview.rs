@@ -5,6 +5,7 @@ mod outlook;
 use crate::group::{LabelMap, is_tombstone, labels};
 use crate::status::{Job, Problem, Status};
 use crate::view::{Vacancy, View};
+use farview_block::deletions::Changes;
 use farview_block::{BlockId, FetchedBlock};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -123,7 +124,10 @@ impl Block {
             samples: meta.stats.num_samples,
             bytes: objects.size(),
             replaced_by,
-            deletion_time: block.deletion.or_else(|| Some(objects.deletion_mark.as_ref()?.modified)),
+            deletion_time: block
+                .deletion
+                .filter(|time| *time != Changes::DISCARDED)
+                .or_else(|| Some(objects.deletion_mark.as_ref()?.modified)),
             no_compact: objects.no_compact_mark.is_some(),
             no_downsample: objects.no_downsample_mark.is_some(),
         }

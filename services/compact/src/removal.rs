@@ -11,11 +11,12 @@ use crate::storage::{BucketStorage, Storage};
 use crate::view::View;
 use crate::work::Seats;
 use crate::worker::BlockWorker;
-use farview_block::deletions::Request;
-use farview_block::lineage::{Filter, edits};
+use farview_block::deletions::{self, OPEN, Request};
+use farview_block::lineage::{self, Filter, edits};
 use farview_block::{BlockId, FetchedBlock};
 use farview_compaction::{Findings, Removal, examine};
 use farview_model::{Matcher, TimeRange};
+use farview_objstore::Bucket;
 use serde_json::{Map, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,9 +27,13 @@ const NEARBY: i64 = 2 * HOUR;
 
 /// Returns whether a removal is known to have nothing left to remove in a block.
 fn is_done(block: &FetchedBlock, id: &str) -> bool {
+    block.objects.files.contains_key(&format!("removed-{id}")) || was_rewritten_for(block, id)
+}
+
+/// Returns whether a block is the result of a removal.
+pub(crate) fn was_rewritten_for(block: &FetchedBlock, id: &str) -> bool {
     let applied = extension(&block.meta, "removed").and_then(|ids| ids.as_array());
-    block.objects.files.contains_key(&format!("removed-{id}"))
-        || applied.is_some_and(|ids| ids.iter().any(|known| known == id))
+    applied.is_some_and(|ids| ids.iter().any(|known| known == id))
 }
 
 /// Returns whether a block may contain samples or texts that a request deletes.
@@ -53,12 +58,23 @@ pub(crate) fn by_retention(rules: &[Rule<'_>]) -> Removal {
 
 /// The removals that are due in a bucket.
 pub(crate) struct Due<'a> {
+    /// The bucket with the requests.
+    pub(crate) bucket: &'a Bucket,
     /// The requests whose grace period has ended.
     pub(crate) requests: &'a [Request],
     /// Those of them after which roll-ups have to be made again.
     pub(crate) by_details: &'a BTreeSet<BlockId>,
     /// Blocks that have to be rolled up before their series expire.
     pub(crate) unrolled: &'a BTreeSet<BlockId>,
+}
+
+impl Due<'_> {
+    /// Returns whether one of the requests has been cancelled since they were read.
+    async fn is_outdated(&self) -> bool {
+        let has_cancelled =
+            |open: deletions::Listed| open.cancelled().any(|id| self.requests.iter().any(|one| one.id == id));
+        !self.requests.is_empty() && deletions::read(self.bucket, OPEN, self.requests).await.is_ok_and(has_cancelled)
+    }
 }
 
 /// The removals for which a block has not been examined.
@@ -87,6 +103,8 @@ impl Pending<'_> {
             .zip(&findings.deleted)
             .filter(|(_, is_found)| **is_found)
             .map(|(request, _)| request.id);
+        let all: BTreeSet<BlockId> = found.clone().chain(lineage::deletions(&block.meta)).collect();
+        added.insert("deletions".to_owned(), json!(all));
         let edits: BTreeSet<BlockId> =
             found.filter(|id| due.by_details.contains(id)).chain(edits(&block.meta)).collect();
         added.extend((!edits.is_empty()).then(|| ("edits".to_owned(), json!(edits))));
@@ -155,6 +173,7 @@ impl Compactor<BucketStorage, BlockWorker> {
             let step = self.stop.run_until_cancelled(self.examine(block, &pending)).await;
             round = round.plus(match step {
                 None => break,
+                Some(Ok(findings)) if findings.is_any() && due.is_outdated().await => return Round { again: 1, ..round },
                 Some(Ok(findings)) if findings.is_any() => self.work_once(view, &pending.plan(key, block, findings, due), &mut taken).await,
                 Some(Ok(_)) => Round { done: 1, ..Round::default() },
                 Some(Err(error)) => {

@@ -21,7 +21,7 @@ const BYTES_PER_SECOND: [u64; 2] = [250_000_000, 130_000_000];
 impl Service {
     /// Lists what would be compacted, downsampled and deleted now, one line for each block to create or delete.
     pub(crate) async fn report(&self) -> anyhow::Result<String> {
-        let Listings { blocks, rollups, rolling } = self.list().await?;
+        let Listings { blocks, rollups, rolling, .. } = self.list().await?;
         let mut out = String::new();
         for plan in &rolling.plans {
             writeln!(out, "{}", describe(plan))?;

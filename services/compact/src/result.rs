@@ -3,7 +3,7 @@
 use crate::group::{extension, sources};
 use crate::overlap::{common_hints, regular_ranges};
 use crate::plan::{Kind, Plan, Task};
-use farview_block::lineage::edits;
+use farview_block::lineage::{deletions, edits};
 use farview_block::{BlockFile, BlockId, BlockMeta, Compaction, FetchedBlock, Parent, Source, ThanosMeta};
 use farview_compaction::{Written, describe_downsampled};
 use serde_json::json;
@@ -42,6 +42,13 @@ pub(crate) fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> 
             meta.compaction = Compaction { level: 1, sources: vec![id], ..Compaction::default() };
         }
         Task::Join(description) => own = json!({"result": id, "rollup": **description}),
+    }
+    let deletions: BTreeSet<BlockId> = plan.inputs.iter().flat_map(|block| deletions(&block.meta)).collect();
+    if !deletions.is_empty() && own.get("deletions").is_none() {
+        own["deletions"] = json!(deletions);
+    }
+    if own.get("deletions").is_some() {
+        own["inputs"] = json!(plan.ids());
     }
     let mut extensions = common_extensions(&plan.inputs);
     extensions.insert("farview".to_owned(), own);

@@ -14,6 +14,8 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+/// Reason in the deletion marks of roll-ups that are made again.
+pub(crate) const OUTDATED: &str = "its blocks or the settings of roll-ups have changed";
 /// Maximum length of a block that is rolled up, ms. Longer ones have wrong times.
 const LONGEST_BLOCK: i64 = 400 * DAY;
 

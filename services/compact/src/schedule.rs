@@ -8,7 +8,7 @@ use crate::metrics::{MarkReason, Metrics};
 use crate::plan::{Kind, Obstacle, Oversized, Plan, Planner, Rules};
 use crate::status::Status;
 use crate::storage::Storage;
-use crate::tidy::{Chore, Tidied, chores, delete_unfinished, tidy};
+use crate::tidy::{Chore, Spared, Tidied, chores, delete_unfinished, tidy};
 use crate::view::{Selection, Vacancy, View};
 use crate::work::{Desk, Outcome, Seats, Worker, seats, take_over};
 use anyhow::bail;
@@ -489,15 +489,14 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
     }
 
     /// Marks replaced blocks and deletes unneeded objects: one round of cleanup. With `everything`, this includes the chores of other compactors.
-    pub(crate) async fn clean(&self, everything: bool) -> anyhow::Result<Round> {
-        let view = self.view().await?;
-        if self.is_paused(&view) {
-            return Ok(Round::default());
+    pub(crate) async fn clean(&self, view: &View, spared: &Spared, everything: bool) -> Round {
+        if self.is_paused(view) {
+            return Round::default();
         }
         self.metrics.cleanup_loops.inc();
         self.metrics.garbage_collections.inc();
         let start = Instant::now();
-        let found = chores(&view, &self.rules, self.pace.delete_delay);
+        let found = chores(view, &self.rules, self.pace.delete_delay);
         self.metrics.incomplete_results.set(found.incomplete.len() as i64);
         for id in &found.incomplete {
             tracing::error!(block = %id, "files of the block are missing, so the blocks that it was made of are kept");
@@ -509,8 +508,8 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
             let slot = |id: BlockId| (id.time() % i64::from(Slots::COUNT)).unsigned_abs() as u8;
             helps || chore.block().is_none_or(|id| slots.contains(slot(id)))
         };
-        let chores: Vec<Chore> = found.chores.into_iter().filter(is_own).collect();
-        let view = &view;
+        let chores: Vec<Chore> =
+            found.chores.into_iter().filter(|chore| is_own(chore) && spared.allows(chore)).collect();
         let tidied = chores.iter().map(|chore| async move {
             if self.stop.is_cancelled() {
                 return (chore, Ok(Tidied::Other));
@@ -528,7 +527,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         }
         self.metrics.garbage_collection_duration.observe(start.elapsed().as_secs_f64());
         self.status.note(|notes| notes.kept = kept);
-        Ok(round)
+        round
     }
 
     fn count(
@@ -594,13 +593,6 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
     pub(crate) async fn create_all(&self) -> anyhow::Result<Round> {
         self.exhaust(|| async { Ok(self.create(Kind::Compact).await?.plus(self.create(Kind::Downsample).await?)) })
             .await
-    }
-
-    /// Does the cleanup of all compactors.
-    pub(crate) async fn clean_all(&self) -> anyhow::Result<Round> {
-        let cleaned = self.clean(true).await?;
-        // With --delete-delay=0s, blocks that have just been marked can be deleted immediately.
-        if self.pace.delete_delay == 0 { self.clean(true).await } else { Ok(cleaned) }
     }
 
     /// Repeats rounds until the compactor is stopped. A round that has made progress is followed by the next one immediately.

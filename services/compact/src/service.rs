@@ -2,20 +2,22 @@
 //!
 //! The folder of the roll-ups is a bucket of its own for a second [`Compactor`], so that claims, cleanup and retention are the same there.
 
+mod cleanup;
+
+use crate::cancel::needed_for_rollups;
 use crate::claim::mark_deleted;
-use crate::deletion::remaining;
 use crate::group::HOUR;
 use crate::plan::{Kind, Plan, Task};
 use crate::removal::{Due, may_contain};
-use crate::rolling::{Roller, Rolling, Settings};
+use crate::rolling::{OUTDATED, Roller, Rolling, Settings};
 use crate::schedule::{Compactor, Round};
 use crate::storage::{BucketStorage, Storage};
 use crate::view::View;
 use crate::work::Seats;
 use crate::worker::BlockWorker;
-use farview_block::BlockId;
-use farview_block::deletions::{self, Listed, Request};
+use farview_block::deletions::{self, Listed, Outcome, Request};
 use farview_block::rollups::Description;
+use farview_block::{BlockId, Fetched};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -45,6 +47,20 @@ pub(crate) struct Listings {
     pub(crate) rollups: Arc<View>,
     pub(crate) blocks: Arc<View>,
     pub(crate) rolling: Rolling,
+    /// The requests to delete series.
+    open: Listed,
+}
+
+impl Listings {
+    fn fetched(&self) -> [&Fetched; 2] {
+        [&self.rollups.fetched, &self.blocks.fetched]
+    }
+
+    /// Returns the requests whose grace period has ended, and that have not been cancelled.
+    fn due(&self) -> Vec<Request> {
+        let due = self.open.requests.iter().filter(|request| request.due <= self.blocks.time);
+        due.filter(|request| self.open.outcome(request) != Some(Outcome::Cancelled)).cloned().collect()
+    }
 }
 
 impl Service {
@@ -65,28 +81,28 @@ impl Service {
         {
             plan.ids().iter().for_each(|id| _ = rolling.unrolled.remove(id));
         }
-        Ok(Listings { rollups, blocks, rolling })
-    }
-
-    /// Reads the requests to delete series. Returns those whose grace period has ended.
-    async fn due_requests(&self) -> anyhow::Result<Listed> {
-        let (known, now) = (self.requests.lock().clone(), self.blocks.storage.now());
-        let mut open = deletions::read(&self.blocks.worker.bucket, deletions::OPEN, &known).await?;
+        let known = self.requests.lock().clone();
+        let open = deletions::read(source, deletions::OPEN, &known).await?;
         self.blocks.metrics.open_deletions.set(open.requests.len() as i64);
         self.requests.lock().clone_from(&open.requests);
-        open.requests.retain(|request| request.due <= now);
-        Ok(open)
+        rolling.unrolled.extend(needed_for_rollups(&open, [&rollups.fetched, &blocks.fetched]));
+        Ok(Listings { rollups, blocks, rolling, open })
     }
 
     /// Removes deleted and expired series, and makes and merges roll-ups: one round.
     async fn refine(&self) -> anyhow::Result<Round> {
-        let requests = self.due_requests().await?.requests;
-        let Listings { rollups, blocks, rolling } = self.list().await?;
-        if self.blocks.is_paused(&blocks) {
+        let listings = self.list().await?;
+        if self.blocks.is_paused(&listings.blocks) {
             return Ok(Round::default());
         }
+        let restored = self.restore(&listings).await;
+        if restored.has_progress() {
+            return Ok(restored);
+        }
+        let (requests, Listings { rollups, blocks, rolling, .. }) = (listings.due(), listings);
+        let bucket = &self.blocks.worker.bucket;
         let by_details = self.by_details(&requests, &rollups);
-        let due = Due { requests: &requests, by_details: &by_details, unrolled: &rolling.unrolled };
+        let due = Due { bucket, requests: &requests, by_details: &by_details, unrolled: &rolling.unrolled };
         let round = self.blocks.remove(&blocks, &due).await;
         if round.has_progress() {
             return Ok(round);
@@ -96,9 +112,7 @@ impl Service {
             return Ok(round);
         }
         let none = BTreeSet::new();
-        Ok(round.plus(
-            self.rollups.remove(&rollups, &Due { requests: &requests, by_details: &none, unrolled: &none }).await,
-        ))
+        Ok(round.plus(self.rollups.remove(&rollups, &Due { by_details: &none, unrolled: &none, ..due }).await))
     }
 
     /// Returns the IDs of the requests that select by a label that roll-ups lack, so that they cannot be applied to them.
@@ -125,8 +139,7 @@ impl Service {
         let (compactor, metrics) = (&self.rollups, &self.blocks.metrics);
         let (mut round, mut taken) = (Round::default(), Seats::new());
         for id in &rolling.outdated {
-            mark_deleted(&compactor.storage, *id, "its blocks or the settings of roll-ups have changed".to_owned())
-                .await?;
+            mark_deleted(&compactor.storage, *id, OUTDATED.to_owned()).await?;
             compactor.has_changed();
         }
         metrics.todo_rollups.set(rolling.plans.len() as i64);
@@ -162,21 +175,6 @@ impl Service {
         Ok(self.blocks.expire_but(&blocks, &rolling.unrolled).await.plus(self.rollups.expire().await?))
     }
 
-    /// Replaces the requests that are finished with their records. An invalid request counts as a failure.
-    async fn finish_deletions(&self) -> anyhow::Result<Round> {
-        let bucket = &self.blocks.worker.bucket;
-        let Listed { requests, problems } = self.due_requests().await?;
-        problems.iter().for_each(|problem| tracing::error!("{problem}"));
-        for request in requests {
-            let Listings { rollups, blocks, .. } = self.list().await?;
-            if remaining(bucket, &request, [&rollups.fetched, &blocks.fetched], rollups.time).await?.is_empty() {
-                request.finish(bucket).await?;
-                tracing::info!(id = %request.id, "finished a deletion of series");
-            }
-        }
-        Ok(Round { failed: problems.len(), ..Round::default() })
-    }
-
     /// Does everything that is due. Returns `false` if something has failed or an operator has to resolve a problem.
     pub(crate) async fn pass(&self) -> anyhow::Result<bool> {
         let blocks = &self.blocks;
@@ -190,8 +188,12 @@ impl Service {
         if last.busy > 0 {
             tracing::warn!(units = last.busy, "other compactors work on a part of the blocks, which is left to them");
         }
-        last = last.plus(self.expire().await?).plus(blocks.clean_all().await?).plus(self.rollups.clean_all().await?);
-        last = last.plus(self.finish_deletions().await?);
+        last = last.plus(self.expire().await?);
+        // With --delete-delay=0s, blocks that have just been marked can be deleted immediately.
+        if blocks.pace.delete_delay == 0 {
+            self.clean(true).await?;
+        }
+        last = last.plus(self.clean(true).await?);
         Ok(last.failed == 0 && blocks.status.problems().is_empty())
     }
 
@@ -200,10 +202,6 @@ impl Service {
         let blocks = &self.blocks;
         // One round of marking or deletion handles all blocks, so the next round does not have to follow immediately.
         let calm = |round: anyhow::Result<Round>| round.map(|round| Round { done: 0, again: 0, ..round });
-        let clean = || async {
-            let round = blocks.clean(false).await?.plus(self.rollups.clean(true).await?);
-            calm(self.finish_deletions().await.map(|finished| round.plus(finished)))
-        };
         // Both take turns, so that roll-ups need no memory of their own.
         let coarsen = || async {
             let downsampled = blocks.create(Kind::Downsample).await?;
@@ -213,7 +211,7 @@ impl Service {
             blocks.repeat(interval, || blocks.create(Kind::Compact)),
             blocks.repeat(interval, coarsen),
             blocks.repeat(RETENTION_INTERVAL, || async { calm(self.expire().await) }),
-            blocks.repeat(cleanup, clean),
+            blocks.repeat(cleanup, || async { calm(self.clean(false).await) }),
         );
     }
 }

@@ -1,12 +1,13 @@
 //! Marks blocks that others have replaced, and deletes what is no longer needed.
 
 use crate::claim::{self, Claim};
-use crate::group::{Unit, WINDOW, is_complete, is_live, is_tombstone, labels, sources, without};
+use crate::group::{Unit, WINDOW, extension, is_complete, is_live, is_tombstone, labels, sources, without};
 use crate::plan::Rules;
 use crate::storage::Storage;
 use crate::view::View;
 use crate::work::{REPLACED_BY, replaced_by};
 use farview_block::{BlockId, DeletionMark, FetchedBlock, MAX_UPLOAD_DURATION, MarkFile};
+use farview_model::TimeSet;
 use farview_objstore::BucketError;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -47,6 +48,25 @@ impl Chore {
     }
 }
 
+/// The blocks that a cleanup leaves alone because of deletions of series.
+#[derive(Debug, Default)]
+pub(crate) struct Spared {
+    /// They are not deleted.
+    pub(crate) kept: BTreeSet<BlockId>,
+    /// The results of cancelled deletions, which replace no block.
+    pub(crate) cancelled: BTreeSet<BlockId>,
+}
+
+impl Spared {
+    pub(crate) fn allows(&self, chore: &Chore) -> bool {
+        match chore {
+            Chore::Delete { block } => !self.kept.contains(block),
+            Chore::Mark { by, .. } => !self.cancelled.contains(by),
+            _ => true,
+        }
+    }
+}
+
 /// The chores of a cleanup, and the blocks that prevent more of them.
 #[derive(Debug, Default)]
 pub(crate) struct Chores {
@@ -81,7 +101,8 @@ pub(crate) fn chores(view: &View, rules: &Rules, delete_delay: i64) -> Chores {
             if !block.objects.files.is_empty() {
                 found.chores.push(Chore::Strip { block: *id });
             }
-        } else if !view.excluded.contains_key(id) && marked(block).is_some_and(|marked| now - marked >= delete_delay) {
+        } else if !view.excluded.contains_key(id) && marked_at(block).is_some_and(|marked| now - marked >= delete_delay)
+        {
             found.chores.push(Chore::Delete { block: *id });
         }
     }
@@ -108,7 +129,7 @@ pub(crate) fn chores(view: &View, rules: &Rules, delete_delay: i64) -> Chores {
 
 /// Returns the time at which the block was marked for deletion, ms. If the clock of the marking process was behind that of the bucket, the clock of
 /// the bucket applies.
-fn marked(block: &FetchedBlock) -> Option<i64> {
+pub(crate) fn marked_at(block: &FetchedBlock) -> Option<i64> {
     let mark = block.objects.deletion_mark.as_ref()?;
     Some(block.deletion.unwrap_or(mark.modified).max(mark.modified))
 }
@@ -205,7 +226,12 @@ async fn may_delete<S: Storage>(
     let is_expired =
         rules.retention.is_expired(labels(&block.meta), block.meta.resolution(), block.meta.max_time, view.time);
     let mut others = view.fetched.blocks.values().filter(|other| is_live(other) && is_complete(other));
-    Ok(is_expired || others.any(|other| holds(&other)))
+    // A roll-up that is made again has new sources.
+    let is_made_again = extension(&block.meta, "rollup").is_some() && {
+        let group = others.clone().filter(|other| labels(&other.meta) == labels(&block.meta));
+        TimeSet::from_iter(group.map(|other| other.meta.range())).outside(block.meta.range()).is_empty()
+    };
+    Ok(is_expired || is_made_again || others.any(|other| holds(&other)))
 }
 
 /// Deletes the half-written files of killed processes, which listings of a local folder do not show. Beside a marked tombstone, their age does not

@@ -148,9 +148,10 @@ impl BucketStore {
         let total_bytes = fit_memory("--chunk-pool-size", flags.total_bytes.get(), 40);
         let metrics = process.registry.register(RequestMetrics::register);
         metrics.gate_max.set(flags.series_concurrency as i64);
+        let successors = Successors::new(Arc::clone(&blocks));
         Self {
-            successors: Successors::new(Arc::clone(&blocks)),
-            deletions: Deletions::default(),
+            deletions: Deletions::new(Arc::clone(&successors.asked)),
+            successors,
             all_blocks: Arc::default(),
             blocks,
             status,

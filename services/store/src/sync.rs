@@ -186,6 +186,7 @@ impl Syncer {
     async fn sync(&mut self) -> bool {
         let start = Instant::now();
         let listed_until = self.access.bucket.now() - self.selection.consistency_delay.min(MAX_JOURNAL_DELAY);
+        let ended = self.deletions.ended();
         self.metrics.syncs.inc();
         match self.fetch().await {
             Ok(fetched) => {
@@ -201,6 +202,7 @@ impl Syncer {
                     listed_until,
                     ..Status::default()
                 });
+                self.deletions.forget(ended);
                 self.metrics.sync_duration.observe(start.elapsed().as_secs_f64());
                 self.readiness.note("bucket", None);
                 if self.latch.open() {

@@ -90,8 +90,7 @@ impl Filters {
 
 /// Returns the IDs of the repairs, and of the deletions by a detail label, that have changed the data since they were uploaded.
 pub fn edits(meta: &BlockMeta) -> BTreeSet<BlockId> {
-    let mut all: BTreeSet<_> =
-        extension(meta, "edits").and_then(|ids| BTreeSet::deserialize(ids).ok()).unwrap_or_default();
+    let mut all = ids(meta, "edits");
     let is_rewritten = |source: &str| matches!(source, Source::BUCKET_REPAIR | "bucket.rewrite");
     all.extend(meta.thanos.iter().filter(|thanos| is_rewritten(&thanos.source.0)).map(|_| meta.ulid));
     all
@@ -101,4 +100,18 @@ pub fn edits(meta: &BlockMeta) -> BTreeSet<BlockId> {
 pub fn former_sources(meta: &BlockMeta) -> impl Iterator<Item = BlockId> {
     let rewrites = meta.thanos.iter().filter_map(|thanos| thanos.rest.get("rewrites")?.as_array()).flatten();
     rewrites.filter_map(|rewrite| Vec::<BlockId>::deserialize(rewrite.get("sources")?).ok()).flatten()
+}
+
+/// Returns the IDs of the deletions that have removed samples from a block, or from the blocks that it was made of.
+pub fn deletions(meta: &BlockMeta) -> BTreeSet<BlockId> {
+    ids(meta, "deletions")
+}
+
+/// Returns the IDs of the blocks that a block with [`deletions`] was made of.
+pub fn inputs(meta: &BlockMeta) -> BTreeSet<BlockId> {
+    ids(meta, "inputs")
+}
+
+fn ids(meta: &BlockMeta, key: &str) -> BTreeSet<BlockId> {
+    extension(meta, key).and_then(|ids| BTreeSet::deserialize(ids).ok()).unwrap_or_default()
 }

@@ -195,7 +195,10 @@ impl World {
             futures::join!(
                 compactor.repeat(interval, || compactor.create(Kind::Compact)),
                 compactor.repeat(interval, || compactor.create(Kind::Downsample)),
-                compactor.repeat(interval, || async move { calm(compactor.clean(true).await) }),
+                compactor.repeat(interval, || async move {
+                    let view = compactor.view().await?;
+                    calm(Ok(compactor.clean(&view, &crate::tidy::Spared::default(), true).await))
+                }),
             );
         };
         self.machines[number].work = Some(Box::pin(work));

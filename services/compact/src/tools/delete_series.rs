@@ -1,10 +1,10 @@
 //! `farview tools bucket delete-series`: requests, cancels and shows deletions of series.
 
+use crate::cancel::cancel_deletion;
 use crate::deletion::{remaining, request};
-use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::deletions::{self, FINISHED, Listed, OPEN, Request};
-use farview_block::{BlockId, MetaFetcher, rollups};
+use farview_block::BlockId;
+use farview_block::deletions::{self, FINISHED, Listed, Listings, OPEN, Outcome, Request};
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, PathOrContent, PromDuration, TimeOrDuration};
 use farview_model::time::rfc3339_seconds;
@@ -13,11 +13,6 @@ use farview_objstore::{Bucket, BucketConfig, BucketFlag, BucketMetrics, Purpose}
 use farview_telemetry::logs::LogFlags;
 use prometheus_client::registry::Registry;
 use std::io::Write;
-
-/// A request cannot be cancelled this shortly before it is due, ms. A compactor may have read it already.
-const LAST_CALL: i64 = 60_000;
-/// Number of `meta.json` files that are read at the same time.
-const READS_AT_ONCE: usize = 32;
 
 const OUT_OF_REACH: &str = "Farview cannot delete series from:
   - the disk of a Prometheus server. Its sidecar serves them again when the deletion is finished: use its own delete_series
@@ -48,10 +43,10 @@ struct WhatFlags {
     /// End of the time range. Future samples are never deleted.
     #[arg(long = "max-time", default_value = TimeOrDuration::MAX)]
     max_time: TimeOrDuration,
-    /// Time for which the series are only hidden, and the deletion can be cancelled.
+    /// Time for which the series are only hidden, before blocks are changed.
     #[arg(long = "grace", default_value = "24h")]
     grace: PromDuration,
-    /// ID of a deletion to cancel.
+    /// ID of a deletion to cancel. This is possible until the compactor deletes its old blocks.
     #[arg(long = "cancel", value_name = "ID", conflicts_with = "selectors")]
     cancel: Option<BlockId>,
 }
@@ -79,15 +74,7 @@ impl Tool for DeleteSeries {
         let (open, what) = (deletions::read(&bucket, OPEN, &[]).await?, self.what);
         let now = bucket.now();
         if let Some(id) = what.cancel {
-            let request = open.requests.iter().find(|request| request.id == id);
-            let request = request
-                .with_context(|| format!("there is no open deletion {id}; run the command without flags for a list"))?;
-            ensure!(
-                now < request.due - LAST_CALL,
-                "deletion {id} cannot be cancelled: blocks are changed from {} on",
-                rfc3339_seconds(request.due)
-            );
-            request.remove(&bucket).await?;
+            cancel_deletion(&bucket, id).await?;
             writeln!(out, "{id}: cancelled; queries show the series again within a minute")?;
             return Ok(true);
         }
@@ -101,7 +88,7 @@ impl Tool for DeleteSeries {
             writeln!(out, "{}: queries hide the series within a minute", title(&request))?;
             writeln!(
                 out,
-                "  the compactor removes them from {} on; until then, --cancel={} takes this back",
+                "  the compactor removes them from {} on; until it deletes the old blocks, --cancel={} takes this back",
                 rfc3339_seconds(request.due),
                 request.id
             )?;
@@ -124,19 +111,30 @@ async fn status(bucket: &Bucket, open: &Listed, out: &mut dyn Write) -> anyhow::
     let (finished, now) = (deletions::read(bucket, FINISHED, &[]).await?, bucket.now());
     let problems = [&open.problems[..], &finished.problems].concat();
     problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
-    let (open, finished) = (&open.requests, finished.requests);
-    if open.is_empty() && finished.is_empty() {
+    if open.requests.is_empty() && finished.requests.is_empty() {
         writeln!(out, "no deletions; request one with --match")?;
         return Ok(problems.is_empty());
     }
-    for request in &finished {
-        writeln!(out, "{}: finished at {}", title(request), rfc3339_seconds(request.finished.unwrap_or_default()))?;
+    for request in &finished.requests {
+        let end = if request.is_cancelled { "cancelled" } else { "finished" };
+        writeln!(out, "{}: {end} at {}", title(request), rfc3339_seconds(request.finished.unwrap_or_default()))?;
     }
-    let rollups = MetaFetcher::new(bucket.within(rollups::FOLDER), None, READS_AT_ONCE).fetch().await?;
-    let blocks = MetaFetcher::new(bucket.clone(), None, READS_AT_ONCE).fetch().await?;
-    for request in open {
-        writeln!(out, "{}: hidden, not finished", title(request))?;
-        let reasons = remaining(bucket, request, [&rollups, &blocks], now).await?;
+    let listings = Listings::new(bucket).fetch().await?;
+    for request in &open.requests {
+        let state = match open.outcome(request) {
+            Some(Outcome::Cancelled) => {
+                writeln!(
+                    out,
+                    "{}: cancelled, and hidden until --cancel or a compactor has restored its blocks",
+                    title(request)
+                )?;
+                continue;
+            }
+            Some(Outcome::Final) if now >= request.due => "it cannot be cancelled any more",
+            _ => "it can be cancelled until its old blocks are deleted",
+        };
+        writeln!(out, "{}: hidden, not finished\n  {state}", title(request))?;
+        let reasons = remaining(bucket, request, listings.each_ref(), now, i64::MIN).await?;
         let last = reasons.is_empty().then(|| "the next cleanup of a compactor finishes it".to_owned());
         reasons.into_iter().chain(last).try_for_each(|reason| writeln!(out, "  {reason}"))?;
     }

@@ -1,6 +1,7 @@
 //! `farview tools bucket retention`: marks expired blocks for deletion.
 
 use super::{Settings, compactor};
+use crate::cancel::needed_for_rollups;
 use crate::claim;
 use crate::config::{RetentionFlags, SourceFlags};
 use crate::expiry::EXPIRED;
@@ -10,7 +11,7 @@ use crate::plan::Rules;
 use crate::view::View;
 use clap::Args;
 use farview_block::rollups::{self, State};
-use farview_block::{BlockId, BlockMeta, Fetched, MetaFetcher};
+use farview_block::{BlockId, BlockMeta, Fetched, MetaFetcher, deletions};
 use farview_bootstrap::{CancellationToken, Tool};
 use farview_config::{Error, Flags, PromDuration};
 use farview_model::{TimeRange, TimeSet};
@@ -88,10 +89,12 @@ impl Tool for Retention {
         let rollups = MetaFetcher::new(bucket.within(rollups::FOLDER), None, self.marking.concurrency).fetch().await?;
         let compactor = compactor(&self.source, bucket, settings, metrics, CancellationToken::new())?;
         let view = compactor.view().await?;
-        let unrolled = match self.marking.no_rollups {
+        let mut unrolled = match self.marking.no_rollups {
             true => BTreeSet::new(),
             false => unrolled(&rollups, &view, &compactor.rules),
         };
+        let open = deletions::read(&compactor.worker.bucket, deletions::OPEN, &[]).await?;
+        unrolled.extend(needed_for_rollups(&open, [&rollups, &view.fetched]));
         let found = view.planner(&compactor.rules).expiry().but(&unrolled, view.time);
         let delay = self.marking.consistency_delay.as_millis();
         let (is_done, dry) = (!self.marking.dry_run, if self.marking.dry_run { "would be " } else { "" });

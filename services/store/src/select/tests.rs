@@ -42,7 +42,7 @@ async fn far(folder: &Path, budget: u64) -> (BucketStore, Arc<Line>) {
     let blocks = Arc::new(ArcSwap::from_pointee(BlockSet::new(served, Slots::ALL)));
     let store = BucketStore {
         all_blocks: Arc::default(),
-        deletions: Deletions::default(),
+        deletions: Deletions::new(Arc::default()),
         successors: Successors::new(Arc::clone(&blocks)),
         blocks,
         status: Arc::default(),

@@ -6,7 +6,7 @@
 use super::{BucketFlags, create, fetch, metrics};
 use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::deletions::{self, Listed, OPEN};
+use farview_block::deletions::{self, Changes, FINISHED, Listings, OPEN, Outcome, Request};
 use farview_block::lineage::is_live;
 use farview_block::{BlockId, FetchedBlock, JOURNALS, copy, delete, rollups};
 use farview_bootstrap::{Tool, progress};
@@ -233,15 +233,31 @@ async fn copy_blocks(from: &Bucket, to: &Bucket, name: &'static str, out: &mut d
 /// Copies the open requests to delete series. A backup loses those that have been cancelled or finished. Returns a message for each
 /// object that is left out.
 async fn copy_deletions(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<Vec<String>> {
-    let Listed { requests: open, problems } = deletions::read(from, OPEN, &[]).await?;
+    let listed = deletions::read(from, OPEN, &[]).await?;
+    let open = listed.requests.iter().filter(|request| listed.outcome(request) != Some(Outcome::Cancelled));
+    // Marked blocks are not copied, so the changes cannot be taken back in the copy.
+    let open: Vec<Request> = open.map(|request| Request { is_reversible: false, ..request.clone() }).collect();
     let known = deletions::read(to, OPEN, &[]).await?.requests;
-    for request in open.iter().filter(|request| !known.contains(request)) {
+    for request in open.iter().filter(|request| known.iter().all(|one| one.id != request.id)) {
         request.write(to).await?;
     }
-    for request in known.iter().filter(|request| direction != Direction::Restore && !open.contains(request)) {
+    for request in
+        known.iter().filter(|request| direction != Direction::Restore && open.iter().all(|one| one.id != request.id))
+    {
         request.remove(to).await?;
     }
-    Ok(problems)
+    Ok(listed.problems)
+}
+
+/// Returns the blocks and roll-ups of a backup that a cancelled deletion has made. They would hide the complete ones after a restore.
+async fn cancelled_results(from: &Bucket, backup: &Bucket) -> anyhow::Result<BTreeSet<BlockId>> {
+    let mut records = deletions::read(from, FINISHED, &[]).await?.requests;
+    records.retain(|record| record.is_cancelled);
+    if records.is_empty() {
+        return Ok(BTreeSet::new());
+    }
+    let listings = Listings::new(backup).fetch().await?;
+    Ok(Changes::of(records.iter().map(|record| record.id), listings.each_ref()).results.into_keys().collect())
 }
 
 async fn copy_all(from: &Bucket, to: &Bucket, direction: Direction, out: &mut dyn Write) -> anyhow::Result<bool> {
@@ -271,10 +287,11 @@ async fn copy_all(from: &Bucket, to: &Bucket, direction: Direction, out: &mut dy
     for key in &rest.obsolete {
         to.delete(key).await?;
     }
-    if direction == (Direction::Backup { deletes: true }) {
-        for (bucket, id) in
-            blocks.surplus.iter().map(|id| (to, id)).chain(rollups.surplus.iter().map(|id| (&to_rollups, id)))
-        {
+    if let Direction::Backup { deletes } = direction {
+        let cancelled = cancelled_results(from, to).await?;
+        let surplus =
+            blocks.surplus.iter().map(|id| (to, id)).chain(rollups.surplus.iter().map(|id| (&to_rollups, id)));
+        for (bucket, id) in surplus.filter(|(_, id)| deletes || cancelled.contains(id)) {
             delete(bucket, *id).await?;
             writeln!(out, "{id}: deleted from the backup")?;
         }

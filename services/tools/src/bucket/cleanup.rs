@@ -2,7 +2,8 @@
 
 use super::{BucketFlags, fetch};
 use clap::Args;
-use farview_block::{BlockId, DeletionDelays, MAX_UPLOAD_DURATION, deletable, delete};
+use farview_block::deletions::{self, OPEN, kept_blocks};
+use farview_block::{BlockId, DeletionDelays, MAX_UPLOAD_DURATION, deletable, delete, rollups};
 use farview_bootstrap::Tool;
 use farview_bootstrap::progress;
 use farview_config::{Error, Flags, PromDuration};
@@ -50,7 +51,14 @@ impl Tool for Cleanup {
         let fetched = fetch(&bucket).await?;
         let delays =
             DeletionDelays { marked: self.delete_delay.as_millis(), consistency: self.consistency_delay.as_millis() };
-        let to_delete = deletable(&fetched, bucket.now(), delays);
+        let mut to_delete = deletable(&fetched, bucket.now(), delays);
+        let open = deletions::read(&bucket, OPEN, &[]).await?;
+        if open.reversible().next().is_some() {
+            let kept = kept_blocks(&open, [&fetch(&bucket.within(rollups::FOLDER)).await?, &fetched]);
+            for (id, _) in to_delete.extract_if(.., |(id, _)| kept.contains(id)) {
+                writeln!(out, "{id}: kept while a deletion of series can be cancelled")?;
+            }
+        }
         let dry = if self.dry_run { "would be " } else { "" };
         let bar = progress::bar(to_delete.len(), "deleting");
         let done = to_delete.iter().map(|(id, why)| {

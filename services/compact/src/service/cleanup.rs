@@ -1,0 +1,106 @@
+//! The cleanup of blocks and roll-ups, which also ends the deletions of series.
+
+use super::{Listings, Service};
+use crate::cancel::Cancellation;
+use crate::deletion::remaining;
+use crate::group::DAY;
+use crate::schedule::Round;
+use crate::storage::Storage;
+use crate::tidy::Spared;
+use farview_block::BlockId;
+use farview_block::deletions::{Changes, Outcome, kept_blocks};
+
+/// Time for which an outcome is kept, ms. A job that has begun before a cancellation must end within this time.
+const KEEP_OUTCOMES: i64 = 7 * DAY;
+
+impl Service {
+    /// Does one round of cleanup. With `everything`, this includes the chores of other compactors. An invalid request counts as a failure.
+    pub(super) async fn clean(&self, everything: bool) -> anyhow::Result<Round> {
+        let mut listings = self.list().await?;
+        if self.blocks.is_paused(&listings.blocks) {
+            return Ok(Round::default());
+        }
+        let mut round = self.restore(&listings).await;
+        while round.has_progress() {
+            listings = self.list().await?;
+            round = self.restore(&listings).await;
+        }
+        self.make_final(&mut listings).await?;
+        let Listings { rollups, blocks, open, .. } = &listings;
+        open.problems.iter().for_each(|problem| tracing::error!("{problem}"));
+        round.failed += open.problems.len();
+        let cancelled = Changes::of(open.cancelled(), listings.fetched()).results.into_keys().collect();
+        let spared = Spared { kept: kept_blocks(open, listings.fetched()), cancelled };
+        round = round.plus(self.blocks.clean(blocks, &spared, everything).await);
+        round = round.plus(self.rollups.clean(rollups, &spared, true).await);
+        if !listings.due().is_empty() || !open.outcomes.is_empty() {
+            self.finish_deletions().await?;
+        }
+        Ok(round)
+    }
+
+    /// Does the next step of each cancellation.
+    pub(super) async fn restore(&self, listings: &Listings) -> Round {
+        let mut round = Round::default();
+        for id in listings.open.cancelled() {
+            match self.restore_one(listings, id).await {
+                Ok(false) => {}
+                // The listings are out of date for the other ones.
+                Ok(true) => {
+                    self.blocks.has_changed();
+                    self.rollups.has_changed();
+                    return Round { done: 1, ..round };
+                }
+                Err(error) => {
+                    tracing::error!("{error:#}; to give up the cancellation, remove {}", Outcome::key(id));
+                    round.failed += 1;
+                }
+            }
+        }
+        round
+    }
+
+    /// Returns whether marks have changed.
+    async fn restore_one(&self, listings: &Listings, id: BlockId) -> anyhow::Result<bool> {
+        let bucket = &self.blocks.worker.bucket;
+        let has_changed = Cancellation::new(bucket, id, listings.fetched()).advance().await?;
+        if let Some(request) = listings.open.requests.iter().find(|request| request.id == id && !has_changed) {
+            request.finish(bucket, Outcome::Cancelled).await?;
+            tracing::info!(%id, "restored the blocks of a cancelled deletion");
+        }
+        Ok(has_changed)
+    }
+
+    /// Ends the time for cancelling those requests for which only the deletion of the old blocks remains.
+    async fn make_final(&self, listings: &mut Listings) -> anyhow::Result<()> {
+        let (blocks, now) = (&self.blocks, listings.rollups.time);
+        let marked_until = listings.blocks.time.saturating_sub(blocks.pace.delete_delay);
+        for request in listings.due() {
+            if listings.open.outcome(&request).is_none()
+                && remaining(&blocks.worker.bucket, &request, listings.fetched(), now, marked_until).await?.is_empty()
+                && blocks.storage.create(&Outcome::key(request.id), Outcome::Final.text().into()).await?
+            {
+                listings.open.outcomes.insert(request.id, (Outcome::Final, now));
+            }
+        }
+        Ok(())
+    }
+
+    /// Replaces the requests that are finished with their records, and deletes old outcomes.
+    async fn finish_deletions(&self) -> anyhow::Result<()> {
+        let listings = self.list().await?;
+        let (bucket, open, now) = (&self.blocks.worker.bucket, &listings.open, listings.rollups.time);
+        for request in listings.due().iter().filter(|request| open.outcome(request) == Some(Outcome::Final)) {
+            if remaining(bucket, request, listings.fetched(), now, i64::MIN).await?.is_empty() {
+                request.finish(bucket, Outcome::Final).await?;
+                tracing::info!(id = %request.id, "finished a deletion of series");
+            }
+        }
+        for (id, (_, time)) in &open.outcomes {
+            if now - time > KEEP_OUTCOMES && open.requests.iter().all(|request| request.id != *id) {
+                bucket.delete(&Outcome::key(*id)).await?;
+            }
+        }
+        Ok(())
+    }
+}
