@@ -4,6 +4,7 @@ mod answers;
 mod cancellation;
 mod deletion;
 mod random;
+mod refresh;
 mod retention;
 
 use crate::receive::{blocks, start};

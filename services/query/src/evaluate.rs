@@ -251,6 +251,7 @@ impl QueryEngine {
             shard,
             max_resolution,
             margins: [self.margin(run, max_resolution), 0],
+            totals: None,
             runtime: tokio::runtime::Handle::current(),
             span,
         }
@@ -328,7 +329,7 @@ impl QueryEngine {
         };
         let span = tracing::info_span!(target: spans::TARGET, "evaluate", query = query.text, when = ?query.when);
         let mut source = self.source(run, query.max_resolution, query.shard, span);
-        source.margins[1] = query.margin_after;
+        (source.margins[1], source.totals) = (query.margin_after, query.totals);
         let engine = Arc::clone(&self.engine);
         let evaluated = farview_host::spawn_blocking(move || match query.when {
             When::Instant(t) => engine.instant(&context, &source, &query.text, t),

@@ -27,6 +27,7 @@ mod plan;
 pub mod pretty;
 mod print;
 mod profile;
+pub mod recent;
 mod run;
 mod select;
 pub use farview_model::quote;

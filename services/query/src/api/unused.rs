@@ -26,6 +26,7 @@ async fn scraped(api: &Api, params: &Params, now: i64) -> Result<Vec<(i64, f64)>
         text: format!("min(min_over_time({COMPLETE}[2h]))"),
         when: When::Range { start: now - PERIOD, end: now, step: 2 * HOUR },
         margin_after: 0,
+        totals: None,
         max_resolution: HOUR,
         lookback_delta: None,
         shard: None,

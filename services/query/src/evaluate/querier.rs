@@ -1,6 +1,7 @@
 //! Connects the PromQL engine with the endpoints: each selector becomes a fan-out. The merged series are deduplicated
 //! when they are decoded.
 
+use super::query::TotalsCache;
 use crate::pushdown::distribute::Distribution;
 use crate::pushdown::leaves::Leaves;
 use crate::request::QueryRun;
@@ -9,6 +10,7 @@ use farview_leaf::series::{select_request, source_error, source_series};
 use farview_model::{Reservation, TimeRange, rollup};
 use farview_promql::distribute::{Distributable, Distributed};
 use farview_promql::divide::{Divisible, Division};
+use farview_promql::recent::TotalsEntry;
 use farview_promql::source::EmptySource;
 use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
 use farview_series::{ChunkSeries, DedupFunc, SeriesReader};
@@ -31,6 +33,7 @@ pub(crate) struct FanoutQueryable {
     pub(crate) max_resolution: i64,
     /// See [`Queryable::margins`].
     pub(crate) margins: [i64; 2],
+    pub(crate) totals: Option<Arc<dyn TotalsCache>>,
     /// Runtime and tracing span for calls to endpoints. The engine calls this type from its own threads.
     pub(crate) runtime: Handle,
     pub(crate) span: Span,
@@ -92,6 +95,11 @@ impl Queryable for FanoutQueryable {
     fn rollups(&self) -> Option<TimeRange> {
         let is_allowed = self.max_resolution >= rollup::WINDOW && self.shard.is_none();
         is_allowed.then(|| self.fanout.endpoints.rollups()).flatten()
+    }
+
+    fn recent_totals(&self, select: &Select, key: &str) -> Option<Box<dyn TotalsEntry>> {
+        let _within = (self.runtime.enter(), self.span.enter());
+        self.totals.clone()?.entry(&self.run, select, &format!("{} {key}", self.max_resolution))
     }
 }
 

@@ -73,7 +73,9 @@ impl<V: CounterValue> Points<'_, V> {
             let last = if is_gap { at + 1 } else { at + times[at + 1..].iter().take_while(|t| **t <= end).count() };
             let (to, amount) = (times[last], self.change(at, last));
             let length = (to - from) as f64;
-            let interval = || self.scrape_interval().unwrap_or(length / (last - at) as f64);
+            let is_downsampled =
+                |_: &f64| self.windows.last().is_some_and(|window| window.span.maxt.max(window.t) >= from);
+            let interval = || self.scrape_interval().filter(is_downsampled).unwrap_or(length / (last - at) as f64);
             // A series with long intervals would seem to end at the end of each roll-up.
             let ends =
                 (at == 0 || last + 1 == times.len()).then(interval).filter(|interval| *interval <= WINDOW as f64);

@@ -81,6 +81,7 @@ impl Services {
             text: evaluation.text.clone(),
             when: evaluation.when,
             margin_after: 0,
+            totals: None,
             max_resolution: evaluation.max_resolution_seconds.saturating_mul(1_000),
             lookback_delta: (evaluation.lookback_seconds > 0)
                 .then(|| evaluation.lookback_seconds.saturating_mul(1_000)),

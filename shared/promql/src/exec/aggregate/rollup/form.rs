@@ -92,6 +92,11 @@ impl<'a> Form<'a> {
         }
     }
 
+    /// Returns whether the aggregation adds up the growth of counters.
+    pub(super) fn is_growth(&self) -> bool {
+        matches!(self.function, Function::Rate | Function::Increase)
+    }
+
     /// Returns the columns to read.
     pub(super) fn columns(&self) -> &'static [rollup::Column] {
         use rollup::Column::{Count, Growth, Max, Min, Sum};

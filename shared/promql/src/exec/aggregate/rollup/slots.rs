@@ -9,8 +9,10 @@ use crate::grid::Windows;
 use farview_model::counter::CounterValue;
 use farview_model::rollup::windows::Growth;
 use farview_model::rollup::{Column as Combine, WINDOW};
-use farview_model::{FloatHistogram, Labels};
+use farview_model::{FloatHistogram, Labels, Series};
+use hashbrown::HashMap;
 use std::collections::BTreeMap;
+use std::hash::Hash;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -58,6 +60,14 @@ pub(super) struct Parts {
     pub(super) histograms: Vec<(usize, Histogram)>,
 }
 
+impl Parts {
+    /// Removes the values of the slots before `first`.
+    pub(super) fn drop_before(&mut self, first: usize) {
+        self.floats.retain(|(slot, _)| *slot >= first);
+        self.histograms.retain(|(slot, _)| *slot >= first);
+    }
+}
+
 /// The slots of an aggregation.
 pub(super) struct Slots {
     function: Function,
@@ -68,7 +78,8 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    pub(super) fn new(windows: Windows, function: Function) -> Self {
+    /// `more` has further times at which the slots of a range are divided.
+    pub(super) fn new(windows: Windows, function: Function, more: Vec<i64>) -> Self {
         let ends = || (0..windows.grid.count).map(|k| windows.end(k));
         if function == Function::Selector {
             return Self {
@@ -77,11 +88,26 @@ impl Slots {
                 steps: (0..windows.grid.count).map(|k| k..k + 1).collect(),
             };
         }
-        let mut borders: Vec<i64> = ends().flat_map(|end| [end.saturating_sub(windows.range), end]).collect();
+        let mut borders: Vec<i64> =
+            ends().flat_map(|end| [end.saturating_sub(windows.range), end]).chain(more).collect();
         borders.sort_unstable();
         borders.dedup();
         let at = |t: i64| borders.partition_point(|border| *border < t);
         Self { function, steps: ends().map(|end| at(end.saturating_sub(windows.range))..at(end)).collect(), borders }
+    }
+
+    /// Returns the first slot of a range that does not begin before `t`.
+    pub(super) fn after(&self, t: i64) -> usize {
+        self.borders.partition_point(|border| *border < t)
+    }
+
+    /// Assigns each sample to the slot that contains its time.
+    pub(super) fn parts_of(&self, series: &Series) -> Parts {
+        let slot = |t: i64| self.after(t).saturating_sub(1);
+        Parts {
+            floats: series.timestamps.iter().zip(&series.values).map(|(t, value)| (slot(*t), *value)).collect(),
+            histograms: series.histograms.iter().map(|(t, value)| (slot(*t), Arc::clone(value))).collect(),
+        }
     }
 
     /// Appends the values of windows, each with its end, in the order of time.
@@ -189,18 +215,18 @@ impl Slots {
 pub(super) struct Table {
     len: usize,
     how: Combine,
-    floats: BTreeMap<Labels, Vec<Option<f64>>>,
+    floats: HashMap<Labels, Vec<Option<f64>>>,
     /// By labels, and by whether the histograms have custom buckets.
-    histograms: BTreeMap<(Labels, bool), Vec<Option<Histogram>>>,
+    histograms: HashMap<(Labels, bool), Vec<Option<Histogram>>>,
 }
 
 impl Table {
     pub(super) fn new(slots: &Slots, how: Combine) -> Self {
-        Self { len: slots.borders.len(), how, floats: BTreeMap::new(), histograms: BTreeMap::new() }
+        Self { len: slots.borders.len(), how, floats: HashMap::new(), histograms: HashMap::new() }
     }
 
     /// Adds the values of a series to a group. Returns the additional memory, in bytes.
-    pub(super) fn add(&mut self, group: &Labels, parts: Parts) -> u64 {
+    pub(super) fn add(&mut self, group: &Labels, parts: &Parts) -> u64 {
         let (len, how, mut bytes) = (self.len, self.how, 0);
         let groups = self.floats.len() + self.histograms.len();
         if !parts.floats.is_empty() {
@@ -222,14 +248,51 @@ impl Table {
                 * (len * size_of::<Option<f64>>() + group.size_bytes())) as u64
     }
 
+    /// Adds the values of another table.
+    pub(super) fn absorb(&mut self, other: Self) {
+        fn merge<K: Eq + Hash, V: CounterValue>(
+            how: Combine,
+            own: &mut HashMap<K, Vec<Option<V>>>,
+            other: HashMap<K, Vec<Option<V>>>,
+        ) {
+            for (key, values) in other {
+                let known = own.entry(key).or_insert_with(|| vec![None; values.len()]);
+                known
+                    .iter_mut()
+                    .zip(values)
+                    .for_each(|(known, value)| *known = either(how, known.as_ref(), value.as_ref()));
+            }
+        }
+        merge(self.how, &mut self.floats, other.floats);
+        merge(self.how, &mut self.histograms, other.histograms);
+    }
+
+    /// Returns the values of the slots of a range up to the border `end`, each at the end of its slot.
+    pub(super) fn until(&self, slots: &Slots, end: i64) -> Vec<Series> {
+        fn samples<V: Clone>(ends: &[i64], values: &[Option<V>]) -> impl Iterator<Item = (i64, V)> {
+            ends.iter().zip(values).filter_map(|(t, value)| Some((*t, value.clone()?)))
+        }
+        let ends = &slots.borders[1..=slots.after(end)];
+        let floats = self.floats.iter().map(|(labels, all)| {
+            let (timestamps, values) = samples(ends, all).unzip();
+            Series { labels: labels.clone(), timestamps, values, ..Series::default() }
+        });
+        let histograms = self.histograms.iter().map(|((labels, _), all)| Series {
+            labels: labels.clone(),
+            histograms: samples(ends, all).collect(),
+            ..Series::default()
+        });
+        floats.chain(histograms).collect()
+    }
+
     /// Returns a column for each group and kind of values.
     pub(super) fn into_columns(self, slots: &Slots) -> Vec<Column> {
-        let floats = self.floats.into_iter().map(|(labels, values)| {
+        let floats = BTreeMap::from_iter(self.floats).into_iter().map(|(labels, values)| {
             let mut column = Column::new(labels, slots.steps.len());
             slots.slide(&values, self.how, |k, value| column.set(k, value));
             column
         });
-        let histograms = self.histograms.into_iter().map(|((labels, _), values)| {
+        let histograms = BTreeMap::from_iter(self.histograms).into_iter().map(|((labels, _), values)| {
             let mut column = Column::new(labels, slots.steps.len());
             slots.slide(&values, self.how, |k, value| column.set_histogram(k, value));
             column
@@ -255,14 +318,14 @@ mod tests {
             // Histograms take the general way.
             let ways = [(Function::Increase, Combine::Sum, true), (Function::Increase, Combine::Sum, false), (Function::OverTime, Combine::Max, false)];
             for (function, how, is_general) in ways {
-                let (slots, mut parts) = (Slots::new(windows, function), Parts::default());
+                let (slots, mut parts) = (Slots::new(windows, function, vec![start - range / 2]), Parts::default());
                 let (times, floats): (Vec<_>, Vec<_>) = points().unzip();
                 match is_general {
                     true => slots.windows(points(), how, &mut parts.floats),
                     false => slots.float_windows(&times, &floats, how, &mut parts.floats),
                 }
                 let mut table = Table::new(&slots, how);
-                table.add(&Labels::empty(), parts);
+                table.add(&Labels::empty(), &parts);
                 let columns = table.into_columns(&slots);
                 for (k, end) in (0..count).map(|k| (k, windows.end(k))) {
                     let share = |t: i64| (t.min(end) - (t - WINDOW).max(end - range)) as f64 / WINDOW as f64;

@@ -1,0 +1,144 @@
+//! The values that a roll-up, or a series with detail labels, adds to the slots of its group.
+
+use super::form::{Form, Function};
+use super::slots::{self, Parts, Slots};
+use crate::ast::AggregateOp;
+use crate::error::Error;
+use crate::exec::Column;
+use crate::exec::scan::{self, Instant};
+use crate::run::Run;
+use crate::source::SourceSeries;
+use farview_model::rollup::windows::{Growth, Points};
+use farview_model::rollup::{WINDOW, window_of};
+use farview_model::{Labels, Samples, TimeRange, TimeSet};
+use std::sync::Arc;
+
+/// Maximum number of series that are compared with each other.
+const MAX_ALIKE: usize = 32;
+
+/// The contribution of one series.
+#[derive(Default)]
+pub(super) struct Contribution {
+    pub(super) values: Parts,
+    /// The numbers of values, for `avg`.
+    pub(super) counts: Parts,
+    /// The windows in which a roll-up has values.
+    pub(super) windows: TimeSet,
+    pub(super) samples: u64,
+}
+
+/// Decodes series on the workers, and returns a value for each. Series with the same samples are decoded once; most buckets of a
+/// histogram are empty, or equal to the next one. `of` also gets the value of the first such series.
+pub(super) fn each<T: Send + Sync>(
+    run: &Run<'_>,
+    (batch, range): (&[SourceSeries], TimeRange),
+    spare: &mut Vec<Samples>,
+    of: impl Fn(&Labels, &Samples, Option<&Arc<T>>) -> Arc<T> + Sync,
+) -> Result<Vec<Arc<T>>, Error> {
+    run.check()?;
+    let bytes: usize = batch.iter().map(|series| series.samples.size_bytes()).sum();
+    let mut values = vec![None; batch.len()];
+    let mut all =
+        Vec::from_iter(batch.iter().zip(&mut values).map(|(one, value)| (one.samples.likeness(), one, value)));
+    all.sort_unstable_by_key(|(likeness, ..)| *likeness);
+    let alike = all.chunk_by_mut(|a, b| a.0.is_some() && a.0 == b.0).flat_map(|alike| alike.chunks_mut(MAX_ALIKE));
+    run.in_parallel(&mut Vec::from_iter(alike), bytes, spare, |samples, alike| {
+        while let Some((_, first, value)) = alike.split_off_first_mut() {
+            if value.is_some() {
+                continue;
+            }
+            samples.clear();
+            first.samples.read(range, samples)?;
+            **value = Some(of(&first.labels, samples, None));
+            for (_, twin, own) in alike.iter_mut() {
+                if own.is_none() && twin.samples.is_same(&*first.samples) {
+                    **own = Some(of(&twin.labels, samples, value.as_ref()));
+                }
+            }
+        }
+        Ok(())
+    })?;
+    Ok(values.into_iter().flatten().collect())
+}
+
+/// Adds the runs of consecutive windows to `out`. `times` are the ends of windows, in ascending order.
+fn add_runs(mut times: &[i64], out: &mut TimeSet) {
+    while let [first, .., last] | [first @ last] = *times {
+        let count = match last - first == (times.len() as i64 - 1) * WINDOW {
+            true => times.len(),
+            false => 1 + times.array_windows().take_while(|[a, b]| b - a == WINDOW).count(),
+        };
+        out.add(TimeRange::new(first, times[count - 1]));
+        times = &times[count..];
+    }
+}
+
+/// Returns the contribution of a column of a roll-up, without the `ignored` windows.
+pub(super) fn of_rollup(form: &Form<'_>, slots: &Slots, ignored: &TimeSet, samples: &Samples) -> Contribution {
+    let mut one = Contribution { samples: samples.len() as u64, ..Contribution::default() };
+    let parts = &mut one.values;
+    add_runs(&samples.timestamps, &mut one.windows);
+    add_runs(&samples.histogram_timestamps, &mut one.windows);
+    one.windows = one.windows.without(ignored);
+    for TimeRange { mint, maxt } in ignored.outside(TimeRange::ALL).iter() {
+        let times = &samples.timestamps;
+        let used = times.partition_point(|t| *t < mint)..times.partition_point(|t| *t <= maxt);
+        slots.float_windows(&times[used.clone()], &samples.values[used], form.combine(), &mut parts.floats);
+    }
+    let histograms =
+        samples.histogram_timestamps.iter().zip(&samples.histograms).filter(|(t, _)| !ignored.contains(**t));
+    slots.windows(histograms.map(|(t, value)| (*t, Arc::clone(value))), form.combine(), &mut parts.histograms);
+    one
+}
+
+/// Returns the contribution of a series with detail labels, without the `hidden` windows, which roll-ups have.
+pub(super) fn of_details(form: &Form<'_>, slots: &Slots, hidden: &TimeSet, samples: &Samples) -> Contribution {
+    let (range, op) = (form.details_range(), form.aggregate.op);
+    let mut one = Contribution { samples: samples.len() as u64, ..Contribution::default() };
+    let hull = hidden.hull();
+    let is_hidden = |t| hull.contains(t) && hidden.contains(t);
+    match form.function {
+        Function::Rate | Function::Increase => {
+            let (mut floats, mut histograms) = (Vec::with_capacity(samples.values.len() / 4), Vec::new());
+            Points::floats(samples).growths(range.maxt, &mut floats);
+            Points::histograms(samples).growths(range.maxt, &mut histograms);
+            let is_shown = |to| !is_hidden(window_of(to));
+            slots.spread(floats.into_iter().filter(|Growth { to, .. }| is_shown(*to)), &mut one.values.floats);
+            slots.spread(histograms.into_iter().filter(|Growth { to, .. }| is_shown(*to)), &mut one.values.histograms);
+        }
+        // A sample that is also in a roll-up changes no minimum or maximum.
+        Function::OverTime => {
+            let floats = samples.timestamps.iter().zip(&samples.values).filter(|(_, value)| !value.is_nan());
+            slots.windows(floats.map(|(t, value)| (*t, *value)), form.combine(), &mut one.values.floats);
+        }
+        Function::Selector => {
+            let mut column = Column::new(Labels::empty(), form.windows.grid.count);
+            scan::newest(samples, form.windows, Instant::Newest, &mut column);
+            for k in column.present.iter().filter(|k| !is_hidden(slots::last_window(form.windows.end(*k)))) {
+                match (op, column.histogram(k)) {
+                    (AggregateOp::Count | AggregateOp::Group, _) => one.values.floats.push((k, 1.0)),
+                    (AggregateOp::Sum | AggregateOp::Avg, Some(histogram)) => {
+                        one.values.histograms.push((k, Arc::clone(histogram)))
+                    }
+                    (_, Some(_)) => {}
+                    (_, None) => one.values.floats.push((k, column.values[k])),
+                }
+                one.counts.floats.extend((op == AggregateOp::Avg).then_some((k, 1.0)));
+            }
+        }
+    }
+    one
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_missing_window_ends_a_run() {
+        let mut runs = TimeSet::default();
+        add_runs(&[1, 2, 3, 5, 7, 8, 10].map(|k| k * WINDOW), &mut runs);
+        let found: Vec<_> = runs.iter().map(|run| (run.mint / WINDOW, run.maxt / WINDOW)).collect();
+        assert_eq!(found, [(1, 3), (5, 5), (7, 8), (10, 10)]);
+    }
+}
