@@ -47,7 +47,8 @@ impl World {
         let request = Request::new(deletion, now, now);
         self.mistake = Some(Mistake {
             id: request.id,
-            noticed: now + self.random.random_range(0..5 * DAY),
+            // Even a short run has a cancellation.
+            noticed: now + self.random.random_range(0..5 * DAY) * i64::from(self.tally.cancellations > 0),
             required: (hour(range.mint)..=hour(range.maxt)).map(|hour| (hour, required.get(hour, 1))).collect(),
         });
         forget(required, range);

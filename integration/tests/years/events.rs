@@ -190,14 +190,24 @@ impl World {
 
     /// Declares the endpoints gone for good for which the manual requires it.
     pub(crate) async fn confirm_removals(&mut self) -> anyhow::Result<()> {
-        let servers = self.servers.iter_mut().filter(|server| server.is_removed() || server.is_reachable());
-        let mut addresses: Vec<String> = servers.flat_map(|server| std::mem::take(&mut server.undeclared)).collect();
-        addresses.extend(self.doubts.undeclared.drain(..).map(|(_, address)| address));
-        for address in addresses {
-            for query in self.services.queries.iter().chain([&self.services.global]) {
-                // It refuses addresses that it does not miss.
-                query.call(HTTP, &format!("POST /api/v1/endpoints/gone?address={address}"), "", &[]).await?;
+        let queries = || self.services.queries.iter().chain([&self.services.global]);
+        // A service refuses addresses that it does not miss, and those of a name without any available endpoint.
+        let is_postponed = async |address: &str| {
+            let mut is_postponed = false;
+            for query in queries() {
+                let response =
+                    query.call(HTTP, &format!("POST /api/v1/endpoints/gone?address={address}"), "", &[]).await?;
+                is_postponed |= String::from_utf8(response.body)?.contains("has no available endpoint");
             }
+            anyhow::Ok(is_postponed)
+        };
+        for server in self.servers.iter_mut().filter(|server| server.is_removed() || server.is_reachable()) {
+            for address in std::mem::take(&mut server.undeclared) {
+                server.undeclared.extend(is_postponed(&address).await?.then_some(address));
+            }
+        }
+        for (subject, address) in std::mem::take(&mut self.doubts.undeclared) {
+            self.doubts.undeclared.extend(is_postponed(&address).await?.then_some((subject, address)));
         }
         Ok(())
     }
