@@ -329,8 +329,10 @@ impl Client {
     }
 
     fn request(&self, request: RequestBuilder, query: Query<'_>) -> RequestBuilder {
-        // Compression would cost more CPU time than the query, and a cache may have older data.
-        let request = request.header("accept-encoding", "identity").header("cache-control", "no-store");
+        // A query frontend may have older steps. For an instant query, only Farview has a cache, and it validates its entries.
+        let caching = if query.step == 0 { "no-cache" } else { "no-store" };
+        // Compression would cost more CPU time than the query.
+        let request = request.header("accept-encoding", "identity").header("cache-control", caching);
         let request = request.header(METRICS_HEADER, self.metrics.load(Ordering::Relaxed));
         let name = query.unseen_ruler.and_then(|name| HeaderValue::from_str(name).ok());
         let request = name.into_iter().fold(request, |request, name| request.header(UNSEEN_HEADER, name));
