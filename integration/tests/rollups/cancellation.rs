@@ -118,3 +118,15 @@ async fn a_cancellation_that_cannot_restore_the_former_state_changes_nothing() {
     assert!(refusal_to_cancel(&site, &id).await.contains("its old blocks are being deleted"));
     assert_eq!(blocks(&site.bucket), new);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_is_down_does_not_keep_a_cancelled_deletion_in_effect() {
+    let site = with_logins();
+    let id = delete(&site, &format!("{{user='{SECRET}'}}")).await;
+    let [mut replica, _] = site.serve(&[]).await;
+    let [_store, query] = site.serve(&[&replica]).await;
+    assert_eq!(sightings(&query).await, 0);
+    replica.kill().await.unwrap();
+    cancel(&site, &id).await;
+    wait_for_sightings(&query, 6).await;
+}

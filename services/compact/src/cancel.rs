@@ -105,7 +105,7 @@ impl<'a> Cancellation<'a> {
         }
         for id in self.changes.in_effect().map(|block| block.meta.ulid) {
             let details = format!("deletion {} was cancelled", self.id);
-            let mark = DeletionMark { id, version: 1, details, deletion_time: Changes::DISCARDED };
+            let mark = DeletionMark { id, version: 1, details, deletion_time: Changes::DISCARDED / 1_000 };
             self.bucket.put(&self.mark_key(id), serde_json::to_vec(&mark)?.into()).await?;
         }
         Ok(self.changes.in_effect().next().is_some())

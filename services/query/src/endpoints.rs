@@ -143,6 +143,14 @@ pub(crate) struct Endpoints {
     unique_series: Arc<UniqueSeries>,
 }
 
+/// Reports whether `one` is a store of the same bucket as `other`, and has not listed it earlier.
+fn is_later_view(one: &EndpointInfo, other: &EndpointInfo) -> bool {
+    let is_same_group = one.shards.as_ref().zip(other.shards.as_ref()).is_some_and(|(a, b)| a.group == b.group);
+    one.role() == Role::Store
+        && one.listed_until >= other.listed_until
+        && (is_same_group || one.label_sets.iter().any(|labels| other.label_sets.contains(labels)))
+}
+
 impl Endpoints {
     /// Starts to follow the configured endpoints and the services in the same process. `calls` has the metrics of the
     /// calls to them. Must be called in a tokio runtime.
@@ -256,8 +264,16 @@ impl Endpoints {
 
     /// Returns the deletions that may concern a selector. They apply to the series of all endpoints.
     pub(crate) fn deletions(&self, matchers: &[Matcher], range: TimeRange) -> Vec<Deletion> {
-        let mut all = Vec::new();
-        for deletion in self.announcements().iter().flat_map(|info| &info.deletions) {
+        let (mut all, peers) = (Vec::new(), self.peers.peers());
+        // An unavailable store cannot announce that a deletion was cancelled.
+        let is_superseded = |info: &EndpointInfo| {
+            peers.peers().iter().filter_map(Peer::live).any(|live| is_later_view(&live.identity, info))
+        };
+        let is_valid = |peer: &Peer<_>, info: &EndpointInfo| {
+            !info.deletions.is_empty() && (peer.live().is_some() || !is_superseded(info))
+        };
+        let valid = peers.peers().iter().filter_map(|peer| peer.identity().filter(|info| is_valid(peer, info)));
+        for deletion in Vec::from_iter(valid).iter().flat_map(|info| &info.deletions) {
             if deletion.may_affect(matchers, range) && !all.contains(deletion) {
                 all.push(deletion.clone());
             }

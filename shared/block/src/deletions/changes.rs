@@ -39,9 +39,9 @@ pub struct Changes<'a> {
 }
 
 impl<'a> Changes<'a> {
-    /// The time in the deletion mark of a result whose deletion was cancelled. All stores, also those of Thanos, then ignore the block at
+    /// The time in the deletion mark of a result whose deletion was cancelled, in ms. As with a tombstone, stores ignore the block at
     /// once. They would otherwise prefer it to the restored block for a day.
-    pub const DISCARDED: i64 = 0;
+    pub const DISCARDED: i64 = 1_000;
 
     /// Finds the changes among the roll-ups and blocks.
     pub fn of(ids: impl IntoIterator<Item = BlockId>, listings: [&'a Fetched; 2]) -> Self {
