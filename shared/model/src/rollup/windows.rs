@@ -81,13 +81,15 @@ impl<V: CounterValue> Points<'_, V> {
                 (at == 0 || last + 1 == times.len()).then(interval).filter(|interval| *interval <= WINDOW as f64);
             if let Some(interval) = ends.filter(|_| at == 0) {
                 let to_zero = if amount.count() > 0.0 { self.values[0].count().max(0.0) / amount.count() } else { 1.0 };
-                let amount = amount.about((interval / 2.0 / length).min(to_zero));
+                let amount = amount.about((interval / 2.0 / length.max(interval)).min(to_zero));
                 out.push(Growth { from: from.saturating_sub((interval as i64 / 2).max(1)), to: from, amount });
             }
             let after = ends.filter(|_| last + 1 == times.len()).map(|interval| {
                 let goes_on = (until.saturating_sub(to) as f64) < interval * 1.1;
                 let time = if goes_on { interval * 1.1 } else { interval / 2.0 };
-                Growth { from: to, to: to.saturating_add((time as i64).max(1)), amount: amount.about(time / length) }
+                // A downsampled value is at the end of its window, so the growth of a whole scrape can follow it within milliseconds.
+                let amount = amount.about(time / length.max(interval));
+                Growth { from: to, to: to.saturating_add((time as i64).max(1)), amount }
             });
             match is_gap {
                 true => spread(Growth { from, to, amount }, out),
@@ -201,6 +203,21 @@ mod tests {
         let all = growths(&times, &[1.0, 11.0, 21.0, 4.0, 8.0, stale], i64::MAX);
         // The counter cannot have grown by more than its first value before its first sample.
         assert_eq!(by_window(all), [(300_000, 1.0 + 20.0), (600_000, 8.0 + 2.0)].into());
+    }
+
+    #[test]
+    fn a_downsampled_series_that_ends_just_after_a_window_gets_half_a_scrape() {
+        let window = |mint, t, count| Window {
+            span: crate::TimeRange::new(mint, t),
+            t,
+            count,
+            resolution: WINDOW,
+            is_uncertain: false,
+        };
+        let (windows, mut all) = ([window(0, WINDOW - 1, 10.0), window(WINDOW, WINDOW + 9, 1.0)], Vec::new());
+        Points { times: &[9, WINDOW - 1, WINDOW + 9], values: &[0.0, 90.0, 100.0], windows: &windows }
+            .growths(i64::MAX, &mut all);
+        assert_eq!(by_window(all)[&(2 * WINDOW)], 10.0 + 5.0);
     }
 
     #[test]
