@@ -3,9 +3,9 @@
 #![no_main]
 
 #[allow(dead_code)]
-#[path = "../../shared/prometheus/src/remote_read/frames.rs"]
+#[path = "../../shared/network/prometheus/src/remote_read/frames.rs"]
 mod frames;
-#[path = "../../shared/prometheus/src/remote_read/samples.rs"]
+#[path = "../../shared/network/prometheus/src/remote_read/samples.rs"]
 mod samples;
 
 use bytes::BytesMut;

@@ -1,7 +1,7 @@
 //! Parses the web configuration: TLS, headers, users and rate limit.
 #![no_main]
 
-#[path = "../../shared/bootstrap/src/http/web_config/document.rs"]
+#[path = "../../shared/process/bootstrap/src/http/web_config/document.rs"]
 mod document;
 
 use document::Settings;

@@ -1,5 +1,6 @@
 //! Tests that the documentation refers to existing pages, flags and crates.
 
+use crate::layers::library_folders;
 use farview_integration::kubernetes::repository;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -127,19 +128,18 @@ fn dependencies_between_crates_are_those_of_the_architecture_page() {
         }
     }
     let mut folders = vec!["proto".to_owned(), "integration".to_owned()];
-    for parent in ["shared", "services"] {
-        let entries = std::fs::read_dir(root.join(parent)).unwrap().map(|entry| entry.unwrap().file_name());
-        folders.extend(entries.map(|name| format!("{parent}/{}", name.to_str().unwrap())));
-    }
-    folders.retain(|folder| root.join(folder).join("Cargo.toml").is_file());
+    folders.extend(library_folders());
     assert!(folders.len() > 15, "{folders:?}");
+    let is_shared = |name: &str| {
+        folders.iter().any(|folder| folder.starts_with("shared/") && folder.ends_with(&format!("/{name}")))
+    };
     for folder in &folders {
         let manifest = std::fs::read_to_string(root.join(folder).join("Cargo.toml")).unwrap();
         let used = dependencies(&manifest);
         let listed = rows.get(folder.as_str()).unwrap_or_else(|| panic!("ARCHITECTURE.md has no row for {folder}"));
         let is_listed = |name: &str| {
             listed.contains(&name)
-                || listed.contains(&"shared/*") && root.join("shared").join(name).is_dir()
+                || listed.contains(&"shared/*") && is_shared(name)
                 || listed.contains(&"services") && root.join("services").join(name).is_dir()
         };
         let unlisted: Vec<_> = used.iter().filter(|name| !is_listed(name)).collect();

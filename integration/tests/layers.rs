@@ -9,6 +9,17 @@ use std::path::{Path, PathBuf};
 type Module = Vec<String>;
 type Imports = BTreeMap<Module, BTreeSet<Module>>;
 
+/// Returns the folders of the crates in `shared` and `services`, relative to the repository.
+pub(crate) fn library_folders() -> Vec<String> {
+    let subfolders = |parent: String| {
+        let entries = std::fs::read_dir(repository().join(&parent)).unwrap().map(|entry| entry.unwrap().path());
+        let folders = entries.filter(|path| path.is_dir());
+        folders.map(move |path| format!("{parent}/{}", path.file_name().unwrap().display()))
+    };
+    let groups = subfolders("shared".to_owned());
+    groups.chain(["services".to_owned()]).flat_map(subfolders).collect()
+}
+
 /// Returns the source files below a folder, without tests.
 fn modules(root: &Path, extensions: &[&str]) -> BTreeMap<Module, PathBuf> {
     let (mut all, mut left) = (BTreeMap::new(), vec![root.to_owned()]);
@@ -122,9 +133,9 @@ fn cycles_are_found() {
 #[test]
 fn no_files_import_each_other_in_a_cycle() {
     let root = repository();
-    let crates = ["shared", "services"].into_iter().flat_map(|parent| std::fs::read_dir(root.join(parent)).unwrap());
+    let crates = library_folders().into_iter().map(|folder| root.join(folder).join("src"));
     let others = ["integration/src", "integration/src/bin/bench"].map(|folder| root.join(folder));
-    let sources: Vec<_> = crates.map(|entry| entry.unwrap().path().join("src")).chain(others).collect();
+    let sources: Vec<_> = crates.chain(others).collect();
     let mut found: BTreeMap<_, _> = sources.iter().map(|folder| (folder, cycles(rust_imports(folder)))).collect();
     let ui = root.join("services/query/ui/src");
     found.insert(&ui, cycles(ui_imports(&ui)));

@@ -2,7 +2,7 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 #[allow(dead_code, reason = "shared with the tests of other crates")]
-#[path = "../../shared/tsdb/tests/listed/mod.rs"]
+#[path = "../../shared/data/tsdb/tests/listed/mod.rs"]
 mod listed;
 
 mod agents;

@@ -1,7 +1,7 @@
 //! Tests deduplication through all services: two replicas of a hundred counters, partly in a bucket and partly in two Prometheus servers.
 //! The result must equal that of deduplicating the samples directly.
 
-#[path = "../../shared/series/tests/replicas/world.rs"]
+#[path = "../../shared/data/series/tests/replicas/world.rs"]
 #[allow(dead_code, reason = "its own tests use the rest")]
 mod world;
 

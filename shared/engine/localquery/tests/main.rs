@@ -2,9 +2,9 @@
 #![allow(clippy::unwrap_used, clippy::print_stdout, reason = "a failed step fails the test")]
 
 #[allow(dead_code, reason = "shared with the tests of other crates")]
-#[path = "../../tsdb/tests/listed/mod.rs"]
+#[path = "../../../data/tsdb/tests/listed/mod.rs"]
 mod listed;
-#[path = "../../tsdb/tests/renumbered/mod.rs"]
+#[path = "../../../data/tsdb/tests/renumbered/mod.rs"]
 mod renumbered;
 
 mod downsampled;

@@ -27,7 +27,7 @@ fn build(dir: &Path, profile: &str, npm: Option<&str>) -> (String, String) {
     let path = format!("{}:/usr/bin:/bin", programs.display());
     let path = if npm.is_some() { path } else { programs.display().to_string() };
     let output = Command::new(dir.join("script"))
-        .current_dir(dir.join("shared/webui"))
+        .current_dir(dir.join("shared/process/webui"))
         .env("PROFILE", profile)
         .env("OUT_DIR", &out)
         .env("PATH", path)
@@ -46,7 +46,7 @@ fn a_release_build_includes_the_ui_or_explains_why_not() {
     assert!(compiled.unwrap().success());
     let ui = dir.join("services/query/ui");
     fs::create_dir_all(&ui).unwrap();
-    fs::create_dir_all(dir.join("shared/webui")).unwrap();
+    fs::create_dir_all(dir.join("shared/process/webui")).unwrap();
     fs::write(ui.join("index.html"), "page").unwrap();
 
     let (output_text, files) = build(dir, "release", Some(NPM));

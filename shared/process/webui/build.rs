@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// The sources of the UI. Its folder `dist` has the result.
-const UI: &str = "../../services/query/ui";
+const UI: &str = "../../../services/query/ui";
 
 /// Folders that npm and vite create. They are not copied with the sources.
 const GENERATED: [&str; 2] = ["node_modules", "dist"];
