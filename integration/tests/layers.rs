@@ -1,4 +1,4 @@
-//! Tests that files do not import each other in a cycle, and that the query service has layers.
+//! Tests that files do not import each other in a cycle, and that the query service and the ruler have layers.
 
 use farview_integration::kubernetes::repository;
 use regex::Regex;
@@ -146,7 +146,17 @@ fn no_files_import_each_other_in_a_cycle() {
 
 #[test]
 fn each_layer_of_the_query_service_uses_only_those_below_it() {
-    let folder = repository().join("services/query/src");
+    check_layers("services/query/src");
+}
+
+#[test]
+fn each_layer_of_the_ruler_uses_only_those_below_it() {
+    check_layers("services/rule/src");
+}
+
+/// Compares the imports of a crate with the table of layers in its `lib.rs`.
+fn check_layers(folder: &str) {
+    let folder = repository().join(folder);
     let table = std::fs::read_to_string(folder.join("lib.rs")).unwrap();
     let layers: Vec<&str> =
         table.lines().filter_map(|line| Some(line.strip_prefix("//! | `")?.split_once('`')?.0)).collect();

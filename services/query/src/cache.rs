@@ -148,8 +148,3 @@ impl Cache {
         response
     }
 }
-
-/// Runs a computation that may take too long for the threads that serve connections.
-async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    tokio::task::spawn_blocking(work).await.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
-}

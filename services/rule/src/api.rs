@@ -1,5 +1,8 @@
 //! The Rules API over gRPC and HTTP, and `/-/reload`. A member shows the groups that it evaluates.
 
+pub(crate) mod facts;
+pub(crate) mod info;
+
 use crate::manager::Reload;
 use crate::status::{Board, Health, INCOMPLETE, RuleStatus};
 use axum::extract::{Query, State};
@@ -54,7 +57,7 @@ impl Api {
 
     fn rule(&self, rule: &farview_rules::Rule, status: &RuleStatus, interval: i64) -> Rule {
         let (health, last_error) = match &status.health {
-            _ if let Some(problem) = status.standstill(interval, crate::now()) => ("err", problem.error),
+            _ if let Some(problem) = status.standstill(interval, crate::clock::now()) => ("err", problem.error),
             Health::Unknown => ("unknown", String::new()),
             Health::Ok => ("ok", String::new()),
             Health::Failed(error) => ("err", error.to_string()),

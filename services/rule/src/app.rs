@@ -1,19 +1,21 @@
 //! Builds the ruler from its parts.
 
+pub(crate) mod connect;
+
+use crate::api::facts::Facts;
+use crate::api::info::RulerInfo;
 use crate::api::{Api, success};
+use crate::app::connect::{connect, query_configs};
 use crate::book::Defaults;
 use crate::config::Config;
-use crate::connect::{connect, query_configs};
-use crate::facts::Facts;
 use crate::group::Shared;
-use crate::history::{History, progress_labels};
-use crate::info::RulerInfo;
+use crate::manager::missing::MissingSources;
 use crate::manager::{Manager, Reload, RuleFiles};
 use crate::metrics::Metrics;
-use crate::missing::MissingSources;
 use crate::notifier::Notifier;
-use crate::output::{Destination, Output, RemoteWrite, RemoteWriteFile};
-use crate::recent::Recent;
+use crate::results::history::{History, progress_labels};
+use crate::results::output::{Destination, Output, RemoteWrite, RemoteWriteFile};
+use crate::results::recent::Recent;
 use crate::servers::{Finder, ServersConfig};
 use anyhow::Context;
 use axum::Router;

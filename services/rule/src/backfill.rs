@@ -6,10 +6,10 @@
 mod block;
 mod evaluation;
 
+use crate::app::connect::connect;
 use crate::book::{Book, Defaults};
 use crate::client::Client;
 use crate::config::{QueryFlags, label};
-use crate::connect::connect;
 use crate::metrics::Metrics;
 use anyhow::{Context, bail};
 use block::Draft;
@@ -141,7 +141,7 @@ fn windows(range: TimeRange) -> impl Iterator<Item = TimeRange> {
 impl Backfill {
     /// Returns the range. It does not reach into the future, where queries would repeat the last samples.
     fn range(&self) -> TimeRange {
-        let now = crate::now();
+        let now = crate::clock::now();
         TimeRange { mint: self.start.map_or(now, |start| start.millis(now)), maxt: self.end.millis(now).min(now) }
     }
 

@@ -1,7 +1,9 @@
 //! The loaded rules: when each group is evaluated, by which member, and which rules read the results of others.
 
-use crate::earlier::without_same_time;
+mod earlier;
+
 use crate::plan::{Circle, Part, Split, Splitter};
+use earlier::without_same_time;
 use farview_model::{METRIC_NAME, MatchOp, Matcher};
 use farview_promql::ast::Expr;
 use farview_promql::dependence::{KeptLabels, reaches};

@@ -3,13 +3,14 @@
 mod grpc;
 mod histogram;
 mod json;
+pub(crate) mod lack;
 mod local;
 mod number;
 
 pub(crate) use local::Local;
 
+use crate::client::lack::Lack;
 use crate::config::QueryFlags;
-use crate::lack::Lack;
 use crate::servers::Servers;
 use farview_channels::{Channel, ServicePeers};
 use farview_facts::ruler::{METRICS_HEADER, UNSEEN_HEADER};
@@ -223,7 +224,7 @@ impl Client {
 
     /// Sends a trivial query to each query service. Returns their addresses with their errors.
     pub(crate) async fn try_all(&self) -> Vec<(String, Option<String>)> {
-        let query = Query::instant("doctor", "vector(1)", crate::now() / 1_000 * 1_000);
+        let query = Query::instant("doctor", "vector(1)", crate::clock::now() / 1_000 * 1_000);
         let ask = async |(address, route): (String, Route<'_>)| {
             let answer = timeout(HEDGE_AFTER, self.ask(&address, &route, query)).await;
             let error = answer
@@ -363,7 +364,7 @@ async fn read(sent: Result<Response, String>, query: Query<'_>) -> Result<Answer
     }
     let (is_large, is_range) = (body.len() > 64 << 10, query.step > 0);
     let parse = move || json::answer(&body, (is_complete, replica_labels.as_deref()), is_range);
-    if is_large { crate::blocking(parse).await } else { parse() }
+    if is_large { farview_host::blocking(parse).await } else { parse() }
 }
 
 /// Formats ms as seconds, without rounding.

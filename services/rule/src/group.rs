@@ -4,7 +4,7 @@
 //! cursors have reached the current time or the interval is over. A rule that waits does not hold up the others.
 //!
 //! Missed times are evaluated in order before the current one, but only for a part of the interval. The remaining ones become
-//! [gaps](crate::gaps), and so do results that depend on missing data. Gaps are filled between two evaluations.
+//! [gaps](crate::status::gaps), and so do results that depend on missing data. Gaps are filled between two evaluations.
 //!
 //! The task can be dropped at any point and started again with the same rules.
 
@@ -20,9 +20,9 @@ pub(crate) use overlap::shared_progress;
 pub(crate) use rule::RuleRun;
 pub(crate) use scope::{Scope, Shared};
 
-use crate::history::Unreadable;
-use crate::lack::{Lack, RESULTS};
-use crate::{duration, now};
+use crate::client::lack::{Lack, RESULTS};
+use crate::clock::{duration, now};
+use crate::results::history::Unreadable;
 use farview_rules::Sample;
 use futures::future::join_all;
 use past::{MAX_STEPS, MadeUp};
@@ -317,8 +317,11 @@ impl GroupRun {
             Some(time) => Sample::float(labels, now, time as f64 / 1_000.0),
             None => Sample::stale(labels, now),
         });
-        let progress =
-            Sample::float(crate::history::progress_labels(&scope.group().id, ""), now, latest as f64 / 1_000.0);
+        let progress = Sample::float(
+            crate::results::history::progress_labels(&scope.group().id, ""),
+            now,
+            latest as f64 / 1_000.0,
+        );
         let ticket = scope.shared.output.push(samples.chain([progress.clone()]).collect(), false);
         *scope.shared.last_progress.lock() = ticket.zip(Some(progress));
     }

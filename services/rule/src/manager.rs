@@ -1,16 +1,19 @@
 //! Runs the groups that belong to this member, and starts them again when the rules or the members change.
 
 mod files;
+pub(crate) mod missing;
 mod resend;
 
 pub(crate) use files::RuleFiles;
 
 use crate::book::{Book, GroupEntry};
+use crate::clock::{duration, now};
 use crate::group::{GroupRun, RuleRun, Scope, Shared};
-use crate::info::written_names;
+use crate::plan;
+use crate::results::history::written_names;
 use crate::status::{Board, Files, Health};
-use crate::{blocking, duration, now, plan};
 use farview_bootstrap::CancellationToken;
+use farview_host::blocking;
 use farview_member::Membership;
 use farview_model::Slots;
 use farview_rules::{Rule, Sample, carry_over};

@@ -2,9 +2,9 @@
 
 mod queue;
 
+use crate::clock::now;
 use crate::config::AlertFlags;
 use crate::metrics::Metrics;
-use crate::now;
 use crate::servers::{Finder, Servers, ServersConfig};
 use anyhow::{Context, bail};
 use farview_bootstrap::Process;

@@ -162,7 +162,7 @@ impl Plan {
         let (engine, remainder) = (Arc::clone(engine), Arc::clone(&self.split.remainder));
         // The splitter has limited the height of the remainder.
         let evaluate = move || engine.instant_in_place(&Parts(parts, t), &remainder, t);
-        let answer = if is_small { evaluate() } else { crate::blocking(evaluate).await };
+        let answer = if is_small { evaluate() } else { farview_host::blocking(evaluate).await };
         // After an error, the rule's own query gets the message, which refers to its text.
         let answer = answer.map_err(|_| Unusable::Separately)?;
         farview_rules::samples_of(answer.value).map_err(|_| Unusable::Separately)

@@ -1,8 +1,10 @@
 //! The status of a group. The API, other groups and the task that keeps alerts alive read it.
 
+pub(crate) mod gaps;
+
 use crate::book::Book;
-use crate::gaps::Gaps;
-use crate::lack::Lack;
+use crate::client::lack::Lack;
+use crate::status::gaps::Gaps;
 use farview_facts::Problem;
 use farview_model::time::rfc3339_seconds;
 use farview_rules::Alert;

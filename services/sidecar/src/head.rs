@@ -7,9 +7,10 @@ mod series;
 mod table;
 
 use crate::metrics::Metrics;
-use crate::timeline::{HeadState, Timeline, View, blocking};
+use crate::timeline::{HeadState, Timeline, View};
 use anyhow::{Context, ensure};
 use farview_bootstrap::CancellationToken;
+use farview_host::blocking;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, Labels, METRIC_NAME, Matcher, Samples, TimeRange, metric_of};
 use farview_prometheus::{Prometheus, ReadRequest, WalTail};

@@ -11,6 +11,7 @@ mod view;
 
 use arc_swap::ArcSwap;
 use farview_bootstrap::CancellationToken;
+use farview_host::blocking;
 use farview_model::{METRIC_NAME, Matcher, TimeRange};
 use farview_prometheus::Prometheus;
 use folder::{Folder, Report};
@@ -136,15 +137,5 @@ impl Timeline {
         let oldest_late = read.as_ref().map_or(i64::MIN, |log| log.as_ref().map_or(i64::MAX, LateLog::oldest));
         *late = read.unwrap_or_default();
         self.with_folder(move |folder| folder.confirm(&before, Report { storage, metrics, oldest_late })).await
-    }
-}
-
-/// Runs a function that reads files.
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(work).await {
-        Ok(result) => result,
-        Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-        // The process is shutting down.
-        Err(_) => std::future::pending().await,
     }
 }

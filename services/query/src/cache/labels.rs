@@ -2,10 +2,11 @@
 
 use super::entry::Entry;
 use super::storage::Storage;
-use super::{Cache, Status, blocking};
+use super::{Cache, Status};
 use crate::endpoints::timeline::Timeline;
 use crate::evaluate::listing::{Found, Listing};
 use crate::request::QueryRun;
+use farview_host::blocking;
 use farview_model::{Series, TimeRange};
 use farview_storeapi::StoreError;
 use farview_storeapi::fingerprints::FingerprintsRequest;

@@ -2,7 +2,7 @@
 
 use super::scope::Scope;
 use crate::book::RuleEntry;
-use crate::lack::{Lack, RESULTS};
+use crate::client::lack::{Lack, RESULTS};
 use crate::status::{Health, RuleStatus};
 use farview_rules::{Doubt, Pattern, Strategy};
 use parking_lot::MutexGuard;

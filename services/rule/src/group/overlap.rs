@@ -4,8 +4,8 @@
 //! notification after a newer one would make a resolved alert fire again, or resolve a firing one.
 
 use crate::book::GroupEntry;
-use crate::history::{History, Past};
-use crate::now;
+use crate::clock::now;
+use crate::results::history::{History, Past};
 use farview_model::TimeRange;
 use std::time::Duration;
 use tokio::sync::Mutex;

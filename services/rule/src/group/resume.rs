@@ -2,11 +2,11 @@
 
 use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
-use crate::gaps::Gap;
-use crate::history::{Past, gap_labels, progress_labels};
-use crate::lack::MISSED;
-use crate::now;
+use crate::client::lack::MISSED;
+use crate::clock::now;
+use crate::results::history::{Past, gap_labels, progress_labels};
 use crate::status::Health;
+use crate::status::gaps::Gap;
 use farview_model::Labels;
 use farview_rules::{Doubt, Rule, RuleState, Unknown};
 use std::sync::Arc;

@@ -4,11 +4,11 @@ use super::inputs;
 use super::scope::Scope;
 use super::visibility::Visibility;
 use crate::book::RuleEntry;
+use crate::client::lack::{Lack, MISSED, QUERY_SERVICE};
 use crate::client::{Answer, Failure, Query};
-use crate::gaps::{Gap, Gaps};
-use crate::lack::{Lack, MISSED, QUERY_SERVICE};
-use crate::now;
+use crate::clock::now;
 use crate::plan::{Plan, Unusable};
+use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
 use farview_model::Labels;
 use farview_rules::{Doubt, EvalError, Output, Rule, RuleState, Sample, Strategy};
@@ -293,7 +293,7 @@ impl RuleRun {
             (copy.evaluate_partly(&shared.context(&board.book.groups[number], t), samples, &doubt, &mut query), copy)
         };
         let output;
-        (output, *state) = crate::blocking(evaluate).await;
+        (output, *state) = farview_host::blocking(evaluate).await;
         output
     }
 

@@ -3,10 +3,10 @@
 use super::overlap::Overlap;
 use crate::book::GroupEntry;
 use crate::client::Client;
-use crate::history::{History, Past};
 use crate::metrics::{GroupMetrics, Metrics};
 use crate::notifier::Notifier;
-use crate::output::{Output, Ticket};
+use crate::results::history::{History, Past};
+use crate::results::output::{Output, Ticket};
 use crate::status::Board;
 use farview_model::Labels;
 use farview_promql::engine::Engine;

@@ -1,8 +1,8 @@
 //! Finds out when queries have the results of a rule, so that the rules that read them can go on.
 
 use super::scope::Shared;
-use crate::output::Ticket;
-use crate::probe::{Probe, Sighting};
+use crate::results::output::Ticket;
+use crate::results::probe::{Probe, Sighting};
 use farview_rules::Sample;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};

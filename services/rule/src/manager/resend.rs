@@ -1,7 +1,7 @@
 //! Sends the firing alerts that no evaluation has sent, because their rules lack data or are slow.
 
 use crate::group::{Shared, shared_progress};
-use crate::history::Past;
+use crate::results::history::Past;
 use crate::status::{Board, RuleStatus};
 use farview_model::rules::AlertState;
 use farview_rules::{Alert, Notification};

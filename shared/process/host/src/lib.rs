@@ -8,7 +8,7 @@ mod pool;
 mod threads;
 
 pub use net::{Listener, Stream, connect};
-pub use threads::{compute, spawn_blocking, wait};
+pub use threads::{blocking, compute, spawn_blocking, wait};
 
 use futures::future::BoxFuture;
 use std::io;

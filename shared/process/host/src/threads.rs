@@ -9,6 +9,7 @@ use std::pin::pin;
 use std::task::Poll;
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::sync::oneshot;
+use tokio::task::JoinError;
 
 /// Returns the task for a function, and the future of its result. A panic continues in this future.
 fn prepare<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> (pool::Task, impl Future<Output = T>) {
@@ -41,6 +42,16 @@ pub fn compute<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> 
     let (task, result) = prepare(work);
     start(task);
     result
+}
+
+/// Runs a function that reads files or computes for long, outside of the threads that serve connections. Tokio limits the number of these threads.
+pub async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(work).await.map_err(JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => resume_unwind(panic),
+        // The runtime is shutting down.
+        Err(Err(_)) => std::future::pending().await,
+    }
 }
 
 /// Like [`compute`], for a function that may call [`wait`].

@@ -1,8 +1,8 @@
 //! The built-in alert for each source whose data rules lack.
 
+use crate::client::lack::Lack;
+use crate::clock::now;
 use crate::group::Shared;
-use crate::lack::Lack;
-use crate::now;
 use crate::status::{Board, Health, INCOMPLETE};
 use farview_model::Labels;
 use farview_proto::thanos::rules_client::RulesClient;

@@ -1,11 +1,10 @@
 //! The Info API: announces the rules and their results.
 
-use crate::history::EVALUATED;
+use crate::results::history::written_names;
 use crate::status::Board;
 use farview_journal::{Journal, JournalTimeline, window_of};
 use farview_model::{Labels, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
-use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE};
 use farview_shards::Shards;
 use farview_storeapi::{EndpointInfo, StoreInfo, TsdbInfo};
 use parking_lot::Mutex;
@@ -32,12 +31,6 @@ pub(crate) struct RulerInfo {
     pub(crate) board: watch::Receiver<Arc<Board>>,
     /// The names of the series in memory, with the time and the slots for which they were collected.
     pub(crate) stored_names: Mutex<Option<(Instant, Slots, BTreeSet<String>)>>,
-}
-
-/// Returns the names of all metrics that the rules write.
-pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
-    let recorded = board.book.rules.iter().filter(|entry| entry.rule.alerting.is_none()).map(|entry| &*entry.rule.name);
-    recorded.chain([ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, EVALUATED]).collect()
 }
 
 impl RulerInfo {

@@ -1,8 +1,8 @@
 //! Tells the doctor about each step between the rule files and Alertmanager.
 
+use crate::clock::now;
 use crate::group::Shared;
-use crate::now;
-use crate::probe::{Probe, Sighting};
+use crate::results::probe::{Probe, Sighting};
 use crate::status::{Board, Files};
 use farview_facts::ruler::{Ruler, VISIBILITY_INTERVAL};
 use farview_facts::{Inquiry, Reporter};

@@ -1,6 +1,6 @@
 //! The results in the journal, which this member and the others have in memory.
 
-use crate::output::{Output, Ticket};
+use crate::results::output::{Output, Ticket};
 use farview_journal::{Journal, JournalStore};
 use farview_model::{METRIC_NAME, Matcher, Samples, Slots, TimeRange};
 use farview_rules::Sample;

@@ -2,11 +2,12 @@
 
 use crate::book::GroupEntry;
 use crate::client::{Client, Failure, Query};
-use crate::recent::Recent;
+use crate::results::recent::Recent;
+use crate::status::Board;
 use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_nan};
-use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS_FOR_STATE, Pattern, Sample, Saved};
+use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Sample, Saved};
 use farview_storeapi::notice::take_labels;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 
 /// The series whose value is the last evaluation time of a group in seconds. Rules that are behind their group, or have gaps, have further ones with
@@ -14,6 +15,12 @@ use std::sync::Arc;
 pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
+
+/// Returns the names of all metrics that the rules write.
+pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
+    let recorded = board.book.rules.iter().filter(|entry| entry.rule.alerting.is_none()).map(|entry| &*entry.rule.name);
+    recorded.chain([ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, EVALUATED]).collect()
+}
 
 /// Returns the labels of [`EVALUATED`] for a group, and for one of its rules unless `rule` is empty.
 pub(crate) fn progress_labels(group: &str, rule: &str) -> Labels {

@@ -4,7 +4,7 @@
 //! sources have series of the same name.
 
 use crate::client::{Client, Query};
-use crate::output::Output;
+use crate::results::output::Output;
 use farview_model::{Labels, METRIC_NAME, Matcher, is_stale_nan};
 use farview_rules::Sample;
 use std::time::Duration;

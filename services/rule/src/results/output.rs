@@ -257,7 +257,7 @@ impl Queue {
             };
             let error =
                 written.as_ref().err().map(|(WriteError::Temporary(text) | WriteError::Refused(text))| text.clone());
-            Problem::update(&mut self.problem.lock(), error, crate::now());
+            Problem::update(&mut self.problem.lock(), error, crate::clock::now());
             match written {
                 Ok(()) => return true,
                 Err(WriteError::Temporary(error)) if arrived.elapsed() < MAX_WAIT => {
