@@ -159,7 +159,7 @@ docs: tools
     UPDATE_DOCS=1 cargo test -q --workspace --test farview docs::
     UPDATE_DOCS=1 cargo test -q --workspace --test integration self_monitoring::
 
-# Measure Farview beside its peers, and print the tables of docs/performance.md; `--help` lists the options
+# Measure Farview beside its peers, and print the tables of docs/reference/performance.md; `--help` lists the options
 bench *args: demo-tools (compile "--bin bench")
     @integration/tools/victoriametrics
     target/debug/bench {{ args }}

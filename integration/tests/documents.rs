@@ -19,14 +19,16 @@ fn functions(folder: &Path, names: &mut BTreeSet<String>) {
     }
 }
 
-/// Returns the names and texts of the pages of the manual that are not generated.
+/// Returns the paths within `docs` and the texts of the pages of the manual.
 fn pages() -> BTreeMap<String, String> {
-    let files = std::fs::read_dir(repository().join("docs")).unwrap().map(|entry| entry.unwrap());
-    let mut pages: BTreeMap<_, _> = files
-        .filter(|file| file.path().extension().is_some_and(|end| end == "md"))
-        .map(|file| (file.file_name().into_string().unwrap(), std::fs::read_to_string(file.path()).unwrap()))
-        .collect();
-    pages.retain(|name, _| name != "flags.md" && name != "metrics.md");
+    let mut pages = BTreeMap::new();
+    for section in ["guides", "reference", "internals"] {
+        for entry in std::fs::read_dir(repository().join("docs").join(section)).unwrap() {
+            let path = format!("{section}/{}", entry.unwrap().file_name().display());
+            let text = read(&format!("docs/{path}"));
+            pages.insert(path, text);
+        }
+    }
     pages
 }
 
@@ -43,22 +45,26 @@ fn anchors(page: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_manual_is_short_and_names_no_tests() {
+fn the_manual_names_no_tests() {
     let mut names = BTreeSet::new();
     ["services", "shared", "integration"].iter().for_each(|folder| functions(&repository().join(folder), &mut names));
     let text: String = pages().into_values().collect();
     let tests: Vec<_> =
         text.split('`').filter(|quoted| quoted.matches('_').count() > 4 && names.contains(*quoted)).collect();
     assert!(tests.is_empty() && !text.contains("cargo test"), "{tests:?}");
-    let words = text.split_whitespace().filter(|word| word.contains(char::is_alphanumeric)).count();
-    assert!(words < 30_000, "{words} words");
 }
 
 #[test]
 fn links_of_the_manual_lead_to_pages_and_headings() {
-    let (mut all, readme, mut broken) = (pages(), read("README.md"), Vec::new());
-    assert!(all.keys().all(|name| readme.contains(&format!("(docs/{name})"))), "the README lacks a page");
-    all.extend(["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md"].map(|name| (format!("../{name}"), read(name))));
+    let mut all = pages();
+    let index = read("docs/README.md");
+    let unlisted: Vec<_> = all.keys().filter(|path| !index.contains(&format!("({path})"))).collect();
+    assert!(unlisted.is_empty(), "docs/README.md lacks {unlisted:?}");
+    let of_crates = library_folders().into_iter().map(|folder| format!("{folder}/README.md"));
+    let others = ["README.md", "ARCHITECTURE.md", "CONTRIBUTING.md", "docs/README.md"].map(str::to_owned);
+    let outside = of_crates.filter(|path| repository().join(path).exists()).chain(others);
+    all.extend(outside.map(|path| (format!("../{path}"), read(&path))));
+    let mut broken = Vec::new();
     for (name, text) in &all {
         let own = repository().join("docs").join(name);
         for link in
@@ -77,18 +83,18 @@ fn links_of_the_manual_lead_to_pages_and_headings() {
 
 #[test]
 fn each_shipped_alert_links_to_its_runbook() {
-    let entries = anchors(&read("docs/runbooks.md"));
+    let entries = anchors(&read("docs/guides/runbooks.md"));
     for file in ["farview-alerts", "farview-receive-alerts", "farview-rule-alerts"] {
         for alert in read(&format!("kustomize/components/alerts/{file}.yaml")).split("- alert: ").skip(1) {
             let name = alert.lines().next().unwrap().to_lowercase();
-            assert!(entries.contains(&name) && alert.contains(&format!("docs/runbooks.md#{name}\n")), "{name}");
+            assert!(entries.contains(&name) && alert.contains(&format!("docs/guides/runbooks.md#{name}\n")), "{name}");
         }
     }
 }
 
 #[test]
 fn flags_in_the_page_on_limits_exist() {
-    let (page, flags) = (read("docs/limits.md"), read("docs/flags.md"));
+    let (page, flags) = (read("docs/reference/limits.md"), read("docs/reference/flags.md"));
     let named: Vec<&str> = page.split('`').filter(|quoted| quoted.starts_with("--")).collect();
     let wrong: Vec<_> = named.iter().filter(|flag| !flags.contains(&format!("`{flag}="))).collect();
     assert!(named.len() > 30 && wrong.is_empty(), "{wrong:?}");

@@ -81,7 +81,7 @@ fn python(program: &str) -> Command {
     command
 }
 
-/// The oldest version of Kubernetes that `docs/kubernetes.md` lists as supported, and the newest one that the validator knows.
+/// The oldest version of Kubernetes that `docs/guides/kubernetes.md` lists as supported, and the newest one that the validator knows.
 const KUBERNETES: [&str; 2] = ["1.27", "1.37"];
 
 /// Validates objects, each given as YAML. Kinds unknown to the validator must have a schema in `integration/kubernetes/`.
@@ -232,9 +232,9 @@ fn check_pod_settings(manifests: &Manifests) {
     }
 }
 
-/// Checks that every object a pod refers to is in the manifests, or is a Secret that `docs/kubernetes.md` describes.
+/// Checks that every object a pod refers to is in the manifests, or is a Secret that `docs/guides/kubernetes.md` describes.
 fn check_references(manifests: &Manifests) {
-    let page = std::fs::read_to_string(repository().join("docs/kubernetes.md")).unwrap();
+    let page = std::fs::read_to_string(repository().join("docs/guides/kubernetes.md")).unwrap();
     let assert_exists = |kind: &str, name: &serde_json::Value| {
         let name = name.as_str().unwrap();
         let made = kind == "Secret" && page.contains(&format!("create secret generic {name} "));
@@ -304,10 +304,10 @@ async fn wait_for_endpoint(query: &Farview, address: SocketAddr) {
     farview_testkit::poll("the query service uses the pod", is_used).await.unwrap();
 }
 
-/// Copies `kustomize/` and adds a cluster with the commands in `docs/kubernetes.md`.
+/// Copies `kustomize/` and adds a cluster with the commands in `docs/guides/kubernetes.md`.
 fn with_a_third_cluster(dir: &Path) -> Vec<PathBuf> {
     let overlays = copy_overlays(dir).unwrap();
-    let page = std::fs::read_to_string(repository().join("docs/kubernetes.md")).unwrap();
+    let page = std::fs::read_to_string(repository().join("docs/guides/kubernetes.md")).unwrap();
     let section = page.split("## ").find(|section| section.starts_with("Add a cluster\n")).unwrap();
     // The text goes on with a variant for clusters without a bucket.
     let commands = section
@@ -462,7 +462,7 @@ async fn overlays_give_a_global_view_that_reports_missing_data() {
     std::fs::write(north.join("jobs.yaml"), "scrape_configs: []\n").unwrap();
     let rule = "groups: [{name: own, rules: [{record: own:up:count, expr: count(up)}]}]\n";
     std::fs::write(north.join("rules.yaml"), rule).unwrap();
-    let page = std::fs::read_to_string(repository().join("docs/kubernetes.md")).unwrap();
+    let page = std::fs::read_to_string(repository().join("docs/guides/kubernetes.md")).unwrap();
     let shown = page.split("```yaml\n").find(|block| block.starts_with("configMapGenerator:")).unwrap();
     let file = north.join("kustomization.yaml");
     let text = std::fs::read_to_string(&file).unwrap() + shown.split("```").next().unwrap();

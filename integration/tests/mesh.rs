@@ -78,7 +78,7 @@ fn tls(identity: &Identity, authorities: &str) -> BTreeMap<String, String> {
     files.map(|(name, text)| (name.to_owned(), text.to_owned())).into()
 }
 
-/// Replaces the certificate authority with the steps in `docs/kubernetes.md`.
+/// Replaces the certificate authority with the steps in `docs/guides/kubernetes.md`.
 async fn rotate(clusters: &mut Clusters, old: &Authority, identity: &Identity) {
     let new = Authority::new().unwrap();
     let next = new.issue("farview").unwrap();

@@ -99,7 +99,7 @@ async fn installed_package_runs_the_first_query_of_the_readme() {
 #[test]
 fn systemd_units_and_sample_settings_refer_to_existing_flags() {
     let repository: &Path = repository();
-    let flags = std::fs::read_to_string(repository.join("docs/flags.md")).unwrap();
+    let flags = std::fs::read_to_string(repository.join("docs/reference/flags.md")).unwrap();
     let binary = farview_integration::binary().unwrap();
     let mut units = vec![repository.join("packaging/farview.env")];
     let manual = tempfile::tempdir().unwrap();

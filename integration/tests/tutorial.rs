@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 /// Returns the blocks of code of a page in a language.
 fn snippets(page: &str, language: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(repository().join("docs").join(page)).unwrap();
+    let text = std::fs::read_to_string(repository().join("docs/guides").join(page)).unwrap();
     text.split("```").skip(1).step_by(2).filter_map(|block| block.strip_prefix(language)).map(str::to_owned).collect()
 }
 

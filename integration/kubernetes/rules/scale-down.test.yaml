@@ -1,4 +1,4 @@
-# The condition that docs/kubernetes.md gives for scaling down, while the fourth store leaves.
+# The condition that docs/guides/kubernetes.md gives for scaling down, while the fourth store leaves.
 tests:
   - interval: 1m
     input_series:

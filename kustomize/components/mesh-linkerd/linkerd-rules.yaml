@@ -66,7 +66,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The proxy of {{ $labels.pod }} cannot be scraped.
-          description: If the proxy works otherwise, an authorization policy may deny Prometheus. docs/kubernetes.md shows how to allow it.
+          description: If the proxy works otherwise, an authorization policy may deny Prometheus. docs/guides/kubernetes.md shows how to allow it.
       - alert: LinkerdCertificateExpires
         expr: min by (namespace, deployment, statefulset, daemonset) (identity_cert_expiration_timestamp_seconds{job="linkerd-proxy"}) - time() < 2 * 3600
         for: 15m

@@ -1,4 +1,4 @@
-//! Keeps parts of answers, and reuses them as long as their data have not changed. `docs/speed.md` has the rules.
+//! Keeps parts of answers, and reuses them as long as their data have not changed. `docs/internals/speed.md` has the rules.
 //!
 //! Each request asks the endpoints for their current timelines. An [`entry`] is used only if the fingerprints of the times that it has read
 //! are those with which it was computed. [`range`] answers range queries: [`reach`] finds the times that steps read, and [`parts`] divides

@@ -1,4 +1,4 @@
-//! Measures Farview beside its peers on the reference workload, and prints the tables of `docs/performance.md`.
+//! Measures Farview beside its peers on the reference workload, and prints the tables of `docs/reference/performance.md`.
 //!
 //! `./justw bench` runs this program in the root of the repository. Each table has a file in `tables`.
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "the output is the result")]
@@ -33,13 +33,13 @@ use tables::Name;
 /// Folder for the builds of other commits, and for the data of a run.
 const FOLDER: &str = "target/bench";
 
-/// Measures Farview beside Prometheus and VictoriaMetrics, and prints the tables of docs/performance.md.
+/// Measures Farview beside Prometheus and VictoriaMetrics, and prints the tables of docs/reference/performance.md.
 #[derive(Parser)]
 #[command(bin_name = "./justw bench")]
 struct Args {
     /// The tables to measure. By default, all.
     names: Vec<Name>,
-    /// Replace the tables in docs/performance.md.
+    /// Replace the tables in docs/reference/performance.md.
     #[arg(long, conflicts_with_all = ["small", "against", "dashboards"])]
     write: bool,
     /// Also measure this commit. Its build stays in target/bench/HASH, where HASH has the first 7 digits.

@@ -2,7 +2,7 @@
 
 use anyhow::Context;
 
-pub(crate) const PATH: &str = "docs/performance.md";
+pub(crate) const PATH: &str = "docs/reference/performance.md";
 
 /// Replaces the text between the markers of `name` in the manual.
 pub(crate) fn replace(name: &str, text: &str) -> anyhow::Result<()> {
@@ -23,7 +23,7 @@ mod tests {
 
     #[test]
     fn the_manual_has_a_place_for_each_table() {
-        let page = include_str!("../../../../docs/performance.md");
+        let page = include_str!("../../../../docs/reference/performance.md");
         for name in Name::selected(&[]).map(|name| name.to_string()).chain(["machine".to_owned()]) {
             let twice = replaced(&replaced(page, &name, "old text").unwrap(), &name, "new text").unwrap();
             assert_eq!(twice, replaced(page, &name, "new text").unwrap());

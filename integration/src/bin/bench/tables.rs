@@ -1,6 +1,6 @@
 //! The list of the benchmarks.
 //!
-//! A new table needs a file in `tables`, a [`Name`], and a pair of markers in `docs/performance.md`.
+//! A new table needs a file in `tables`, a [`Name`], and a pair of markers in `docs/reference/performance.md`.
 
 mod compactor;
 mod dashboards;

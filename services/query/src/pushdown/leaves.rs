@@ -1,4 +1,4 @@
-//! Lets endpoints evaluate aggregations over their own series. `docs/speed.md` has the rules.
+//! Lets endpoints evaluate aggregations over their own series. `docs/internals/speed.md` has the rules.
 //!
 //! [`pieces`] lists the data that an aggregation reads, [`plan`] assigns its steps to leaves, [`spread`] uses further stores
 //! for large ones, and [`evaluation`] sends the requests.

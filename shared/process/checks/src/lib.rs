@@ -1,6 +1,6 @@
 //! The checks of the doctor. Each one looks at the facts of an installation and returns findings.
 //!
-//! To add a check, write a file with a `CHECK` in the folder of its subject, add it to [`CHECKS`], and describe it in `docs/doctor.md`. If it needs
+//! To add a check, write a file with a `CHECK` in the folder of its subject, add it to [`CHECKS`], and describe it in `docs/guides/doctor.md`. If it needs
 //! a new fact, add that to `farview-facts` and to the file `facts.rs` of the service that knows it. Checks do no I/O and read no clock.
 
 mod finding;

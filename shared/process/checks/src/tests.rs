@@ -10,7 +10,7 @@ const NOW: i64 = 100 * DAY;
 
 #[test]
 fn the_manual_lists_exactly_the_checks() {
-    let page = std::fs::read_to_string("../../../docs/doctor.md").unwrap();
+    let page = std::fs::read_to_string("../../../docs/guides/doctor.md").unwrap();
     let checks = page.split("\n## ").find(|section| section.starts_with("Checks")).unwrap();
     let mut listed: Vec<&str> = checks.lines().filter_map(|line| line.strip_prefix("| `")?.split('`').next()).collect();
     let mut ids: Vec<&str> = CHECKS.iter().chain(SYMPTOMS).map(|check| check.id).collect();
