@@ -15,7 +15,7 @@ RUN integration/tools/sbom /source/target/sbom.json
 RUN echo 'nobody:x:65534:65534:nobody:/nonexistent:/usr/sbin/nologin' > /source/target/passwd
 
 FROM scratch
-ARG VERSION=0.1.0
+ARG VERSION=0.2.0
 ARG REVISION=
 LABEL org.opencontainers.image.title=farview \
       org.opencontainers.image.description="Highly available Prometheus with unlimited retention and one global view" \

@@ -48,6 +48,7 @@ check: ui-check
 
 # Check the format, lints, licences, sources, and the dependencies between crates
 lint: deny ui-check
+    packaging/version --check
     cargo fmt --check
     {{ clippy }}
 
@@ -62,6 +63,10 @@ image *architectures: ui
 # Build a tarball and a Debian package in target/package: `./justw package amd64 arm64`
 package *architectures: ui
     binaries=$(packaging/compile {{ architectures }}); for binary in $binaries; do packaging/build $binary target/package; done
+
+# Set the version of the binary, the packages, the image and the manifests: `./justw version 1.2.3`
+version number:
+    packaging/version {{ quote(number) }}
 
 # Run some end-to-end tests with the binary of the packages, under emulation if it is for another architecture
 smoke architecture="arm64": test-parts
@@ -145,6 +150,7 @@ ui:
 [private]
 ui-check:
     @integration/tools/ui check
+    integration/tools/lint
 
 # Update the picture in the README from a running `./justw demo`
 screen: tools ui

@@ -11,7 +11,7 @@ components:
   - ../../components/monitors
 transformers: [../../base/installation]
 images:
-  - {name: farview, newName: registry.example.com/farview, newTag: 0.1.0}
+  - {name: farview, newName: registry.example.com/farview, newTag: 0.2.0}
 patches:
   - target: {kind: Deployment, name: query}
     patch: |-

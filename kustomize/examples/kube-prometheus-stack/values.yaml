@@ -10,7 +10,7 @@ prometheus:
     # Also scrape the ServiceMonitors of Farview.
     serviceMonitorSelectorNilUsesHelmValues: false
     thanos:
-      image: registry.example.com/farview:0.1.0
+      image: registry.example.com/farview:0.2.0
       # The operator selects the flags of the sidecar by this version of Thanos.
       version: v0.42.4
       objectStorageConfig:

@@ -13,7 +13,7 @@ components:
   - ../../components/monitors
 transformers: [../../base/installation]
 images:
-  - {name: farview, newName: registry.example.com/farview, newTag: 0.1.0}
+  - {name: farview, newName: registry.example.com/farview, newTag: 0.2.0}
 configurations: [images.yaml]
 patches:
   # The operator creates these objects from prometheus.yaml.

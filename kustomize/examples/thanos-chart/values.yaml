@@ -3,4 +3,4 @@ global:
   image:
     registry: registry.example.com
     repository: farview
-    tag: 0.1.0
+    tag: 0.2.0

@@ -9,7 +9,7 @@ resources:
   - cluster.yaml
 transformers: [../../base/installation]
 images:
-  - {name: farview, newName: registry.example.com/farview, newTag: 0.1.0}
+  - {name: farview, newName: registry.example.com/farview, newTag: 0.2.0}
 components:
   - ../../components/rule
   - ../../components/mesh-global

@@ -8,7 +8,7 @@ resources:
   - cluster.yaml
 transformers: [../../base/installation]
 images:
-  - {name: farview, newName: registry.example.com/farview, newTag: 0.1.0}
+  - {name: farview, newName: registry.example.com/farview, newTag: 0.2.0}
 components:
   # Historical data in a bucket. The Secret objstore contains the configuration of the bucket.
   - ../../components/objstore-s3
