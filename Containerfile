@@ -10,7 +10,7 @@ FROM docker.io/library/rust:1.95-bookworm AS build
 WORKDIR /source
 COPY . .
 COPY --from=ui /ui/dist services/query/ui/dist
-RUN cargo rustc --release -p farview --bin farview -- -C target-feature=+crt-static
+RUN cargo rustc --profile dist -p farview --bin farview -- -C target-feature=+crt-static
 RUN integration/tools/sbom /source/target/sbom.json
 RUN echo 'nobody:x:65534:65534:nobody:/nonexistent:/usr/sbin/nologin' > /source/target/passwd
 
@@ -22,7 +22,7 @@ LABEL org.opencontainers.image.title=farview \
       org.opencontainers.image.version=$VERSION \
       org.opencontainers.image.revision=$REVISION \
       org.opencontainers.image.licenses=Apache-2.0
-COPY --from=build /source/target/release/farview /usr/bin/farview
+COPY --from=build /source/target/dist/farview /usr/bin/farview
 COPY --from=build /source/target/sbom.json /usr/share/doc/farview/sbom.json
 COPY --from=build /source/target/passwd /etc/passwd
 COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/ca-certificates.crt

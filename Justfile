@@ -120,7 +120,7 @@ fuzz-target target seconds:
     target/fuzz/{{ arch() }}-unknown-linux-gnu/release/{{ target }} target/fuzz/{{ target }} fuzz/seeds/{{ target }} \
       -max_total_time={{ seconds }} -timeout=10 -rss_limit_mb=1024 -artifact_prefix=target/fuzz/
 
-# Build the binary
+# Build the binary as `cargo install` does
 build: ui
     cargo build --release -p farview
 

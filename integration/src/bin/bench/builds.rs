@@ -71,7 +71,7 @@ fn hash(commit: &str) -> anyhow::Result<String> {
     Ok(hash.with_context(|| format!("{commit} is not a commit"))?.chars().take(7).collect())
 }
 
-/// Returns the release binary of a commit, and builds it if it does not exist.
+/// Returns the binary of a commit as in its packages, and builds it if it does not exist.
 fn of_commit(hash: &str) -> anyhow::Result<PathBuf> {
     let folder = Path::new(FOLDER).join(hash);
     if binary_in(&folder).is_file() {
@@ -86,12 +86,12 @@ fn of_commit(hash: &str) -> anyhow::Result<PathBuf> {
 }
 
 fn binary_in(folder: &Path) -> PathBuf {
-    folder.join("target/release/farview")
+    folder.join("target/dist/farview")
 }
 
 fn compile(folder: &Path) -> anyhow::Result<PathBuf> {
     let mut cargo = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
-    cargo.args(["build", "--release", "-p", "farview", "--target-dir", "target"]).current_dir(folder);
+    cargo.args(["build", "--profile", "dist", "-p", "farview", "--target-dir", "target"]).current_dir(folder);
     ensure!(cargo.status().context("cannot run cargo")?.success(), "the build in {} failed", folder.display());
     Ok(binary_in(folder))
 }

@@ -45,7 +45,7 @@ struct Args {
     /// Also measure this commit. Its build stays in target/bench/HASH, where HASH has the first 7 digits.
     #[arg(long, value_name = "COMMIT")]
     against: Option<String>,
-    /// Measure this binary instead of making a release build.
+    /// Measure this binary instead of building one with the profile `dist`.
     #[arg(long, value_name = "PATH")]
     farview: Option<PathBuf>,
     /// Also measure this binary of Thanos, except in the tables `receiver` and `rules`.
