@@ -3,12 +3,14 @@
 //! - [`Manifests`]: the objects of a rendered overlay.
 //! - [`pods`]: runs the pods as processes with their own addresses, and the DNS of a cluster.
 //! - [`dashboards`]: the queries of the dashboards.
+//! - [`envoy`]: the proxy of a mesh, or a gateway.
 //! - [`mesh`]: a service of a mesh to monitor.
 //!
 //! Scheduling, volumes and access control of a real cluster are not simulated.
 
 pub mod balancer;
 pub mod dashboards;
+pub mod envoy;
 pub mod mesh;
 pub mod pods;
 mod volume;

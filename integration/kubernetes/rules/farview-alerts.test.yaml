@@ -49,6 +49,7 @@ tests:
       - {alertname: FarviewQuerySlow, eval_time: 40m}
       - {alertname: FarviewQueryOverload, eval_time: 40m}
       - {alertname: FarviewDNSFailures, eval_time: 40m}
+      - {alertname: FarviewMemberSteppedAside, eval_time: 40m}
       - {alertname: FarviewCertificateRefused, eval_time: 40m}
       - {alertname: FarviewCertificateExpires, eval_time: 40m}
       - {alertname: FarviewPanics, eval_time: 40m}
@@ -72,6 +73,7 @@ tests:
       - {series: 'thanos_query_endpoints_dns_failures_total{job="farview-query"}', values: 0+3x60}
       - {series: 'farview_tls_last_reload_successful{pod="query-0", use="grpc"}', values: 0x60}
       - {series: 'farview_tls_certificate_expiry_timestamp_seconds{pod="query-0", use="grpc"}', values: 80000x60}
+      - {series: 'farview_member_stepped_aside{pod="query-0"}', values: 1x60}
       - {series: 'farview_panics_total{pod="query-0"}', values: 0 1x60}
       - {series: 'up{job="farview-store", pod="store-0"}', values: 0x60}
       - {series: 'thanos_blocks_meta_syncs_total{pod="store-0"}', values: 0+6x60}
@@ -115,6 +117,7 @@ tests:
           - {labels: '{alertname="FarviewQuerySlow"}', value: 1}
           - {labels: '{alertname="FarviewQueryOverload"}', value: 1}
           - {labels: '{alertname="FarviewDNSFailures"}', value: 1}
+          - {labels: '{alertname="FarviewMemberSteppedAside"}', value: 1}
           - {labels: '{alertname="FarviewCertificateRefused"}', value: 1}
           - {labels: '{alertname="FarviewCertificateExpires"}', value: 1}
   - name: one of two namespaces loses all of its pods

@@ -4,7 +4,7 @@
 //! labels, but derived from the requests that the client has sent. The control planes do not run: of istiod, only the metrics used in
 //! dashboards are exported, as if it had one proxy and sent it an update for each failed request.
 
-use super::tool;
+use super::envoy::{self, VirtualHost};
 use anyhow::{Context, ensure};
 use axum::Router;
 use axum::http::StatusCode;
@@ -19,20 +19,16 @@ use prometheus_client::registry::{Metric, Registry};
 use serde_json::{Value, json};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use tokio::net::TcpListener;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::task::JoinSet;
 
 /// Istio's upper bounds for latency buckets, in ms.
 const BUCKETS: [f64; 14] =
     [0.5, 1.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1_000.0, 2_500.0, 5_000.0, 10_000.0, 30_000.0];
-
-/// Maximum time for Envoy to start.
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 type Labels = Vec<(&'static str, &'static str)>;
 
@@ -72,7 +68,13 @@ impl Service {
             serve(&mut servers, exporter("/metrics", istiod)).await?,
             serve(&mut servers, exporter("/metrics", linkerd)).await?,
         ];
-        let (envoy, admin) = envoy(dir, application).await?;
+        let host = VirtualHost {
+            name: "checkout".to_owned(),
+            domain: "*".to_owned(),
+            servers: vec![application],
+            is_grpc: false,
+        };
+        let (envoy, admin) = envoy::start(dir, (Ipv4Addr::LOCALHOST, 0).into(), &[host]).await?;
         let client = reqwest::Client::new();
         let status: Value = client.get(format!("http://{admin}/listeners?format=json")).send().await?.json().await?;
         let port = status["listener_statuses"][0]["local_address"]["socket_address"]["port_value"].as_u64();
@@ -266,62 +268,4 @@ async fn serve(servers: &mut JoinSet<std::io::Result<()>>, router: Router) -> an
     let address = listener.local_addr()?;
     servers.spawn(axum::serve(listener, router).into_future());
     Ok(address)
-}
-
-/// Starts a real Envoy in front of `upstream`. Returns the address of its administration interface, which also exports the metrics.
-async fn envoy(dir: &Path, upstream: SocketAddr) -> anyhow::Result<(Child, SocketAddr)> {
-    let at = |address: SocketAddr| json!({"socket_address": {"address": address.ip(), "port_value": address.port()}});
-    let anywhere = at((Ipv4Addr::LOCALHOST, 0).into());
-    let extension = |name: &str| format!("type.googleapis.com/envoy.extensions.filters.{name}");
-    let manager = json!({
-        "@type": extension("network.http_connection_manager.v3.HttpConnectionManager"),
-        "stat_prefix": "inbound",
-        "route_config": {"virtual_hosts": [{
-            "name": "checkout", "domains": ["*"],
-            "routes": [{"match": {"prefix": "/"}, "route": {"cluster": "checkout"}}],
-        }]},
-        "http_filters": [{
-            "name": "envoy.filters.http.router",
-            "typed_config": {"@type": extension("http.router.v3.Router")},
-        }],
-    });
-    let filter = json!({"name": "envoy.filters.network.http_connection_manager", "typed_config": manager});
-    let endpoint = json!({"endpoint": {"address": at(upstream)}});
-    let config = json!({
-        "admin": {"address": anywhere},
-        "static_resources": {
-            "listeners": [{"name": "inbound", "address": anywhere, "filter_chains": [{"filters": [filter]}]}],
-            "clusters": [{
-                "name": "checkout", "type": "STATIC", "connect_timeout": "5s",
-                "load_assignment": {"cluster_name": "checkout", "endpoints": [{"lb_endpoints": [endpoint]}]},
-            }],
-        },
-    });
-    let log = std::fs::File::create(dir.join("envoy.log"))?;
-    let address = dir.join("envoy-admin");
-    let mut child = Command::new(tool("envoy/envoy/_bin/envoy")?)
-        // JSON is valid YAML.
-        .args(["--config-yaml", &config.to_string(), "--concurrency", "1", "--disable-hot-restart", "-l", "warning"])
-        .arg("--admin-address-path")
-        .arg(&address)
-        .stdin(Stdio::null())
-        .stdout(log.try_clone()?)
-        .stderr(log)
-        .kill_on_drop(true)
-        .spawn()
-        .context("cannot start Envoy")?;
-    let deadline = Instant::now() + TIMEOUT;
-    loop {
-        // The file may exist before its content is written.
-        let written = std::fs::read_to_string(&address).unwrap_or_default();
-        if let Ok(admin) = written.trim().parse() {
-            return Ok((child, admin));
-        }
-        let log = || std::fs::read_to_string(dir.join("envoy.log")).unwrap_or_default();
-        if let Some(status) = child.try_wait()? {
-            anyhow::bail!("Envoy exited with {status}:\n{}", log());
-        }
-        ensure!(Instant::now() < deadline, "Envoy is not ready after {TIMEOUT:?}:\n{}", log());
-        tokio::time::sleep(Duration::from_millis(50)).await;
-    }
 }

@@ -62,8 +62,10 @@ spec:
             failureThreshold: 4
           readinessProbe:
             httpGet: {path: /-/ready, port: http}
+            # A member that has stepped aside leaves the Services within 15 s.
             periodSeconds: 5
-            failureThreshold: 20
+            timeoutSeconds: 4
+            failureThreshold: 3
           resources:
             requests: {cpu: 250m, memory: 512Mi}
             limits: {memory: 4Gi}

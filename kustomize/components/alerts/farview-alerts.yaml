@@ -150,6 +150,14 @@ groups:
           summary: "{{ $value | humanizePercentage }} of the DNS lookups of endpoints fail."
           description: Known endpoints are still used, but new ones are not found.
           runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewdnsfailures
+      - alert: FarviewMemberSteppedAside
+        expr: farview_member_stepped_aside == 1
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.pod }} cannot reach something that the other pods of its service can."
+          description: The other pods do its work. Its log has the reason.
+          runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewmembersteppedaside
       - alert: FarviewCertificateRefused
         expr: farview_tls_last_reload_successful == 0
         for: 10m

@@ -16,6 +16,7 @@ use crate::select::Fanout;
 use axum::Router;
 use axum::routing::get;
 use farview_bootstrap::{Access, CancellationToken, HttpServer, Process, Right, Servers};
+use farview_discovery::Contact;
 use farview_telemetry::{GrpcMetrics, Latch};
 use farview_webui::Pages;
 use std::sync::Arc;
@@ -32,6 +33,8 @@ pub struct App {
 
 /// Maximum time that the service waits for all endpoints to answer before it reports ready.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval at which a service that is not ready checks whether a name server has answered.
+const DNS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
 /// Returns the routes of the HTTP API and the web UI.
 fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<Router> {
@@ -85,8 +88,9 @@ impl farview_bootstrap::App for App {
         let cache = Arc::new(Cache::new(&config, &process, Arc::clone(&engine))?);
         let grpc =
             Grpc::new(&config, Arc::clone(&engine), Arc::clone(&endpoints), Arc::clone(&federate), cache.settings);
-        Siblings::start(&config, &process, Arc::clone(&endpoints), grpc.instance_id.clone())?;
-        let grpc = api::grpc::server(Arc::new(grpc)).bind(&service.grpc, &process).await?;
+        let step_aside = Siblings::start(&config, &process, Arc::clone(&endpoints), grpc.instance_id.clone())?;
+        let grpc =
+            api::grpc::server(Arc::new(grpc)).add_service(step_aside.service()).bind(&service.grpc, &process).await?;
         let api = Arc::new(Api {
             engine,
             cache,
@@ -119,7 +123,8 @@ impl farview_bootstrap::App for App {
 }
 
 /// Reports the service as ready when every endpoint has been contacted and those in the same process, `neighbours`, are
-/// in use, or after a timeout. Keeps the metrics of endpoints up to date; `shows_labels` tells whether they contain
+/// in use, or after a timeout. It is never ready before a name server has answered, because a rollout would then replace
+/// the services that know their endpoints. Keeps the metrics of endpoints up to date; `shows_labels` tells whether they contain
 /// external labels.
 async fn watch_endpoints(
     endpoints: Arc<Endpoints>,
@@ -140,7 +145,15 @@ async fn watch_endpoints(
         metrics.set_connections(live, shows_labels);
         let has_neighbours =
             all.iter().all(|endpoint| endpoint.live.is_some() || !neighbours.contains(&endpoint.address));
-        if is_ready || endpoints.is_tried() && has_neighbours || has_timed_out {
+        let lacks_dns = match endpoints.lookup.contact() {
+            Contact::Unasked | Contact::Answered => false,
+            Contact::Silent => true,
+            // The name server may work, and report that the zone of an unreachable cluster does not.
+            Contact::Failed => in_use == 0,
+        };
+        if !is_ready && lacks_dns {
+            latch.close("no name server has answered for any name of the endpoints");
+        } else if is_ready || endpoints.is_tried() && has_neighbours || has_timed_out {
             // The first request must find the answers of the endpoints in the ledger.
             if !std::mem::replace(&mut is_ready, true) {
                 drop(endpoints.current_ledger());
@@ -153,6 +166,7 @@ async fn watch_endpoints(
             () = stop.cancelled() => return Ok(()),
             changed = changes.changed() => if changed.is_err() { return Ok(()) },
             () = &mut timeout, if !has_timed_out => has_timed_out = true,
+            () = tokio::time::sleep(DNS_CHECK_INTERVAL), if !is_ready => {}
         }
     }
 }

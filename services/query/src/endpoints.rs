@@ -6,6 +6,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod configured;
+mod needs;
 pub(crate) mod selector;
 pub(crate) mod siblings;
 pub(crate) mod timeline;
@@ -22,7 +23,7 @@ use configured::{ConfiguredEndpoints, FlagTls};
 use farview_bootstrap::{Compression, Process};
 use farview_channels::{Channel, ChannelConfig, Dialer, FanOut, Live, Peer, PeerConfig, PeerSet, PeerStatus, Probe};
 use farview_discovery::{
-    Address, Change, Discovery, DiscoveryConfig, DnsMetrics, FileStatus, HickoryConfig, HickoryLookup, Lookup,
+    Address, Change, Discovery, DiscoveryConfig, DnsMetrics, FileStatus, HickoryConfig, HickoryLookup, Hosts, Lookup,
     TargetStatus, Vitals,
 };
 use farview_facts::Limits;
@@ -32,6 +33,7 @@ use farview_telemetry::GrpcMetrics;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use selector::Selector;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use tonic::Status;
@@ -122,11 +124,39 @@ impl Endpoint {
         self.live.as_ref().is_some_and(|live| live.identity.role() == Role::Store && live.identity.shards.is_some())
     }
 
+    /// Identifies the server, which may answer under several names and at an IPv4 and an IPv6 address. `None` for an endpoint with replicas,
+    /// because only one of those is queried anyway.
+    fn server(&self) -> Option<Server> {
+        let info = &self.live.as_ref()?.identity;
+        if info.shards.is_some() || !data_identity(info).is_empty() {
+            return None;
+        }
+        if !info.instance_id.is_empty() {
+            return Some(Server::Process(info.instance_id.clone(), info.label_sets.clone()));
+        }
+        let range = info.range();
+        Some(Server::Socket(
+            self.peer.address().socket()?,
+            info.component.clone(),
+            info.label_sets.clone(),
+            [range.mint, range.maxt],
+        ))
+    }
+
     /// Returns its last error, or its state if there was none.
     pub(crate) fn problem(&self) -> String {
         let error = self.status.last_error.as_ref().map(|(_, text)| text.clone());
         error.unwrap_or_else(|| format!("it is {}", self.status.state.name()))
     }
+}
+
+/// The identity of a server, with its label sets.
+#[derive(PartialEq, Eq, Hash)]
+enum Server {
+    /// By its instance ID.
+    Process(String, Vec<Labels>),
+    /// A server of Thanos has no ID. Behind a gateway, only its component and its times distinguish it from others at the same socket address.
+    Socket(SocketAddr, String, Vec<Labels>, [i64; 2]),
 }
 
 /// All endpoints. Their addresses are followed in DNS, and each one is probed.
@@ -171,14 +201,15 @@ impl Endpoints {
             ChannelConfig { max_message: max_message_bytes, snappy, silence_timeout, ..ChannelConfig::default() };
         let vitals = Vitals::default();
         let interval = Duration::from(flags.dns_interval);
-        let discovery = DiscoveryConfig::every(interval);
-        let discovery = Discovery::new(Arc::clone(&lookup), discovery, vitals.clone(), metrics);
+        let discovery = DiscoveryConfig { separates_names: true, ..DiscoveryConfig::every(interval) };
+        let discovery = Discovery::new(lookup, discovery, vitals.clone(), metrics);
+        let hosts = Hosts::like(&discovery);
         let addresses = discovery.addresses();
         let tls = FlagTls::new(&config.client.beside(&config.service.grpc))?;
         tls.default.iter().for_each(|client| process.tls_metrics.add("grpc-client", client.state()));
         let configured = ConfiguredEndpoints::start(flags, &process.neighbours, discovery, tls)?;
         let clients = Arc::clone(&configured);
-        let dialer = Arc::new(Dialer::by_address(channel, Box::new(move |address| clients.client(address)), lookup));
+        let dialer = Arc::new(Dialer::by_address(channel, Box::new(move |address| clients.client(address)), hosts));
         let (probe_interval, identity_timeout) = (flags.probe_interval.into(), flags.info_timeout.into());
         let peer_config = PeerConfig { probe_interval, identity_timeout, ..PeerConfig::default() };
         let comparing = calls.clone();
@@ -267,10 +298,11 @@ impl Endpoints {
         let (mut all, peers) = (Vec::new(), self.peers.peers());
         // An unavailable store cannot announce that a deletion was cancelled.
         let is_superseded = |info: &EndpointInfo| {
-            peers.peers().iter().filter_map(Peer::live).any(|live| is_later_view(&live.identity, info))
+            let mut others = peers.peers().iter().filter_map(Peer::live);
+            others.any(|live| !live.identity.has_handed_over() && is_later_view(&live.identity, info))
         };
         let is_valid = |peer: &Peer<_>, info: &EndpointInfo| {
-            !info.deletions.is_empty() && (peer.live().is_some() || !is_superseded(info))
+            !info.deletions.is_empty() && (peer.live().is_some() && !info.has_handed_over() || !is_superseded(info))
         };
         let valid = peers.peers().iter().filter_map(|peer| peer.identity().filter(|info| is_valid(peer, info)));
         for deletion in Vec::from_iter(valid).iter().flat_map(|info| &info.deletions) {
@@ -385,10 +417,19 @@ impl Endpoints {
         }
         let (known, unserved) = (all.len(), unserved::until(&all, &missing, criteria));
         let mut skipped = Vec::new();
+        let mut servers = HashSet::new();
         let (mut chosen, mut spares) = (Vec::new(), Vec::new());
         for mut endpoint in all {
             let Some(live) = &endpoint.live else { continue };
+            if live.identity.has_handed_over() {
+                skipped.push((endpoint.address, "it has stepped aside"));
+                continue;
+            }
             let reason = criteria.skip_reason(&endpoint.address, &live.identity);
+            if reason.is_none() && endpoint.server().is_some_and(|server| !servers.insert(server)) {
+                skipped.push((endpoint.address, "the same server is queried at another address"));
+                continue;
+            }
             if let Some(reason) = reason {
                 skipped.push((endpoint.address.clone(), reason));
                 if !endpoint.divides_blocks() || Some(reason) != criteria.lacks_data(&live.identity) {

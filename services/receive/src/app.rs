@@ -184,8 +184,9 @@ impl farview_bootstrap::App for App {
         let (metrics, limits) = (process.registry.register(Metrics::register), &config.limits);
         let rules = rules(config.tenants, &config.write, limits, &metrics)?;
         let series_memory = fit_memory("--farview.journal-memory", limits.series_memory.get(), 50);
-        let receiver =
-            Arc::new(Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory, &process.facts));
+        let mut receiver = Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory, &process.facts);
+        receiver.step_aside = membership.step_aside.clone();
+        let receiver = Arc::new(receiver);
         let (rules, watching) = (Arc::clone(&receiver.rules), watch(Arc::clone(&receiver), labels.clone()));
         process.tasks.spawn("tenants", move |stop| async move {
             stop.run_until_cancelled(futures::future::join3(rules.tenants.watch(), metrics.forget_tenants(), watching))
@@ -211,6 +212,7 @@ impl farview_bootstrap::App for App {
             .add_service(MetadataServer::new(metadata.clone()))
             .add_service(StatusServer::new(metadata))
             .add_service(writes)
+            .add_service(membership.step_aside.service())
             .bind(&service.grpc, &process)
             .await?;
         let http = HttpServer::bind(&service.http, admin_routes(Arc::clone(&receiver)), &process).await?;

@@ -9,6 +9,7 @@ use crate::senders::{self, Sender, Twins};
 use axum::http::StatusCode;
 use farview_facts::{Limits, Problem, Reporter};
 use farview_journal::{Journal, compute};
+use farview_siblings::{Kind, StepAside};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
 use std::sync::Arc;
@@ -24,6 +25,7 @@ pub(crate) struct Receiver {
     pub(crate) journal: Arc<Journal>,
     pub(crate) rules: Arc<Rules>,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) step_aside: StepAside,
     metrics: Metrics,
     decoders: Arc<Semaphore>,
     limits: Limits,
@@ -97,6 +99,7 @@ impl Receiver {
         let this = Self {
             journal,
             admission: Arc::new(Admission::new(max_series_memory)),
+            step_aside: StepAside::default(),
             metrics,
             decoders: Arc::new(Semaphore::new(rules.tenants.max_concurrency().unwrap_or(cores).min(cores))),
             rules: Arc::new(rules),
@@ -136,6 +139,12 @@ impl Receiver {
         memory: Memory,
         decode: impl FnOnce(&mut Intake) -> Result<(), Refusal> + Send + 'static,
     ) -> Result<Outcome, Refusal> {
+        // Waiting for the bucket would only delay the sender on its way to another member.
+        if let Some(error) = self.step_aside.aside_without(Kind::Bucket) {
+            return Err(Refusal::unavailable(format!(
+                "this receiver cannot reach the bucket, but another one can: {error}"
+            )));
+        }
         self.metrics.pending.inc();
         let _pending = Pending(&self.metrics.pending);
         let turn = Arc::clone(&self.decoders).acquire_owned().await;

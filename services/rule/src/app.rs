@@ -77,7 +77,7 @@ async fn join(
     };
     if !has_journal {
         let membership = Membership::new(format!("rule{}", config.external_labels()), member, grpc, process)?;
-        let Membership { shards, members } = membership.clone();
+        let Membership { shards, members, .. } = membership.clone();
         process.tasks.spawn("members", move |stop| async move {
             members.run(stop, |division| shards.has_loaded(division.held)).await;
             Ok(())
@@ -256,6 +256,14 @@ impl farview_bootstrap::App for App {
             fillers: Semaphore::new(FILLERS),
             last_progress: Default::default(),
         });
+        let step_aside = membership.step_aside.clone();
+        let needed = Arc::clone(&shared);
+        step_aside.add(move || {
+            let mut needs = needed.notifier.needs();
+            needs.extend(needed.output.needs());
+            needs.push(needed.client.need());
+            needs
+        });
         let (files, shards) = (RuleFiles { patterns: rules.files.clone(), defaults }, membership.shards.clone());
         let manager = Manager::new(Arc::clone(&shared), files, membership).await?;
 
@@ -288,6 +296,7 @@ impl farview_bootstrap::App for App {
                 board: manager.board(),
                 stored_names: Default::default(),
             }))
+            .add_service(step_aside.service())
             .add_service(RulesServer::new(api.clone()));
         if let Some(store) = store {
             grpc = farview_member::serve(grpc, store, shards);

@@ -13,11 +13,12 @@ use crate::client::lack::Lack;
 use crate::config::QueryFlags;
 use crate::servers::Servers;
 use farview_channels::{Channel, ServicePeers};
-use farview_facts::ruler::{METRICS_HEADER, UNSEEN_HEADER};
+use farview_facts::ruler::{METRICS_HEADER, READY_HEADER, UNSEEN_HEADER};
 use farview_httpclient::{describe, root_cause};
 use farview_model::Labels;
 use farview_model::number::push_time;
 use farview_rules::Sample;
+use farview_siblings::{Kind, Need};
 use farview_storeapi::{Cause, Notice};
 use futures::StreamExt;
 use futures::future::join_all;
@@ -28,7 +29,8 @@ use prometheus_client::metrics::family::Family;
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use std::collections::HashMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -96,6 +98,8 @@ pub(crate) struct Answer {
     /// The other warnings and infos.
     pub(crate) notes: Vec<String>,
     pub(crate) is_from_farview: bool,
+    /// Whether the query service has said that it is not ready.
+    pub(crate) is_from_unready: bool,
     /// Whether histograms were rebuilt from JSON, which lacks some of their fields.
     pub(crate) has_rebuilt_histograms: bool,
     /// Describes a histogram that could not be rebuilt.
@@ -161,6 +165,8 @@ pub(crate) struct Client {
     next: AtomicUsize,
     /// The time of the last failure, by address.
     failed: Mutex<HashMap<String, Instant>>,
+    /// Whether a query has failed or was slow since a query service last passed a check.
+    has_failed: AtomicBool,
     queries: QueryCounts,
 }
 
@@ -184,6 +190,7 @@ impl Client {
             turns: Semaphore::new(flags.max_queries.get().min(Semaphore::MAX_PERMITS)),
             next: AtomicUsize::new(0),
             failed: Mutex::default(),
+            has_failed: AtomicBool::new(false),
             queries,
         }
     }
@@ -238,6 +245,30 @@ impl Client {
         join_all(asked).await
     }
 
+    /// Returns the need for a query service. One that works is enough.
+    pub(crate) fn need(self: &Arc<Self>) -> Need {
+        let is_suspect = self.has_failed.load(Ordering::Relaxed);
+        let this = Arc::clone(self);
+        Need::new(Kind::QueryService, "a query service", is_suspect, async move {
+            let query = Query::instant("doctor", "vector(1)", crate::clock::now() / 1_000 * 1_000);
+            let routes = this.routes(true);
+            let mut attempts = FuturesUnordered::new();
+            for (address, route) in &routes {
+                attempts.push(this.ask(address, route, query));
+            }
+            let mut problem = "none was found".to_owned();
+            while let Some(result) = attempts.next().await {
+                let Err(Failure::Unavailable(error)) = result else {
+                    this.has_failed.store(false, Ordering::Relaxed);
+                    return Ok(());
+                };
+                problem = error;
+            }
+            this.http.iter().for_each(Servers::refresh);
+            Err(problem)
+        })
+    }
+
     /// Returns the query services in the order in which they are tried.
     fn routes(&self, with_http: bool) -> Vec<(String, Route<'_>)> {
         let turn = self.next.fetch_add(1, Ordering::Relaxed);
@@ -267,6 +298,7 @@ impl Client {
         let (mut waiting, mut running) = (routes.iter(), FuturesUnordered::new());
         let mut problem = "no query service was found".to_owned();
         let mut latest = None;
+        let mut incomplete = None;
         loop {
             if running.len() < 2
                 && let Some((address, route)) = waiting.next()
@@ -276,15 +308,26 @@ impl Client {
             }
             let slow = tokio::select! {
                 ended = running.next() => match ended {
-                    None => return Err(Failure::Unavailable(problem)),
+                    None => {
+                        self.has_failed.store(true, Ordering::Relaxed);
+                        return incomplete.ok_or(Failure::Unavailable(problem));
+                    }
                     Some((address, Err(Failure::Unavailable(text)))) => {
                         problem = format!("the query service {address} failed: {text}");
                         self.http.iter().for_each(Servers::refresh);
                         Some(address)
                     }
+                    // A query service that has stepped aside knows of a sibling with more data.
+                    Some((address, Ok(answer))) if answer.is_from_unready && !answer.missing.is_empty() => {
+                        incomplete = Some(answer);
+                        Some(address)
+                    }
                     Some((_, answer)) => return answer,
                 },
-                () = sleep(HEDGE_AFTER) => latest.take(),
+                () = sleep(HEDGE_AFTER) => {
+                    self.has_failed.store(true, Ordering::Relaxed);
+                    latest.take()
+                }
             };
             self.failed.lock().extend(slow.map(|address| (address.clone(), Instant::now())));
         }
@@ -352,6 +395,7 @@ async fn read(sent: Result<Response, String>, query: Query<'_>) -> Result<Answer
     let header = |name| Some(response.headers().get(name)?.to_str().ok()?.to_owned());
     let (is_complete, replica_labels) =
         (header("x-farview-complete").map(|value| value == "true"), header("x-farview-replica-labels"));
+    let is_from_unready = header(READY_HEADER).is_some();
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| Failure::Unavailable(root_cause(&error)))? {
         if body.len() + chunk.len() > query.max_bytes {
@@ -364,7 +408,8 @@ async fn read(sent: Result<Response, String>, query: Query<'_>) -> Result<Answer
     }
     let (is_large, is_range) = (body.len() > 64 << 10, query.step > 0);
     let parse = move || json::answer(&body, (is_complete, replica_labels.as_deref()), is_range);
-    if is_large { farview_host::blocking(parse).await } else { parse() }
+    let answer = if is_large { farview_host::blocking(parse).await } else { parse() }?;
+    Ok(Answer { is_from_unready, ..answer })
 }
 
 /// Formats ms as seconds, without rounding.

@@ -54,7 +54,7 @@ pub(crate) struct Manager {
     book: Arc<Book>,
     /// The fingerprint of the files at the last attempt to load them.
     loaded: u64,
-    /// The names of the other members that respond, and the slots of the groups of this member.
+    /// The names of the other members that work, and the slots of the groups of this member unless it has stepped aside.
     division: Option<(Vec<String>, Slots)>,
     board: watch::Sender<Arc<Board>>,
     tasks: JoinSet<GroupRun>,
@@ -172,17 +172,24 @@ impl Manager {
         if self.membership.shards.held().borrow().is_none() {
             return Ok(());
         }
-        let mut others: Vec<String> = self.membership.members.siblings().into_iter().map(|other| other.name).collect();
+        let siblings = self.membership.members.siblings();
+        self.shared.metrics.members.set(siblings.len() as i64 + 1);
+        let working = siblings.into_iter().filter(|other| !other.shards.is_leaving);
+        let mut others: Vec<String> = working.map(|other| other.name).collect();
         others.sort_unstable();
-        self.shared.metrics.members.set(others.len() as i64 + 1);
-        let slots = match self.division.take() {
+        let own = match self.division.take() {
             Some((known, slots)) if known == others => slots,
             _ => {
                 let name = self.membership.shards.info().member;
                 Slots::owned_by(&name, others.iter().map(String::as_str), 1)
             }
         };
-        self.division = Some((others, slots));
+        let is_aside = self.membership.step_aside.is_aside() && !others.is_empty();
+        self.division = Some((others, own));
+        let slots = if is_aside { Slots::NONE } else { own };
+        if is_aside && self.board.borrow().own_groups().next().is_none() {
+            self.shared.notifier.clear();
+        }
         let board = Arc::clone(&self.board.borrow());
         let is_current = |(group, running): (&GroupEntry, &Option<_>)| slots.contains(group.slot) == running.is_some();
         if !Arc::ptr_eq(&board.book, &self.book) || !self.book.groups.iter().zip(&board.groups).all(is_current) {

@@ -13,6 +13,9 @@ use farview_httpclient::describe;
 use farview_model::time::rfc3339;
 use farview_model::{Labels, RelabelConfig, relabel};
 use farview_rules::{Notification, Template, query_escape};
+use farview_siblings::{Kind, Need};
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use queue::{Message, Queue};
 use reqwest::Method;
@@ -62,6 +65,22 @@ struct Inner {
 }
 
 impl Set {
+    /// Sends an empty list of alerts to all Alertmanagers, until one accepts it.
+    async fn try_any(self: Arc<Self>) -> Result<(), String> {
+        let urls = self.servers.urls();
+        let mut attempts = FuturesUnordered::new();
+        for url in &urls {
+            attempts.push(self.send(url, "[]".to_owned()));
+        }
+        let mut problem = "none was found".to_owned();
+        while let Some(result) = attempts.next().await {
+            let Err((_, error)) = result else { return Ok(()) };
+            problem = error;
+        }
+        self.servers.refresh();
+        Err(problem)
+    }
+
     /// Sends a JSON list of alerts. The error tells whether they were refused for their content.
     async fn send(&self, base: &str, body: String) -> Result<(), (bool, String)> {
         let request = self.servers.http.request(Method::POST, format!("{base}{}", self.path));
@@ -181,6 +200,30 @@ impl Notifier {
             }
         }
         futures::future::join_all(asked).await
+    }
+
+    /// Returns a need for each set of Alertmanagers. One that works is enough, because those of a set pass alerts on to each other.
+    pub(crate) fn needs(&self) -> Vec<Need> {
+        let sets = &self.0.sets;
+        let need = |(position, set): (usize, &Arc<Set>)| {
+            let name = match sets.len() {
+                1 => "Alertmanager".to_owned(),
+                count => format!("Alertmanager (entry {} of {count})", position + 1),
+            };
+            let problems = self.0.problems.lock();
+            let is_suspect = set.servers.urls().iter().all(|url| problems.get(url).is_some_and(Option::is_some));
+            Need::new(Kind::Alertmanager, name, is_suspect, Arc::clone(set).try_any())
+        };
+        sets.iter().enumerate().map(need).collect()
+    }
+
+    /// Drops the alerts that wait. Sent after those of the member that has taken over, they would undo its changes.
+    pub(crate) fn clear(&self) {
+        let mut queue = self.0.queue.lock();
+        while queue.len() > 0 {
+            queue.pop();
+            self.0.metrics.alerts.popped.inc();
+        }
     }
 
     /// Waits until some Alertmanager has all alerts.

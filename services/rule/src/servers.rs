@@ -1,10 +1,13 @@
 //! Sets of HTTP servers, in the YAML that Thanos uses for query services and Alertmanagers.
 
+mod hosts;
+
 use anyhow::{Context, bail};
 use farview_bootstrap::TaskGroup;
 use farview_config::{PromDuration, redact_url};
 use farview_discovery::{Discovery, DiscoveryConfig, DnsMetrics, FileSd, Lookup, Target, Vitals};
 use farview_httpclient::{HttpClient, HttpClientConfig};
+use hosts::HostNames;
 use serde::Deserialize;
 use std::sync::Arc;
 use std::time::Duration;
@@ -130,6 +133,7 @@ pub(crate) struct Finder {
 pub(crate) struct Servers {
     pub(crate) http: HttpClient,
     discovery: Arc<Discovery>,
+    hosts: Arc<HostNames>,
     scheme: String,
     prefix: String,
 }
@@ -158,9 +162,10 @@ impl Servers {
             });
         }
         let prefix = format!("/{}", config.path_prefix.unwrap_or_default().trim_matches('/'));
-        let settings = config.http_config.with_idle_connections(finder.connections);
+        let hosts = Arc::new(HostNames::new(Arc::clone(&discovery)));
+        let settings = config.http_config.with_idle_connections(finder.connections).with_resolver(hosts.clone());
         let http = HttpClient::new(config.url.iter_mut().fold(settings, HttpClientConfig::with_user_of))?;
-        Ok(Self { http, discovery, scheme, prefix: prefix.trim_end_matches('/').to_owned() })
+        Ok(Self { http, discovery, hosts, scheme, prefix: prefix.trim_end_matches('/').to_owned() })
     }
 
     /// Returns the current base URLs, without a final slash.
@@ -172,6 +177,7 @@ impl Servers {
     /// Requests an early DNS lookup, because a server has failed.
     pub(crate) fn refresh(&self) {
         self.discovery.refresh();
+        self.hosts.refresh();
     }
 }
 

@@ -7,8 +7,9 @@ use crate::header::Headers;
 use crate::info::BucketInfo;
 use crate::metrics::{HeaderMetrics, ReadMetrics};
 use crate::select::BucketStore;
+use crate::siblings::Membership;
 use crate::sync::Syncer;
-use crate::{facts, pages, siblings};
+use crate::{facts, needs, pages, siblings};
 use anyhow::Context;
 use arc_swap::ArcSwap;
 use farview_bootstrap::{CancellationToken, GrpcServer, HttpServer, Process, Servers, fit_memory};
@@ -59,7 +60,8 @@ impl farview_bootstrap::App for App {
         std::fs::create_dir_all(folder).with_context(|| format!("--data-dir={}", folder.display()))?;
         let access = access(&config, &process, &bucket)?;
         let instance_id = ulid::Ulid::generate().to_string();
-        let (shards, siblings) = siblings::watch(&config, &process, bucket.name(), &instance_id)?.unzip();
+        let Membership { division, step_aside } = siblings::watch(&config, &process, bucket.name(), &instance_id)?;
+        let (shards, siblings) = division.unzip();
         let (blocks, status) = (Arc::new(ArcSwap::default()), Arc::new(ArcSwap::default()));
         let store = BucketStore::new(&config, &process, Arc::clone(&blocks), Arc::clone(&status));
         let info = BucketInfo {
@@ -72,6 +74,7 @@ impl farview_bootstrap::App for App {
             shards: shards.clone(),
         };
         facts::report_to(&process.facts, &bucket, Arc::clone(&status), store.limits.clone());
+        needs::add_to(&step_aside, &bucket, Arc::clone(&blocks), Arc::clone(&status));
         let syncer = Syncer::new(&config, &process, access, &store, shards)?;
         let (deletions, interval) = (store.deletions.clone(), config.bucket.deletions_interval.get());
         let limits = LeafLimits {
@@ -86,6 +89,7 @@ impl farview_bootstrap::App for App {
             .add_service(StoreServer::new(store))
             .add_service(fingerprints::server(Arc::new(info.clone())))
             .add_service(InfoServer::new(info))
+            .add_service(step_aside.service())
             .bind(&service.grpc, &process)
             .await?;
         let http = HttpServer::bind(&service.http, pages::routes(&config.web, blocks, status)?, &process).await?;

@@ -71,8 +71,8 @@ pub(crate) struct ShardFlags {
     /// Repeatable.
     #[arg(long = "store.replica-label", value_name = "NAME", default_values = REPLICA_LABELS)]
     pub(crate) replica_labels: Vec<String>,
-    /// Headless service of this store and its siblings, as dns+name:port. Repeatable. Default: the domain of the host name, as set by a
-    /// StatefulSet, with the gRPC port.
+    /// Headless service of this store and its siblings, as dns+name:port. Repeatable. A store that is cut off from the bucket leaves the work to
+    /// them. Default with --store.shards=auto: the domain of the host name, as set by a StatefulSet, with the gRPC port.
     #[arg(long = "farview.store-service", value_name = "dns+NAME:PORT")]
     pub(crate) services: Vec<String>,
     /// Unique name of this store among its siblings. It must stay the same after a restart. Default: host name and gRPC port.

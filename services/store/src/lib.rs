@@ -23,6 +23,7 @@ mod index_cache;
 mod info;
 mod leaf;
 mod metrics;
+mod needs;
 mod pages;
 mod pieces;
 mod ranges;

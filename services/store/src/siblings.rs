@@ -1,26 +1,30 @@
-//! Watches the other stores behind a headless service, with which this store divides the blocks.
+//! Watches the other stores behind a headless service, with which this store divides the blocks and compares its faults.
 
 use crate::config::{Config, ShardMode};
 use crate::metrics::ShardMetrics;
 use anyhow::Context;
 use farview_bootstrap::{CancellationToken, Process, host_name};
 use farview_shards::{Division, Member, Members, Shards};
+use farview_siblings::{Peers, StepAside};
 
-/// Sets up the division of blocks among stores, if it is enabled: this store's shards, and the task that watches the other stores. `bucket`
-/// is the name of the bucket.
+/// The place of a store among the others.
+#[derive(Default)]
+pub(crate) struct Membership {
+    /// Set if the blocks are divided: the shards of this store, and the task that watches the other stores.
+    pub(crate) division: Option<(Shards, Siblings)>,
+    pub(crate) step_aside: StepAside,
+}
+
+/// Looks for the other stores, if they divide the blocks or their service is given. `bucket` is the name of the bucket.
 ///
 /// # Errors
 /// If the service of the stores cannot be determined, or a flag is invalid.
-pub(crate) fn watch(
-    config: &Config,
-    process: &Process,
-    bucket: &str,
-    instance_id: &str,
-) -> anyhow::Result<Option<(Shards, Siblings)>> {
+pub(crate) fn watch(config: &Config, process: &Process, bucket: &str, instance_id: &str) -> anyhow::Result<Membership> {
     let flags = &config.shards;
     let metrics = process.registry.register(ShardMetrics::register);
-    if flags.shards == ShardMode::Off {
-        return Ok(None);
+    let is_divided = flags.shards != ShardMode::Off;
+    if !is_divided && flags.services.is_empty() {
+        return Ok(Membership::default());
     }
     let grpc = &config.as_ref().grpc;
     let port = grpc.address.port();
@@ -45,15 +49,29 @@ pub(crate) fn watch(
     let (min_time, max_time) = (&config.bucket.min_time, &config.bucket.max_time);
     let same = format!("{bucket} {min_time:?} {max_time:?} {} {selection}", flags.replicas);
     let group = format!("1-{:016x}", xxhash_rust::xxh64::xxh64(same.as_bytes(), 0));
-    tracing::info!(name, group, ?services, "dividing the blocks with the other stores of the service");
-    let member = Member { group, name, replicas: flags.replicas, hold: flags.hold.into(), zone: String::new() };
-    let shards = Shards::with_replica_labels(member, flags.replica_labels.clone());
+    let shards = is_divided.then(|| {
+        tracing::info!(name, group, ?services, "dividing the blocks with the other stores of the service");
+        let group = group.clone();
+        let member = Member { group, name, replicas: flags.replicas, hold: flags.hold.into(), zone: String::new() };
+        Shards::with_replica_labels(member, flags.replica_labels.clone())
+    });
     let (dns_servers, dns_metrics) = (flags.dns_servers.clone(), "farview_store_siblings");
     let peers = farview_siblings::Siblings { services, dns_servers, dns_metrics, ..Default::default() }
         .follow(grpc, process)?;
+    let step_aside =
+        StepAside::start(Peers { peers: &peers, instance_id, group: &group, shards: shards.clone() }, process);
     peers.report_to(&process.facts);
+    let Some(shards) = shards else {
+        process.tasks.spawn("siblings", async move |stop: CancellationToken| {
+            stop.cancelled().await;
+            // The peers stay connected until they are dropped.
+            drop(peers);
+            Ok(())
+        });
+        return Ok(Membership { division: None, step_aside });
+    };
     let members = Members::new(Some(peers), shards.clone(), instance_id.to_owned(), "--farview.store-name");
-    Ok(Some((shards, Siblings { members, metrics })))
+    Ok(Membership { division: Some((shards, Siblings { members, metrics })), step_aside })
 }
 
 /// Returns the domain of this host according to `/etc/hosts`. For a pod of a StatefulSet, it is the name of the headless service.

@@ -5,6 +5,7 @@ use crate::evaluate::QueryEngine;
 use anyhow::Context;
 use farview_bootstrap::{FactsMethod, JsonMethod};
 use farview_channels::Channel;
+use farview_channels::Route;
 use farview_discovery::{Address, Answer, TargetStatus, Unavailable};
 use farview_facts::query::{self as facts, CostlyQuery, Missing, Name, Protocol};
 use farview_facts::{Inquiry, Range, Report, Reporter, Request, Service};
@@ -99,12 +100,12 @@ async fn examine(inquiry: &Inquiry, id: String, endpoints: &Endpoints) {
         let (mut facts, address) = (describe(endpoints, &endpoint), endpoint.peer.address());
         let protocol = async {
             let problem = facts.problem.as_ref()?;
-            let protocol = timeout_at(deadline, endpoints.dialer.protocol(address)).await.ok()?;
+            let protocol = timeout_at(deadline, endpoints.dialer.protocol(endpoint.peer.route())).await.ok()?;
             if problem.contains("speaks HTTP instead of gRPC") { Some(Protocol::Other) } else { protocol }
         };
         let balanced = async {
             let live = endpoint.live.as_ref().filter(|_| few.contains(address))?;
-            timeout_at(deadline, is_balanced(endpoints, address, &live.identity)).await.ok()
+            timeout_at(deadline, is_balanced(endpoints, endpoint.peer.route(), &live.identity)).await.ok()
         };
         let report = async { timeout_at(deadline, ask(endpoints, &endpoint, request)).await? };
         let trial = async { timeout_at(deadline, request.fresh.then(|| try_reading(&endpoint))?).await.ok()? };
@@ -197,12 +198,12 @@ async fn try_reading(endpoint: &Endpoint) -> Option<Result<u64, String>> {
 }
 
 /// Returns whether new connections reach another process than `known`, with other data. Query services behind a load balancer have the same data.
-async fn is_balanced(endpoints: &Endpoints, address: &Address, known: &EndpointInfo) -> bool {
+async fn is_balanced(endpoints: &Endpoints, route: &Route, known: &EndpointInfo) -> bool {
     if known.role() == Role::Query {
         return false;
     }
     let ask = |_| async {
-        EndpointInfo::request(endpoints.dialer.open(address).await.ok()?, Some(MAX_REPORT_BYTES)).boxed().await.ok()
+        EndpointInfo::request(endpoints.dialer.open(route).await.ok()?, Some(MAX_REPORT_BYTES)).boxed().await.ok()
     };
     let slots = |info: &EndpointInfo| info.shards.as_ref().map(|shards| shards.slots);
     let has_other_data = |other: &EndpointInfo| {
@@ -219,7 +220,7 @@ async fn is_balanced(endpoints: &Endpoints, address: &Address, known: &EndpointI
 async fn ask(endpoints: &Endpoints, endpoint: &Endpoint, request: &Request) -> anyhow::Result<Vec<Service>> {
     let channel: Channel = match &endpoint.live {
         Some(live) => live.channel.clone(),
-        None => endpoints.dialer.open(endpoint.peer.address()).await?,
+        None => endpoints.dialer.open(endpoint.peer.route()).await?,
     };
     let mut client = tonic::client::Grpc::new(channel).max_decoding_message_size(MAX_REPORT_BYTES);
     let (path, asked) = (http::uri::PathAndQuery::from_static(FactsMethod::PATH), farview_facts::now());

@@ -8,6 +8,7 @@ use crate::endpoints::Endpoints;
 use crate::ledger::Expectations;
 use farview_bootstrap::{CancellationToken, JsonMethod, Process};
 use farview_channels::{Channel, Peer, ServicePeers};
+use farview_siblings::{Peers, StepAside};
 use farview_telemetry::Latch;
 use futures::future::join_all;
 use std::collections::HashSet;
@@ -34,7 +35,8 @@ pub(crate) struct Siblings {
 }
 
 impl Siblings {
-    /// Starts to ask the siblings, if there is a name for them. `instance_id` identifies this service among them.
+    /// Starts to ask the siblings, if there is a name for them. `instance_id` identifies this service among them. Returns the rule by
+    /// which this service steps aside for them.
     ///
     /// # Errors
     /// If a flag is invalid.
@@ -43,11 +45,11 @@ impl Siblings {
         process: &Process,
         endpoints: Arc<Endpoints>,
         instance_id: String,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<StepAside> {
         let flags = &config.endpoint;
         let services = farview_siblings::parse_services(&flags.query_services, "--farview.query-service")?;
         if services.is_empty() {
-            return Ok(());
+            return Ok(StepAside::default());
         }
         let siblings = farview_siblings::Siblings {
             services,
@@ -57,6 +59,11 @@ impl Siblings {
             secure: false,
         };
         let peers = siblings.follow(&config.as_ref().grpc, process)?;
+        let step_aside =
+            StepAside::start(Peers { peers: &peers, instance_id: &instance_id, group: "query", shards: None }, process);
+        let needed = Arc::clone(&endpoints);
+        let replica_labels = config.query.replica_labels.clone();
+        step_aside.add(move || needed.needs(&replica_labels));
         let latch = process.readiness.latch("expectations of the other query services");
         let max_message_bytes = config.limits.max_message_bytes.as_usize();
         let this = Self { peers, endpoints, instance_id, max_message_bytes, latch };
@@ -64,7 +71,7 @@ impl Siblings {
             stop.run_until_cancelled(this.run()).await;
             Ok(())
         });
-        Ok(())
+        Ok(step_aside)
     }
 
     async fn run(self) {

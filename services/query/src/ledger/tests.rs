@@ -487,3 +487,17 @@ fn a_member_that_answers_and_fails_between_two_observations_is_expected() {
     service.wait(MINUTE);
     assert_eq!(service.ledger.expected(service.now).len(), 1);
 }
+
+#[test]
+fn a_server_that_answers_at_one_ip_version_is_not_missing() {
+    let named = |members: Vec<Member>| Service::new().set("dns+east", members).named();
+    let a = |address| sidecar(address, "east/a");
+    let b = |address| sidecar(address, "east/b");
+    assert_eq!(named(vec![a("10.0.0.1:1"), down("[fd00::1]:1")]), NOTHING);
+    assert_eq!(named(vec![down("10.0.0.1:1"), a("[fd00::1]:1")]), NOTHING);
+    assert_eq!(named(vec![a("10.0.0.1:1"), b("10.0.0.2:1"), down("[fd00::1]:1"), down("[fd00::2]:1")]), NOTHING);
+    let one_is_down = vec![a("10.0.0.1:1"), down("10.0.0.2:1"), down("[fd00::1]:1"), down("[fd00::2]:1")];
+    assert_eq!(named(one_is_down), ["10.0.0.2:1"]);
+    assert_eq!(named(vec![a("10.0.0.1:1"), a("[fd00::1]:1"), down("[fd00::2]:1")]), ["[fd00::2]:1"]);
+    assert_eq!(named(vec![a("10.0.0.1:1"), down("10.0.0.2:1")]), ["10.0.0.2:1"]);
+}

@@ -2,10 +2,11 @@
 
 use super::coverage::Announcements;
 use super::record::{Record, State};
-use super::{Api, Configured, EndpointCriteria, Ledger, Missing, ROLLOUT, elapsed};
+use super::{Api, Configured, EndpointCriteria, Ledger, Member, Missing, ROLLOUT, elapsed};
 use farview_model::{Labels, Slots};
 use farview_storeapi::Component;
 use std::collections::{BTreeMap, HashMap, HashSet};
+use std::net::SocketAddr;
 use std::time::{Duration, SystemTime};
 
 /// Time for the first answer of an endpoint that is added to a running service. Until then, it is not reported.
@@ -22,6 +23,27 @@ fn unknown(address: &str, component: &str, since: SystemTime, problem: &str) -> 
         unknown: true,
         gaps: Vec::new(),
     }
+}
+
+/// Removes the silent addresses that the servers of a name have in addition to those of the other IP version. `all` are its members.
+///
+/// DNS does not tell which A and AAAA records belong to the same server. The IP version with more silent addresses is taken for the second one.
+/// Its addresses count only as far as they outnumber those of the first.
+fn without_second_addresses<'a>(mut silent: Vec<&'a Member>, all: &[Member]) -> Vec<&'a Member> {
+    if silent.is_empty() {
+        return silent;
+    }
+    let is_v6 = |member: &Member| Some(member.address.rsplit('@').next()?.parse::<SocketAddr>().ok()?.is_ipv6());
+    let count_silent = |v6| silent.iter().filter(|member| is_v6(member) == Some(v6)).count();
+    let count_all = |v6| all.iter().filter(|member| is_v6(member) == Some(v6)).count();
+    let second = count_silent(true) >= count_silent(false);
+    let mut spare = count_all(!second).saturating_sub(count_all(second) - count_silent(second));
+    silent.retain(|member| {
+        let is_spare = spare > 0 && is_v6(member) == Some(second);
+        spare -= usize::from(is_spare);
+        !is_spare
+    });
+    silent
 }
 
 impl Ledger {
@@ -93,7 +115,8 @@ impl Ledger {
         let name = &configured.name;
         let recorded: HashSet<&str> = absent.iter().map(|record| record.address.as_str()).collect();
         let down = name.members.iter().filter(|member| member.info.is_none() && live.at(&member.address).is_none());
-        let silent: Vec<_> = down.filter(|member| !recorded.contains(member.address.as_str())).collect();
+        let silent = down.filter(|member| !recorded.contains(member.address.as_str())).collect();
+        let silent = without_second_addresses(silent, &name.members);
         let mut others = name.members.iter().filter_map(|member| live.at(&member.address)).peekable();
         let others_have_all = others.peek().is_some()
             && others

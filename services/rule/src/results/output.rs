@@ -12,6 +12,7 @@ use farview_head::record::{MAX_KEY_BYTES, RecordWriter, put_key};
 use farview_journal::{Batch, Journal, window_of};
 use farview_model::{Labels, TimeRange, is_stale_nan};
 use farview_rules::Sample;
+use farview_siblings::{Kind, Need};
 use parking_lot::Mutex;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use std::collections::{BTreeMap, HashSet, VecDeque};
@@ -162,6 +163,29 @@ impl Output {
     /// Returns the destinations whose last write has failed.
     pub(crate) fn problems(&self) -> Vec<(String, Problem)> {
         self.queues.iter().filter_map(|queue| Some((queue.name.clone(), queue.problem.lock().clone()?))).collect()
+    }
+
+    /// Returns a need for each destination of remote write. The journal has its own.
+    pub(crate) fn needs(&self) -> Vec<Need> {
+        let remote = self.queues.iter().filter(|queue| matches!(queue.destination, Destination::Remote(_)));
+        let need = |(position, queue): (usize, &Arc<Queue>)| {
+            let is_suspect = queue.is_stalled() || queue.problem.lock().is_some();
+            let queue = Arc::clone(queue);
+            Need::new(
+                Kind::RemoteWrite,
+                format!("the destination {} of remote write", position + 1),
+                is_suspect,
+                async move {
+                    let Destination::Remote(remote) = &queue.destination else { return Ok(()) };
+                    match remote.write(&[]).await {
+                        Err(WriteError::Temporary(error)) => Err(error),
+                        // A destination may refuse an empty request.
+                        Ok(()) | Err(WriteError::Refused(_)) => Ok(()),
+                    }
+                },
+            )
+        };
+        remote.enumerate().map(need).collect()
     }
 
     /// Returns whether no destination has taken results for a long time.

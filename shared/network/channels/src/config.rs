@@ -5,8 +5,11 @@ use std::time::Duration;
 /// Settings for a connection.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ChannelConfig {
-    /// Timeout for name resolution, TCP connect and TLS handshake together. Default 1 s.
+    /// Timeout for TCP connect and TLS handshake together. Default 20 s, as in gRPC's connection backoff protocol.
     pub connect_timeout: Duration,
+    /// Time by which an attempt may take longer than is usual for its endpoint. The attempt then continues, but nothing waits for it any more.
+    /// Default 1 s.
+    pub slow_connect: Duration,
     /// HTTP/2 receive window of one stream, in bytes. Default 4 MiB.
     pub stream_window: u32,
     /// HTTP/2 receive window of the connection, in bytes. Default 8 MiB.
@@ -30,7 +33,8 @@ pub struct ChannelConfig {
 impl Default for ChannelConfig {
     fn default() -> Self {
         Self {
-            connect_timeout: Duration::from_secs(1),
+            connect_timeout: Duration::from_secs(20),
+            slow_connect: Duration::from_secs(1),
             stream_window: 4 << 20,
             connection_window: 8 << 20,
             max_message: 64 << 20,

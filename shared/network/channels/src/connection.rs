@@ -16,7 +16,7 @@ use tonic::body::Body;
 
 use crate::silence::{OpenCall, Watchdog};
 use crate::status::TransportError;
-use crate::{Event, Failure};
+use crate::{Event, Failure, Route};
 
 static NEXT_ID: AtomicU64 = AtomicU64::new(1);
 
@@ -96,7 +96,7 @@ pub(crate) struct Connection {
 
 impl Connection {
     pub(crate) fn new<T>(
-        address: Address,
+        route: &Route,
         config: ConnectionConfig,
         sender: http2::SendRequest<Body>,
         driver: http2::Connection<T, Body, hyper_util::rt::TokioExecutor>,
@@ -105,6 +105,7 @@ impl Connection {
     where
         T: hyper::rt::Read + hyper::rt::Write + Send + Unpin + 'static,
     {
+        let address = route.address().clone();
         let closed = CancellationToken::new();
         let ended = closed.clone().drop_guard();
         let whom = address.clone();
@@ -114,7 +115,7 @@ impl Connection {
                 tracing::debug!(address = %whom, error = %with_causes(&error), "connection ended");
             }
         });
-        let authority = address.to_string().parse().unwrap_or_else(|_| Authority::from_static("endpoint"));
+        let authority = route.authority().parse().unwrap_or_else(|_| Authority::from_static("endpoint"));
         let scheme = if config.tls { Scheme::HTTPS } else { Scheme::HTTP };
         let id = NEXT_ID.fetch_add(1, Ordering::Relaxed);
         let calls = watch::Sender::new(0);
@@ -154,6 +155,11 @@ impl Connection {
     /// Waits until the connection has ended.
     pub(crate) async fn ended(&self) {
         self.closed.cancelled().await;
+    }
+
+    /// Returns whether the connection was ended because its server is silent.
+    pub(crate) fn is_frozen(&self) -> bool {
+        self.watchdog.verdict().is_some()
     }
 
     pub(crate) fn is_ended(&self) -> bool {

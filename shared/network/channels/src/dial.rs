@@ -1,21 +1,27 @@
 //! Opening connections.
+//!
+//! The IP addresses of an endpoint are tried one after the other, but an attempt does not wait for the end of the previous one (RFC 8305).
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
-use farview_discovery::{Address, Answer, Lookup};
+use farview_discovery::{Address, Hosts};
 use farview_facts::query::Protocol;
 use farview_host::Stream;
 use farview_model::error::with_causes;
+use futures::StreamExt as _;
+use futures::stream::FuturesUnordered;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::time::{sleep, timeout};
 
 use crate::connection::{Connection, ConnectionConfig};
 use crate::silence::Watchdog;
 use crate::tls::{ClientTls, TlsError};
-use crate::{Channel, ChannelConfig, Failure};
+use crate::{Channel, ChannelConfig, Failure, Route};
 
 /// The first bytes of an HTTP/2 client, with an empty SETTINGS frame (RFC 9113, 3.4).
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
@@ -23,6 +29,10 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 const SETTINGS_FRAME: u8 = 4;
 /// The type of the TLS record with which a server refuses a client.
 const TLS_ALERT: u8 = 21;
+/// Time after which the next IP address of an endpoint is tried too (RFC 8305, 5).
+const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
+/// Timeout for the connections that examine an endpoint for a person who waits.
+const EXAMINATION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The reason why a connection could not be opened.
 #[derive(Debug, thiserror::Error)]
@@ -30,9 +40,9 @@ pub enum DialError {
     /// The connection was refused: no process listens at the address.
     #[error("connection refused")]
     Refused,
-    /// The attempt exceeded [`ChannelConfig::connect_timeout`].
-    #[error("no connection within {0:?}")]
-    TimedOut(std::time::Duration),
+    /// The attempt took too long.
+    #[error("no connection within {0:.0?}")]
+    TimedOut(Duration),
     /// A network error.
     #[error("connect: {0}")]
     Io(io::Error),
@@ -53,6 +63,15 @@ pub enum DialError {
 }
 
 impl DialError {
+    /// Returns how far the attempt has come. Of the errors of several IP addresses, the furthest one is reported.
+    fn progress(&self) -> u8 {
+        match self {
+            Self::Resolve { .. } | Self::Io(_) | Self::TimedOut(_) => 0,
+            Self::Refused => 1,
+            Self::Tls(_) | Self::Http(_) => 2,
+        }
+    }
+
     /// Returns the kind of failure for the endpoint's state machine.
     pub fn failure(&self) -> Failure {
         match self {
@@ -67,8 +86,8 @@ impl DialError {
 pub struct Dialer {
     config: ChannelConfig,
     settings: SettingsByAddress,
-    lookup: Arc<dyn Lookup>,
-    slots: Semaphore,
+    hosts: Hosts,
+    slots: Arc<Semaphore>,
 }
 
 /// Client settings that can differ between addresses.
@@ -87,16 +106,16 @@ trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
 impl Dialer {
-    /// Creates a dialer. Without `tls`, connections use plain text. `lookup` resolves addresses that are host names.
-    pub fn new(config: ChannelConfig, tls: Option<Arc<ClientTls>>, lookup: Arc<dyn Lookup>) -> Self {
+    /// Creates a dialer. Without `tls`, connections use plain text. `hosts` resolves addresses that are host names.
+    pub fn new(config: ChannelConfig, tls: Option<Arc<ClientTls>>, hosts: Hosts) -> Self {
         let settings = ClientSettings { tls, snappy: None };
-        Self::by_address(config, Box::new(move |_| settings.clone()), lookup)
+        Self::by_address(config, Box::new(move |_| settings.clone()), hosts)
     }
 
     /// Creates a dialer that calls `settings` for every connection.
-    pub fn by_address(config: ChannelConfig, settings: SettingsByAddress, lookup: Arc<dyn Lookup>) -> Self {
-        let slots = Semaphore::new(config.concurrent_dials.max(1));
-        Self { config, settings, lookup, slots }
+    pub fn by_address(config: ChannelConfig, settings: SettingsByAddress, hosts: Hosts) -> Self {
+        let slots = Arc::new(Semaphore::new(config.concurrent_dials.max(1)));
+        Self { config, settings, hosts, slots }
     }
 
     /// Returns the settings for connections.
@@ -104,25 +123,48 @@ impl Dialer {
         &self.config
     }
 
-    /// Opens a connection. The time spent waiting for the concurrency limit does not count towards the connect timeout.
-    pub(crate) async fn dial(&self, address: &Address) -> Result<Connection, DialError> {
-        let _slot = self.slots.acquire().await.map_err(|_| DialError::Io(io::Error::other("dialer is closed")))?;
-        let limit = self.config.connect_timeout;
-        tokio::time::timeout(limit, self.connect(address)).await.map_err(|_| DialError::TimedOut(limit))?
+    /// Returns the route to an address. `found_by` is the DNS name that has led to it.
+    pub(crate) fn route(&self, address: Address, found_by: Option<Arc<str>>) -> Route {
+        Route::new(address, found_by, &self.hosts)
     }
 
-    /// Opens a connection of its own to any server at an address, without a probe.
+    /// Waits for the first lookup of a host name, and then for the concurrency limit. Neither counts towards the connect timeout.
+    pub(crate) async fn turn(&self, route: &Route) -> Result<Turn, DialError> {
+        sockets(route).await?;
+        let slot = Arc::clone(&self.slots).acquire_owned().await;
+        slot.map(Turn).map_err(|_| DialError::Io(io::Error::other("dialer is closed")))
+    }
+
+    /// Opens a connection. A slow attempt gives up its turn, so that dead endpoints do not delay the others.
+    pub(crate) async fn dial(&self, route: &Route, turn: Turn) -> Result<Connection, DialError> {
+        let limit = self.config.connect_timeout;
+        let connect = timeout(limit, self.connect(route));
+        tokio::pin!(connect);
+        let quick = timeout(self.config.slow_connect, &mut connect).await;
+        drop(turn.0);
+        let connected = match quick {
+            Ok(connected) => connected,
+            Err(_) => connect.await,
+        };
+        connected.map_err(|_| DialError::TimedOut(limit))?
+    }
+
+    /// Opens a connection of its own to any server at the end of a route, without a probe.
     ///
     /// # Errors
-    /// If the connection cannot be opened.
-    pub async fn open(&self, address: &Address) -> Result<Channel, DialError> {
-        self.dial(address).await.map(|connection| Channel::bound(Arc::new(connection)))
+    /// If the connection cannot be opened within a few seconds.
+    pub async fn open(&self, route: &Route) -> Result<Channel, DialError> {
+        let dial = self.dial(route, self.turn(route).await?);
+        let connection =
+            timeout(EXAMINATION_TIMEOUT, dial).await.map_err(|_| DialError::TimedOut(EXAMINATION_TIMEOUT))?;
+        Ok(Channel::bound(Arc::new(connection?)))
     }
 
-    /// Determines the protocol of the server at an address from its response to the preface of HTTP/2. `None` if it sends nothing.
-    pub async fn protocol(&self, address: &Address) -> Option<Protocol> {
+    /// Determines the protocol of a server from its response to the preface of HTTP/2. `None` if it sends nothing.
+    pub async fn protocol(&self, route: &Route) -> Option<Protocol> {
         let ask = async {
-            let (mut tcp, mut start) = (self.tcp(address).await.ok()?, [0; 4]);
+            let mut tcp = first_success(route, tcp).await.ok()?;
+            let mut start = [0; 4];
             tcp.write_all(PREFACE).await.ok()?;
             tcp.read_exact(&mut start).await.ok()?;
             Some(match start {
@@ -131,18 +173,12 @@ impl Dialer {
                 _ => Protocol::Other,
             })
         };
-        tokio::time::timeout(self.config.connect_timeout, ask).await.ok()?
+        timeout(EXAMINATION_TIMEOUT, ask).await.ok()?
     }
 
-    async fn connect(&self, address: &Address) -> Result<Connection, DialError> {
-        let tcp = self.tcp(address).await?;
-        let ClientSettings { tls, snappy } = (self.settings)(address);
-        let io: Box<dyn Io> = match &tls {
-            None => Box::new(tcp),
-            Some(tls) => Box::new(
-                tls.connect(&address.host(), tcp).await.map_err(|e: TlsError| DialError::Tls(with_causes(&e)))?,
-            ),
-        };
+    async fn connect(&self, route: &Route) -> Result<Connection, DialError> {
+        let ClientSettings { tls, snappy } = (self.settings)(route.address());
+        let io = first_success(route, |socket| transport(route, socket, tls.as_deref())).await?;
         let (reader, writer) = tokio::io::split(io);
         let (watchdog, reader) = Watchdog::new(reader, self.config.silence_timeout);
         let (sender, driver) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
@@ -161,35 +197,72 @@ impl Dialer {
             snappy: snappy.unwrap_or(self.config.snappy),
             max_message: self.config.max_message,
         };
-        Ok(Connection::new(address.clone(), config, sender, driver, watchdog))
-    }
-
-    /// Connects to an address. If it is a host name, its IP addresses are tried in turn: they count as a single endpoint.
-    async fn tcp(&self, address: &Address) -> Result<Stream, DialError> {
-        let (name, port) = match address {
-            Address::Socket(addr) => return farview_host::connect(*addr).await.map_err(io_error),
-            Address::Name(name, port) => (name, *port),
-        };
-        let unresolved = |problem: String| DialError::Resolve { name: name.to_string(), problem };
-        let ips: Vec<IpAddr> = match self.lookup.addresses(name).await {
-            Answer::Found { records, .. } => records,
-            Answer::Absent => return Err(unresolved("the name has no addresses".to_owned())),
-            Answer::Unavailable(why) => return Err(unresolved(why.to_string())),
-        };
-        let mut last = unresolved("the name has no addresses".to_owned());
-        for ip in ips {
-            match farview_host::connect(SocketAddr::new(ip, port)).await {
-                Ok(stream) => return Ok(stream),
-                Err(error) => last = io_error(error),
-            }
-        }
-        Err(last)
+        Ok(Connection::new(route, config, sender, driver, watchdog))
     }
 }
 
-fn io_error(error: io::Error) -> DialError {
-    match error.kind() {
+/// The permission to begin a connection.
+pub(crate) struct Turn(OwnedSemaphorePermit);
+
+async fn sockets(route: &Route) -> Result<Vec<SocketAddr>, DialError> {
+    route.sockets().await.map_err(|problem| DialError::Resolve { name: route.host(), problem })
+}
+
+/// Tries the IP addresses of an endpoint, and returns the first success. Starts again if DNS returns a new address meanwhile.
+async fn first_success<T, F>(route: &Route, attempt: impl Fn(SocketAddr) -> F) -> Result<T, DialError>
+where
+    F: Future<Output = Result<T, DialError>>,
+{
+    loop {
+        let sockets = sockets(route).await?;
+        let mut waiting = route.order(sockets.len());
+        let mut running = FuturesUnordered::new();
+        let mut errors = Vec::new();
+        loop {
+            let next = waiting.next();
+            if let Some(position) = next {
+                let attempt = attempt(sockets[position]);
+                running.push(async move { (position, attempt.await) });
+            }
+            tokio::select! {
+                biased;
+                ended = running.next() => match ended {
+                    None => return Err(errors.into_iter().max_by_key(DialError::progress).unwrap_or(DialError::Refused)),
+                    Some((position, Ok(success))) => {
+                        route.connected(position);
+                        return Ok(success);
+                    }
+                    Some((_, Err(error))) => errors.push(error),
+                },
+                () = sleep(NEXT_ADDRESS_DELAY), if next.is_some() => {}
+                () = route.moved(&sockets) => break,
+            }
+        }
+    }
+}
+
+/// Opens a TCP connection, with TLS if there is a client for it.
+async fn transport(route: &Route, socket: SocketAddr, tls: Option<&ClientTls>) -> Result<Box<dyn Io>, DialError> {
+    let Some(tls) = tls else { return Ok(Box::new(tcp(socket).await?)) };
+    let handshake = async |host: &str| {
+        let stream = tls.connect(host, tcp(socket).await?).await;
+        stream.map_err(|error: TlsError| DialError::Tls(with_causes(&error)))
+    };
+    let name = route.host();
+    let address = route.address().host();
+    let stream = match handshake(&name).await {
+        // The certificate of an address from DNS may be issued for that address instead of the name.
+        Err(error @ DialError::Tls(_)) if name != address && !tls.has_server_name() => {
+            handshake(&address).await.or(Err(error))
+        }
+        stream => stream,
+    };
+    Ok(Box::new(stream?))
+}
+
+async fn tcp(socket: SocketAddr) -> Result<Stream, DialError> {
+    farview_host::connect(socket).await.map_err(|error| match error.kind() {
         io::ErrorKind::ConnectionRefused => DialError::Refused,
         _ => DialError::Io(error),
-    }
+    })
 }

@@ -1,6 +1,6 @@
 //! Health-checked gRPC channels to a changing set of endpoints.
 //!
-//! A [`Dialer`] opens an HTTP/2 connection to an address, optionally with TLS, whose files are reloaded when they
+//! A [`Dialer`] opens an HTTP/2 connection along a [`Route`], optionally with TLS, whose files are reloaded when they
 //! change. A [`Peer`] keeps one address connected. Its [`Machine`] decides when to connect, probe, eject and retry. A
 //! connection is used only after a [`Probe`] has determined the identity of the endpoint. A [`PeerSet`] follows the
 //! addresses published by discovery and has a peer for each. Its current peers are a [`FanOut`].
@@ -26,6 +26,7 @@ mod load;
 mod peer;
 mod peer_set;
 mod probe;
+mod route;
 mod service_peers;
 mod silence;
 mod state;
@@ -39,7 +40,8 @@ pub use hedge::{Hedge, HedgeConfig};
 pub use load::{Busy, Load, less_busy_first};
 pub use peer::{Live, Peer, PeerStatus, Transition};
 pub use peer_set::{FanOut, PeerSet};
-pub use probe::Probe;
+pub use probe::{Probe, check_health};
+pub use route::Route;
 pub use service_peers::ServicePeers;
 pub use state::{Action, Event, Failure, Machine, PeerState};
 pub use status::{TransportError, TransportStatus};

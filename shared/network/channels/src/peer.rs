@@ -7,10 +7,12 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use arc_swap::ArcSwapOption;
 use farview_discovery::{Address, Vitals};
+use futures::FutureExt as _;
+use futures::future::BoxFuture;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
@@ -19,10 +21,16 @@ use crate::channel::{Current, InUse};
 use crate::connection::{Connection, Report};
 use crate::dial::{DialError, Dialer};
 use crate::probe::{self, Probe, ProbeError};
-use crate::{Action, Channel, Event, Failure, Load, Machine, PeerConfig, PeerState};
+use crate::{Action, Channel, Event, Failure, Load, Machine, PeerConfig, PeerState, Route};
 
 /// Maximum number of queued reports about calls.
 const REPORTS: usize = 64;
+/// A new connection may take this many round trips. TCP, TLS and the probe need three or four, and a distant endpoint may lose a packet.
+const ALLOWED_ROUND_TRIPS: u32 = 8;
+/// Limits the allowance if a probe was slow for another reason than the distance.
+const MAX_ALLOWANCE: Duration = Duration::from_secs(8);
+/// The allowance for the first connection to an endpoint, whose distance is unknown.
+const FIRST_ALLOWANCE: Duration = Duration::from_secs(2);
 
 /// The status of an endpoint, for the status page and for warnings.
 #[derive(Debug, Clone)]
@@ -91,6 +99,7 @@ impl<I> fmt::Debug for Peer<I> {
 }
 
 struct Shared<I> {
+    route: Arc<Route>,
     current: Arc<Current>,
     live: ArcSwapOption<Live<I>>,
     /// The last connection that was in use. It is kept after an ejection.
@@ -108,11 +117,15 @@ impl<I> Peer<I> {
         &self.shared.current.address
     }
 
+    /// Returns the way to the endpoint, for connections other than those of this peer.
+    pub fn route(&self) -> &Route {
+        &self.shared.route
+    }
+
     /// Returns the identity of the endpoint and a channel to it, or `None` while the endpoint is not in use.
     ///
     /// Servers close connections when they reach a certain age. The endpoint then stays in use, and its channel waits,
-    /// until a new connection has been opened and probed, which takes some milliseconds, or until the first attempt
-    /// fails.
+    /// until a new connection has been opened and probed, or until the first attempt fails or is overdue.
     pub fn live(&self) -> Option<Live<I>> {
         self.shared.live.load().as_deref().cloned()
     }
@@ -184,7 +197,8 @@ pub(crate) struct Common<P> {
     pub(crate) probed: AtomicBool,
 }
 
-pub(crate) fn start<P: Probe>(address: Address, common: Arc<Common<P>>) -> RunningPeer<P::Identity> {
+pub(crate) fn start<P: Probe>(route: Route, common: Arc<Common<P>>) -> RunningPeer<P::Identity> {
+    let address = route.address().clone();
     let now = farview_host::now();
     let status = PeerStatus {
         state: PeerState::Connecting,
@@ -195,9 +209,15 @@ pub(crate) fn start<P: Probe>(address: Address, common: Arc<Common<P>>) -> Runni
         connects: 0,
     };
     let in_use = watch::Sender::new(InUse::None("connecting".into()));
-    let current =
-        Arc::new(Current { address: address.clone(), in_use, open: Default::default(), failure: Default::default() });
+    let current = Arc::new(Current {
+        address: address.clone(),
+        in_use,
+        open: Default::default(),
+        failure: Default::default(),
+        allowance: Mutex::new(FIRST_ALLOWANCE),
+    });
     let shared = Arc::new(Shared {
+        route: Arc::new(route),
         current,
         live: ArcSwapOption::empty(),
         last: ArcSwapOption::empty(),
@@ -213,6 +233,7 @@ pub(crate) fn start<P: Probe>(address: Address, common: Arc<Common<P>>) -> Runni
         common,
         shared: shared.clone(),
         candidate: None,
+        began: Instant::now(),
         connection: None,
         report,
         reports,
@@ -232,6 +253,8 @@ struct PeerTask<P: Probe> {
     machine: Machine,
     /// A new connection that has not been probed yet.
     candidate: Option<Arc<Connection>>,
+    /// The time at which the last probe began, or the last attempt to connect had its turn.
+    began: Instant,
     /// The current connection.
     connection: Option<Arc<Connection>>,
     report: mpsc::Sender<Report>,
@@ -247,7 +270,13 @@ struct PeerTask<P: Probe> {
 /// Returns the connection on which the endpoint reported SERVING.
 type ServingWait = Pin<Box<dyn Future<Output = Arc<Connection>> + Send>>;
 
+/// A connection that is being opened.
+type Dialling = BoxFuture<'static, Result<Connection, DialError>>;
+
 enum Outcome<I> {
+    /// The endpoint has addresses, and it is its turn.
+    Dialling(Dialling),
+    Overdue(Dialling),
     Dialled(Result<Connection, DialError>),
     Probed(Result<I, ProbeError>),
 }
@@ -266,10 +295,7 @@ impl<P: Probe> PeerTask<P> {
             let connection = self.connection.clone();
             tokio::select! {
                 () = sleep_until(due), if due.is_some() => attempt = self.begin(),
-                outcome = attempt_result(&mut attempt), if attempt.is_some() => {
-                    attempt = None;
-                    self.finished(outcome);
-                }
+                outcome = attempt_result(&mut attempt), if attempt.is_some() => attempt = self.finished(outcome),
                 () = ended(connection.as_ref()), if connection.is_some() => self.lost(),
                 Some(report) = self.reports.recv() => self.reported(report),
                 connection = wait_serving(&mut self.serving_wait), if self.serving_wait.is_some() => {
@@ -286,6 +312,7 @@ impl<P: Probe> PeerTask<P> {
     fn begin(&mut self) -> Option<Attempt<P::Identity>> {
         let before = self.machine.state();
         let action = self.machine.begin()?;
+        self.began = Instant::now();
         self.publish(before, "the backoff has ended");
         let (address, common) = (self.address.clone(), self.common.clone());
         // A successful identity request is enough to prove that the endpoint is alive. Skipping every second health
@@ -299,23 +326,46 @@ impl<P: Probe> PeerTask<P> {
                 Outcome::Probed(probe::probe(&*common.probe, &address, channel, with_health, config).await)
             }),
             (Action::Dial, _) | (Action::Probe, None) => {
-                Box::pin(async move { Outcome::Dialled(common.dialer.dial(&address).await) })
+                let route = Arc::clone(&self.shared.route);
+                Box::pin(async move {
+                    match common.dialer.turn(&route).await {
+                        Ok(turn) => Outcome::Dialling(async move { common.dialer.dial(&route, turn).await }.boxed()),
+                        Err(error) => Outcome::Dialled(Err(error)),
+                    }
+                })
             }
         })
     }
 
-    fn finished(&mut self, outcome: Outcome<P::Identity>) {
+    /// Returns the attempt that waits for a connection until it is overdue.
+    fn wait_for(&self, mut dialling: Dialling, pause: Duration) -> Attempt<P::Identity> {
+        let patience = pause + self.common.dialer.config().slow_connect + *self.shared.current.allowance.lock();
+        Box::pin(async move {
+            match tokio::time::timeout(patience, &mut dialling).await {
+                Ok(dialled) => Outcome::Dialled(dialled),
+                Err(_) => Outcome::Overdue(dialling),
+            }
+        })
+    }
+
+    /// Returns the rest of the attempt, if it continues.
+    fn finished(&mut self, outcome: Outcome<P::Identity>) -> Option<Attempt<P::Identity>> {
         match outcome {
+            Outcome::Dialling(dialling) => {
+                self.began = Instant::now();
+                return Some(self.wait_for(dialling, Duration::ZERO));
+            }
+            Outcome::Overdue(dialling) => {
+                self.failed(DialError::TimedOut(self.began.elapsed()).to_string(), Event::DialOverdue);
+                return Some(self.wait_for(dialling, self.common.config.retry_interval));
+            }
             Outcome::Dialled(Ok(connection)) => {
                 self.candidate = Some(Arc::new(connection));
                 self.shared.status.send_modify(|status| status.connects += 1);
                 self.on(Event::Connected, "connected");
             }
-            Outcome::Dialled(Err(error)) => {
-                self.note(error.to_string());
-                self.on(Event::DialFailed(error.failure()), &error.to_string());
-            }
-            Outcome::Probed(Ok(identity)) => self.probed(identity),
+            Outcome::Dialled(Err(error)) => self.failed(error.to_string(), Event::DialFailed(error.failure())),
+            Outcome::Probed(Ok(identity)) => self.probed(identity, self.began.elapsed()),
             Outcome::Probed(Err(error)) => {
                 let probed = self.candidate.take().or_else(|| self.connection.clone());
                 if let Some(connection) = probed.filter(|_| error.failure == Failure::Answered) {
@@ -324,15 +374,28 @@ impl<P: Probe> PeerTask<P> {
                         connection
                     }));
                 }
-                self.note(error.problem.clone());
-                self.on(Event::ProbeFailed(error.failure), &error.problem);
+                self.failed(error.problem, Event::ProbeFailed(error.failure));
             }
+        }
+        None
+    }
+
+    fn failed(&mut self, problem: String, event: Event) {
+        let is_first = self.shared.status.borrow().last_error.is_none();
+        self.shared.route.failed();
+        self.note(problem.clone());
+        self.on(event, &problem);
+        // The endpoint has been tried, even if its state stays the same.
+        if is_first {
+            self.common.changes.send_modify(|n| *n += 1);
         }
     }
 
-    fn probed(&mut self, identity: P::Identity) {
+    fn probed(&mut self, identity: P::Identity, round_trip: Duration) {
         self.serving_wait = None;
+        self.shared.route.succeeded();
         if let Some(candidate) = self.candidate.take() {
+            *self.shared.current.allowance.lock() = MAX_ALLOWANCE.min(ALLOWED_ROUND_TRIPS * round_trip);
             // Reports about the previous connection do not apply to the new one.
             while self.reports.try_recv().is_ok() {}
             candidate.report_to(self.report.clone());
@@ -372,7 +435,10 @@ impl<P: Probe> PeerTask<P> {
     }
 
     fn lost(&mut self) {
-        self.connection = None;
+        // A server that is silent has not asked for a new connection, so calls do not wait long for one.
+        if self.connection.take().is_some_and(|connection| connection.is_frozen()) {
+            *self.shared.current.allowance.lock() = Duration::ZERO;
+        }
         self.note("connection lost".to_owned());
         self.on(Event::ConnectionLost, "connection lost");
     }
@@ -396,7 +462,7 @@ impl<P: Probe> PeerTask<P> {
             // counts as unavailable until then.
             Event::ConnectionLost => before.is_usable() && self.machine.next().is_some_and(|(at, _)| at <= now),
             Event::Connected | Event::CallSucceeded | Event::CallFailed(_) | Event::Serves => self.replacing,
-            Event::ProbeSucceeded | Event::ProbeFailed(_) | Event::DialFailed(_) => false,
+            Event::ProbeSucceeded | Event::ProbeFailed(_) | Event::DialFailed(_) | Event::DialOverdue => false,
         };
         self.publish(before, reason);
     }
@@ -428,7 +494,9 @@ impl<P: Probe> PeerTask<P> {
             return;
         }
         match to {
-            PeerState::Ejected { .. } if from != PeerState::Probation => {
+            PeerState::Ejected { .. } | PeerState::Probation
+                if !matches!(from, PeerState::Ejected { .. } | PeerState::Probation) =>
+            {
                 tracing::warn!(address = %self.address, %from, reason, "endpoint ejected");
             }
             PeerState::Healthy if !from.is_usable() => {

@@ -151,8 +151,13 @@ impl<P: Probe> Follower<P> {
     }
 
     fn apply(&mut self, addresses: &Addresses) {
-        let gone: Vec<Address> =
-            self.running.keys().filter(|address| !addresses.set.contains(*address)).cloned().collect();
+        // Behind a gateway, an address with another name is another endpoint.
+        let is_current = |running: &RunningPeer<P::Identity>| {
+            let address = running.peer.address();
+            addresses.set.contains(address) && addresses.names.get(address) == running.peer.route().found_by.as_ref()
+        };
+        let gone = self.running.iter().filter(|(_, running)| !is_current(running));
+        let gone: Vec<Address> = gone.map(|(address, _)| address.clone()).collect();
         let mut changed = !gone.is_empty();
         for address in gone {
             if let Some(running) = self.running.remove(&address) {
@@ -163,8 +168,11 @@ impl<P: Probe> Follower<P> {
         for address in addresses.set.iter() {
             if !self.running.contains_key(address) {
                 let running = match self.draining.remove(address) {
-                    Some((_, running)) => running,
-                    None => peer::start(address.clone(), self.common.clone()),
+                    Some((_, running)) if is_current(&running) => running,
+                    _ => {
+                        let route = self.common.dialer.route(address.clone(), addresses.names.get(address).cloned());
+                        peer::start(route, self.common.clone())
+                    }
                 };
                 self.common.vitals.set(address, running.peer.status().state.is_usable());
                 self.running.insert(address.clone(), running);

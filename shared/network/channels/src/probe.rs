@@ -64,9 +64,26 @@ pub(crate) async fn probe<P: Probe>(
             let answered = tokio::time::timeout(left, health(channel.clone())).await;
             answered.map_err(silent(config.probe_timeout))?
         };
-        tokio::try_join!(identity, health).map(|(identity, ())| identity)
+        if with_health {
+            return tokio::try_join!(identity, health).map(|(identity, ())| identity);
+        }
+        tokio::select! {
+            identity = &mut identity => identity,
+            health = health => match health {
+                Ok(()) => identity.await,
+                Err(error) => Err(error),
+            },
+        }
     };
     tokio::time::timeout(config.identity_timeout, both).await.map_err(silent(config.identity_timeout))?
+}
+
+/// Sends a health check over a channel.
+///
+/// # Errors
+/// The problem, if the connection fails or the endpoint is not serving.
+pub async fn check_health(channel: Channel) -> Result<(), String> {
+    health(channel).await.map_err(|error| error.problem)
 }
 
 /// Performs a `grpc.health.v1` check. Servers without this service, or without a status for the whole server, count as healthy.
@@ -105,9 +122,12 @@ pub(crate) async fn wait_until_serving(channel: Channel) {
 fn failed(what: &str, status: &Status) -> ProbeError {
     let failure = if TransportStatus::of(status).is_transport() { Failure::Broken } else { Failure::Answered };
     let problem = match (status.code(), status.message()) {
+        (Code::Unimplemented, text) if !text.contains("grpc-status header missing") => {
+            "the server has no Info API; if it is a gateway, it lacks a route for the name of this endpoint".to_owned()
+        }
         // These are tonic's messages for an HTTP response without a body, and for one with a body.
         (_, text) if text.contains("grpc-status header missing") || text.contains("invalid compression flag") => {
-            "the server speaks HTTP instead of gRPC; is this the port of --http-address?".to_owned()
+            "the server speaks HTTP instead of gRPC; is this the port of --http-address, or a gateway without a route for the name?".to_owned()
         }
         // The message is sufficient without the code.
         (Code::Unavailable, text) if !text.is_empty() => text.to_owned(),

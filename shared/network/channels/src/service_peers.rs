@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use farview_discovery::{Address, Discovery, DiscoveryConfig, DnsMetrics, Lookup, Target, Vitals};
+use farview_discovery::{Address, Discovery, DiscoveryConfig, DnsMetrics, Hosts, Lookup, Target, Vitals};
 use farview_facts::{Reporter, Sibling};
 use farview_storeapi::EndpointInfo;
 use tokio::sync::watch;
@@ -28,8 +28,7 @@ impl Probe for InfoProbe {
 
 /// Peers for all addresses of some services, with the default settings for discovery and channels.
 pub struct ServicePeers {
-    // Polls DNS until it is dropped.
-    _discovery: Discovery,
+    discovery: Arc<Discovery>,
     peers: PeerSet<EndpointInfo>,
 }
 
@@ -42,16 +41,26 @@ impl ServicePeers {
         dns: DnsMetrics,
     ) -> Self {
         let vitals = Vitals::default();
-        let discovery = Discovery::new(Arc::clone(&lookup), DiscoveryConfig::default(), vitals.clone(), dns);
+        let discovery = Discovery::new(lookup, DiscoveryConfig::default(), vitals.clone(), dns);
         discovery.set_targets(services);
-        let dialer = Arc::new(Dialer::new(ChannelConfig::default(), tls, lookup));
+        let dialer = Arc::new(Dialer::new(ChannelConfig::default(), tls, Hosts::like(&discovery)));
         let peers = PeerSet::follow(discovery.addresses(), dialer, InfoProbe, PeerConfig::default(), vitals);
-        Self { _discovery: discovery, peers }
+        Self { discovery: Arc::new(discovery), peers }
     }
 
     /// Returns the current members.
     pub fn peers(&self) -> FanOut<EndpointInfo> {
         self.peers.peers()
+    }
+
+    /// Returns a watch channel with the members.
+    pub fn watch(&self) -> watch::Receiver<FanOut<EndpointInfo>> {
+        self.peers.watch()
+    }
+
+    /// Returns the discovery of the members.
+    pub fn discovery(&self) -> &Arc<Discovery> {
+        &self.discovery
     }
 
     /// Adds the members that respond to the reports for the doctor.

@@ -15,6 +15,9 @@
 //! are stronger evidence than timeouts. An ejected endpoint is tried again after a backoff, or as soon as it reports
 //! that it is serving. The backoff doubles with each ejection until the endpoint has stayed healthy for at least as
 //! long.
+//!
+//! An attempt to connect may take long. Each time that it is overdue counts as a failure, so that a dead endpoint goes
+//! out of use long before the attempt ends.
 
 use std::fmt;
 use std::time::Duration;
@@ -95,6 +98,8 @@ pub enum Event {
     Connected,
     /// A connection could not be opened.
     DialFailed(Failure),
+    /// The attempt to open a connection takes too long. It counts as a failure, and continues.
+    DialOverdue,
     /// A probe succeeded.
     ProbeSucceeded,
     /// A probe failed.
@@ -136,6 +141,8 @@ pub struct Machine {
     short_lived_at: Option<Instant>,
     healthy_since: Option<Instant>,
     last_backoff: Option<Duration>,
+    /// The time at which the running attempt to connect became overdue.
+    overdue_since: Option<Instant>,
     rng: SmallRng,
 }
 
@@ -154,6 +161,7 @@ impl Machine {
             short_lived_at: None,
             healthy_since: None,
             last_backoff: None,
+            overdue_since: None,
             rng: SmallRng::seed_from_u64(seed),
         }
     }
@@ -171,6 +179,7 @@ impl Machine {
     /// Starts the action returned by [`Machine::next`]. Its result must be reported as an event.
     pub fn begin(&mut self) -> Option<Action> {
         let (_, action) = self.next.take()?;
+        self.overdue_since = None;
         if matches!(self.state, PeerState::Ejected { .. }) {
             self.state = PeerState::Probation;
         }
@@ -188,6 +197,7 @@ impl Machine {
                 }
                 self.next = Some((now, Action::Probe));
             }
+            Event::DialOverdue => self.overdue(now),
             Event::ProbeSucceeded => self.healthy(now),
             Event::DialFailed(failure) | Event::ProbeFailed(failure) => self.failed(failure, now),
             Event::CallSucceeded => self.call_succeeded(),
@@ -206,6 +216,15 @@ impl Machine {
         self.state = PeerState::Healthy;
         let interval = self.config.probe_interval.mul_f64(self.rng.random_range(0.8..1.2));
         self.next = Some((now + interval, Action::Probe));
+    }
+
+    /// Takes an endpoint out of use if it may be dead. A distant one still gets its connection.
+    fn overdue(&mut self, now: Instant) {
+        self.overdue_since.get_or_insert(now);
+        self.probe_failures += 1;
+        if self.failures() >= self.config.failures {
+            self.state = PeerState::Probation;
+        }
     }
 
     /// Handles a failed connection attempt or probe.
@@ -286,7 +305,8 @@ impl Machine {
         let most = if failure == Failure::Refused { self.config.retry_interval } else { backoff };
         let backoff = backoff.min(most);
         self.last_backoff = Some(backoff);
-        let until = now + backoff.mul_f64(self.rng.random_range(1.0..1.5));
+        // A long attempt has already been a pause.
+        let until = now.max(self.overdue_since.unwrap_or(now) + backoff.mul_f64(self.rng.random_range(1.0..1.5)));
         self.state = PeerState::Ejected { until, backoff };
         self.next = Some((until, Action::Dial));
     }

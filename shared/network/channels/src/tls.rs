@@ -24,7 +24,7 @@ pub struct ClientTlsConfig {
     pub cert_file: Option<PathBuf>,
     /// Private key of the client certificate.
     pub key_file: Option<PathBuf>,
-    /// The expected name in the server's certificate. The default is the host of the address.
+    /// The expected name in the server's certificate. The default is the DNS name of the endpoint, or else its IP address.
     pub server_name: Option<String>,
     /// Disables verification of the server's certificate, which allows man-in-the-middle attacks.
     pub insecure_skip_verify: bool,
@@ -102,6 +102,10 @@ impl ClientTls {
     /// Returns the state of the files for metrics.
     pub fn state(&self) -> Arc<TlsState> {
         self.files.state()
+    }
+
+    pub(crate) fn has_server_name(&self) -> bool {
+        self.server_name.is_some()
     }
 
     pub(crate) async fn connect(&self, host: &str, tcp: Stream) -> Result<TlsStream<Stream>, TlsError> {

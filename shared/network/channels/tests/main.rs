@@ -5,5 +5,6 @@ mod common;
 
 mod discovered;
 mod peers;
+mod routes;
 mod scale;
 mod tls;

@@ -37,7 +37,8 @@ async fn no_more_connections_are_opened_at_the_same_time_than_configured() {
     // The same listener has many names, each of which is a separate endpoint.
     let addresses: Vec<Address> = (0..100).map(|i| Address::new(&format!("h{i}.localhost"), port)).collect();
     let tls = ClientTls::new(ClientTlsConfig { insecure_skip_verify: true, ..ClientTlsConfig::default() }).unwrap();
-    let config = ChannelConfig { concurrent_dials: 8, connect_timeout: NEVER, ..ChannelConfig::default() };
+    let config =
+        ChannelConfig { concurrent_dials: 8, connect_timeout: NEVER, slow_connect: NEVER, ..ChannelConfig::default() };
     let hosts = tempfile::NamedTempFile::new().unwrap();
     let lines: Vec<String> = (0..100).map(|i| format!("127.0.0.1 h{i}.localhost")).collect();
     std::fs::write(hosts.path(), lines.join("\n")).unwrap();

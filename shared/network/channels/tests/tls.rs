@@ -19,7 +19,7 @@ use tokio::sync::watch;
 use tokio_rustls::TlsAcceptor;
 
 /// Returns the configuration of a server that uses `identity` and accepts only clients with certificates from `authority`.
-fn server_config(authority: &Authority, identity: &Identity) -> Arc<ServerConfig> {
+pub(crate) fn server_config(authority: &Authority, identity: &Identity) -> Arc<ServerConfig> {
     let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
     let mut roots = rustls::RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes()).unwrap()).unwrap();
@@ -37,15 +37,15 @@ fn server_config(authority: &Authority, identity: &Identity) -> Arc<ServerConfig
     Arc::new(config)
 }
 /// Terminates TLS for a plain-text server. It can close all its connections.
-struct Terminator {
-    addr: SocketAddr,
+pub(crate) struct Terminator {
+    pub(crate) addr: SocketAddr,
     config: Arc<ArcSwap<ServerConfig>>,
     cut: watch::Sender<()>,
     connections: Arc<AtomicUsize>,
 }
 
 impl Terminator {
-    async fn start(to: SocketAddr, config: Arc<ServerConfig>) -> Self {
+    pub(crate) async fn start(to: SocketAddr, config: Arc<ServerConfig>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let addr = listener.local_addr().unwrap();
         let config = Arc::new(ArcSwap::new(config));

@@ -8,13 +8,15 @@ use std::sync::Arc;
 use crate::Error;
 
 /// The address of an endpoint. Usually a socket address from DNS. Static `host:port` targets and `dnssrvnoa+` keep the
-/// host name, which is resolved when connecting.
+/// host name, whose addresses a [`Host`](crate::Host) follows.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Address {
     /// An IP address and a port.
     Socket(SocketAddr),
     /// A host name, with or without a final dot, and a port.
     Name(Arc<str>, u16),
+    /// A socket address that another name had first, with its own name. A gateway may lead the two names to different servers.
+    Shared(SocketAddr, Arc<str>),
 }
 
 impl Address {
@@ -29,15 +31,23 @@ impl Address {
     /// Returns the host as it appears in a certificate: the name without its final dot, or the IP address.
     pub fn host(&self) -> String {
         match self {
-            Self::Socket(addr) => addr.ip().to_string(),
+            Self::Socket(addr) | Self::Shared(addr, _) => addr.ip().to_string(),
             Self::Name(name, _) => name.trim_end_matches('.').to_owned(),
+        }
+    }
+
+    /// Returns the socket address, unless this is a host name.
+    pub fn socket(&self) -> Option<SocketAddr> {
+        match self {
+            Self::Socket(addr) | Self::Shared(addr, _) => Some(*addr),
+            Self::Name(..) => None,
         }
     }
 
     /// Returns the port.
     pub fn port(&self) -> u16 {
         match self {
-            Self::Socket(addr) => addr.port(),
+            Self::Socket(addr) | Self::Shared(addr, _) => addr.port(),
             Self::Name(_, port) => *port,
         }
     }
@@ -48,6 +58,7 @@ impl fmt::Display for Address {
         match self {
             Self::Socket(addr) => addr.fmt(f),
             Self::Name(name, port) => write!(f, "{name}:{port}"),
+            Self::Shared(addr, name) => write!(f, "{}@{addr}", name.trim_end_matches('.')),
         }
     }
 }

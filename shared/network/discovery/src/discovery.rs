@@ -24,8 +24,16 @@ impl Discovery {
     pub fn new(lookup: Arc<dyn Lookup>, config: DiscoveryConfig, vitals: Vitals, metrics: DnsMetrics) -> Self {
         let history = History::new(config.history);
         let addresses = watch::Sender::new(Addresses::default());
-        let (targets, owners) = Default::default();
-        let hub = Hub { config, vitals, metrics, history, addresses, targets, owners };
+        let hub = Hub {
+            config,
+            vitals,
+            metrics,
+            history,
+            addresses,
+            lookups: watch::Sender::new(()),
+            targets: Default::default(),
+            owners: Default::default(),
+        };
         Self { hub: Arc::new(hub), lookup, refresh: watch::Sender::new(0) }
     }
 
@@ -75,7 +83,22 @@ impl Discovery {
         self.hub.addresses.subscribe()
     }
 
-    /// Requests an early lookup of every name. The minimum interval [`DiscoveryConfig::floor`] still applies.
+    /// Returns a watch channel that is notified after each lookup, whatever its answer.
+    pub(crate) fn lookups(&self) -> watch::Receiver<()> {
+        self.hub.lookups.subscribe()
+    }
+
+    /// Returns the resolver.
+    pub fn lookup(&self) -> &Arc<dyn Lookup> {
+        &self.lookup
+    }
+
+    /// Returns the settings and the metrics.
+    pub(crate) fn settings(&self) -> (&DiscoveryConfig, &DnsMetrics) {
+        (&self.hub.config, &self.hub.metrics)
+    }
+
+    /// Requests an early lookup of every name. The minimum interval [`DiscoveryConfig::early_floor`] still applies.
     pub fn refresh(&self) {
         self.refresh.send_modify(|n| *n += 1);
     }
@@ -90,6 +113,7 @@ impl Discovery {
             last_answer: entry.last_answer.clone(),
             last_lookup: entry.last_lookup,
             last_success: entry.last_success,
+            is_failing: entry.held.unknown_since().is_some(),
             resolved: entry.held.is_resolved(),
             stale: entry.held.is_stale(&self.hub.config.hold, now),
         };

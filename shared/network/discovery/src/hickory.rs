@@ -7,9 +7,13 @@
 //!   lookup fails and there are no AAAA records.
 //! - EDNS is enabled and large answers are requested over TCP. A truncated answer without TCP counts as a failure.
 //! - resolv.conf and the hosts file are reloaded when they change. hickory-resolver reads them once.
-//! - Search domains are tried once per name. After that, only the absolute name that had records is looked up.
+//! - Name servers are asked in their order here (`servers`). hickory-resolver asks two at once, and takes the first error as the answer.
+//! - Search domains are tried here, so that a failed lookup is not mistaken for a missing name.
+//! - The case of names is not randomized. CoreDNS repeats it in the hosts of SRV records, and other servers change it.
 
 mod expand;
+mod resolv_conf;
+mod servers;
 mod system;
 
 use parking_lot::Mutex;
@@ -21,30 +25,34 @@ use std::time::Duration;
 
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
-use hickory_resolver::net::{DnsError, NetError};
-use hickory_resolver::proto::op::ResponseCode;
-use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_resolver::proto::rr::{RData, RecordType};
 use tokio::time::Instant;
 
 use crate::lookup::join;
 use crate::{Answer, Error, Gap, Lookup, Service, Unavailable};
+use servers::Reply;
 use system::{ReloadingSystem, System};
 
 /// Maximum length of a chain of CNAME records that is followed from a name to its SRV records.
 const MAX_CNAME_CHAIN: usize = 8;
 
+/// Time for which the addresses of a name are kept if it has vanished, and a later search domain has the name too.
+const VANISHED_FOR: Duration = Duration::from_secs(300);
+
 /// Settings for DNS lookups.
 #[derive(Debug, Clone)]
 pub struct HickoryConfig {
-    /// Name servers that replace those in `resolv_conf`. The file is then optional; its search domains still apply.
+    /// Name servers that replace those in `resolv_conf`. Its search domains and options still apply.
     pub name_servers: Vec<SocketAddr>,
-    /// The resolver's configuration file. It is reloaded when it changes.
+    /// The port of the name servers in `resolv_conf`. Default 53.
+    pub port: u16,
+    /// The resolver's configuration file. It is optional and reloaded when it changes.
     pub resolv_conf: PathBuf,
     /// The hosts file. It is optional and reloaded when it changes.
     pub hosts: PathBuf,
-    /// Timeout of one attempt. Default 2 s.
-    pub attempt: Duration,
-    /// Timeout for all lookups of a name, including retries, search domains and both address families. Default 5 s.
+    /// Timeout of a question to one name server. By default, it is the option `timeout` of resolv.conf, or 5 s.
+    pub attempt: Option<Duration>,
+    /// Timeout for all lookups of a name, including search domains, name servers and both address families. Default 30 s.
     pub deadline: Duration,
     /// Maximum time to wait for the AAAA answer after the A answer has arrived. Default 250 ms.
     pub aaaa_delay: Duration,
@@ -58,10 +66,11 @@ impl Default for HickoryConfig {
     fn default() -> Self {
         Self {
             name_servers: Vec::new(),
+            port: 53,
             resolv_conf: "/etc/resolv.conf".into(),
             hosts: "/etc/hosts".into(),
-            attempt: Duration::from_secs(2),
-            deadline: Duration::from_secs(5),
+            attempt: None,
+            deadline: Duration::from_secs(30),
             aaaa_delay: Duration::from_millis(250),
             aaaa_pause: Duration::from_secs(60),
             follow: Duration::from_secs(5),
@@ -69,69 +78,117 @@ impl Default for HickoryConfig {
     }
 }
 
+/// The best result that any lookup has had so far. Names in the hosts file do not count.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Contact {
+    /// No name server has been asked.
+    #[default]
+    Unasked,
+    /// No name server has responded.
+    Silent,
+    /// Name servers have responded with errors only.
+    Failed,
+    /// A name server has returned records, or said that there are none.
+    Answered,
+}
+
 /// Looks up names on the name servers of the system or of the configuration.
 pub struct HickoryLookup {
     config: HickoryConfig,
     reloading: ReloadingSystem,
-    /// The absolute name that had records, by relative name.
-    resolved_names: Mutex<HashMap<String, String>>,
+    /// The absolute name that had records last and the time of that, by relative name.
+    resolved_names: Mutex<HashMap<String, (String, Instant)>>,
     /// Names for which AAAA lookups are paused, with the end of the pause.
     paused: Mutex<HashMap<String, Instant>>,
+    contact: Mutex<Contact>,
 }
 
 impl HickoryLookup {
     /// Reads the resolver's configuration files.
     ///
     /// # Errors
-    /// [`Error::Resolver`] if there is no valid name server. If a later change is invalid, it is logged and the
+    /// [`Error::Resolver`] if no resolver can be built from them. If that happens after a later change, it is logged and the
     /// previous configuration stays in use.
     pub fn new(config: HickoryConfig) -> Result<Self, Error> {
         let reloading = ReloadingSystem::new(&config)?;
-        Ok(Self { config, reloading, resolved_names: Mutex::default(), paused: Mutex::default() })
+        Ok(Self {
+            config,
+            reloading,
+            resolved_names: Mutex::default(),
+            paused: Mutex::default(),
+            contact: Mutex::default(),
+        })
     }
 
-    /// Returns the absolute name that has the records of a relative `name`, and the number of names that were looked up before it. `None` if no
+    /// Returns whether name servers have answered since the start.
+    pub fn contact(&self) -> Contact {
+        *self.contact.lock()
+    }
+
+    fn record_contact(&self, contact: Contact) {
+        let mut best = self.contact.lock();
+        *best = contact.max(*best);
+    }
+
+    /// Returns the absolute name that has the records of a relative `name`, and the number of names that are looked up before it. `None` if no
     /// records have been found.
     pub async fn expansion(&self, name: &str) -> Option<(String, usize)> {
         let system = self.system().await;
-        let absolute = self.resolved_names.lock().get(name).cloned()?;
+        let (absolute, _) = self.resolved_names.lock().get(name).cloned()?;
         let position =
             expand::candidates(name, &system.search, system.ndots).iter().position(|one| *one == absolute)?;
         Some((absolute, position))
     }
 
     async fn system(&self) -> Arc<System> {
-        let (system, changed) = self.reloading.current(&self.config).await;
-        if changed {
-            self.resolved_names.lock().clear();
-        }
-        system
+        self.reloading.current(&self.config).await
     }
 
-    /// Looks up the absolute names that `name` can stand for, in order, until one has records.
-    ///
-    /// If one of them fails, the search continues, because the search domain of a node can be permanently broken
-    /// although the name itself works. After a failure, however, the result is never [`Answer::Absent`], and the name
-    /// that had records is not remembered.
+    /// Like [`HickoryLookup::first_with_records`], and records the contact.
     async fn search<'a, T>(
         &self,
         system: &System,
         name: &str,
         ask: impl Fn(String) -> BoxFuture<'a, Answer<T>>,
     ) -> Answer<T> {
-        let resolved_names = self.resolved_names.lock().get(name).cloned();
-        if let Some(absolute) = resolved_names {
-            return ask(absolute).await;
-        }
+        self.record_contact(Contact::Silent);
+        let answer = self.first_with_records(system, name, ask).await;
+        self.record_contact(match &answer {
+            Answer::Found { .. } | Answer::Absent => Contact::Answered,
+            Answer::Unavailable(Unavailable::ServFail | Unavailable::Refused) => Contact::Failed,
+            Answer::Unavailable(_) => Contact::Silent,
+        });
+        answer
+    }
+
+    /// Looks up the absolute names that `name` can stand for, in order, until one has records.
+    ///
+    /// If one of them fails, the search continues, because the search domain of a node can be permanently broken
+    /// although the name itself works. After a failure, however, the result is never [`Answer::Absent`].
+    ///
+    /// A later search domain may have a wildcard record, which must not replace the known addresses. So the search ends if the name that had records
+    /// fails. If that name has just vanished, as a headless service without ready pods does, the later records are added to the known ones.
+    async fn first_with_records<'a, T>(
+        &self,
+        system: &System,
+        name: &str,
+        ask: impl Fn(String) -> BoxFuture<'a, Answer<T>>,
+    ) -> Answer<T> {
+        let previous = self.resolved_names.lock().get(name).cloned();
         let mut failure = None;
+        let mut has_vanished = false;
         for candidate in expand::candidates(name, &system.search, system.ndots) {
+            let last_found = previous.as_ref().filter(|(absolute, _)| *absolute == candidate).map(|(_, time)| time);
             match ask(candidate.clone()).await {
-                Answer::Absent => {}
+                Answer::Absent => has_vanished |= last_found.is_some_and(|time| time.elapsed() < VANISHED_FOR),
+                Answer::Unavailable(why) if last_found.is_some() => return Answer::Unavailable(why),
                 Answer::Unavailable(why) => failure = failure.or(Some(why)),
+                Answer::Found { records, ttl, .. } if has_vanished => {
+                    return Answer::Found { records, ttl, gap: Gap::Any };
+                }
                 found => {
-                    if failure.is_none() {
-                        let mut resolved_names = self.resolved_names.lock();
-                        resolved_names.insert(name.to_owned(), candidate);
+                    if candidate != name {
+                        self.resolved_names.lock().insert(name.to_owned(), (candidate, Instant::now()));
                     }
                     return found;
                 }
@@ -144,67 +201,38 @@ impl HickoryLookup {
         if let Some(ips) = system.host(&name) {
             return Answer::Found { records: ips, ttl: Duration::MAX, gap: Gap::None };
         }
-        let v4 = self.ask(system, &name, RecordType::A, deadline, ip);
-        if self.is_paused(&name) {
-            return match v4.await {
-                found @ Answer::Found { .. } => join(found, Answer::Unavailable(Unavailable::Timeout)),
-                other => join(other, self.ask(system, &name, RecordType::AAAA, deadline, ip).await),
-            };
-        }
-        let v6 = self.ask(system, &name, RecordType::AAAA, deadline, ip);
+        let v4 = system.servers.ask(&name, RecordType::A, deadline, ip);
+        let v6 = system.servers.ask(&name, RecordType::AAAA, deadline, ip);
         tokio::pin!(v4, v6);
-        tokio::select! {
-            v4 = &mut v4 => {
-                if !matches!(v4, Answer::Found { .. }) {
-                    return join(v4, v6.await);
-                }
-                let v6 = tokio::time::timeout(self.config.aaaa_delay, v6).await.unwrap_or_else(|_| {
-                    self.pause(&name);
-                    Answer::Unavailable(Unavailable::Timeout)
-                });
-                join(v4, v6)
-            }
-            v6 = &mut v6 => join(v4.await, v6),
-        }
-    }
-
-    async fn ask<T: Ord>(
-        &self,
-        system: &System,
-        name: &str,
-        kind: RecordType,
-        deadline: Instant,
-        take: fn(&RData) -> Option<T>,
-    ) -> Answer<Vec<T>> {
-        let Ok(absolute) = Name::from_ascii(name) else {
-            return Answer::Unavailable(Unavailable::Other(format!("{name:?} is not a DNS name")));
+        let is_paused = self.is_paused(&name);
+        let v4 = tokio::select! {
+            v4 = &mut v4 => v4,
+            v6 = &mut v6, if !is_paused => return join(v4.await.into(), v6.into()),
         };
-        let lookup = match tokio::time::timeout_at(deadline, system.resolver.lookup(absolute, kind)).await {
-            Ok(Ok(lookup)) => lookup,
-            Ok(Err(error)) => return classify_error(&error),
-            Err(_) => return Answer::Unavailable(Unavailable::Timeout),
+        // A name that exists without A records may have only AAAA records. All other names do not wait long for these.
+        let without_v6 = match v4 {
+            Reply::NoName => Answer::Absent,
+            Reply::Answer(Answer::Found { .. }) => Answer::Unavailable(Unavailable::Timeout),
+            Reply::Answer(v4) => return join(v4, v6.await.into()),
         };
-        if lookup.message().metadata.truncation {
-            return Answer::Unavailable(Unavailable::Truncated);
+        if is_paused {
+            return join(v4.into(), without_v6);
         }
-        let ttl = lookup.answers().iter().map(|record| record.ttl).min().unwrap_or_default();
-        let mut records: Vec<T> = lookup.answers().iter().filter_map(|record| take(&record.data)).collect();
-        records.sort_unstable();
-        records.dedup();
-        match records.is_empty() {
-            true => Answer::Absent,
-            false => Answer::Found { records, ttl: Duration::from_secs(ttl.into()), gap: Gap::None },
-        }
+        let v6 = tokio::time::timeout(self.config.aaaa_delay, v6).await.map(Answer::from).unwrap_or_else(|_| {
+            self.pause(&name);
+            without_v6
+        });
+        join(v4.into(), v6)
     }
 
     /// Looks up the SRV records of a name, following CNAME records. hickory-resolver follows them only for address lookups.
     async fn aliased_services(&self, system: &System, mut name: String, deadline: Instant) -> Answer<Vec<Service>> {
         for _ in 0..MAX_CNAME_CHAIN {
-            match self.ask(system, &name, RecordType::SRV, deadline, service).await {
-                Answer::Absent => {}
-                answer => return answer,
+            match system.servers.ask(&name, RecordType::SRV, deadline, service).await {
+                Reply::Answer(Answer::Absent) => {}
+                reply => return reply.into(),
             }
-            match self.ask(system, &name, RecordType::CNAME, deadline, alias).await {
+            match system.servers.ask(&name, RecordType::CNAME, deadline, alias).await.into() {
                 Answer::Found { records, .. } => name = records.into_iter().next().unwrap_or_default(),
                 Answer::Absent => return Answer::Absent,
                 Answer::Unavailable(why) => return Answer::Unavailable(why),
@@ -241,6 +269,10 @@ impl Lookup for HickoryLookup {
         }
         let deadline = Instant::now() + self.config.deadline;
         let system = self.system().await;
+        // The hosts file comes before DNS and its search domains.
+        if let Some(ips) = system.host(&format!("{}.", name.trim_end_matches('.'))) {
+            return Answer::Found { records: ips, ttl: Duration::MAX, gap: Gap::None };
+        }
         self.search(&system, name, |candidate| self.lookup_both_families(&system, candidate, deadline).boxed()).await
     }
 
@@ -264,34 +296,12 @@ fn ip(data: &RData) -> Option<IpAddr> {
     data.ip_addr()
 }
 
-/// The target "." means that the service is not available (RFC 2782).
+/// The target "." means that the service is not available (RFC 2782). Names that differ only in case are equal (RFC 4343).
 fn service(data: &RData) -> Option<Service> {
     match data {
-        RData::SRV(srv) if !srv.target.is_root() => Some(Service { target: srv.target.to_ascii(), port: srv.port }),
+        RData::SRV(srv) if !srv.target.is_root() => {
+            Some(Service { target: srv.target.to_lowercase().to_ascii(), port: srv.port })
+        }
         _ => None,
-    }
-}
-
-/// Converts an error of hickory-resolver. Only NXDOMAIN and a successful answer without records mean that there are no records.
-fn classify_error<T>(error: &NetError) -> Answer<T> {
-    let why = match error {
-        NetError::Dns(DnsError::NoRecordsFound(none)) => match none.response_code {
-            ResponseCode::NXDomain | ResponseCode::NoError => return Answer::Absent,
-            code => classify_response_code(code),
-        },
-        NetError::Dns(DnsError::ResponseCode(code)) => classify_response_code(*code),
-        NetError::Timeout => Unavailable::Timeout,
-        NetError::Truncated => Unavailable::Truncated,
-        NetError::Proto(_) => Unavailable::Garbage,
-        other => Unavailable::Other(other.to_string()),
-    };
-    Answer::Unavailable(why)
-}
-
-fn classify_response_code(code: ResponseCode) -> Unavailable {
-    match code {
-        ResponseCode::ServFail => Unavailable::ServFail,
-        ResponseCode::Refused => Unavailable::Refused,
-        code => Unavailable::Other(format!("the DNS server answered {code}")),
     }
 }

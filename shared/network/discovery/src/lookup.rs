@@ -25,6 +25,17 @@ pub enum Answer<T> {
     Unavailable(Unavailable),
 }
 
+impl<T> Answer<T> {
+    /// Converts the records.
+    pub fn map<U>(self, convert: impl FnOnce(T) -> U) -> Answer<U> {
+        match self {
+            Self::Found { records, ttl, gap } => Answer::Found { records: convert(records), ttl, gap },
+            Self::Absent => Answer::Absent,
+            Self::Unavailable(why) => Answer::Unavailable(why),
+        }
+    }
+}
+
 /// The addresses that can be missing from an answer. Such addresses must not be treated as removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Gap {
@@ -41,11 +52,11 @@ pub enum Gap {
 impl Gap {
     /// Returns whether `address` can exist although the answer does not include it.
     pub fn may_hide(self, address: &Address) -> bool {
-        match (self, address) {
+        match (self, address.socket()) {
             (Self::None, _) => false,
-            (Self::Any, _) | (_, Address::Name(..)) => true,
-            (Self::V4, Address::Socket(addr)) => addr.is_ipv4(),
-            (Self::V6, Address::Socket(addr)) => addr.is_ipv6(),
+            (Self::Any, _) | (_, None) => true,
+            (Self::V4, Some(addr)) => addr.is_ipv4(),
+            (Self::V6, Some(addr)) => addr.is_ipv6(),
         }
     }
 }
@@ -97,7 +108,7 @@ impl fmt::Display for Unavailable {
 /// An SRV record. Priority and weight are omitted because discovery uses all instances.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Service {
-    /// The absolute name of the target host.
+    /// The absolute name of the target host, in lower case.
     pub target: String,
     /// The port.
     pub port: u16,

@@ -48,6 +48,11 @@ impl DnsMetrics {
         metrics
     }
 
+    /// Returns metrics that count the same lookups, and do not export the numbers of addresses.
+    pub(crate) fn only_lookups(&self) -> Self {
+        Self { results: Family::default(), ..self.clone() }
+    }
+
     pub(crate) fn answered<T>(&self, answer: &Answer<T>) {
         self.lookups.inc();
         if let Answer::Unavailable(why) = answer {

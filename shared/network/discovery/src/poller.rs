@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use crate::hub::{DiscoveryConfig, Hub};
-use crate::resolve::resolve_preferring;
+use crate::resolve::resolve_routable;
 use crate::{Address, Answer, Lookup, Target};
 
 /// The status of one target for the status page.
@@ -25,6 +25,8 @@ pub struct TargetStatus {
     pub last_lookup: Option<SystemTime>,
     /// Time of the last successful lookup.
     pub last_success: Option<SystemTime>,
+    /// Whether the last lookup has failed.
+    pub is_failing: bool,
     /// Whether DNS has ever returned addresses.
     pub resolved: bool,
     /// Whether lookups have failed for so long that the addresses count as stale ([`crate::HoldConfig::stale_after`]).
@@ -46,7 +48,7 @@ impl Poller {
         let mut failed_attempts = 0;
         loop {
             let asked = Instant::now();
-            let answer = resolve_preferring(&*self.lookup, &self.target, self.config.prefer).await;
+            let answer = resolve_routable(&*self.lookup, &self.target).await;
             let Some(hub) = self.hub.upgrade() else { return };
             let resolved = hub.answered(&self.target, &answer, Instant::now());
             drop(hub);
@@ -64,7 +66,7 @@ impl Poller {
     /// Returns the delay until the next lookup: the interval, or less if the records expire earlier, but at least the
     /// minimum interval, so that a TTL of 0 does not cause a busy loop. After failures, the delay increases
     /// exponentially.
-    fn delay(&self, answer: &Answer<Vec<Address>>, failed_attempts: i32) -> Duration {
+    fn delay<T>(&self, answer: &Answer<T>, failed_attempts: i32) -> Duration {
         let jitter = SmallRng::seed_from_u64(farview_host::seed()).random_range(0.8..1.2);
         let regular = self.config.interval.mul_f64(jitter);
         let retry = || {
@@ -102,7 +104,7 @@ impl Poller {
                     }
                 }
             }
-            tokio::time::sleep_until((asked + self.config.floor).min(due)).await;
+            tokio::time::sleep_until((asked + self.config.floor.min(self.config.early_floor)).min(due)).await;
             return true;
         }
     }

@@ -1,6 +1,7 @@
 //! Resolves a target to addresses.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures::StreamExt as _;
@@ -13,42 +14,41 @@ use crate::{Address, Answer, Gap, Lookup, Scheme, Target, Unavailable};
 const MAX_CONCURRENT_SRV_TARGETS: usize = 16;
 
 /// Timeout for the address lookups of all targets of SRV records. Those without an answer by then count as failed.
-const SRV_TARGETS_DEADLINE: Duration = Duration::from_secs(10);
+const SRV_TARGETS_DEADLINE: Duration = Duration::from_secs(15);
 
-/// The address family to use for names that have both.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub enum Prefer {
-    /// Both. A dual-stack pod then has two endpoints with the same identity.
-    #[default]
-    Both,
-    /// The IPv4 addresses, if there are any.
-    V4,
-    /// The IPv6 addresses, if there are any.
-    V6,
+/// An address, with the DNS name that has led to it. Servers see this name in `:authority` and in the TLS handshake.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Record {
+    pub(crate) address: Address,
+    pub(crate) name: Option<Arc<str>>,
 }
 
-/// Resolves a target and keeps only the addresses of the preferred family. `dnsdualstack+` keeps both.
-pub(crate) async fn resolve_preferring(lookup: &dyn Lookup, target: &Target, prefer: Prefer) -> Answer<Vec<Address>> {
-    match resolve(lookup, target).await {
+/// Resolves a target, and leaves out the address family for which this machine has no network. `dnsdualstack+` keeps both.
+pub(crate) async fn resolve_routable(lookup: &dyn Lookup, target: &Target) -> Answer<Vec<Record>> {
+    match records(lookup, target).await {
         Answer::Found { records, ttl, gap } if matches!(target.scheme(), Scheme::Dns | Scheme::Srv) => {
-            Answer::Found { records: preferred(records, gap, prefer), ttl, gap }
+            match routable(records, gap, farview_host::has_route) {
+                Some(records) => Answer::Found { records, ttl, gap },
+                None => {
+                    Answer::Unavailable(Unavailable::Other("only addresses without a route were returned".to_owned()))
+                }
+            }
         }
         answer => answer,
     }
 }
 
-/// If the lookup for the preferred family failed, the other family is not used instead: the same pods would get different addresses.
-fn preferred(records: Vec<Address>, gap: Gap, prefer: Prefer) -> Vec<Address> {
-    let wanted = |address: &Address| match (address, prefer) {
-        (Address::Socket(addr), Prefer::V4) => addr.is_ipv4(),
-        (Address::Socket(addr), Prefer::V6) => addr.is_ipv6(),
-        _ => true,
-    };
-    let unanswered = matches!((prefer, gap), (Prefer::V4, Gap::V4) | (Prefer::V6, Gap::V6));
-    match unanswered || records.iter().any(wanted) {
-        true => records.into_iter().filter(wanted).collect(),
-        false => records,
+/// Removes the addresses of a family without routes if the other family has one, as `AI_ADDRCONFIG` does (RFC 3493, 6.1). Returns `None` if no
+/// address has a route, and the lookup for the other family has failed. A name without any route keeps its addresses, so that errors name them.
+fn routable(mut records: Vec<Record>, gap: Gap, has_route: impl Fn(SocketAddr) -> bool) -> Option<Vec<Record>> {
+    let sockets = || records.iter().filter_map(|record| record.address.socket());
+    let has_v4 = sockets().filter(SocketAddr::is_ipv4).any(&has_route);
+    let has_v6 = sockets().filter(SocketAddr::is_ipv6).any(&has_route);
+    if !has_v4 && !has_v6 {
+        return (gap != Gap::V4).then_some(records);
     }
+    records.retain(|record| record.address.socket().is_none_or(|addr| if addr.is_ipv4() { has_v4 } else { has_v6 }));
+    Some(records)
 }
 
 /// Resolves a target once. A static target resolves to itself.
@@ -56,32 +56,34 @@ fn preferred(records: Vec<Address>, gap: Gap, prefer: Prefer) -> Vec<Address> {
 /// If the address lookup for the target of an SRV record fails, the answer has a [`Gap::Any`], so that no address is
 /// treated as removed because of it.
 pub async fn resolve(lookup: &dyn Lookup, target: &Target) -> Answer<Vec<Address>> {
-    match (target.scheme(), target.port()) {
-        (Scheme::Static, _) => match target.address() {
-            Some(address) => Answer::Found { records: vec![address], ttl: Duration::MAX, gap: Gap::None },
-            None => Answer::Absent,
+    records(lookup, target).await.map(|records| {
+        let mut addresses: Vec<Address> = records.into_iter().map(|record| record.address).collect();
+        addresses.dedup();
+        addresses
+    })
+}
+
+async fn records(lookup: &dyn Lookup, target: &Target) -> Answer<Vec<Record>> {
+    let host = target.host();
+    let port = target.port();
+    if target.scheme() == Scheme::Static || host.parse::<IpAddr>().is_ok() {
+        let record = Record { address: Address::new(host, port.unwrap_or_default()), name: None };
+        return Answer::Found { records: vec![record], ttl: Duration::MAX, gap: Gap::None };
+    }
+    match target.scheme() {
+        Scheme::SrvNoA => {
+            let record = |service: Service| Record {
+                address: Address::new(service.target.trim_end_matches('.'), port.unwrap_or(service.port)),
+                // The name keeps its final dot, so that no search domain is tried for it.
+                name: Some(service.target.into()),
+            };
+            lookup.services(host).await.map(|services| sorted(services.into_iter().map(record).collect()))
+        }
+        Scheme::Srv => match lookup.services(host).await {
+            Answer::Found { records, ttl, gap } => services(lookup, records, port, ttl, gap).await,
+            other => other.map(|_| Vec::new()),
         },
-        (Scheme::Dns | Scheme::DualStack, port) => match target.host().parse::<IpAddr>() {
-            Ok(ip) => Answer::Found { records: with_port(&[ip], port), ttl: Duration::MAX, gap: Gap::None },
-            Err(_) => match lookup.addresses(target.host()).await {
-                Answer::Found { records, ttl, gap } => Answer::Found { records: with_port(&records, port), ttl, gap },
-                Answer::Absent => Answer::Absent,
-                Answer::Unavailable(why) => Answer::Unavailable(why),
-            },
-        },
-        (Scheme::SrvNoA, port) => match lookup.services(target.host()).await {
-            Answer::Found { records, ttl, gap } => {
-                let named = |s: Service| Address::new(s.target.trim_end_matches('.'), port.unwrap_or(s.port));
-                Answer::Found { records: sorted(records.into_iter().map(named).collect()), ttl, gap }
-            }
-            Answer::Absent => Answer::Absent,
-            Answer::Unavailable(why) => Answer::Unavailable(why),
-        },
-        (Scheme::Srv, port) => match lookup.services(target.host()).await {
-            Answer::Found { records, ttl, .. } => services(lookup, records, port, ttl).await,
-            Answer::Absent => Answer::Absent,
-            Answer::Unavailable(why) => Answer::Unavailable(why),
-        },
+        _ => lookup.addresses(host).await.map(|ips| with_port(host, &ips, port.unwrap_or_default())),
     }
 }
 
@@ -90,14 +92,19 @@ async fn services(
     services: Vec<Service>,
     port: Option<u16>,
     mut ttl: Duration,
-) -> Answer<Vec<Address>> {
-    let (mut addresses, mut gap, mut failure) = (Vec::new(), Gap::None, None);
+    mut gap: Gap,
+) -> Answer<Vec<Record>> {
+    let mut addresses = Vec::new();
+    let mut failure = None;
     let mut answers = futures::stream::iter(services)
-        .map(|service| async move { (lookup.addresses(&service.target).await, port.unwrap_or(service.port)) })
+        .map(|service| async move {
+            let answer = lookup.addresses(&service.target).await;
+            answer.map(|ips| with_port(&service.target, &ips, port.unwrap_or(service.port)))
+        })
         .buffer_unordered(MAX_CONCURRENT_SRV_TARGETS);
     let deadline = Instant::now() + SRV_TARGETS_DEADLINE;
     loop {
-        let (answer, port) = match tokio::time::timeout_at(deadline, answers.next()).await {
+        let answer = match tokio::time::timeout_at(deadline, answers.next()).await {
             Ok(Some(answer)) => answer,
             Ok(None) => break,
             Err(_) => {
@@ -107,7 +114,7 @@ async fn services(
         };
         match answer {
             Answer::Found { records, ttl: other, gap: open } => {
-                addresses.extend(with_port(&records, Some(port)));
+                addresses.extend(records);
                 ttl = ttl.min(other);
                 gap = match (gap, open) {
                     (Gap::None, open) => open,
@@ -129,14 +136,16 @@ async fn services(
     }
 }
 
-fn with_port(ips: &[IpAddr], port: Option<u16>) -> Vec<Address> {
-    sorted(ips.iter().map(|ip| Address::Socket((*ip, port.unwrap_or_default()).into())).collect())
+fn with_port(name: &str, ips: &[IpAddr], port: u16) -> Vec<Record> {
+    let name: Arc<str> = name.into();
+    let record = |ip: &IpAddr| Record { address: Address::Socket((*ip, port).into()), name: Some(Arc::clone(&name)) };
+    sorted(ips.iter().map(record).collect())
 }
 
-fn sorted(mut addresses: Vec<Address>) -> Vec<Address> {
-    addresses.sort_unstable();
-    addresses.dedup();
-    addresses
+fn sorted(mut records: Vec<Record>) -> Vec<Record> {
+    records.sort_unstable();
+    records.dedup();
+    records
 }
 
 #[cfg(test)]
@@ -144,14 +153,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_preferred_family_is_used_if_it_has_addresses() {
-        let both = ["10.0.0.1:1".parse().unwrap(), "[::1]:1".parse().unwrap()];
-        let of = |records: &[Address], gap, prefer| preferred(records.to_vec(), gap, prefer);
-        assert_eq!(of(&both, Gap::None, Prefer::Both), both);
-        assert_eq!(of(&both, Gap::None, Prefer::V4), both[..1]);
-        assert_eq!(of(&both, Gap::None, Prefer::V6), both[1..]);
-        assert_eq!(of(&both[..1], Gap::None, Prefer::V6), both[..1]);
-        assert_eq!(of(&both[..1], Gap::V6, Prefer::V6), [], "the lookup for the preferred family failed");
+    fn a_family_without_routes_is_left_out_if_the_other_one_has_some() {
+        let both = with_port("a.test.", &["10.0.0.1".parse().unwrap(), "2001:db8::1".parse().unwrap()], 1);
+        let only_v4 = |addr: SocketAddr| addr.is_ipv4();
+        assert_eq!(routable(both.clone(), Gap::None, |_| true).unwrap(), both);
+        assert_eq!(routable(both.clone(), Gap::None, |_| false).unwrap(), both);
+        assert_eq!(routable(both.clone(), Gap::None, only_v4).unwrap(), both[..1]);
+        assert_eq!(routable(both.clone(), Gap::None, |addr| addr.is_ipv6()).unwrap(), both[1..]);
+        assert_eq!(routable(both[1..].to_vec(), Gap::None, only_v4).unwrap(), both[1..]);
+        assert_eq!(routable(both[1..].to_vec(), Gap::V4, only_v4), None, "the answer with the A records was lost");
     }
 
     /// A DNS server that returns a thousand SRV records but answers address lookups only for the first.

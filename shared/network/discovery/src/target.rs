@@ -13,7 +13,7 @@ pub enum Scheme {
     Static,
     /// `dns+host:port`: every A and AAAA record is an endpoint.
     Dns,
-    /// `dnsdualstack+host:port`: like `dns+`, but always uses both address families, regardless of the preferred one.
+    /// `dnsdualstack+host:port`: like `dns+`, but keeps the addresses of a family for which this machine has no network.
     DualStack,
     /// `dnssrv+_service._proto.host[:port]`: looks up SRV records and the addresses of their targets. A port given here
     /// overrides those in the records.
@@ -40,6 +40,11 @@ pub struct Target {
 }
 
 impl Target {
+    /// Returns the target for the addresses of a host name.
+    pub(crate) fn of_host(name: &str, port: u16) -> Self {
+        Self { scheme: Scheme::Dns, host: name.to_owned(), port: Some(port) }
+    }
+
     /// Returns the way in which the target is resolved.
     pub fn scheme(&self) -> Scheme {
         self.scheme

@@ -33,6 +33,11 @@ impl Vitals {
         }
     }
 
+    /// Records that exactly these addresses are alive.
+    pub(crate) fn replace<'a>(&self, alive: impl Iterator<Item = &'a Address>) {
+        *self.alive.lock() = alive.map(|address| (address.clone(), true)).collect();
+    }
+
     /// Removes an address that is no longer used.
     pub fn forget(&self, address: &Address) {
         self.alive.lock().remove(address);

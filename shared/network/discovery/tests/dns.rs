@@ -30,7 +30,7 @@ fn lookup(server: &DnsServer) -> HickoryLookup {
 
 /// Resolves [`TARGET`] with `deadline` as the only time limit.
 async fn ask_until(server: &DnsServer, deadline: Duration) -> Answer<Vec<Address>> {
-    let lookup = HickoryLookup::new(HickoryConfig { attempt: NEVER, deadline, ..config(server) }).unwrap();
+    let lookup = HickoryLookup::new(HickoryConfig { attempt: Some(NEVER), deadline, ..config(server) }).unwrap();
     resolve(&lookup, &TARGET.parse().unwrap()).await
 }
 
@@ -165,7 +165,8 @@ async fn a_missing_aaaa_answer_causes_one_short_delay() {
     server.set_a(NAME, [v4(1)]);
     server.fault_for(NAME, RecordType::AAAA, Fault::Drop);
     let aaaa_delay = HickoryConfig::default().aaaa_delay;
-    let config = HickoryConfig { attempt: NEVER, deadline: NEVER, aaaa_delay, aaaa_pause: NEVER, ..config(&server) };
+    let config =
+        HickoryConfig { attempt: Some(NEVER), deadline: NEVER, aaaa_delay, aaaa_pause: NEVER, ..config(&server) };
     let lookup = HickoryLookup::new(config).unwrap();
     let answer = lookup.addresses(NAME).await;
     assert!(matches!(answer, Answer::Found { gap: Gap::V6, .. }), "{answer:?}");
@@ -367,32 +368,6 @@ async fn the_hosts_file_takes_precedence_and_is_reloaded() {
         assert_eq!(records, [IpAddr::V4(v4(last))]);
     }
     assert_eq!(server.asked(), []);
-}
-
-#[tokio::test]
-async fn search_domains_are_tried_once_and_reloaded() {
-    let folder = tempfile::tempdir().unwrap();
-    let server = DnsServer::start().await.unwrap();
-    server.set_a("stores.one.test", [v4(1)]);
-    server.set_a("stores.two.test", [v4(2)]);
-    let resolv_conf = folder.path().join("resolv.conf");
-    let lookup = HickoryLookup::new(HickoryConfig {
-        name_servers: vec![server.addr()],
-        resolv_conf: resolv_conf.clone(),
-        hosts: "/nonexistent".into(),
-        follow: Duration::ZERO,
-        ..HickoryConfig::default()
-    })
-    .unwrap();
-    for (domain, last) in [("one.test", 1), ("two.test", 2)] {
-        std::fs::write(&resolv_conf, format!("nameserver 127.0.0.1\nsearch none.test {domain}\noptions ndots:5\n"))
-            .unwrap();
-        let Answer::Found { records, .. } = lookup.addresses("stores").await else { panic!() };
-        assert_eq!(records, [IpAddr::V4(v4(last))]);
-        server.forget_asked();
-        assert!(matches!(lookup.addresses("stores").await, Answer::Found { .. }));
-        assert!(server.asked().iter().all(|asked| asked.name == format!("stores.{domain}.")), "{:?}", server.asked());
-    }
 }
 
 #[tokio::test]

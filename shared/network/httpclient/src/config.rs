@@ -3,11 +3,13 @@
 use crate::sigv4::SigV4Config;
 use farview_config::tls::TlsClientSection;
 use farview_config::{Secret, read_secret};
+use reqwest::dns::Resolve;
 use reqwest::header::{HeaderMap, HeaderName, HeaderValue};
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::Arc;
 use url::Url;
 
 /// The settings of an HTTP client. Fields with an underscore are accepted and ignored.
@@ -30,6 +32,18 @@ pub struct HttpClientConfig {
     pub(crate) transport_config: TransportConfig,
     #[serde(rename = "enable_http2")]
     _enable_http2: IgnoredAny,
+    #[serde(skip)]
+    pub(crate) resolver: Option<Resolver>,
+}
+
+/// Replaces the resolver of the system.
+#[derive(Clone)]
+pub(crate) struct Resolver(pub(crate) Arc<dyn Resolve>);
+
+impl std::fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Resolver")
+    }
 }
 
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -98,6 +112,12 @@ impl HttpClientConfig {
     #[must_use]
     pub fn without_redirects(self) -> Self {
         Self { follow_redirects: Some(false), ..self }
+    }
+
+    /// Looks up host names with this resolver instead of that of the system.
+    #[must_use]
+    pub fn with_resolver(self, resolver: Arc<dyn Resolve>) -> Self {
+        Self { resolver: Some(Resolver(resolver)), ..self }
     }
 
     /// Keeps at least `count` idle connections to each host.

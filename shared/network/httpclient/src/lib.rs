@@ -125,6 +125,7 @@ fn connector(config: &HttpClientConfig, tls: &ClientConfig) -> Result<reqwest::C
         .pool_idle_timeout(Duration::from_secs(90))
         .pool_max_idle_per_host(config.transport_config.max_idle_conns_per_host.max(IDLE_PER_HOST))
         .tcp_nodelay(true);
+    let builder = config.resolver.iter().fold(builder, |builder, resolver| builder.dns_resolver(resolver.0.clone()));
     let mut headers = HeaderMap::new();
     for (name, value) in
         config.proxy_connect_header.iter().flat_map(|(name, all)| all.iter().map(move |one| (name, one)))

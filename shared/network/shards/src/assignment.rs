@@ -61,6 +61,8 @@ struct SlotAssignment {
     draining: BTreeMap<u8, Instant>,
     /// Whether this member shuts down. Its slots then stay as they are.
     is_leaving: bool,
+    /// Whether this member has stepped aside. It keeps its data for its return, but announces only the slots that no other member serves.
+    is_aside: bool,
 }
 
 impl SlotAssignment {
@@ -73,6 +75,7 @@ impl SlotAssignment {
             announced: Slots::NONE,
             draining: BTreeMap::new(),
             is_leaving: false,
+            is_aside: false,
         }
     }
 
@@ -106,21 +109,27 @@ impl SlotAssignment {
         as_further.fold(Slots::owned_by(name, names.clone(), 1), Slots::union)
     }
 
+    /// Returns the slots of the other members that respond and stay, if there are any.
+    fn served_by_others(&self) -> Option<Slots> {
+        let staying = self.others.values().filter(|other| other.live && !other.is_leaving);
+        staying.map(|other| other.announced).reduce(Slots::union)
+    }
+
     fn info(&self) -> ShardsInfo {
         let Member { group, name, zone, .. } = self.member.clone();
         ShardsInfo {
             group,
             member: name,
-            slots: self.announced,
+            slots: self.announced.difference(self.served_by_others().filter(|_| self.is_aside).unwrap_or(Slots::NONE)),
             zone,
-            is_leaving: self.is_leaving,
+            is_leaving: self.is_leaving || self.is_aside,
             ..ShardsInfo::default()
         }
     }
 
     /// Acquires the slots that this member owns, and releases those that others have taken over.
     fn reassign(&mut self, now: Instant) {
-        if self.is_leaving {
+        if self.is_leaving || self.is_aside {
             return;
         }
         let own = self.owned_by(&self.member.name);
@@ -207,12 +216,15 @@ impl Shards {
         self.0.assignment.lock().is_leaving = true;
     }
 
+    /// Tells the other members to take over the slots of this one, or ends that.
+    pub fn set_aside(&self, is_aside: bool) {
+        self.0.assignment.lock().is_aside = is_aside;
+    }
+
     /// Returns whether members that stay still have to load slots that only leaving members serve.
     pub fn is_needed(&self) -> bool {
         let assignment = self.0.assignment.lock();
-        let staying = assignment.others.values().filter(|other| other.live && !other.is_leaving);
-        let served = staying.map(|other| other.announced).reduce(Slots::union);
-        served.is_some_and(|served| !served.contains_all(assignment.announced))
+        assignment.served_by_others().is_some_and(|served| !served.contains_all(assignment.announced))
     }
 
     /// Divides the slots again, given the announcements of the other members.
@@ -368,6 +380,23 @@ mod tests {
             let zones: Vec<&str> = owners.map(|store| store.member.zone.as_str()).collect();
             assert!(zones.len() == 2 && zones[0] != zones[1], "slot {slot}: {zones:?}");
         }
+    }
+
+    #[test]
+    fn members_that_step_aside_announce_only_what_no_other_one_serves() {
+        let mut world = World::new();
+        ["a", "b", "c"].into_iter().for_each(|name| world.start(name));
+        (0..20).for_each(|_| _ = world.round(true));
+        let before = world.stores["a"].info();
+        let announced = |world: &World, name| world.stores[name].info().slots;
+        ["a", "b"].into_iter().for_each(|name| world.stores.get_mut(name).unwrap().is_aside = true);
+        world.round(false);
+        let unloaded = Slots::ALL.difference(announced(&world, "c"));
+        assert!(!unloaded.is_empty() && announced(&world, "a") == unloaded && announced(&world, "b") == unloaded);
+        world.settle();
+        assert_eq!(["a", "b", "c"].map(|name| announced(&world, name)), [Slots::NONE, Slots::NONE, Slots::ALL]);
+        world.stores.values_mut().for_each(|store| store.is_aside = false);
+        assert_eq!(world.stores["a"].info(), before, "it returns with its data");
     }
 
     #[test]

@@ -4,6 +4,7 @@ use crate::{Division, Shards};
 use farview_channels::{Channel, ServicePeers};
 use farview_model::Slots;
 use farview_storeapi::ShardsInfo;
+use std::collections::HashSet;
 use std::time::Duration;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -69,9 +70,13 @@ impl Members {
             let live = peer.live().filter(|live| live.identity.instance_id != self.instance_id)?;
             let shards = live.identity.shards.as_ref().filter(|shards| shards.group == group)?;
             let (name, address) = (shards.member.clone(), peer.address().to_string());
-            Some(Sibling { name, address, slots: shards.slots, shards: shards.clone(), channel: live.channel.clone() })
+            let sibling =
+                Sibling { name, address, slots: shards.slots, shards: shards.clone(), channel: live.channel.clone() };
+            Some((live.identity.instance_id.clone(), sibling))
         });
-        siblings.collect()
+        // A member may answer at an IPv4 and at an IPv6 address.
+        let mut instances = HashSet::new();
+        siblings.filter(|(instance, _)| instances.insert(instance.clone())).map(|(_, sibling)| sibling).collect()
     }
 
     /// Returns the announcements of the other members.

@@ -1,5 +1,14 @@
 //! Connects the instances of a service with each other. Sidecars, stores, receivers, rulers and query services find and verify their
 //! siblings in the same way.
+//!
+//! A health check shows that a process answers, but not that it can do its work. Each service therefore lists its [`Need`]s, and [`StepAside`]
+//! applies the same rule to all of them: a member that cannot reach something while a sibling can leaves its work to the others.
+
+mod need;
+mod step_aside;
+
+pub use need::{Kind, Need, dns_needs};
+pub use step_aside::{Peers, StepAside};
 
 use anyhow::Context;
 use farview_bootstrap::{GrpcClientFlags, GrpcFlags, Process};

@@ -129,7 +129,7 @@ pub struct ShardsInfo {
     pub replica_labels: Vec<String>,
     /// The zone of the member; empty if it is unknown.
     pub zone: String,
-    /// Whether the member shuts down. It serves its slots until the others have them.
+    /// Whether the member shuts down or has stepped aside. It serves its slots until the others have them.
     pub is_leaving: bool,
     /// For a receiver, the external labels that all members must have in common.
     pub common_labels: Option<Labels>,
@@ -170,6 +170,11 @@ impl EndpointInfo {
     /// Reports whether it is a receiver or ruler of Farview. The members of a journal divide its series among each other.
     pub fn is_journal_member(&self) -> bool {
         self.role().has_journal() && self.shards.is_some()
+    }
+
+    /// Reports whether it has stepped aside, and other members serve all of its data.
+    pub fn has_handed_over(&self) -> bool {
+        self.shards.as_ref().is_some_and(|shards| shards.is_leaving && shards.slots.is_empty())
     }
 
     /// Returns the time range of its data. All times if it has not announced any.

@@ -177,7 +177,7 @@ async fn report_health(
     while_draining: bool,
     stop: CancellationToken,
 ) -> Infallible {
-    let (mut ready, mut is_serving) = (readiness.subscribe(), false);
+    let (mut ready, mut is_serving) = (readiness.subscribe_serving(), false);
     let names = || std::iter::once("").chain(names.iter().copied());
     loop {
         let is_ready = *ready.borrow_and_update();

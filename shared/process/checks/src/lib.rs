@@ -83,6 +83,7 @@ mod services {
     pub(crate) mod notices;
     pub(crate) mod reads;
     pub(crate) mod refused_samples;
+    pub(crate) mod stepped_aside;
 }
 
 use farview_facts::Report;
@@ -134,6 +135,7 @@ pub const CHECKS: &[Check] = &[
     discovery::partial_name::CHECK,
     bucket::unserved::CHECK,
     services::incomplete::CHECK,
+    services::stepped_aside::CHECK,
     machines::clocks::CHECK,
     machines::certificates::CHECK,
     prometheus::retention::CHECK,

@@ -107,3 +107,17 @@ fn a_note_that_is_also_announced_is_reported_once() {
     assert_eq!(findings("notice", &service("store"), &endpoint).len(), 1);
     assert_eq!(findings("notice", &store, &endpoint).len(), 1);
 }
+
+#[test]
+fn a_member_that_has_stepped_aside_is_named_once() {
+    let aside = |id: &str| {
+        let reason = "the bucket: access denied".to_owned();
+        farview_facts::SteppedAside { id: id.to_owned(), host: format!("{id}-pod"), since: NOW - MINUTE, reason }
+    };
+    let of_sibling = Service { stepped_aside: vec![aside("unlisted"), aside("query")], ..service("store") };
+    let found = findings("stepped-aside", &of_sibling, &Endpoint::default());
+    assert_eq!(found[0].summary, "The member has stepped aside, because it cannot reach the bucket: access denied.");
+    assert_eq!(Vec::from_iter(found[0].places.iter().map(|place| &place.name)), ["store unlisted-pod"]);
+    let own = Service { stepped_aside: vec![aside("store")], ..service("store") };
+    assert_eq!(findings("stepped-aside", &own, &Endpoint::default())[0].places[0].name, "store store");
+}

@@ -122,6 +122,8 @@ pub struct Service {
     pub limits: Vec<LimitHit>,
     /// The other members of its headless service that respond.
     pub siblings: Vec<Sibling>,
+    /// The members of its service that have stepped aside. It may be one of them.
+    pub stepped_aside: Vec<SteppedAside>,
     /// Its buckets.
     pub buckets: Vec<bucket::Bucket>,
     /// For a sidecar, its Prometheus, or the reason why it cannot be reached.
@@ -220,6 +222,20 @@ pub struct Sibling {
     pub address: String,
     /// The instance ID in its Info response.
     pub instance: String,
+}
+
+/// A member that has left its work to its siblings, because it cannot reach something that they can.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub struct SteppedAside {
+    /// Its [`Service::id`].
+    pub id: String,
+    /// The name of its machine or pod.
+    pub host: String,
+    /// The time at which it stepped aside.
+    pub since: i64,
+    /// What it could not reach, with the error.
+    pub reason: String,
 }
 
 /// A time range without its end.

@@ -11,6 +11,8 @@ pub const UNSEEN_HEADER: &str = "x-farview-unseen-ruler";
 /// Header with a hash of the external labels of a ruler and the metric names that it writes. It confirms an equal announcement, so that
 /// the query service need not ask the ruler for other metrics.
 pub const METRICS_HEADER: &str = "x-farview-ruler-metrics";
+/// Header with the value `false` in the responses of a service that is not ready. A ruler then prefers other query services.
+pub const READY_HEADER: &str = "x-farview-ready";
 
 /// The state of a ruler.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ mod net;
 mod pool;
 mod threads;
 
-pub use net::{Listener, Stream, connect};
+pub use net::{Listener, Stream, connect, has_route};
 pub use threads::{blocking, compute, spawn_blocking, wait};
 
 use futures::future::BoxFuture;

@@ -2,7 +2,7 @@
 
 use crate::simulation;
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
 use tokio::io::DuplexStream;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
@@ -23,6 +23,15 @@ pub async fn connect(address: SocketAddr) -> io::Result<Stream> {
     let stream = TcpStream::connect(address).await?;
     stream.set_nodelay(true)?;
     Ok(Either::Left(stream))
+}
+
+/// Returns whether the machine has a route to an address. Connecting a UDP socket looks the route up, and sends nothing.
+pub fn has_route(address: SocketAddr) -> bool {
+    if simulation().is_some() {
+        return true;
+    }
+    let any: IpAddr = if address.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    UdpSocket::bind((any, 0)).and_then(|socket| socket.connect(address)).is_ok()
 }
 
 /// A bound socket.

@@ -12,13 +12,15 @@ use tokio::sync::watch;
 
 /// The readiness of a process: it is ready if all latches are open and it is not shutting down. Cheap to clone.
 ///
-/// `/-/ready`, gRPC health checks and `thanos_status` all use this state.
+/// `/-/ready`, gRPC health checks and `thanos_status` all use this state. Only a [latch for HTTP](Readiness::http_latch) does not concern gRPC.
 #[derive(Clone)]
 pub struct Readiness(Arc<Shared>);
 
 struct Shared {
     state: Mutex<Conditions>,
     ready: watch::Sender<bool>,
+    /// Like `ready`, without the latches for HTTP.
+    serving: watch::Sender<bool>,
     parent: Option<Parent>,
 }
 
@@ -32,6 +34,8 @@ struct Parent {
 #[derive(Default)]
 struct Conditions {
     latches: Vec<(String, Option<String>)>,
+    /// The positions of the latches for HTTP.
+    only_http: Vec<usize>,
     notes: Vec<(String, String)>,
     shutting_down: bool,
 }
@@ -49,7 +53,12 @@ pub struct Latch {
 impl Readiness {
     /// Creates a readiness without latches, which is ready.
     pub fn new() -> Self {
-        Self(Arc::new(Shared { state: Mutex::default(), ready: watch::Sender::new(true), parent: None }))
+        Self(Arc::new(Shared {
+            state: Mutex::default(),
+            ready: watch::Sender::new(true),
+            serving: watch::Sender::new(true),
+            parent: None,
+        }))
     }
 
     /// Creates the readiness of one of several services in a process. The process is ready only if all services are,
@@ -59,7 +68,12 @@ impl Readiness {
         let latch = self.latch(name);
         latch.open();
         let parent = Some(Parent { readiness: self.clone(), part: name, latch });
-        Self(Arc::new(Shared { state: Mutex::default(), ready: watch::Sender::new(true), parent }))
+        Self(Arc::new(Shared {
+            state: Mutex::default(),
+            ready: watch::Sender::new(true),
+            serving: watch::Sender::new(true),
+            parent,
+        }))
     }
 
     /// Adds a latch. `name` describes the condition, such as "first update of endpoints".
@@ -69,6 +83,15 @@ impl Readiness {
         let index = state.latches.len() - 1;
         self.publish(&state);
         drop(state);
+        Latch { index, readiness: self.clone() }
+    }
+
+    /// Adds an open latch that gRPC health checks ignore. It takes a service out of load balancers while its gRPC clients still need it.
+    pub fn http_latch(&self, name: impl Into<String>) -> Latch {
+        let mut state = self.0.state.lock();
+        let index = state.latches.len();
+        state.latches.push((name.into(), None));
+        state.only_http.push(index);
         Latch { index, readiness: self.clone() }
     }
 
@@ -106,6 +129,11 @@ impl Readiness {
         self.0.ready.subscribe()
     }
 
+    /// Returns a watch channel with the result of gRPC health checks.
+    pub fn subscribe_serving(&self) -> watch::Receiver<bool> {
+        self.0.serving.subscribe()
+    }
+
     /// Returns the missing conditions and the notes, each as one line.
     pub fn report(&self) -> (Vec<String>, Vec<String>) {
         let state = self.0.state.lock();
@@ -130,6 +158,10 @@ impl Readiness {
     fn publish(&self, state: &Conditions) {
         let ready = !state.shutting_down && state.latches.iter().all(|(_, why)| why.is_none());
         self.0.ready.send_if_modified(|current| std::mem::replace(current, ready) != ready);
+        let mut latches = state.latches.iter().enumerate();
+        let serving =
+            !state.shutting_down && latches.all(|(index, (_, why))| why.is_none() || state.only_http.contains(&index));
+        self.0.serving.send_if_modified(|current| std::mem::replace(current, serving) != serving);
         if let Some(Parent { latch, .. }) = &self.0.parent {
             if ready {
                 latch.open()
@@ -240,6 +272,18 @@ mod tests {
         assert!(parent.is_ready());
         b.shut_down();
         assert_eq!(parent.report().0, ["b: shutting down"]);
+    }
+
+    #[test]
+    fn a_latch_for_http_does_not_concern_grpc() {
+        let readiness = Readiness::new();
+        let serving = readiness.subscribe_serving();
+        let latch = readiness.http_latch("a");
+        assert!(readiness.is_ready());
+        latch.close("the bucket fails");
+        assert!(!readiness.is_ready() && *serving.borrow());
+        readiness.shut_down();
+        assert!(!*serving.borrow());
     }
 
     #[test]

@@ -98,7 +98,7 @@ impl AsyncDNSResolver for Resolver {
             let mut all = Vec::new();
             for place in places {
                 match place {
-                    Address::Socket(address) => all.push(address),
+                    Address::Socket(address) | Address::Shared(address, _) => all.push(address),
                     Address::Name(name, port) => {
                         let ips = found(&name, self.lookup.addresses(&name).await)?;
                         all.extend(ips.into_iter().map(|ip| SocketAddr::new(ip, port)));

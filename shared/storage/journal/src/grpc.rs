@@ -84,7 +84,9 @@ fn ids(bytes: &[u8]) -> Vec<SeriesId> {
 #[async_trait]
 impl Peers for GrpcPeers {
     fn members(&self) -> Vec<(String, Slots)> {
-        self.members.siblings().into_iter().map(|sibling| (sibling.name, sibling.slots)).collect()
+        // A member that has stepped aside must not be chosen to write blocks.
+        let working = self.members.siblings().into_iter().filter(|one| !one.shards.is_leaving || !one.slots.is_empty());
+        working.map(|sibling| (sibling.name, sibling.slots)).collect()
     }
 
     async fn follow(&self, member: &str, log: u64, next: u64, slots: Slots, form: Form) -> Result<Recent> {

@@ -64,6 +64,19 @@ impl BucketStorage {
         Ok(this)
     }
 
+    /// Writes, reads and deletes an object, to find out whether the bucket works. `id` is unique to this process.
+    ///
+    /// # Errors
+    /// [`JournalError`] if the object cannot be written or read.
+    pub async fn probe(&self, id: &str) -> Result<()> {
+        let key = self.key(&format!("probe-{id}"));
+        self.bucket.put(&key, Bytes::from_static(b"\n")).await?;
+        let read = self.get(&format!("probe-{id}")).await;
+        // Samples can be stored without the right to delete.
+        let _ = self.bucket.delete(&key).await;
+        read.map(drop)
+    }
+
     fn key(&self, key: &str) -> String {
         format!("{}/{key}", self.folder)
     }

@@ -138,6 +138,13 @@ impl Journal {
         (elapsed(failure.since, self.now()) > MAX_LAG && self.is_recent(&failure)).then_some(failure)
     }
 
+    /// Returns whether reading or writing the journal has failed recently, or reading is late.
+    pub fn has_trouble(&self) -> bool {
+        let progress = self.progress();
+        let has_failed = self.inbox.failure.lock().as_ref().is_some_and(|failure| self.is_recent(failure));
+        has_failed || progress.error.is_some() || !self.is_current(&progress.reader)
+    }
+
     /// Senders repeat their requests within seconds. If there are no further attempts, other members have accepted them.
     fn is_recent(&self, failure: &Failure) -> bool {
         failure.last.elapsed() < self.timing.write_timeout + self.timing.silence

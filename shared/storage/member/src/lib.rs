@@ -12,7 +12,7 @@ use farview_model::{Budget, Slots};
 use farview_objstore::{BucketConfig, BucketMetrics, Rights};
 use farview_proto::farview::journal_server::JournalServer;
 use farview_shards::{Division, Member, Members, Shards};
-use farview_siblings::Siblings;
+use farview_siblings::{Kind, Need, Peers, Siblings, StepAside};
 use farview_storeapi::{StoreServer, fingerprints};
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -80,6 +80,8 @@ pub struct Membership {
     pub shards: Shards,
     /// The other members.
     pub members: Arc<Members>,
+    /// Its needs, and whether it has stepped aside. The caller adds [`StepAside::service`] to its gRPC server.
+    pub step_aside: StepAside,
 }
 
 impl Membership {
@@ -89,12 +91,22 @@ impl Membership {
     /// If the TLS files or the DNS settings are invalid.
     pub fn new(group: String, settings: MemberSettings, grpc: &GrpcFlags, process: &Process) -> anyhow::Result<Self> {
         let name = settings.name.clone().unwrap_or(format!("{}:{}", host_name()?, grpc.address.port()));
-        let shards = Shards::new(Member { group, name, replicas: OWNERS, hold: settings.hold, zone: settings.zone });
+        let shards = Shards::new(Member {
+            group: group.clone(),
+            name,
+            replicas: OWNERS,
+            hold: settings.hold,
+            zone: settings.zone,
+        });
         let siblings = Some(settings.siblings).filter(|siblings| !siblings.services.is_empty());
         let peers = siblings.map(|siblings| siblings.follow(grpc, process)).transpose()?;
         peers.iter().for_each(|peers| peers.report_to(&process.facts));
+        let step_aside = peers.as_ref().map_or_else(StepAside::default, |peers| {
+            let shards = Some(shards.clone());
+            StepAside::start(Peers { peers, instance_id: &settings.instance_id, group: &group, shards }, process)
+        });
         let members = Members::new(peers, shards.clone(), settings.instance_id, settings.name_flag);
-        Ok(Self { shards, members: Arc::new(members) })
+        Ok(Self { shards, members: Arc::new(members), step_aside })
     }
 
     /// Tells the other members to take over, and returns when queries no longer need this one, at the earliest after `drain`. During that
@@ -122,7 +134,7 @@ async fn open(
     settings: &JournalSettings,
     process: &Process,
     metrics: &JournalMetrics,
-) -> anyhow::Result<(Catalog, BucketBlocks)> {
+) -> anyhow::Result<(Arc<BucketStorage>, BucketBlocks)> {
     let bucket_metrics = process.registry.register(BucketMetrics::register);
     let bucket = settings.blocks.create(bucket_metrics.clone())?;
     let own = settings.journal.as_ref().map(|config| config.create(bucket_metrics)).transpose()?;
@@ -131,13 +143,12 @@ async fn open(
     own.iter().for_each(|own| own.report_to(&process.facts, Rights::Delete));
     let storage =
         BucketStorage::open(own.as_ref().unwrap_or(&bucket), &settings.name).await.context("open the journal")?;
-    let catalog = Catalog::open(Arc::new(storage)).await.context("read the journal")?;
 
     let (folder, flag) = &settings.folder;
     let blocks = BucketBlocks::new(&bucket, folder.join("farview-cuts"), settings.source, metrics.clone());
     let mut blocks = blocks.with_context(|| format!("{flag}={}", folder.display()))?;
     (blocks.start_timestamps, blocks.hash) = (settings.start_timestamps, settings.hash);
-    Ok((catalog, blocks))
+    Ok((Arc::new(storage), blocks))
 }
 
 /// Joins a journal, and starts the tasks of a member.
@@ -151,17 +162,26 @@ pub async fn join(
     process: &Process,
 ) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let metrics = process.registry.register(JournalMetrics::register);
-    let (catalog, blocks) = open(&settings, process, &metrics).await?;
+    let (storage, blocks) = open(&settings, process, &metrics).await?;
+    let catalog = Catalog::open(Arc::<BucketStorage>::clone(&storage)).await.context("read the journal")?;
+    let instance_id = member.instance_id.clone();
     let id = catalog.id().to_owned();
     // Query services recognise pushed series by this prefix.
     let membership = Membership::new(format!("journal-{id}"), member, grpc, process)?;
-    let Membership { shards, members } = membership.clone();
+    let Membership { shards, members, step_aside } = membership.clone();
     let name = shards.info().member;
     tracing::info!(name, journal = id, "joining the journal");
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: id });
     let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));
     let timing = settings.timing;
     let journal = Arc::new(Journal::new(Parts { name, catalog, peers, blocks, head, timing, metrics }));
+    let watched = Arc::clone(&journal);
+    step_aside.add(move || {
+        let storage = Arc::clone(&storage);
+        let id = instance_id.clone();
+        let attempt = async move { storage.probe(&id).await.map_err(|error| error.to_string()) };
+        vec![Need::new(Kind::Bucket, "the bucket", watched.has_trouble(), attempt)]
+    });
 
     let ready = process.readiness.latch("loading the recent series");
     process.tasks.spawn("members", move |stop| async move {

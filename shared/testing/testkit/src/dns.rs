@@ -76,6 +76,8 @@ fn forged(id: u16, name: &str) -> Vec<u8> {
 pub struct Asked {
     /// The name in lower case, with a final dot.
     pub name: String,
+    /// The name as the client has spelled it.
+    pub spelling: String,
     /// The requested record type.
     pub kind: RecordType,
     /// Whether the query was received over TCP.
@@ -181,13 +183,13 @@ impl DnsServer {
     /// Replaces the SRV records of a name with `(target, port)` pairs.
     pub fn set_srv<'a>(&self, name: &str, services: impl IntoIterator<Item = (&'a str, u16)>) {
         let records =
-            services.into_iter().map(|(target, port)| RData::SRV(SRV::new(0, 0, port, parse(target)))).collect();
+            services.into_iter().map(|(target, port)| RData::SRV(SRV::new(0, 0, port, spelled(target)))).collect();
         self.set(name, RecordType::SRV, records);
     }
 
     /// Adds a CNAME record from a name to another one.
     pub fn set_alias(&self, name: &str, target: &str) {
-        self.set(name, RecordType::CNAME, vec![RData::CNAME(CNAME(parse(target)))]);
+        self.set(name, RecordType::CNAME, vec![RData::CNAME(CNAME(spelled(target)))]);
     }
 
     /// Removes all records and faults of a name, so that it returns NXDOMAIN.
@@ -248,8 +250,8 @@ fn canonical(name: &str) -> String {
     name
 }
 
-fn parse(name: &str) -> Name {
-    Name::from_ascii(canonical(name)).unwrap_or_else(|_| Name::root())
+fn spelled(name: &str) -> Name {
+    Name::from_ascii(format!("{}.", name.trim_end_matches('.'))).unwrap_or_else(|_| Name::root())
 }
 
 struct Handler {
@@ -268,9 +270,10 @@ struct Reply {
 }
 
 impl Handler {
-    fn reply(&self, name: &str, kind: RecordType, tcp: bool) -> Reply {
+    fn reply(&self, spelling: String, kind: RecordType, tcp: bool) -> Reply {
+        let name = &*canonical(&spelling);
         let mut zone = self.zone.lock();
-        zone.asked.push(Asked { name: name.to_owned(), kind, tcp });
+        zone.asked.push(Asked { name: name.to_owned(), spelling, kind, tcp });
         let fault = zone
             .faults
             .get(&(name.to_owned(), Some(kind)))
@@ -303,7 +306,7 @@ impl RequestHandler for Handler {
         };
         let tcp = request.protocol() == Protocol::Tcp;
         let name = info.query.original().name().clone();
-        let mut reply = self.reply(&canonical(&name.to_ascii()), info.query.query_type(), tcp);
+        let mut reply = self.reply(name.to_ascii(), info.query.query_type(), tcp);
         match reply.fault {
             Some(Fault::Drop) => return unanswered,
             Some(Fault::Delay(ms)) => tokio::time::sleep(Duration::from_millis(ms)).await,

@@ -6,6 +6,7 @@ pub mod clouds;
 pub mod dns;
 mod golden;
 pub mod line;
+pub mod link;
 pub mod ports;
 pub mod prometheus;
 pub mod s3;

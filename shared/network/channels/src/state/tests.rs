@@ -324,3 +324,31 @@ fn every_sequence_of_events_has_a_next_action() {
         }
     }
 }
+
+#[test]
+fn an_overdue_attempt_takes_the_endpoint_out_of_use_and_may_still_succeed() {
+    let mut simulation = Simulation::healthy();
+    assert_eq!(simulation.step(), Action::Probe);
+    simulation.on(Event::ProbeFailed(Failure::Silent));
+    assert_eq!(simulation.step(), Action::Dial);
+    simulation.on(Event::DialOverdue);
+    assert!(simulation.state().is_usable());
+    simulation.on(Event::DialOverdue);
+    assert!(!simulation.state().is_usable() && simulation.machine.next().is_none(), "the attempt continues");
+    simulation.on(Event::Connected);
+    assert_eq!(simulation.step(), Action::Probe);
+    simulation.on(Event::ProbeSucceeded);
+    assert_eq!(simulation.state(), PeerState::Healthy);
+}
+
+#[test]
+fn no_backoff_follows_a_long_attempt() {
+    let mut simulation = Simulation::new();
+    for _ in 0..10 {
+        assert_eq!(simulation.step(), Action::Dial);
+        (0..3).for_each(|_| simulation.on(Event::DialOverdue));
+        simulation.pass(Duration::from_secs(19));
+        simulation.on(Event::DialFailed(Failure::Silent));
+        assert_eq!(simulation.machine.next(), Some((simulation.now, Action::Dial)));
+    }
+}

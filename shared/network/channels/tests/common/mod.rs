@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use farview_channels::{Channel, ChannelConfig, ClientTls, Dialer, FanOut, Peer, PeerConfig, PeerSet, Probe};
-use farview_discovery::{Address, Addresses, HickoryConfig, HickoryLookup, Vitals};
+use farview_discovery::{Address, Addresses, HickoryConfig, HickoryLookup, Hosts, Vitals};
 use farview_proto::thanos::info::info_client::InfoClient;
 use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse};
@@ -50,6 +50,8 @@ pub struct Behaviour {
     pub hang: AtomicBool,
     /// Whether calls are never answered.
     pub mute: AtomicBool,
+    /// The `:authority` of the last call.
+    pub authority: Mutex<String>,
     /// Delay of Info responses.
     pub info_delay_ms: AtomicU64,
 }
@@ -88,7 +90,13 @@ impl Server {
             if let Some(age) = age {
                 builder = builder.max_connection_age(age);
             }
+            let behaviour = Arc::clone(&service.0);
+            let record = move |request: http::Request<tonic::body::Body>| {
+                *behaviour.authority.lock() = request.uri().authority().map(ToString::to_string).unwrap_or_default();
+                request
+            };
             builder
+                .layer(tower::util::MapRequestLayer::new(record))
                 .add_service(health_service)
                 .add_service(InfoServer::new(service.clone()))
                 .add_service(MetadataServer::new(service))
@@ -275,7 +283,7 @@ impl Feed {
 
     pub fn set(&self, addresses: &[Address]) {
         let set: BTreeSet<Address> = addresses.iter().cloned().collect();
-        self.out.send_replace(Addresses { set: Arc::new(set), settled: true });
+        self.out.send_replace(Addresses { set: Arc::new(set), names: Arc::default(), settled: true });
     }
 
     pub fn follow(&self, dialer: Dialer, config: PeerConfig) -> PeerSet<String> {
@@ -286,7 +294,7 @@ impl Feed {
 pub fn dialer(config: ChannelConfig, tls: Option<ClientTls>) -> Dialer {
     let lookup =
         HickoryLookup::new(HickoryConfig { name_servers: vec![ports::free().unwrap()], ..HickoryConfig::default() });
-    Dialer::new(config, tls.map(Arc::new), Arc::new(lookup.unwrap()))
+    Dialer::new(config, tls.map(Arc::new), Hosts::new(Arc::new(lookup.unwrap())))
 }
 
 pub fn dialer_with_hosts(config: ChannelConfig, tls: Option<ClientTls>, hosts: &std::path::Path) -> Dialer {
@@ -295,7 +303,7 @@ pub fn dialer_with_hosts(config: ChannelConfig, tls: Option<ClientTls>, hosts: &
         hosts: hosts.to_owned(),
         ..HickoryConfig::default()
     });
-    Dialer::new(config, tls.map(Arc::new), Arc::new(lookup.unwrap()))
+    Dialer::new(config, tls.map(Arc::new), Hosts::new(Arc::new(lookup.unwrap())))
 }
 
 /// The default settings with shorter intervals. Probes do not time out, however busy the machine is.

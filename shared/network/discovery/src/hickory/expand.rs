@@ -6,11 +6,17 @@ pub(super) fn candidates(name: &str, search: &[String], ndots: usize) -> Vec<Str
         return vec![name.to_owned()];
     }
     let itself = format!("{name}.");
-    let mut all: Vec<String> = search.iter().map(|domain| format!("{name}.{}.", domain.trim_matches('.'))).collect();
-    if name.matches('.').count() >= ndots {
-        all.insert(0, itself);
-    } else {
-        all.push(itself);
+    let within = |domain: &String| match domain.trim_matches('.') {
+        // systemd-resolved writes `search .`.
+        "" => itself.clone(),
+        domain => format!("{name}.{domain}."),
+    };
+    let first = (name.matches('.').count() >= ndots).then(|| itself.clone());
+    let mut all = Vec::new();
+    for candidate in first.into_iter().chain(search.iter().map(within)).chain([itself.clone()]) {
+        if !all.contains(&candidate) {
+            all.push(candidate);
+        }
     }
     all
 }
@@ -29,5 +35,11 @@ mod tests {
         assert_eq!(candidates("store.mon", &search, 1)[0], "store.mon.");
         assert_eq!(candidates("store.mon.", &search, 5), ["store.mon."]);
         assert_eq!(candidates("store", &[], 1), ["store."]);
+    }
+
+    #[test]
+    fn the_root_domain_stands_for_the_name_itself() {
+        assert_eq!(candidates("store", &[".".to_owned()], 1), ["store."]);
+        assert_eq!(candidates("store", &[".".to_owned(), "a.test".to_owned()], 1), ["store.", "store.a.test."]);
     }
 }

@@ -14,7 +14,9 @@ use axum::extract::ConnectInfo;
 use axum::http::{StatusCode, header};
 use axum::response::IntoResponse;
 use farview_config::tls::Reloading;
+use farview_facts::ruler::READY_HEADER;
 use farview_host::Stream;
+use futures::TryFutureExt as _;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
@@ -81,18 +83,28 @@ async fn serve_http<S>(
     let activity = Arc::new(Activity::new(&slot.usage));
     let io = ObservedStream { io: stream, line: RequestLine::default(), activity: Arc::clone(&activity) };
     let max_connections = slot.is_spare.then(|| slot.max_connections());
+    // Cancelled when the client should look for another server.
+    let send_away = shared.stop.child_token();
     let service = service_fn({
         let (shared, activity) = (Arc::clone(shared), Arc::clone(&activity));
+        let send_away = send_away.clone();
         move |mut request: hyper::Request<Incoming>| {
             if let Some(certificate) = &certificate {
                 request.extensions_mut().insert(certificate.clone());
             }
-            handle(Arc::clone(&shared), Arc::clone(&activity), activity.begin(), request, (peer, max_connections))
+            let response =
+                handle(Arc::clone(&shared), Arc::clone(&activity), activity.begin(), request, (peer, max_connections));
+            let send_away = send_away.clone();
+            response.inspect_ok(move |response| {
+                if response.headers().contains_key(READY_HEADER) {
+                    send_away.cancel();
+                }
+            })
         }
     });
     let mut connection = pin!(shared.builder.serve_connection_with_upgrades(TokioIo::new(io), service));
     let mut stopping = false;
-    let mut end = pin!(tokio::time::timeout(shared.max_age, shared.stop.cancelled()));
+    let mut end = pin!(tokio::time::timeout(shared.max_age, send_away.cancelled()));
     let mut watchdog = pin!(activity.watch(&shared.flags));
     loop {
         tokio::select! {
