@@ -1,5 +1,6 @@
 //! Cuts one member of each service off from each thing that it needs. Queries, writes, alerts and compaction must go on.
 
+mod new_members;
 mod pairs;
 
 use farview_integration::process::{QUERY_PAUSE, http};
@@ -22,9 +23,10 @@ const ROUNDS: [(&[Need], &[&str]); 5] = [
     (&[Need::Bucket, Need::Endpoints], &["store", "receive", "rule", "query"]),
     (&[Need::Dns, Need::Prometheus], &["store", "receive", "rule", "query"]),
     (&[Need::QueryServices, Need::Disk], &["rule"]),
-    (&[Need::Alertmanager], &["rule"]),
+    // A network policy for outgoing traffic also blocks the calls to siblings.
+    (&[Need::Alertmanager, Need::Siblings], &["rule"]),
     // A member without siblings does all the work itself.
-    (&[Need::Siblings], &[]),
+    (&[Need::Siblings, Need::Callers], &[]),
 ];
 
 fn now() -> i64 {
@@ -61,7 +63,9 @@ async fn expect(query: &Farview, text: &str, time: i64, expected: usize) -> Resu
     for _ in 0..3 {
         let time = format!("{:.3}", time as f64 / 1_000.0);
         let answer = query.query(text, &[("time", &time), ("partial_response", "false")]).await.unwrap();
-        if !answer.is_complete() || answer.vector().first().is_none_or(|(_, value)| *value != expected.to_string()) {
+        // Without a sidecar, the answer has an info that its replica answers for it.
+        let has_succeeded = answer.status == 200 && answer.warnings().is_empty();
+        if !has_succeeded || answer.vector().first().is_none_or(|(_, value)| *value != expected.to_string()) {
             return Err(format!("{}: {text} is not {expected}: {answer:?}", query.name()));
         }
     }
@@ -139,7 +143,7 @@ async fn cut_in_turn(cut: Cut) {
             pairs.cut(*need, cut).await;
         }
         until_aside(&pairs, aside).await;
-        if needs.contains(&Need::Siblings) {
+        if needs.contains(&Need::Callers) {
             for ruler in &pairs.members["rule"] {
                 let is_alone = async || ruler.metric("farview_rule_members", "").await.unwrap() == 1.0;
                 farview_testkit::until("the ruler has lost its sibling", is_alone).await;

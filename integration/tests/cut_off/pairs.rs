@@ -23,7 +23,10 @@ pub(super) enum Need {
     Dns,
     Bucket,
     Disk,
+    /// The calls of the second members to the first ones.
     Siblings,
+    /// The calls in the other direction.
+    Callers,
     Prometheus,
     Endpoints,
     QueryServices,
@@ -121,9 +124,10 @@ impl Pairs {
 
     /// Fills the name server of a member. The ways between siblings are links in both directions.
     fn publish(&mut self, member: usize, addresses: &Addresses) {
+        let direction = [Need::Callers, Need::Siblings][member];
         self.dns[member].set_a(HOST, [Ipv4Addr::LOCALHOST]);
         for (service, pair) in addresses {
-            let siblings = [0, 1].map(|other| (HOST, self.way(other != member, Need::Siblings, pair[other].1).port()));
+            let siblings = [0, 1].map(|other| (HOST, self.way(other != member, direction, pair[other].1).port()));
             self.dns[member].set_srv(&srv(service), siblings);
             let endpoints = pair.map(|(_, grpc)| (HOST, self.way(member == 1, Need::Endpoints, grpc).port()));
             self.dns[member].set_srv(&srv(&format!("all-{service}")), endpoints);
@@ -226,8 +230,9 @@ impl Pairs {
     pub(super) fn logs(&self) -> String {
         let of = |member: &Farview| {
             let log = member.log();
-            let lines = Vec::from_iter(log.lines().filter(|line| !line.contains("level=info")));
-            format!("{}:\n{}\n", member.name(), lines[lines.len().saturating_sub(12)..].join("\n"))
+            let lines = log.lines().filter(|line| !line.contains("level=info"));
+            let lines = Vec::from_iter(lines.map(|line| &line[..line.floor_char_boundary(250)]));
+            format!("{}:\n{}\n", member.name(), lines[lines.len().saturating_sub(6)..].join("\n"))
         };
         self.members.values().flatten().map(of).collect()
     }

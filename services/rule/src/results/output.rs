@@ -177,7 +177,7 @@ impl Output {
                 is_suspect,
                 async move {
                     let Destination::Remote(remote) = &queue.destination else { return Ok(()) };
-                    match remote.write(&[]).await {
+                    match remote.send(Vec::new()).await {
                         Err(WriteError::Temporary(error)) => Err(error),
                         // A destination may refuse an empty request.
                         Ok(()) | Err(WriteError::Refused(_)) => Ok(()),

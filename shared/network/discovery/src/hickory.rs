@@ -36,7 +36,7 @@ use system::{ReloadingSystem, System};
 /// Maximum length of a chain of CNAME records that is followed from a name to its SRV records.
 const MAX_CNAME_CHAIN: usize = 8;
 
-/// Time for which the addresses of a name are kept if it has vanished, and a later search domain has the name too.
+/// Time for which later search domains are not tried after a name has vanished.
 const VANISHED_FOR: Duration = Duration::from_secs(300);
 
 /// Settings for DNS lookups.
@@ -167,7 +167,7 @@ impl HickoryLookup {
     /// although the name itself works. After a failure, however, the result is never [`Answer::Absent`].
     ///
     /// A later search domain may have a wildcard record, which must not replace the known addresses. So the search ends if the name that had records
-    /// fails. If that name has just vanished, as a headless service without ready pods does, the later records are added to the known ones.
+    /// fails, or has just vanished, as a headless service without ready pods does.
     async fn first_with_records<'a, T>(
         &self,
         system: &System,
@@ -176,16 +176,13 @@ impl HickoryLookup {
     ) -> Answer<T> {
         let previous = self.resolved_names.lock().get(name).cloned();
         let mut failure = None;
-        let mut has_vanished = false;
         for candidate in expand::candidates(name, &system.search, system.ndots) {
             let last_found = previous.as_ref().filter(|(absolute, _)| *absolute == candidate).map(|(_, time)| time);
             match ask(candidate.clone()).await {
-                Answer::Absent => has_vanished |= last_found.is_some_and(|time| time.elapsed() < VANISHED_FOR),
+                Answer::Absent if last_found.is_some_and(|time| time.elapsed() < VANISHED_FOR) => break,
+                Answer::Absent => {}
                 Answer::Unavailable(why) if last_found.is_some() => return Answer::Unavailable(why),
                 Answer::Unavailable(why) => failure = failure.or(Some(why)),
-                Answer::Found { records, ttl, .. } if has_vanished => {
-                    return Answer::Found { records, ttl, gap: Gap::Any };
-                }
                 found => {
                     if candidate != name {
                         self.resolved_names.lock().insert(name.to_owned(), (candidate, Instant::now()));

@@ -11,7 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 use crate::resolve::Record;
-use crate::{Address, Answer, Change, DnsMetrics, HeldSet, History, HoldConfig, Movement, Target, Vitals};
+use crate::{Address, Answer, Change, DnsMetrics, Gap, HeldSet, History, HoldConfig, Movement, Target, Vitals};
 
 /// Settings for DNS polling.
 #[derive(Debug, Clone)]
@@ -107,7 +107,14 @@ impl Hub {
         self.metrics.answered(answer);
         let mut known = self.targets();
         let mut names = BTreeMap::new();
-        let answer = &answer.clone().map(|records| {
+        let is_partial = matches!(answer, Answer::Found { gap: Gap::Any, .. });
+        let answer = &answer.clone().map(|mut records| {
+            // The last addresses of a host in SRV records stay in use while its lookup fails. It needs no endpoint by its name.
+            if let Some(entry) = known.get(target).filter(|_| is_partial) {
+                let of_sockets = entry.names.iter().filter(|(address, _)| address.socket().is_some());
+                let held: BTreeSet<_> = of_sockets.map(|(_, name)| Some(Arc::clone(name))).collect();
+                records.retain(|record| record.address.socket().is_some() || !held.contains(&record.name));
+            }
             let records = if self.config.separates_names { self.separate(&known, target, records) } else { records };
             // Of several names for an address, the first one counts.
             names

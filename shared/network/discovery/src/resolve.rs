@@ -1,5 +1,6 @@
 //! Resolves a target to addresses.
 
+use std::collections::HashSet;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -56,7 +57,8 @@ fn routable(mut records: Vec<Record>, gap: Gap, has_route: impl Fn(SocketAddr) -
 /// If the address lookup for the target of an SRV record fails, the answer has a [`Gap::Any`], so that no address is
 /// treated as removed because of it.
 pub async fn resolve(lookup: &dyn Lookup, target: &Target) -> Answer<Vec<Address>> {
-    records(lookup, target).await.map(|records| {
+    records(lookup, target).await.map(|mut records| {
+        records.retain(|record| target.scheme() != Scheme::Srv || record.address.socket().is_some());
         let mut addresses: Vec<Address> = records.into_iter().map(|record| record.address).collect();
         addresses.dedup();
         addresses
@@ -72,11 +74,7 @@ async fn records(lookup: &dyn Lookup, target: &Target) -> Answer<Vec<Record>> {
     }
     match target.scheme() {
         Scheme::SrvNoA => {
-            let record = |service: Service| Record {
-                address: Address::new(service.target.trim_end_matches('.'), port.unwrap_or(service.port)),
-                // The name keeps its final dot, so that no search domain is tried for it.
-                name: Some(service.target.into()),
-            };
+            let record = |service: Service| by_name(&service, port);
             lookup.services(host).await.map(|services| sorted(services.into_iter().map(record).collect()))
         }
         Scheme::Srv => match lookup.services(host).await {
@@ -87,6 +85,16 @@ async fn records(lookup: &dyn Lookup, target: &Target) -> Answer<Vec<Record>> {
     }
 }
 
+/// Returns the host of an SRV record as an address.
+fn by_name(service: &Service, port: Option<u16>) -> Record {
+    Record {
+        address: Address::new(service.target.trim_end_matches('.'), port.unwrap_or(service.port)),
+        // The name keeps its final dot, so that no search domain is tried for it.
+        name: Some(service.target.as_str().into()),
+    }
+}
+
+/// Looks up the hosts of SRV records. A host without addresses is returned by its name, so that it is reported as a missing endpoint.
 async fn services(
     lookup: &dyn Lookup,
     services: Vec<Service>,
@@ -96,6 +104,7 @@ async fn services(
 ) -> Answer<Vec<Record>> {
     let mut addresses = Vec::new();
     let mut failure = None;
+    let mut unresolved = Vec::from_iter(services.iter().map(|service| by_name(service, port)));
     let mut answers = futures::stream::iter(services)
         .map(|service| async move {
             let answer = lookup.addresses(&service.target).await;
@@ -129,10 +138,12 @@ async fn services(
             }
         }
     }
+    let resolved: HashSet<_> = addresses.iter().map(|record| &record.name).collect();
+    unresolved.retain(|record| !resolved.contains(&record.name));
     match (addresses.is_empty(), failure) {
         (true, Some(why)) => Answer::Unavailable(why),
         (true, None) => Answer::Absent,
-        (false, _) => Answer::Found { records: sorted(addresses), ttl, gap },
+        (false, _) => Answer::Found { records: sorted([addresses, unresolved].concat()), ttl, gap },
     }
 }
 

@@ -119,7 +119,7 @@ async fn a_wildcard_in_a_later_search_domain_neither_hides_nor_replaces_the_name
     server.fault(NAME, Fault::Servfail);
     assert_eq!(lookup.addresses(RELATIVE).await, Answer::Unavailable(Unavailable::ServFail));
     server.fault(NAME, Fault::Nxdomain);
-    assert_eq!(found(&lookup, RELATIVE).await.1, Gap::Any, "the known addresses are kept");
+    assert_eq!(lookup.addresses(RELATIVE).await, Answer::Absent);
     server.heal(NAME);
     assert_eq!(found(&lookup, RELATIVE).await, only(1));
 }
@@ -243,4 +243,22 @@ async fn two_names_with_one_address_are_two_endpoints() {
     server.forget_asked();
     until("several lookups have ended", async || server.asked().len() > 8).await;
     expect(&["dns+east.test.:1"], &[east]).await;
+}
+
+#[tokio::test]
+async fn a_host_of_an_srv_record_without_addresses_is_listed_by_its_name() {
+    let server = DnsServer::start().await.unwrap();
+    let (discovery, _folder) = discovery(&server);
+    server.set_srv("_grpc._tcp.stores.test.", [("a.test", 1), ("b.test", 1)]);
+    server.set_a("a.test", [v4(1)]);
+    discovery.set_targets(["dnssrv+_grpc._tcp.stores.test.".parse().unwrap()]);
+    let listed = || Vec::from_iter(discovery.addresses().borrow().set.iter().map(ToString::to_string));
+    until("the host is listed", async || listed() == ["127.0.0.1:1", "b.test:1"]).await;
+    server.set_a("b.test", [v4(2)]);
+    let resolved = ["127.0.0.1:1", "127.0.0.2:1"];
+    until("the address replaces the name", async || listed() == resolved).await;
+    server.fault("b.test", Fault::Servfail);
+    server.forget_asked();
+    until("several lookups have ended", async || server.asked().len() > 20).await;
+    assert_eq!(listed(), resolved);
 }

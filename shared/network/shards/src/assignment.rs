@@ -117,10 +117,12 @@ impl SlotAssignment {
 
     fn info(&self) -> ShardsInfo {
         let Member { group, name, zone, .. } = self.member.clone();
+        // A member that is aside has a sibling, even if only that sibling can open connections.
+        let handed_over = if self.is_aside { self.served_by_others().unwrap_or(Slots::ALL) } else { Slots::NONE };
         ShardsInfo {
             group,
             member: name,
-            slots: self.announced.difference(self.served_by_others().filter(|_| self.is_aside).unwrap_or(Slots::NONE)),
+            slots: self.announced.difference(handed_over),
             zone,
             is_leaving: self.is_leaving || self.is_aside,
             ..ShardsInfo::default()

@@ -22,6 +22,8 @@ pub struct Process {
     pub registry: RootRegistry,
     /// The readiness, to which components add latches.
     pub readiness: Readiness,
+    /// Set when the servers run. All latches of the readiness exist by then.
+    pub is_listening: watch::Sender<bool>,
     /// The group of background tasks.
     pub tasks: TaskGroup,
     /// Metrics for HTTP handlers.
@@ -61,6 +63,7 @@ impl Process {
             component,
             registry,
             readiness,
+            is_listening: watch::Sender::new(false),
             tasks,
             http_metrics,
             build,
@@ -92,6 +95,7 @@ impl Process {
             component,
             registry,
             readiness,
+            is_listening: watch::Sender::new(false),
             tasks,
             http_metrics,
             build: self.build,

@@ -94,6 +94,7 @@ impl Servers {
             component,
             "listening"
         );
+        process.is_listening.send_replace(true);
         let stop = CancellationToken::new();
         // Ensures that the servers stop listening however this function ends.
         let _stop_on_drop = stop.clone().drop_guard();

@@ -121,6 +121,11 @@ impl RemoteWrite {
         if timeseries.is_empty() {
             return Ok(());
         }
+        self.send(timeseries).await
+    }
+
+    /// Sends a request, also one without series.
+    pub(super) async fn send(&self, timeseries: Vec<TimeSeries>) -> Result<(), WriteError> {
         // With only this field, Thanos' message has the same encoding as that of Prometheus.
         let message = WriteRequest { timeseries, ..WriteRequest::default() }.encode_to_vec();
         let body = snap::raw::Encoder::new().compress_vec(&message).map_err(|e| WriteError::Refused(e.to_string()))?;

@@ -63,6 +63,11 @@ pub(super) struct Decision {
 }
 
 impl Decision {
+    /// Returns whether a sibling was better off in the last comparison.
+    pub(super) fn is_worse(&self) -> bool {
+        self.worse_since.is_some()
+    }
+
     /// Compares a member with its siblings that are ready. Returns the reason if it has to be aside.
     pub(super) fn update(&mut self, own: &Reach, siblings: &[Reach], now: Instant) -> Option<&Reason> {
         let better = siblings.iter().filter(|sibling| own.compare(sibling).is_gt());

@@ -16,8 +16,12 @@ pub(super) const PATH: &str = "/farview.Needs/Try";
 pub(super) struct Question {
     /// Only members of the same group can do each other's work.
     pub(super) group: String,
+    /// The instance ID of the member.
+    pub(super) from: String,
     /// The needs that the member cannot reach.
     pub(super) needs: BTreeSet<String>,
+    /// The member's own results for the faults in the last replies, for a sibling that cannot ask. `None` if it cannot take over.
+    pub(super) reach: Option<Reach>,
     /// Set if the member is aside. The sibling tells the doctor, which may not find the member itself.
     pub(super) aside: Option<SteppedAside>,
 }
@@ -28,6 +32,8 @@ pub(super) struct Question {
 pub struct Reply {
     /// `None` if the sibling cannot take over: it is not ready, or in another group.
     pub(super) reach: Option<Reach>,
+    /// The needs that the sibling cannot reach, whether it is ready or not.
+    pub(super) needs: BTreeSet<String>,
 }
 
 /// Asks a sibling. Versions without the method fail, and so never count as better off.
