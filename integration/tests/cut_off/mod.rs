@@ -91,8 +91,11 @@ async fn check_work(pairs: &Pairs, round: usize) -> Result<(), String> {
         .unwrap()
         .filter_map(|block| std::fs::read(block.ok()?.path().join("meta.json")).ok());
     let metas = metas.filter_map(|text| serde_json::from_slice::<serde_json::Value>(&text).ok());
-    let downsampled = metas.filter(|meta| meta["thanos"]["downsample"]["resolution"] == 300_000).count();
-    if downsampled == round + 1 { Ok(()) } else { Err(format!("{downsampled} blocks are downsampled")) }
+    // A compactor that takes over the work of another one may leave a second `meta.json` for the same input.
+    let has_data = |meta: &serde_json::Value| meta["stats"]["numSeries"] == 1;
+    let downsampled = metas.filter(|meta| meta["thanos"]["downsample"]["resolution"] == 300_000 && has_data(meta));
+    let archives = BTreeSet::from_iter(downsampled.map(|meta| meta["thanos"]["labels"]["archive"].to_string()));
+    if archives.len() == round + 1 { Ok(()) } else { Err(format!("only {archives:?} are downsampled")) }
 }
 
 /// Uploads a block that has to be downsampled, pushes a series that begins an alert, and waits for the results.

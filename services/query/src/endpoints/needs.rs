@@ -16,11 +16,14 @@ impl Endpoints {
         let missing =
             self.own_missing(replica_labels).into_iter().filter(|one| !one.replica_answers && is_down(&one.address));
         let missing: HashMap<String, String> = missing.map(|one| (one.address, one.problem)).collect();
+        // These data belong to a name that has other addresses now, or had other addresses for a sibling.
+        let unlisted = missing.iter().filter(|(address, _)| !by_address.contains_key(address.as_str())).min();
         // `addresses` are those of the need, which may include its name.
         let need = |name: &str, addresses: &[String]| {
-            let problem = addresses.iter().find_map(|address| missing.get(address)).cloned();
             let live = addresses.iter().filter_map(|address| by_address.get(address.as_str())?.live.as_ref());
             let channels = Vec::from_iter(live.map(|live| live.channel.clone()));
+            let problem = addresses.iter().find_map(|address| missing.get(address));
+            let problem = problem.or(unlisted.filter(|_| channels.is_empty()).map(|(_, problem)| problem)).cloned();
             Need::new(Kind::Endpoint, format!("the endpoint {name}"), problem.is_some(), attempt(problem, channels))
         };
         let mut needs = dns_needs(self.configured.discovery());
