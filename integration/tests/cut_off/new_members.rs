@@ -35,8 +35,14 @@ async fn start_pair(
     (members, link)
 }
 
-async fn is_aside(member: &Farview) -> bool {
-    member.metric("farview_member_stepped_aside", "").await.is_ok_and(|value| value == 1.0)
+async fn steps_aside_without_being_ready(member: &Farview) {
+    let check = async || {
+        let has_stepped_aside = member.metric("farview_member_stepped_aside", "").await.is_ok_and(|value| value == 1.0);
+        let response = http().get(member.url() + "/-/ready").send().await;
+        assert!(!response.is_ok_and(|response| response.status().is_success()), "{}", member.log());
+        has_stepped_aside
+    };
+    until("the new member is aside", check).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -57,18 +63,12 @@ async fn a_new_query_service_without_an_endpoint_of_its_sibling_is_never_ready()
         vec![format!("--farview.dns-server={}", dns.addr()), "--endpoint=dnssrv+_grpc._tcp.east.test.".to_owned()]
     };
     let (members, _link) = start_pair(dir.path(), "query", addresses.1, arguments).await;
-    let check = async || {
-        let has_stepped_aside = is_aside(&members[1]).await;
-        let response = http().get(members[1].url() + "/-/ready").send().await;
-        assert!(!response.is_ok_and(|response| response.status().is_success()), "{}", members[1].log());
-        has_stepped_aside
-    };
-    until("the new member is aside", check).await;
+    steps_aside_without_being_ready(&members[1]).await;
     assert!(is_ready(&members[0]).await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ruler_without_its_destination_of_remote_write_steps_aside() {
+async fn a_new_ruler_without_its_destination_of_remote_write_is_never_ready() {
     let dir = tempfile::tempdir().unwrap();
     let builder = Prometheus::builder().version(Version::Three).arg("--web.enable-remote-write-receiver");
     let prometheus = builder.start().await.unwrap();
@@ -87,7 +87,7 @@ async fn a_ruler_without_its_destination_of_remote_write_steps_aside() {
         ]
     };
     let (members, _link) = start_pair(dir.path(), "rule", prometheus.addr(), arguments).await;
-    until("the new member is aside", async || is_aside(&members[1]).await).await;
+    steps_aside_without_being_ready(&members[1]).await;
     assert_eq!(members[1].metric("farview_member_unreachable_needs", "remote_write").await.unwrap(), 1.0);
     assert!(is_ready(&members[0]).await);
 }

@@ -126,12 +126,13 @@ impl StepAside {
         self.0.sources.lock().iter().flat_map(|source| source()).collect()
     }
 
-    /// Tries the needs that may fail, and records the faults.
-    async fn examine(&self) -> Reach {
+    /// Tries the needs that may fail, and records the faults. A new member has not used its needs yet, so any of them may fail.
+    async fn examine(&self, is_new: bool) -> Reach {
         let before = self.0.faults.lock().clone();
         let needs = self.needs();
         let mut reached = BTreeSet::from_iter(needs.iter().map(|need| need.name.clone()));
-        let may_fail = |need: &Need| need.is_suspect || !need.kind.is_polled() && before.contains_key(&need.name);
+        let may_fail =
+            |need: &Need| need.is_suspect || !need.kind.is_polled() && (is_new || before.contains_key(&need.name));
         let faults = faults_of(needs.into_iter().filter(may_fail).collect()).await;
         reached.retain(|need| !faults.contains_key(need));
         self.0.faults.lock().clone_from(&faults);

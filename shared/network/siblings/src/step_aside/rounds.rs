@@ -107,7 +107,7 @@ impl Rounds {
         loop {
             let next = Instant::now() + INTERVAL;
             let has_started = *serving.borrow_and_update();
-            self.round().await;
+            self.round(is_new && has_started).await;
             // A new member that is cut off must never be ready, or a rollout would replace the members that work.
             if is_new && has_started && !self.decision.is_worse() && self.aside_since.is_none() {
                 is_new = false;
@@ -120,8 +120,9 @@ impl Rounds {
         }
     }
 
-    async fn round(&mut self) {
-        let (own, offer) = tokio::join!(self.member.examine(), self.member.try_for_sibling(&self.faults_of_siblings));
+    async fn round(&mut self, is_new: bool) {
+        let (own, offer) =
+            tokio::join!(self.member.examine(is_new), self.member.try_for_sibling(&self.faults_of_siblings));
         self.metrics.count(self.member.0.faults.lock().values().map(|(kind, _)| *kind));
         let mut siblings = self.ask(&own, offer).await;
         siblings.extend(self.only_heard());
