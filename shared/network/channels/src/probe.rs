@@ -122,7 +122,7 @@ pub(crate) async fn wait_until_serving(channel: Channel) {
 fn failed(what: &str, status: &Status) -> ProbeError {
     let failure = if TransportStatus::of(status).is_transport() { Failure::Broken } else { Failure::Answered };
     let problem = match (status.code(), status.message()) {
-        (Code::Unimplemented, text) if !text.contains("grpc-status header missing") => {
+        (Code::Unimplemented, "") => {
             "the server has no Info API; if it is a gateway, it lacks a route for the name of this endpoint".to_owned()
         }
         // These are tonic's messages for an HTTP response without a body, and for one with a body.
