@@ -234,7 +234,7 @@ pub struct SteppedAside {
     pub host: String,
     /// The time at which it stepped aside.
     pub since: i64,
-    /// What it could not reach, with the error.
+    /// The server or bucket that the member cannot reach, followed by the error message.
     pub reason: String,
 }
 
