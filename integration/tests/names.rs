@@ -101,7 +101,8 @@ async fn a_server_with_several_names_and_a_silent_ipv6_address_counts_once() {
     let hosts = [&format!("dns+{EAST}"), &format!("dns+{WEST}"), WEST];
     let mut global = cluster.global(dir.path(), "query-global", &hosts).await;
     global.ready().await.unwrap();
-    let is_right = |answer: &Answer| answer.is_complete() && has_the_sample(answer) && answer.infos().is_empty();
-    until_answer(&global, "the sample, once", is_right).await;
+    let names_the_address = |answer: &Answer| matches!(&answer.infos()[..], [info] if info.contains("address [::1]:"));
+    let is_right = |answer: &Answer| answer.is_complete() && has_the_sample(answer) && names_the_address(answer);
+    until_answer(&global, "the sample, once, and an info about the silent address", is_right).await;
     assert_eq!(global.metric("farview_query_endpoints_in_use", "").await.unwrap(), 3.0);
 }

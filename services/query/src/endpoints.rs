@@ -407,6 +407,7 @@ impl Endpoints {
         ignore_failed_probes(&mut all);
         let live: Vec<(String, Arc<EndpointInfo>)> = all.iter().filter_map(Endpoint::announcement).collect();
         let mut missing = ledger.missing(&live, criteria, farview_host::now());
+        let second_addresses = ledger.second_addresses(criteria);
         drop(ledger);
         missing.retain(|missing| missing.unknown || self.selector.keeps(&missing.labels));
         for missing in &mut missing {
@@ -447,7 +448,7 @@ impl Endpoints {
         }
         let stale =
             self.targets().into_iter().filter(|target| target.stale).map(|target| target.target.to_string()).collect();
-        Matching { chosen, spares, missing, skipped, known, stale, unserved }
+        Matching { chosen, spares, missing, skipped, known, stale, unserved, second_addresses }
     }
 
     /// Fills in the reason why each source is missing: its last error, or the addresses that its DNS name has now.
@@ -514,6 +515,8 @@ pub(crate) struct Matching {
     pub(crate) stale: Vec<String>,
     /// The time until which matching samples of receivers are only in blocks that no endpoint serves. In ms.
     pub(crate) unserved: Option<i64>,
+    /// Addresses that have never answered, and probably belong to servers that answer at an address of the other IP version.
+    pub(crate) second_addresses: Vec<String>,
 }
 
 impl Matching {

@@ -245,6 +245,11 @@ impl QueryRun {
         self.report.lock().add(Notice::warning(text));
     }
 
+    /// Adds a [hint](Notice::is_hint).
+    pub(crate) fn add_hint(&self, hint: Notice) {
+        self.report.lock().add(hint);
+    }
+
     /// Records an unavailable source: as an info if a replica answers for it, otherwise as a warning.
     pub(crate) fn add_missing(&self, missing: &Missing, text: String) {
         let mut report = self.report.lock();
@@ -363,12 +368,12 @@ impl QueryRun {
     pub(crate) fn notes(&self) -> Notes {
         let all = &self.report.lock().notices;
         let texts = |infos| all.values().filter(|one| one.is_info == infos).map(|one| one.text.clone()).collect();
-        Notes { warnings: texts(false), infos: texts(true), complete: all.is_empty() }
+        Notes { warnings: texts(false), infos: texts(true), complete: all.values().all(Notice::is_hint) }
     }
 
     /// Reports whether the answer is complete: every endpoint that may have matching data has answered.
     pub(crate) fn is_complete(&self) -> bool {
-        self.report.lock().notices.is_empty()
+        self.report.lock().notices.values().all(Notice::is_hint)
     }
 
     /// Returns the resolution with which the answer would have data for all times, if it lacks data because they are too

@@ -163,6 +163,9 @@ impl Fanout {
             run.warn(text);
         }
         run.add_skipped(&matching.skipped);
+        for address in &matching.second_addresses {
+            run.add_hint(farview_storeapi::notice::second_address(address));
+        }
         for name in &matching.stale {
             run.warn(format!("the addresses of {name} have not been confirmed by DNS for over an hour"));
         }

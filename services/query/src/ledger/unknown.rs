@@ -25,25 +25,36 @@ fn unknown(address: &str, component: &str, since: SystemTime, problem: &str) -> 
     }
 }
 
-/// Removes the silent addresses that the servers of a name have in addition to those of the other IP version. `all` are its members.
-///
-/// DNS does not tell which A and AAAA records belong to the same server. The IP version with more silent addresses is taken for the second one.
-/// Its addresses count only as far as they outnumber those of the first.
-fn without_second_addresses<'a>(mut silent: Vec<&'a Member>, all: &[Member]) -> Vec<&'a Member> {
-    if silent.is_empty() {
-        return silent;
+/// The addresses of a name that have never answered.
+#[derive(Default)]
+struct Silent<'a> {
+    /// Those of servers that are missing.
+    servers: Vec<&'a Member>,
+    /// Those that the servers seem to have in addition to an address of the other IP version.
+    second_addresses: Vec<&'a Member>,
+}
+
+impl<'a> Silent<'a> {
+    /// Divides the `silent` addresses of a name. `all` are its members.
+    ///
+    /// DNS does not tell which A and AAAA records belong to the same server. The IP version with more silent addresses is taken for the second
+    /// one. Its addresses count as servers only as far as they outnumber those of the first.
+    fn divide(silent: Vec<&'a Member>, all: &[Member]) -> Self {
+        if silent.is_empty() {
+            return Self::default();
+        }
+        let is_v6 = |member: &Member| Some(member.address.rsplit('@').next()?.parse::<SocketAddr>().ok()?.is_ipv6());
+        let count_silent = |v6| silent.iter().filter(|member| is_v6(member) == Some(v6)).count();
+        let count_all = |v6| all.iter().filter(|member| is_v6(member) == Some(v6)).count();
+        let second = count_silent(true) >= count_silent(false);
+        let mut spare = count_all(!second).saturating_sub(count_all(second) - count_silent(second));
+        let (second_addresses, servers) = silent.into_iter().partition(|member| {
+            let is_spare = spare > 0 && is_v6(member) == Some(second);
+            spare -= usize::from(is_spare);
+            is_spare
+        });
+        Self { servers, second_addresses }
     }
-    let is_v6 = |member: &Member| Some(member.address.rsplit('@').next()?.parse::<SocketAddr>().ok()?.is_ipv6());
-    let count_silent = |v6| silent.iter().filter(|member| is_v6(member) == Some(v6)).count();
-    let count_all = |v6| all.iter().filter(|member| is_v6(member) == Some(v6)).count();
-    let second = count_silent(true) >= count_silent(false);
-    let mut spare = count_all(!second).saturating_sub(count_all(second) - count_silent(second));
-    silent.retain(|member| {
-        let is_spare = spare > 0 && is_v6(member) == Some(second);
-        spare -= usize::from(is_spare);
-        !is_spare
-    });
-    silent
 }
 
 impl Ledger {
@@ -72,6 +83,20 @@ impl Ledger {
             all.extend(self.unloaded(live, criteria, now));
         }
         all.iter_mut().for_each(|missing| missing.gaps.push(criteria.range));
+        all
+    }
+
+    /// Returns the addresses that have failed from the start, and are taken for second addresses of other members.
+    pub fn second_addresses(&self, criteria: &EndpointCriteria<'_>) -> Vec<String> {
+        let mut all = Vec::new();
+        for Configured { name, .. } in self.names.values().filter(|configured| !configured.name.group) {
+            let has_failed = |member: &&Member| member.info.is_none() && !member.problem.is_empty();
+            let has_answered = |member: &Member| self.addresses().any(|address| address == member.address);
+            let silent = name.members.iter().filter(has_failed).filter(|member| !has_answered(member)).collect();
+            let found = Silent::divide(silent, &name.members).second_addresses;
+            all.extend(found.into_iter().map(|member| member.address.clone()));
+        }
+        all.retain(|address| criteria.matches_address(address));
         all
     }
 
@@ -116,7 +141,7 @@ impl Ledger {
         let recorded: HashSet<&str> = absent.iter().map(|record| record.address.as_str()).collect();
         let down = name.members.iter().filter(|member| member.info.is_none() && live.at(&member.address).is_none());
         let silent = down.filter(|member| !recorded.contains(member.address.as_str())).collect();
-        let silent = without_second_addresses(silent, &name.members);
+        let silent = Silent::divide(silent, &name.members).servers;
         let mut others = name.members.iter().filter_map(|member| live.at(&member.address)).peekable();
         let others_have_all = others.peek().is_some()
             && others

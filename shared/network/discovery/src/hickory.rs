@@ -36,6 +36,9 @@ use system::{ReloadingSystem, System};
 /// Maximum length of a chain of CNAME records that is followed from a name to its SRV records.
 const MAX_CNAME_CHAIN: usize = 8;
 
+/// A name with this first label has records only if they come from a wildcard (RFC 4592).
+const WILDCARD_PROBE: &str = "farview-wildcard-probe";
+
 /// Time for which later search domains are not tried after a name has vanished.
 const VANISHED_FOR: Duration = Duration::from_secs(300);
 
@@ -167,7 +170,7 @@ impl HickoryLookup {
     /// although the name itself works. After a failure, however, the result is never [`Answer::Absent`].
     ///
     /// A later search domain may have a wildcard record, which must not replace the known addresses. So the search ends if the name that had records
-    /// fails, or has just vanished, as a headless service without ready pods does.
+    /// fails, or has just vanished, as a headless service without ready pods does. A wildcard is not used in place of a name that fails either.
     async fn first_with_records<'a, T>(
         &self,
         system: &System,
@@ -184,6 +187,11 @@ impl HickoryLookup {
                 Answer::Unavailable(why) if last_found.is_some() => return Answer::Unavailable(why),
                 Answer::Unavailable(why) => failure = failure.or(Some(why)),
                 found => {
+                    let is_in_search_domain = candidate.trim_end_matches('.') != name;
+                    let is_substitute = failure.is_some() && is_in_search_domain && last_found.is_none();
+                    if is_substitute && !matches!(ask(format!("{WILDCARD_PROBE}.{candidate}")).await, Answer::Absent) {
+                        continue;
+                    }
                     if candidate != name {
                         self.resolved_names.lock().insert(name.to_owned(), (candidate, Instant::now()));
                     }

@@ -125,6 +125,20 @@ async fn a_wildcard_in_a_later_search_domain_neither_hides_nor_replaces_the_name
 }
 
 #[tokio::test]
+async fn a_wildcard_is_not_used_in_place_of_a_name_that_fails_from_the_start() {
+    let server = DnsServer::start().await.unwrap();
+    let below = format!("farview-wildcard-probe.{WILDCARD}");
+    server.set_a(WILDCARD, [v4(9)]);
+    server.set_a(&below, [v4(9)]);
+    server.fault(NAME, Fault::Servfail);
+    let (config, _folder) = config(&[&server], POD);
+    let lookup = HickoryLookup::new(config).unwrap();
+    assert_eq!(lookup.addresses(RELATIVE).await, Answer::Unavailable(Unavailable::ServFail));
+    server.remove(&below);
+    assert_eq!(found(&lookup, RELATIVE).await, only(9), "a record for this very name is no wildcard");
+}
+
+#[tokio::test]
 async fn a_silent_search_domain_does_not_use_up_the_time_of_the_name() {
     let server = DnsServer::start().await.unwrap();
     server.set_a(NAME, [v4(1)]);

@@ -18,6 +18,8 @@ const UNITS: [(&str, i64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), 
 
 /// The words before the time in the message about evicted series.
 const EVICTED: &str = "; they are missing until a store has loaded the block that was uploaded at ";
+const SECOND_ADDRESS: &str = "has never answered. It counts as a second address of a server that answers with the other IP version. If it is \
+     a server of its own, its data are missing";
 
 /// The prefix of infos in protobuf messages. Clients that do not know it show them as warnings.
 const INFO: &str = "info: ";
@@ -75,6 +77,11 @@ impl Notice {
         Self { cause: parse_cause(without_addresses(&notice.text).1, now), ..notice }
     }
 
+    /// Returns whether the answer is complete despite this message, as far as anyone can tell.
+    pub fn is_hint(&self) -> bool {
+        self.is_info && self.text.ends_with(SECOND_ADDRESS)
+    }
+
     /// Returns the address of the endpoint that has sent the message, if a query service has forwarded it.
     pub fn origin(&self) -> Option<&str> {
         without_addresses(&self.text).0
@@ -129,6 +136,11 @@ pub fn failed<'a>(data: &MissingData, sets: impl Iterator<Item = &'a Labels>, er
     let verb = if error.kind == ErrorKind::Timeout { "is late" } else { "failed" };
     let effect = if data.replica_answers { "its replica is queried too" } else { "its data are missing or incomplete" };
     format!("{component} {}{sets} {verb}, {effect}: {error}", data.endpoint)
+}
+
+/// Returns the hint about an address of a name with A and AAAA records. DNS does not tell which of them belong to the same server.
+pub fn second_address(address: &str) -> Notice {
+    Notice::info(format!("the address {address} {SECOND_ADDRESS}"))
 }
 
 /// Returns the notice about times that have only data of a coarser resolution, in ms.
