@@ -58,7 +58,7 @@ fn openmetrics(all: &[Series]) -> String {
             write!(text, "{} {value} {}\r\n", series.labels, *time as f64 / 1_000.0).unwrap();
         }
     }
-    text
+    text + "# EOF\r\n"
 }
 
 async fn victoria(dir: &Path, series: &[Series]) -> Farview {

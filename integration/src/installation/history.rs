@@ -65,7 +65,7 @@ pub(super) async fn archive(
     let bucket = BucketConfig::parse(&server.yaml(cluster), "the history")?.open(metrics)?;
     for (folder, bucket) in [
         (folder.path().to_owned(), bucket.clone()),
-        (folder.path().join(rollups::FOLDER), bucket.within(rollups::FOLDER)),
+        (folder.path().join(rollups::FOLDER), farview_block::BlockKind::Rollup.folder(&bucket)),
     ] {
         // A short history has no roll-ups.
         for entry in std::fs::read_dir(folder).into_iter().flatten() {

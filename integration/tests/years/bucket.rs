@@ -52,7 +52,9 @@ impl Storage {
     }
 
     fn record_upload(&self, meta: PutPayload) {
-        let meta: BlockMeta = serde_json::from_slice(&meta.iter().flatten().copied().collect::<Vec<u8>>()).unwrap();
+        let Ok(meta) = serde_json::from_slice::<BlockMeta>(&Vec::from_iter(meta.iter().flatten().copied())) else {
+            return;
+        };
         if meta.thanos.as_ref().is_some_and(|thanos| ["sidecar", "receive"].contains(&thanos.source.0.as_str())) {
             let labels = meta.external_labels().labels().clone();
             self.uploads.lock().push(Upload { time: self.now(), labels, range: meta.range() });

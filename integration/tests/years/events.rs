@@ -7,8 +7,8 @@ use crate::server::{Flags, Server};
 use crate::service::{HTTP, Service};
 use crate::world::{CLUSTERS, LONGEST_FAULT, World};
 use crate::{DAY, HOUR, MINUTE};
-use farview_block::deletions::{self, Listings, OPEN, kept_blocks};
-use farview_block::{DeletionDelays, MarkFile, NoCompactMark, deletable, delete};
+use farview_block::inventory::garbage::Policy;
+use farview_block::{BlockKind, Inventory, MarkFile, NoCompactMark, change};
 use rand::Rng;
 use rand::seq::{IndexedRandom, IteratorRandom};
 
@@ -216,11 +216,14 @@ impl World {
     async fn use_tools(&mut self) -> anyhow::Result<Option<String>> {
         let (bucket, fetched) = (Line::new(&self.site.storage).bucket(), self.blocks().await);
         if self.random.random() {
-            let delays = DeletionDelays { marked: 2 * DAY, consistency: 30 * MINUTE };
-            let listings = Listings::new(&bucket).fetch().await?;
-            let kept = kept_blocks(&deletions::read(&bucket, OPEN, &[]).await?, listings.each_ref());
-            for (id, _) in deletable(&fetched, self.now(), delays).into_iter().filter(|(id, _)| !kept.contains(id)) {
-                delete(&bucket, id).await?;
+            let policy = Policy {
+                now: self.now(),
+                delete_delay: 2 * DAY,
+                consistency_delay: 30 * MINUTE,
+                is_expired: &|_| false,
+            };
+            for garbage in Inventory::read(&bucket).await?.garbage(BlockKind::Series, policy).garbage {
+                change::delete(&bucket, &garbage).await?;
             }
             return Ok(Some("the bucket is cleaned up by hand".to_owned()));
         }

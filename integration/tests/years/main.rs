@@ -2,13 +2,13 @@
 //!
 //! Stores, receivers and query services are started from their flags, and call each other over a [`network`] in memory. Shippers and
 //! compactors are those of the product too, and the blocks are real. Prometheus, the bucket and a part of the [`sidecar`] are models. A seed
-//! chooses the settings and the [`events`]. The [`rulers`] have an installation of their own.
+//! chooses the settings and the [`events`]. The [`rulers`] and the [`commands`] for buckets have installations of their own.
 //!
 //! | variable | meaning |
 //! |---|---|
 //! | `FARVIEW_YEARS_RUNS` | number of installations |
 //! | `FARVIEW_YEARS_SEED` | seed of the first one |
-//! | `FARVIEW_YEARS_DAYS` | simulated time of each. The rulers run for three intervals for each day |
+//! | `FARVIEW_YEARS_DAYS` | simulated time of each. The rulers run for three intervals for each day, and two commands run for each |
 
 #![allow(
     clippy::unwrap_used,
@@ -19,6 +19,7 @@
 mod bucket;
 mod check;
 mod clock;
+mod commands;
 mod compactors;
 mod deletions;
 mod doubts;
@@ -88,24 +89,41 @@ async fn operate_rulers(seed: u64, days: u64) -> bool {
     result.is_ok()
 }
 
+/// Runs commands, and returns whether none has lost or hidden a sample.
+async fn run_commands(seed: u64, days: u64) -> bool {
+    let start = Instant::now();
+    let mut operator = commands::Operator::new(seed).await;
+    let result = operator.run(2 * days).await;
+    match &result {
+        Ok(()) => println!("seed {seed}: {} commands in {:.0?}, {:?}", 2 * days, start.elapsed(), operator.tally),
+        Err(error) => println!("{}\nseed {seed} failed: {error:#}", operator.report().await),
+    }
+    result.is_ok() && operator.tally.contains_key("complete answers")
+}
+
+#[test]
+fn no_command_loses_or_hides_a_sample() {
+    each_seed(20, run_commands);
+}
+
 #[test]
 fn every_sample_is_answered_once_or_named_as_missing() {
-    each_seed(operate);
+    each_seed(1, operate);
 }
 
 #[test]
 fn rules_have_the_results_of_the_complete_data() {
-    each_seed(operate_rulers);
+    each_seed(1, operate_rulers);
 }
 
-fn each_seed(operate: impl AsyncFn(u64, u64) -> bool) {
+fn each_seed(runs: u64, operate: impl AsyncFn(u64, u64) -> bool) {
     // A process has one simulated machine.
     static MACHINE: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _machine = MACHINE.lock();
     let (first, days) = (setting("SEED", 6), setting("DAYS", 14));
     // The end of its runtime ends all tasks of an installation.
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
-    let seeds = first..first + setting("RUNS", 1);
+    let seeds = first..first + setting("RUNS", runs);
     let failed: Vec<u64> = seeds.filter(|seed| !runtime().block_on(operate(*seed, days))).collect();
     assert!(failed.is_empty(), "seeds {failed:?} failed; repeat one with `./justw years 1 SEED {days}`");
 }

@@ -103,6 +103,9 @@ pub struct FarviewInfo {
     /// Set by stores: they have found all blocks that receivers uploaded before this Unix time in ms.
     #[prost(int64, tag = "1103")]
     pub listed_until: i64,
+    /// Set by stores with deletions: the external labels of all blocks in the bucket, also of those that they do not serve.
+    #[prost(message, repeated, tag = "1104")]
+    pub bucket_streams: ::prost::alloc::vec::Vec<super::LabelSet>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewDeletion {
@@ -113,6 +116,9 @@ pub struct FarviewDeletion {
     pub min_time: i64,
     #[prost(int64, tag = "3")]
     pub max_time: i64,
+    /// The ID of the request.
+    #[prost(string, tag = "4")]
+    pub id: ::prost::alloc::string::String,
 }
 /// Data that a query service expects and that no endpoint announces at present.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -14,7 +14,7 @@ use crate::storage::BucketStorage;
 use crate::web;
 use crate::worker::BlockWorker;
 use anyhow::{Context, bail};
-use farview_block::{MetaFetcher, rollups};
+use farview_block::{BlockKind, MetaFetcher};
 use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers, fit_memory, host_name};
 use farview_compaction::Options;
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup};
@@ -105,8 +105,14 @@ pub(crate) fn service(config: &Config, process: &Process, bucket: Bucket, member
     let of_rollups =
         Rules { ranges: ranges(1), downsampling: false, vertical: true, retention, replica_labels, ..rules.clone() };
     let metrics = Metrics::register(&mut Registry::default());
-    let rollups =
-        compactor(config, process, (bucket.within(rollups::FOLDER), "rollup"), of_rollups, Members::alone(), metrics)?;
+    let rollups = compactor(
+        config,
+        process,
+        (BlockKind::Rollup.folder(&bucket), "rollup"),
+        of_rollups,
+        Members::alone(),
+        metrics,
+    )?;
     // A store in the same process has a cache of its own.
     let blocks =
         compactor(config, process, (bucket, "compact"), rules, members, process.registry.register(Metrics::register))?;

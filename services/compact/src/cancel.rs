@@ -6,23 +6,18 @@
 //! Each step follows from a listing, and can be repeated. Compactors therefore finish an interrupted cancellation, and also take back a
 //! block that was being written during it.
 
-use crate::expiry::EXPIRED;
-use crate::group::{extension, is_complete, is_live, sources};
-use crate::removal::was_rewritten_for;
-use crate::rolling::OUTDATED;
+use crate::group::{is_live, sources};
 use crate::storage::{BucketStorage, Storage};
-use crate::work::REPLACED_BY;
 use anyhow::{Context, bail, ensure};
-use farview_block::deletions::{self, Changes, Listed, Listings, OPEN, Outcome, Request};
-use farview_block::lineage::inputs;
-use farview_block::{BlockId, DeletionMark, Fetched, FetchedBlock, MarkFile, MetaFetcher, rollups};
+use farview_block::deletions::{self, Changes, OPEN, Outcome, Request};
+use farview_block::{
+    BlockId, BlockKind, DeletionMark, FetchedBlock, Inventory, Lister, MarkReason, MetaFetcher, Provenance, change,
+};
 use farview_objstore::Bucket;
 use std::collections::BTreeSet;
 
 /// A compactor may have read a request this long before it is due, ms.
 const LAST_CALL: i64 = 60_000;
-/// Maximum size of a deletion mark, bytes.
-const MAX_MARK_BYTES: u64 = 1 << 20;
 const TOO_LATE: &str = "its old blocks are being deleted";
 
 /// Cancels an open deletion, and restores the blocks that it has changed.
@@ -37,22 +32,22 @@ pub async fn cancel_deletion(bucket: &Bucket, id: BlockId) -> anyhow::Result<()>
     if bucket.now() < request.due - LAST_CALL {
         return Ok(request.remove(bucket).await?);
     }
-    let mut listings = Listings::new(bucket);
+    let mut lister = Lister::new(bucket);
     if open.outcome(request) != Some(Outcome::Cancelled) {
-        let decided = decide(bucket, &open, request, listings.fetch().await?.each_ref()).await;
+        let decided = decide(bucket, request, &lister.list().await?).await;
         decided.with_context(|| format!("deletion {id} cannot be cancelled"))?;
     }
-    while Cancellation::new(bucket, id, listings.fetch().await?.each_ref()).advance().await? {}
+    while Cancellation::new(bucket, id, &lister.list().await?).advance().await? {}
     Ok(request.finish(bucket, Outcome::Cancelled).await?)
 }
 
 /// Records that a request is cancelled, if all its changes can be taken back.
-async fn decide(bucket: &Bucket, open: &Listed, request: &Request, listings: [&Fetched; 2]) -> anyhow::Result<()> {
+async fn decide(bucket: &Bucket, request: &Request, inventory: &Inventory) -> anyhow::Result<()> {
     ensure!(request.is_reversible, "it is from an older version or from a backup, and its grace period has ended");
-    ensure!(open.outcome(request).is_none(), TOO_LATE);
-    let cancellation = Cancellation::new(bucket, request.id, listings);
+    ensure!(inventory.deletions.outcome(request).is_none(), TOO_LATE);
+    let cancellation = Cancellation::new(bucket, request.id, inventory);
     cancellation.check_inputs()?;
-    cancellation.check_history().await?;
+    cancellation.check_history()?;
     let storage = BucketStorage::new(bucket.clone(), MetaFetcher::new(bucket.clone(), None, 1));
     storage.probe().await?;
     ensure!(storage.create(&Outcome::key(request.id), Outcome::Cancelled.text().into()).await?, TOO_LATE);
@@ -60,10 +55,11 @@ async fn decide(bucket: &Bucket, open: &Listed, request: &Request, listings: [&F
 }
 
 /// Returns the live blocks that must not expire, because a cancellation would have to roll them up again.
-pub(crate) fn needed_for_rollups(open: &Listed, listings @ [rollups, blocks]: [&Fetched; 2]) -> Vec<BlockId> {
-    let changes = Changes::of(open.reversible(), listings);
-    let changed = changes.in_effect().filter(|block| rollups.blocks.contains_key(&block.meta.ulid));
-    let rolled = changed.flat_map(|block| inputs(&block.meta)).filter_map(|id| blocks.blocks.get(&id));
+pub(crate) fn needed_for_rollups(inventory: &Inventory) -> Vec<BlockId> {
+    let blocks = &inventory.blocks;
+    let changes = Changes::of(inventory.deletions.reversible(), inventory);
+    let changed = changes.in_effect().filter(|block| inventory.rollups.blocks.contains_key(&block.meta.ulid));
+    let rolled = changed.flat_map(|block| Provenance::of(&block.meta).inputs).filter_map(|id| blocks.blocks.get(&id));
     let needed: BTreeSet<_> = rolled.flat_map(keyed_sources).collect();
     let is_needed = |block: &&FetchedBlock| is_live(block) && keyed_sources(block).any(|key| needed.contains(&key));
     blocks.blocks.values().filter(is_needed).map(|block| block.meta.ulid).collect()
@@ -78,14 +74,13 @@ fn keyed_sources(block: &FetchedBlock) -> impl Iterator<Item = (BlockId, i64)> {
 pub(crate) struct Cancellation<'a> {
     bucket: &'a Bucket,
     id: BlockId,
-    /// The roll-ups and the blocks.
-    listings: [&'a Fetched; 2],
+    inventory: &'a Inventory,
     changes: Changes<'a>,
 }
 
 impl<'a> Cancellation<'a> {
-    pub(crate) fn new(bucket: &'a Bucket, id: BlockId, listings: [&'a Fetched; 2]) -> Self {
-        Self { bucket, id, listings, changes: Changes::of([id], listings) }
+    pub(crate) fn new(bucket: &'a Bucket, id: BlockId, inventory: &'a Inventory) -> Self {
+        Self { bucket, id, inventory, changes: Changes::of([id], inventory) }
     }
 
     /// Does the next step. Returns `false` if nothing was left to do.
@@ -93,9 +88,10 @@ impl<'a> Cancellation<'a> {
         self.check_inputs().with_context(|| format!("cannot restore the blocks of deletion {}", self.id))?;
         let mut has_restored = false;
         for id in self.changes.originals() {
-            let successor = self.reason(id).await?.and_then(|text| text.strip_prefix(REPLACED_BY)?.parse().ok());
-            if successor.is_some_and(|successor| self.changes.results.contains_key(&successor)) {
-                self.bucket.delete(&self.mark_key(id)).await?;
+            if let Some(MarkReason::ReplacedBy(Some(successor))) = self.reason(id)
+                && self.changes.results.contains_key(successor)
+            {
+                change::unmark(&self.folder(id), id).await?;
                 has_restored = true;
             }
         }
@@ -103,66 +99,56 @@ impl<'a> Cancellation<'a> {
         if has_restored {
             return Ok(true);
         }
+        let reason = MarkReason::Order(format!("deletion {} was cancelled", self.id));
         for id in self.changes.in_effect().map(|block| block.meta.ulid) {
-            let details = format!("deletion {} was cancelled", self.id);
-            let mark = DeletionMark { id, version: 1, details, deletion_time: Changes::DISCARDED / 1_000 };
-            self.bucket.put(&self.mark_key(id), serde_json::to_vec(&mark)?.into()).await?;
+            change::mark(&self.folder(id), DeletionMark::new(id, &reason, DeletionMark::LONG_AGO)).await?;
         }
         Ok(self.changes.in_effect().next().is_some())
     }
 
     /// Checks that no result has the only copy of its samples.
     fn check_inputs(&self) -> anyhow::Result<()> {
-        if let Some((id, reason)) = self.listings.iter().find_map(|listing| listing.failed.first_key_value()) {
+        let mut failed = BlockKind::ALL.into_iter().flat_map(|kind| &self.inventory.listing(kind).failed);
+        if let Some((id, reason)) = failed.next() {
             bail!("cannot read the meta.json of block {id}: {reason}");
         }
-        for id in self.changes.in_effect().flat_map(|block| inputs(&block.meta)) {
-            ensure!(self.block(id).is_some_and(is_complete), "the old block {id} is damaged or has been deleted");
+        for id in self.changes.inputs() {
+            let is_intact = self.inventory.block(id).is_some_and(FetchedBlock::is_intact);
+            ensure!(is_intact, "the old block {id} is damaged or has been deleted");
+        }
+        for id in self.changes.originals() {
+            ensure!(
+                self.reason(id) != Some(&MarkReason::ReplacedBy(None)),
+                "cannot read the deletion mark of block {id}"
+            );
         }
         Ok(())
     }
 
     /// Checks that only compactors that record their inputs have worked on the results.
-    async fn check_history(&self) -> anyhow::Result<()> {
-        for (id, block) in self.listings.iter().flat_map(|listing| &listing.blocks) {
-            let is_recorded =
-                !was_rewritten_for(block, &self.id.to_string()) || extension(&block.meta, "inputs").is_some();
-            ensure!(is_recorded, "a compactor of an older version has rewritten block {id}");
+    fn check_history(&self) -> anyhow::Result<()> {
+        for (entry, block) in self.inventory.described() {
+            let provenance = Provenance::of(&block.meta);
+            let is_recorded = !provenance.removed.contains(&self.id.to_string()) || !provenance.inputs.is_empty();
+            ensure!(is_recorded, "a compactor of an older version has rewritten block {}", entry.id);
         }
-        for (id, block) in self.changes.in_effect().map(|block| (block.meta.ulid, block)) {
-            let is_routine =
-                |reason: String| [REPLACED_BY, EXPIRED, OUTDATED].iter().any(|text| reason.starts_with(text));
-            let is_own = extension(&block.meta, "result").is_some_and(|result| *result == id.to_string());
+        for block in self.changes.in_effect() {
+            let id = block.meta.ulid;
+            let is_own = Provenance::of(&block.meta).result == Some(id);
             ensure!(
-                is_own && self.reason(id).await?.is_none_or(is_routine),
+                is_own && !matches!(self.reason(id), Some(MarkReason::Order(_))),
                 "a tool has rewritten block {id} or marked it for deletion, which would be undone too"
             );
         }
         Ok(())
     }
 
-    fn block(&self, id: BlockId) -> Option<&'a FetchedBlock> {
-        self.listings.iter().find_map(|listing| listing.blocks.get(&id))
+    fn folder(&self, id: BlockId) -> Bucket {
+        self.inventory.get(id).map_or(BlockKind::Series, |entry| entry.kind).folder(self.bucket)
     }
 
-    fn mark_key(&self, id: BlockId) -> String {
-        match self.listings[0].blocks.contains_key(&id) {
-            true => format!("{}/{id}/{}", rollups::FOLDER, DeletionMark::NAME),
-            false => format!("{id}/{}", DeletionMark::NAME),
-        }
-    }
-
-    /// Returns the text in the deletion mark of a block, if it has one.
-    async fn reason(&self, id: BlockId) -> anyhow::Result<Option<String>> {
-        if self.block(id).is_none_or(is_live) {
-            return Ok(None);
-        }
-        match self.bucket.get(&self.mark_key(id), MAX_MARK_BYTES).await {
-            Ok(bytes) => {
-                Ok(Some(serde_json::from_slice(&bytes).map_or(String::new(), |mark: DeletionMark| mark.details)))
-            }
-            Err(error) if error.is_not_found() => Ok(None),
-            Err(error) => Err(error.into()),
-        }
+    /// Returns the reason in the deletion mark of a block, if it has one.
+    fn reason(&self, id: BlockId) -> Option<&'a MarkReason> {
+        self.inventory.block(id)?.objects.mark_reason.as_ref()
     }
 }

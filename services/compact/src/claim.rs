@@ -8,13 +8,12 @@ use crate::plan::{Kind, Plan};
 pub(crate) use crate::storage::FOLDER;
 use crate::storage::Storage;
 use bytes::Bytes;
-use farview_block::{BlockId, BlockMeta, DeletionMark, MarkFile, Source, Stats, ThanosMeta};
+use farview_block::{BlockId, BlockMeta, DeletionMark, MarkFile, MarkReason, Provenance, Source, Stats};
 use farview_model::{Labels, TimeRange};
 use farview_objstore::{BucketError, Object};
 use futures::{StreamExt, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use serde_json::json;
 use std::collections::{BTreeMap, HashMap};
 
 /// Claims that are read at the same time.
@@ -173,9 +172,8 @@ fn tombstone(claim: &Claim, start: i64, reason: &str) -> BlockMeta {
         BlockMeta::new(claim.result, TimeRange::new(start, start), Stats::default(), &labels, source, Vec::new());
     meta.max_time = start;
     meta.compaction.sources.clear();
-    let thanos = meta.thanos.get_or_insert_with(ThanosMeta::default);
-    thanos.downsample.resolution = claim.resolution;
-    thanos.rest.insert("extensions".to_owned(), json!({"farview": {"aborted": reason}}));
+    meta.thanos.get_or_insert_default().downsample.resolution = claim.resolution;
+    Provenance { aborted: Some(reason.to_owned()), ..Provenance::default() }.store(&mut meta);
     meta
 }
 
@@ -206,15 +204,18 @@ pub(crate) async fn abort<S: Storage>(
 
 /// Marks a tombstone as deleted long ago, so that readers of other systems ignore it immediately.
 pub(crate) async fn mark_tombstone<S: Storage>(storage: &S, id: BlockId) -> Result<(), BucketError> {
-    let details = "a result that was given up".to_owned();
-    let mark = DeletionMark { id, version: 1, details, deletion_time: 1 };
+    let reason = MarkReason::Order("a result that was given up".to_owned());
+    let mark = DeletionMark::new(id, &reason, DeletionMark::LONG_AGO);
     create_mark(storage, id, &mark).await.map(|_| ())
 }
 
 /// Marks a block for deletion. Returns whether this request created the mark.
-pub(crate) async fn mark_deleted<S: Storage>(storage: &S, id: BlockId, details: String) -> Result<bool, BucketError> {
-    let mark = DeletionMark { id, version: 1, details, deletion_time: storage.now().div_euclid(1_000) };
-    create_mark(storage, id, &mark).await
+pub(crate) async fn mark_deleted<S: Storage>(
+    storage: &S,
+    id: BlockId,
+    reason: &MarkReason,
+) -> Result<bool, BucketError> {
+    create_mark(storage, id, &DeletionMark::new(id, reason, storage.now())).await
 }
 
 /// Creates a mark for a block unless the block already has it.
@@ -260,6 +261,7 @@ pub(crate) fn new(plan: &Plan, result: BlockId, owner: &str, attempt: u32, aside
 mod tests {
     use super::*;
     use crate::testing::id;
+    use serde_json::json;
 
     #[test]
     fn keys_of_claims_are_recognised() {

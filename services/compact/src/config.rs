@@ -256,7 +256,9 @@ impl RetentionFlags {
     /// Reads the retention of single streams. `downsampling` is true if data have to be kept until they are downsampled.
     pub(crate) fn read(&self, downsampling: bool) -> anyhow::Result<Retention> {
         let streams = self.streams.parse()?.unwrap_or_default();
-        Retention::new(self.periods(), streams, downsampling).with_context(|| self.streams.origin())
+        let retention = Retention::new(self.periods(), streams, downsampling).with_context(|| self.streams.origin())?;
+        retention.warnings().for_each(|warning| tracing::warn!("{warning}"));
+        Ok(retention)
     }
 }
 

@@ -2,11 +2,10 @@
 
 use crate::group::{HOUR, is_live, is_tombstone};
 use crate::removal::may_contain;
-use crate::tidy::marked_at;
 use anyhow::{Context, ensure};
 use farview_block::deletions::Request;
-use farview_block::rollups::{State, assess};
-use farview_block::{Fetched, JOURNALS};
+use farview_block::rollups::State;
+use farview_block::{Inventory, JOURNALS};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{Deletion, TimeRange};
 use farview_objstore::Bucket;
@@ -25,31 +24,32 @@ pub(crate) fn request(selector: &str, range: TimeRange, grace: i64, now: i64) ->
     Ok(Request::new(Deletion { matchers, range }, now, now.saturating_add(grace)))
 }
 
-/// Returns the reasons why a request is not finished. `rollups` must have been listed before `blocks`, and both after `now`.
+/// Returns the reasons why a request is not finished. The inventory must have been made after `now`.
 /// Blocks that were marked for deletion until `marked_until` do not count. Both times are in ms.
 pub(crate) async fn remaining(
     bucket: &Bucket,
     request: &Request,
-    [rollups, blocks]: [&Fetched; 2],
+    inventory: &Inventory,
     now: i64,
     marked_until: i64,
 ) -> anyhow::Result<Vec<String>> {
     let mut reasons = Vec::new();
     let mut count = |what: &str, count: usize| reasons.extend((count > 0).then(|| format!("{what}: {count}")));
-    let all = rollups.blocks.values().chain(blocks.blocks.values());
+    let all = inventory.described().map(|(_, block)| block);
     let (live, marked): (Vec<_>, Vec<_>) =
         all.filter(|block| !is_tombstone(&block.meta) && may_contain(block, request)).partition(|block| is_live(block));
     count("blocks that the compactor has to search", live.len());
-    let all = assess(rollups.blocks.values(), &blocks.blocks);
-    let outdated = all
-        .iter()
-        .filter(|rollup| rollup.state == State::Outdated && rollup.block.meta.range().overlaps(request.deletion.range));
+    let all = inventory.assess_rollups();
+    let outdated = all.iter().filter(|rollup| {
+        (rollup.state == State::Outdated || rollup.is_edited && rollup.renewal.is_some())
+            && rollup.block.meta.range().overlaps(request.deletion.range)
+    });
     count("roll-ups that it has to make again", outdated.count());
-    let waiting = marked.iter().filter(|block| marked_at(block).is_none_or(|time| time > marked_until));
+    let waiting = marked.iter().filter(|block| block.marked_at().is_none_or(|time| time > marked_until));
     count("old blocks that it deletes after --delete-delay", waiting.count());
     count(
         "blocks whose meta.json cannot be read",
-        [rollups, blocks].iter().map(|all| all.failed.len() + all.corrupt.len()).sum(),
+        [&inventory.rollups, &inventory.blocks].iter().map(|all| all.failed.len() + all.corrupt.len()).sum(),
     );
     let journals = bucket.list(JOURNALS).await?;
     let segments = journals.iter().filter(|object| object.size > EMPTY_SEGMENT && !object.key.contains("/catalog/"));

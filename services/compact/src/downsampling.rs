@@ -3,7 +3,8 @@
 use crate::group::{FIVE_MINUTES, GroupKey, HOUR, WINDOW, labels, sources};
 use crate::overlap::end_of;
 use crate::plan::{Kind, Plan, Planner, Task};
-use farview_block::{BlockId, FetchedBlock, downsampling_step};
+use farview_block::{BlockId, FetchedBlock, Holders, downsampling_step};
+use farview_model::TimeSet;
 use std::collections::BTreeSet;
 
 /// Returns the resolutions that are coarser than this one, the finest first.
@@ -84,6 +85,18 @@ impl<'a> Planner<'a> {
         let prevents =
             |to| self.is_partial(key, inputs, to) && !inputs.iter().all(|block| self.is_partial(key, &[block], to));
         self.rules.downsampling && coarser(key.resolution).any(prevents)
+    }
+
+    /// Returns whether there is a time between `inputs` that only coarser blocks have. Readers would take the result for a copy of that time.
+    pub(crate) fn spans_expired_time(&self, key: &GroupKey, inputs: &[&FetchedBlock]) -> bool {
+        let times = TimeSet::from_iter(inputs.iter().map(|block| block.meta.range()));
+        let gaps = TimeSet::from_iter(times.outside(times.hull()).iter().filter(|gap| gap.maxt - gap.mint > HOUR));
+        if gaps.is_empty() {
+            return false;
+        }
+        let own = Holders::from_iter(self.blocks(key, key.resolution).iter().map(|block| &*block.meta));
+        let mut others = coarser(key.resolution).flat_map(|resolution| self.blocks(key, resolution));
+        others.any(|other| gaps.overlaps(other.meta.range()) && !own.have_all(&other.meta, |_| true))
     }
 
     /// Returns whether the block has to be downsampled, and can be.

@@ -5,9 +5,6 @@ use crate::plan::{Planner, Rules, SILENCE};
 use farview_block::{BlockId, FetchedBlock};
 use std::collections::BTreeSet;
 
-/// Reason in the deletion marks of expired blocks, as in Thanos.
-pub(crate) const EXPIRED: &str = "block exceeding retention";
-
 /// The blocks of a bucket that are older than their retention.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
@@ -28,7 +25,7 @@ pub(crate) struct Waiting {
 
 impl Expiry {
     /// Keeps the blocks that still have to be rolled up.
-    pub(crate) fn but(mut self, unrolled: &BTreeSet<BlockId>, now: i64) -> Self {
+    pub(crate) fn keep_until_rolled_up(mut self, unrolled: &BTreeSet<BlockId>, now: i64) -> Self {
         let kept = self.expired.extract_if(.., |block| unrolled.contains(&block.meta.ulid));
         self.waiting.extend(kept.map(|block| Waiting::new(&block, "until it is in a roll-up", now)));
         self

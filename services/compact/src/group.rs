@@ -1,10 +1,10 @@
 //! Groups, windows and units: which blocks belong together.
 
+use farview_block::inventory::state::replacements;
 pub(crate) use farview_block::is_tombstone;
-pub(crate) use farview_block::lineage::{LabelMap, extension, is_live, labels, sources, without};
+pub(crate) use farview_block::lineage::{LabelMap, is_live, labels, sources, without};
 use farview_block::{BlockId, BlockMeta, FetchedBlock};
 use farview_model::{Labels, Slots};
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use xxhash_rust::xxh64::Xxh64;
 
@@ -64,35 +64,25 @@ pub(crate) struct Group {
 }
 
 impl Group {
-    /// Separates the blocks that are replaced by others. Of blocks with equal sources the one with the lowest ID stays, as in all readers.
-    pub(crate) fn new(mut candidates: Vec<FetchedBlock>) -> Self {
-        candidates.sort_by_key(|block| (Reverse(sources(&block.meta).len()), block.meta.ulid));
-        // The kept blocks that contain each source.
-        let mut holders: BTreeMap<BlockId, Vec<usize>> = BTreeMap::new();
+    /// Separates the blocks that are replaced by others. They differ in no other labels than `replica_labels`.
+    pub(crate) fn new(candidates: Vec<FetchedBlock>, replica_labels: &[String]) -> Self {
+        let replaced = replacements(&candidates, replica_labels);
         let mut group = Self::default();
         for block in candidates {
-            let sources = sources(&block.meta);
-            let first = sources.first().and_then(|source| holders.get(source)).cloned().unwrap_or_default();
-            let holds_all = |at: &usize| sources.iter().all(|s| holders.get(s).is_some_and(|in_| in_.contains(at)));
-            if let Some(holder) = first.iter().find(|at| holds_all(at)) {
-                let holder = group.blocks[*holder].meta.ulid;
-                group.replaced.push((block, holder));
-                continue;
+            match replaced.get(&block.meta.ulid) {
+                Some(holder) => group.replaced.push((block, *holder)),
+                None => group.blocks.push(block),
             }
-            for source in sources {
-                holders.entry(*source).or_default().push(group.blocks.len());
-            }
-            group.blocks.push(block);
         }
         group.blocks.sort_by_key(|block| (block.meta.min_time, block.meta.ulid));
         group
     }
 
     /// Returns the group after `inputs` have been replaced by `result`.
-    pub(crate) fn with(&self, result: FetchedBlock, inputs: &[FetchedBlock]) -> Self {
+    pub(crate) fn with(&self, result: FetchedBlock, inputs: &[FetchedBlock], replica_labels: &[String]) -> Self {
         let is_input = |block: &&FetchedBlock| inputs.iter().any(|input| input.meta.ulid == block.meta.ulid);
         let others = self.blocks.iter().filter(|block| !is_input(block)).cloned();
-        Self::new(others.chain([result]).collect())
+        Self::new(others.chain([result]).collect(), replica_labels)
     }
 }
 
@@ -103,17 +93,12 @@ pub(crate) fn groups<'a>(blocks: impl IntoIterator<Item = &'a FetchedBlock>, rep
         let labels = without(labels(&block.meta), replica_labels);
         groups.entry(GroupKey { labels, resolution: block.meta.resolution() }).or_default().push(block.clone());
     }
-    groups.into_iter().map(|(key, blocks)| (key, Group::new(blocks))).collect()
+    groups.into_iter().map(|(key, blocks)| (key, Group::new(blocks, replica_labels))).collect()
 }
 
 /// Returns the end of the aligned range with the length `size` in which a block begins, ms.
 pub(crate) fn range_end(meta: &BlockMeta, size: i64) -> i64 {
     (meta.min_time.div_euclid(size) + 1).saturating_mul(size)
-}
-
-/// Returns whether the index and the chunks of a block are in the bucket.
-pub(crate) fn is_complete(block: &FetchedBlock) -> bool {
-    block.missing_file().is_none()
 }
 
 /// Writes labels as `{a="b"}`.

@@ -4,7 +4,7 @@
 //! - [`group`], [`plan`], [`downsampling`], [`expiry`]: plan what to compact, downsample and delete, without I/O.
 //! - [`claim`], [`work`]: the protocol that keeps every sample in exactly one block. It decides which compactor works on a unit, and which result is
 //!   valid.
-//! - [`tidy`]: marks and deletes blocks and leftovers.
+//! - [`cleanup`]: marks and deletes blocks and leftovers.
 //! - [`schedule`]: repeats compaction, downsampling, retention and cleanup, each in its own loop. [`members`] divides the work among several
 //!   compactors.
 //! - [`rolling`] plans roll-ups. [`removal`] removes deleted and expired series from blocks, and [`deletion`] and [`admin`] handle the
@@ -17,6 +17,7 @@ mod admin;
 mod app;
 mod cancel;
 mod claim;
+mod cleanup;
 mod config;
 mod deletion;
 mod downsampling;
@@ -43,7 +44,6 @@ mod stepped;
 mod storage;
 #[cfg(test)]
 mod testing;
-mod tidy;
 mod tools;
 mod view;
 mod web;

@@ -5,6 +5,7 @@ use crate::schedule::Compactor;
 use crate::storage::{BucketStorage, Storage};
 use crate::worker::BlockWorker;
 use anyhow::bail;
+use farview_block::change::Objects as _;
 use serde_json::json;
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
 //! Finds overlapping blocks, and tells the overlaps of one server from those of two servers with equal labels.
 
-use crate::group::{HOUR, extension, sources};
-use farview_block::{BlockMeta, FetchedBlock, Source};
-use serde::Deserialize;
+use crate::group::{HOUR, sources};
+use farview_block::{BlockMeta, FetchedBlock, Provenance, Source};
 
 const MINUTE: i64 = 60_000;
 /// Hints of the blocks that Prometheus writes in addition to the regular block of the same time.
@@ -62,7 +61,7 @@ fn regular(block: &FetchedBlock) -> Vec<(i64, i64)> {
     let meta = &block.meta;
     if meta.compaction.level > 1 {
         // A merged block can have holes.
-        return extension(meta, "regular").and_then(|ranges| Vec::deserialize(ranges).ok()).unwrap_or_default();
+        return Provenance::of(meta).regular.unwrap_or_default();
     }
     // A flush ends with its last sample. After a restart, the server writes the same samples again.
     let is_imported = meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == Source::BUCKET_UPLOAD);

@@ -5,7 +5,7 @@ mod outlook;
 use crate::group::{LabelMap, is_tombstone, labels};
 use crate::status::{Job, Problem, Status};
 use crate::view::{Vacancy, View};
-use farview_block::deletions::Changes;
+use farview_block::DeletionMark;
 use farview_block::{BlockId, FetchedBlock};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,7 +126,7 @@ impl Block {
             replaced_by,
             deletion_time: block
                 .deletion
-                .filter(|time| *time != Changes::DISCARDED)
+                .filter(|time| *time != DeletionMark::LONG_AGO)
                 .or_else(|| Some(objects.deletion_mark.as_ref()?.modified)),
             no_compact: objects.no_compact_mark.is_some(),
             no_downsample: objects.no_downsample_mark.is_some(),

@@ -3,9 +3,9 @@
 use crate::group::{DAY, GroupKey, Groups, HOUR, LabelMap, Unit, WINDOW, labels, range_end, show};
 use crate::overlap::{are_strangers, clusters, end_of, overlaps, share_sources};
 use crate::retention::Retention;
-use farview_block::lineage::is_filtered;
+use farview_block::inventory::provenance::Removed;
 use farview_block::rollups::Description;
-use farview_block::{BlockId, BlockMeta, FetchedBlock};
+use farview_block::{BlockId, BlockMeta, FetchedBlock, is_filtered};
 use farview_compaction::{Findings, Removal, RollUp};
 use serde::{Deserialize, Serialize};
 use std::cmp::Reverse;
@@ -87,8 +87,8 @@ pub(crate) struct Plan {
 pub(crate) enum Task {
     /// Merge or downsample blocks.
     Plain,
-    /// Write one block again without some series. The map has the additions to its extension in `meta.json`.
-    Remove(Box<(Removal, Findings)>, serde_json::Map<String, serde_json::Value>),
+    /// Write one block again without some series.
+    Remove(Box<(Removal, Findings)>, Removed),
     /// Make a roll-up. The inputs are in another folder, and stay.
     RollUp(Box<RollUp>, Arc<Description>),
     /// Merge roll-ups.
@@ -373,7 +373,7 @@ impl Stream<'_> {
 
     fn add(&self, inputs: &[&FetchedBlock], taken: &mut BTreeSet<BlockId>, found: &mut Compactions) {
         let inputs = &inputs[..inputs.len().min(MAX_INPUTS)];
-        if self.planner.prevents_downsampling(self.key, inputs) {
+        if self.planner.prevents_downsampling(self.key, inputs) || self.planner.spans_expired_time(self.key, inputs) {
             return;
         }
         taken.extend(inputs.iter().map(|block| block.meta.ulid));

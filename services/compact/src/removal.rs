@@ -3,7 +3,7 @@
 //! Each block is examined once for each deletion, and for each change of its expired selectors. If it has nothing to remove, it gets the
 //! object `removed-<id>`. Otherwise it is replaced by a block whose `meta.json` has the ID.
 
-use crate::group::{GroupKey, HOUR, WINDOW, extension, labels, range_end};
+use crate::group::{GroupKey, HOUR, WINDOW, labels, range_end};
 use crate::plan::{Kind, Plan, Planner, SILENCE, Task};
 use crate::retention::Rule;
 use crate::schedule::{Compactor, Round};
@@ -12,12 +12,13 @@ use crate::view::View;
 use crate::work::Seats;
 use crate::worker::BlockWorker;
 use farview_block::deletions::{self, OPEN, Request};
-use farview_block::lineage::{self, Filter, edits};
-use farview_block::{BlockId, FetchedBlock};
+use farview_block::inventory::expired::Filter;
+use farview_block::inventory::provenance::Removed;
+use farview_block::{BlockId, FetchedBlock, Provenance};
 use farview_compaction::{Findings, Removal, examine};
-use farview_model::{Matcher, TimeRange};
+use farview_model::{Deletion, Matcher, TimeRange};
 use farview_objstore::Bucket;
-use serde_json::{Map, json};
+use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use xxhash_rust::xxh64::xxh64;
@@ -27,13 +28,8 @@ const NEARBY: i64 = 2 * HOUR;
 
 /// Returns whether a removal is known to have nothing left to remove in a block.
 fn is_done(block: &FetchedBlock, id: &str) -> bool {
-    block.objects.files.contains_key(&format!("removed-{id}")) || was_rewritten_for(block, id)
-}
-
-/// Returns whether a block is the result of a removal.
-pub(crate) fn was_rewritten_for(block: &FetchedBlock, id: &str) -> bool {
-    let applied = extension(&block.meta, "removed").and_then(|ids| ids.as_array());
-    applied.is_some_and(|ids| ids.iter().any(|known| known == id))
+    block.objects.files.contains_key(&format!("removed-{id}"))
+        || Provenance::of(&block.meta).removed.iter().any(|known| known == id)
 }
 
 /// Returns whether a block may contain samples or texts that a request deletes.
@@ -46,6 +42,24 @@ pub(crate) fn may_contain(block: &FetchedBlock, request: &Request) -> bool {
         .overlaps(TimeRange::new(range.mint.saturating_sub(NEARBY), range.maxt.saturating_add(NEARBY)))
         && request.deletion.matchers.iter().all(matches)
         && !is_done(block, &request.id.to_string())
+        && !Provenance::of(&block.meta).exempt.contains(&request.id)
+}
+
+/// Returns the deletion as it applies to a block whose replicas have been combined, or `None` if it spares one of them. The samples of the
+/// others cannot be separated any more. `replica_labels` are those by which the compactor merges blocks.
+fn within_replicas(deletion: &Deletion, block: &FetchedBlock, replica_labels: &[String]) -> Option<Deletion> {
+    let Some(description) = Provenance::of(&block.meta).rollup else {
+        let is_merged =
+            |name: &str| replica_labels.iter().any(|label| label == name) && !labels(&block.meta).contains_key(name);
+        let names_replica = deletion.matchers.iter().any(|matcher| is_merged(matcher.name()));
+        return (!names_replica || block.meta.compaction.level <= 1).then(|| deletion.clone());
+    };
+    let is_on_replicas = |matcher: &Matcher| description.replica_labels.iter().any(|label| label == matcher.name());
+    let (on_replicas, matchers): (Vec<Matcher>, _) = deletion.matchers.iter().cloned().partition(is_on_replicas);
+    let is_selected = |stream: &farview_block::rollups::Stream| {
+        on_replicas.iter().all(|matcher| matcher.matches(stream.labels.get(matcher.name()).map_or("", String::as_str)))
+    };
+    description.streams.iter().all(is_selected).then_some(Deletion { matchers, range: deletion.range })
 }
 
 /// Returns the removal of the series that have expired by these rules.
@@ -96,26 +110,17 @@ impl Pending<'_> {
 
     /// Returns the plan that writes the block again.
     fn plan(self, key: &GroupKey, block: &FetchedBlock, findings: Findings, due: &Due<'_>) -> Plan {
-        let mut added = Map::from_iter([("removed".to_owned(), json!(self.ids()))]);
-        let found = self
-            .requests
-            .iter()
-            .zip(&findings.deleted)
-            .filter(|(_, is_found)| **is_found)
-            .map(|(request, _)| request.id);
-        let all: BTreeSet<BlockId> = found.clone().chain(lineage::deletions(&block.meta)).collect();
-        added.insert("deletions".to_owned(), json!(all));
-        let edits: BTreeSet<BlockId> =
-            found.filter(|id| due.by_details.contains(id)).chain(edits(&block.meta)).collect();
-        added.extend((!edits.is_empty()).then(|| ("edits".to_owned(), json!(edits))));
-        added.extend(
-            self.retention
-                .filter(|_| findings.has_expired())
-                .map(|(_, filters)| ("filtered".to_owned(), json!(filters))),
-        );
+        let found = self.requests.iter().zip(&findings.deleted).filter(|(_, is_found)| **is_found);
+        let deletions: BTreeSet<BlockId> = found.map(|(request, _)| request.id).collect();
+        let removed = Removed {
+            ids: self.ids(),
+            edits: &deletions & due.by_details,
+            deletions,
+            filters: self.retention.filter(|_| findings.has_expired()).map(|(_, filters)| filters),
+        };
         // The unit is the one in which the block would be merged.
         let labels = if key.resolution == 0 { &key.labels } else { labels(&block.meta) }.clone();
-        let task = Task::Remove(Box::new((self.removal, findings)), added);
+        let task = Task::Remove(Box::new((self.removal, findings)), removed);
         Plan { kind: Kind::Compact, labels, resolution: key.resolution, inputs: vec![block.clone()], task }
     }
 }
@@ -150,7 +155,10 @@ impl Planner<'_> {
             !is_done(block, id) && !due.unrolled.contains(&block.meta.ulid) && self.is_settled(key, block)
         });
         let requests: Vec<&Request> = due.requests.iter().filter(|request| may_contain(block, request)).collect();
-        let deletions = requests.iter().map(|request| request.deletion.clone()).collect();
+        // A deletion that does not apply is examined too, so that the block is recorded as done.
+        let nothing = || Deletion { matchers: Vec::new(), range: TimeRange::EMPTY };
+        let own = |request: &&Request| within_replicas(&request.deletion, block, &self.rules.replica_labels);
+        let deletions = requests.iter().map(|request| own(request).unwrap_or_else(nothing)).collect();
         Pending {
             removal: Removal { deletions, ..by_retention(if retention.is_some() { &rules } else { &[] }) },
             requests,
@@ -163,8 +171,10 @@ impl Compactor<BucketStorage, BlockWorker> {
     /// Examines the blocks that may have deleted or expired series, and replaces those that do: one round of removal.
     pub(crate) async fn remove(&self, view: &View, due: &Due<'_>) -> Round {
         let (planner, mut round, mut taken) = (view.planner(&self.rules), Round::default(), Seats::new());
+        let is_readable =
+            |id: &BlockId| !planner.aside.contains(id) || view.exempt.contains(id) && !view.aside.contains_key(id);
         let blocks = view.groups.iter().flat_map(|(key, group)| group.blocks.iter().map(move |block| (key, block)));
-        let blocks: Vec<_> = blocks.filter(|(_, block)| !planner.aside.contains(&block.meta.ulid)).collect();
+        let blocks: Vec<_> = blocks.filter(|(_, block)| is_readable(&block.meta.ulid)).collect();
         for (key, block) in blocks {
             let pending = planner.pending(key, block, due);
             if pending.ids().is_empty() {

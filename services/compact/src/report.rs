@@ -1,12 +1,13 @@
 //! `--dry-run`: lists the work without doing it.
 
+use crate::cleanup::{Cleanup, Step};
 use crate::group::show;
 use crate::plan::{Kind, Plan, Task};
 use crate::removal::by_retention;
 use crate::service::{BucketCompactor, Listings, Service};
-use crate::tidy::{Chore, chores};
 use crate::view::View;
-use farview_block::BlockId;
+use farview_block::inventory::garbage::Reason;
+use farview_block::{BlockId, BlockKind, Inventory};
 use farview_compaction::examine;
 use farview_config::PromDuration;
 use farview_model::time::rfc3339_seconds;
@@ -21,7 +22,7 @@ const BYTES_PER_SECOND: [u64; 2] = [250_000_000, 130_000_000];
 impl Service {
     /// Lists what would be compacted, downsampled and deleted now, one line for each block to create or delete.
     pub(crate) async fn report(&self) -> anyhow::Result<String> {
-        let Listings { blocks, rollups, rolling, .. } = self.list().await?;
+        let Listings { blocks, rollups, rolling, inventory } = self.list().await?;
         let mut out = String::new();
         for plan in &rolling.plans {
             writeln!(out, "{}", describe(plan))?;
@@ -39,7 +40,15 @@ impl Service {
                 bytes(size)
             )?;
         }
-        self.blocks.report(&blocks, &rolling.unrolled, out)
+        if self.makes_rollups() || !rollups.groups.is_empty() {
+            let downsampling = self.blocks.rules.downsampling;
+            self.blocks
+                .rules
+                .retention
+                .outliving_rollups(downsampling)
+                .try_for_each(|text| writeln!(out, "note: {text}"))?;
+        }
+        self.blocks.report(&blocks, &inventory, &rolling.unrolled, out)
     }
 }
 
@@ -69,7 +78,13 @@ impl BucketCompactor {
     }
 
     /// Appends the work on the blocks to `out`.
-    fn report(&self, view: &View, unrolled: &BTreeSet<BlockId>, mut out: String) -> anyhow::Result<String> {
+    fn report(
+        &self,
+        view: &View,
+        inventory: &Inventory,
+        unrolled: &BTreeSet<BlockId>,
+        mut out: String,
+    ) -> anyhow::Result<String> {
         let mut total = [0u64; 3];
         let mut obstacles = Vec::new();
         for kind in [Kind::Compact, Kind::Downsample] {
@@ -80,25 +95,26 @@ impl BucketCompactor {
             }
             obstacles.extend(work.obstacles);
         }
-        let expiry = view.planner(&self.rules).expiry().but(unrolled, view.time);
+        let expiry = view.planner(&self.rules).expiry().keep_until_rolled_up(unrolled, view.time);
         for block in &expiry.expired {
             let labels = show(crate::group::labels(&block.meta));
             writeln!(out, "mark {} {labels}: past its retention ({})", block.meta.ulid, bytes(block.objects.size()))?;
         }
-        for chore in chores(view, &self.rules, self.pace.delete_delay).chores {
-            let size = chore.block().map_or(0, |block| size_of(view, block));
-            match &chore {
-                Chore::Mark { block, by } => writeln!(out, "mark {block}: replaced by {by} ({})", bytes(size))?,
-                Chore::Delete { block } => writeln!(out, "delete {block}: marked for deletion ({})", bytes(size))?,
-                Chore::Leftover { block, .. } => writeln!(out, "delete {block}: failed upload ({})", bytes(size))?,
-                Chore::MarkTombstone { .. }
-                | Chore::Strip { .. }
-                | Chore::DeleteTombstone { .. }
-                | Chore::Object { .. } => {
-                    continue;
+        for step in Cleanup::plan(view, inventory, BlockKind::Series, &self.rules, self.pace.delete_delay).steps {
+            let size = step.block().map_or(0, |block| size_of(view, block));
+            match step {
+                Step::Mark { block, by } => writeln!(out, "mark {block}: replaced by {by} ({})", bytes(size))?,
+                Step::Delete(garbage) => {
+                    let why = match garbage.reason {
+                        Reason::Marked(_) | Reason::InterruptedDeletion => "marked for deletion",
+                        Reason::AbandonedUpload(_) => "failed upload",
+                        _ => continue,
+                    };
+                    writeln!(out, "delete {}: {why} ({})", garbage.id, bytes(size))?;
+                    total[2] += size;
                 }
+                Step::MarkTombstone(_) | Step::DeleteClaim(_) => {}
             }
-            total[2] += if matches!(chore, Chore::Mark { .. }) { 0 } else { size };
         }
         for waiting in &expiry.waiting {
             writeln!(out, "keep {}", waiting.text)?;

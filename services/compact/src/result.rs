@@ -1,10 +1,10 @@
 //! The `meta.json` of the blocks that a compactor creates.
 
-use crate::group::{extension, sources};
+use crate::group::sources;
 use crate::overlap::{common_hints, regular_ranges};
 use crate::plan::{Kind, Plan, Task};
-use farview_block::lineage::{deletions, edits};
-use farview_block::{BlockFile, BlockId, BlockMeta, Compaction, FetchedBlock, Parent, Source, ThanosMeta};
+use farview_block::inventory::provenance::Operation;
+use farview_block::{BlockFile, BlockId, BlockMeta, Compaction, FetchedBlock, Parent, Provenance, Source, ThanosMeta};
 use farview_compaction::{Written, describe_downsampled};
 use serde_json::json;
 use std::collections::BTreeSet;
@@ -18,41 +18,34 @@ pub(crate) fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> 
         Some(input) => describe_downsampled(&input.meta, id, plan.resolution, &written, uploaded),
         None => describe_compacted(plan, id, written, uploaded),
     };
-    // Compactors recognise their results by this extension.
-    let mut own = json!({"result": id, "regular": regular_ranges(&plan.inputs)});
-    let edits: BTreeSet<BlockId> = plan.inputs.iter().flat_map(|block| edits(&block.meta)).collect();
-    if !edits.is_empty() {
-        own["edits"] = json!(edits);
-    }
-    if let Some(filters) = plan.inputs.iter().find_map(|block| extension(&block.meta, "filtered")).filter(|_| is_copy) {
-        own["filtered"] = filters.clone();
-    }
-    match &plan.task {
-        Task::Plain => {}
-        Task::Remove(_, added) => {
-            added.iter().for_each(|(key, value)| own[key] = value.clone());
-            meta.compaction.sources = plan.inputs.iter().flat_map(|block| sources(&block.meta)).copied().collect();
-            if let Some(description) = plan.inputs.iter().find_map(|block| extension(&block.meta, "rollup")) {
-                own["rollup"] = description.clone();
-            }
+    let mut inputs: Vec<&BlockMeta> = plan.inputs.iter().map(|block| &*block.meta).collect();
+    let mut previous = None;
+    let operation = match &plan.task {
+        Task::Plain if is_copy => Operation::Downsample,
+        Task::Plain => Operation::Merge,
+        Task::Remove(_, removed) => {
+            meta.compaction.sources = inputs.iter().flat_map(|input| sources(input)).copied().collect();
+            Operation::Remove(removed.clone())
         }
-        Task::RollUp(_, description) => {
-            own = json!({"result": id, "rollup": **description});
+        Task::RollUp(what, description) => {
+            previous = what.previous.as_ref().map(|previous| &*previous.meta);
             // Roll-ups of different times can have the same blocks, and must not be taken for duplicates.
-            meta.compaction = Compaction { level: 1, sources: vec![id], ..Compaction::default() };
+            let own = previous.iter().flat_map(|previous| sources(previous)).copied().chain([id]);
+            meta.compaction = Compaction { level: 1, sources: own.collect(), ..Compaction::default() };
+            Operation::RollUp((**description).clone())
         }
-        Task::Join(description) => own = json!({"result": id, "rollup": **description}),
+        Task::Join(description) => Operation::RollUp((**description).clone()),
+    };
+    inputs.extend(previous);
+    let mut provenance = Provenance::derive(id, &inputs, operation);
+    if provenance.rollup.is_none() {
+        provenance.regular = Some(regular_ranges(&plan.inputs));
     }
-    let deletions: BTreeSet<BlockId> = plan.inputs.iter().flat_map(|block| deletions(&block.meta)).collect();
-    if !deletions.is_empty() && own.get("deletions").is_none() {
-        own["deletions"] = json!(deletions);
+    if let Some(previous) = previous {
+        provenance.filtered = Provenance::of(previous).filtered;
     }
-    if own.get("deletions").is_some() {
-        own["inputs"] = json!(plan.ids());
-    }
-    let mut extensions = common_extensions(&plan.inputs);
-    extensions.insert("farview".to_owned(), own);
-    meta.thanos.get_or_insert_default().rest.insert("extensions".to_owned(), extensions.into());
+    meta.thanos.get_or_insert_default().rest.insert("extensions".to_owned(), common_extensions(&plan.inputs).into());
+    provenance.store(&mut meta);
     meta
 }
 

@@ -6,6 +6,10 @@ use farview_config::PromDuration;
 use farview_model::Matcher;
 use farview_promql::parse::parse_selector;
 use serde::Deserialize;
+use std::time::Duration;
+
+/// A period up to this one is probably a typing error, such as `12m` for a year. In ms.
+const LIKELY_MONTHS: i64 = 2 * HOUR;
 
 /// Maximum age of data by resolution, ms. 0 keeps it forever.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -143,6 +147,43 @@ impl Retention {
         self.entries.iter().map(move |entry| format!("{{{}}}", texts(entry).join(", ")))
     }
 
+    /// Returns the periods of the flags and of each entry, with their names for messages.
+    fn named_periods(&self) -> impl Iterator<Item = (String, Periods)> {
+        let entries = self.selectors().zip(&self.entries).zip(1..);
+        let entries =
+            entries.map(|((selector, entry), number)| (format!("retention entry {number} {selector}"), entry.periods));
+        [("the flags --retention.*".to_owned(), self.default)].into_iter().chain(entries)
+    }
+
+    /// Returns a warning for each period that is so short that months were probably meant.
+    pub(crate) fn warnings(&self) -> impl Iterator<Item = String> {
+        self.named_periods().filter_map(|(name, Periods { raw, five_minutes, one_hour, rollups })| {
+            let period = [raw, five_minutes, one_hour, rollups]
+                .into_iter()
+                .find(|period| (1..=LIKELY_MONTHS).contains(period))?;
+            let minutes = period / 60_000;
+            Some(format!(
+                "{name}: data are deleted after {minutes} minutes, because m means minutes; {minutes} months are {}d",
+                minutes * 30
+            ))
+        })
+    }
+
+    /// Returns a text for each entry whose roll-ups are kept longer than all of its blocks.
+    pub(crate) fn outliving_rollups(&self, downsampling: bool) -> impl Iterator<Item = String> {
+        let text = |millis: i64| PromDuration::from(Duration::from_millis(millis.unsigned_abs())).to_string();
+        self.named_periods().filter_map(move |(name, periods)| {
+            let blocks =
+                if downsampling { [periods.raw, periods.five_minutes, periods.one_hour] } else { [periods.raw; 3] };
+            let longest = blocks.into_iter().max().filter(|_| !blocks.contains(&0))?;
+            let kept =
+                if periods.rollups == 0 { "forever".to_owned() } else { format!("for {}", text(periods.rollups)) };
+            (periods.rollups == 0 || periods.rollups > longest).then(|| {
+                format!("{name}: the blocks expire after {}, but their totals stay in roll-ups {kept}", text(longest))
+            })
+        })
+    }
+
     /// Returns the rules for data with these external labels that end at `max_time` (ms). The last one is for all other series.
     pub(crate) fn rules(&self, labels: &LabelMap, resolution: i64, max_time: i64, now: i64) -> Vec<Rule<'_>> {
         let rule = |entry, series, periods: &Periods| {
@@ -192,6 +233,17 @@ mod tests {
         let prod = [("env".to_owned(), "prod".to_owned())].into();
         assert!(retention.is_expired(&prod, 0, 0, 31 * DAY));
         assert!(!retention.is_expired(&LabelMap::new(), 0, 0, 364 * DAY));
+    }
+
+    #[test]
+    fn minutes_and_outliving_roll_ups_are_pointed_out() {
+        let yaml = "- {matchers: [tenant=a], raw: 12m, 5m: 12m, 1h: 12m}\n- {matchers: [tenant=b], raw: 30d, 5m: 30d, 1h: 30d, rollups: 30d}";
+        let retention = Retention::new(Periods::default(), entries(yaml), true).unwrap();
+        let name = "retention entry 1 {tenant=\"a\"}";
+        let warning = format!("{name}: data are deleted after 12 minutes, because m means minutes; 12 months are 360d");
+        assert_eq!(Vec::from_iter(retention.warnings()), [warning]);
+        let note = format!("{name}: the blocks expire after 12m, but their totals stay in roll-ups forever");
+        assert_eq!(Vec::from_iter(retention.outliving_rollups(true)), [note]);
     }
 
     #[test]

@@ -1,12 +1,12 @@
 //! Plans roll-ups from the lists of blocks and roll-ups, without I/O.
 
-use crate::group::{DAY, LabelMap, WINDOW, is_complete, is_live, labels, sources, without};
+use crate::group::{DAY, LabelMap, WINDOW, is_live, labels, sources, without};
 use crate::plan::{Kind, MAX_INPUTS, Plan, Rules, SILENCE, Task};
+use crate::retention::Retention;
 use crate::view::View;
-use farview_block::lineage::is_filtered;
-use farview_block::rollups::{Description, Details, Rollup, State, assess, with_margin};
-use farview_block::{BlockId, FetchedBlock};
-use farview_compaction::RollUp;
+use farview_block::rollups::{Description, Details, Renewal, Rollup, State, with_margin};
+use farview_block::{BlockId, BlockMeta, FetchedBlock, Holders, Inventory, is_filtered};
+use farview_compaction::{Previous, RollUp};
 use farview_model::rollup::ALIGNMENT;
 use farview_model::{TimeRange, TimeSet};
 use farview_objstore::Bucket;
@@ -14,8 +14,6 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-/// Reason in the deletion marks of roll-ups that are made again.
-pub(crate) const OUTDATED: &str = "its blocks or the settings of roll-ups have changed";
 /// Maximum length of a block that is rolled up, ms. Longer ones have wrong times.
 const LONGEST_BLOCK: i64 = 400 * DAY;
 
@@ -43,6 +41,7 @@ pub(crate) struct Roller<'a> {
     pub(crate) blocks: &'a View,
     /// The listing of the roll-ups. It is older than that of the blocks.
     pub(crate) rollups: &'a View,
+    pub(crate) inventory: &'a Inventory,
     pub(crate) settings: &'a Settings,
     /// The rules for roll-ups, and the age of uploaded blocks before they are used.
     pub(crate) rules: &'a Rules,
@@ -73,7 +72,7 @@ fn finest<'a>(blocks: &[&'a FetchedBlock]) -> Vec<&'a FetchedBlock> {
     let (mut all, mut covered) = (blocks.to_vec(), BTreeSet::<BlockId>::new());
     all.sort_by_key(|block| {
         let meta = &block.meta;
-        (!is_complete(block), is_filtered(meta), meta.resolution(), Reverse(sources(meta).len()), meta.ulid)
+        (!block.is_intact(), is_filtered(meta), meta.resolution(), Reverse(sources(meta).len()), meta.ulid)
     });
     all.retain(|block| {
         let is_needed = sources(&block.meta).iter().any(|source| !covered.contains(source));
@@ -85,6 +84,33 @@ fn finest<'a>(blocks: &[&'a FetchedBlock]) -> Vec<&'a FetchedBlock> {
     all
 }
 
+/// Returns the blocks that have the coarsest copy of a source which no roll-up names, in the time of a roll-up that cannot be made again.
+/// `retention` is that of the roll-ups.
+pub(crate) fn unnamed(rollups: &[Rollup], inventory: &Inventory, retention: &Retention, now: i64) -> Vec<BlockId> {
+    let is_lacking =
+        |rollup: &&Rollup| rollup.state == State::Partial || rollup.is_final() && !rollup.block.is_intact();
+    let lacking: Vec<&Rollup> = rollups.iter().filter(is_lacking).collect();
+    let is_beside = |block: &FetchedBlock, rollup: &Rollup| {
+        let own = &rollup.block.meta;
+        own.range().overlaps(block.meta.range())
+            && rollup.streams.contains_key(labels(&block.meta))
+            && !retention.is_expired(labels(own), 0, own.max_time, now)
+    };
+    let live = inventory.blocks.blocks.values().filter(|block| is_live(block) && block.is_intact());
+    let beside: Vec<_> = live.filter(|block| lacking.iter().any(|rollup| is_beside(block, rollup))).collect();
+    if beside.is_empty() {
+        return Vec::new();
+    }
+    let intact = rollups.iter().filter(|rollup| rollup.block.is_intact());
+    let named: BTreeSet<&BlockId> = intact.flat_map(|rollup| &rollup.description.sources).collect();
+    let whole: Holders<'_> = beside.iter().map(|block| &*block.meta).filter(|meta| !is_filtered(meta)).collect();
+    let is_last = |block: &&&FetchedBlock| {
+        let has_coarser = |id: &BlockId| whole.of(*id).iter().any(|other| other.resolution() > block.meta.resolution());
+        sources(&block.meta).iter().any(|source| !named.contains(source) && !has_coarser(source))
+    };
+    beside.iter().filter(is_last).map(|block| block.meta.ulid).collect()
+}
+
 impl Roller<'_> {
     /// Returns the work that is due.
     pub(crate) fn plan(&self) -> Rolling {
@@ -93,11 +119,10 @@ impl Roller<'_> {
         for block in self.blocks.fetched.blocks.values().filter(|block| is_live(block)).filter(is_sane) {
             groups.entry(without(labels(&block.meta), &self.settings.replica_labels)).or_default().push(block);
         }
-        let replaced = self.rollups.groups.values().flat_map(|group| &group.replaced);
-        let replaced: BTreeSet<BlockId> = replaced.map(|(block, _)| block.meta.ulid).collect();
-        let listed = self.rollups.fetched.blocks.values().filter(|block| !replaced.contains(&block.meta.ulid));
-        let (good, outdated): (Vec<Rollup>, _) =
-            assess(listed, &self.blocks.fetched.blocks).into_iter().partition(|rollup| self.is_good(rollup));
+        let mut all = self.inventory.assess_rollups();
+        // The inputs of a damaged roll-up are used only if it cannot be made again.
+        all.retain(|rollup| is_live(&rollup.block) || rollup.is_final());
+        let (good, outdated): (Vec<Rollup>, _) = all.into_iter().partition(|rollup| self.is_good(rollup));
         let outdated =
             outdated.iter().map(|rollup| rollup.block.meta.ulid).filter(|id| !self.rollups.excluded.contains_key(id));
         let (mut found, mut missing) =
@@ -111,7 +136,15 @@ impl Roller<'_> {
         for (group, blocks) in &groups {
             missing.insert(group, self.plan_new(group, blocks, &done.remove(group).unwrap_or_default(), &mut found));
         }
+        found.unrolled.extend(unnamed(&good, self.inventory, &self.rules.retention, self.blocks.time));
         let mut taken = BTreeSet::new();
+        for rollup in good.iter().filter(|rollup| is_live(&rollup.block)) {
+            if let Some(renewal) = &rollup.renewal {
+                taken.insert(rollup.block.meta.ulid);
+                found.unrolled.extend(renewal.blocks.iter().map(|block| block.meta.ulid));
+                found.plans.extend(self.renew(&rollup.block.meta, renewal));
+            }
+        }
         for size in [WINDOW, 2 * DAY] {
             let mut ranges: BTreeMap<(&LabelMap, i64), Vec<&Rollup>> = BTreeMap::new();
             for rollup in good.iter().filter(|rollup| !taken.contains(&rollup.block.meta.ulid)) {
@@ -140,7 +173,7 @@ impl Roller<'_> {
         let (own, settings, group) = (&rollup.description, self.settings, labels(&rollup.block.meta));
         let is_as_set = own.details == settings.details.clone().besides(group)
             && rollup.streams.keys().all(|stream| without(stream, &settings.replica_labels) == *group);
-        rollup.is_final() || rollup.state == State::Current && is_as_set
+        rollup.is_final() || rollup.state == State::Current && is_as_set && rollup.block.is_intact()
     }
 
     /// Plans the missing roll-ups of a group. Returns their times.
@@ -153,18 +186,13 @@ impl Roller<'_> {
         for slot in wanted.without(done).iter().flat_map(|range| divide(range, ALIGNMENT)) {
             let needed = finest(&overlapping(blocks, with_margin(slot)));
             // With the mark, an operator has accepted that the block is damaged.
-            let is_lost = needed.iter().any(|block| !is_complete(block) && block.objects.no_compact_mark.is_some());
+            let is_lost = needed.iter().any(|block| !block.is_intact() && block.objects.no_compact_mark.is_some());
             if is_lost || retention.is_expired(group, 0, slot.maxt.saturating_add(1), now) {
                 continue;
             }
             missing.add(slot);
             found.unrolled.extend(needed.iter().map(|block| block.meta.ulid));
-            let is_ready = |block: &&FetchedBlock| {
-                !self.blocks.aside.contains_key(&block.meta.ulid)
-                    && is_complete(block)
-                    && !block.is_fresh(now, self.rules.consistency_delay)
-            };
-            if needed.iter().all(is_ready) && self.is_closed(group, blocks, slot) {
+            if needed.iter().all(|block| self.is_ready(block)) && self.is_closed(group, blocks, slot) {
                 due.add(slot);
             }
         }
@@ -179,6 +207,14 @@ impl Roller<'_> {
             found.plans.push(self.roll_up(group, range, &inputs, &all));
         }
         missing
+    }
+
+    fn is_ready(&self, block: &FetchedBlock) -> bool {
+        let id = block.meta.ulid;
+        !self.blocks.aside.contains_key(&id)
+            && !self.blocks.exempt.contains(&id)
+            && block.is_intact()
+            && !block.is_fresh(self.blocks.time, self.rules.consistency_delay)
     }
 
     /// Returns whether every replica with a block in `slot` has uploaded a later one. A day after its end, this is not required.
@@ -215,8 +251,10 @@ impl Roller<'_> {
                 description.add_times(labels(meta), [meta.range().intersect(range)]);
             }
         }
-        let task =
-            Task::RollUp(Box::new(RollUp { source: self.source.clone(), range, details }), Arc::new(description));
+        let task = Task::RollUp(
+            Box::new(RollUp { source: self.source.clone(), range, details, previous: None }),
+            Arc::new(description),
+        );
         Plan {
             kind: Kind::Compact,
             labels: group.clone(),
@@ -224,6 +262,26 @@ impl Roller<'_> {
             inputs: inputs.iter().copied().cloned().collect(),
             task,
         }
+    }
+
+    /// Returns the plan that brings a final roll-up up to date.
+    fn renew(&self, meta: &Arc<BlockMeta>, renewal: &Renewal) -> Option<Plan> {
+        let range = meta.range();
+        let inputs = finest(&Vec::from_iter(&renewal.blocks));
+        let mut description = renewal.description.clone();
+        let coarsest = overlapping(&inputs, range).iter().map(|block| block.meta.resolution()).max();
+        description.resolution = description.resolution.max(coarsest.unwrap_or_default());
+        let replica_labels = description.replica_labels.clone();
+        let previous = Some(Previous { meta: Arc::clone(meta), take_over: renewal.take_over.clone(), replica_labels });
+        let what = RollUp { source: self.source.clone(), range, details: description.details.clone(), previous };
+        let is_due = !self.rollups.excluded.contains_key(&meta.ulid) && inputs.iter().all(|block| self.is_ready(block));
+        is_due.then(|| Plan {
+            kind: Kind::Compact,
+            labels: labels(meta).clone(),
+            resolution: 0,
+            inputs: inputs.into_iter().cloned().collect(),
+            task: Task::RollUp(Box::new(what), Arc::new(description)),
+        })
     }
 
     /// Returns the plan that merges the roll-ups of a range, if it has ended and they are alike.
@@ -235,6 +293,7 @@ impl Roller<'_> {
         let fits = |rollup: &&Rollup| {
             rollup.state == first.state
                 && rollup.description.is_like(&first.description)
+                && is_live(&rollup.block)
                 && planner.is_mergeable(&rollup.block)
         };
         (members.len() > 1 && has_ended && members.iter().all(fits)).then(|| {

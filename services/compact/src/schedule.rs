@@ -1,18 +1,18 @@
 //! Rounds of compaction, downsampling, retention and cleanup. Each has its own loop, so that none has to wait for another.
 
 use crate::claim::{self, Cache};
-use crate::expiry::EXPIRED;
+use crate::cleanup::{Cleanup, Effect, Step, delete_unfinished};
 use crate::group::{GroupKey, Groups};
 use crate::members::Members;
 use crate::metrics::{MarkReason, Metrics};
 use crate::plan::{Kind, Obstacle, Oversized, Plan, Planner, Rules};
 use crate::status::Status;
 use crate::storage::Storage;
-use crate::tidy::{Chore, Spared, Tidied, chores, delete_unfinished, tidy};
 use crate::view::{Selection, Vacancy, View};
 use crate::work::{Desk, Outcome, Seats, Worker, seats, take_over};
 use anyhow::bail;
-use farview_block::{BlockId, NoCompactMark};
+use farview_block::inventory::garbage::Kept;
+use farview_block::{BlockId, BlockKind, Inventory, NoCompactMark};
 use farview_bootstrap::CancellationToken;
 use farview_model::Slots;
 use futures::{StreamExt, stream};
@@ -33,9 +33,9 @@ const FOREIGN_PAUSE: i64 = 3_600_000;
 const LONG_FOREIGN_PAUSE: i64 = 24 * FOREIGN_PAUSE;
 /// Maximum difference between the clock of the bucket and the times in its listings, ms.
 const CLOCKS_DIFFER: i64 = 60_000;
-/// Maximum number of chores that run at the same time.
-const CHORES_AT_ONCE: usize = 16;
-/// Number of rounds after which a compactor also does the chores of the others once, in case they are not running.
+/// Maximum number of steps of a cleanup that run at the same time.
+const STEPS_AT_ONCE: usize = 16;
+/// Number of rounds after which a compactor also does the cleanup of the others once, in case they are not running.
 const HELP_EVERY: u64 = 6;
 /// Maximum number of consecutive retries without progress in a single pass.
 const FUTILE_ROUNDS: u32 = 3;
@@ -389,7 +389,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
                 Outcome::Done(block) => {
                     round.done += 1;
                     let group = groups.entry(GroupKey { resolution: plan.resolution, ..key.clone() }).or_default();
-                    *group = group.with(*block, &plan.inputs);
+                    *group = group.with(*block, &plan.inputs, &self.rules.replica_labels);
                 }
                 Outcome::Lost | Outcome::Void => return Round { again: 1, ..round },
                 Outcome::Failed(_) => return Round { failed: 1, ..round },
@@ -453,15 +453,15 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
 
     /// Marks blocks that are older than their retention: one round of retention.
     pub(crate) async fn expire(&self) -> anyhow::Result<Round> {
-        Ok(self.expire_but(&*self.view().await?, &BTreeSet::new()).await)
+        Ok(self.expire_rolled_up(&*self.view().await?, &BTreeSet::new()).await)
     }
 
     /// Like [`Compactor::expire`], but keeps the blocks that still have to be rolled up.
-    pub(crate) async fn expire_but(&self, view: &View, unrolled: &BTreeSet<BlockId>) -> Round {
+    pub(crate) async fn expire_rolled_up(&self, view: &View, unrolled: &BTreeSet<BlockId>) -> Round {
         if self.is_paused(view) {
             return Round::default();
         }
-        let found = view.planner(&self.rules).expiry().but(unrolled, view.time);
+        let found = view.planner(&self.rules).expiry().keep_until_rolled_up(unrolled, view.time);
         self.metrics.todo_deletion_blocks.set(found.expired.len() as i64);
         self.metrics.retention_waiting.set(found.waiting.len() as i64);
         for waiting in found.waiting.iter().filter(|waiting| waiting.is_overdue) {
@@ -470,7 +470,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         let mut round = Round::default();
         for block in &found.expired {
             let id = block.meta.ulid;
-            match claim::mark_deleted(&self.storage, id, EXPIRED.to_owned()).await {
+            match claim::mark_deleted(&self.storage, id, &farview_block::MarkReason::Expired).await {
                 Ok(_) => {
                     tracing::info!(block = %id, "marking the block for deletion because of its retention");
                     self.metrics.marked(MarkReason::Retention);
@@ -488,15 +488,15 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         round
     }
 
-    /// Marks replaced blocks and deletes unneeded objects: one round of cleanup. With `everything`, this includes the chores of other compactors.
-    pub(crate) async fn clean(&self, view: &View, spared: &Spared, everything: bool) -> Round {
+    /// Marks replaced blocks and deletes unneeded objects: one round of cleanup. With `everything`, this includes the cleanup of other compactors.
+    pub(crate) async fn clean(&self, view: &View, inventory: &Inventory, kind: BlockKind, everything: bool) -> Round {
         if self.is_paused(view) {
             return Round::default();
         }
         self.metrics.cleanup_loops.inc();
         self.metrics.garbage_collections.inc();
         let start = Instant::now();
-        let found = chores(view, &self.rules, self.pace.delete_delay);
+        let found = Cleanup::plan(view, inventory, kind, &self.rules, self.pace.delete_delay);
         self.metrics.incomplete_results.set(found.incomplete.len() as i64);
         for id in &found.incomplete {
             tracing::error!(block = %id, "files of the block are missing, so the blocks that it was made of are kept");
@@ -504,66 +504,48 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         let (slots, _) = self.members.own_slots();
         let helps = everything || self.state.rounds.fetch_add(1, Ordering::Relaxed) % HELP_EVERY == HELP_EVERY - 1;
         // Every compactor computes the same slot from the ID.
-        let is_own = |chore: &Chore| {
+        let is_own = |step: &Step| {
             let slot = |id: BlockId| (id.time() % i64::from(Slots::COUNT)).unsigned_abs() as u8;
-            helps || chore.block().is_none_or(|id| slots.contains(slot(id)))
+            helps || step.block().is_none_or(|id| slots.contains(slot(id)))
         };
-        let chores: Vec<Chore> =
-            found.chores.into_iter().filter(|chore| is_own(chore) && spared.allows(chore)).collect();
-        let tidied = chores.iter().map(|chore| async move {
+        let steps: Vec<Step> = found.steps.into_iter().filter(is_own).collect();
+        let runs = steps.iter().map(|step| async move {
             if self.stop.is_cancelled() {
-                return (chore, Ok(Tidied::Other));
+                return (step, Ok(Effect::Skipped));
             }
-            (chore, tidy(&self.storage, view, &self.rules, chore).await)
+            (step, step.run(&self.storage, view).await)
         });
-        let mut done = stream::iter(tidied.collect::<Vec<_>>()).buffer_unordered(CHORES_AT_ONCE);
-        let (mut round, mut kept) = (Round::default(), Vec::new());
-        while let Some((chore, result)) = done.next().await {
-            round = round.plus(self.count(chore, result, &mut kept));
+        let mut done = stream::iter(runs.collect::<Vec<_>>()).buffer_unordered(STEPS_AT_ONCE);
+        let mut round = Round::default();
+        while let Some((step, result)) = done.next().await {
+            round = round.plus(self.count(step, result));
         }
         delete_unfinished(&self.storage, view).await;
-        if !chores.is_empty() {
+        if !steps.is_empty() {
             self.has_changed();
         }
         self.metrics.garbage_collection_duration.observe(start.elapsed().as_secs_f64());
+        let describe = |id: &BlockId| format!("block {id} is marked for deletion and {}", Kept::LastCopy);
+        let kept: Vec<String> = found.last_copies.iter().map(describe).collect();
+        kept.iter().for_each(|text| tracing::warn!("{text}"));
         self.status.note(|notes| notes.kept = kept);
         round
     }
 
-    fn count(
-        &self,
-        chore: &Chore,
-        result: Result<Tidied, farview_objstore::BucketError>,
-        kept: &mut Vec<String>,
-    ) -> Round {
+    fn count(&self, step: &Step, result: Result<Effect, farview_objstore::BucketError>) -> Round {
         match result {
-            Ok(Tidied::Marked) => {
+            Ok(Effect::Marked) => {
                 self.metrics.garbage_collected.inc();
                 self.metrics.marked(MarkReason::Replaced);
             }
-            Ok(Tidied::Deleted) => match chore {
-                Chore::Leftover { .. } => {
-                    self.metrics.aborted_uploads.inc();
-                }
-                _ => {
-                    self.metrics.blocks_cleaned.inc();
-                }
-            },
-            Ok(Tidied::Other) => {}
-            Ok(Tidied::Kept) => {
-                if let Chore::Delete { block } = chore {
-                    let text = format!(
-                        "block {block} is marked for deletion and kept, because no complete block contains its data"
-                    );
-                    tracing::warn!("{text}");
-                    kept.push(text);
-                }
-                return Round::default();
-            }
+            Ok(Effect::Deleted) => _ = self.metrics.blocks_cleaned.inc(),
+            Ok(Effect::DeletedUpload) => _ = self.metrics.aborted_uploads.inc(),
+            Ok(Effect::Other) => {}
+            Ok(Effect::Skipped) => return Round::default(),
             Err(error) => {
-                tracing::warn!(%error, ?chore, "cleanup failed");
-                match chore {
-                    Chore::Mark { .. } => self.metrics.garbage_collection_failures.inc(),
+                tracing::warn!(%error, ?step, "cleanup failed");
+                match step {
+                    Step::Mark { .. } => self.metrics.garbage_collection_failures.inc(),
                     _ => self.metrics.cleanup_failures.inc(),
                 };
                 return Round { failed: 1, ..Round::default() };

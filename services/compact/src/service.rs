@@ -9,15 +9,15 @@ use crate::claim::mark_deleted;
 use crate::group::HOUR;
 use crate::plan::{Kind, Plan, Task};
 use crate::removal::{Due, may_contain};
-use crate::rolling::{OUTDATED, Roller, Rolling, Settings};
+use crate::rolling::{Roller, Rolling, Settings};
 use crate::schedule::{Compactor, Round};
 use crate::storage::{BucketStorage, Storage};
 use crate::view::View;
 use crate::work::Seats;
 use crate::worker::BlockWorker;
-use farview_block::deletions::{self, Listed, Outcome, Request};
+use farview_block::deletions::{self, Outcome, Request};
 use farview_block::rollups::Description;
-use farview_block::{BlockId, Fetched};
+use farview_block::{BlockId, Inventory, MarkReason};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,6 +27,9 @@ use std::time::Duration;
 const RETENTION_INTERVAL: Duration = Duration::from_secs(300);
 /// Time after which a roll-up that has failed is tried again, ms.
 const RETRY: i64 = HOUR;
+
+/// Maximum number of times that a single run marks and deletes blocks. Two or three are enough, unless others add work all the time.
+const MAX_ROUNDS: usize = 10;
 
 /// A compactor for a real bucket.
 pub(crate) type BucketCompactor = Compactor<BucketStorage, BlockWorker>;
@@ -47,19 +50,15 @@ pub(crate) struct Listings {
     pub(crate) rollups: Arc<View>,
     pub(crate) blocks: Arc<View>,
     pub(crate) rolling: Rolling,
-    /// The requests to delete series.
-    open: Listed,
+    pub(crate) inventory: Inventory,
 }
 
 impl Listings {
-    fn fetched(&self) -> [&Fetched; 2] {
-        [&self.rollups.fetched, &self.blocks.fetched]
-    }
-
     /// Returns the requests whose grace period has ended, and that have not been cancelled.
     fn due(&self) -> Vec<Request> {
-        let due = self.open.requests.iter().filter(|request| request.due <= self.blocks.time);
-        due.filter(|request| self.open.outcome(request) != Some(Outcome::Cancelled)).cloned().collect()
+        let open = &self.inventory.deletions;
+        let due = open.requests.iter().filter(|request| request.due <= self.blocks.time);
+        due.filter(|request| open.outcome(request) != Some(Outcome::Cancelled)).cloned().collect()
     }
 }
 
@@ -68,12 +67,23 @@ impl Service {
         Self { blocks: Arc::new(blocks), rollups, settings, failures: Mutex::default(), requests: Mutex::default() }
     }
 
+    pub(crate) fn makes_rollups(&self) -> bool {
+        self.settings.is_some()
+    }
+
     /// Lists the roll-ups before the blocks. In the opposite order, a new roll-up would seem to have outlived its blocks.
     pub(crate) async fn list(&self) -> anyhow::Result<Listings> {
         let rollups = self.rollups.view().await?;
         let blocks = self.blocks.view_since(rollups.time).await?;
         let (rules, source) = (&self.rollups.rules, &self.blocks.worker.bucket);
-        let plan = |settings| Roller { blocks: &blocks, rollups: &rollups, settings, rules, source }.plan();
+        let known = self.requests.lock().clone();
+        let open = deletions::read(source, deletions::OPEN, &known).await?;
+        self.blocks.metrics.open_deletions.set(open.requests.len() as i64);
+        self.requests.lock().clone_from(&open.requests);
+        let inventory = Inventory::new(Arc::clone(&rollups.fetched), Arc::clone(&blocks.fetched), open);
+        let plan = |settings| {
+            Roller { blocks: &blocks, rollups: &rollups, inventory: &inventory, settings, rules, source }.plan()
+        };
         let mut rolling = self.settings.as_ref().map(plan).unwrap_or_default();
         // With the mark, an operator has accepted that a block is damaged.
         for plan in
@@ -81,12 +91,8 @@ impl Service {
         {
             plan.ids().iter().for_each(|id| _ = rolling.unrolled.remove(id));
         }
-        let known = self.requests.lock().clone();
-        let open = deletions::read(source, deletions::OPEN, &known).await?;
-        self.blocks.metrics.open_deletions.set(open.requests.len() as i64);
-        self.requests.lock().clone_from(&open.requests);
-        rolling.unrolled.extend(needed_for_rollups(&open, [&rollups.fetched, &blocks.fetched]));
-        Ok(Listings { rollups, blocks, rolling, open })
+        rolling.unrolled.extend(needed_for_rollups(&inventory));
+        Ok(Listings { rollups, blocks, rolling, inventory })
     }
 
     /// Removes deleted and expired series, and makes and merges roll-ups: one round.
@@ -139,7 +145,7 @@ impl Service {
         let (compactor, metrics) = (&self.rollups, &self.blocks.metrics);
         let (mut round, mut taken) = (Round::default(), Seats::new());
         for id in &rolling.outdated {
-            mark_deleted(&compactor.storage, *id, OUTDATED.to_owned()).await?;
+            mark_deleted(&compactor.storage, *id, &MarkReason::Outdated).await?;
             compactor.has_changed();
         }
         metrics.todo_rollups.set(rolling.plans.len() as i64);
@@ -172,28 +178,31 @@ impl Service {
     /// Marks the blocks and the roll-ups that are older than their retention.
     pub(crate) async fn expire(&self) -> anyhow::Result<Round> {
         let Listings { blocks, rolling, .. } = self.list().await?;
-        Ok(self.blocks.expire_but(&blocks, &rolling.unrolled).await.plus(self.rollups.expire().await?))
+        Ok(self.blocks.expire_rolled_up(&blocks, &rolling.unrolled).await.plus(self.rollups.expire().await?))
     }
 
     /// Does everything that is due. Returns `false` if something has failed or an operator has to resolve a problem.
     pub(crate) async fn pass(&self) -> anyhow::Result<bool> {
         let blocks = &self.blocks;
-        let mut last = blocks.create_all().await?;
-        if !blocks.stop.is_cancelled() {
-            last = last.plus(blocks.exhaust(|| self.refine()).await?);
-        }
-        if blocks.stop.is_cancelled() {
-            return Ok(true);
+        let mut last = Round::default();
+        for _ in 0..MAX_ROUNDS {
+            let mut round = blocks.create_all().await?;
+            if !blocks.stop.is_cancelled() {
+                round = round.plus(blocks.exhaust(|| self.refine()).await?);
+            }
+            if blocks.stop.is_cancelled() {
+                return Ok(true);
+            }
+            // Marks and deletions can make further work due, such as the merging of roll-ups that have become final.
+            let removals = self.expire().await?.plus(self.clean(true).await?);
+            last = round.plus(removals);
+            if !removals.has_progress() {
+                break;
+            }
         }
         if last.busy > 0 {
             tracing::warn!(units = last.busy, "other compactors work on a part of the blocks, which is left to them");
         }
-        last = last.plus(self.expire().await?);
-        // With --delete-delay=0s, blocks that have just been marked can be deleted immediately.
-        if blocks.pace.delete_delay == 0 {
-            self.clean(true).await?;
-        }
-        last = last.plus(self.clean(true).await?);
         Ok(last.failed == 0 && blocks.status.problems().is_empty())
     }
 

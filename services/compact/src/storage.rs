@@ -2,6 +2,7 @@
 
 use anyhow::Context;
 use bytes::Bytes;
+use farview_block::change::{MAX_SMALL_OBJECT, Objects};
 use farview_block::{BlockError, BlockId, Fetched, MetaFetcher};
 use farview_objstore::{Bucket, BucketError, Object};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -11,28 +12,21 @@ use tokio::sync::Mutex;
 /// Folder of the objects through which compactors coordinate.
 pub(crate) const FOLDER: &str = "farview/compact";
 
-/// Maximum size of a claim or a mark, bytes.
-const MAX_SMALL_OBJECT: u64 = 1 << 20;
 /// Number of failed tests after which the bucket counts as one without conditional writes.
 const PROBES: usize = 3;
 
 /// Operations on the bucket, its clock, and new block IDs.
-pub(crate) trait Storage: Send + Sync + 'static {
+pub(crate) trait Storage: Objects + 'static {
     /// Returns the time by the clock of the bucket, ms since the epoch.
     fn now(&self) -> i64;
     /// Returns a new ID, with the time of the bucket.
     fn new_id(&self) -> BlockId;
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
-    /// Lists the objects in a folder, sorted by key.
-    fn list(&self, folder: &str) -> impl Future<Output = Result<Vec<Object>, BucketError>> + Send;
     /// Lists all blocks and reads the `meta.json` of the new ones.
     fn blocks(&self) -> impl Future<Output = Result<Fetched, BlockError>> + Send;
-    /// Reads a small object.
-    fn get(&self, key: &str) -> impl Future<Output = Result<Bytes, BucketError>> + Send;
     /// Creates an object unless it exists. Returns whether it has this content afterwards.
     fn create(&self, key: &str, bytes: Bytes) -> impl Future<Output = Result<bool, BucketError>> + Send;
     fn put(&self, key: &str, bytes: Bytes) -> impl Future<Output = Result<(), BucketError>> + Send;
-    fn delete(&self, key: &str) -> impl Future<Output = Result<(), BucketError>> + Send;
     /// Deletes the parts of an unfinished upload.
     fn abort_upload(&self, key: &str, id: &str) -> impl Future<Output = Result<(), BucketError>> + Send;
     /// Records in the metrics of the bucket that a result has become valid.
@@ -43,10 +37,6 @@ pub(crate) trait Storage: Send + Sync + 'static {
         _before: impl Fn(&str) -> Option<i64> + Send + 'static,
     ) -> impl Future<Output = Result<usize, BucketError>> + Send {
         async { Ok(0) }
-    }
-    /// Deletes an empty folder, if the bucket keeps folders as objects.
-    fn delete_empty_folder(&self, _folder: &str) -> impl Future<Output = Result<(), BucketError>> + Send {
-        async { Ok(()) }
     }
 }
 
@@ -80,6 +70,24 @@ impl BucketStorage {
     }
 }
 
+impl Objects for BucketStorage {
+    async fn list(&self, folder: &str) -> Result<Vec<Object>, BucketError> {
+        self.bucket.list(folder).await
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, BucketError> {
+        self.bucket.get(key, MAX_SMALL_OBJECT).await
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), BucketError> {
+        self.bucket.delete(key).await
+    }
+
+    async fn delete_empty_folder(&self, folder: &str) -> Result<(), BucketError> {
+        self.bucket.delete_empty_folder(folder).await
+    }
+}
+
 impl Storage for BucketStorage {
     fn now(&self) -> i64 {
         self.bucket.now()
@@ -93,19 +101,11 @@ impl Storage for BucketStorage {
         tokio::time::sleep(duration).await;
     }
 
-    async fn list(&self, folder: &str) -> Result<Vec<Object>, BucketError> {
-        self.bucket.list(folder).await
-    }
-
     async fn blocks(&self) -> Result<Fetched, BlockError> {
         let mut fetcher = self.fetcher.lock().await;
         let fetched = fetcher.fetch().await?;
-        fetcher.tidy(&fetched);
+        fetcher.clean_cache(&fetched);
         Ok(fetched)
-    }
-
-    async fn get(&self, key: &str) -> Result<Bytes, BucketError> {
-        self.bucket.get(key, MAX_SMALL_OBJECT).await
     }
 
     async fn create(&self, key: &str, bytes: Bytes) -> Result<bool, BucketError> {
@@ -122,14 +122,6 @@ impl Storage for BucketStorage {
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), BucketError> {
         self.bucket.put(key, bytes).await
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), BucketError> {
-        self.bucket.delete(key).await
-    }
-
-    async fn delete_empty_folder(&self, folder: &str) -> Result<(), BucketError> {
-        self.bucket.delete_empty_folder(folder).await
     }
 
     fn block_uploaded(&self) {

@@ -1,11 +1,11 @@
 //! A snapshot of the bucket: its blocks and the claims on them.
 
 use crate::claim::{self, Aside, Cache, Claim, Claims, Listed};
-use crate::group::{Groups, extension, groups, is_tombstone, labels, without};
+use crate::group::{Groups, groups, is_tombstone, labels, without};
 use crate::plan::{Planner, Rules};
 use crate::storage::Storage;
 use farview_block::filter::{self, Blocks, ExcludedBlocks};
-use farview_block::{BlockError, BlockId, Fetched, FetchedBlock};
+use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, Provenance, deletions};
 use farview_config::TimeOrDuration;
 use farview_model::{RelabelConfig, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,12 +30,14 @@ pub(crate) struct View {
     pub(crate) time: i64,
     pub(crate) claims: Claims,
     /// Everything that is in the bucket.
-    pub(crate) fetched: Fetched,
+    pub(crate) fetched: Arc<Fetched>,
     /// Blocks that this compactor does not touch.
     pub(crate) excluded: ExcludedBlocks,
     pub(crate) groups: Groups,
     /// Blocks that could not be compacted, and that an operator has to look at.
     pub(crate) aside: BTreeMap<BlockId, Aside>,
+    /// Blocks that are exempt from an open deletion. They are not mixed with others until it is finished.
+    pub(crate) exempt: BTreeSet<BlockId>,
     /// Blocks that are neither merged nor downsampled.
     unusable: BTreeSet<BlockId>,
 }
@@ -50,7 +52,7 @@ impl View {
     ) -> Result<Self, BlockError> {
         let time = storage.now();
         let claims = claim::read_all(storage, cache).await?;
-        let fetched = storage.blocks().await?;
+        let fetched = Arc::new(storage.blocks().await?);
         let excluded = selection.excluded(&fetched, &rules.replica_labels, time);
         let own = fetched.blocks.values().filter(|block| !excluded.contains_key(&block.meta.ulid));
         let groups = groups(own, &rules.replica_labels);
@@ -60,12 +62,13 @@ impl View {
         aside.extend(
             groups.values().flat_map(|group| &group.blocks).filter_map(incomplete).map(|found| (found.block, found)),
         );
-        let unusable = aside.keys().copied().collect();
+        let exempt = exempt_blocks(storage, &groups).await?;
+        let unusable = aside.keys().chain(&exempt).copied().collect();
         // With the mark, an operator has accepted that the block is damaged.
         let is_marked =
             |id: &BlockId| fetched.blocks.get(id).is_some_and(|block| block.objects.no_compact_mark.is_some());
         aside.retain(|id, aside| aside.memory.is_some() || !is_marked(id));
-        Ok(Self { time, claims, fetched, excluded, groups, aside, unusable })
+        Ok(Self { time, claims, fetched, excluded, groups, aside, exempt, unusable })
     }
 
     pub(crate) fn planner<'a>(&'a self, rules: &'a Rules) -> Planner<'a> {
@@ -91,7 +94,7 @@ impl View {
             return Vacancy::Unknown(format!("the description of its last result {result} cannot be read"));
         }
         if described.is_some() || self.fetched.corrupt.contains_key(&result) {
-            let aborted = described.and_then(|block| extension(&block.meta, "aborted")?.as_str());
+            let aborted = described.and_then(|block| Provenance::of(&block.meta).aborted);
             let attempt = if aborted.is_some_and(|why| why.starts_with(TAKEN_OVER)) { claim.attempt } else { 0 };
             let aside = claim.aside.iter().filter(|aside| self.unusable.contains(&aside.block)).cloned().collect();
             return Vacancy::Free { number: head.number, attempt, aside };
@@ -110,21 +113,30 @@ impl View {
             let meta = &block.meta;
             let written = block.objects.meta.as_ref().map_or(0, |object| object.modified);
             let is_result = meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == "compactor");
-            let is_own = extension(meta, "result").is_some_and(|id| *id == meta.ulid.to_string()) || is_tombstone(meta);
-            is_result && !is_own && written > start
+            let is_own = || Provenance::of(meta).result == Some(meta.ulid) || is_tombstone(meta);
+            is_result && written > start && !is_own()
         };
         self.fetched.blocks.values().filter(is_foreign).map(|block| block.meta.ulid).collect()
     }
 }
 
+/// Returns the blocks that are exempt from an open deletion. The bucket is asked only if some block is exempt from any.
+async fn exempt_blocks<S: Storage>(storage: &S, groups: &Groups) -> Result<BTreeSet<BlockId>, BlockError> {
+    let blocks = groups.values().flat_map(|group| &group.blocks).filter(|block| block.meta.compaction.level <= 1);
+    let mut all: Vec<_> = blocks.map(|block| (block.meta.ulid, Provenance::of(&block.meta).exempt)).collect();
+    all.retain(|(_, requests)| !requests.is_empty());
+    let open = if all.is_empty() { Vec::new() } else { storage.list(deletions::OPEN).await? };
+    let is_open = |id: &BlockId| open.iter().any(|object| object.key.ends_with(&format!("/{id}.json")));
+    Ok(all.into_iter().filter(|(_, requests)| requests.iter().any(is_open)).map(|(id, _)| id).collect())
+}
+
 /// Sets a block aside whose files are missing. A job could not tell this from a deletion, and would try again forever.
 fn incomplete(block: &FetchedBlock) -> Option<Aside> {
-    let (id, file) = (block.meta.ulid, block.missing_file()?);
-    let fault =
-        if block.objects.files.contains_key(file) { "does not have the size in meta.json" } else { "is missing" };
+    let id = block.meta.ulid;
+    let damage = block.damage()?;
     Some(Aside {
         block: id,
-        reason: format!("block {id} is corrupt: {file} {fault}"),
+        reason: format!("block {id} is corrupt: {damage}"),
         command: mark_command(id, "corrupt"),
         since: block.objects.modified.div_euclid(1_000),
         memory: None,

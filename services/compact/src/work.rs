@@ -16,7 +16,8 @@ use crate::result::describe;
 use crate::storage::Storage;
 use crate::view::{TAKEN_OVER, Vacancy, View, mark_command};
 use bytes::Bytes;
-use farview_block::{BlockId, BlockObjects, FetchedBlock};
+use farview_block::inventory::provenance::id_in_place_of;
+use farview_block::{BlockId, BlockObjects, FetchedBlock, MarkReason};
 use farview_bootstrap::CancellationToken;
 use farview_compaction::{Progress, Written};
 use farview_objstore::{BucketError, Object};
@@ -156,8 +157,7 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
     /// Does the work of a plan. If the result is valid, `seats` is updated, so that the caller can continue with the next plan for the same units.
     pub(crate) async fn work(&self, plan: &Plan, seats: &mut Seats, progress: Arc<Progress>) -> Outcome {
         let id = match (&plan.task, plan.inputs.first()) {
-            // Of two blocks with the same sources, all readers use the one with the lower ID.
-            (Task::Remove(..), Some(input)) => BlockId::generate_at((input.meta.ulid.time() - 1).max(0)),
+            (Task::Remove(..), Some(input)) => id_in_place_of(input.meta.ulid),
             _ => self.storage.new_id(),
         };
         let attempt = seats.values().map(|(_, attempt, _)| attempt + 1).max().unwrap_or(1);
@@ -297,7 +297,7 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
     /// Marks the inputs of a valid result for deletion. If this fails, the cleanup marks them later.
     async fn mark_inputs(&self, plan: &Plan, id: BlockId) {
         for input in plan.ids() {
-            if let Err(error) = claim::mark_deleted(self.storage, input, replaced_by(id)).await {
+            if let Err(error) = claim::mark_deleted(self.storage, input, &MarkReason::ReplacedBy(Some(id))).await {
                 tracing::warn!(%error, block = %input, "cannot mark a compacted block for deletion; the cleanup will do it");
             }
         }
@@ -329,13 +329,6 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
         outcome
     }
 }
-
-/// Returns the text of the mark of a block whose data is in another one.
-pub(crate) fn replaced_by(id: BlockId) -> String {
-    format!("{REPLACED_BY}{id}")
-}
-
-pub(crate) const REPLACED_BY: &str = "replaced by block ";
 
 fn sizes(listed: &[Object], id: BlockId) -> BTreeMap<String, u64> {
     let folder = format!("{id}/");

@@ -6,6 +6,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod configured;
+mod deletions;
 mod needs;
 pub(crate) mod selector;
 pub(crate) mod siblings;
@@ -14,6 +15,8 @@ mod unique_series;
 pub(crate) mod unserved;
 
 pub(crate) use crate::ledger::{Api, EndpointCriteria};
+
+pub(crate) use deletions::Hidden;
 
 use crate::config::Config;
 use crate::ledger::{Expectations, Ledger, Member, Missing, Name};
@@ -27,7 +30,7 @@ use farview_discovery::{
     TargetStatus, Vitals,
 };
 use farview_facts::Limits;
-use farview_model::{Deletion, Labels, METRIC_NAME, Matcher, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_storeapi::{EndpointInfo, MissingData, Role};
 use farview_telemetry::GrpcMetrics;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -173,14 +176,6 @@ pub(crate) struct Endpoints {
     unique_series: Arc<UniqueSeries>,
 }
 
-/// Reports whether `one` is a store of the same bucket as `other`, and has not listed it earlier.
-fn is_later_view(one: &EndpointInfo, other: &EndpointInfo) -> bool {
-    let is_same_group = one.shards.as_ref().zip(other.shards.as_ref()).is_some_and(|(a, b)| a.group == b.group);
-    one.role() == Role::Store
-        && one.listed_until >= other.listed_until
-        && (is_same_group || one.label_sets.iter().any(|labels| other.label_sets.contains(labels)))
-}
-
 impl Endpoints {
     /// Starts to follow the configured endpoints and the services in the same process. `calls` has the metrics of the
     /// calls to them. Must be called in a tokio runtime.
@@ -291,26 +286,6 @@ impl Endpoints {
     /// Returns the range from the first to the last time with roll-ups.
     pub(crate) fn rollups(&self) -> Option<TimeRange> {
         self.announcements().iter().filter_map(|info| info.rollups).reduce(TimeRange::union)
-    }
-
-    /// Returns the deletions that may concern a selector. They apply to the series of all endpoints.
-    pub(crate) fn deletions(&self, matchers: &[Matcher], range: TimeRange) -> Vec<Deletion> {
-        let (mut all, peers) = (Vec::new(), self.peers.peers());
-        // An unavailable store cannot announce that a deletion was cancelled.
-        let is_superseded = |info: &EndpointInfo| {
-            let mut others = peers.peers().iter().filter_map(Peer::live);
-            others.any(|live| !live.identity.has_handed_over() && is_later_view(&live.identity, info))
-        };
-        let is_valid = |peer: &Peer<_>, info: &EndpointInfo| {
-            !info.deletions.is_empty() && (peer.live().is_some() && !info.has_handed_over() || !is_superseded(info))
-        };
-        let valid = peers.peers().iter().filter_map(|peer| peer.identity().filter(|info| is_valid(peer, info)));
-        for deletion in Vec::from_iter(valid).iter().flat_map(|info| &info.deletions) {
-            if deletion.may_affect(matchers, range) && !all.contains(deletion) {
-                all.push(deletion.clone());
-            }
-        }
-        all
     }
 
     /// Reports whether every DNS name has been resolved and every address has been contacted.

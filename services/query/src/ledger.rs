@@ -220,6 +220,11 @@ impl Ledger {
         stores.flat_map(|record| record.data_at(now)).map(|(labels, range)| (labels.clone(), range)).collect()
     }
 
+    /// Returns the configured replica labels.
+    pub fn replica_labels(&self) -> &[String] {
+        &self.replica_labels
+    }
+
     /// Returns the number of records and declarations.
     pub fn size(&self) -> usize {
         self.present.len() + self.absent.len() + self.declarations.len()

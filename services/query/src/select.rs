@@ -201,18 +201,19 @@ impl Fanout {
     ) -> Result<BatchReceiver, StoreError> {
         let deletions = self.endpoints.deletions(&request.matchers, request.range);
         if deletions.is_empty() {
-            return self.select_all(run, request);
+            return self.select_all(run, request, false);
         }
         // The limit applies to the series that remain.
         request.limit = 0;
         self.select_remaining(run, request, deletions)
     }
 
-    /// Like [`Fanout::select`], including the series that are being deleted.
+    /// Like [`Fanout::select`], including the series that are being deleted. `keeps_exemptions` is set if the caller removes these.
     fn select_all(
         self: &Arc<Self>,
         run: &Arc<QueryRun>,
         mut request: SelectRequest,
+        keeps_exemptions: bool,
     ) -> Result<BatchReceiver, StoreError> {
         request.matchers.extend(run.tenant.enforced.clone());
         let (out, batches) = mpsc::channel(BATCHES_AHEAD);
@@ -241,6 +242,7 @@ impl Fanout {
         }
         let request = Arc::new(request);
         let mut merger = Merger::new(self, run, &request);
+        merger.keeps_exemptions = keeps_exemptions;
         for Group { replicas, slots } in replicas::group_with_spares(endpoints, &spares) {
             let spared: Vec<_> =
                 replicas[1..].iter().map(|replica| (replica.address.clone(), REPLICA_QUERIED)).collect();

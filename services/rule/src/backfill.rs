@@ -15,6 +15,7 @@ use anyhow::{Context, bail};
 use block::Draft;
 use clap::Args;
 use evaluation::Evaluation;
+use farview_block::Backfiller;
 use farview_bootstrap::{GrpcClientFlags, TaskGroup, Tool, ToolCommand, progress};
 use farview_config::{Error, Flags, PathOrContent, PromDuration, TimeOrDuration};
 use farview_discovery::{DnsMetrics, HickoryConfig, HickoryLookup, Lookup};
@@ -189,8 +190,8 @@ impl Tool for Backfill {
         let (client, external) = (self.client(&tasks)?, Labels::from_pairs(self.labels.iter().cloned()));
         let bucket =
             BucketConfig::read_required(&self.objstore)?.create(BucketMetrics::register(&mut Registry::default()))?;
-        let (bucket, folder) =
-            (bucket.purpose(Purpose::Upload), self.data_dir.clone().unwrap_or_else(std::env::temp_dir));
+        let bucket = Backfiller::start(bucket.purpose(Purpose::Upload), external.clone(), "ruler").await?;
+        let folder = self.data_dir.clone().unwrap_or_else(std::env::temp_dir);
         let (levels, circular) = levels(&book);
         let bar = progress::bar(levels.len() * windows(range).count(), "Evaluating");
         let (mut blocks, mut samples, mut present) = (0, 0, 0);

@@ -217,9 +217,10 @@ impl Client {
 
     /// Evaluates a range query, and returns an answer for each step.
     pub(crate) async fn query_steps(&self, query: Query<'_>) -> Result<Vec<Answer>, Failure> {
-        let Answer { samples, missing, .. } = self.query(query).await?;
+        let Answer { samples, missing, notes, .. } = self.query(query).await?;
         let count = (query.end - query.start) / query.step + 1;
         let mut steps: Vec<_> = (0..count).map(|_| Answer { missing: missing.clone(), ..Answer::default() }).collect();
+        steps.first_mut().into_iter().for_each(|first| first.notes.clone_from(&notes));
         for sample in samples {
             let distance = sample.t.checked_sub(query.start).filter(|distance| distance % query.step == 0);
             let step = distance.and_then(|distance| steps.get_mut(usize::try_from(distance / query.step).ok()?));

@@ -8,8 +8,8 @@ use crate::index_cache::IndexCache;
 use crate::metrics::ReadMetrics;
 use crate::pieces::{Pieces, Source};
 use bytes::Bytes;
-use farview_block::{BlockId, BlockMeta, BlockObjects, FetchedBlock};
-use farview_model::{ExternalLabels, METRIC_NAME, TimeRange};
+use farview_block::{BlockId, BlockMeta, BlockObjects, FetchedBlock, Provenance};
+use farview_model::{ExternalLabels, METRIC_NAME, OpenDeletion, TimeRange};
 use farview_objstore::{Bucket, Purpose};
 use parking_lot::Mutex;
 use std::ops::Range;
@@ -76,6 +76,10 @@ pub(crate) struct Block {
     pub(crate) external: ExternalLabels,
     pub(crate) range: TimeRange,
     pub(crate) resolution: i64,
+    /// The name of the source of its chunks. It is empty unless the block is exempt from deletions.
+    pub(crate) source_name: String,
+    /// The message about files that the listing lacks.
+    damage: Option<String>,
     /// The slot by which stores divide blocks.
     pub(crate) slot: u8,
     /// Estimated maximum size of a series in the index, in bytes.
@@ -113,7 +117,11 @@ impl Block {
             files.update(&size.to_be_bytes());
         }
         let (stats, estimates) = (meta.index_stats(), access.estimates);
+        let exempt = Provenance::of(&meta).exempt;
+        let noun = if farview_block::inventory::provenance::is_rollup(&meta) { "roll-up" } else { "block" };
         Self {
+            source_name: OpenDeletion::exempt_source(exempt.iter().map(BlockId::to_string)).unwrap_or_default(),
+            damage: block.damage().map(|damage| format!("{noun} {} is damaged and is not read: {damage}", meta.ulid)),
             series_len: known([stats.series_max_size, estimates.series, SERIES_LEN], MAX_SERIES_LEN),
             chunk_len: known([stats.chunk_max_size, estimates.chunk, CHUNK_LEN], MAX_CHUNK_LEN),
             id: meta.ulid,
@@ -299,6 +307,9 @@ impl Block {
         let health = self.health.lock();
         if let Some(why) = &health.vanished {
             return Some(why.to_string());
+        }
+        if self.damage.is_some() {
+            return self.damage.clone();
         }
         health.until.filter(|until| Instant::now() < *until)?;
         Some(format!(

@@ -2,10 +2,11 @@
 
 use crate::block::Block;
 use crate::rollups::Served;
-use farview_block::BlockId;
+use farview_block::inventory::needed::{self, Condition, Question};
+use farview_block::{BlockId, Holders};
 use farview_model::{Labels, Matcher, Slots, TimeRange};
 use farview_storeapi::TsdbInfo;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 use xxhash_rust::xxh64::Xxh64;
 
@@ -24,26 +25,31 @@ pub(crate) struct BlockSet {
 /// The blocks with the same external labels.
 #[derive(Debug)]
 struct Stream {
-    labels: Labels,
-    /// Blocks by resolution in ms, coarsest first, each sorted by time.
-    levels: Vec<(i64, Vec<Arc<Block>>)>,
-    /// Each block with the finest resolution, in ms, up to which coarser blocks have all of its sources. `None` if they lack some.
-    downsampled: Vec<(Arc<Block>, Option<i64>)>,
+    /// Sorted by time.
+    blocks: Vec<Arc<Block>>,
+    relations: needed::Stream,
+}
+
+/// A block that a request needs.
+pub(crate) struct Needed {
+    pub(crate) block: Arc<Block>,
+    /// The matchers that are not about its external labels.
+    pub(crate) matchers: Arc<[Matcher]>,
+    /// See [`needed::Need`].
+    pub(crate) times: TimeRange,
+    pub(crate) only_for: Option<Vec<Vec<Matcher>>>,
 }
 
 impl BlockSet {
     pub(crate) fn new(blocks: BTreeMap<BlockId, Arc<Block>>, slots: Slots) -> Self {
-        let mut streams: BTreeMap<Labels, BTreeMap<i64, Vec<Arc<Block>>>> = BTreeMap::new();
+        let mut streams: BTreeMap<&Labels, Vec<Arc<Block>>> = BTreeMap::new();
         for block in blocks.values() {
-            let stream = streams.entry(block.external.labels().clone()).or_default();
-            stream.entry(block.resolution).or_default().push(Arc::clone(block));
+            streams.entry(block.external.labels()).or_default().push(Arc::clone(block));
         }
-        let streams = streams.into_iter().map(|(labels, levels)| {
-            let mut levels: Vec<_> = levels.into_iter().rev().collect();
-            for (_, blocks) in &mut levels {
-                blocks.sort_by_key(|block| (block.range.mint, block.id));
-            }
-            Stream { labels, downsampled: downsampled(&levels), levels }
+        let streams = streams.into_values().map(|mut blocks| {
+            blocks.sort_by_key(|block| (block.range.mint, block.id));
+            let relations = needed::Stream::new(&Vec::from_iter(blocks.iter().map(|block| &*block.meta)));
+            Stream { blocks, relations }
         });
         Self { streams: streams.collect(), blocks, slots, other_slots: HashMap::new(), rollups: Vec::new() }
     }
@@ -73,90 +79,32 @@ impl BlockSet {
             || self.other_slots.get(&block.id).is_some_and(|others| !others.intersection(slots).is_empty())
     }
 
-    /// Selects blocks with matching external labels that cover `range`. For each time, the coarsest resolution up to `max_resolution` (in
-    /// ms) is used. Returns the blocks with the remaining matchers, without those on external labels. `slots` restricts the selection;
-    /// `None` selects from all blocks.
-    pub(crate) fn choose(
-        &self,
-        range: TimeRange,
-        matchers: &[Matcher],
-        max_resolution: i64,
-        slots: Option<Slots>,
-    ) -> Vec<(Arc<Block>, Arc<[Matcher]>)> {
-        let mut chosen = Vec::new();
-        for stream in &self.streams {
-            let Some(first) = stream.levels.iter().find_map(|(_, blocks)| blocks.first()) else { continue };
-            let Some(own) = first.external.strip(matchers) else { continue };
-            let own: Arc<[Matcher]> = own.into();
-            let fine = stream.levels.iter().filter(|(resolution, _)| *resolution <= max_resolution);
-            let mut blocks = Vec::new();
-            match slots {
-                None => cover(&fine.collect::<Vec<_>>(), range, &mut blocks),
-                Some(slots) => {
-                    let within = fine.map(|(resolution, blocks)| {
-                        let blocks = blocks.iter().filter(|block| self.is_in(block, slots)).cloned().collect();
-                        (*resolution, blocks)
-                    });
-                    let levels: Vec<(i64, Vec<Arc<Block>>)> = within.collect();
-                    cover(&levels.iter().collect::<Vec<_>>(), range, &mut blocks);
-                }
-            }
-            // A downsampled block lacks the samples that were uploaded later for its time range.
-            let covering: HashSet<BlockId> = blocks.iter().map(|block| block.id).collect();
-            let late = stream.downsampled.iter().filter(|(block, downsampled)| {
-                block.range.overlaps(range)
-                    && block.resolution < max_resolution
-                    && downsampled.is_none_or(|resolution| resolution > max_resolution)
-                    && slots.is_none_or(|slots| self.is_in(block, slots))
-                    && !covering.contains(&block.id)
-            });
-            blocks.extend(late.map(|(block, _)| Arc::clone(block)));
-            chosen.extend(blocks.into_iter().map(|block| (block, Arc::clone(&own))));
+    /// Returns the blocks with matching external labels that a request needs. `slots` restricts the selection; `None` selects from all blocks.
+    pub(crate) fn needed(&self, question: Question<'_>, slots: Option<Slots>) -> Vec<Needed> {
+        let mut all = Vec::new();
+        for Stream { blocks, relations } in &self.streams {
+            let Some(own) = blocks.first().and_then(|block| block.external.strip(question.matchers)) else { continue };
+            let matchers: Arc<[Matcher]> = own.into();
+            let condition = |position: usize| match &blocks[position] {
+                block if slots.is_some_and(|slots| !self.is_in(block, slots)) => Condition::Elsewhere,
+                block if block.quarantined().is_some() => Condition::Unreadable,
+                _ => Condition::Readable,
+            };
+            all.extend(relations.needed(question, condition).into_iter().map(|need| Needed {
+                block: Arc::clone(&blocks[need.block]),
+                matchers: Arc::clone(&matchers),
+                times: need.times,
+                only_for: need.only_for,
+            }));
         }
-        chosen
+        all
     }
 
-    /// Returns the part of `range` for which there are only blocks coarser than `max_resolution`, and the finest resolution there, in ms.
-    pub(crate) fn coarser_only_range(
-        &self,
-        range: TimeRange,
-        matchers: &[Matcher],
-        max_resolution: i64,
-        slots: Option<Slots>,
-    ) -> Option<(TimeRange, i64)> {
-        let mut found: Option<(TimeRange, i64)> = None;
-        for stream in &self.streams {
-            let mut all = stream
-                .levels
-                .iter()
-                .flat_map(|(_, blocks)| blocks)
-                .filter(|block| block.range.overlaps(range) && slots.is_none_or(|slots| self.is_in(block, slots)));
-            if all.clone().next().is_none_or(|block| block.external.strip(matchers).is_none()) {
-                continue;
-            }
-            let mut fine: Vec<TimeRange> =
-                all.clone().filter(|block| block.resolution <= max_resolution).map(|block| block.range).collect();
-            fine.sort_by_key(|range| range.mint);
-            let coarse = all.by_ref().filter(|block| block.resolution > max_resolution);
-            for block in coarse {
-                let Some(gap) = uncovered(block.range.intersect(range), &fine) else { continue };
-                let (before, resolution) = found.unwrap_or((gap, block.resolution));
-                found = Some((before.union(gap), resolution.min(block.resolution)));
-            }
-        }
-        found
-    }
-
-    /// Returns the block that was compacted from `gone` and all its sources, if there is one.
+    /// Returns the block that has replaced `gone`, if there is one.
     pub(crate) fn successor(&self, gone: &Block) -> Option<Arc<Block>> {
-        let sources = &gone.meta.compaction.sources;
-        let stream = self.streams.iter().find(|stream| stream.labels == *gone.external.labels())?;
-        let (_, blocks) = stream.levels.iter().find(|(resolution, _)| *resolution == gone.resolution)?;
-        let holds = |block: &&Arc<Block>| {
-            let these = &block.meta.compaction.sources;
-            block.id != gone.id && !sources.is_empty() && sources.iter().all(|source| these.contains(source))
-        };
-        blocks.iter().find(holds).cloned()
+        let stream = self.blocks.values().filter(|block| block.external.labels() == gone.external.labels());
+        let holders: Holders<'_> = stream.map(|block| &*block.meta).collect();
+        self.blocks.get(&holders.replacement(&gone.meta)?.ulid).cloned()
     }
 
     /// Returns the external labels and time ranges of the blocks in these slots.
@@ -187,76 +135,5 @@ impl BlockSet {
             })
         };
         slots.iter().map(identity).collect()
-    }
-}
-
-/// Computes [`Stream::downsampled`] from the levels of a stream.
-fn downsampled(levels: &[(i64, Vec<Arc<Block>>)]) -> Vec<(Arc<Block>, Option<i64>)> {
-    // The finest resolution of each source in the levels so far.
-    let mut finest: HashMap<BlockId, i64> = HashMap::new();
-    let mut all = Vec::new();
-    for (resolution, blocks) in levels {
-        for block in blocks {
-            let mut sources = block.meta.compaction.sources.iter();
-            all.push((Arc::clone(block), sources.try_fold(0, |needed, source| Some(needed.max(*finest.get(source)?)))));
-        }
-        if *resolution > 0 {
-            finest.extend(blocks.iter().flat_map(|block| &block.meta.compaction.sources).map(|id| (*id, *resolution)));
-        }
-    }
-    all
-}
-
-/// Returns the range from the first to the last time in `range` that is not covered by `by`, which must be sorted by start time.
-fn uncovered(range: TimeRange, by: &[TimeRange]) -> Option<TimeRange> {
-    let (mut next, mut gap) = (range.mint, None);
-    for covered in by.iter().filter(|covered| covered.overlaps(range)) {
-        if covered.mint > next {
-            gap = Some(TimeRange::new(gap.map_or(next, |gap: TimeRange| gap.mint), covered.mint - 1));
-        }
-        next = next.max(covered.maxt.saturating_add(1));
-    }
-    if next <= range.maxt {
-        gap = Some(TimeRange::new(gap.map_or(next, |gap| gap.mint), range.maxt));
-    }
-    gap
-}
-
-/// Selects blocks that cover `range`. Gaps in the coarsest level are filled from the next finer one.
-fn cover(levels: &[&(i64, Vec<Arc<Block>>)], range: TimeRange, out: &mut Vec<Arc<Block>>) {
-    let Some(((_, blocks), finer)) = levels.split_first() else { return };
-    let mut start = range.mint;
-    for block in blocks.iter().filter(|block| block.range.overlaps(range)) {
-        if start < block.range.mint {
-            cover(finer, TimeRange::new(start, block.range.mint - 1), out);
-        }
-        // A finer block may fill several gaps.
-        if out.iter().all(|chosen| chosen.id != block.id) {
-            out.push(Arc::clone(block));
-        }
-        start = start.max(block.range.maxt.saturating_add(1));
-    }
-    if start <= range.maxt {
-        cover(finer, TimeRange::new(start, range.maxt), out);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn uncovered_times_are_found() {
-        let range = |from, until| TimeRange::new(from, until);
-        for (by, gap) in [
-            (vec![], Some(range(10, 99))),
-            (vec![range(0, 99)], None),
-            (vec![range(0, 49), range(50, 200)], None),
-            (vec![range(0, 49)], Some(range(50, 99))),
-            (vec![range(50, 99)], Some(range(10, 49))),
-            (vec![range(20, 29), range(40, 79)], Some(range(10, 99))),
-        ] {
-            assert_eq!(uncovered(range(10, 99), &by), gap, "{by:?}");
-        }
     }
 }

@@ -2,7 +2,7 @@
 
 use farview_block::deletions::{self, Listed, OPEN, Request};
 use farview_bootstrap::CancellationToken;
-use farview_model::Deletion;
+use farview_model::OpenDeletion;
 use farview_objstore::Bucket;
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -32,9 +32,11 @@ impl Deletions {
         Self { state: Arc::default(), sync }
     }
 
-    pub(crate) fn all(&self) -> Vec<Deletion> {
+    pub(crate) fn all(&self) -> Vec<OpenDeletion> {
         let state = self.state.lock();
-        state.open.iter().chain(&state.ended).map(|request| request.deletion.clone()).collect()
+        let announce =
+            |request: &Request| OpenDeletion { id: request.id.to_string(), deletion: request.deletion.clone() };
+        state.open.iter().chain(&state.ended).map(announce).collect()
     }
 
     /// Returns the number of requests that have ended and still apply.

@@ -54,7 +54,7 @@ impl Info for BucketInfo {
         let unknown = unknown.filter(|range| !range.is_empty()).unwrap_or(TimeRange::EMPTY);
         let range = tsdbs.iter().fold(unknown, |range, tsdb| range.union(tsdb.range));
         let mut notices = status.notices();
-        notices.extend(set.blocks.values().filter_map(|block| block.quarantined()));
+        notices.extend(set.announced().filter_map(|block| block.quarantined()));
         let mut hasher = DefaultHasher::new();
         set.announced().for_each(|block| block.id.hash(&mut hasher));
         let limits = self.limits.identity();
@@ -68,9 +68,11 @@ impl Info for BucketInfo {
         let is_leaf = self.is_leaf && notices.is_empty() && !set.has_other_slots();
         let leaf = is_leaf.then(|| leaf::holdings(&set, slots, served)).flatten();
         let rollups = set.rollups.iter().map(|one| one.block.range.intersect(served)).filter(|range| !range.is_empty());
+        let deletions = self.deletions.all();
         let info = EndpointInfo {
             rollups: rollups.reduce(TimeRange::union),
-            deletions: self.deletions.all(),
+            bucket_streams: if deletions.is_empty() { Vec::new() } else { status.streams.clone() },
+            deletions,
             listed_until: status.listed_until.min(served.maxt),
             label_sets: tsdbs.iter().map(|tsdb| tsdb.labels.clone()).collect(),
             component: Component::STORE.to_owned(),

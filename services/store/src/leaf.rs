@@ -4,8 +4,7 @@ use crate::block::Block;
 use crate::block_set::BlockSet;
 use crate::select::BucketStore;
 use arc_swap::ArcSwap;
-use farview_block::BlockId;
-use farview_block::lineage::is_filtered;
+use farview_block::{BlockId, is_filtered};
 use farview_leaf::{LeafRequest, LeafStore};
 use farview_model::{Labels, Slots, TimeRange};
 use farview_storeapi::{Extent, Holding};
@@ -53,6 +52,7 @@ fn is_in(block: &Block, slots: Option<Slots>) -> bool {
 /// Reports whether a block has the samples of its sources as they were uploaded.
 fn is_unchanged(block: &Block) -> bool {
     block.resolution == 0
+        && block.quarantined().is_none()
         && !is_filtered(&block.meta)
         && block.meta.thanos.as_ref().is_none_or(|thanos| !thanos.rest.contains_key("rewrites"))
 }

@@ -5,11 +5,10 @@ use crate::error::ReadError;
 use crate::read::labels::{self, Question};
 use crate::read::postings::LazyConfig;
 use farview_block::rollups::{Rollup, State};
-use farview_model::rollup::{DETAILS_LABEL, Marker, Role, WINDOW, expired_label};
-use farview_model::time::rfc3339_seconds;
-use farview_model::{Deletion, Labels, Matcher, TimeRange, TimeSet, metric_of};
+use farview_model::rollup::{DETAILS_LABEL, Marker, Role, WINDOW, expired_label, expired_series};
+use farview_model::{Labels, Matcher, OpenDeletion, TimeRange, TimeSet, metric_of};
 use farview_series::ChunkSeries;
-use farview_storeapi::SelectRequest;
+use farview_storeapi::{SelectRequest, times};
 use futures::{StreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -29,6 +28,8 @@ pub(crate) struct Served {
 pub(crate) struct Expired {
     /// The message for times whose roll-ups cannot answer the query.
     pub(crate) warning: Option<String>,
+    /// The messages about roll-ups that cannot be read, and whose blocks have expired.
+    pub(crate) damaged: Vec<String>,
     /// The times whose roll-ups are coarser than the request allows, with their resolution in ms.
     pub(crate) coarser: Vec<(TimeRange, i64)>,
 }
@@ -78,7 +79,12 @@ impl<'a> Matching<'a> {
     }
 
     /// Returns the reason why a roll-up cannot answer the request.
-    fn obstacle(&self, Served { block, rollup }: &Served, deletions: &[Deletion], is_expired: bool) -> Option<String> {
+    fn obstacle(
+        &self,
+        Served { block, rollup }: &Served,
+        deletions: &[OpenDeletion],
+        is_expired: bool,
+    ) -> Option<String> {
         let (request, description) = (self.request, &rollup.description);
         let mut replicas = description
             .replica_labels
@@ -93,11 +99,12 @@ impl<'a> Matching<'a> {
             Some(format!("the query does not deduplicate by the label {name}"))
         } else if description.resolution > request.max_resolution.min(range / 2) {
             Some("they were made of data that are too coarse for the query".to_owned())
-        } else if rollup.state == State::Outdated || rollup.state == State::Partial && !is_expired {
+        } else if rollup.state == State::Outdated || (rollup.state == State::Partial || rollup.is_edited) && !is_expired
+        {
             Some("blocks have been added or changed since they were made".to_owned())
         } else if !is_expired && rollup.has_lost(&request.matchers) {
             Some("their retention has ended for these series".to_owned())
-        } else if !is_expired && deletions.iter().any(|deletion| deletion.may_affect(&request.matchers, block.range)) {
+        } else if !is_expired && deletions.iter().any(|open| open.deletion.may_affect(&request.matchers, block.range)) {
             Some("series are being deleted".to_owned())
         } else {
             block.quarantined()
@@ -105,7 +112,7 @@ impl<'a> Matching<'a> {
     }
 
     /// Returns the blocks to read for a request for roll-ups, and the sorted markers that describe them.
-    pub(crate) fn choose(&self, deletions: &[Deletion]) -> (Vec<Chosen>, Vec<ChunkSeries>) {
+    pub(crate) fn choose(&self, deletions: &[OpenDeletion]) -> (Vec<Chosen>, Vec<ChunkSeries>) {
         let (mut blocks, mut markers) = (Vec::new(), BTreeMap::<Labels, (Marker, TimeSet)>::new());
         for (one @ Served { block, rollup }, matchers) in &self.all {
             let is_expired = rollup.has_outlived(&self.request.matchers);
@@ -140,8 +147,15 @@ impl<'a> Matching<'a> {
         if !request.takes_infos || request.skip_chunks {
             return expired;
         }
+        let outlived = self.all.iter().map(|(one, _)| *one).filter(|one| one.rollup.has_outlived(&request.matchers));
+        let (readable, damaged): (Vec<_>, Vec<_>) = outlived.partition(|one| one.block.quarantined().is_none());
+        let describe =
+            |one: &Served| Some(one.block.quarantined()? + &times::describe(&[one.block.range], request.range));
+        expired.damaged = damaged.into_iter().filter_map(describe).collect();
         let (mut label, mut checks, mut until) = (None, Vec::new(), None);
-        for (one, matchers) in self.all.iter().filter(|(one, _)| one.rollup.has_outlived(&request.matchers)) {
+        for (one, matchers) in
+            self.all.iter().filter(|(one, _)| readable.iter().any(|other| other.block.id == one.block.id))
+        {
             match self.needed_detail(&one.rollup) {
                 Some(name) => label = label.max(Some((one.block.range.maxt, name))),
                 None if self.is_used(one) => {}
@@ -177,9 +191,4 @@ impl<'a> Matching<'a> {
         names.extend(details.iter().flat_map(|list| list.split(',')).map(str::to_owned));
         Ok(!names.is_empty() && one.rollup.has_outlived_with(&self.request.matchers, &names))
     }
-}
-
-fn expired_series(metric: &str, until: i64) -> String {
-    let until = rfc3339_seconds(until.saturating_add(1));
-    format!("series of {metric} have expired before {until}; their roll-ups remain, but cannot answer this query")
 }

@@ -9,7 +9,7 @@ mod relay;
 mod resolutions;
 
 use crate::block::{Block, MAX_CONCURRENT_READS};
-use crate::block_set::BlockSet;
+use crate::block_set::{BlockSet, Needed};
 use crate::config::Config;
 use crate::deletions::Deletions;
 use crate::downloads::Downloads;
@@ -22,6 +22,7 @@ use crate::status::Status;
 use crate::successors::Successors;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
+use farview_block::inventory::needed::{self, Resolutions};
 use farview_bootstrap::{Process, fit_memory};
 use farview_config::TimeOrDuration;
 use farview_model::rollup::Covered;
@@ -40,7 +41,6 @@ use prost_types::Any;
 use read_ahead::ReadAhead;
 use reading::{Request, read_block};
 use relay::{Input, Relay};
-use resolutions::Resolutions;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
@@ -168,8 +168,8 @@ impl BucketStore {
 struct Plan {
     blocks: Vec<(Arc<Block>, Arc<[Matcher]>)>,
     missing: Vec<String>,
-    /// The times whose data exist only at a coarser resolution, and this resolution in ms.
-    coarser: Option<(TimeRange, i64)>,
+    /// The blocks that are needed, and coarser than the request allows.
+    too_coarse: Vec<Needed>,
     /// The series that describe roll-ups.
     markers: Vec<ChunkSeries>,
 }
@@ -189,20 +189,26 @@ impl BucketStore {
         let mut missing: Vec<String> = self.status.load().missing_since(range.mint);
         let set = self.blocks.load();
         check_slots(&set, slots)?;
-        let mut blocks = if range.is_empty() { Vec::new() } else { resolutions.choose(&set, range, matchers, slots) };
-        blocks.retain(|(block, _)| {
-            matches_block(block, &wanted)
-                && !covered.needed(block.external.labels(), block.range.intersect(range)).is_empty()
-        });
+        let mut plan = Plan::default();
         // Several blocks may have the same message about the whole bucket.
         let mut skipped: BTreeMap<String, Vec<TimeRange>> = BTreeMap::new();
-        blocks.retain(|(block, _)| {
-            block.quarantined().map(|why| skipped.entry(why).or_default().push(block.range)).is_none()
-        });
+        let from_rollups = covered.any();
+        for needed in set.needed(needed::Question { matchers, range, resolutions }, slots) {
+            let block = &needed.block;
+            if !matches_block(block, &wanted) || covered.needed(block.external.labels(), needed.times).is_empty() {
+                continue;
+            }
+            if block.resolution > resolutions.max {
+                let times = from_rollups.outside(needed.times).hull();
+                plan.too_coarse.extend((!times.is_empty()).then_some(Needed { times, ..needed }));
+            } else if let Some(why) = block.quarantined() {
+                skipped.entry(why).or_default().push(block.range);
+            } else {
+                plan.blocks.push((needed.block, needed.matchers));
+            }
+        }
         missing.extend(skipped.into_iter().map(|(why, gaps)| why + &times::describe(&gaps, range)));
-        let needed = covered.any().outside(range);
-        let coarser = needed.iter().filter_map(|range| set.coarser_only_range(range, matchers, resolutions.max, slots));
-        Ok(Plan { blocks, missing, coarser: coarser.reduce(either), ..Plan::default() })
+        Ok(Plan { missing, ..plan })
     }
 
     /// Returns the plan for a request for series or for roll-ups.
@@ -212,8 +218,8 @@ impl BucketStore {
             let (blocks, markers) = rollups.choose(&self.deletions.all());
             return Ok(Plan { blocks, markers, ..Plan::default() });
         }
-        let (resolutions, hints) = (Resolutions::of(request), request.any_hints.as_ref());
-        self.plan(request.range, &request.matchers, resolutions, request.slots, hints, &request.covered)
+        let hints = request.any_hints.as_ref();
+        self.plan(request.range, &request.matchers, resolutions::of(request), request.slots, hints, &request.covered)
     }
 
     /// Applies the limits of a request for its time and its downloads.
@@ -359,7 +365,8 @@ impl Store for BucketStore {
         let plan = self.plan_series(&request, &set, &rollups)?;
         let permit = self.acquire_permit().await?;
         let expired = self.within_limits(rollups.expired(self.limits.lazy_config)).await?;
-        let coarser = plan.coarser.into_iter().chain(expired.coarser).reduce(either);
+        let coarser = self.within_limits(resolutions::coarser_times(plan.too_coarse, self.limits.lazy_config)).await?;
+        let coarser = coarser.into_iter().chain(expired.coarser).reduce(either);
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
         // Half of the memory is for lists of series, half for chunks.
         let useful = read_ahead::useful_bytes(self.limits.cores, plan.blocks.len());
@@ -388,7 +395,7 @@ impl Store for BucketStore {
         });
         let relay = Relay {
             inputs: inputs.collect(),
-            missing: plan.missing,
+            missing: plan.missing.into_iter().chain(expired.damaged).collect(),
             coarser: coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution)),
             markers: plan.markers,
             expired: expired.warning,

@@ -2,6 +2,7 @@
 
 use farview_block::filter::Excluded;
 use farview_block::{BlockId, Fetched};
+use farview_model::Labels;
 use farview_model::time::rfc3339;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,6 +33,8 @@ pub(crate) struct Status {
     pub(crate) unreadable: Vec<(BlockId, String)>,
     /// Everything that the listing has found.
     pub(crate) fetched: Arc<Fetched>,
+    /// The external labels of all blocks in the bucket, and of those that roll-ups were made of.
+    pub(crate) streams: Vec<Labels>,
     /// Blocks that were filtered out.
     pub(crate) excluded: BTreeMap<BlockId, Excluded>,
     /// Blocks without `meta.json`: they are being uploaded or deleted.

@@ -21,7 +21,7 @@ use anyhow::Context;
 use arc_swap::ArcSwap;
 use farview_block::filter::{self, Excluded, ExcludedBlocks};
 use farview_block::rollups::Rollup;
-use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, MetaFetcher};
+use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, Holders, Inventory, MetaFetcher};
 use farview_bootstrap::{CancellationToken, Process};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, RelabelConfig, Slots, only_choose, relabel};
@@ -192,7 +192,7 @@ impl Syncer {
             Ok(fetched) => {
                 self.update_vanished(&fetched);
                 if self.vanished.is_empty() {
-                    self.fetcher.tidy(&fetched);
+                    self.fetcher.clean_cache(&fetched);
                 }
                 self.fetched = Arc::new(fetched);
                 let synced_locally = Some((Instant::now(), farview_host::now()));
@@ -249,19 +249,17 @@ impl Syncer {
         // An empty bucket is equally suspicious if the cache on disk has blocks from an earlier process.
         let remembered = (is_empty && self.status.load().synced == 0).then(|| self.fetcher.remembered());
         let before = remembered.as_ref().unwrap_or(&self.fetched.blocks);
-        let sources: BTreeSet<BlockId> =
-            now.blocks.values().flat_map(|block| &block.meta.compaction.sources).copied().collect();
+        let holders: Holders<'_> = now.blocks.values().map(|block| &*block.meta).collect();
         // During a long time without a listing, a compactor can mark and delete blocks. A lost volume has none of the earlier data.
         let has_missed_marks = self.access.bucket.now() - self.status.load().synced
             > self.selection.deletion_mark_delay
-            && before.values().flat_map(|block| &block.meta.compaction.sources).any(|source| sources.contains(source));
+            && before.values().flat_map(|block| &block.meta.compaction.sources).any(|id| !holders.of(*id).is_empty());
         if now.blocks.len() * 2 < before.len() && !has_missed_marks {
             let without_deletion_mark = before.iter().filter(|(_, block)| block.deletion.is_none());
             self.vanished.extend(without_deletion_mark.map(|(id, block)| (*id, block.clone())));
         }
         self.vanished.retain(|id, block| {
-            let block_sources = &block.meta.compaction.sources;
-            let is_replaced = !block_sources.is_empty() && block_sources.iter().all(|source| sources.contains(source));
+            let is_replaced = holders.have_all(&block.meta, |_| true);
             let is_in_bucket = now.blocks.contains_key(id)
                 || now.partial.contains_key(id)
                 || now.corrupt.contains_key(id)
@@ -276,9 +274,15 @@ impl Syncer {
 
     fn publish(&self, status: Status) {
         let fetched = &self.fetched;
-        let (mut blocks, mut excluded) = (fetched.blocks.clone(), ExcludedBlocks::new());
-        blocks.extend(self.vanished.iter().map(|(id, block)| (*id, block.clone())));
-        let (count, listed) = (self.vanished.len(), blocks.clone());
+        let mut listed = Arc::clone(fetched);
+        if !self.vanished.is_empty() {
+            Arc::make_mut(&mut listed).blocks.extend(self.vanished.clone());
+        }
+        // Deletions matter only for garbage.
+        let inventory = Inventory::new(Arc::clone(&self.rollups.listed), listed, Default::default());
+        let mut blocks = inventory.blocks.blocks.clone();
+        let mut excluded = ExcludedBlocks::new();
+        let count = self.vanished.len();
         let vanished: Arc<str> = format!("{count} blocks {VANISHED}").into();
         filter::by_time(&mut blocks, &mut excluded, self.limits.range());
         filter::by_relabelling(&mut blocks, &mut excluded, &self.selection.rules);
@@ -287,12 +291,7 @@ impl Syncer {
         filter::by_age(&mut urgent, &mut excluded, now, delay.min(MAX_JOURNAL_DELAY));
         filter::by_age(&mut blocks, &mut excluded, now, delay);
         blocks.append(&mut urgent);
-        filter::by_deletion_mark(
-            &mut blocks,
-            &mut excluded,
-            self.access.bucket.now(),
-            self.selection.deletion_mark_delay,
-        );
+        filter::by_deletion_mark(&mut blocks, &mut excluded, &inventory, now - self.selection.deletion_mark_delay);
         filter::by_duplication(&mut blocks, &mut excluded);
         let slots = self.shards.as_ref().map_or(Some(Slots::ALL), |shards| *shards.held().borrow()).unwrap_or_default();
         let schemes = self.shards.as_ref().map(Shards::schemes).unwrap_or_default();
@@ -308,7 +307,11 @@ impl Syncer {
         let others = blocks.iter().map(|(id, block)| (*id, slots_of(block).1));
         let other_slots = others.filter(|(_, others)| !others.is_empty()).collect();
         let (before, all_before) = (self.blocks.load(), self.all_blocks.load());
-        let all_rollups = self.rollups.select(&listed, &all_before.rollups, |Rollup { block, streams, .. }| {
+        let assessed = inventory.assess_rollups();
+        let of_rollups = assessed.iter().flat_map(|rollup| rollup.streams.keys());
+        let of_blocks = inventory.blocks.blocks.values().map(|block| farview_block::lineage::labels(&block.meta));
+        let streams = BTreeSet::from_iter(of_blocks.chain(of_rollups)).into_iter().map(Labels::from_pairs).collect();
+        let all_rollups = self.rollups.select(assessed, &all_before.rollups, |Rollup { block, streams, .. }| {
             let is_kept = |labels| relabel(&Labels::from_pairs(labels), &self.selection.rules).is_some();
             let is_selected = block.meta.range().overlaps(self.limits.range()) && streams.keys().all(is_kept);
             is_selected.then(|| slots_of(block).0)
@@ -338,13 +341,17 @@ impl Syncer {
             &fetched.corrupt,
             &fetched.failed,
         );
-        let corrupt = fetched.corrupt.iter().map(|(id, why)| (*id, format!("block {id} is not served: {why}")));
+        let rollup_metas = &inventory.rollups;
+        let corrupt = fetched.corrupt.iter().chain(&rollup_metas.corrupt);
+        let corrupt = corrupt.map(|(id, why)| (*id, format!("block {id} is not served: {why}")));
         let failed = fetched.failed.iter().filter(|(id, _)| !served.contains_key(id));
+        let failed = failed.chain(rollup_metas.failed.iter().filter(|(id, _)| inventory.block(**id).is_none()));
         let failed =
             failed.map(|(id, why)| (*id, format!("block {id} is not served yet: cannot read its meta.json: {why}")));
         let status = Status {
             unreadable: corrupt.chain(failed).collect(),
             fetched: Arc::clone(fetched),
+            streams,
             excluded,
             partial: fetched.partial.keys().copied().collect(),
             ..status

@@ -1,33 +1,37 @@
 //! `farview tools import`: brings history from other systems into a bucket, as one block for each window of time.
 //!
-//! The source of each block is a hash of what was asked for. Compacted blocks keep their sources, so a later run finds the windows that are
-//! done. If other flags make windows overlap, their equal samples count once.
+//! The sources of a block are two hashes: of its content, and of what was asked for. Compacted blocks keep their sources, so a later run finds
+//! the windows that are done. The samples of a server can change, so it is read again and compared by content. If other flags make windows
+//! overlap, their equal samples count once.
 
 mod folder;
 mod openmetrics;
 mod remote_read;
 mod spool;
 mod victoria;
+mod writer;
 
 use crate::bucket::{BucketFlags, fetch, label};
 use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::{BlockId, BlockMeta, BlockObjects, Source, Stats, describe, upload};
+use farview_block::{Backfiller, BlockId, BlockKind, Inventory};
 use farview_bootstrap::{Tool, progress};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
-use farview_model::time::{rfc3339, rfc3339_seconds, unix_millis};
+use farview_model::time::{rfc3339, rfc3339_seconds};
 use farview_model::{Labels, Matcher, TimeRange};
-use farview_objstore::Bucket;
 use farview_promql::parse::parse_selector;
 use farview_telemetry::logs::LogFlags;
 use futures::{StreamExt, TryStreamExt, stream};
-use spool::{Counts, Spool};
+use parking_lot::Mutex;
+use spool::Spool;
 use std::collections::HashSet;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::Duration;
+use tokio::runtime::Handle;
 use url::Url;
+use writer::{Imported, Writer};
 use xxhash_rust::xxh3::xxh3_128;
 
 /// The durations of blocks that fit into those of the compactor, in hours.
@@ -35,6 +39,22 @@ const DURATIONS: [i64; 4] = [2, 8, 24, 48];
 const HOUR: i64 = 3_600_000;
 /// Maximum number of windows of a run.
 const MAX_WINDOWS: i64 = 100_000;
+
+/// Maximum time without an answer from a server.
+const SILENCE: Duration = Duration::from_mins(10);
+/// Number of attempts to read a window. The pause between them starts at a second and doubles.
+const ATTEMPTS: u32 = 6;
+
+/// A failure of a server that may pass.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct Transient(String);
+
+/// Waits for a server, on a blocking thread.
+fn wait<T>(answer: impl Future<Output = T>) -> Result<T, Transient> {
+    let answer = Handle::current().block_on(tokio::time::timeout(SILENCE, answer));
+    answer.map_err(|_| Transient(format!("the source has not answered for {SILENCE:?}")))
+}
 
 /// `--http-client`
 #[derive(Debug)]
@@ -76,10 +96,10 @@ pub(crate) struct Import {
     /// External label of the blocks, as name="value". Repeatable. Use the labels under which the new samples of this source arrive.
     #[arg(long = "label", value_name = "LABEL", value_parser = label, help_heading = "Blocks")]
     labels: Vec<(String, String)>,
-    /// Duration of each block: 2h, 8h, 1d or 2d. The labels of its series are in memory while it is written.
+    /// Duration of each block: 2h, 8h, 1d or 2d. A time with more than 100,000 series gets several blocks.
     #[arg(long = "block-duration", default_value = "1d", help_heading = "Blocks")]
     duration: PromDuration,
-    /// Also import the times that an earlier run has imported, for samples that the source has got since. Equal samples count once.
+    /// Also import the times that an earlier run has imported. Equal samples count once while the raw data exist.
     #[arg(long = "again", help_heading = "Blocks")]
     again: bool,
     /// Number of blocks that are made at a time.
@@ -135,12 +155,22 @@ struct Job {
     matchers: Vec<Matcher>,
     external: Labels,
     scratch: PathBuf,
-    bucket: Bucket,
+    backfiller: Backfiller,
+    again: bool,
+    /// The sources of the intact blocks in the bucket, and of those that have been uploaded since.
+    known: Mutex<HashSet<BlockId>>,
+    /// The sources that the bucket has only in downsampled blocks.
+    downsampled: HashSet<BlockId>,
 }
 
 impl Job {
-    /// Returns the source of the block for a window. The result must be the same in all versions.
+    /// Returns the source that records that a window has been imported since the last deletion in it.
     fn source(&self, window: TimeRange) -> BlockId {
+        self.source_in(&self.backfiller.epoch(window), window)
+    }
+
+    /// Like [`Job::source`], for any [epoch](Backfiller::epoch). The result must be the same in all versions.
+    fn source_in(&self, epoch: &str, window: TimeRange) -> BlockId {
         let origin = match &self.origin {
             Origin::Folder(folder) => folder.identity(window),
             Origin::RemoteRead(server) => server.identity(),
@@ -148,52 +178,122 @@ impl Job {
             Origin::Files(files) => files.identity(),
         };
         let selector = farview_prometheus::selector(&self.matchers);
-        let identity = format!("{origin} {selector} {} {} {}", self.external, window.mint, window.maxt);
+        let identity = format!("{origin} {selector} {} {} {}{epoch}", self.external, window.mint, window.maxt);
         BlockId::from_parts(window.mint.max(0), xxh3_128(identity.as_bytes()))
     }
 
-    /// Imports a window. Returns the ID of its block, unless it has no samples.
-    async fn import(
-        self: Arc<Self>,
-        window: TimeRange,
-        is_repeated: bool,
-    ) -> anyhow::Result<(Option<BlockId>, Counts)> {
-        let (folder, mut spool) =
-            (tempfile::tempdir_in(&self.scratch)?, Spool::new(&self.scratch, self.external.clone())?);
-        match &self.origin {
-            Origin::RemoteRead(server) => server.read(&self.matchers, window, &mut spool).await?,
-            Origin::Victoria(server) => server.read(&self.matchers, window, &mut spool).await?,
-            Origin::Folder(_) | Origin::Files(_) => {}
-        }
-        let (job, path) = (Arc::clone(&self), folder.path().to_owned());
-        let write = move || {
-            if let Origin::Folder(folder) = &job.origin {
-                folder.read(&job.matchers, window, &mut spool)?;
-            }
-            if let Origin::Files(files) = &job.origin { &files.spool } else { &spool }.write(window, &path)
-        };
-        let (summary, counts) = tokio::task::spawn_blocking(write).await??;
-        let Some(summary) = summary else { return Ok((None, counts)) };
-        let stats = Stats {
-            num_samples: summary.samples,
-            num_series: summary.series,
-            num_chunks: summary.chunks,
-            ..Stats::default()
-        };
-        let (now, component) = (self.bucket.now(), Source("import".to_owned()));
-        let mut meta =
-            BlockMeta::new(BlockId::generate_at(now), summary.range, stats, &self.external, component, Vec::new());
-        if let Some(thanos) = &mut meta.thanos {
-            thanos.set_files(describe(folder.path(), false)?);
-            thanos.upload_time = Some(rfc3339(now));
-        }
-        // With only the source of an earlier block, it would be taken for a duplicate.
-        meta.compaction.sources = vec![if is_repeated { meta.ulid } else { self.source(window) }];
-        // The block may overlap others with the same labels. With this hint, the compactor merges them.
-        meta.compaction.rest.insert("hints".to_owned(), serde_json::json!(["from-out-of-order"]));
-        upload(&self.bucket, folder.path(), &meta, 2, &BlockObjects::default()).await?;
-        Ok((Some(meta.ulid), counts))
+    fn new_spool(&self) -> anyhow::Result<Spool> {
+        Spool::new(&self.scratch, self.external.clone())
     }
+
+    /// Returns whether a window can be skipped without reading it. The identity of files changes with their content, but not that of a server.
+    fn is_done(&self, window: TimeRange) -> bool {
+        !self.again
+            && matches!(self.origin, Origin::Folder(_) | Origin::Files(_))
+            && self.known.lock().contains(&self.source(window))
+    }
+
+    /// Checks that new samples of a window can be merged with those of an earlier import.
+    fn check_raw_data(&self, window: TimeRange) -> anyhow::Result<()> {
+        ensure!(
+            self.again
+                || ![self.source(window), self.source_in("", window)].iter().any(|id| self.downsampled.contains(id)),
+            "an earlier import of this time may have other samples, and only downsampled data remain of it; leave this time out, or set --again \
+             if the series are new"
+        );
+        Ok(())
+    }
+
+    /// Imports a window of a folder or a server. It repeats the request while the server fails.
+    fn import(&self, window: TimeRange) -> anyhow::Result<Imported> {
+        let mut imported = Imported::default();
+        let mut attempt = 1;
+        loop {
+            let mut writer = Writer::new(self, window, &mut imported)?;
+            let read = match &self.origin {
+                Origin::Folder(folder) => folder.read(&self.matchers, window, &mut writer),
+                Origin::RemoteRead(server) => server.read(&self.matchers, window, &mut writer),
+                Origin::Victoria(server) => server.read(&self.matchers, window, &mut writer),
+                Origin::Files(_) => Ok(()),
+            };
+            match read {
+                Err(error) if error.is::<Transient>() && attempt < ATTEMPTS => {
+                    tracing::warn!(%error, attempt, "cannot read from the source, trying again");
+                    std::thread::sleep(Duration::from_secs(1 << (attempt - 1)));
+                    attempt += 1;
+                }
+                read => return read.and_then(|()| writer.finish()).map(|()| imported),
+            }
+        }
+    }
+
+    /// Imports windows of files, in which the samples of a series can be anywhere.
+    fn import_files(&self, files: &openmetrics::Files, windows: &[TimeRange]) -> anyhow::Result<Imported> {
+        let mut imported = Imported::default();
+        let parts = if windows.is_empty() { 0 } else { files.parts };
+        let bar = progress::bar(parts as usize * windows.len(), "importing");
+        for part in 0..parts {
+            let mut spool = self.new_spool()?;
+            files.read(part, &self.matchers, &mut spool)?;
+            for window in windows {
+                writer::upload(self, &spool, *window, part + 1 == parts, &mut imported)
+                    .with_context(|| place(*window))?;
+                bar.inc(1);
+            }
+        }
+        bar.finish_and_clear();
+        Ok(imported)
+    }
+
+    /// Imports windows, `concurrency` at a time.
+    async fn run(self: &Arc<Self>, windows: Vec<TimeRange>, concurrency: usize) -> anyhow::Result<Imported> {
+        if matches!(self.origin, Origin::Files(_)) {
+            let job = Arc::clone(self);
+            let import = move || match &job.origin {
+                Origin::Files(files) => job.import_files(files, &windows),
+                _ => Ok(Imported::default()),
+            };
+            return tokio::task::spawn_blocking(import).await?;
+        }
+        let bar = progress::bar(windows.len(), "importing");
+        let import = async |window: TimeRange| {
+            let job = Arc::clone(self);
+            let imported =
+                tokio::task::spawn_blocking(move || job.import(window)).await?.with_context(|| place(window))?;
+            bar.inc(1);
+            if bar.is_hidden() && !imported.blocks.is_empty() {
+                let from = rfc3339_seconds(window.mint);
+                tracing::info!(
+                    from,
+                    samples = imported.counts.read,
+                    done = bar.position(),
+                    of = bar.length(),
+                    "imported a block"
+                );
+            }
+            anyhow::Ok(imported)
+        };
+        let windows: Vec<Imported> = stream::iter(windows).map(import).buffered(concurrency).try_collect().await?;
+        bar.finish_and_clear();
+        let mut all = Imported::default();
+        windows.into_iter().for_each(|one| all.add(one));
+        Ok(all)
+    }
+}
+
+fn place(window: TimeRange) -> String {
+    format!("the samples from {}", rfc3339_seconds(window.mint))
+}
+
+/// Returns the sources of the intact blocks whose resolution `counts`.
+fn sources_in(inventory: &Inventory, counts: impl Fn(i64) -> bool) -> HashSet<BlockId> {
+    let blocks = inventory.described().filter(|(entry, block)| {
+        entry.kind == BlockKind::Series
+            && entry.state.is_in_use()
+            && block.is_intact()
+            && counts(block.meta.resolution())
+    });
+    blocks.flat_map(|(_, block)| block.meta.compaction.sources.iter().copied()).collect()
 }
 
 /// Returns a URL without `path` at its end.
@@ -205,7 +305,7 @@ fn base(mut url: Url, path: &str) -> Url {
 
 impl Import {
     /// Opens the source. Returns it with the times at which it may have samples.
-    fn open(&self, matchers: &[Matcher], external: &Labels, now: i64) -> anyhow::Result<(Origin, TimeRange)> {
+    fn open(&self, now: i64) -> anyhow::Result<(Origin, TimeRange)> {
         let client = self.client.parse()?.unwrap_or_default();
         let until_now = TimeRange::new(i64::MIN, self.max_time.map_or(now, |time| time.millis(now)));
         Ok(if let Some(path) = &self.folder {
@@ -217,8 +317,8 @@ impl Import {
         } else if let Some(url) = self.victoria.clone() {
             (Origin::Victoria(Box::new(victoria::Server::new(base(url, "/api/v1/export"), client)?)), until_now)
         } else {
-            let files = openmetrics::Files::read(&self.files, matchers, Spool::new(&self.scratch, external.clone())?)?;
-            let range = files.spool.range();
+            let files = openmetrics::Files::open(&self.files)?;
+            let range = files.range;
             (Origin::Files(files), range)
         })
     }
@@ -243,59 +343,48 @@ impl Tool for Import {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
         std::fs::create_dir_all(&self.scratch).with_context(|| format!("--data-dir={}", self.scratch.display()))?;
         let (matchers, external) = (parse_selector(&self.selector)?, Labels::from_pairs(self.labels.clone()));
-        let (bucket, now) = (self.bucket.create()?, unix_millis(SystemTime::now()));
+        let bucket = self.bucket.create()?;
+        let backfiller = Backfiller::start(bucket.clone(), external.clone(), "import").await?;
+        let now = bucket.now();
         let mut wanted = [(self.min_time, i64::MIN), (self.max_time, i64::MAX)]
             .map(|(time, default)| time.map_or(default, |time| time.millis(now)));
         if self.min_time.is_some_and(|time| time.millis(0) != wanted[0]) {
             // Otherwise, each run would have another first window.
             wanted[0] = wanted[0].saturating_sub(wanted[0].rem_euclid(self.duration.as_millis()));
         }
-        let (origin, available) = self.open(&matchers, &external, now)?;
+        let (origin, available) = self.open(now)?;
         let range = available.intersect(TimeRange::new(wanted[0], wanted[1]));
         ensure!(!range.is_empty(), "the source has no samples between --min-time and --max-time");
-        let job = Arc::new(Job { origin, matchers, external, scratch: self.scratch.clone(), bucket });
-
-        let existing = fetch(&job.bucket).await?.blocks;
-        let live = existing.values().filter(|block| block.objects.deletion_mark.is_none());
-        let done: HashSet<BlockId> = live.flat_map(|block| block.meta.compaction.sources.iter().copied()).collect();
-        let (skipped, open): (Vec<_>, Vec<_>) =
-            self.windows(range)?.into_iter().partition(|window| !self.again && done.contains(&job.source(*window)));
-        let bar = progress::bar(open.len(), "importing");
-        let import = async |window: TimeRange| {
-            let from = rfc3339_seconds(window.mint);
-            let (block, counts) = tokio::spawn(Arc::clone(&job).import(window, done.contains(&job.source(window))))
-                .await?
-                .with_context(|| format!("the samples from {from}"))?;
-            if bar.is_hidden() && block.is_some() {
-                tracing::info!(
-                    from,
-                    samples = counts.read,
-                    done = bar.position() + 1,
-                    of = bar.length(),
-                    "imported a block"
-                );
-            }
-            bar.inc(1);
-            anyhow::Ok((block, counts))
+        let inventory = Inventory::read(&bucket).await?;
+        let known = sources_in(&inventory, |_| true);
+        let downsampled = &known - &sources_in(&inventory, |resolution| resolution == 0);
+        let scratch = self.scratch.clone();
+        let job = Job {
+            origin,
+            matchers,
+            external,
+            scratch,
+            backfiller,
+            again: self.again,
+            known: known.into(),
+            downsampled,
         };
-        let results: Vec<_> = stream::iter(open).map(import).buffered(self.concurrency.get()).try_collect().await?;
-        bar.finish_and_clear();
+        let job = Arc::new(job);
+        let (done, open): (Vec<_>, Vec<_>) = self.windows(range)?.into_iter().partition(|window| job.is_done(*window));
+        let Imported { blocks, counts, skipped } = job.run(open, self.concurrency.get()).await?;
+        let skipped = skipped + done.len();
+        let spool::Counts { read, repeated } = counts;
 
-        let (stored, blocks) = (fetch(&job.bucket).await?.blocks, results.iter().filter_map(|(block, _)| *block));
+        let stored = fetch(&bucket).await?.blocks;
         let in_bucket: u64 =
-            blocks.clone().filter_map(|id| stored.get(&id)).map(|block| block.meta.stats.num_samples).sum();
-        let (read, repeated) =
-            results.iter().fold((0, 0), |sum, (_, counts)| (sum.0 + counts.read, sum.1 + counts.repeated));
-        writeln!(out, "blocks: {} imported, {} already in the bucket", blocks.count(), skipped.len())?;
+            blocks.iter().filter_map(|id| stored.get(id)).map(|block| block.meta.stats.num_samples).sum();
+        writeln!(out, "blocks: {} imported, {skipped} already in the bucket", blocks.len())?;
         writeln!(
             out,
             "samples: {read} read, {in_bucket} in the new blocks, {repeated} with the series and time of another one"
         )?;
         ensure!(read == in_bucket + repeated, "the numbers of samples differ; run the command with --again");
-        ensure!(
-            read > 0 || !skipped.is_empty(),
-            "the source has no matching samples between --min-time and --max-time"
-        );
+        ensure!(read > 0 || skipped > 0, "the source has no matching samples between --min-time and --max-time");
         if let Origin::Folder(folder) = &job.origin
             && folder.has_log
             && wanted[1] > available.maxt

@@ -54,7 +54,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         jobs.truncate(MAX_JOBS);
         let marked =
             view.fetched.blocks.values().filter(|block| block.deletion.is_some() && !is_tombstone(&block.meta));
-        let first_mark = marked.clone().filter_map(crate::tidy::marked_at).min();
+        let first_mark = marked.clone().filter_map(FetchedBlock::marked_at).min();
         let expiring = view.groups.values().flat_map(|group| &group.blocks).filter(|block| {
             let meta = &block.meta;
             self.rules.retention.is_expired(labels(meta), meta.resolution(), meta.max_time, view.time + 7 * DAY)

@@ -149,10 +149,10 @@ fn a_block_that_would_share_a_part_of_its_sources_waits() {
 #[test]
 fn a_block_whose_sources_are_in_another_one_is_replaced() {
     let blocks = [block(1, 0, 1, &[1]), block(2, 0, 2, &[1, 2]), block(3, 0, 2, &[1, 2]), block(4, 2, 3, &[4])];
-    let group = Group::new(blocks.to_vec());
+    let group = Group::new(blocks.to_vec(), &[]);
     let kept: Vec<_> = group.blocks.iter().map(|block| block.meta.ulid).collect();
     let replaced: Vec<_> = group.replaced.iter().map(|(block, by)| (block.meta.ulid, *by)).collect();
-    assert_eq!((kept, replaced), (ids([2, 4]), vec![(id(3), id(2)), (id(1), id(2))]));
+    assert_eq!((kept, replaced), (ids([2, 4]), vec![(id(1), id(2)), (id(3), id(2))]));
 }
 
 fn merged(inputs: Vec<FetchedBlock>, number: u32) -> FetchedBlock {

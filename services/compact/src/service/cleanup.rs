@@ -6,15 +6,14 @@ use crate::deletion::remaining;
 use crate::group::DAY;
 use crate::schedule::Round;
 use crate::storage::Storage;
-use crate::tidy::Spared;
-use farview_block::BlockId;
-use farview_block::deletions::{Changes, Outcome, kept_blocks};
+use farview_block::deletions::Outcome;
+use farview_block::{BlockId, BlockKind};
 
 /// Time for which an outcome is kept, ms. A job that has begun before a cancellation must end within this time.
 const KEEP_OUTCOMES: i64 = 7 * DAY;
 
 impl Service {
-    /// Does one round of cleanup. With `everything`, this includes the chores of other compactors. An invalid request counts as a failure.
+    /// Does one round of cleanup. With `everything`, this includes the cleanup of other compactors. An invalid request counts as a failure.
     pub(super) async fn clean(&self, everything: bool) -> anyhow::Result<Round> {
         let mut listings = self.list().await?;
         if self.blocks.is_paused(&listings.blocks) {
@@ -26,13 +25,12 @@ impl Service {
             round = self.restore(&listings).await;
         }
         self.make_final(&mut listings).await?;
-        let Listings { rollups, blocks, open, .. } = &listings;
+        let Listings { rollups, blocks, inventory, .. } = &listings;
+        let open = &inventory.deletions;
         open.problems.iter().for_each(|problem| tracing::error!("{problem}"));
         round.failed += open.problems.len();
-        let cancelled = Changes::of(open.cancelled(), listings.fetched()).results.into_keys().collect();
-        let spared = Spared { kept: kept_blocks(open, listings.fetched()), cancelled };
-        round = round.plus(self.blocks.clean(blocks, &spared, everything).await);
-        round = round.plus(self.rollups.clean(rollups, &spared, true).await);
+        round = round.plus(self.blocks.clean(blocks, inventory, BlockKind::Series, everything).await);
+        round = round.plus(self.rollups.clean(rollups, inventory, BlockKind::Rollup, true).await);
         if !listings.due().is_empty() || !open.outcomes.is_empty() {
             self.finish_deletions().await?;
         }
@@ -42,7 +40,7 @@ impl Service {
     /// Does the next step of each cancellation.
     pub(super) async fn restore(&self, listings: &Listings) -> Round {
         let mut round = Round::default();
-        for id in listings.open.cancelled() {
+        for id in listings.inventory.deletions.cancelled() {
             match self.restore_one(listings, id).await {
                 Ok(false) => {}
                 // The listings are out of date for the other ones.
@@ -63,8 +61,10 @@ impl Service {
     /// Returns whether marks have changed.
     async fn restore_one(&self, listings: &Listings, id: BlockId) -> anyhow::Result<bool> {
         let bucket = &self.blocks.worker.bucket;
-        let has_changed = Cancellation::new(bucket, id, listings.fetched()).advance().await?;
-        if let Some(request) = listings.open.requests.iter().find(|request| request.id == id && !has_changed) {
+        let has_changed = Cancellation::new(bucket, id, &listings.inventory).advance().await?;
+        if let Some(request) =
+            listings.inventory.deletions.requests.iter().find(|request| request.id == id && !has_changed)
+        {
             request.finish(bucket, Outcome::Cancelled).await?;
             tracing::info!(%id, "restored the blocks of a cancelled deletion");
         }
@@ -76,11 +76,11 @@ impl Service {
         let (blocks, now) = (&self.blocks, listings.rollups.time);
         let marked_until = listings.blocks.time.saturating_sub(blocks.pace.delete_delay);
         for request in listings.due() {
-            if listings.open.outcome(&request).is_none()
-                && remaining(&blocks.worker.bucket, &request, listings.fetched(), now, marked_until).await?.is_empty()
+            if listings.inventory.deletions.outcome(&request).is_none()
+                && remaining(&blocks.worker.bucket, &request, &listings.inventory, now, marked_until).await?.is_empty()
                 && blocks.storage.create(&Outcome::key(request.id), Outcome::Final.text().into()).await?
             {
-                listings.open.outcomes.insert(request.id, (Outcome::Final, now));
+                listings.inventory.deletions.outcomes.insert(request.id, (Outcome::Final, now));
             }
         }
         Ok(())
@@ -89,9 +89,9 @@ impl Service {
     /// Replaces the requests that are finished with their records, and deletes old outcomes.
     async fn finish_deletions(&self) -> anyhow::Result<()> {
         let listings = self.list().await?;
-        let (bucket, open, now) = (&self.blocks.worker.bucket, &listings.open, listings.rollups.time);
+        let (bucket, open, now) = (&self.blocks.worker.bucket, &listings.inventory.deletions, listings.rollups.time);
         for request in listings.due().iter().filter(|request| open.outcome(request) == Some(Outcome::Final)) {
-            if remaining(bucket, request, listings.fetched(), now, i64::MIN).await?.is_empty() {
+            if remaining(bucket, request, &listings.inventory, now, i64::MIN).await?.is_empty() {
                 request.finish(bucket, Outcome::Final).await?;
                 tracing::info!(id = %request.id, "finished a deletion of series");
             }

@@ -3,11 +3,12 @@
 use super::readers::metas;
 use super::shared::{Answer, Operation, Request, Shared, Without};
 use crate::claim::FOLDER;
-use crate::group::extension;
 use crate::plan::Plan;
 use crate::storage::Storage;
 use crate::work::{Failure, Worker};
 use bytes::Bytes;
+use farview_block::Provenance;
+use farview_block::change::Objects;
 use farview_block::{
     BlockError, BlockFile, BlockId, BlockMeta, BlockObjects, DeletionMark, Fetched, FetchedBlock, IndexStats, MarkFile,
     NoCompactMark, NoDownsampleMark, Stats,
@@ -98,7 +99,7 @@ impl SimulatedBucket {
     /// entries, a unit is free as soon as its last result is in the bucket.
     fn add_finished(&self, fetched: &mut Fetched) {
         let shared = self.shared.lock();
-        for (id, meta) in metas(&shared).filter(|(_, meta)| extension(meta, "result").is_some()) {
+        for (id, meta) in metas(&shared).filter(|(_, meta)| Provenance::of(meta).result.is_some()) {
             let mut meta = (*meta).clone();
             meta.compaction.sources.clear();
             let extensions = json!({"farview": {"aborted": "finished after the listing"}});
@@ -112,7 +113,40 @@ impl SimulatedBucket {
 
     fn is_tombstone(bytes: &Bytes) -> Option<String> {
         let meta = BlockMeta::parse(bytes, "").ok()?;
-        extension(&meta, "aborted")?.as_str().map(str::to_owned)
+        Provenance::of(&meta).aborted
+    }
+}
+
+impl Objects for SimulatedBucket {
+    async fn list(&self, folder: &str) -> Result<Vec<Object>, BucketError> {
+        if folder == FOLDER && self.without == Without::ClaimsFirst {
+            *self.early.lock() = None;
+            let early = self.list_all("").await?;
+            *self.early.lock() = Some(early);
+        }
+        let mut objects = self.list_all(folder).await?;
+        if folder.starts_with(FOLDER) && folder != FOLDER && self.without == Without::LaterClaims {
+            let last = self.claimed.lock();
+            objects.retain(|object| object.key <= *last);
+        }
+        Ok(objects)
+    }
+
+    async fn get(&self, key: &str) -> Result<Bytes, BucketError> {
+        match self.send(Operation::Get(key.to_owned())).await {
+            Answer::Content(Some(bytes)) => Ok(bytes),
+            Answer::Content(None) => {
+                Err(BucketError::NotFound { bucket: "simulation".to_owned(), key: key.to_owned() })
+            }
+            _ => Err(Self::lost(key)),
+        }
+    }
+
+    async fn delete(&self, key: &str) -> Result<(), BucketError> {
+        match self.send(Operation::Delete(key.to_owned())).await {
+            Answer::Done => Ok(()),
+            _ => Err(Self::lost(key)),
+        }
     }
 }
 
@@ -132,20 +166,6 @@ impl Storage for SimulatedBucket {
     async fn sleep(&self, duration: Duration) {
         let until = self.shared.lock().now + duration.as_millis() as i64;
         self.send(Operation::Sleep(until)).await;
-    }
-
-    async fn list(&self, folder: &str) -> Result<Vec<Object>, BucketError> {
-        if folder == FOLDER && self.without == Without::ClaimsFirst {
-            *self.early.lock() = None;
-            let early = self.list_all("").await?;
-            *self.early.lock() = Some(early);
-        }
-        let mut objects = self.list_all(folder).await?;
-        if folder.starts_with(FOLDER) && folder != FOLDER && self.without == Without::LaterClaims {
-            let last = self.claimed.lock();
-            objects.retain(|object| object.key <= *last);
-        }
-        Ok(objects)
     }
 
     async fn blocks(&self) -> Result<Fetched, BlockError> {
@@ -172,7 +192,11 @@ impl Storage for SimulatedBucket {
             }
         }
         let mut fetched = Fetched::default();
-        for (id, objects) in found {
+        for (id, mut objects) in found {
+            let mark =
+                objects.deletion_mark.as_ref().and_then(|mark| self.shared.lock().objects.get(&mark.key).cloned());
+            let mark = mark.and_then(|stored| serde_json::from_slice::<DeletionMark>(&stored.bytes).ok());
+            objects.mark_reason = mark.as_ref().map(DeletionMark::reason);
             let key = format!("{id}/meta.json");
             let imagined = self.imagined.lock().get(&key).cloned();
             if objects.meta.is_none() && imagined.is_none() {
@@ -220,16 +244,6 @@ impl Storage for SimulatedBucket {
         Ok(fetched)
     }
 
-    async fn get(&self, key: &str) -> Result<Bytes, BucketError> {
-        match self.send(Operation::Get(key.to_owned())).await {
-            Answer::Content(Some(bytes)) => Ok(bytes),
-            Answer::Content(None) => {
-                Err(BucketError::NotFound { bucket: "simulation".to_owned(), key: key.to_owned() })
-            }
-            _ => Err(Self::lost(key)),
-        }
-    }
-
     async fn create(&self, key: &str, bytes: Bytes) -> Result<bool, BucketError> {
         let aborted = key.ends_with("/meta.json").then(|| Self::is_tombstone(&bytes)).flatten();
         let is_commit = key.ends_with("/meta.json") && aborted.is_none();
@@ -260,13 +274,6 @@ impl Storage for SimulatedBucket {
 
     async fn put(&self, key: &str, bytes: Bytes) -> Result<(), BucketError> {
         match self.send(Operation::Put(key.to_owned(), bytes)).await {
-            Answer::Done => Ok(()),
-            _ => Err(Self::lost(key)),
-        }
-    }
-
-    async fn delete(&self, key: &str) -> Result<(), BucketError> {
-        match self.send(Operation::Delete(key.to_owned())).await {
             Answer::Done => Ok(()),
             _ => Err(Self::lost(key)),
         }

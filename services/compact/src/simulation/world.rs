@@ -197,7 +197,9 @@ impl World {
                 compactor.repeat(interval, || compactor.create(Kind::Downsample)),
                 compactor.repeat(interval, || async move {
                     let view = compactor.view().await?;
-                    calm(Ok(compactor.clean(&view, &crate::tidy::Spared::default(), true).await))
+                    let inventory =
+                        farview_block::Inventory::new(Default::default(), view.fetched.clone(), Default::default());
+                    calm(Ok(compactor.clean(&view, &inventory, farview_block::BlockKind::Series, true).await))
                 }),
             );
         };

@@ -1,10 +1,12 @@
 //! `farview tools bucket delete-series`: requests, cancels and shows deletions of series.
 
+mod preview;
+
 use crate::cancel::cancel_deletion;
 use crate::deletion::{remaining, request};
 use clap::Args;
-use farview_block::BlockId;
-use farview_block::deletions::{self, FINISHED, Listed, Listings, OPEN, Outcome, Request};
+use farview_block::deletions::{self, FINISHED, Listed, OPEN, Outcome, Request};
+use farview_block::{BlockId, Inventory};
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, PathOrContent, PromDuration, TimeOrDuration};
 use farview_model::time::rfc3339_seconds;
@@ -46,6 +48,9 @@ struct WhatFlags {
     /// Time for which the series are only hidden, before blocks are changed.
     #[arg(long = "grace", default_value = "24h")]
     grace: PromDuration,
+    /// Only show the series, streams and times that match.
+    #[arg(long = "dry-run", conflicts_with = "cancel")]
+    dry_run: bool,
     /// ID of a deletion to cancel. This is possible until the compactor deletes its old blocks.
     #[arg(long = "cancel", value_name = "ID", conflicts_with = "selectors")]
     cancel: Option<BlockId>,
@@ -83,15 +88,32 @@ impl Tool for DeleteSeries {
         }
         let range = TimeRange::new(what.min_time.millis(now), what.max_time.millis(now));
         let requests = what.selectors.iter().map(|selector| request(selector, range, what.grace.as_millis(), now));
-        for request in requests.collect::<anyhow::Result<Vec<_>>>()? {
+        let requests = requests.collect::<anyhow::Result<Vec<_>>>()?;
+        for request in requests.iter().filter(|_| !what.dry_run) {
             request.write(&bucket).await?;
-            writeln!(out, "{}: queries hide the series within a minute", title(&request))?;
+            writeln!(out, "{}: queries hide the series within a minute", title(request))?;
             writeln!(
                 out,
                 "  the compactor removes them from {} on; until it deletes the old blocks, --cancel={} takes this back",
                 rfc3339_seconds(request.due),
                 request.id
             )?;
+        }
+        if range.maxt > now && what.max_time.millis(0) != range.maxt {
+            writeln!(
+                out,
+                "warning: --max-time is in the future, so the latest samples are deleted too; a time in the past has a minus sign, as in -30d"
+            )?;
+        }
+        // The search can take long, and a secret must be hidden at once.
+        out.flush()?;
+        let inventory = Inventory::read(&bucket).await?;
+        for request in &requests {
+            preview::print(&bucket, &inventory, &request.deletion, out).await?;
+        }
+        if what.dry_run {
+            writeln!(out, "nothing was deleted, because of --dry-run")?;
+            return Ok(true);
         }
         writeln!(out, "{OUT_OF_REACH}")?;
         Ok(true)
@@ -119,7 +141,7 @@ async fn status(bucket: &Bucket, open: &Listed, out: &mut dyn Write) -> anyhow::
         let end = if request.is_cancelled { "cancelled" } else { "finished" };
         writeln!(out, "{}: {end} at {}", title(request), rfc3339_seconds(request.finished.unwrap_or_default()))?;
     }
-    let listings = Listings::new(bucket).fetch().await?;
+    let inventory = Inventory::read(bucket).await?;
     for request in &open.requests {
         let state = match open.outcome(request) {
             Some(Outcome::Cancelled) => {
@@ -134,7 +156,7 @@ async fn status(bucket: &Bucket, open: &Listed, out: &mut dyn Write) -> anyhow::
             _ => "it can be cancelled until its old blocks are deleted",
         };
         writeln!(out, "{}: hidden, not finished\n  {state}", title(request))?;
-        let reasons = remaining(bucket, request, listings.each_ref(), now, i64::MIN).await?;
+        let reasons = remaining(bucket, request, &inventory, now, i64::MIN).await?;
         let last = reasons.is_empty().then(|| "the next cleanup of a compactor finishes it".to_owned());
         reasons.into_iter().chain(last).try_for_each(|reason| writeln!(out, "  {reason}"))?;
     }

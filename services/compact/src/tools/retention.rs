@@ -4,14 +4,14 @@ use super::{Settings, compactor};
 use crate::cancel::needed_for_rollups;
 use crate::claim;
 use crate::config::{RetentionFlags, SourceFlags};
-use crate::expiry::EXPIRED;
 use crate::group::{LabelMap, labels, show};
 use crate::metrics::Metrics;
 use crate::plan::Rules;
+use crate::rolling::unnamed;
 use crate::view::View;
 use clap::Args;
 use farview_block::rollups::{self, State};
-use farview_block::{BlockId, BlockMeta, Fetched, MetaFetcher, deletions};
+use farview_block::{BlockId, BlockKind, BlockMeta, Inventory, MarkReason, MetaFetcher, deletions};
 use farview_bootstrap::{CancellationToken, Tool};
 use farview_config::{Error, Flags, PromDuration};
 use farview_model::{TimeRange, TimeSet};
@@ -86,16 +86,18 @@ impl Tool for Retention {
             ..Settings::default()
         };
         let metrics = Metrics::register(&mut registry);
-        let rollups = MetaFetcher::new(bucket.within(rollups::FOLDER), None, self.marking.concurrency).fetch().await?;
+        let rollups =
+            MetaFetcher::new(BlockKind::Rollup.folder(&bucket), None, self.marking.concurrency).fetch().await?;
         let compactor = compactor(&self.source, bucket, settings, metrics, CancellationToken::new())?;
         let view = compactor.view().await?;
+        let open = deletions::read(&compactor.worker.bucket, deletions::OPEN, &[]).await?;
+        let inventory = Inventory::new(rollups.into(), view.fetched.clone(), open);
         let mut unrolled = match self.marking.no_rollups {
             true => BTreeSet::new(),
-            false => unrolled(&rollups, &view, &compactor.rules),
+            false => unrolled(&inventory, &view, &compactor.rules),
         };
-        let open = deletions::read(&compactor.worker.bucket, deletions::OPEN, &[]).await?;
-        unrolled.extend(needed_for_rollups(&open, [&rollups, &view.fetched]));
-        let found = view.planner(&compactor.rules).expiry().but(&unrolled, view.time);
+        unrolled.extend(needed_for_rollups(&inventory));
+        let found = view.planner(&compactor.rules).expiry().keep_until_rolled_up(&unrolled, view.time);
         let delay = self.marking.consistency_delay.as_millis();
         let (is_done, dry) = (!self.marking.dry_run, if self.marking.dry_run { "would be " } else { "" });
         let mut count = 0;
@@ -105,7 +107,7 @@ impl Tool for Retention {
             }
             let id = block.meta.ulid;
             if is_done {
-                claim::mark_deleted(&compactor.storage, id, EXPIRED.to_owned()).await?;
+                claim::mark_deleted(&compactor.storage, id, &MarkReason::Expired).await?;
             }
             count += 1;
             writeln!(out, "{id} {}: {dry}marked for deletion", show(labels(&block.meta)))?;
@@ -126,10 +128,10 @@ impl Tool for Retention {
 }
 
 /// Returns the blocks that a missing roll-up needs, including the block before it. In a bucket without roll-ups, no compactor makes them.
-fn unrolled(rollups: &Fetched, view: &View, rules: &Rules) -> BTreeSet<BlockId> {
-    let all = rollups::assess(rollups.blocks.values(), &view.fetched.blocks);
+fn unrolled(inventory: &Inventory, view: &View, rules: &Rules) -> BTreeSet<BlockId> {
+    let all = inventory.assess_rollups();
     let mut done: BTreeMap<&LabelMap, TimeSet> = BTreeMap::new();
-    for rollup in all.iter().filter(|rollup| rollup.state != State::Outdated) {
+    for rollup in all.iter().filter(|rollup| rollup.state != State::Outdated && rollup.block.is_intact()) {
         rollup.streams.keys().for_each(|stream| done.entry(stream).or_default().add(rollup.block.meta.range()));
     }
     let retention = rules.retention.of_rollups();
@@ -141,5 +143,5 @@ fn unrolled(rollups: &Fetched, view: &View, rules: &Rules) -> BTreeSet<BlockId> 
         needed.entry(labels(meta)).or_default().extend(missing.iter().filter(is_kept).map(rollups::with_margin));
     }
     let is_needed = |meta: &&BlockMeta| needed.get(labels(meta)).is_some_and(|times| times.overlaps(meta.range()));
-    blocks.filter(is_needed).map(|meta| meta.ulid).collect()
+    blocks.filter(is_needed).map(|meta| meta.ulid).chain(unnamed(&all, inventory, &retention, view.time)).collect()
 }

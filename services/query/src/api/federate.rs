@@ -10,7 +10,7 @@ use farview_channels::Channel;
 use farview_model::metadata::{Count, ExemplarSeries, HeadStats, MetricMetadata, TsdbStatus};
 use farview_model::rules::{AlertState, Rule, RuleFilter, RuleGroup, RuleKind};
 use farview_model::targets::{ActiveTarget, TargetState, Targets};
-use farview_model::{Labels, LabelsBuilder, Matcher, TimeRange};
+use farview_model::{Labels, LabelsBuilder, METRIC_NAME, Matcher, TimeRange};
 use farview_promql::ast::Expr;
 use farview_storeapi::federated::{FederatedClient, WithWarnings};
 use farview_storeapi::{LabelsRequest, Role, StoreError};
@@ -192,8 +192,12 @@ impl Federate {
             }
         });
         let mut all: BTreeMap<Labels, ExemplarSeries> = BTreeMap::new();
+        let deletions = self.fanout.endpoints.deletions(&common, range);
         for mut series in answers.await?.into_iter().flatten() {
-            if !owns(&run.tenant, &series.series_labels) {
+            for hidden in deletions.iter().filter(|hidden| hidden.matches(&series.series_labels)) {
+                series.exemplars.retain(|exemplar| !hidden.open.deletion.range.contains(exemplar.timestamp));
+            }
+            if series.exemplars.is_empty() || !owns(&run.tenant, &series.series_labels) {
                 continue;
             }
             strip(&mut series.series_labels, &run.replica_labels);
@@ -251,6 +255,11 @@ impl Federate {
             }
         }
         let [metrics, values, memory, pairs] = tables.map(|table| greatest(table, limit as usize));
+        let range = TimeRange::new(head.min_time, head.max_time);
+        let metrics = self.without_deleted(run, range, metrics, |name| (METRIC_NAME, name)).await?;
+        let pairs = self.without_deleted(run, range, pairs, |pair| pair.split_once('=').unwrap_or((pair, ""))).await?;
+        let values = self.without_deleted(run, range, values, |name| ("", name)).await?;
+        let memory = self.without_deleted(run, range, memory, |name| ("", name)).await?;
         Ok(TsdbStatus {
             head_stats: Some(head),
             series_count_by_metric_name: metrics,
@@ -258,6 +267,34 @@ impl Federate {
             memory_in_bytes_by_label_name: memory,
             series_count_by_label_value_pair: pairs,
         })
+    }
+
+    /// Removes the entries of a table that only deleted series have. `split` returns the label and the value of an entry. With an empty label, the
+    /// value is the name of a label.
+    async fn without_deleted(
+        &self,
+        run: &Arc<QueryRun>,
+        range: TimeRange,
+        mut table: Vec<Count>,
+        split: fn(&str) -> (&str, &str),
+    ) -> Result<Vec<Count>, StoreError> {
+        let deletions = self.fanout.endpoints.deletions(&[], range);
+        let Some(deleted_times) =
+            deletions.iter().map(|hidden| hidden.open.deletion.range.intersect(range)).reduce(TimeRange::union)
+        else {
+            return Ok(table);
+        };
+        let labels: BTreeSet<String> = table.iter().map(|entry| split(&entry.name).0.to_owned()).collect();
+        for label in labels {
+            let request = LabelsRequest {
+                partial_response: run.partial_response,
+                tenant: run.tenant.id.clone(),
+                ..LabelsRequest::values(&label, deleted_times, Vec::new())
+            };
+            let deleted = self.fanout.deleted_labels(run, request).await?;
+            table.retain(|entry| split(&entry.name).0 != label || !deleted.contains(split(&entry.name).1));
+        }
+        Ok(table)
     }
 }
 

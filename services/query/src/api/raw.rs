@@ -8,7 +8,7 @@ use crate::request::QueryRun;
 use crate::select::BatchReceiver;
 use farview_model::{ErrorKind, Labels, Matcher, Samples, TimeRange};
 use farview_series::{ChunkSeries, DedupFunc, SeriesReader};
-use farview_storeapi::{SelectRequest, StoreError};
+use farview_storeapi::{Notice, SelectRequest, StoreError};
 use std::sync::Arc;
 use tokio_util::sync::DropGuard;
 
@@ -22,6 +22,7 @@ pub(super) struct Raw {
 
 /// The deduplicated series of a selector, in the order of their labels.
 pub(super) struct Selected {
+    run: Arc<QueryRun>,
     batches: BatchReceiver,
     reader: SeriesReader,
     range: TimeRange,
@@ -52,7 +53,7 @@ impl Raw {
             ..SelectRequest::new(range, matchers)
         };
         let reader = SeriesReader::new("", if run.replica_labels.is_empty() { DedupFunc::Fill } else { engine.dedup });
-        Ok(Selected { batches: engine.fanout.select(run, request)?, reader, range })
+        Ok(Selected { run: Arc::clone(run), batches: engine.fanout.select(run, request)?, reader, range })
     }
 }
 
@@ -62,7 +63,15 @@ impl Selected {
         &mut self,
         convert: impl Fn(Labels, &Samples) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<Option<Vec<T>>, StoreError> {
-        let Some(batch) = self.batches.recv().await.transpose()? else { return Ok(None) };
+        let batch = self.batches.recv().await.transpose()?;
+        if let Some(notice) = self.run.notices(true).into_iter().find(Notice::lacks_raw_data) {
+            let times = notice.text.split(';').next().unwrap_or_default();
+            let text = format!(
+                "only raw samples can be read in this way, but {times}; leave these times out, or copy the bucket"
+            );
+            return Err(StoreError::new(ErrorKind::Execution, text));
+        }
+        let Some(batch) = batch else { return Ok(None) };
         let (reader, range) = (self.reader, self.range);
         let decode = move || {
             let (_held, mut samples, mut all) = (batch.held, Samples::default(), Vec::new());

@@ -21,8 +21,9 @@ use tokio::sync::mpsc;
 
 /// Maximum size of a request, compressed or not, in bytes.
 const MAX_REQUEST_BYTES: usize = 1 << 20;
-/// Maximum number of chunks in a frame. Prometheus aims at frames of 1 MiB.
-const CHUNKS_PER_FRAME: usize = 512;
+/// Size of the chunks from which a series continues in another frame, in bytes. The client of Prometheus takes each frame for a series of
+/// its own, and accepts frames of 50 MB.
+const MAX_FRAME_BYTES: usize = 32 << 20;
 const STREAMED: &str = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
 
 type Query = (Vec<Matcher>, TimeRange);
@@ -120,7 +121,9 @@ fn frames(query_index: i64, labels: &Labels, samples: &Samples) -> Result<Vec<u8
         }
     }
     let mut out = Vec::new();
-    for part in chunks.chunks(CHUNKS_PER_FRAME) {
+    let largest = chunks.iter().map(Message::encoded_len).max().unwrap_or(1);
+    let size: usize = chunks.iter().map(Message::encoded_len).sum();
+    for part in chunks.chunks(if size <= MAX_FRAME_BYTES { usize::MAX } else { (MAX_FRAME_BYTES / largest).max(1) }) {
         let series = pb::ChunkedSeries { labels: labels_to_proto(labels).labels, chunks: part.to_vec() };
         let message = pb::ChunkedReadResponse { chunked_series: vec![series], query_index }.encode_to_vec();
         prost::encoding::encode_varint(message.len() as u64, &mut out);

@@ -1,50 +1,46 @@
 //! Hides the series that are being deleted, until the compactor has removed them from the bucket.
 
 use super::{BATCHES_AHEAD, BatchReceiver, Fanout};
+use crate::endpoints::Hidden;
 use crate::request::QueryRun;
-use farview_model::{Deletion, ErrorKind, Labels, METRIC_NAME, MatchOp, Matcher, Reservation, TimeSet};
-use farview_series::ChunkSeries;
+use farview_model::{ErrorKind, Labels, METRIC_NAME, Matcher, Reservation, TimeSet};
 use farview_series::cut::cut;
+use farview_series::{ChunkSeries, Source};
 use farview_storeapi::{LabelsRequest, SelectRequest, StoreError};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
 /// Removes the deleted samples of a series. A selector may name a replica label, which only the source of a chunk has.
-fn cut_series(series: &mut ChunkSeries, deletions: &[Deletion]) -> Result<(), StoreError> {
-    let mut known: Option<(Option<Labels>, TimeSet)> = None;
-    for chunk in std::mem::take(&mut series.chunks) {
-        let replica = chunk.source.as_ref().map(|source| &source.replica);
-        let (_, deleted) = match known.take().filter(|(last, _)| last.as_ref() == replica) {
-            Some(same) => known.insert(same),
-            None => {
-                let labels = replica.map_or_else(|| series.labels.clone(), |replica| series.labels.with(replica));
-                let own = deletions.iter().filter(|deletion| deletion.matches(&labels));
-                known.insert((replica.cloned(), own.map(|deletion| deletion.range_in(&labels)).collect()))
-            }
+fn cut_series(series: &mut ChunkSeries, deletions: &[Hidden], replica_labels: &[String]) -> Result<(), StoreError> {
+    let deleted_times = |source: Option<&Source>| -> TimeSet {
+        let labels = source.map_or_else(|| series.labels.clone(), |source| series.labels.with(&source.replica));
+        // Samples without replica labels may be those of all replicas together.
+        let is_combined = source.is_none_or(|source| source.replica.is_empty());
+        let applies = |hidden: &&Hidden| {
+            hidden.matches(&labels)
+                && !source.is_some_and(|source| hidden.open.exempts(&source.endpoint))
+                && !(is_combined && is_of_one_replica(hidden, replica_labels))
         };
+        deletions.iter().filter(applies).map(|hidden| hidden.open.deletion.range_in(&labels)).collect()
+    };
+    let mut known: Option<(Option<Arc<Source>>, TimeSet)> = None;
+    for chunk in std::mem::take(&mut series.chunks) {
+        known.take_if(|(last, _)| *last != chunk.source);
+        let (_, deleted) = known.get_or_insert_with(|| (chunk.source.clone(), deleted_times(chunk.source.as_deref())));
         let resolution = chunk.source.as_ref().map_or_else(|| chunk.resolution(), |source| source.resolution);
         series.chunks.extend(
             cut(chunk, deleted, resolution).map_err(|error| StoreError::new(ErrorKind::Corrupt, error.to_string()))?,
         );
     }
     series.chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+    super::sources::end_exemptions(series);
     Ok(())
 }
 
 /// Returns whether a deletion names one of the replica labels. The other replicas keep the series then.
-fn is_of_one_replica(deletion: &Deletion, replica_labels: &[String]) -> bool {
-    deletion.matchers.iter().any(|matcher| replica_labels.iter().any(|name| name == matcher.name()))
-}
-
-fn negated(matcher: &Matcher) -> Result<Matcher, StoreError> {
-    let op = match matcher.op() {
-        MatchOp::Equal => MatchOp::NotEqual,
-        MatchOp::NotEqual => MatchOp::Equal,
-        MatchOp::Regex => MatchOp::NotRegex,
-        MatchOp::NotRegex => MatchOp::Regex,
-    };
-    Matcher::new(op, matcher.name(), matcher.value()).map_err(|error| StoreError::new(error.kind(), error.to_string()))
+fn is_of_one_replica(hidden: &Hidden, replica_labels: &[String]) -> bool {
+    hidden.open.deletion.matchers.iter().any(|matcher| replica_labels.iter().any(|name| name == matcher.name()))
 }
 
 impl Fanout {
@@ -53,11 +49,13 @@ impl Fanout {
         self: &Arc<Self>,
         run: &Arc<QueryRun>,
         request: SelectRequest,
-        mut deletions: Vec<Deletion>,
+        deletions: Vec<Hidden>,
     ) -> Result<BatchReceiver, StoreError> {
+        let mut deletions =
+            Vec::from_iter(deletions.into_iter().map(|one| one.without(&request.without_replica_labels)));
         deletions
             .retain(|deletion| !request.skip_chunks || !is_of_one_replica(deletion, &request.without_replica_labels));
-        let mut all = self.select_all(run, request.clone())?;
+        let mut all = self.select_all(run, request.clone(), true)?;
         let (fanout, run, (out, batches)) = (Arc::clone(self), Arc::clone(run), mpsc::channel(BATCHES_AHEAD));
         tokio::spawn(async move {
             let forward = async {
@@ -67,7 +65,10 @@ impl Fanout {
                 }
                 while let Some(mut batch) = all.recv().await.transpose()? {
                     if !request.skip_chunks {
-                        batch.series.iter_mut().try_for_each(|series| cut_series(series, &deletions))?;
+                        batch
+                            .series
+                            .iter_mut()
+                            .try_for_each(|series| cut_series(series, &deletions, &request.without_replica_labels))?;
                     }
                     batch.series.retain(|ChunkSeries { labels, chunks }| match request.skip_chunks {
                         true => deletions
@@ -93,26 +94,40 @@ impl Fanout {
         Ok(batches)
     }
 
-    /// Returns the series of a request that a deletion selects, and that have samples outside of its time range.
+    /// Returns the series of a request that a deletion selects, and that have samples outside of its time range or of its streams.
     async fn spared(
         self: &Arc<Self>,
         run: &Arc<QueryRun>,
         request: &SelectRequest,
-        deletion: &Deletion,
+        hidden: &Hidden,
         held: &mut Reservation,
     ) -> Result<HashSet<Labels>, StoreError> {
         let mut all = HashSet::new();
-        let ranges: Vec<_> = TimeSet::from_iter([deletion.range]).outside(request.range).iter().collect();
+        let deletion = &hidden.open.deletion;
+        let mut ranges: Vec<_> = TimeSet::from_iter([deletion.range]).outside(request.range).iter().collect();
+        let within = deletion.range.intersect(request.range);
+        ranges.extend(hidden.spares_streams().then_some(within));
         for range in ranges {
             let matchers = [&request.matchers[..], &deletion.matchers].concat();
             let mut batches =
-                self.select_all(run, SelectRequest { range, matchers, skip_chunks: true, ..request.clone() })?;
+                self.select_all(run, SelectRequest { range, matchers, skip_chunks: true, ..request.clone() }, false)?;
             while let Some(batch) = batches.recv().await.transpose()? {
                 held.absorb(batch.held);
-                all.extend(batch.series.into_iter().map(|series| series.labels));
+                let found = batch.series.into_iter().map(|series| series.labels);
+                all.extend(found.filter(|labels| range != within || !hidden.matches(labels)));
             }
         }
         Ok(all)
+    }
+
+    /// Returns the names of labels, or the values of one label, that only hidden series have.
+    pub(crate) async fn deleted_labels(
+        self: &Arc<Self>,
+        run: &Arc<QueryRun>,
+        request: LabelsRequest,
+    ) -> Result<BTreeSet<String>, StoreError> {
+        let all = BTreeSet::from_iter(self.all_labels(run, request.clone()).await?);
+        Ok(&all - &BTreeSet::from_iter(self.labels(run, request).await?))
     }
 
     /// Returns the names of labels, or the values of one label, from all endpoints, sorted and without duplicates.
@@ -121,7 +136,9 @@ impl Fanout {
         run: &Arc<QueryRun>,
         mut request: LabelsRequest,
     ) -> Result<Vec<String>, StoreError> {
-        let mut deletions = self.endpoints.deletions(&request.matchers, request.range);
+        let deletions = self.endpoints.deletions(&request.matchers, request.range);
+        let mut deletions =
+            Vec::from_iter(deletions.into_iter().map(|one| one.without(&request.without_replica_labels)));
         deletions.retain(|deletion| !is_of_one_replica(deletion, &request.without_replica_labels));
         if !deletions.is_empty() {
             request.limit = 0;
@@ -134,9 +151,9 @@ impl Fanout {
         for deletion in &deletions {
             // A value stays if a series has it that fails one of the matchers, or has samples at other times.
             let mut remaining = BTreeSet::new();
-            let any = negated(&Matcher::equal(if label.is_empty() { METRIC_NAME } else { &label }, ""))?;
-            for matcher in &deletion.matchers {
-                let matchers = [&request.matchers[..], &[any.clone(), negated(matcher)?]].concat();
+            let any = Matcher::equal(if label.is_empty() { METRIC_NAME } else { &label }, "").negated();
+            for matcher in &deletion.open.deletion.matchers {
+                let matchers = [&request.matchers[..], &[any.clone(), matcher.negated()]].concat();
                 remaining.extend(self.all_labels(run, LabelsRequest { matchers, ..request.clone() }).await?);
             }
             for labels in self.spared(run, &series, deletion, &mut run.budget.reserve(0)?).await? {

@@ -1,6 +1,6 @@
 //! Merges the series of all endpoints.
 
-use super::sources::{Part, join_copies};
+use super::sources::{Part, end_exemptions, join_copies};
 use super::stream::EndpointTask;
 use super::{Batch, FRAMES_AHEAD, Fanout, Message, StreamError, cancelled, criteria, size_bytes};
 use crate::call::Timing;
@@ -53,6 +53,8 @@ pub(super) struct Merger {
     began: Instant,
     watch: StragglerWatch,
     inputs: Vec<MergeInput>,
+    /// Whether deletions are applied to the merged series, which must then tell their exempt chunks.
+    pub(super) keeps_exemptions: bool,
 }
 
 impl Merger {
@@ -65,6 +67,7 @@ impl Merger {
             began: Instant::now(),
             watch: StragglerWatch::default(),
             inputs: Vec::new(),
+            keeps_exemptions: false,
         }
     }
 
@@ -85,6 +88,9 @@ impl Merger {
                 self.feed(&mut merge, input).await?;
             } else if let Some(mut series) = merge.pop() {
                 join_copies(&mut series);
+                if !self.keeps_exemptions {
+                    end_exemptions(&mut series);
+                }
                 batch.push(series);
             }
         }

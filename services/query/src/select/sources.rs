@@ -2,7 +2,7 @@
 //! chunk. Other services remove the replica labels and do not send the source, so that each of them is queried once for
 //! each replica that it announces.
 
-use farview_model::{Labels, MatchOp, Matcher, TimeRange};
+use farview_model::{Labels, MatchOp, Matcher, OpenDeletion, Samples, TimeRange};
 use farview_series::{AggrChunk, ChunkSeries, Source};
 use farview_storeapi::{EndpointInfo, SelectRequest};
 use std::collections::BTreeSet;
@@ -137,7 +137,8 @@ impl<'a> SourceTagger<'a> {
 /// gaps of a replica would depend on which of its chunks a sidecar and a store have sent.
 pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
     let mut sources: Vec<Arc<Source>> = Vec::new();
-    for source in chunks.iter().filter_map(|chunk| chunk.source.as_ref()).filter(|source| source.resolution == 0) {
+    let may_join = |source: &&Arc<Source>| source.resolution == 0 && !OpenDeletion::is_exempt_source(&source.endpoint);
+    for source in chunks.iter().filter_map(|chunk| chunk.source.as_ref()).filter(may_join) {
         if !sources.iter().any(|known| Arc::ptr_eq(known, source)) {
             sources.push(Arc::clone(source));
         }
@@ -156,9 +157,43 @@ pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
     }
 }
 
-/// Reports whether the chunks of two sources overlap only where one was cut at an end of the requested range. Equal chunks have been removed.
-/// Other overlaps come from different servers with the same labels.
+/// Gives the chunks that are exempt from deletions the source of the other chunks of their replica, so that all their samples count.
+pub(crate) fn end_exemptions(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
+    let is_exempt = |source: &Source| OpenDeletion::is_exempt_source(&source.endpoint);
+    for at in 0..chunks.len() {
+        let Some(own) = chunks[at].source.as_ref().filter(|source| is_exempt(source)) else { continue };
+        let all = chunks.iter().filter_map(|chunk| chunk.source.as_ref());
+        let same = all.filter(|other| other.replica == own.replica && other.resolution == own.resolution);
+        chunks[at].source = same.min_by_key(|other| (is_exempt(other), *other)).cloned();
+    }
+}
+
+/// Reports whether two sources have the samples of one server. Different servers with the same labels scrape at different times.
 fn are_copies(chunks: &[AggrChunk], sources: [&Arc<Source>; 2]) -> bool {
+    overlap_only_at_cuts(chunks, sources) || share_their_times(chunks, sources)
+}
+
+/// Reports whether, wherever the chunks of two sources overlap, one has all sample times of the other. It may have late samples in addition.
+fn share_their_times(chunks: &[AggrChunk], sources: [&Arc<Source>; 2]) -> bool {
+    let [first, second] = sources.map(|source| {
+        let own = chunks.iter().filter(|chunk| chunk.source.as_ref().is_some_and(|own| Arc::ptr_eq(own, source)));
+        Vec::from_iter(own)
+    });
+    let times = |chunk: &AggrChunk, range: TimeRange| {
+        let mut samples = Samples::default();
+        chunk.raw()?.decode(range, &mut samples).ok()?;
+        Some(BTreeSet::from_iter(samples.timestamps.into_iter().chain(samples.histogram_timestamps)))
+    };
+    let agree = |a: &AggrChunk, b: &AggrChunk| {
+        let common = a.range().intersect(b.range());
+        common.is_empty()
+            || times(a, common).zip(times(b, common)).is_some_and(|(a, b)| a.is_subset(&b) || b.is_subset(&a))
+    };
+    first.iter().all(|a| second.iter().take_while(|b| b.mint <= a.maxt).all(|b| agree(a, b)))
+}
+
+/// Reports whether the chunks of two sources overlap only where one was cut at an end of the requested range. Equal chunks have been removed.
+fn overlap_only_at_cuts(chunks: &[AggrChunk], sources: [&Arc<Source>; 2]) -> bool {
     let mut last = [TimeRange::EMPTY; 2];
     chunks.iter().all(|chunk| {
         let is_own = |source: &&Arc<Source>| chunk.source.as_ref().is_some_and(|own| Arc::ptr_eq(own, source));
@@ -172,7 +207,6 @@ fn are_copies(chunks: &[AggrChunk], sources: [&Arc<Source>; 2]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use farview_model::Samples;
     use farview_series::{DedupFunc, Merge, SeriesReader};
     use farview_storeapi::fingerprints::hash;
 
@@ -248,6 +282,15 @@ mod tests {
         join_copies(&mut series);
         SeriesReader::new("", DedupFunc::Fill).read(&series.chunks, range, &mut samples).unwrap();
         samples.timestamps
+    }
+
+    #[test]
+    fn late_samples_of_a_sidecar_count_beside_the_block_in_a_store() {
+        let all = [0, 1_000, 2_000, 60_000, 61_000, 120_000];
+        let uploaded = [0, 2_000, 60_000, 120_000];
+        for [sidecar, store] in [["1", "2"], ["2", "1"]] {
+            assert_eq!(combined(&[(sidecar, "a", &[&all]), (store, "a", &[&uploaded])], TimeRange::ALL), all);
+        }
     }
 
     #[test]

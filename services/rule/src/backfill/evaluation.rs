@@ -6,6 +6,7 @@ use anyhow::{Context as _, bail};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange, is_stale_nan};
 use farview_rules::{Context, RuleState, Sample};
+use farview_storeapi::Notice;
 use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::Duration;
@@ -62,6 +63,11 @@ impl<'a> Evaluation<'a> {
             }
             attempt += 1;
         };
+        let mut notes = answers.iter().flat_map(|answer| &answer.notes).map(|note| Notice::parse(note, 0));
+        if let Some(notice) = notes.find(Notice::lacks_raw_data) {
+            let times = notice.text.split(';').next().unwrap_or_default();
+            bail!("{}: rules need raw samples, but {times}; leave these times out with --start and --end", place());
+        }
         match answers.iter().find_map(|answer| answer.missing.first()) {
             Some(lack) => bail!("{}: data are missing: {}", place(), lack.text),
             None => Ok(answers),

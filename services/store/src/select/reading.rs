@@ -154,9 +154,12 @@ async fn read_batches(
         |name| names.contains(name),
         &request.budget,
     );
-    let mut relabel = relabel?.with_resolution(block.resolution);
+    let mut relabel = relabel?.with_resolution(block.resolution).with_source_name(&block.source_name);
     let is_replica = |name: &str| select.without_replica_labels.iter().any(|label| label == name);
-    if block.has_merged_replicas() && block.external.labels().only(is_replica).is_empty() {
+    if block.has_merged_replicas()
+        && block.source_name.is_empty()
+        && block.external.labels().only(is_replica).is_empty()
+    {
         relabel = relabel.of_several_replicas();
     }
     let (added, origin) = relabel.only_adds().unzip();

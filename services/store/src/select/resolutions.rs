@@ -1,51 +1,51 @@
-//! The resolutions from which a request is answered.
+//! The resolutions from which a request is answered, and the times that have only coarser data.
 
-use crate::block::Block;
-use crate::block_set::BlockSet;
+use crate::block_set::Needed;
+use crate::read::labels::{self, Question};
+use crate::read::postings::LazyConfig;
+use farview_block::inventory::needed::Resolutions;
 use farview_model::downsampled::sufficient_resolution;
-use farview_model::{Matcher, Resolution, Slots, TimeRange};
+use farview_model::{METRIC_NAME, TimeRange, metric_of};
 use farview_storeapi::SelectRequest;
-use std::collections::HashSet;
-use std::sync::Arc;
+use futures::{StreamExt as _, stream};
+use std::collections::BTreeSet;
 
-/// The resolutions that a request accepts, in ms.
-#[derive(Debug, Clone, Copy)]
-pub(super) struct Resolutions {
-    /// The coarsest resolution that is sufficient for the function of the query.
-    preferred: i64,
-    /// The coarsest resolution for times without such data.
-    pub(super) max: i64,
+/// Number of blocks that are searched for expired series at a time.
+const CHECKS_AT_ONCE: usize = 16;
+
+/// Returns the resolutions that a request accepts.
+pub(super) fn of(request: &SelectRequest) -> Resolutions {
+    // The chosen blocks can overlap. Only Farview's query services, which ask for sources, combine resolutions correctly.
+    let hints = request.hints.as_ref().filter(|_| request.sources);
+    let sufficient = hints.map_or(i64::MAX, |hints| sufficient_resolution(&hints.func, hints.range));
+    Resolutions { preferred: sufficient.min(request.max_resolution), max: request.max_resolution }
 }
 
-impl Resolutions {
-    pub(super) const ANY: Self = Self { preferred: i64::MAX, max: i64::MAX };
+/// Returns the times and the resolutions, in ms, of those too coarse blocks that have samples for the request.
+pub(super) async fn coarser_times(too_coarse: Vec<Needed>, lazy_config: LazyConfig) -> Vec<(TimeRange, i64)> {
+    let checks = too_coarse.into_iter().map(|needed| async move {
+        has_series(&needed, lazy_config).await.then_some((needed.times, needed.block.resolution))
+    });
+    let found: Vec<_> = stream::iter(checks).buffered(CHECKS_AT_ONCE).collect().await;
+    found.into_iter().flatten().collect()
+}
 
-    pub(super) fn of(request: &SelectRequest) -> Self {
-        // The chosen blocks can overlap. Only Farview's query services, which ask for sources, combine resolutions correctly.
-        let hints = request.hints.as_ref().filter(|_| request.sources);
-        let sufficient = hints.map_or(i64::MAX, |hints| sufficient_resolution(&hints.func, hints.range));
-        Self { preferred: sufficient.min(request.max_resolution), max: request.max_resolution }
+/// Returns whether a block may have the series for which it is needed. A retention by `pod` spares a metric without that label.
+async fn has_series(needed: &Needed, lazy_config: LazyConfig) -> bool {
+    if let Some(metric) = metric_of(&needed.matchers).filter(|name| !name.is_empty())
+        && let Ok(loaded) = needed.block.header().await
+        && loaded.header.postings.find(METRIC_NAME, metric).is_none()
+    {
+        return false;
     }
-
-    /// Selects blocks like [`BlockSet::choose`] with the preferred resolution, and adds coarser ones where it has expired.
-    pub(super) fn choose(
-        self,
-        set: &BlockSet,
-        range: TimeRange,
-        matchers: &[Matcher],
-        slots: Option<Slots>,
-    ) -> Vec<(Arc<Block>, Arc<[Matcher]>)> {
-        let mut blocks = set.choose(range, matchers, self.preferred, slots);
-        for resolution in [Resolution::FiveMinutes, Resolution::OneHour].map(Resolution::millis) {
-            if self.preferred < resolution
-                && resolution <= self.max
-                && let Some((gap, _)) = set.coarser_only_range(range, matchers, resolution - 1, slots)
-            {
-                let known: HashSet<_> = blocks.iter().map(|(block, _)| block.id).collect();
-                let coarser = set.choose(gap, matchers, resolution, slots);
-                blocks.extend(coarser.into_iter().filter(|(block, _)| !known.contains(&block.id)));
-            }
+    let Some(selectors) = &needed.only_for else { return true };
+    for expired in selectors.iter().filter_map(|selector| needed.block.external.strip(selector)) {
+        let matchers = [&needed.matchers[..], &expired].concat();
+        let mut names = BTreeSet::new();
+        let read = labels::read(&needed.block, Question::Names, &matchers, needed.times, lazy_config, &mut names).await;
+        if read.is_err() || !names.is_empty() {
+            return true;
         }
-        blocks
     }
+    false
 }

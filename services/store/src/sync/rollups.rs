@@ -5,10 +5,8 @@ use crate::config::Config;
 use crate::header::Headers;
 use crate::metrics::HeaderMetrics;
 use crate::rollups::Served;
-use farview_block::filter::{Blocks, ExcludedBlocks, by_duplication};
-use farview_block::lineage::is_live;
-use farview_block::rollups::{FOLDER, Rollup, assess};
-use farview_block::{BlockError, FetchedBlock, MetaFetcher};
+use farview_block::rollups::Rollup;
+use farview_block::{BlockError, BlockKind, Fetched, MetaFetcher};
 use farview_objstore::Purpose;
 use prometheus_client::registry::Registry;
 use std::collections::BTreeMap;
@@ -19,7 +17,7 @@ use std::time::Duration;
 pub(super) struct Rollups {
     fetcher: MetaFetcher,
     access: Access,
-    listed: Blocks,
+    pub(super) listed: Arc<Fetched>,
     /// Time to wait before repeating a listing from which all roll-ups are missing.
     relist_delay: Duration,
 }
@@ -27,7 +25,7 @@ pub(super) struct Rollups {
 impl Rollups {
     /// `access` is that of the blocks.
     pub(super) fn new(config: &Config, access: &Access, relist_delay: Duration) -> Self {
-        let (bucket, cache) = (access.bucket.within(FOLDER), &config.cache);
+        let (bucket, cache) = (BlockKind::Rollup.folder(&access.bucket), &config.cache);
         let folder = cache.data_dir.join("rollups");
         let fetcher = MetaFetcher::new(
             bucket.purpose(Purpose::Sync),
@@ -39,20 +37,18 @@ impl Rollups {
             HeaderMetrics::register(&mut Registry::default()),
         );
         let headers = Headers::new(&bucket, cache.keep_headers.then_some(folder), memory, metrics);
-        Self { fetcher, access: Access { bucket, headers, ..access.clone() }, listed: Blocks::new(), relist_delay }
+        Self { fetcher, access: Access { bucket, headers, ..access.clone() }, listed: Arc::default(), relist_delay }
     }
 
     /// Lists the roll-ups. This must precede the listing of the blocks.
     pub(super) async fn fetch(&mut self) -> Result<(), BlockError> {
         let mut fetched = self.fetcher.fetch().await?;
-        if fetched.blocks.is_empty() && !self.listed.is_empty() {
+        if fetched.blocks.is_empty() && !self.listed.blocks.is_empty() {
             tokio::time::sleep(self.relist_delay).await;
             fetched = self.fetcher.fetch().await?;
         }
-        self.fetcher.tidy(&fetched);
-        self.listed = fetched.blocks;
-        self.listed.retain(|_, block| is_live(block));
-        by_duplication(&mut self.listed, &mut ExcludedBlocks::new());
+        self.fetcher.clean_cache(&fetched);
+        self.listed = Arc::new(fetched);
         self.access.headers.tidy().await;
         Ok(())
     }
@@ -60,19 +56,20 @@ impl Rollups {
     /// Returns the roll-ups to serve. `slot` returns `None` for those that the flags exclude.
     pub(super) fn select(
         &self,
-        blocks: &Blocks,
+        all: Vec<Rollup>,
         before: &[Served],
         slot: impl Fn(&Rollup) -> Option<u8>,
     ) -> Vec<Served> {
         let known: BTreeMap<_, _> = before.iter().map(|one| (one.block.id, &one.block)).collect();
         let serve = |rollup: Rollup| {
-            let (slot, block @ FetchedBlock { meta, .. }) = (slot(&rollup)?, &rollup.block);
-            let block = known
-                .get(&meta.ulid)
-                .map_or_else(|| Arc::new(Block::new(block, slot, self.access.clone())), |block| Arc::clone(block));
+            let slot = slot(&rollup)?;
+            let same =
+                known.get(&rollup.block.meta.ulid).filter(|block| block.objects.files == rollup.block.objects.files);
+            let new = || Arc::new(Block::new(&rollup.block, slot, self.access.clone()));
+            let block = same.map_or_else(new, |block| Arc::clone(block));
             Some(Served { block, rollup: Arc::new(rollup) })
         };
-        let served: Vec<Served> = assess(self.listed.values(), blocks).into_iter().filter_map(serve).collect();
+        let served: Vec<Served> = all.into_iter().filter_map(serve).collect();
         self.access.headers.retain(&served.iter().map(|one| one.block.id).collect());
         served
     }

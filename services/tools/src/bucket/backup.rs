@@ -1,32 +1,32 @@
-//! `backup` and `restore`: copy the blocks, roll-ups and journals of a bucket to another one, while the services keep running.
-//!
-//! The catalog of a journal is listed first, then its logs, and the blocks last. So each log of the copied catalog has at least the segments
-//! that it had then, and each cut that is done has its blocks. Snapshots are left out, because they may be newer than the logs.
+//! `backup`: copies the blocks, roll-ups and journals of a bucket to another one while the services run, and records a dated state.
 
-use super::{BucketFlags, create, fetch, metrics};
+pub(super) mod journals;
+pub(super) mod states;
+
+use super::{BucketFlags, create, metrics, verify};
 use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::deletions::{self, Changes, FINISHED, Listings, OPEN, Outcome, Request};
-use farview_block::lineage::is_live;
-use farview_block::{BlockId, FetchedBlock, JOURNALS, copy, delete, rollups};
+use farview_block::deletions::{Outcome, Request};
+use farview_block::{BlockId, BlockKind, BlockState, FetchedBlock, Holders, Inventory, Mirror, change};
 use farview_bootstrap::{Tool, progress};
-use farview_config::{Error, Flags, PairSpec, PathOrContent};
+use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration};
+use farview_model::time::rfc3339;
 use farview_objstore::{Bucket, BucketConfig, Purpose};
 use farview_telemetry::logs::LogFlags;
-use futures::{StreamExt, TryStreamExt, stream};
-use std::collections::{BTreeMap, BTreeSet};
+use futures::StreamExt as _;
+use journals::{Direction, JournalCopy};
+use states::{State, States};
+use std::collections::BTreeSet;
 use std::io::Write;
 
-/// Maximum size of an object of a journal, in bytes.
-const MAX_OBJECT_BYTES: u64 = 512 << 20;
-const CONCURRENT_OBJECTS: usize = 8;
-const CONCURRENT_BLOCKS: usize = 2;
-/// Maximum number of listings of the journals, if their members delete segments during the copy.
-const MAX_LISTINGS: usize = 3;
+/// Receivers count as running for this long after they have uploaded a block, in ms.
+const RECENT: i64 = 6 * 3_600_000;
+/// The default name of the journal of the rulers.
+const RULERS: &str = "rule";
 
 /// `--objstore-backup.config`
 #[derive(Debug)]
-struct BackupFlag;
+pub(super) struct BackupFlag;
 
 impl PairSpec for BackupFlag {
     const NAME: &'static str = "objstore-backup.config";
@@ -34,23 +34,79 @@ impl PairSpec for BackupFlag {
     const GROUP: &'static str = "Bucket";
 }
 
-/// Flags of `restore`.
+/// `--farview.journal-objstore.config`
+#[derive(Debug)]
+struct JournalFlag;
+
+impl PairSpec for JournalFlag {
+    const NAME: &'static str = "farview.journal-objstore.config";
+    const ABOUT: &'static str =
+        "YAML with the configuration of the bucket for the journal, if the receivers have this flag";
+    const GROUP: &'static str = "Bucket";
+}
+
+/// The buckets of `backup` and `restore`.
 #[derive(Debug, Args)]
-pub(crate) struct Restore {
+pub(super) struct Buckets {
     #[command(flatten)]
-    bucket: BucketFlags,
+    pub(super) bucket: BucketFlags,
     #[command(flatten)]
-    backup: PathOrContent<BackupFlag>,
+    pub(super) backup: PathOrContent<BackupFlag>,
+    #[command(flatten)]
+    journal: PathOrContent<JournalFlag>,
+}
+
+impl Buckets {
+    /// The folder of a backup for the journals of another bucket.
+    pub(super) const OTHER_JOURNALS: &str = "farview/journal-bucket";
+
+    pub(super) fn validate(&self) -> Result<(), Error> {
+        self.bucket.validate().and(self.backup.require("backup"))
+    }
+
+    /// Begins to copy the journals of the bucket, and those of the bucket for journals.
+    pub(super) async fn journals(
+        &self,
+        bucket: &Bucket,
+        backup: &Bucket,
+        direction: Direction,
+    ) -> anyhow::Result<Vec<JournalCopy>> {
+        let mut pairs = vec![(bucket.clone(), backup.clone())];
+        if self.journal.is_set() {
+            let other = match direction {
+                Direction::Backup => {
+                    BucketConfig::read_required(&self.journal)?.open(metrics())?.purpose(Purpose::Tools)
+                }
+                Direction::Restore => create(&self.journal)?,
+            };
+            pairs.push((other, backup.within(Self::OTHER_JOURNALS)));
+        }
+        let mut copies = Vec::new();
+        for (live, saved) in &pairs {
+            copies.push(match direction {
+                Direction::Backup => JournalCopy::begin(live, saved, direction).await?,
+                Direction::Restore => JournalCopy::begin(saved, live, direction).await?,
+            });
+        }
+        Ok(copies)
+    }
+
+    pub(super) fn has_journal_bucket(&self) -> bool {
+        self.journal.is_set()
+    }
 }
 
 /// Flags of `backup`.
 #[derive(Debug, Args)]
 pub(crate) struct Backup {
     #[command(flatten)]
-    buckets: Restore,
-    /// Delete the blocks from the backup that the bucket no longer has. Without it, a restore brings deleted blocks back.
+    buckets: Buckets,
+    /// Delete the states that are older than --keep, and the blocks that only they have. Without it, the backup keeps everything.
     #[arg(long = "delete")]
     delete: bool,
+    /// Time for which --delete keeps a state after the next one. Accidents must be noticed within this time.
+    #[arg(long = "keep", default_value = "14d")]
+    keep: PromDuration,
 }
 
 impl Flags for Backup {
@@ -63,247 +119,195 @@ impl Flags for Backup {
     }
 }
 
-impl Flags for Restore {
-    const SERVICE: &'static str = "tools-bucket-restore";
-    const ABOUT: &'static str =
-        "Copies all blocks, roll-ups and journals from a backup to the bucket. Receivers and rulers must be stopped.";
-
-    fn validate(&self) -> Result<(), Error> {
-        self.bucket.validate().and(self.backup.require("backup"))
-    }
-}
-
 impl AsRef<LogFlags> for Backup {
     fn as_ref(&self) -> &LogFlags {
-        self.buckets.as_ref()
-    }
-}
-
-impl AsRef<LogFlags> for Restore {
-    fn as_ref(&self) -> &LogFlags {
-        self.bucket.as_ref()
+        self.buckets.bucket.as_ref()
     }
 }
 
 impl Tool for Backup {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
-        copy_all(
-            &self.buckets.bucket.open()?,
-            &create(&self.buckets.backup)?,
-            Direction::Backup { deletes: self.delete },
-            out,
-        )
-        .await
-    }
-}
-
-impl Tool for Restore {
-    async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
-        let backup = BucketConfig::read_required(&self.backup)?.open(metrics())?.purpose(Purpose::Tools);
-        copy_all(&backup, &self.bucket.create()?, Direction::Restore, out).await
-    }
-}
-
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Direction {
-    Backup { deletes: bool },
-    Restore,
-}
-
-/// The keys of the entries and segments of a journal.
-#[derive(Default)]
-struct Journal {
-    catalog: BTreeSet<String>,
-    logs: BTreeSet<String>,
-}
-
-/// Returns the journals by their folders. Logs that the catalog does not have yet are left out.
-async fn journals(bucket: &Bucket) -> anyhow::Result<BTreeMap<String, Journal>> {
-    let mut all: BTreeMap<String, Journal> = BTreeMap::new();
-    // A listing of a folder has no order, so the logs are listed again.
-    for object in bucket.list(JOURNALS).await? {
-        if let Some((folder, _)) = object.key.rsplit_once("/catalog/") {
-            all.entry(folder.to_owned()).or_default().catalog.insert(object.key);
+        let bucket = self.buckets.bucket.open()?;
+        let backup = create(&self.buckets.backup)?;
+        let journals = self.buckets.journals(&bucket, &backup, Direction::Backup).await?;
+        let source = Inventory::read(&bucket).await?;
+        let has_journal = journals.iter().any(|copy| !copy.names.is_empty());
+        ensure!(source.entries().next().is_some() || has_journal, "{} has no blocks and no journal", bucket.name());
+        let before = Inventory::read(&backup).await?;
+        let mut states = States::list(&backup).await?;
+        if states.times.is_empty() && before.described().next().is_some() {
+            states.add(State::of_all(&before)).await?;
         }
-    }
-    for (folder, journal) in &mut all {
-        let (logs, last) = (format!("{folder}/logs"), journal.catalog.last().and_then(|key| key.rsplit('/').next()));
-        let keys = bucket.list(&logs).await?.into_iter().map(|object| object.key);
-        // All numbers have ten digits.
-        journal.logs = keys.filter(|key| key.rsplit('/').nth(1) <= last).collect();
-    }
-    Ok(all)
-}
 
-/// Copies an object. Returns `false` if it has been deleted meanwhile.
-async fn copy_object(from: &Bucket, to: &Bucket, key: &str) -> anyhow::Result<bool> {
-    match from.get(key, MAX_OBJECT_BYTES).await {
-        Err(error) if error.is_not_found() => Ok(false),
-        content => Ok(to.put(key, content?).await.map(|()| true)?),
+        let needed = source.described().filter(|(entry, _)| entry.state.is_in_use());
+        let needed = needed.map(|(entry, block)| (entry.kind, block)).collect();
+        let mut copied = copy_blocks(Mirror { from: &bucket, to: &backup }, needed, &before, out).await?;
+        for entry in source.entries() {
+            if let BlockState::Damaged(damage) = &entry.state {
+                copied.problems.retain(|problem| !problem.starts_with(&entry.id.to_string()));
+                copied.problems.push(format!(
+                    "{}: the {} in the bucket is damaged: {damage}",
+                    entry.id,
+                    entry.kind.noun()
+                ));
+            }
+        }
+        let Copied { mut blocks, mut problems } = copied;
+        let are_blocks_complete = problems.is_empty();
+        if let Some(last) = states.times.last().filter(|_| !are_blocks_complete) {
+            // The earlier blocks may have the only readable copy of the samples that are left out.
+            blocks.extend(states.read(*last).await?.blocks);
+        }
+        let requests = copy_deletions(&source, &backup, &before).await?;
+        problems.extend(source.deletions.problems.iter().cloned());
+        problems.extend(finish_journals(&journals, out).await?);
+        if !self.buckets.has_journal_bucket() && lacks_journal(&source, &journals, bucket.now()) {
+            let flag = "set --farview.journal-objstore.config as for the receivers";
+            problems
+                .push(format!("receivers upload blocks to {}, but their journal is not there; {flag}", bucket.name()));
+        }
+        let time = states.add(State::new(backup.now(), blocks, &requests)).await?;
+        writeln!(out, "state: {}", rfc3339(time))?;
+        if are_blocks_complete {
+            for copy in &journals {
+                copy.delete_obsolete().await?;
+            }
+            if self.delete {
+                problems.extend(delete_old(&backup, &states, time - self.keep.as_millis(), out).await?);
+            }
+        }
+        problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
+        Ok(problems.is_empty())
     }
-}
-
-/// Returns whether the catalog in `to` is known to be the beginning of that in `from`. Entries of two histories must never be mixed.
-///
-/// # Errors
-/// If it belongs to another history, or may do so and is not a backup.
-async fn continues(
-    from: (&Bucket, &Journal),
-    to: (&Bucket, &Journal),
-    folder: &str,
-    direction: Direction,
-) -> anyhow::Result<bool> {
-    let common = from.1.catalog.intersection(&to.1.catalog).last();
-    let may_copy = match common {
-        _ if to.1.catalog.last() > from.1.catalog.last() => false,
-        Some(key) => from.0.get(key, MAX_OBJECT_BYTES).await? == to.0.get(key, MAX_OBJECT_BYTES).await?,
-        // The members delete old entries.
-        None => to.1.catalog.is_empty() || direction != Direction::Restore,
-    };
-    ensure!(
-        may_copy,
-        "{} already has another or a newer journal in {folder}; stop its members and remove it, or use an empty bucket",
-        to.0.name()
-    );
-    Ok(common.is_some())
-}
-
-/// The state of a copy of journals after their segments: the catalog entries to copy, and the objects to delete.
-#[derive(Default)]
-struct Rest {
-    journals: usize,
-    segments: usize,
-    entries: Vec<String>,
-    obsolete: Vec<String>,
-}
-
-/// Copies the segments of all journals. Returns `None` if one has been deleted meanwhile, so that the listed catalog is out of date.
-async fn copy_segments(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<Option<Rest>> {
-    let (sources, mut targets) = (journals(from).await?, journals(to).await?);
-    let (mut segments, mut rest) = (Vec::new(), Rest { journals: sources.len(), ..Rest::default() });
-    for (folder, source) in &sources {
-        let target = targets.remove(folder).unwrap_or_default();
-        let is_same = continues((from, source), (to, &target), folder, direction).await?;
-        segments.extend(source.logs.iter().filter(|key| !is_same || !target.logs.contains(*key)).cloned());
-        rest.entries.extend(source.catalog.difference(&target.catalog).cloned());
-        rest.obsolete
-            .extend(target.logs.difference(&source.logs).chain(target.catalog.difference(&source.catalog)).cloned());
-    }
-    let bar = progress::bar(segments.len(), "journals");
-    let copies = stream::iter(&segments).map(|key| copy_object(from, to, key)).buffered(CONCURRENT_OBJECTS);
-    let copied: Vec<bool> = copies.inspect(|_| bar.inc(1)).try_collect().await?;
-    bar.finish_and_clear();
-    Ok((!copied.contains(&false)).then_some(Rest { segments: segments.len(), ..rest }))
 }
 
 /// The result of copying blocks.
-struct Copied {
-    /// The number of all blocks, including those that are marked for deletion.
-    listed: usize,
-    unreadable: usize,
-    /// The blocks of the target that the source does not have.
-    surplus: Vec<BlockId>,
+pub(super) struct Copied {
+    /// The blocks that the target has.
+    pub(super) blocks: BTreeSet<BlockId>,
+    /// A message for each of the others.
+    pub(super) problems: Vec<String>,
 }
 
-/// Copies the blocks that the target lacks. `name` is their name in the output.
-async fn copy_blocks(from: &Bucket, to: &Bucket, name: &'static str, out: &mut dyn Write) -> anyhow::Result<Copied> {
-    let (found, mut existing) = (fetch(from).await?, farview_block::list(to).await?.blocks);
-    let live: Vec<&FetchedBlock> = found.blocks.values().filter(|block| is_live(block)).collect();
-    let is_new = |block: &&FetchedBlock| existing.remove(&block.meta.ulid).is_none_or(|objects| objects.meta.is_none());
-    let new: Vec<&FetchedBlock> = live.iter().copied().filter(is_new).collect();
-    let bar = progress::bar(new.len(), name);
-    let copy =
-        async |block: &&FetchedBlock| copy(from, to, block).await.with_context(|| format!("block {}", block.meta.ulid));
-    stream::iter(&new)
-        .map(copy)
-        .buffer_unordered(CONCURRENT_BLOCKS)
-        .inspect(|_| bar.inc(1))
-        .try_collect::<()>()
-        .await?;
+/// Copies the blocks that the target lacks, and prints their numbers.
+pub(super) async fn copy_blocks(
+    mirror: Mirror<'_>,
+    blocks: Vec<(BlockKind, &FetchedBlock)>,
+    target: &Inventory,
+    out: &mut dyn Write,
+) -> anyhow::Result<Copied> {
+    let bar = progress::bar(blocks.len(), "blocks");
+    let all: Vec<_> = mirror.copy_missing(blocks, target).inspect(|_| bar.inc(1)).collect().await;
     bar.finish_and_clear();
-    let (bytes, kept) = (new.iter().map(|block| block.objects.size()).sum::<u64>(), live.len() - new.len());
-    writeln!(out, "{name}: {} copied with {bytes} bytes, {kept} already there", new.len())?;
-    Ok(Copied {
-        listed: found.blocks.len(),
-        unreadable: found.corrupt.len() + found.failed.len(),
-        surplus: existing.into_keys().collect(),
-    })
+    for kind in BlockKind::ALL {
+        let with =
+            |is_new: bool| all.iter().filter(move |one| one.kind == kind && one.result.as_ref().ok() == Some(&is_new));
+        let bytes: u64 = with(true).map(|one| one.block.objects.size()).sum();
+        writeln!(
+            out,
+            "{}s: {} copied with {bytes} bytes, {} already there",
+            kind.noun(),
+            with(true).count(),
+            with(false).count()
+        )?;
+    }
+    let mut copied = Copied { blocks: BTreeSet::new(), problems: Vec::new() };
+    for one in all {
+        let id = one.block.meta.ulid;
+        match one.result {
+            Ok(_) => _ = copied.blocks.insert(id),
+            Err(error) => copied.problems.push(format!("{id}: cannot copy the {}: {error}", one.kind.noun())),
+        }
+    }
+    Ok(copied)
 }
 
-/// Copies the open requests to delete series. A backup loses those that have been cancelled or finished. Returns a message for each
-/// object that is left out.
-async fn copy_deletions(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<Vec<String>> {
-    let listed = deletions::read(from, OPEN, &[]).await?;
+/// Copies the catalogs of the journals. Returns the problems.
+pub(super) async fn finish_journals(copies: &[JournalCopy], out: &mut dyn Write) -> anyhow::Result<Vec<String>> {
+    let mut objects = 0;
+    for copy in copies {
+        objects += copy.finish().await?;
+        copy.notes.iter().try_for_each(|note| writeln!(out, "{note}"))?;
+    }
+    let count: usize = copies.iter().map(|copy| copy.names.len()).sum();
+    writeln!(out, "journals: {count}, with {objects} new objects")?;
+    Ok(copies.iter().flat_map(|copy| copy.problems.clone()).collect())
+}
+
+/// Returns whether receivers write to the bucket, and it has no journal that may be theirs.
+fn lacks_journal(source: &Inventory, journals: &[JournalCopy], now: i64) -> bool {
+    let is_recent = |block: &FetchedBlock| {
+        block.meta.thanos.as_ref().is_some_and(|thanos| thanos.source.0 == "receive")
+            && now - block.meta.upload_time() < RECENT
+    };
+    source.blocks.blocks.values().any(is_recent)
+        && journals.iter().flat_map(|copy| &copy.names).all(|name| name == RULERS)
+}
+
+/// Gives the backup the open requests to delete series, and returns them. It loses those that have been cancelled or finished.
+async fn copy_deletions(source: &Inventory, backup: &Bucket, before: &Inventory) -> anyhow::Result<Vec<Request>> {
+    let listed = &source.deletions;
     let open = listed.requests.iter().filter(|request| listed.outcome(request) != Some(Outcome::Cancelled));
     // Marked blocks are not copied, so the changes cannot be taken back in the copy.
     let open: Vec<Request> = open.map(|request| Request { is_reversible: false, ..request.clone() }).collect();
-    let known = deletions::read(to, OPEN, &[]).await?.requests;
+    let known = &before.deletions.requests;
     for request in open.iter().filter(|request| known.iter().all(|one| one.id != request.id)) {
-        request.write(to).await?;
+        request.write(backup).await?;
     }
-    for request in
-        known.iter().filter(|request| direction != Direction::Restore && open.iter().all(|one| one.id != request.id))
-    {
-        request.remove(to).await?;
+    for request in known.iter().filter(|request| open.iter().all(|one| one.id != request.id)) {
+        request.remove(backup).await?;
     }
-    Ok(listed.problems)
+    Ok(open)
 }
 
-/// Returns the blocks and roll-ups of a backup that a cancelled deletion has made. They would hide the complete ones after a restore.
-async fn cancelled_results(from: &Bucket, backup: &Bucket) -> anyhow::Result<BTreeSet<BlockId>> {
-    let mut records = deletions::read(from, FINISHED, &[]).await?.requests;
-    records.retain(|record| record.is_cancelled);
-    if records.is_empty() {
-        return Ok(BTreeSet::new());
+/// Deletes the states that were out of date at the time `since`, and their blocks. Returns the problem that has prevented this, if any.
+async fn delete_old(
+    backup: &Bucket,
+    states: &States,
+    since: i64,
+    out: &mut dyn Write,
+) -> anyhow::Result<Option<String>> {
+    let (old, kept) = states.split(since);
+    let named = states.blocks(kept).await?;
+    let inventory = Inventory::read(backup).await?;
+    let garbage = inventory.garbage_of_backup(&named);
+    if let Some(id) = named.iter().find(|id| !inventory.block(**id).is_some_and(FetchedBlock::is_intact)) {
+        writeln!(
+            out,
+            "nothing is deleted while a state has the block {id}, which is damaged or missing in the backup"
+        )?;
+        return Ok(None);
     }
-    let listings = Listings::new(backup).fetch().await?;
-    Ok(Changes::of(records.iter().map(|record| record.id), listings.each_ref()).results.into_keys().collect())
-}
-
-async fn copy_all(from: &Bucket, to: &Bucket, direction: Direction, out: &mut dyn Write) -> anyhow::Result<bool> {
-    let mut rest = None;
-    for _ in 0..MAX_LISTINGS {
-        if rest.is_none() {
-            rest = copy_segments(from, to, direction).await?;
+    // A listing does not show a flipped bit. So the blocks that take the place of others are read once, before those go.
+    let holders: Holders<'_> = named.iter().filter_map(|id| inventory.block(*id)).map(|block| &*block.meta).collect();
+    let leaving = garbage.iter().filter_map(|one| Some((one.kind, inventory.block(one.id)?)));
+    let replacements: BTreeSet<(BlockKind, BlockId)> =
+        leaving.filter_map(|(kind, block)| Some((kind, holders.replacement(&block.meta)?.ulid))).collect();
+    for (kind, id) in replacements {
+        let folder = tempfile::tempdir().context("cannot create a temporary folder for the block")?;
+        let block = inventory.block(id).context("the block is listed")?;
+        if let Some(fault) = verify::read(folder.path(), &kind.folder(backup), block).await? {
+            return Ok(Some(format!(
+                "{id}: nothing is deleted, because this {} is damaged in the backup: {fault}",
+                kind.noun()
+            )));
         }
     }
-    let rest = rest.context("segments of a journal were deleted while they were copied; run the command again")?;
-    let (blocks, to_rollups) = (copy_blocks(from, to, "blocks", out).await?, to.within(rollups::FOLDER));
-    let rollups = copy_blocks(&from.within(rollups::FOLDER), &to_rollups, "roll-ups", out).await?;
-    ensure!(blocks.listed + rollups.listed + rest.journals > 0, "{} has no blocks and no journal", from.name());
-    let problems = copy_deletions(from, to, direction).await?;
-    problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
-    // The catalog comes last, so that an interrupted run leaves a journal that has everything it refers to.
-    for key in &rest.entries {
-        copy_object(from, to, key).await?;
+    for time in old {
+        states.delete(*time).await?;
     }
-    writeln!(out, "journals: {}, with {} new objects", rest.journals, rest.segments + rest.entries.len())?;
-    let unreadable = blocks.unreadable + rollups.unreadable;
-    if unreadable > 0 {
-        // The old segments may have the only readable copy of their samples.
-        writeln!(out, "blocks that are left out because they cannot be read: {unreadable}")?;
-        return Ok(false);
+    for one in &garbage {
+        change::delete(&one.kind.folder(backup), one).await?;
+        writeln!(out, "{}: deleted from the backup", one.id)?;
     }
-    for key in &rest.obsolete {
-        to.delete(key).await?;
-    }
-    if let Direction::Backup { deletes } = direction {
-        let cancelled = cancelled_results(from, to).await?;
-        let surplus =
-            blocks.surplus.iter().map(|id| (to, id)).chain(rollups.surplus.iter().map(|id| (&to_rollups, id)));
-        for (bucket, id) in surplus.filter(|(_, id)| deletes || cancelled.contains(id)) {
-            delete(bucket, *id).await?;
-            writeln!(out, "{id}: deleted from the backup")?;
-        }
-    }
-    Ok(problems.is_empty())
+    Ok(None)
 }
 
 #[cfg(test)]
 mod tests {
+    use super::super::Restore;
     use super::*;
-
-    const BACKUP: Direction = Direction::Backup { deletes: false };
+    use farview_block::JOURNALS;
 
     /// Returns a bucket with a journal. Each object contains `text`.
     async fn journal(dir: &tempfile::TempDir, keys: &[&str], text: &'static str) -> Bucket {
@@ -314,21 +318,31 @@ mod tests {
         bucket
     }
 
+    async fn run<T: Tool>(bucket: &tempfile::TempDir, backup: &tempfile::TempDir) -> (bool, String) {
+        let flag = |name, dir: &tempfile::TempDir| {
+            format!("--{name}.config={{type: FILESYSTEM, config: {{directory: {:?}}}}}", dir.path())
+        };
+        let tool: T = farview_config::parse([flag("objstore", bucket), flag("objstore-backup", backup)]).unwrap();
+        let mut out = Vec::new();
+        (tool.run(&mut out).await.unwrap(), String::from_utf8(out).unwrap())
+    }
+
     #[tokio::test]
     async fn journals_without_a_common_entry_are_not_mixed() {
-        let (dirs, shared) = ([(); 2].map(|()| tempfile::tempdir().unwrap()), "logs/0000000001/0000000001");
-        let from = journal(&dirs[0], &["catalog/0000000009", shared], "new").await;
-        let to = journal(&dirs[1], &["catalog/0000000002", shared, "logs/0000000002/0000000001"], "old").await;
-        let refusal = copy_all(&from, &to, Direction::Restore, &mut Vec::new()).await.unwrap_err();
-        assert!(refusal.to_string().contains("already has another"), "{refusal}");
+        let [new, old] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let shared = "logs/0000000001/0000000001";
+        let from = journal(&new, &["catalog/0000000009", shared], "new").await;
+        let to = journal(&old, &["catalog/0000000002", shared, "logs/0000000002/0000000001"], "old").await;
+        let (is_done, said) = run::<Restore>(&old, &new).await;
+        assert!(!is_done && said.contains("already has another"), "{said}");
 
         // A block that cannot be read may have the samples of the old segments.
         let broken = format!("{}/meta.json", BlockId::generate());
         from.put(&broken, "{".into()).await.unwrap();
-        assert!(!copy_all(&from, &to, BACKUP, &mut Vec::new()).await.unwrap());
+        assert!(!run::<Backup>(&new, &old).await.0);
         assert_eq!(to.list(JOURNALS).await.unwrap().len(), 4);
         from.delete(&broken).await.unwrap();
-        assert!(copy_all(&from, &to, BACKUP, &mut Vec::new()).await.unwrap());
+        assert!(run::<Backup>(&new, &old).await.0);
         assert_eq!(to.list(JOURNALS).await.unwrap().len(), 2);
         assert_eq!(to.get(&format!("{JOURNALS}/j/{shared}"), 10).await.unwrap(), "new");
     }

@@ -1,9 +1,9 @@
 //! `cleanup`: deletes blocks that are marked for deletion, and partial uploads.
 
-use super::{BucketFlags, fetch};
+use super::BucketFlags;
 use clap::Args;
-use farview_block::deletions::{self, OPEN, kept_blocks};
-use farview_block::{BlockId, DeletionDelays, MAX_UPLOAD_DURATION, deletable, delete, rollups};
+use farview_block::inventory::garbage::{MAX_UPLOAD_DURATION, Policy, Reason};
+use farview_block::{BlockId, BlockKind, Inventory, change};
 use farview_bootstrap::Tool;
 use farview_bootstrap::progress;
 use farview_config::{Error, Flags, PromDuration};
@@ -48,32 +48,32 @@ impl AsRef<LogFlags> for Cleanup {
 impl Tool for Cleanup {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
         let bucket = self.bucket.open()?;
-        let fetched = fetch(&bucket).await?;
-        let delays =
-            DeletionDelays { marked: self.delete_delay.as_millis(), consistency: self.consistency_delay.as_millis() };
-        let mut to_delete = deletable(&fetched, bucket.now(), delays);
-        let open = deletions::read(&bucket, OPEN, &[]).await?;
-        if open.reversible().next().is_some() {
-            let kept = kept_blocks(&open, [&fetch(&bucket.within(rollups::FOLDER)).await?, &fetched]);
-            for (id, _) in to_delete.extract_if(.., |(id, _)| kept.contains(id)) {
-                writeln!(out, "{id}: kept while a deletion of series can be cancelled")?;
-            }
+        let inventory = Inventory::read(&bucket).await?;
+        let policy = Policy {
+            now: bucket.now(),
+            delete_delay: self.delete_delay.as_millis(),
+            consistency_delay: self.consistency_delay.as_millis(),
+            is_expired: &|_| false,
+        };
+        let mut garbage = Vec::new();
+        for plan in BlockKind::ALL.map(|kind| inventory.garbage(kind, policy)) {
+            plan.kept.iter().try_for_each(|(id, why)| writeln!(out, "{id}: {why}"))?;
+            // Compactors delete the files beside their tombstones.
+            garbage.extend(plan.garbage.into_iter().filter(|one| one.reason != Reason::BesideTombstone));
         }
         let dry = if self.dry_run { "would be " } else { "" };
-        let bar = progress::bar(to_delete.len(), "deleting");
-        let done = to_delete.iter().map(|(id, why)| {
-            let (bucket, bar) = (&bucket, &bar);
-            async move {
-                if !self.dry_run {
-                    delete(bucket, *id).await?;
-                }
-                bar.inc(1);
-                anyhow::Ok((id, why))
-            }
+        let bar = progress::bar(garbage.len(), "deleting");
+        let deletions = garbage.iter().map(|one| {
+            let folder = one.kind.folder(&bucket);
+            async move { anyhow::Ok((self.dry_run || change::delete(&folder, one).await?).then_some(one)) }
         });
-        let mut done = stream::iter(done).buffered(self.concurrency.max(1));
-        while let Some((id, why)) = done.try_next().await? {
-            writeln!(out, "{id}: {dry}deleted: {why}")?;
+        let mut deletions = stream::iter(deletions).buffered(self.concurrency.max(1)).inspect(|_| bar.inc(1));
+        let mut count = 0;
+        while let Some(deleted) = deletions.try_next().await? {
+            if let Some(one) = deleted {
+                writeln!(out, "{}: {dry}deleted: {}", one.id, one.reason)?;
+                count += 1;
+            }
         }
         bar.finish_and_clear();
         if !self.dry_run {
@@ -83,7 +83,7 @@ impl Tool for Cleanup {
                 writeln!(out, "{files} files of interrupted uploads deleted")?;
             }
         }
-        writeln!(out, "{} of {} blocks {dry}deleted", to_delete.len(), fetched.blocks.len() + fetched.partial.len())?;
+        writeln!(out, "{count} of {} blocks {dry}deleted", inventory.entries().count())?;
         Ok(true)
     }
 }

@@ -3,7 +3,10 @@
 use super::BucketFlags;
 use anyhow::Context;
 use clap::{Args, ValueEnum};
-use farview_block::{BlockId, DeletionMark, MarkFile, NoCompactMark, NoDownsampleMark, list};
+use farview_block::{
+    BlockId, BlockKind, BlockState, DeletionMark, Inventory, MarkFile, MarkReason, NoCompactMark, NoDownsampleMark,
+    list,
+};
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags};
 use farview_objstore::Bucket;
@@ -58,7 +61,7 @@ impl Marker {
     fn content(self, id: BlockId, details: String, time: i64) -> serde_json::Result<Vec<u8>> {
         let (version, reason) = (1, "manual".to_owned());
         match self {
-            Self::Deletion => serde_json::to_vec(&DeletionMark { id, version, details, deletion_time: time }),
+            Self::Deletion => serde_json::to_vec(&DeletionMark::new(id, &MarkReason::Order(details), time * 1_000)),
             Self::NoCompact => {
                 serde_json::to_vec(&NoCompactMark { id, version, details, no_compact_time: time, reason })
             }
@@ -92,16 +95,21 @@ impl Tool for Mark {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
         let bucket = self.bucket.open()?;
         let marker = self.marker.context("--marker is not set")?;
-        let listing = list(&bucket).await?;
+        let before = Inventory::read(&bucket).await?;
+        let mut listed = list(&bucket).await?.blocks;
+        listed.extend(list(&BlockKind::Rollup.folder(&bucket)).await?.blocks);
         let mut success = true;
         for id in &self.ids {
-            let Some(objects) = listing.blocks.get(id) else {
+            let Some((entry, objects)) = before.get(*id).zip(listed.get(id)) else {
                 writeln!(out, "{id}: there is no such block")?;
                 success = false;
                 continue;
             };
             let there = match marker {
-                Marker::Deletion => objects.deletion_mark.is_some(),
+                // The mark of a last copy has no effect, so the order of the operator replaces it.
+                Marker::Deletion => {
+                    objects.deletion_mark.is_some() && (self.remove || entry.state != BlockState::LastCopy)
+                }
                 Marker::NoCompact => objects.no_compact_mark.is_some(),
                 Marker::NoDownsample => objects.no_downsample_mark.is_some(),
             };
@@ -112,10 +120,22 @@ impl Tool for Mark {
                 (true, true) => "mark removed",
             };
             if self.remove == there && !self.dry_run {
-                self.apply(&bucket, marker, *id).await?;
+                self.apply(&entry.kind.folder(&bucket), marker, *id).await?;
             }
             let dry = if self.dry_run { " (dry run)" } else { "" };
             writeln!(out, "{id}: {done}: {}{dry}", marker.name())?;
+        }
+        let is_new = |id: BlockId| before.get(id).is_some_and(|entry| entry.state != BlockState::LastCopy);
+        for entry in Inventory::read(&bucket)
+            .await?
+            .entries()
+            .filter(|entry| entry.state == BlockState::LastCopy && is_new(entry.id))
+        {
+            writeln!(
+                out,
+                "{}: is served again, because a marked block had replaced it; mark it too if its data must go",
+                entry.id
+            )?;
         }
         Ok(success)
     }

@@ -1,18 +1,22 @@
 //! `replicate`: copies blocks to another bucket.
 
-use super::{create, fetch};
+use super::create;
 use anyhow::bail;
 use axum::Router;
 use clap::Args;
-use farview_block::{BlockId, BlockMeta, Fetched, FetchedBlock, JOURNALS, copy, deletions, is_tombstone, rollups};
+use farview_block::{
+    BlockId, BlockKind, BlockMeta, BlockState, FetchedBlock, Inventory, JOURNALS, Lister, Mirror, deletions,
+};
 use farview_bootstrap::{App, CancellationToken, HttpServer, Process, Servers, ServiceFlags};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
 use farview_model::time::unix_millis;
 use farview_model::{Matcher, TimeRange};
 use farview_objstore::{Bucket, BucketConfig, BucketFlag, BucketMetrics, Purpose};
+use futures::StreamExt as _;
 use prometheus_client::encoding::EncodeLabelSet;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
+use prometheus_client::metrics::gauge::Gauge;
 use prometheus_client::metrics::histogram::Histogram;
 use prometheus_client::registry::Registry;
 use std::time::{Duration, Instant, SystemTime};
@@ -66,7 +70,7 @@ struct ReplicateFlags {
     /// Do not copy blocks that are marked for deletion.
     #[arg(long = "ignore-marked-for-deletion")]
     ignore_marked: bool,
-    /// Succeed although a single run leaves out journals, open deletions of series, or roll-ups whose blocks have expired.
+    /// Do not report that the copy lacks journals, open deletions of series, or roll-ups whose blocks have expired.
     #[arg(long = "farview.blocks-only")]
     blocks_only: bool,
 }
@@ -152,15 +156,18 @@ impl App for Replicate {
     async fn run(self, shutdown: CancellationToken) -> anyhow::Result<()> {
         let Self { servers, flags, from, to, metrics } = self;
         let once = flags.once || !flags.ids.is_empty();
-        if !once && !flags.blocks_only {
-            tracing::warn!(
-                "journals, roll-ups and deletions of series are not copied; 'farview tools bucket backup' copies them"
-            );
-        }
+        let mut job = Job {
+            listers: [&from, &to].map(Lister::new),
+            flags,
+            from,
+            to,
+            metrics: metrics.clone(),
+            left_out: Vec::new(),
+        };
         let copy = async {
             loop {
                 let start = Instant::now();
-                let result = run(&flags, &from, &to, &metrics).await;
+                let result = job.run().await;
                 metrics.ran(result.is_ok(), start.elapsed());
                 if once {
                     return result;
@@ -182,79 +189,103 @@ impl App for Replicate {
     }
 }
 
-/// Copies all selected blocks that the other bucket does not have, the oldest first. A block that cannot be copied does not stop the others.
-async fn run(flags: &ReplicateFlags, from: &Bucket, to: &Bucket, metrics: &Metrics) -> anyhow::Result<()> {
-    let now = unix_millis(SystemTime::now());
-    let range = TimeRange::new(flags.min_time.millis(now), flags.max_time.millis(now));
-    let is_checked = flags.once && flags.ids.is_empty() && !flags.blocks_only;
-    let rollups = if is_checked { Some(fetch(&from.within(rollups::FOLDER)).await?) } else { None };
-    let (found, existing) = (fetch(from).await?, farview_block::list(to).await?);
-    let all = found.blocks.values().filter(|block| !is_tombstone(&block.meta));
-    let (mut blocks, others): (Vec<&FetchedBlock>, Vec<_>) = all.partition(|block| flags.selects(block, range));
-    if flags.once && !others.is_empty() {
-        tracing::info!(selected = blocks.len(), left_out = others.len(), "the flags do not select all blocks");
-    }
-    blocks.sort_by_key(|block| (block.meta.min_time, block.meta.ulid));
-    if let Some(id) = flags.ids.iter().find(|id| !found.blocks.contains_key(id)) {
-        bail!("there is no block {id}");
-    }
-    let is_copied = |id: &BlockId| existing.blocks.get(id).is_some_and(|objects| objects.meta.is_some());
-    let unreadable = found.corrupt.keys().chain(found.failed.keys());
-    let mut failed = unreadable.filter(|id| flags.ids.is_empty() && !is_copied(id)).count();
-    for block in blocks {
-        let id = block.meta.ulid;
-        if is_copied(&id) {
-            metrics.existing.inc();
-            continue;
+/// The state of the tool between its runs.
+struct Job {
+    flags: ReplicateFlags,
+    from: Bucket,
+    to: Bucket,
+    /// For `from` and `to`.
+    listers: [Lister; 2],
+    metrics: Metrics,
+    /// The data that the last run has left out.
+    left_out: Vec<String>,
+}
+
+impl Job {
+    /// Copies all selected blocks that the other bucket does not have, the oldest first. A block that cannot be copied does not stop the others.
+    async fn run(&mut self) -> anyhow::Result<()> {
+        let flags = &self.flags;
+        let now = unix_millis(SystemTime::now());
+        let range = TimeRange::new(flags.min_time.millis(now), flags.max_time.millis(now));
+        let source = self.listers[0].list().await?;
+        let target = self.listers[1].list().await?;
+        if let Some(id) = flags.ids.iter().find(|id| !source.blocks.blocks.contains_key(id)) {
+            bail!("there is no block {id}");
         }
-        match copy(from, to, block).await {
-            Ok(()) => {
-                tracing::info!(block = %id, bytes = block.objects.size(), "copied a block");
-                metrics.blocks.inc();
-                metrics.objects.inc_by(block.objects.files.len() as u64 + 1);
-            }
-            Err(error) => {
-                tracing::error!(%error, block = %id, "cannot copy a block");
+        // A damaged block that others have replaced is no loss.
+        let all = source.described().filter(|(entry, block)| {
+            entry.kind == BlockKind::Series
+                && entry.state != BlockState::Tombstone
+                && (block.is_intact() || entry.state.is_in_use())
+        });
+        let (mut blocks, others): (Vec<_>, Vec<_>) =
+            all.map(|(entry, block)| (entry.kind, block)).partition(|(_, block)| flags.selects(block, range));
+        if flags.once && !others.is_empty() {
+            tracing::info!(selected = blocks.len(), left_out = others.len(), "the flags do not select all blocks");
+        }
+        blocks.sort_by_key(|(_, block)| (block.meta.min_time, block.meta.ulid));
+        let mut failed = 0;
+        for (id, why) in source.blocks.corrupt.iter().chain(&source.blocks.failed) {
+            if flags.ids.is_empty() && target.block(*id).is_none() {
+                tracing::error!(block = %id, why, "cannot copy a block whose meta.json cannot be read");
                 failed += 1;
             }
         }
+        let mut copies = Mirror { from: &self.from, to: &self.to }.copy_missing(blocks, &target);
+        while let Some(copy) = copies.next().await {
+            let FetchedBlock { meta, objects, .. } = copy.block;
+            match copy.result {
+                Ok(false) => _ = self.metrics.existing.inc(),
+                Ok(true) => {
+                    tracing::info!(block = %meta.ulid, bytes = objects.size(), "copied a block");
+                    self.metrics.blocks.inc();
+                    self.metrics.objects.inc_by(objects.files.len() as u64 + 1);
+                }
+                Err(error) => {
+                    tracing::error!(%error, block = %meta.ulid, "cannot copy a block");
+                    failed += 1;
+                }
+            }
+        }
+        drop(copies);
+        anyhow::ensure!(failed == 0, "{failed} blocks could not be copied; the log names them");
+        if flags.blocks_only || !flags.ids.is_empty() {
+            return Ok(());
+        }
+        let left_out = self.find_left_out(&source, range, now).await?;
+        self.metrics.left_out.set(left_out.len() as i64);
+        if left_out != self.left_out && !left_out.is_empty() {
+            let text = format!(
+                "the blocks are copied, but not {}; use 'farview tools bucket backup', or set --farview.blocks-only",
+                left_out.join(", and not ")
+            );
+            anyhow::ensure!(!flags.once, text);
+            tracing::warn!("{text}");
+        }
+        self.left_out = left_out;
+        Ok(())
     }
-    anyhow::ensure!(failed == 0, "{failed} blocks could not be copied; the log names them");
-    let Some(rollups) = rollups else { return Ok(()) };
-    let left_out = left_out(flags, from, [&rollups, &found], (range, now)).await?;
-    anyhow::ensure!(
-        left_out.is_empty(),
-        "the blocks are copied, but not {}; use 'farview tools bucket backup', or set --farview.blocks-only",
-        left_out.join(", and not ")
-    );
-    Ok(())
-}
 
-/// Names the data in a time range that cannot be made again from the blocks. `rollups` must have been listed before `blocks`.
-async fn left_out(
-    flags: &ReplicateFlags,
-    from: &Bucket,
-    [rollups, blocks]: [&Fetched; 2],
-    (range, now): (TimeRange, i64),
-) -> anyhow::Result<Vec<String>> {
-    let mut has_journal = false;
-    if range.contains(now) {
-        from.list_while(JOURNALS, |_| !std::mem::replace(&mut has_journal, true)).await?;
+    /// Names the data in a time range that cannot be made again from the blocks.
+    async fn find_left_out(&self, source: &Inventory, range: TimeRange, now: i64) -> anyhow::Result<Vec<String>> {
+        let mut has_journal = false;
+        if range.contains(now) {
+            self.from.list_while(JOURNALS, |_| !std::mem::replace(&mut has_journal, true)).await?;
+        }
+        let has_totals = source.assess_rollups().iter().any(|rollup| {
+            rollup.is_final()
+                && rollup.block.meta.range().overlaps(range)
+                && rollup.streams.keys().any(|labels| self.flags.matches(|name| labels.get(name)))
+        });
+        let has_deletions = source.deletions.requests.iter().any(|request| request.deletion.range.overlaps(range));
+        let parts = [
+            has_journal.then(|| format!("the recent samples of receivers and rulers in {JOURNALS}")),
+            has_totals.then(|| "the roll-ups in farview/rollups whose blocks have expired".to_owned()),
+            has_deletions
+                .then(|| format!("the requests in {}, so that the copy shows deleted series", deletions::OPEN)),
+        ];
+        Ok(parts.into_iter().flatten().collect())
     }
-    let all = rollups::assess(rollups.blocks.values(), &blocks.blocks);
-    let has_totals = all.iter().any(|rollup| {
-        rollup.is_final()
-            && rollup.block.meta.range().overlaps(range)
-            && rollup.streams.keys().any(|labels| flags.matches(|name| labels.get(name)))
-    });
-    let open = deletions::read(from, deletions::OPEN, &[]).await?.requests;
-    let has_deletions = open.iter().any(|request| request.deletion.range.overlaps(range));
-    let parts = [
-        has_journal.then(|| format!("the recent samples of receivers and rulers in {JOURNALS}")),
-        has_totals.then(|| format!("the roll-ups in {} whose blocks have expired", rollups::FOLDER)),
-        has_deletions.then(|| format!("the requests in {}, so that the copy shows deleted series", deletions::OPEN)),
-    ];
-    Ok(parts.into_iter().flatten().collect())
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -270,6 +301,7 @@ struct Metrics {
     blocks: Counter,
     existing: Counter,
     objects: Counter,
+    left_out: Gauge,
 }
 
 impl Metrics {
@@ -281,10 +313,14 @@ impl Metrics {
             blocks: Counter::default(),
             existing: Counter::default(),
             objects: Counter::default(),
+            left_out: Gauge::default(),
         };
         for result in ["success", "error"] {
             drop(this.runs.get_or_create(&Outcome { result }));
         }
+        let help =
+            "Kinds of data that the copy lacks: journals, roll-ups whose blocks have expired, and open deletions";
+        registry.register("farview_replicate_left_out", help, this.left_out.clone());
         let thanos = registry.sub_registry_with_prefix("thanos_replicate");
         thanos.register("replication_runs", "Runs by result", this.runs.clone());
         thanos.register("replication_run_duration_seconds", "Duration of runs by result", this.duration.clone());

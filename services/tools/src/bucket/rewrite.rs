@@ -3,13 +3,13 @@
 use super::{BucketFlags, fetch, span, time};
 use anyhow::{Context, ensure};
 use clap::Args;
+use farview_block::rewrite::Rewrite as BlockRewrite;
 use farview_block::{
-    BlockId, BlockMeta, BlockObjects, DeletionMark, Fetched, FetchedBlock, MarkFile, Source, Stats, describe, download,
+    BlockId, BlockMeta, BlockObjects, DeletionMark, Fetched, FetchedBlock, Holders, MarkReason, change, download,
     upload,
 };
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, PairSpec, PathOrContent};
-use farview_localblock::{LocalBlock, LocalBlockWriter, LocalSeries};
 use farview_model::{Labels, Matcher, RelabelConfig, TimeRange, relabel};
 use farview_objstore::Bucket;
 use farview_promql::parse::parse_selector;
@@ -120,6 +120,8 @@ impl Tool for Rewrite {
         let bucket = self.bucket.open()?;
         let fetched = fetch(&bucket).await?;
         std::fs::create_dir_all(&self.tmp_dir).with_context(|| self.tmp_dir.display().to_string())?;
+        let live = fetched.blocks.values().filter(|block| block.deletion.is_none());
+        let live: Holders<'_> = live.map(|block| &*block.meta).collect();
         let mut changed = Vec::new();
         for id in self.ids.iter().collect::<BTreeSet<_>>() {
             let block = fetched.blocks.get(id).with_context(|| format!("{id}: there is no such block"))?;
@@ -128,7 +130,7 @@ impl Tool for Rewrite {
                 "{id} has no external labels; --prom-blocks accepts that"
             );
             // A second result of this block would compete with the first one, and could undo its changes.
-            if let Some(other) = relatives(&fetched, &block.meta).find(|other| replaces(other, block)) {
+            if let Some(other) = live.replacement(&block.meta).filter(|_| block.deletion.is_some()) {
                 ensure!(changes.were_applied_to(other), "{id} has been replaced by {0}; use --id={0}", other.ulid);
                 writeln!(out, "{id}: already written as {}", other.ulid)?;
                 changed.push(block);
@@ -147,11 +149,6 @@ fn relatives<'a>(fetched: &'a Fetched, meta: &'a BlockMeta) -> impl Iterator<Ite
     let sources: BTreeSet<&BlockId> = meta.compaction.sources.iter().chain([&meta.ulid]).collect();
     let live = fetched.blocks.values().filter(|block| block.deletion.is_none()).map(|block| block.meta.as_ref());
     live.filter(move |other| other.ulid != meta.ulid && other.compaction.sources.iter().any(|id| sources.contains(id)))
-}
-
-/// Returns whether a relative of a block has taken its place.
-fn replaces(relative: &BlockMeta, block: &FetchedBlock) -> bool {
-    block.deletion.is_some() && relative.resolution() == block.meta.resolution()
 }
 
 impl Rewrite {
@@ -206,12 +203,10 @@ impl Rewrite {
         }
         match new {
             Some(mut new) => {
-                if self.delete_blocks {
-                    // The sources connect a block with its other resolutions. Of blocks with equal sources, readers and compactors keep the one
-                    // with the lowest ID.
-                    let sources = &block.meta.compaction.sources;
-                    new.compaction.sources = if sources.is_empty() { vec![id] } else { sources.clone() };
-                    new.ulid = BlockId::generate_at((id.time() - 1).max(0));
+                if !self.delete_blocks {
+                    // With the old sources, readers would use only one of the two blocks.
+                    new.ulid = BlockId::generate();
+                    new.compaction.sources = vec![new.ulid];
                 }
                 upload(bucket, into.path(), &new, FILES_AT_ONCE, &BlockObjects::default()).await?;
                 if self.add_change_log {
@@ -225,9 +220,8 @@ impl Rewrite {
             None => writeln!(out, "{id}: no samples are left")?,
         }
         if self.delete_blocks {
-            let details = "block rewritten".to_owned();
-            let mark = DeletionMark { id, version: 1, details, deletion_time: bucket.now() / 1_000 };
-            bucket.put(&format!("{id}/{}", DeletionMark::NAME), serde_json::to_vec(&mark)?.into()).await?;
+            let reason = MarkReason::Order("block rewritten".to_owned());
+            change::mark(bucket, DeletionMark::new(id, &reason, bucket.now())).await?;
             writeln!(out, "{id}: marked for deletion")?;
         } else {
             writeln!(out, "{id}: still has the unchanged series, because --delete-blocks is not set")?;
@@ -244,13 +238,6 @@ struct Changes {
     relabelling: Vec<RelabelConfig>,
     /// Both configurations as they were given, for `meta.json`.
     given: [serde_json::Value; 2],
-}
-
-/// A series with its new labels and the samples to delete.
-struct Changed {
-    labels: Labels,
-    deleted: Vec<TimeRange>,
-    series: LocalSeries,
 }
 
 impl Changes {
@@ -287,88 +274,67 @@ impl Changes {
 
     /// Writes the changed block into a folder. Returns a line for each change, and `meta.json`, or `None` if no samples are left.
     fn apply(&self, from: &Path, into: &Path, old: &BlockMeta) -> anyhow::Result<(String, Option<BlockMeta>)> {
-        let block = LocalBlock::open(from)?;
-        let (mut log, mut all) = (String::new(), Vec::new());
-        for series in block.series(&[], TimeRange::ALL, usize::MAX)? {
-            let deleted = self.deleted(&series.labels);
-            for range in &deleted {
-                ensure!(
-                    *range == TimeRange::ALL || old.resolution() == 0,
-                    "intervals can be deleted only from raw blocks; this one is downsampled"
-                );
-                log += &match *range {
-                    TimeRange::ALL => format!("Deleted {}\n", series.labels),
-                    range => format!("Deleted {} from {} to {}\n", series.labels, time(range.mint), time(range.maxt)),
-                };
-            }
-            if deleted.contains(&TimeRange::ALL) {
-                continue;
-            }
-            let Some(labels) = relabel(&series.labels, &self.relabelling).filter(|labels| !labels.is_empty()) else {
-                log += &format!("Dropped {}\n", series.labels);
-                continue;
-            };
-            if labels != series.labels {
-                log += &format!("Relabelled {} {labels}\n", series.labels);
-            }
-            all.push(Changed { labels, deleted, series });
-        }
-        // Relabelling can change the order of the series and give several series the same labels.
-        all.sort_by(|a, b| a.labels.cmp(&b.labels));
-        let symbols = all.iter().flat_map(|series| series.labels.iter()).flat_map(|(name, value)| [name, value]);
-        let symbols: BTreeSet<&str> = symbols.collect();
-        let mut writer = LocalBlockWriter::create(into, symbols)?;
-        for same in all.chunk_by(|a, b| a.labels == b.labels) {
-            let chunks = chunks(&block, same)?;
-            if !chunks.is_empty() {
-                writer.add_series(&same[0].labels, &chunks)?;
-            }
-        }
-        let written = writer.finish()?;
-        if written.series == 0 {
-            return Ok((log, None));
-        }
-        let mut new = old.clone();
-        new.ulid = BlockId::generate();
-        new.stats = Stats {
-            num_samples: written.samples,
-            num_series: written.series,
-            num_chunks: written.chunks,
-            ..Stats::default()
-        };
+        let mut log = String::new();
+        let new = BlockRewrite { from, into, old }.run(
+            "bucket.rewrite",
+            |labels| self.relabel(labels, old, &mut log),
+            |labels, same| self.chunks(labels, same),
+        )?;
+        let Some(mut new) = new else { return Ok((log, None)) };
         let [deletions, relabelling] = &self.given;
         let rewrite = serde_json::json!({
             "sources": old.compaction.sources, "deletions_applied": deletions, "relabels_applied": relabelling,
         });
-        // With the old sources, readers would treat the block as a duplicate of the old one.
-        new.compaction.sources = vec![new.ulid];
-        let files = describe(into, false)?;
-        let thanos = new.thanos.get_or_insert_default();
-        let rewrites = thanos.rest.entry("rewrites").or_insert_with(|| serde_json::json!([]));
+        let rewrites =
+            new.thanos.get_or_insert_default().rest.entry("rewrites").or_insert_with(|| serde_json::json!([]));
         match rewrites.as_array_mut() {
             Some(rewrites) => rewrites.push(rewrite),
             None => *rewrites = serde_json::json!([rewrite]),
         }
-        thanos.source = Source("bucket.rewrite".to_owned());
-        thanos.set_files(files);
-        thanos.upload_time = Some(jiff::Timestamp::now().to_string());
         Ok((log, Some(new)))
     }
-}
 
-/// Returns the remaining chunks of series that have the same labels.
-fn chunks(block: &LocalBlock, same: &[Changed]) -> anyhow::Result<Vec<AggrChunk>> {
-    let mut left = Vec::new();
-    for changed in same {
-        for chunk in block.chunks(&changed.series)? {
-            left.extend(chunk.without(&changed.deleted)?);
+    /// Returns the new labels of a series of the block `old`, unless it is deleted or dropped. Adds a line to `log` for each change.
+    fn relabel(&self, labels: &Labels, old: &BlockMeta, log: &mut String) -> anyhow::Result<Option<Labels>> {
+        let deleted = self.deleted(labels);
+        for range in &deleted {
+            ensure!(
+                *range == TimeRange::ALL || old.resolution() == 0,
+                "intervals can be deleted only from raw blocks; this one is downsampled"
+            );
+            *log += &match *range {
+                TimeRange::ALL => format!("Deleted {labels}\n"),
+                range => format!("Deleted {labels} from {} to {}\n", time(range.mint), time(range.maxt)),
+            };
         }
+        if deleted.contains(&TimeRange::ALL) {
+            return Ok(None);
+        }
+        let new = relabel(labels, &self.relabelling).filter(|labels| !labels.is_empty());
+        match &new {
+            None => *log += &format!("Dropped {labels}\n"),
+            Some(new) if new != labels => *log += &format!("Relabelled {labels} {new}\n"),
+            Some(_) => {}
+        }
+        Ok(new)
     }
-    if same.len() == 1 {
-        return Ok(left);
+
+    /// Returns the remaining chunks of the series that get the same `labels`.
+    fn chunks(&self, labels: &Labels, same: Vec<(&Labels, Vec<AggrChunk>)>) -> anyhow::Result<Vec<AggrChunk>> {
+        let is_single = same.len() == 1;
+        let mut left = Vec::new();
+        for (old, chunks) in same {
+            let deleted = self.deleted(old);
+            for chunk in chunks {
+                left.extend(chunk.without(&deleted)?);
+            }
+        }
+        if is_single {
+            return Ok(left);
+        }
+        left.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+        let is_raw = left.iter().all(|chunk| chunk.resolution() == 0);
+        ensure!(is_raw, "several downsampled series would get the labels {labels}");
+        Ok(merge_overlaps(&left)?)
     }
-    left.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
-    let is_raw = left.iter().all(|chunk| chunk.resolution() == 0);
-    ensure!(is_raw, "several downsampled series would get the labels {}", same[0].labels);
-    Ok(merge_overlaps(&left)?)
 }

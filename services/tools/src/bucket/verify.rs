@@ -1,17 +1,22 @@
 //! `verify`: checks the blocks of a bucket for faults, and optionally repairs them.
 
-use super::{BucketFlags, create, fetch, time};
+use super::{BucketFlags, create, time};
 use anyhow::Context;
 use clap::{Args, ValueEnum};
-use farview_block::{BlockContent, BlockId, BlockObjects, FetchedBlock, copy, delete, download, mark_for_deletion};
-use farview_block::{repair, upload};
+use farview_block::inventory::Entry;
+use farview_block::inventory::garbage::Policy;
+use farview_block::rewrite::Rewrite;
+use farview_block::{
+    BlockContent, BlockError, BlockId, BlockKind, BlockObjects, BlockState, DeletionMark, FetchedBlock, Holders,
+    Inventory, MarkReason, Mirror, change, download, upload,
+};
 use farview_bootstrap::Tool;
 use farview_bootstrap::progress;
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration};
 use farview_model::Labels;
 use farview_objstore::Bucket;
 use farview_telemetry::logs::LogFlags;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 use std::sync::Arc;
@@ -21,8 +26,8 @@ use std::sync::Arc;
 pub(crate) struct Verify {
     #[command(flatten)]
     bucket: BucketFlags,
-    /// Repair faults: mark duplicate blocks for deletion, and rewrite blocks with samples that are out of order, duplicated, or outside of
-    /// the block's time range.
+    /// Repair faults: mark blocks for deletion whose data are in intact ones, and rewrite blocks with samples that are out of order,
+    /// duplicated, or outside of the block's time range.
     #[arg(long = "repair", short = 'r')]
     repair: bool,
     #[command(flatten)]
@@ -90,36 +95,71 @@ impl Tool for Verify {
         let bucket = self.bucket.open()?;
         let backup = if self.backup.is_set() { Some(create(&self.backup)?) } else { None };
         let repairs = Repairs { bucket: &bucket, backup, at_once: self.deletes_immediately() };
-        let fetched = fetch(&bucket).await?;
-        let is_selected = |id: &BlockId| self.ids.is_empty() || self.ids.contains(id);
+        let mut inventory = Inventory::read(&bucket).await?;
         let mut found = 0;
-        for (id, why) in fetched.corrupt.iter().chain(&fetched.failed).filter(|(id, _)| is_selected(id)) {
-            writeln!(out, "{id}: cannot read meta.json: {why}")?;
-            found += 1;
-        }
-        for id in self.ids.iter().filter(|id| !fetched.blocks.contains_key(id) && !fetched.corrupt.contains_key(id)) {
+        for id in
+            self.ids.iter().filter(|id| inventory.get(**id).is_none_or(|entry| entry.state == BlockState::Uploading))
+        {
             writeln!(out, "{id}: no such block")?;
             found += 1;
         }
-        let mut blocks: Vec<&FetchedBlock> = fetched
-            .blocks
-            .iter()
-            .filter(|(id, block)| {
-                is_selected(id) && block.deletion.is_none() && !farview_block::is_tombstone(&block.meta)
-            })
-            .map(|(_, block)| block)
-            .collect();
-        let checked = blocks.len();
-        for issue in &self.issues {
-            found += match issue {
-                Issue::Index => self.check_content(&repairs, &mut blocks, out).await?,
-                Issue::Duplicated => self.check_duplicates(&repairs, &blocks, out).await?,
-                Issue::Overlapped => check_overlaps(&blocks, out)?,
+        let checked = self.selected(&inventory).filter(|entry| entry.block.is_some()).count();
+        // Repairs are planned when all damage is known. Otherwise, the good one of two copies could be marked.
+        let mut faults = BTreeMap::new();
+        if self.issues.contains(&Issue::Index) || self.repair {
+            faults = self.read_all(&bucket, &inventory).await?;
+            inventory = inventory.with_faults(&faults);
+        }
+        for entry in self.selected(&inventory) {
+            let damage = entry.block.as_ref().and_then(FetchedBlock::damage);
+            let (fault, replacement) = match &entry.state {
+                BlockState::Damaged(damage) => (damage.clone(), None),
+                BlockState::Replaced { by } if damage.is_some() => (damage.unwrap_or_default(), Some(*by)),
+                BlockState::Replaced { by }
+                    if self.issues.contains(&Issue::Duplicated) && is_copy(entry, *by, &inventory) =>
+                {
+                    (format!("compacted from the same blocks as {by}"), Some(*by))
+                }
+                _ => continue,
             };
+            let done = match entry.block.as_ref().filter(|_| self.repair) {
+                None => String::new(),
+                Some(block) => format!("; {}", self.mend(&repairs, &inventory, block, replacement).await?),
+            };
+            writeln!(out, "{}: {fault}{done}", entry.id)?;
+            found += 1;
+        }
+        if self.issues.contains(&Issue::Overlapped) {
+            let series = self.selected(&inventory).filter(|entry| entry.kind == BlockKind::Series);
+            let blocks =
+                series.filter(|entry| !faults.contains_key(&entry.id)).filter_map(|entry| entry.block.as_ref());
+            found += check_overlaps(&Vec::from_iter(blocks), out)?;
         }
         writeln!(out, "{checked} blocks checked, {found} faults found")?;
         Ok(found == 0)
     }
+}
+
+/// Returns whether a block has the same sources as its replacement. Other replaced blocks are the inputs of a compaction.
+fn is_copy(entry: &Entry, replacement: BlockId, inventory: &Inventory) -> bool {
+    let count = |block: Option<&FetchedBlock>| block.map(|block| block.meta.compaction.sources.len());
+    count(entry.block.as_ref()) == count(inventory.block(replacement))
+}
+
+/// Downloads a block into `folder`, and reads every series and every chunk. Returns the fault, if it has one.
+pub(super) async fn read(folder: &Path, bucket: &Bucket, block: &FetchedBlock) -> anyhow::Result<Option<String>> {
+    let path = folder.to_owned();
+    let content = match download(bucket, block, folder).await {
+        Ok(()) => tokio::task::spawn_blocking(move || BlockContent::read(&path)).await?,
+        Err(error @ BlockError::Content(_)) => Err(error),
+        // A request that fails or a full disk says nothing about the block.
+        Err(error) => return Err(error).with_context(|| format!("cannot download block {}", block.meta.ulid)),
+    };
+    Ok(content.and_then(|content| content.compare(&block.meta)).err().map(|error| error.to_string()))
+}
+
+fn temporary_folder() -> anyhow::Result<tempfile::TempDir> {
+    tempfile::tempdir().context("cannot create a temporary folder for the block")
 }
 
 impl Verify {
@@ -127,82 +167,67 @@ impl Verify {
         self.delete_delay.is_some_and(|delay| delay.as_millis() == 0)
     }
 
-    /// Reads every series and every chunk of all blocks. Blocks that were replaced are removed from `blocks`.
-    async fn check_content(
-        &self,
-        repairs: &Repairs<'_>,
-        blocks: &mut Vec<&FetchedBlock>,
-        out: &mut dyn Write,
-    ) -> anyhow::Result<usize> {
+    /// Returns the blocks and roll-ups to check.
+    fn selected<'a>(&self, inventory: &'a Inventory) -> impl Iterator<Item = &'a Entry> {
+        let is_needed = |entry: &&Entry| entry.state.is_in_use() || matches!(entry.state, BlockState::Replaced { .. });
+        inventory.entries().filter(is_needed).filter(|entry| self.ids.is_empty() || self.ids.contains(&entry.id))
+    }
+
+    /// Reads the selected blocks and those that replace them. Returns their faults.
+    async fn read_all(&self, bucket: &Bucket, inventory: &Inventory) -> anyhow::Result<BTreeMap<BlockId, String>> {
+        let mut blocks = BTreeMap::new();
+        for entry in self.selected(inventory) {
+            let replacement = if let BlockState::Replaced { by } = entry.state { inventory.get(by) } else { None };
+            let all = replacement.into_iter().chain([entry]);
+            blocks.extend(all.filter_map(|entry| Some((entry.id, (entry.kind, entry.block.as_ref()?)))));
+        }
         let bar = progress::bar(blocks.len(), "reading");
-        let (mut found, mut replaced) = (0, BTreeSet::new());
-        for block in blocks.iter() {
-            let id = block.meta.ulid;
+        let mut faults = BTreeMap::new();
+        for (id, (kind, block)) in blocks {
             bar.set_message(id.to_string());
-            let folder = tempfile::tempdir().context("cannot create a temporary folder for the block")?;
-            let downloaded = download(repairs.bucket, block, folder.path()).await;
-            let there = downloaded.is_ok();
-            let verdict = match downloaded {
-                Ok(()) => {
-                    let path = folder.path().to_owned();
-                    tokio::task::spawn_blocking(move || BlockContent::read(&path)).await?
-                }
-                Err(error) => Err(error),
-            };
-            if let Err(error) = verdict.and_then(|content| content.compare(&block.meta)) {
-                found += 1;
-                let done = match (self.repair && there, self.dry_run) {
-                    (false, _) => String::new(),
-                    (true, true) => "; would be rewritten if that repairs it".to_owned(),
-                    (true, false) => match repairs.rewrite(block, folder.path()).await {
-                        Ok(new) => {
-                            replaced.insert(id);
-                            format!("; rewritten as {new}")
-                        }
-                        Err(error) => format!("; not repaired: {error:#}"),
-                    },
-                };
-                writeln!(out, "{id}: {error}{done}")?;
-            }
+            let fault = read(temporary_folder()?.path(), &kind.folder(bucket), block).await?;
+            faults.extend(fault.map(|fault| (id, fault)));
             bar.inc(1);
         }
         bar.finish_and_clear();
-        blocks.retain(|block| !replaced.contains(&block.meta.ulid));
-        Ok(found)
+        Ok(faults)
     }
 
-    async fn check_duplicates(
+    /// Repairs a damaged or duplicate block, and describes the result.
+    async fn mend(
         &self,
         repairs: &Repairs<'_>,
-        blocks: &[&FetchedBlock],
-        out: &mut dyn Write,
-    ) -> anyhow::Result<usize> {
-        let mut same: BTreeMap<(Labels, i64, BTreeSet<BlockId>), Vec<&FetchedBlock>> = BTreeMap::new();
-        // For blocks without sources, it is unknown what they were compacted from.
-        for block in blocks.iter().filter(|block| !block.meta.compaction.sources.is_empty()) {
-            let sources: BTreeSet<BlockId> = block.meta.compaction.sources.iter().copied().collect();
-            let key = (block.meta.external_labels().labels().clone(), block.meta.resolution(), sources);
-            same.entry(key).or_default().push(block);
+        inventory: &Inventory,
+        block: &FetchedBlock,
+        replacement: Option<BlockId>,
+    ) -> anyhow::Result<String> {
+        let kind = inventory.get(block.meta.ulid).map_or(BlockKind::Series, |entry| entry.kind);
+        let usable = inventory
+            .described()
+            .filter(|(entry, other)| entry.kind == kind && entry.state.is_in_use() && other.is_intact());
+        let holders: Holders<'_> = usable.clone().map(|(_, other)| &*other.meta).collect();
+        if replacement.is_none() && !holders.have_copy_of(&block.meta) {
+            return Ok(match self.dry_run {
+                true => "would be rewritten if that repairs it".to_owned(),
+                false => match repairs.rewrite(kind, block).await {
+                    Ok(new) => format!("rewritten as {new}"),
+                    Err(error) => {
+                        format!("not repaired: {error:#}; 'farview tools bucket restore --id' takes it from a backup")
+                    }
+                },
+            });
         }
-        let mut found = 0;
-        for mut group in same.into_values().filter(|group| group.len() > 1) {
-            // Keep the block with the most samples, and of equal ones the newest.
-            group.sort_by_key(|block| std::cmp::Reverse((block.meta.stats.num_samples, block.meta.ulid)));
-            let (kept, range) = (group[0].meta.ulid, group[0].meta.range());
-            for block in group[1..].iter().filter(|block| block.meta.range().overlaps(range)) {
-                let id = block.meta.ulid;
-                found += 1;
-                if !self.repair {
-                    writeln!(out, "{id}: compacted from the same blocks as {kept}")?;
-                } else if self.dry_run {
-                    writeln!(out, "{id}: compacted from the same blocks as {kept}; would be marked for deletion")?;
-                } else {
-                    let done = repairs.retire(block, format!("compacted from the same blocks as {kept}")).await?;
-                    writeln!(out, "{id}: compacted from the same blocks as {kept}; {done}")?;
-                }
-            }
+        if self.dry_run {
+            return Ok("would be marked for deletion".to_owned());
         }
-        Ok(found)
+        // The inputs of a damaged block take its place again, and the compactor merges them anew.
+        let own: Holders<'_> = [&*block.meta].into_iter().collect();
+        for (entry, _) in
+            usable.filter(|(entry, input)| entry.state == BlockState::LastCopy && own.have_copy_of(&input.meta))
+        {
+            change::unmark(&kind.folder(repairs.bucket), entry.id).await?;
+        }
+        Ok(repairs.retire(kind, block, replacement).await?.to_owned())
     }
 }
 
@@ -219,27 +244,40 @@ struct Repairs<'a> {
 }
 
 impl Repairs<'_> {
-    /// Backs up a block, and deletes it or marks it for deletion. Returns which of the two was done.
-    async fn retire(&self, block: &FetchedBlock, details: String) -> anyhow::Result<&'static str> {
+    /// Backs up a block whose data are in others, and deletes it or marks it for deletion. Returns which of the two was done.
+    async fn retire(&self, kind: BlockKind, block: &FetchedBlock, by: Option<BlockId>) -> anyhow::Result<&'static str> {
         let id = block.meta.ulid;
         if let Some(backup) = &self.backup {
-            copy(self.bucket, backup, block).await?;
+            Mirror { from: self.bucket, to: backup }.copy_as_it_is(kind, block).await?;
         }
+        let folder = kind.folder(self.bucket);
+        // Stores cannot see all damage in a listing, and would prefer the block to its inputs.
+        let time = if block.is_intact() || by.is_some() { self.bucket.now() } else { DeletionMark::LONG_AGO };
+        change::mark(&folder, DeletionMark::new(id, &MarkReason::ReplacedBy(by), time)).await?;
         if self.at_once {
-            delete(self.bucket, id).await?;
-            return Ok("deleted");
+            let policy = Policy { now: i64::MAX / 2, delete_delay: 0, consistency_delay: 0, is_expired: &|_| false };
+            let plan = Inventory::read(self.bucket).await?.garbage(kind, policy);
+            if let Some(garbage) = plan.garbage.iter().find(|garbage| garbage.id == id)
+                && change::delete(&folder, garbage).await?
+            {
+                return Ok("deleted");
+            }
         }
-        mark_for_deletion(self.bucket, id, details).await?;
         Ok("marked for deletion")
     }
 
-    /// Uploads a repaired copy of the block whose files are in `folder`, and removes the old block.
-    async fn rewrite(&self, block: &FetchedBlock, folder: &Path) -> anyhow::Result<BlockId> {
-        let into = tempfile::tempdir()?;
-        let (from, to, meta) = (folder.to_owned(), into.path().to_owned(), Arc::clone(&block.meta));
-        let new = tokio::task::spawn_blocking(move || repair(&from, &to, &meta)).await??;
-        upload(self.bucket, into.path(), &new, FILES_AT_ONCE, &BlockObjects::default()).await?;
-        self.retire(block, format!("rewritten as {}", new.ulid)).await?;
+    /// Uploads a repaired copy of a block, and removes the old one.
+    async fn rewrite(&self, kind: BlockKind, block: &FetchedBlock) -> anyhow::Result<BlockId> {
+        let folder = kind.folder(self.bucket);
+        let from = temporary_folder()?;
+        let into = temporary_folder()?;
+        download(&folder, block, from.path()).await?;
+        let paths = [&from, &into].map(|folder| folder.path().to_owned());
+        let old = Arc::clone(&block.meta);
+        let repair = move || Rewrite { from: &paths[0], into: &paths[1], old: &old }.repair();
+        let new = tokio::task::spawn_blocking(repair).await??;
+        upload(&folder, into.path(), &new, FILES_AT_ONCE, &BlockObjects::default()).await?;
+        self.retire(kind, block, Some(new.ulid)).await?;
         Ok(new.ulid)
     }
 }

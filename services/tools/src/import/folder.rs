@@ -1,6 +1,6 @@
 //! Reads the blocks in the data folder of a Prometheus.
 
-use super::spool::Spool;
+use super::writer::Writer;
 use anyhow::ensure;
 use farview_localblock::{BlockId, BlockMeta, LocalBlock};
 use farview_model::{Matcher, TimeRange};
@@ -51,12 +51,12 @@ impl Folder {
         self.within(window).map(|(_, meta)| meta.ulid.to_string()).collect::<BTreeSet<_>>().into_iter().collect()
     }
 
-    pub(super) fn read(&self, matchers: &[Matcher], window: TimeRange, spool: &mut Spool) -> anyhow::Result<()> {
+    pub(super) fn read(&self, matchers: &[Matcher], window: TimeRange, writer: &mut Writer<'_>) -> anyhow::Result<()> {
         for (folder, _) in self.within(window) {
             let block = LocalBlock::open_of_prometheus(folder)?;
             for batch in block.matching(matchers)?.chunks(BATCH) {
                 for series in block.series_at(batch, window, usize::MAX)? {
-                    spool.add(&series.labels, &block.chunks(&series)?)?;
+                    writer.spool()?.add(&series.labels, &block.chunks(&series)?)?;
                 }
             }
         }

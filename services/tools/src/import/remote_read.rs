@@ -1,15 +1,13 @@
 //! Reads from a server with Prometheus' remote read.
 
-use super::spool::Spool;
+use super::writer::Writer;
+use super::{Transient, wait};
 use farview_httpclient::HttpClientConfig;
+use farview_model::ErrorKind;
 use farview_model::{Budget, Labels, Matcher, TimeRange};
 use farview_prometheus::{Prometheus, ReadRequest};
-use std::time::Duration;
-use tokio::time::timeout;
 use url::Url;
 
-/// Maximum time without an answer.
-const SILENCE: Duration = Duration::from_mins(10);
 /// Maximum memory for the answer of a server that cannot stream it, in bytes.
 const MAX_BUFFERED_BYTES: u64 = 1 << 30;
 
@@ -24,14 +22,18 @@ impl Server {
         self.0.base().to_string()
     }
 
-    pub(super) async fn read(&self, matchers: &[Matcher], range: TimeRange, spool: &mut Spool) -> anyhow::Result<()> {
+    pub(super) fn read(&self, matchers: &[Matcher], range: TimeRange, writer: &mut Writer<'_>) -> anyhow::Result<()> {
         let budget =
             Budget::root("for an answer that is not streamed (use a shorter --block-duration)", MAX_BUFFERED_BYTES);
         let request =
             ReadRequest { matchers: matchers.to_vec(), range, hints: None, external: Labels::empty(), budget };
-        let mut answer = timeout(SILENCE, self.0.remote_read(request)).await??;
-        while let Some(series) = timeout(SILENCE, answer.next()).await?? {
-            series.iter().try_for_each(|one| spool.add(&one.labels, &one.chunks))?;
+        let classify = |kind: ErrorKind, text: String| match kind {
+            ErrorKind::Unavailable | ErrorKind::Timeout => Transient(text).into(),
+            _ => anyhow::Error::msg(text),
+        };
+        let mut answer = wait(self.0.remote_read(request))?.map_err(|error| classify(error.kind, error.message))?;
+        while let Some(series) = wait(answer.next())?.map_err(|error| classify(error.kind, error.message))? {
+            series.iter().try_for_each(|one| writer.spool()?.add(&one.labels, &one.chunks))?;
         }
         Ok(())
     }

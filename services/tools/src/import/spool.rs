@@ -55,9 +55,9 @@ impl Spool {
         Ok(Self { external, file, written, buffer, texts, numbers, series })
     }
 
-    /// Returns the times of all samples.
-    pub(super) fn range(&self) -> TimeRange {
-        self.series.values().flatten().fold(TimeRange::EMPTY, |range, piece| range.union(piece.range))
+    /// Returns the number of series.
+    pub(super) fn len(&self) -> usize {
+        self.series.len()
     }
 
     fn number(&mut self, text: &str) -> u32 {

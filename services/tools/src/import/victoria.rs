@@ -1,17 +1,15 @@
 //! Reads from the export API of VictoriaMetrics, which answers with a line of JSON for each part of a series.
 
 use super::spool::Spool;
-use anyhow::{Context, anyhow, bail, ensure};
+use super::writer::Writer;
+use super::{Transient, wait};
+use anyhow::{Context, bail, ensure};
 use farview_httpclient::{HttpClient, HttpClientConfig, describe, root_cause};
 use farview_model::{Labels, Matcher, STALE_NAN_BITS, TimeRange};
 use farview_prometheus::{seconds, selector};
 use serde::Deserialize;
-use std::time::Duration;
-use tokio::time::timeout;
 use url::Url;
 
-/// Maximum time without an answer.
-const SILENCE: Duration = Duration::from_mins(10);
 const MAX_SAMPLES_PER_LINE: usize = 10_080;
 const MAX_LINE_BYTES: usize = 64 << 20;
 
@@ -59,7 +57,7 @@ impl Server {
         self.url.to_string()
     }
 
-    pub(super) async fn read(&self, matchers: &[Matcher], window: TimeRange, spool: &mut Spool) -> anyhow::Result<()> {
+    pub(super) fn read(&self, matchers: &[Matcher], window: TimeRange, writer: &mut Writer<'_>) -> anyhow::Result<()> {
         // The times pass through floats, so the range has a margin. A cluster must not answer without one of its nodes.
         let form = [
             ("match[]", selector(matchers)),
@@ -75,20 +73,24 @@ impl Server {
             .header("Accept-Encoding", "identity")
             .form(&form);
         let place = farview_config::redact_url(self.url.as_str());
-        let mut response =
-            timeout(SILENCE, self.client.send(request)).await?.map_err(|error| anyhow!("{place}: {error}"))?;
-        if !response.status().is_success() {
-            bail!("{place} answered {}", describe(response).await);
+        let mut response = wait(self.client.send(request))?.map_err(|error| Transient(format!("{place}: {error}")))?;
+        let status = response.status();
+        if !status.is_success() {
+            let text = format!("{place} answered {}", wait(describe(response))?);
+            if status.is_server_error() || status == reqwest::StatusCode::TOO_MANY_REQUESTS {
+                bail!(Transient(text));
+            }
+            bail!(text);
         }
         let mut line = Vec::new();
         while let Some(piece) =
-            timeout(SILENCE, response.chunk()).await?.map_err(|error| anyhow!("{place}: {}", root_cause(&error)))?
+            wait(response.chunk())?.map_err(|error| Transient(format!("{place}: {}", root_cause(&error))))?
         {
             for part in piece.split_inclusive(|byte| *byte == b'\n') {
                 line.extend_from_slice(part);
                 ensure!(line.len() <= MAX_LINE_BYTES, "{place} has sent a line of more than {MAX_LINE_BYTES} bytes");
                 if part.ends_with(b"\n") {
-                    add(&line, spool)?;
+                    add(&line, writer.spool()?)?;
                     line.clear();
                 }
             }

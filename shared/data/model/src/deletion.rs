@@ -43,3 +43,31 @@ impl Deletion {
         self.range.overlaps(range) && !excludes(&self.matchers, matchers)
     }
 }
+
+/// A deletion that has been requested and is not finished, as a store announces it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OpenDeletion {
+    /// The ID of the request. It is empty if the store is of an older version.
+    pub id: String,
+    /// The samples.
+    pub deletion: Deletion,
+}
+
+impl OpenDeletion {
+    const EXEMPT: &str = "exempt from ";
+
+    /// Returns the name that a store gives to the source of chunks to which the deletions with these IDs do not apply.
+    pub fn exempt_source(ids: impl Iterator<Item = String>) -> Option<String> {
+        ids.reduce(|all, id| format!("{all},{id}")).map(|all| format!("{}{all}", Self::EXEMPT))
+    }
+
+    /// Returns whether a source is exempt from any deletion. It must then not be mixed with others.
+    pub fn is_exempt_source(source: &str) -> bool {
+        source.starts_with(Self::EXEMPT)
+    }
+
+    /// Returns whether the chunks of a source were written after the request, so that they stay.
+    pub fn exempts(&self, source: &str) -> bool {
+        source.strip_prefix(Self::EXEMPT).is_some_and(|ids| ids.split(',').any(|id| id == self.id))
+    }
+}

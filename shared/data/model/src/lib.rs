@@ -37,7 +37,7 @@ mod vectorized;
 pub mod warnings;
 
 pub use budget::{Budget, BudgetExceeded, Reservation};
-pub use deletion::Deletion;
+pub use deletion::{Deletion, OpenDeletion};
 pub use error::ErrorKind;
 pub use external::ExternalLabels;
 pub use histogram::{CounterResetHint, FloatHistogram, HistogramError, HistogramMean, HistogramSum, Span};

@@ -118,6 +118,18 @@ impl Matcher {
         Self { op: MatchOp::Equal, name: name.into(), value: value.into(), pattern: None }
     }
 
+    /// Returns the matcher for all other values.
+    #[must_use]
+    pub fn negated(&self) -> Self {
+        let op = match self.op {
+            MatchOp::Equal => MatchOp::NotEqual,
+            MatchOp::NotEqual => MatchOp::Equal,
+            MatchOp::Regex => MatchOp::NotRegex,
+            MatchOp::NotRegex => MatchOp::Regex,
+        };
+        Self { op, ..self.clone() }
+    }
+
     /// Returns the operator.
     pub fn op(&self) -> MatchOp {
         self.op

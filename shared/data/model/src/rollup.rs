@@ -162,6 +162,17 @@ pub fn expired_label(metric: &str, label: &str, until: i64) -> String {
     format!("the label {label} of {metric} has expired before {until}; only totals without it remain for that time")
 }
 
+/// Returns the message for a query that roll-ups cannot answer, at times at which only they remain.
+pub fn expired_series(metric: &str, until: i64) -> String {
+    let until = crate::time::rfc3339_seconds(until.saturating_add(1));
+    format!("series of {metric} have expired before {until}; their roll-ups remain, but cannot answer this query")
+}
+
+/// Returns whether a message is one of [`expired_label`] and [`expired_series`].
+pub fn is_about_expiry(text: &str) -> bool {
+    text.contains(" expired before ")
+}
+
 /// Returns the names in [`DETAILS_LABEL`].
 pub fn details_of(labels: &Labels) -> impl Iterator<Item = &str> {
     labels.get(DETAILS_LABEL).into_iter().flat_map(|names| names.split(','))

@@ -24,7 +24,9 @@ pub fn cut(chunk: AggrChunk, deleted: &TimeSet, resolution: i64) -> Result<Vec<A
                 let others: Vec<_> = TimeSet::from_iter([kept]).outside(all).iter().collect();
                 parts.extend(chunk.clone().without(&others)?);
             }
-            ChunkData::Aggregated(aggregates) => parts.extend(windows(aggregates, kept, kept.contains(chunk.maxt))?),
+            ChunkData::Aggregated(aggregates) => {
+                parts.extend(windows(aggregates, kept, kept.contains(chunk.maxt), resolution)?)
+            }
         }
     }
     parts.iter_mut().for_each(|part| part.source.clone_from(&chunk.source));
@@ -32,7 +34,7 @@ pub fn cut(chunk: AggrChunk, deleted: &TimeSet, resolution: i64) -> Result<Vec<A
 }
 
 /// Returns a chunk with the windows in `kept`. `has_end` tells whether the last window is among them.
-fn windows(all: &Aggregated, kept: TimeRange, has_end: bool) -> Result<Option<AggrChunk>, ChunkError> {
+fn windows(all: &Aggregated, kept: TimeRange, has_end: bool, resolution: i64) -> Result<Option<AggrChunk>, ChunkError> {
     let mut range = TimeRange::EMPTY;
     let mut plain = |part: &Option<Chunk>| {
         let mut samples = Samples::default();
@@ -44,6 +46,14 @@ fn windows(all: &Aggregated, kept: TimeRange, has_end: bool) -> Result<Option<Ag
     let (count, sum, min, max) = (plain(&all.count)?, plain(&all.sum)?, plain(&all.min)?, plain(&all.max)?);
     let mut totals = Samples::default();
     all.counter.iter().try_for_each(|chunk| chunk.decode_counter(kept, &mut totals))?;
+    // A counter begins with the time of its first raw sample. Without it, a reader would take the samples of a finer resolution for late ones.
+    if let Some((time, total)) = totals.timestamps.first().copied().zip(totals.values.first().copied())
+        && time == range.mint
+        && all.start(time).is_some_and(|start| start < kept.mint)
+    {
+        totals.timestamps.insert(0, whole_windows(TimeRange::new(time, time), resolution).mint.min(time - 1));
+        totals.values.insert(0, if total == 0.0 { 0.0 } else { f64::NAN });
+    }
     // A counter ends with its last raw value, which is unknown here.
     if let Some(last) = totals.timestamps.last().copied().filter(|_| !has_end) {
         totals.push(last, f64::NAN);
@@ -75,6 +85,20 @@ mod tests {
         let mut samples = Samples::default();
         SeriesReader::new(func, DedupFunc::Fill).read(chunks, TimeRange::ALL, &mut samples).unwrap();
         samples
+    }
+
+    #[test]
+    fn the_first_window_after_a_deletion_counts_once_beside_raw_samples() {
+        let mut samples = Samples::default();
+        (0..60).for_each(|minute| samples.push(minute * MINUTE + 1, 1.0));
+        let deleted = TimeSet::from_iter([TimeRange::new(10 * MINUTE, 20 * MINUTE - 1)]);
+        let without = |chunks: Vec<AggrChunk>, resolution| {
+            Vec::from_iter(chunks.into_iter().flat_map(|chunk| cut(chunk, &deleted, resolution).unwrap()))
+        };
+        let raw = without(AggrChunk::pack(&samples).unwrap(), 0);
+        let mut both = [raw, without(downsample_raw(&samples, 5 * MINUTE).unwrap(), 5 * MINUTE)].concat();
+        both.sort_by_key(|chunk| chunk.mint);
+        assert_eq!(read("sum_over_time", &both).values.iter().sum::<f64>(), 50.0);
     }
 
     #[test]

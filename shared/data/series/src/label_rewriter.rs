@@ -141,6 +141,13 @@ impl LabelRewriter {
         self
     }
 
+    /// Gives the source of the chunks a name, in place of that of the endpoint.
+    pub fn with_source_name(mut self, name: &str) -> Self {
+        self.source =
+            self.source.map(|source| Arc::new(Source { endpoint: name.to_owned(), ..Source::clone(&source) }));
+        self
+    }
+
     /// Declares that a chunk may contain samples of several replicas, because they were already combined.
     pub fn of_several_replicas(mut self) -> Self {
         self.source = None;

@@ -172,6 +172,12 @@ pub(crate) fn join_chunks(into: &mut Vec<AggrChunk>, more: &mut Vec<AggrChunk>) 
     }
 }
 
+/// Returns the name of the source of a chunk if that is exempt from deletions. An equal chunk of another source may be hidden.
+fn exemption(chunk: &AggrChunk) -> Option<&str> {
+    let name = chunk.source.as_ref().map(|source| source.endpoint.as_str());
+    name.filter(|name| farview_model::OpenDeletion::is_exempt_source(name))
+}
+
 /// Removes duplicate chunks. The chunks are sorted, so duplicates are next to other chunks with the same time range.
 fn drop_equal_chunks(chunks: &mut Vec<AggrChunk>) {
     if chunks.is_sorted_by(|a, b| (a.mint, a.maxt) < (b.mint, b.maxt)) {
@@ -180,7 +186,7 @@ fn drop_equal_chunks(chunks: &mut Vec<AggrChunk>) {
     let mut kept: Vec<AggrChunk> = Vec::with_capacity(chunks.len());
     for chunk in chunks.drain(..) {
         let mut same_range = kept.iter_mut().rev().take_while(|k| (k.mint, k.maxt) == (chunk.mint, chunk.maxt));
-        match same_range.find(|k| k.data == chunk.data) {
+        match same_range.find(|k| k.data == chunk.data && exemption(k) == exemption(&chunk)) {
             // Keep the preferred source, so that the result does not depend on which endpoint answered first.
             Some(same) if chunk.source.is_some() && (same.source.is_none() || chunk.source < same.source) => {
                 same.source = chunk.source;

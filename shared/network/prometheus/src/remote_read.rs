@@ -112,7 +112,11 @@ impl Prometheus {
         if !status.is_success() {
             let body = read_all(response, &url).await.unwrap_or_default();
             let text = String::from_utf8_lossy(&body[..body.len().min(1_000)]).trim().to_owned();
-            let kind = if status.as_u16() == 400 { ErrorKind::Invalid } else { ErrorKind::Unavailable };
+            let kind = match status.as_u16() {
+                400 => ErrorKind::Invalid,
+                422 => ErrorKind::Execution,
+                _ => ErrorKind::Unavailable,
+            };
             return Err(error(kind, format!("remote read at {url} answered {status}: {text}")));
         }
         if !has_detectable_end(&response) {

@@ -4,7 +4,7 @@ pub use crate::labels::{labels_from_proto, labels_to_proto};
 use crate::request::{matchers_from_proto, matchers_to_proto};
 use crate::{Holding, MissingData};
 use bytes::Bytes;
-use farview_model::{Deletion, Labels, Slots, TimeRange};
+use farview_model::{Deletion, Labels, OpenDeletion, Slots, TimeRange};
 use farview_proto::farview::LeafInfo;
 use farview_proto::thanos::info;
 use std::fmt;
@@ -109,7 +109,9 @@ pub struct EndpointInfo {
     /// The range from the first to the last time with roll-ups, in ms.
     pub rollups: Option<TimeRange>,
     /// The series that are being deleted from the bucket of a store. Query services hide them.
-    pub deletions: Vec<Deletion>,
+    pub deletions: Vec<OpenDeletion>,
+    /// Set by a store with deletions: the external labels of all blocks in its bucket.
+    pub bucket_streams: Vec<Labels>,
     /// A store has found all blocks that receivers uploaded before this time, in Unix ms; 0 if it is unknown.
     pub listed_until: i64,
 }
@@ -190,11 +192,13 @@ impl EndpointInfo {
         label_sets.dedup();
         let deletion = |one: &info::FarviewDeletion| {
             let matchers = matchers_from_proto(&one.matchers).ok().filter(|matchers| !matchers.is_empty())?;
-            Some(Deletion { matchers, range: TimeRange::new(one.min_time, one.max_time) })
+            let deletion = Deletion { matchers, range: TimeRange::new(one.min_time, one.max_time) };
+            Some(OpenDeletion { id: one.id.clone(), deletion })
         };
         Self {
             rollups: farview.rollups.first_chunk().map(|&[mint, maxt]| TimeRange::new(mint, maxt)),
             deletions: farview.deletions.iter().filter_map(deletion).collect(),
+            bucket_streams: farview.bucket_streams.iter().map(labels_from_proto).collect(),
             listed_until: farview.listed_until,
             label_sets,
             component: response.component_type,
@@ -265,11 +269,13 @@ impl EndpointInfo {
 
     /// Converts the information to protobuf.
     pub fn to_proto(&self) -> info::InfoResponse {
-        let deletion = |Deletion { matchers, range }: &Deletion| info::FarviewDeletion {
-            matchers: matchers_to_proto(matchers),
-            min_time: range.mint,
-            max_time: range.maxt,
-        };
+        let deletion =
+            |OpenDeletion { id, deletion: Deletion { matchers, range } }: &OpenDeletion| info::FarviewDeletion {
+                id: id.clone(),
+                matchers: matchers_to_proto(matchers),
+                min_time: range.mint,
+                max_time: range.maxt,
+            };
         info::InfoResponse {
             label_sets: self.label_sets.iter().map(labels_to_proto).collect(),
             component_type: self.component.clone(),
@@ -304,6 +310,7 @@ impl EndpointInfo {
                 metric_names: self.metric_names.clone(),
                 rollups: self.rollups.iter().flat_map(|range| [range.mint, range.maxt]).collect(),
                 deletions: self.deletions.iter().map(deletion).collect(),
+                bucket_streams: self.bucket_streams.iter().map(labels_to_proto).collect(),
                 listed_until: self.listed_until,
                 shards: self.shards.as_ref().map(|shards| info::FarviewShards {
                     group: shards.group.clone(),

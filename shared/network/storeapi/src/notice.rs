@@ -82,6 +82,11 @@ impl Notice {
         self.is_info && self.text.ends_with(SECOND_ADDRESS)
     }
 
+    /// Returns whether the message says that some times have only downsampled data or roll-ups.
+    pub fn lacks_raw_data(&self) -> bool {
+        matches!(self.cause, Cause::Coarser(_)) || farview_model::rollup::is_about_expiry(&self.text)
+    }
+
     /// Returns the address of the endpoint that has sent the message, if a query service has forwarded it.
     pub fn origin(&self) -> Option<&str> {
         without_addresses(&self.text).0

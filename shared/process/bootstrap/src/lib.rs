@@ -49,7 +49,7 @@ pub use json_call::{JsonMethod, JsonServer};
 pub use memory::fit_memory;
 pub use parts::{Part, Parts};
 pub use process::{Process, SharedRoutes};
-pub use run::{App, Tool, ToolCommand, print, refuse, run, run_tool, version};
+pub use run::{App, Tool, ToolCall, ToolCommand, print, refuse, run, run_tool, version};
 pub use servers::Servers;
 pub use tasks::TaskGroup;
 pub use tokio_util::sync::CancellationToken;

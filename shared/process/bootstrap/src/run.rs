@@ -3,6 +3,7 @@
 use std::ffi::OsString;
 use std::future::Future;
 use std::io::{self, Write};
+use std::pin::Pin;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
@@ -42,6 +43,9 @@ pub trait Tool: Flags + AsRef<LogFlags> + Send {
     fn run(self, out: &mut dyn Write) -> impl Future<Output = anyhow::Result<bool>>;
 }
 
+/// Runs a [`Tool`] with arguments.
+pub type ToolCall = fn(Vec<String>, &mut dyn Write) -> Pin<Box<dyn Future<Output = anyhow::Result<bool>> + '_>>;
+
 /// A tool as registered on the command line.
 #[derive(Debug, Clone, Copy)]
 pub struct ToolCommand {
@@ -49,19 +53,27 @@ pub struct ToolCommand {
     pub name: &'static str,
     /// Runs the tool with these arguments.
     pub run: fn(Vec<OsString>, BuildInfo) -> ExitCode,
+    /// Runs the tool in this process, for simulations. `None` for a tool with an HTTP server.
+    pub call: Option<ToolCall>,
     /// Returns the command and its flags.
     pub command: fn() -> (clap::Command, Schema),
 }
 
 impl ToolCommand {
     /// Registers a tool that prints its result and exits.
-    pub fn tool<T: Tool>(name: &'static str) -> Self {
-        Self { name, run: |argv, _| run_tool::<T>(argv), command: farview_config::command::<T> }
+    pub fn tool<T: Tool + 'static>(name: &'static str) -> Self {
+        let call: ToolCall = |args, out| Box::pin(async { farview_config::parse::<T>(args)?.run(out).await });
+        Self { name, run: |argv, _| run_tool::<T>(argv), call: Some(call), command: farview_config::command::<T> }
     }
 
     /// Registers a tool that has an HTTP server, like a service.
     pub fn service<A: App>(name: &'static str) -> Self {
-        Self { name, run: |argv, build| run::<A>(argv, build), command: farview_config::command::<A::Config> }
+        Self {
+            name,
+            run: |argv, build| run::<A>(argv, build),
+            call: None,
+            command: farview_config::command::<A::Config>,
+        }
     }
 }
 

@@ -7,7 +7,7 @@
 
 mod changes;
 
-pub use changes::{Changes, Listings, kept_blocks};
+pub use changes::Changes;
 
 use crate::{BlockError, BlockId};
 use farview_model::{Deletion, MatchOp, Matcher, TimeRange};
@@ -99,7 +99,8 @@ impl Request {
         format!("{}/{}.json", if self.finished.is_some() { FINISHED } else { OPEN }, self.id)
     }
 
-    fn to_json(&self) -> Vec<u8> {
+    /// Returns the request as it is stored.
+    pub fn to_json(&self) -> Vec<u8> {
         let Self { id, deletion: Deletion { matchers, range }, due, finished, is_reversible, is_cancelled } =
             self.clone();
         let matchers =
@@ -119,7 +120,7 @@ impl Request {
     }
 
     /// Parses a request. The error does not quote it.
-    fn parse(bytes: &[u8]) -> Option<Self> {
+    pub fn parse(bytes: &[u8]) -> Option<Self> {
         let Stored { version: 1, id, matchers, min_time, max_time, due, finished, is_reversible, is_cancelled } =
             serde_json::from_slice(bytes).ok()?
         else {
@@ -171,7 +172,7 @@ impl Request {
 }
 
 /// The contents of the folder [`OPEN`] or [`FINISHED`].
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Listed {
     /// The requests, the oldest first.
     pub requests: Vec<Request>,

@@ -1,4 +1,4 @@
-//! Downloads blocks, and copies them between buckets.
+//! Downloads blocks.
 
 use crate::{BlockError, BlockMeta, FetchedBlock};
 use farview_objstore::Bucket;
@@ -6,7 +6,7 @@ use std::path::Path;
 use tokio::io::AsyncWriteExt;
 
 /// Size of the ranges in which objects are downloaded, in bytes.
-const PART: u64 = 16 << 20;
+pub(crate) const PART: u64 = 16 << 20;
 
 /// Downloads a block into a folder, without the external labels in `meta.json`, so that its series have only the labels in the index.
 ///
@@ -47,31 +47,4 @@ async fn fetch(bucket: &Bucket, key: &str, size: u64, into: &Path) -> Result<(),
         at = end;
     }
     file.flush().await.map_err(BlockError::io(into))
-}
-
-/// Copies a block to another bucket. `meta.json` is copied last, because it marks the block as complete.
-///
-/// # Errors
-/// [`BlockError`] if an object cannot be read or written.
-pub async fn copy(from: &Bucket, to: &Bucket, block: &FetchedBlock) -> Result<(), BlockError> {
-    let id = block.meta.ulid;
-    for (path, size) in &block.objects.files {
-        let key = format!("{id}/{path}");
-        let mut writer = to.writer(&key, PART)?;
-        let mut at = 0;
-        while at < *size {
-            let end = (at + PART).min(*size);
-            writer.write(from.get_range(&key, at..end).await?).await?;
-            at = end;
-        }
-        writer.finish().await?;
-    }
-    // A deletion mark is not copied, because the other bucket may lack the block that replaces this one.
-    for mark in block.objects.no_compact_mark.iter().chain(&block.objects.no_downsample_mark) {
-        to.put(&mark.key, from.get(&mark.key, PART).await?).await?;
-    }
-    let meta = format!("{id}/meta.json");
-    to.put(&meta, from.get(&meta, PART).await?).await?;
-    to.block_uploaded();
-    Ok(())
 }

@@ -1,6 +1,6 @@
 //! Finds the blocks of a bucket and reads their metadata.
 
-use crate::{BlockError, BlockId, BlockMeta, BlockObjects, DeletionMark, Listing, list};
+use crate::{BlockError, BlockId, BlockMeta, BlockObjects, DeletionMark, Listing, MarkReason, list};
 use farview_localblock::MAX_META_BYTES;
 use farview_objstore::{Bucket, Object};
 use futures::{StreamExt, stream};
@@ -8,9 +8,6 @@ use sha2::Digest;
 use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-
-/// Maximum size of a mark, in bytes.
-const MAX_MARK_BYTES: u64 = 1 << 20;
 
 /// A block in a bucket.
 #[derive(Debug, Clone)]
@@ -35,8 +32,28 @@ impl FetchedBlock {
         !made_of_blocks && (0..delay).contains(&now.saturating_sub(written))
     }
 
+    /// Returns the time at which the block was marked for deletion, in ms. If the clock of the marking process was behind that of the bucket, the
+    /// clock of the bucket applies.
+    pub fn marked_at(&self) -> Option<i64> {
+        self.deletion.max(self.objects.deletion_mark.as_ref().map(|mark| mark.modified))
+    }
+
+    /// Returns whether no damage is known.
+    pub fn is_intact(&self) -> bool {
+        self.objects.fault.is_none() && self.missing_file().is_none()
+    }
+
+    /// Describes the damage, if any is known.
+    pub fn damage(&self) -> Option<String> {
+        let describe = |file: &str| match self.objects.files.contains_key(file) {
+            true => format!("{file} does not have the size in meta.json"),
+            false => format!("{file} is missing"),
+        };
+        self.objects.fault.clone().or_else(|| self.missing_file().map(describe))
+    }
+
     /// Returns the path of the index or of a segment that is not in the bucket, or does not have the size that `meta.json` lists.
-    pub fn missing_file(&self) -> Option<&str> {
+    fn missing_file(&self) -> Option<&str> {
         let files = self.meta.thanos.as_ref().map(|thanos| thanos.files.as_slice()).unwrap_or_default();
         let is_there =
             |path: &str, size: u64| self.objects.files.get(path).is_some_and(|found| size == 0 || *found == size);
@@ -52,7 +69,7 @@ impl FetchedBlock {
 pub struct Fetched {
     /// Blocks with valid metadata.
     pub blocks: BTreeMap<BlockId, FetchedBlock>,
-    /// Blocks without `meta.json`: an upload or a deletion is in progress or was interrupted.
+    /// Blocks without `meta.json`: an upload or a deletion is in progress or was interrupted. A marked block with invalid metadata counts as one.
     pub partial: BTreeMap<BlockId, Arc<BlockObjects>>,
     /// Blocks with invalid metadata, with the reason.
     pub corrupt: BTreeMap<BlockId, String>,
@@ -68,7 +85,7 @@ pub struct MetaFetcher {
     folder: Option<PathBuf>,
     concurrency: usize,
     metas: HashMap<BlockId, (Version, Result<Arc<BlockMeta>, String>)>,
-    marks: HashMap<BlockId, (Version, Option<i64>)>,
+    marks: HashMap<BlockId, (Option<Version>, i64, MarkReason)>,
 }
 
 /// Size, modification time and ETag of an object. They change whenever the object changes.
@@ -109,7 +126,7 @@ impl MetaFetcher {
     }
 
     /// Removes the cached metadata of blocks that are not in `found`.
-    pub fn tidy(&self, found: &Fetched) {
+    pub fn clean_cache(&self, found: &Fetched) {
         let Some(folder) = &self.folder else { return };
         remove_others(folder, |id| {
             let is_known = found.blocks.contains_key(&id) || found.corrupt.contains_key(&id);
@@ -124,17 +141,21 @@ impl MetaFetcher {
         let mut fetched = Fetched::default();
         self.read_metas(&listing, &mut fetched).await;
         self.read_marks(&listing).await;
-        for (id, objects) in listing.blocks {
+        for (id, mut objects) in listing.blocks {
             if objects.meta.is_none() {
                 fetched.partial.insert(id, Arc::new(objects));
                 continue;
             }
             match self.metas.get(&id) {
                 Some((_, Ok(meta))) => {
-                    let deletion = self.marks.get(&id).and_then(|(_, time)| *time);
-                    let deletion = deletion.filter(|_| objects.deletion_mark.is_some());
+                    let mark = self.marks.get(&id).filter(|_| objects.deletion_mark.is_some());
+                    let deletion = mark.map(|(_, time, _)| *time);
+                    objects.mark_reason = mark.map(|(.., reason)| reason.clone());
                     let block = FetchedBlock { meta: Arc::clone(meta), objects: Arc::new(objects), deletion };
                     fetched.blocks.insert(id, block);
+                }
+                Some((_, Err(_))) if objects.deletion_mark.is_some() => {
+                    fetched.partial.insert(id, Arc::new(objects));
                 }
                 Some((_, Err(reason))) => {
                     fetched.corrupt.insert(id, reason.clone());
@@ -185,26 +206,31 @@ impl MetaFetcher {
             .blocks
             .iter()
             .filter_map(|(id, objects)| Some((*id, objects.deletion_mark.clone()?)))
-            .filter(|(id, object)| self.marks.get(id).is_none_or(|(known, _)| *known != version(object)))
+            .filter(|(id, object)| self.marks.get(id).is_none_or(|(known, ..)| *known != Some(version(object))))
             .collect();
         let bucket = &self.bucket;
         let reads = wanted.into_iter().map(|(id, object)| async move {
-            let read = bucket.get(&object.key, MAX_MARK_BYTES).await;
+            let read = bucket.get(&object.key, crate::change::MAX_SMALL_OBJECT).await;
             (id, object, read)
         });
         let mut reads = stream::iter(reads).buffer_unordered(self.concurrency);
         while let Some((id, object, read)) = reads.next().await {
             // An unreadable mark still marks the block. The time at which the mark was written replaces the time in it.
-            let time = match read {
-                Ok(bytes) => serde_json::from_slice::<DeletionMark>(&bytes)
-                    .map_or(object.modified, |mark| mark.deletion_time.saturating_mul(1_000)),
-                Err(error) if error.is_not_found() => continue,
+            let known = Some(version(&object));
+            let mark = match read.map(|bytes| serde_json::from_slice::<DeletionMark>(&bytes)) {
+                Ok(Ok(mark)) => (known, mark.deletion_time.saturating_mul(1_000), mark.reason()),
+                Ok(Err(_)) => (known, object.modified, MarkReason::Order(String::new())),
+                Err(error) if error.is_not_found() => {
+                    self.marks.remove(&id);
+                    continue;
+                }
+                // With this reason, the block is not deleted without a replacement. The next listing reads the mark again.
                 Err(error) => {
                     tracing::warn!(%error, block = %id, "cannot read deletion mark, using its modification time");
-                    object.modified
+                    (None, object.modified, MarkReason::ReplacedBy(None))
                 }
             };
-            self.marks.insert(id, (version(&object), Some(time)));
+            self.marks.insert(id, mark);
         }
     }
 }

@@ -1,8 +1,9 @@
 //! Filters that select the blocks of a bucket to use. They look only at metadata, and record why they exclude a block.
 
-use crate::{BlockId, FetchedBlock};
+use crate::inventory::state::replacements;
+use crate::{BlockId, BlockState, FetchedBlock, Inventory};
 use farview_model::{LabelsBuilder, RelabelConfig, TimeRange};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// Reason why a block is not used, as in the label `state` of the metric `thanos_blocks_meta_synced`.
@@ -86,46 +87,21 @@ pub fn by_age(blocks: &mut Blocks, excluded: &mut ExcludedBlocks, now: i64, dela
     exclude(blocks, excluded, Excluded::TooFresh, |block| block.is_fresh(now, delay));
 }
 
-/// Excludes blocks that were marked for deletion more than `delay` ms before `now`.
-pub fn by_deletion_mark(blocks: &mut Blocks, excluded: &mut ExcludedBlocks, now: i64, delay: i64) {
+/// Excludes tombstones, and the retired blocks that were marked for deletion before the time `before`, in ms.
+pub fn by_deletion_mark(blocks: &mut Blocks, excluded: &mut ExcludedBlocks, inventory: &Inventory, before: i64) {
     exclude(blocks, excluded, Excluded::MarkedForDeletion, |block| {
-        block.deletion.is_some_and(|time| now.saturating_sub(time) > delay)
+        match inventory.get(block.meta.ulid).map(|entry| &entry.state) {
+            Some(BlockState::Tombstone) => true,
+            Some(BlockState::Retired { .. }) => block.deletion.is_some_and(|time| time < before),
+            _ => false,
+        }
     });
 }
 
-/// Excludes blocks whose data is also in another block with the same external labels and resolution.
+/// Excludes the blocks that others among them [replace](replacements).
 pub fn by_duplication(blocks: &mut Blocks, excluded: &mut ExcludedBlocks) {
-    let mut groups: BTreeMap<(i64, Vec<u8>), Vec<&FetchedBlock>> = BTreeMap::new();
-    for block in blocks.values() {
-        let labels = block.meta.external_labels().labels().as_bytes().to_vec();
-        groups.entry((block.meta.resolution(), labels)).or_default().push(block);
-    }
-    let mut duplicates = BTreeSet::new();
-    for mut group in groups.into_values() {
-        // Blocks with the most sources come first. Of blocks with the same sources, the oldest is kept.
-        group.sort_by_key(|block| (std::cmp::Reverse(block.meta.compaction.sources.len()), block.meta.ulid));
-        // For each level 1 block, the positions of the kept blocks that contain it.
-        let mut within: BTreeMap<BlockId, Vec<usize>> = BTreeMap::new();
-        for (i, block) in group.iter().enumerate() {
-            let sources = &block.meta.compaction.sources;
-            let mut holders: Option<BTreeSet<usize>> = None;
-            for source in sources {
-                let of_this: BTreeSet<usize> = within.get(source).into_iter().flatten().copied().collect();
-                holders = Some(match holders {
-                    None => of_this,
-                    Some(before) => before.intersection(&of_this).copied().collect(),
-                });
-            }
-            if holders.is_some_and(|holders| !holders.is_empty()) {
-                duplicates.insert(block.meta.ulid);
-                continue;
-            }
-            for source in sources {
-                within.entry(*source).or_default().push(i);
-            }
-        }
-    }
-    exclude(blocks, excluded, Excluded::Duplicate, |block| duplicates.contains(&block.meta.ulid));
+    let replaced = replacements(blocks.values(), &[]);
+    exclude(blocks, excluded, Excluded::Duplicate, |block| replaced.contains_key(&block.meta.ulid));
 }
 
 #[cfg(test)]
@@ -156,7 +132,8 @@ mod tests {
             thanos: Some(thanos),
             rest: Default::default(),
         };
-        (id(n), FetchedBlock { meta: Arc::new(meta), objects: Arc::new(BlockObjects::default()), deletion: None })
+        let objects = BlockObjects { files: [("index".to_owned(), 1)].into(), ..BlockObjects::default() };
+        (id(n), FetchedBlock { meta: Arc::new(meta), objects: Arc::new(objects), deletion: None })
     }
 
     fn left(mut blocks: Blocks, filter: impl FnOnce(&mut Blocks, &mut ExcludedBlocks)) -> Vec<BlockId> {
@@ -203,8 +180,10 @@ mod tests {
         let ahead = Blocks::from([ahead]);
         assert!(left(ahead.clone(), |b, t| by_age(b, t, uploaded - 86_399_500, 1_000)).is_empty());
         assert_eq!(left(ahead, |b, t| by_age(b, t, uploaded - 86_399_000, 1_000)).len(), 1);
-        assert_eq!(left(blocks.clone(), |b, t| by_deletion_mark(b, t, uploaded + 1_001, 1_000)), [1, 2].map(id));
-        assert_eq!(left(blocks.clone(), |b, t| by_deletion_mark(b, t, uploaded + 1_000, 1_000)).len(), 3);
+        let listing = crate::Fetched { blocks: blocks.clone(), ..Default::default() };
+        let inventory = Inventory::new(Arc::default(), listing.into(), Default::default());
+        assert_eq!(left(blocks.clone(), |b, t| by_deletion_mark(b, t, &inventory, uploaded + 1)), [1, 2].map(id));
+        assert_eq!(left(blocks.clone(), |b, t| by_deletion_mark(b, t, &inventory, uploaded)).len(), 3);
         assert_eq!(left(blocks, |b, t| by_time(b, t, TimeRange::new(0, 2_999))), [1, 2].map(id));
     }
 }

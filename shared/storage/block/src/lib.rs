@@ -1,14 +1,17 @@
 //! Blocks in a bucket (Thanos `docs/storage.md`, `pkg/block`).
 //!
 //! A block is a folder named by its [`BlockId`]. It contains chunk segments, an index and `meta.json`, which is uploaded last: a block
-//! exists when its [`BlockMeta`] does. [`list`] finds the blocks with one listing, [`MetaFetcher`] reads their metadata, and [`filter`]
-//! selects the blocks to use. [`upload`] adds a block, [`download`] and [`copy`] read it, and [`delete`] removes it. [`BlockContent`]
-//! finds faults in a downloaded block, and [`repair`] rewrites it. [Marks](DeletionMark) request the deletion of a block or
-//! exclude it from compaction or downsampling. A [`Shipper`] uploads the blocks of a Prometheus server.
-//! [`rollups`] and [`deletions`] are stored beside the blocks.
+//! exists when its [`BlockMeta`] does. [`rollups`] and [`deletions`] are stored beside the blocks.
+//!
+//! - [`list`] finds the blocks with one listing, and [`MetaFetcher`] reads their metadata.
+//! - The [`inventory`] decides which block has which samples, and which may go. Begin there. [`filter`] selects by time, labels and age.
+//! - [`upload`] adds a block. A [`Shipper`] uploads those of a Prometheus server, and a [`Backfiller`] those with past samples.
+//! - [`change`] marks and deletes blocks, and a [`Mirror`] copies them to another bucket.
+//! - [`BlockContent`] finds faults in a block after its [`download`], and [`rewrite`] changes it.
 
+mod backfiller;
+pub mod change;
 mod content;
-mod deletable;
 pub mod deletions;
 mod download;
 mod downsampling;
@@ -17,29 +20,31 @@ mod error;
 mod fetcher;
 pub mod filter;
 mod index_stats;
+pub mod inventory;
 pub mod lineage;
 mod listing;
 mod marks;
+mod mirror;
 mod renamed;
-mod repair;
+pub mod rewrite;
 pub mod rollups;
 mod shipper;
-mod tombstone;
 mod transfer;
 
+pub use backfiller::{Backfiller, allow_overlap};
 pub use content::BlockContent;
-pub use deletable::{DeletionDelays, MAX_UPLOAD_DURATION, deletable};
-pub use download::{copy, download};
+pub use download::download;
 pub use downsampling::{DOWNSAMPLING_STEPS, downsampling_step};
 pub use error::BlockError;
 pub use farview_localblock::{
     BlockFile, BlockId, BlockMeta, Compaction, Downsample, IndexStats, Parent, Source, Stats, ThanosMeta,
 };
 pub use fetcher::{Fetched, FetchedBlock, MetaFetcher, remove_others};
+pub use inventory::provenance::{Provenance, is_filtered, is_tombstone};
+pub use inventory::{BlockKind, BlockState, Holders, Inventory, Lister};
 pub use listing::{BlockObjects, JOURNALS, Listing, list};
-pub use marks::{DeletionMark, MarkFile, NoCompactMark, NoDownsampleMark, mark_for_deletion};
+pub use marks::{DeletionMark, MarkFile, MarkReason, NoCompactMark, NoDownsampleMark};
+pub use mirror::{Mirror, Mirrored};
 pub use renamed::Renamed;
-pub use repair::repair;
 pub use shipper::{LeftOut, LeftOutReason, Shipped, Shipper, ShipperConfig, ShipperMetrics};
-pub use tombstone::{TOMBSTONE_LIFETIME, is_tombstone};
-pub use transfer::{delete, deletion_order, describe, upload};
+pub use transfer::{describe, upload};

@@ -1,6 +1,6 @@
 //! Lists the blocks of a bucket.
 
-use crate::{BlockId, DeletionMark, MarkFile, NoCompactMark, NoDownsampleMark};
+use crate::{BlockId, DeletionMark, MarkFile, MarkReason, NoCompactMark, NoDownsampleMark};
 use farview_objstore::{Bucket, BucketError, Object};
 use futures::{StreamExt, TryStreamExt, stream};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,6 +15,10 @@ pub struct BlockObjects {
     pub meta: Option<Object>,
     /// Requests the deletion of the block.
     pub deletion_mark: Option<Object>,
+    /// The reason in the deletion mark, once that has been read.
+    pub mark_reason: Option<MarkReason>,
+    /// A fault that reading the files has revealed.
+    pub fault: Option<String>,
     /// Excludes the block from compaction.
     pub no_compact_mark: Option<Object>,
     /// Excludes the block from downsampling.

@@ -2,10 +2,13 @@
 //!
 //! A roll-up is an ordinary block in [`FOLDER`]. Thanos and older versions do not look there; they would count its samples twice.
 
-use crate::lineage::{
-    Filters, LabelMap, edits, extension, former_sources, is_filtered, is_live, labels, sources, without,
-};
-use crate::{BlockId, BlockMeta, FetchedBlock, is_tombstone};
+mod renewal;
+
+pub use renewal::{Renewal, TakeOver};
+
+use crate::inventory::expired::Filters;
+use crate::lineage::{LabelMap, edits, former_sources, is_live, labels, sources, without};
+use crate::{BlockId, BlockMeta, FetchedBlock, Provenance, is_filtered, is_tombstone};
 use farview_model::rollup::{MARGIN, WINDOW};
 use farview_model::{Matcher, TimeRange, TimeSet};
 use serde::{Deserialize, Serialize};
@@ -93,7 +96,7 @@ pub struct Description {
 impl Description {
     /// Reads the description of a roll-up. Returns `None` for a tombstone or an unknown format.
     pub fn of(meta: &BlockMeta) -> Option<Self> {
-        Self::deserialize(extension(meta, "rollup")?).ok()
+        Provenance::of(meta).rollup
     }
 
     /// Returns whether two roll-ups were made in the same way, so that they can be merged.
@@ -174,6 +177,10 @@ pub struct Rollup {
     pub state: State,
     /// The times of its live and its former blocks, by external labels.
     pub streams: BTreeMap<LabelMap, TimeSet>,
+    /// Whether a deletion or a repair has changed its blocks since it was made.
+    pub is_edited: bool,
+    /// Set if it is final, and can be brought up to date nevertheless.
+    pub renewal: Option<Renewal>,
     filters: Filters,
     /// The live blocks of its time, if it is final or lacks expired series.
     remains: Vec<(Arc<BlockMeta>, Filters)>,
@@ -222,8 +229,8 @@ pub fn with_margin(range: TimeRange) -> TimeRange {
     TimeRange::new(range.mint.saturating_sub(MARGIN), range.maxt)
 }
 
-/// Compares the live roll-ups with all `blocks` of the bucket, including the marked ones. The roll-ups must have been listed first.
-pub fn assess<'a>(
+/// Compares roll-ups with all `blocks` of the bucket, including the marked ones.
+pub(crate) fn assess<'a>(
     rollups: impl IntoIterator<Item = &'a FetchedBlock>,
     blocks: &BTreeMap<BlockId, FetchedBlock>,
 ) -> Vec<Rollup> {
@@ -237,19 +244,25 @@ pub fn assess<'a>(
         groups
     };
     let assess = |block: &FetchedBlock| {
-        let description = Description::of(&block.meta).filter(|_| block.missing_file().is_none())?;
+        let description = Description::of(&block.meta)?;
         let own = description.streams.iter().map(|stream| (stream.labels.clone(), stream.ranges().collect())).collect();
         let mut rollup = Rollup {
             block: block.clone(),
             description,
             state: State::Current,
             streams: own,
+            is_edited: false,
+            renewal: None,
             filters: Filters::of(&block.meta),
             remains: Vec::new(),
         };
         let groups = groups.entry(rollup.description.replica_labels.clone()).or_insert_with_key(by_group);
         let (group, range) = (groups.get(labels(&block.meta)).map_or(&[][..], Vec::as_slice), block.meta.range());
         rollup.state = state(&rollup.description, range, group);
+        rollup.is_edited = is_edited(&rollup.description, range, group);
+        if rollup.is_final() && block.is_intact() {
+            rollup.renewal = Renewal::of(&rollup, group);
+        }
         for other in group.iter().filter(|other| is_live(other) && other.meta.range().overlaps(range)) {
             rollup.streams.entry(labels(&other.meta).clone()).or_default().add(other.meta.range().intersect(range));
             if rollup.is_final() || is_filtered(&block.meta) {
@@ -258,7 +271,12 @@ pub fn assess<'a>(
         }
         Some(rollup)
     };
-    rollups.into_iter().filter(|block| is_live(block)).filter_map(assess).collect()
+    rollups.into_iter().filter_map(assess).collect()
+}
+
+fn is_edited(description: &Description, range: TimeRange, group: &[&FetchedBlock]) -> bool {
+    let mut own = group.iter().filter(|block| is_live(block) && block.meta.range().overlaps(range));
+    own.any(|block| !edits(&block.meta).is_subset(&description.edits))
 }
 
 fn state(description: &Description, range: TimeRange, group: &[&FetchedBlock]) -> State {
@@ -287,7 +305,7 @@ fn state(description: &Description, range: TimeRange, group: &[&FetchedBlock]) -
         meta.range().overlaps(with_margin(range)) && !sources(meta).iter().any(|id| description.knows(id))
     };
     let lacks_samples = shortest.values().any(|meta| meta.range().overlaps(range));
-    let is_edited = live().any(|meta| meta.range().overlaps(range) && !edits(meta).is_subset(&description.edits));
+    let is_edited = is_edited(description, range, group);
     match (is_final, lacks_samples) {
         (true, true) => State::Partial,
         (true, false) => State::Final,

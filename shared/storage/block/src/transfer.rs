@@ -1,7 +1,7 @@
-//! Uploads and deletes blocks.
+//! Uploads blocks.
 
-use crate::{BlockError, BlockFile, BlockId, BlockMeta, BlockObjects, DeletionMark, MarkFile};
-use farview_objstore::{Bucket, BucketError, Object};
+use crate::{BlockError, BlockFile, BlockMeta, BlockObjects};
+use farview_objstore::Bucket;
 use futures::{StreamExt, TryStreamExt, stream};
 use sha2::Digest;
 use std::path::Path;
@@ -104,27 +104,4 @@ pub async fn upload(
     }
     bucket.block_uploaded();
     Ok(written)
-}
-
-/// Sorts the keys of a block's objects in the order in which they must be deleted. `meta.json` is deleted first, so that no reader starts to
-/// read the block. The deletion mark is deleted last, so that an incomplete deletion can be recognised.
-pub fn deletion_order(objects: Vec<Object>) -> Vec<String> {
-    let mut keys: Vec<String> = objects.into_iter().map(|object| object.key).collect();
-    keys.sort_by_key(|key| match key.split_once('/').map_or(key.as_str(), |(_, path)| path) {
-        "meta.json" => 0,
-        DeletionMark::NAME => 2,
-        _ => 1,
-    });
-    keys
-}
-
-/// Deletes a block, in the order of [`deletion_order`].
-///
-/// # Errors
-/// [`BucketError`] if an object cannot be deleted. A retry continues where the deletion has stopped.
-pub async fn delete(bucket: &Bucket, id: BlockId) -> Result<(), BucketError> {
-    for key in deletion_order(bucket.list(&id.to_string()).await?) {
-        bucket.delete(&key).await?;
-    }
-    bucket.delete_empty_folder(&id.to_string()).await
 }

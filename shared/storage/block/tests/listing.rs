@@ -32,7 +32,7 @@ async fn folders_that_are_objects_are_ignored_and_deleted_with_their_block() {
     assert_eq!(listing.blocks.keys().collect::<Vec<_>>(), [&id]);
     assert_eq!(listing.blocks[&id].files.keys().collect::<Vec<_>>(), ["chunks/000001", "index"]);
     assert_eq!(bucket.list(&format!("{id}/chunks")).await.unwrap().len(), 1);
-    farview_block::delete(&bucket, id).await.unwrap();
+    crate::delete(&bucket, id).await;
     assert_eq!(bucket.folders().await.unwrap(), [gone.to_string()]);
 }
 

@@ -251,8 +251,8 @@ async fn compacted_blocks_are_uploaded_only_on_request_and_never_twice() {
     // If Prometheus compacts blocks that are in the bucket, the result counts as uploaded, whatever its ID is. Newer blocks are still
     // uploaded.
     let (last, youngest) = (local[local.len() - 2].ulid, local[local.len() - 1].ulid);
-    farview_block::delete(&setup.bucket(), youngest).await.unwrap();
-    farview_block::delete(&setup.bucket(), last).await.unwrap();
+    crate::delete(&setup.bucket(), youngest).await;
+    crate::delete(&setup.bucket(), last).await;
     std::fs::remove_file(setup.data.join("thanos.shipper.json")).unwrap();
     change(last, &|meta| {
         (meta.compaction.level, meta.compaction.sources) = (2, vec![first, second]);
@@ -262,9 +262,9 @@ async fn compacted_blocks_are_uploaded_only_on_request_and_never_twice() {
     assert_eq!((shipped.uploaded, shipped.backlog), (vec![youngest], 0));
     // A block that overlaps with a block in the bucket and contains more data is rejected. The error names the other block.
     std::fs::remove_file(setup.data.join("thanos.shipper.json")).unwrap();
-    farview_block::delete(&setup.bucket(), first).await.unwrap();
+    crate::delete(&setup.bucket(), first).await;
     change(first, &|meta| meta.max_time += 60_000);
-    farview_block::delete(&setup.bucket(), youngest).await.unwrap();
+    crate::delete(&setup.bucket(), youngest).await;
     let refused = setup.shipper(|config| config.upload_compacted = true).pass(&labels()).await.unwrap_err().to_string();
     assert!(refused.contains(&second.to_string()), "{refused}");
     assert!(list(&setup.bucket()).await.unwrap().blocks.contains_key(&youngest), "newer blocks are still uploaded");
@@ -304,7 +304,7 @@ async fn other_shippers_leave_the_staging_folder_of_a_sidecar_alone() {
     for state_file in [None, Some("second.json".to_owned())] {
         let shipped = setup.shipper(|config| config.state_file = state_file).pass(&labels()).await.unwrap();
         assert!(shipped.uploaded.contains(&id) && staged.exists());
-        farview_block::delete(&setup.bucket(), id).await.unwrap();
+        crate::delete(&setup.bucket(), id).await;
     }
 }
 

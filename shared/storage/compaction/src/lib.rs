@@ -29,6 +29,6 @@ pub use error::CompactionError;
 pub use estimate::{Estimate, estimate};
 pub use merge::merge;
 pub use options::{Input, Options, Overlap, Progress, Written};
-pub use remove::{Findings, Removal, examine, remove};
-pub use roll_up::{RollUp, roll_up};
+pub use remove::{Findings, Matched, Removal, examine, remove};
+pub use roll_up::{Previous, RollUp, roll_up};
 pub use steps::describe_downsampled;

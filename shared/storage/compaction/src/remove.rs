@@ -34,8 +34,43 @@ pub struct Findings {
     pub deleted: Vec<bool>,
     /// For each selector of the retention, the numbers of series and chunks that have expired.
     pub expired: Vec<(u64, u64)>,
+    /// The series that have samples for any of the deletions.
+    pub matched: Matched,
     /// One bit for each symbol: whether a series that stays has it.
     kept: Vec<u64>,
+}
+
+/// The series of a block that lose samples.
+#[derive(Debug, Clone, Default)]
+pub struct Matched {
+    /// Their number.
+    pub series: u64,
+    /// The times that they lose, to the precision of chunks.
+    pub range: Option<TimeRange>,
+    /// The labels of the first ones, without the external labels.
+    pub examples: Vec<Labels>,
+}
+
+impl Matched {
+    /// Maximum number of examples.
+    pub const EXAMPLES: usize = 5;
+
+    fn add(
+        &mut self,
+        input: &BlockReader,
+        deleted: &TimeSet,
+        symbols: &SymbolTable<Spool>,
+    ) -> Result<(), CompactionError> {
+        let parts = input.chunk_ranges().flat_map(|chunk| deleted.iter().map(move |range| range.intersect(chunk)));
+        let Some(range) = parts.filter(|part| !part.is_empty()).reduce(TimeRange::union) else { return Ok(()) };
+        self.series += 1;
+        self.range = Some(self.range.map_or(range, |known| known.union(range)));
+        if self.examples.len() < Self::EXAMPLES {
+            let pairs = input.labels.iter().map(|(name, value)| Ok((symbols.get(*name)?, symbols.get(*value)?)));
+            self.examples.push(Labels::from_pairs(pairs.collect::<Result<Vec<_>, CompactionError>>()?));
+        }
+        Ok(())
+    }
 }
 
 impl Findings {
@@ -122,7 +157,12 @@ pub async fn examine(
         let (deletions, rules) = (&filter.removal.deletions, &filter.removal.retention);
         let kept = vec![0; (symbols.len() as usize).div_ceil(64)];
         let mut used = kept.clone();
-        let mut found = Findings { deleted: vec![false; deletions.len()], expired: vec![(0, 0); rules.len()], kept };
+        let mut found = Findings {
+            deleted: vec![false; deletions.len()],
+            expired: vec![(0, 0); rules.len()],
+            matched: Matched::default(),
+            kept,
+        };
         for input in &mut inputs {
             while !input.is_done {
                 let (labels, mut deleted) = (filter.labels(input, &symbols)?, TimeSet::default());
@@ -130,6 +170,7 @@ pub async fn examine(
                     found.deleted[at] |= input.chunk_ranges().any(|chunk| chunk.overlaps(range));
                     deleted.add(range);
                 }
+                found.matched.add(input, &deleted, &symbols)?;
                 if let Some((series, chunks)) = filter.expired(&labels).map(|at| &mut found.expired[at]) {
                     (*series, *chunks) = (*series + 1, *chunks + input.chunk_ranges().count() as u64);
                 } else if input.chunk_ranges().any(|chunk| !deleted.outside(chunk).is_empty()) {

@@ -11,13 +11,13 @@ use crate::join::Joiner;
 use crate::queue::Queue;
 use crate::spool::Spool;
 use crate::{CompactionError, Input, Options, Overlap, Progress, Written, symbols};
-use farview_block::BlockId;
-use farview_block::rollups::{Details, with_margin};
-use farview_model::rollup::{DETAILS_LABEL, is_internal};
+use farview_block::rollups::{Details, TakeOver, with_margin};
+use farview_block::{BlockId, BlockMeta};
+use farview_model::rollup::{DETAILS_LABEL, details_of, is_internal};
 use farview_model::{Labels, METRIC_NAME, TimeRange};
 use farview_objstore::Bucket;
 use farview_tsdb::index::SymbolTable;
-use hashbrown::HashMap;
+use hashbrown::{HashMap, HashSet};
 use runs::Runs;
 use std::sync::Arc;
 use totals::{Scratchpad, Totals};
@@ -31,6 +31,66 @@ pub struct RollUp {
     pub range: TimeRange,
     /// The labels to remove.
     pub details: Details,
+    /// Set if the blocks lack series whose totals an earlier roll-up has.
+    pub previous: Option<Previous>,
+}
+
+/// An earlier roll-up of the same time, from which totals are taken over.
+#[derive(Debug, Clone)]
+pub struct Previous {
+    /// Its metadata.
+    pub meta: Arc<BlockMeta>,
+    /// The totals to take over.
+    pub take_over: TakeOver,
+    /// The external labels by which its blocks differ.
+    pub replica_labels: Vec<String>,
+}
+
+impl Previous {
+    /// Returns whether the total with these labels is taken over.
+    fn is_taken_over(&self, labels: &Labels) -> bool {
+        let TakeOver::Expired(lost) = &self.take_over else { return true };
+        let external = farview_block::lineage::labels(&self.meta);
+        let value = |name: &str| {
+            let varies =
+                details_of(labels).chain(self.replica_labels.iter().map(String::as_str)).any(|label| label == name);
+            (!varies).then(|| external.get(name).map(String::as_str).or(labels.get(name)).unwrap_or_default())
+        };
+        lost.iter().any(|filters| filters.may_have_removed(value))
+    }
+
+    /// Returns whether the totals that the blocks have for a group are left out. A group without detail labels is a single series, which
+    /// counts once although several shards have it. `single` has the hashes of those that were taken over.
+    fn replaces(&self, group: &Labels, single: &HashSet<u64>) -> bool {
+        match self.take_over {
+            TakeOver::Expired(_) => self.is_taken_over(group),
+            TakeOver::All => single.contains(&group.hash64()),
+        }
+    }
+
+    /// Adds the totals that are taken over as a run. Returns the hashes of the groups without detail labels.
+    fn take_over(
+        &self,
+        Reading { mut inputs, symbols, .. }: Reading,
+        runs: &mut Runs,
+    ) -> Result<HashSet<u64>, CompactionError> {
+        let mut single = HashSet::new();
+        let mut pieces = Vec::new();
+        for input in &mut inputs {
+            while !input.is_done {
+                let pairs = input.labels.iter().map(|(name, value)| Ok((symbols.get(*name)?, symbols.get(*value)?)));
+                let labels = Labels::from_pairs(pairs.collect::<Result<Vec<_>, CompactionError>>()?);
+                if self.is_taken_over(&labels) {
+                    pieces.clear();
+                    input.read_chunks(0, &mut pieces)?;
+                    runs.push(&labels, &pieces)?;
+                    single.extend(labels.get(DETAILS_LABEL).is_none().then(|| labels.without(is_internal).hash64()));
+                }
+                input.advance()?;
+            }
+        }
+        runs.end_run().map(|()| single)
+    }
 }
 
 /// The labels of a group, as symbols. A detail label has the value [`REMOVED`].
@@ -45,15 +105,31 @@ pub async fn roll_up(
     bucket: &Bucket,
     inputs: Vec<Input>,
     id: BlockId,
-    RollUp { source, range, details }: RollUp,
+    RollUp { source, range, details, previous }: RollUp,
     options: &Options,
     progress: Arc<Progress>,
 ) -> Result<Written, CompactionError> {
     let memory = (options.memory / 4) as usize;
+    let mut taken_over = None;
+    if let Some(previous) = previous.clone() {
+        let input = vec![Input { meta: Arc::clone(&previous.meta), replica: 0 }];
+        let work = move |reading: Reading| {
+            let mut runs = Runs::new(&reading.folder, reading.budget.spool, memory);
+            previous.take_over(reading, &mut runs).map(|single| (runs, single))
+        };
+        taken_over = Some(job::read(bucket, input, options, &progress, work).await?);
+    }
     let job = |writer| {
         job::read(&source, inputs, options, &progress, move |mut reading| {
-            let mut runs = Runs::new(&reading.folder, reading.budget.spool, memory);
-            add_up(&mut reading, range, &details, memory, &mut runs)?;
+            let empty = || (Runs::new(&reading.folder, reading.budget.spool, memory), HashSet::new());
+            let (mut runs, single) = taken_over.unwrap_or_else(empty);
+            let add = |mut groups: Vec<(Labels, Totals)>| {
+                groups.retain(|(labels, _)| {
+                    !previous.as_ref().is_some_and(|previous| previous.replaces(labels, &single))
+                });
+                runs.add(groups)
+            };
+            add_up(&mut reading, range, &details, memory, add)?;
             let Reading { inputs, symbols, folder, budget } = reading;
             drop((inputs, symbols));
             runs.write(writer, &folder, budget)
@@ -67,7 +143,7 @@ fn add_up(
     range: TimeRange,
     details: &Details,
     memory: usize,
-    runs: &mut Runs,
+    mut add_run: impl FnMut(Vec<(Labels, Totals)>) -> Result<(), CompactionError>,
 ) -> Result<(), CompactionError> {
     let Reading { inputs, symbols, .. } = reading;
     let (joiner, name) = (Joiner::new(inputs, Overlap::Fill), symbols::position(symbols, METRIC_NAME)?);
@@ -97,11 +173,11 @@ fn add_up(
         added.map_err(|error| joiner.culprit(&pieces, &error.to_string()))?;
         size += totals.size() - before;
         if size > memory {
-            runs.add(named(&mut groups, symbols)?)?;
+            add_run(named(&mut groups, symbols)?)?;
             size = 0;
         }
     }
-    runs.add(named(&mut groups, symbols)?)
+    add_run(named(&mut groups, symbols)?)
 }
 
 /// The metric of the current series.

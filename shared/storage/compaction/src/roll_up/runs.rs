@@ -91,25 +91,34 @@ impl Runs {
             }
         }
         all.sort_by(|a, b| a.0.cmp(&b.0));
-        let (start, mut record) = (self.spool.size(), Vec::new());
-        for (labels, pieces) in all {
-            record.clear();
-            record.put_u32(labels.len() as u32);
-            for text in labels.iter().flat_map(|(name, value)| [name, value]) {
-                put_bytes(&mut record, text.as_bytes());
-                if !self.symbols.contains_key(text) {
-                    self.symbols.insert(text.to_owned(), 0);
-                    self.size += text.len() + SYMBOL_BYTES;
-                }
+        all.iter().try_for_each(|(labels, pieces)| self.push(labels, pieces))?;
+        self.end_run()
+    }
+
+    /// Adds a series to the current run, whose series must be sorted.
+    pub(super) fn push(&mut self, labels: &Labels, pieces: &[Piece]) -> Result<(), CompactionError> {
+        let mut record = Vec::new();
+        record.put_u32(labels.len() as u32);
+        for text in labels.iter().flat_map(|(name, value)| [name, value]) {
+            put_bytes(&mut record, text.as_bytes());
+            if !self.symbols.contains_key(text) {
+                self.symbols.insert(text.to_owned(), 0);
+                self.size += text.len() + SYMBOL_BYTES;
             }
-            for piece in pieces {
-                record.put_i64(piece.mint);
-                record.put_i64(piece.maxt);
-                put_bytes(&mut record, piece.chunk.stored());
-            }
-            self.spool.add(&(record.len() as u32).to_be_bytes())?;
-            self.spool.add(&record)?;
         }
+        for piece in pieces {
+            record.put_i64(piece.mint);
+            record.put_i64(piece.maxt);
+            put_bytes(&mut record, piece.chunk.stored());
+        }
+        self.spool.add(&(record.len() as u32).to_be_bytes())?;
+        self.spool.add(&record)?;
+        Ok(())
+    }
+
+    /// Ends the current run.
+    pub(super) fn end_run(&mut self) -> Result<(), CompactionError> {
+        let start = self.runs.last().map_or(0, |run| run.end);
         self.runs.push(start..self.spool.size());
         if self.size > self.limit {
             return Err(CompactionError::Memory { needed: 4 * self.size as u64, limit: 4 * self.limit as u64 });

@@ -79,7 +79,9 @@ impl Counts {
             counts = vec![1.0; times.len()];
         }
         let Some(first) = times.first() else { return Ok(None) };
-        let start = parts.start(*first);
+        // A released version has lost the start where it has deleted samples. A window with several samples cannot begin at its end.
+        let start =
+            parts.start(*first).filter(|start| start < first || counts.first().is_none_or(|count| *count <= 1.0));
         Ok(Some(Self { resolution: resolution(chunk, parts, &times, start), times, counts, start }))
     }
 

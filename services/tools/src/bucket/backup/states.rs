@@ -1,0 +1,98 @@
+//! The dated states of a backup. Each run records which blocks the bucket needed at its time, so that a restore can choose the day before an
+//! accident. The states share their blocks.
+
+use anyhow::Context;
+use farview_block::deletions::Request;
+use farview_block::{BlockId, BlockState, Inventory};
+use farview_objstore::Bucket;
+use futures::{StreamExt, TryStreamExt, stream};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeSet;
+
+const FOLDER: &str = "farview/backups";
+/// Maximum size of a state, in bytes. That is enough for two million blocks.
+const MAX_BYTES: u64 = 64 << 20;
+const READS_AT_ONCE: usize = 8;
+
+/// The content of a bucket at one time.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(in crate::bucket) struct State {
+    version: u32,
+    /// In ms.
+    pub(in crate::bucket) time: i64,
+    /// The blocks and roll-ups.
+    pub(in crate::bucket) blocks: BTreeSet<BlockId>,
+    /// The open requests to delete series, as they are stored in a bucket.
+    deletions: Vec<String>,
+}
+
+/// The states of a backup, the oldest first. They are read only when they are needed.
+pub(in crate::bucket) struct States {
+    backup: Bucket,
+    pub(in crate::bucket) times: Vec<i64>,
+}
+
+fn key(time: i64) -> String {
+    format!("{FOLDER}/{time}.json")
+}
+
+impl State {
+    pub(in crate::bucket) fn new(time: i64, blocks: BTreeSet<BlockId>, deletions: &[Request]) -> Self {
+        let deletions =
+            deletions.iter().map(|request| String::from_utf8_lossy(&request.to_json()).into_owned()).collect();
+        Self { version: 1, time, blocks, deletions }
+    }
+
+    /// Returns the state of a backup that has none, because an older version has written it or its first run was interrupted.
+    pub(in crate::bucket) fn of_all(backup: &Inventory) -> Self {
+        let needed = backup.entries().filter(|entry| entry.state.is_in_use());
+        let listed = backup.described().filter(|(entry, _)| entry.state != BlockState::Tombstone);
+        let time = listed.map(|(_, block)| block.objects.modified).max().unwrap_or_default();
+        Self::new(time, needed.map(|entry| entry.id).collect(), &backup.deletions.requests)
+    }
+
+    pub(in crate::bucket) fn deletions(&self) -> impl Iterator<Item = Request> {
+        self.deletions.iter().filter_map(|json| Request::parse(json.as_bytes()))
+    }
+}
+
+impl States {
+    pub(in crate::bucket) async fn list(backup: &Bucket) -> anyhow::Result<Self> {
+        let time = |key: &str| key.rsplit('/').next()?.strip_suffix(".json")?.parse().ok();
+        let mut times: Vec<i64> = backup.list(FOLDER).await?.iter().filter_map(|object| time(&object.key)).collect();
+        times.sort_unstable();
+        Ok(Self { backup: backup.clone(), times })
+    }
+
+    pub(in crate::bucket) async fn read(&self, time: i64) -> anyhow::Result<State> {
+        let key = key(time);
+        let state: Option<State> = serde_json::from_slice(&self.backup.get(&key, MAX_BYTES).await?).ok();
+        let state = state.filter(|state| state.version == 1);
+        state.with_context(|| {
+            format!("{key} in the backup is damaged or of a later version; remove it, or update Farview")
+        })
+    }
+
+    /// Returns the blocks of the states at these times.
+    pub(in crate::bucket) async fn blocks(&self, times: &[i64]) -> anyhow::Result<BTreeSet<BlockId>> {
+        let states = stream::iter(times).map(|time| self.read(*time)).buffered(READS_AT_ONCE);
+        states.map_ok(|state| stream::iter(state.blocks).map(Ok)).try_flatten().try_collect().await
+    }
+
+    /// Adds the newest state.
+    pub(in crate::bucket) async fn add(&mut self, mut state: State) -> anyhow::Result<i64> {
+        state.time = self.times.last().map_or(state.time, |last| state.time.max(last + 1));
+        self.backup.put(&key(state.time), serde_json::to_vec(&state)?.into()).await?;
+        self.times.push(state.time);
+        Ok(state.time)
+    }
+
+    /// Divides the times into those of the states that a later one had replaced at the time `since`, and the others.
+    pub(in crate::bucket) fn split(&self, since: i64) -> (&[i64], &[i64]) {
+        self.times.split_at(self.times.partition_point(|time| *time <= since).saturating_sub(1))
+    }
+
+    pub(in crate::bucket) async fn delete(&self, time: i64) -> anyhow::Result<()> {
+        Ok(self.backup.delete(&key(time)).await?)
+    }
+}

@@ -1,0 +1,195 @@
+//! `restore`: brings the samples of a state of a backup back into a bucket, which may be in use. It removes no samples from the bucket.
+
+mod plan;
+
+use super::backup::journals::Direction;
+use super::backup::states::{State, States};
+use super::backup::{Buckets, copy_blocks, finish_journals};
+use super::metrics;
+use anyhow::{Context, ensure};
+use clap::Args;
+use farview_block::deletions::{self, FINISHED};
+use farview_block::{BlockId, DeletionMark, Inventory, JOURNALS, MarkReason, Mirror, change};
+use farview_bootstrap::Tool;
+use farview_config::{Error, Flags, TimeOrDuration};
+use farview_model::TimeRange;
+use farview_model::time::rfc3339;
+use farview_objstore::{Bucket, BucketConfig, Purpose};
+use farview_telemetry::logs::LogFlags;
+use plan::Plan;
+use std::io::Write;
+
+/// Flags of `restore`.
+#[derive(Debug, Args)]
+pub(crate) struct Restore {
+    #[command(flatten)]
+    buckets: Buckets,
+    /// Restore the last state that is not later than this: RFC 3339, or relative to the current time, such as -1d. Default: the newest.
+    #[arg(long = "state", value_name = "TIME", allow_hyphen_values = true)]
+    state: Option<TimeOrDuration>,
+    /// Restore only this block or roll-up, of any state. Its files are copied even if the bucket seems to have them. Repeatable.
+    #[arg(long = "id", value_name = "ULID", conflicts_with_all = ["state", "min_time", "max_time"])]
+    ids: Vec<BlockId>,
+    /// Restore only the blocks and roll-ups with samples from this time on.
+    #[arg(long = "min-time", allow_hyphen_values = true)]
+    min_time: Option<TimeOrDuration>,
+    /// Restore only the blocks and roll-ups with samples until this time.
+    #[arg(long = "max-time", allow_hyphen_values = true)]
+    max_time: Option<TimeOrDuration>,
+    /// Only list the states, and print what would be restored.
+    #[arg(long = "dry-run")]
+    dry_run: bool,
+}
+
+impl Flags for Restore {
+    const SERVICE: &'static str = "tools-bucket-restore";
+    const ABOUT: &'static str =
+        "Copies the blocks, roll-ups and journals that a bucket has lost from a backup. The services may run.";
+
+    fn validate(&self) -> Result<(), Error> {
+        self.buckets.validate()
+    }
+}
+
+impl AsRef<LogFlags> for Restore {
+    fn as_ref(&self) -> &LogFlags {
+        self.buckets.bucket.as_ref()
+    }
+}
+
+impl Tool for Restore {
+    async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
+        let backup = BucketConfig::read_required(&self.buckets.backup)?.open(metrics())?.purpose(Purpose::Tools);
+        let bucket = self.buckets.bucket.create()?;
+        let has_journals = self.ids.is_empty() && self.min_time.is_none() && self.max_time.is_none() && !self.dry_run;
+        let journals =
+            if has_journals { self.buckets.journals(&bucket, &backup, Direction::Restore).await? } else { Vec::new() };
+        let saved = Inventory::read(&backup).await?;
+        let is_any = saved.entries().next().is_some() || !backup.list(JOURNALS).await?.is_empty();
+        let has_other_journals = !backup.list(Buckets::OTHER_JOURNALS).await?.is_empty();
+        ensure!(is_any || has_other_journals, "{} has no blocks and no journal", backup.name());
+        let states = States::list(&backup).await?;
+        let state = self.choose(&states, &saved, bucket.now()).await?;
+        let mut target = Inventory::read(&bucket).await?;
+        if !self.ids.is_empty() {
+            // The operator may know of damage that a listing does not show.
+            target = target.with_faults(&self.ids.iter().map(|id| (*id, "it is restored".to_owned())).collect());
+        }
+        let range = self.range(bucket.now());
+        let plan = Plan::new(&state.blocks, range, &saved, &target);
+        ensure!(
+            plan.wanted > 0 || !plan.problems.is_empty() || range == TimeRange::ALL,
+            "this state has no block between --min-time and --max-time"
+        );
+        let mut problems = plan.problems.clone();
+        if self.dry_run {
+            states.times.iter().try_for_each(|time| writeln!(out, "state: {}", rfc3339(*time)))?;
+            plan.describe(out)?;
+        } else {
+            problems.extend(apply(&plan, Mirror { from: &backup, to: &bucket }, &target, out).await?);
+            restore_deletions(&state, &bucket, &target).await?;
+        }
+        if has_journals {
+            problems.extend(finish_journals(&journals, out).await?);
+            let text =
+                "the backup has journals of another bucket; set --farview.journal-objstore.config as for the receivers";
+            problems.extend((has_other_journals && !self.buckets.has_journal_bucket()).then(|| text.to_owned()));
+        }
+        if self.ids.is_empty() {
+            let is_later = |id: BlockId| state.deletions().all(|known| known.id != id);
+            let open =
+                target.deletions.requests.iter().filter(|one| is_later(one.id) && one.deletion.range.overlaps(range));
+            problems.extend(open.map(|request| {
+                let id = request.id;
+                format!("deletion {id} is not finished, so its series stay hidden; if it is a mistake, run 'farview tools bucket delete-series --cancel={id}'")
+            }));
+            let earlier = states.times.iter().filter(|time| **time < state.time).count();
+            writeln!(
+                out,
+                "this is the state of {}; --state chooses one of {earlier} earlier ones",
+                rfc3339(state.time)
+            )?;
+        }
+        problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
+        Ok(problems.is_empty())
+    }
+}
+
+impl Restore {
+    fn range(&self, now: i64) -> TimeRange {
+        let time = |time: Option<TimeOrDuration>, default| time.map_or(default, |time| time.millis(now));
+        TimeRange::new(time(self.min_time, i64::MIN), time(self.max_time, i64::MAX))
+    }
+
+    /// Returns the state to restore.
+    async fn choose(&self, states: &States, saved: &Inventory, now: i64) -> anyhow::Result<State> {
+        if !self.ids.is_empty() {
+            return Ok(State::new(now, self.ids.iter().copied().collect(), &[]));
+        }
+        let all = State::of_all(saved);
+        let wanted = self.state.map_or(i64::MAX, |time| time.millis(now));
+        let oldest = states.times.first().copied().unwrap_or(all.time);
+        let refusal = || format!("--state: the oldest state of the backup is that of {}", rfc3339(oldest));
+        if states.times.is_empty() {
+            return Some(all).filter(|all| all.time <= wanted).with_context(refusal);
+        }
+        let mut state = states.read(*states.times.iter().rfind(|time| **time <= wanted).with_context(refusal)?).await?;
+        if self.state.is_none() {
+            // An interrupted run has copied blocks without recording a state, and the journal may depend on them.
+            let is_later =
+                |id: &BlockId| saved.block(*id).is_some_and(|block| block.objects.modified > state.time + 1_000);
+            let later: Vec<BlockId> = all.blocks.into_iter().filter(is_later).collect();
+            state.blocks.extend(later);
+        }
+        Ok(state)
+    }
+}
+
+/// Carries out a plan. Returns the problems.
+async fn apply(
+    plan: &Plan<'_>,
+    mirror: Mirror<'_>,
+    target: &Inventory,
+    out: &mut dyn Write,
+) -> anyhow::Result<Vec<String>> {
+    let bucket = mirror.to;
+    // A compactor must not delete a block while its files are copied.
+    for (kind, block) in plan.blocks.iter().filter(|(_, block)| plan.marked.contains(&block.meta.ulid)) {
+        change::unmark(&kind.folder(bucket), block.meta.ulid).await?;
+    }
+    let mut problems = copy_blocks(mirror, plan.blocks.clone(), target, out).await?.problems;
+    writeln!(
+        out,
+        "{} are no longer marked for deletion, and {} are in later blocks",
+        plan.marked.len(),
+        plan.contained
+    )?;
+    for (block, meta) in &plan.renamed {
+        match mirror.copy(farview_block::BlockKind::Series, block, Some(meta.clone())).await {
+            Ok(()) => writeln!(
+                out,
+                "{}: added as {}, which the compactor merges with the later blocks",
+                block.meta.ulid, meta.ulid
+            )?,
+            Err(error) => problems.push(format!("{}: cannot copy the block: {error}", block.meta.ulid)),
+        }
+    }
+    // Stores must find the restored blocks before they ignore the others.
+    let reason = MarkReason::Order("a restored block has the series that it lacks".to_owned());
+    for (kind, id) in plan.discarded.iter().filter(|_| problems.is_empty()) {
+        change::mark(&kind.folder(bucket), DeletionMark::new(*id, &reason, DeletionMark::LONG_AGO)).await?;
+        writeln!(out, "{id}: marked for deletion, because it lacks series that are restored")?;
+    }
+    Ok(problems)
+}
+
+/// Adds the requests that were open at the time of a state, because the restored blocks may still have their samples. A request that the bucket
+/// has finished stays finished. It would otherwise delete the samples that have been written again since.
+async fn restore_deletions(state: &State, bucket: &Bucket, target: &Inventory) -> anyhow::Result<()> {
+    let finished = deletions::read(bucket, FINISHED, &[]).await?.requests;
+    let is_known = |id: BlockId| target.deletions.requests.iter().chain(&finished).any(|known| known.id == id);
+    for request in state.deletions().filter(|request| !is_known(request.id)) {
+        request.write(bucket).await?;
+    }
+    Ok(())
+}

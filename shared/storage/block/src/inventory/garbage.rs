@@ -1,0 +1,202 @@
+//! What may be deleted, and why the rest stays. No I/O.
+//!
+//! [`change::delete`](crate::change::delete) takes a [`Garbage`], and only this module can make one.
+
+use super::{BlockKind, BlockState, Entry, Inventory};
+use crate::deletions::Changes;
+use crate::{BlockId, BlockMeta, BlockObjects};
+use farview_model::time::rfc3339;
+use std::collections::BTreeSet;
+use std::fmt;
+
+/// Age in ms after which a block without `meta.json` counts as an aborted upload (Thanos' `PartialUploadThresholdAge`).
+pub const MAX_UPLOAD_DURATION: i64 = 2 * 86_400_000;
+/// Time for which a tombstone must stay in the bucket, in ms.
+pub const TOMBSTONE_LIFETIME: i64 = 30 * 86_400_000;
+
+/// The proof that a block may be deleted.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Garbage {
+    /// The block.
+    pub id: BlockId,
+    /// Its kind.
+    pub kind: BlockKind,
+    /// The reason.
+    pub reason: Reason,
+}
+
+/// The reason why a block may be deleted. Times are in ms.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Reason {
+    /// It was marked at this time: by a retention, by an operator, or because intact blocks of the same bucket have its sources.
+    Marked(i64),
+    /// It has a deletion mark, and no `meta.json` any more.
+    InterruptedDeletion,
+    /// It has no `meta.json`, and was last written at this time.
+    AbandonedUpload(i64),
+    /// It is a tombstone that was written at this time.
+    OldTombstone(i64),
+    /// Files were written beside a tombstone. The tombstone stays.
+    BesideTombstone,
+    /// It is in a backup, and no state that the backup keeps names it.
+    InNoState,
+}
+
+impl fmt::Display for Reason {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Marked(time) => write!(f, "marked for deletion at {}", rfc3339(time)),
+            Self::InterruptedDeletion => f.write_str("its deletion was interrupted"),
+            Self::AbandonedUpload(time) => write!(f, "partial upload, last written at {}", rfc3339(time)),
+            Self::OldTombstone(time) => write!(f, "tombstone of a compactor, written at {}", rfc3339(time)),
+            Self::BesideTombstone => f.write_str("files of a result that was given up"),
+            Self::InNoState => f.write_str("no state of the backup has it"),
+        }
+    }
+}
+
+/// The reason why a marked block stays after its delay.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kept {
+    /// It is a [last copy](BlockState::LastCopy).
+    LastCopy,
+    /// A deletion of series has replaced it, and can still be cancelled.
+    ForCancellation,
+}
+
+impl fmt::Display for Kept {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::LastCopy => "kept, because no complete block contains its data",
+            Self::ForCancellation => "kept while a deletion of series can be cancelled",
+        })
+    }
+}
+
+/// The settings of a cleanup. Times are in ms.
+#[derive(Clone, Copy)]
+pub struct Policy<'a> {
+    /// The time of the bucket. With the time of this machine, blocks could be deleted too early.
+    pub now: i64,
+    /// Time between marking a block and deleting it. Stores need this time to load its replacement.
+    pub delete_delay: i64,
+    /// Minimum age of an incomplete upload, if that is longer than [`MAX_UPLOAD_DURATION`].
+    pub consistency_delay: i64,
+    /// Tells whether a block is past its retention, so that even its last copy may go.
+    pub is_expired: &'a (dyn Fn(&BlockMeta) -> bool + Sync),
+}
+
+/// The result of a cleanup that has not been carried out yet.
+#[derive(Debug, Default)]
+pub struct Plan {
+    /// The blocks to delete.
+    pub garbage: Vec<Garbage>,
+    /// The blocks that stay although their delay has ended.
+    pub kept: Vec<(BlockId, Kept)>,
+}
+
+impl Inventory {
+    /// Returns the garbage among the blocks of one kind.
+    pub fn garbage(&self, kind: BlockKind, policy: Policy<'_>) -> Plan {
+        let reversible = Changes::of(self.deletions.reversible(), self).needed_to_cancel();
+        let mut plan = Plan::default();
+        for entry in self.entries().filter(|entry| entry.kind == kind) {
+            match self.judge(entry, policy) {
+                Some(Ok(Reason::Marked(_))) if reversible.contains(&entry.id) => {
+                    plan.kept.push((entry.id, Kept::ForCancellation));
+                }
+                Some(Ok(reason)) => plan.garbage.push(Garbage { id: entry.id, kind, reason }),
+                Some(Err(kept)) => plan.kept.push((entry.id, kept)),
+                None => {}
+            }
+        }
+        plan
+    }
+
+    fn judge(&self, entry: &Entry, policy: Policy<'_>) -> Option<Result<Reason, Kept>> {
+        let Some(block) = &entry.block else {
+            return judge_partial(self.listing(entry.kind).partial.get(&entry.id)?, policy).map(Ok);
+        };
+        if entry.state == BlockState::Tombstone {
+            let written = block.objects.meta.as_ref()?.modified;
+            let is_old = policy.now - written > TOMBSTONE_LIFETIME;
+            let has_files = !block.objects.files.is_empty();
+            return is_old
+                .then_some(Reason::OldTombstone(written))
+                .or(has_files.then_some(Reason::BesideTombstone))
+                .map(Ok);
+        }
+        let since = block.marked_at().filter(|since| policy.now - since >= policy.delete_delay)?;
+        let may_go = matches!(entry.state, BlockState::Retired { .. }) || (policy.is_expired)(&block.meta);
+        Some(if may_go { Ok(Reason::Marked(since)) } else { Err(Kept::LastCopy) })
+    }
+
+    /// Returns the garbage of a backup whose states have the blocks `named`. There is none if one of those is missing or damaged, because the
+    /// others may then have the last copy of its samples.
+    pub fn garbage_of_backup(&self, named: &BTreeSet<BlockId>) -> Vec<Garbage> {
+        if !named.iter().all(|id| self.block(*id).is_some_and(|block| block.is_intact())) {
+            return Vec::new();
+        }
+        let others = self.entries().filter(|entry| !named.contains(&entry.id));
+        others.map(|entry| Garbage { id: entry.id, kind: entry.kind, reason: Reason::InNoState }).collect()
+    }
+}
+
+fn judge_partial(objects: &BlockObjects, policy: Policy<'_>) -> Option<Reason> {
+    if objects.deletion_mark.as_ref().is_some_and(|mark| policy.now - mark.modified >= policy.delete_delay) {
+        return Some(Reason::InterruptedDeletion);
+    }
+    let is_old = policy.now - objects.modified > MAX_UPLOAD_DURATION.max(policy.consistency_delay);
+    (is_old && objects.deletion_mark.is_none()).then_some(Reason::AbandonedUpload(objects.modified))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{block, damaged, extended, id, listing, marked};
+    use super::*;
+    use crate::{FetchedBlock, MarkReason};
+    use serde_json::json;
+
+    const DAY: i64 = 86_400_000;
+
+    fn inventory(blocks: impl IntoIterator<Item = FetchedBlock>) -> Inventory {
+        Inventory::new(Default::default(), listing(blocks).into(), Default::default())
+    }
+
+    fn reasons(inventory: &Inventory, now: i64, is_expired: bool) -> Vec<Reason> {
+        let policy = Policy { now, delete_delay: DAY, consistency_delay: 0, is_expired: &|_| is_expired };
+        inventory.garbage(BlockKind::Series, policy).garbage.into_iter().map(|garbage| garbage.reason).collect()
+    }
+
+    #[test]
+    fn tombstones_stay_for_thirty_days() {
+        let tombstone = inventory([damaged(extended(block(1, &[]), &json!({"aborted": "late"})))]);
+        assert_eq!(reasons(&tombstone, 30 * DAY, false), []);
+        assert_eq!(reasons(&tombstone, 31 * DAY, false), [Reason::OldTombstone(0)]);
+    }
+
+    #[test]
+    fn a_block_with_the_extension_of_a_tombstone_keeps_its_files() {
+        let copied = inventory([extended(block(1, &[1]), &json!({"aborted": "copied by Thanos"}))]);
+        assert_eq!(reasons(&copied, 31 * DAY, false), []);
+    }
+
+    #[test]
+    fn a_marked_block_stays_while_its_replacement_lacks_files() {
+        let input = || marked(block(1, &[1]), MarkReason::ReplacedBy(Some(id(3))));
+        let intact = inventory([input(), block(3, &[1, 2])]);
+        assert_eq!(reasons(&intact, DAY - 1, false), []);
+        assert_eq!(reasons(&intact, DAY, false), [Reason::Marked(0)]);
+        let broken = inventory([input(), damaged(block(3, &[1, 2]))]);
+        assert_eq!(reasons(&broken, DAY, false), []);
+        assert_eq!(reasons(&broken, DAY, true), [Reason::Marked(0)]);
+    }
+
+    #[test]
+    fn a_backup_has_no_garbage_while_a_named_block_is_damaged() {
+        let named = [id(3)].into();
+        assert_eq!(inventory([block(1, &[1]), block(3, &[1, 2])]).garbage_of_backup(&named).len(), 1);
+        assert_eq!(inventory([block(1, &[1]), damaged(block(3, &[1, 2]))]).garbage_of_backup(&named), []);
+    }
+}

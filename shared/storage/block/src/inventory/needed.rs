@@ -1,0 +1,194 @@
+//! The readers' question: which blocks of a stream are needed for a selector and a time? No I/O.
+//!
+//! A block stands in for another only if it has its sources, can be read, and has not lost series of the selector to a retention. Times alone
+//! prove nothing. For example, a raw block of an import does not stand in for the downsampled block of the same days.
+
+use super::expired::Filters;
+use crate::lineage::{former_sources, sources};
+use crate::{BlockId, BlockMeta};
+use farview_model::{Matcher, TimeRange, TimeSet};
+use std::collections::{BTreeSet, HashMap};
+
+/// The resolutions that a request accepts, in ms.
+#[derive(Debug, Clone, Copy)]
+pub struct Resolutions {
+    /// The coarsest resolution that is sufficient for the function of the query.
+    pub preferred: i64,
+    /// The coarsest resolution for samples without such data.
+    pub max: i64,
+}
+
+impl Resolutions {
+    /// Accepts all, and prefers the coarsest.
+    pub const ANY: Self = Self { preferred: i64::MAX, max: i64::MAX };
+
+    /// Returns a key that is lower for a better resolution.
+    fn rank(self, resolution: i64) -> (bool, i64) {
+        if resolution <= self.preferred { (false, -resolution) } else { (true, resolution) }
+    }
+}
+
+/// A request for the samples of a stream.
+#[derive(Debug, Clone, Copy)]
+pub struct Question<'a> {
+    /// The selector.
+    pub matchers: &'a [Matcher],
+    /// The times, in ms.
+    pub range: TimeRange,
+    /// The resolutions.
+    pub resolutions: Resolutions,
+}
+
+/// The condition of a block for one request.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Condition {
+    /// It can be read.
+    Readable,
+    /// It cannot be read. If it is needed, the answer has to say so.
+    Unreadable,
+    /// Another request reads it.
+    Elsewhere,
+}
+
+/// A block that has samples for a request which no better block has. Its resolution may be coarser than the request allows.
+#[derive(Debug, Clone, PartialEq)]
+pub struct Need {
+    /// Its position in the stream.
+    pub block: usize,
+    /// The part of the requested range for which it is needed.
+    pub times: TimeRange,
+    /// Set if better blocks lack only expired series: selectors for these. The block is needed only if it has such series.
+    pub only_for: Option<Vec<Vec<Matcher>>>,
+}
+
+#[derive(Debug)]
+struct Member {
+    range: TimeRange,
+    resolution: i64,
+    filters: Filters,
+    /// For each of its sources, the positions of the blocks that have it. Equal lists occur once.
+    holders: BTreeSet<Vec<usize>>,
+}
+
+/// The blocks with the same external labels.
+#[derive(Debug, Default)]
+pub struct Stream(Vec<Member>);
+
+impl Stream {
+    /// Finds the relations between blocks. Their order gives their positions.
+    pub fn new(blocks: &[&BlockMeta]) -> Self {
+        let mut by_source: HashMap<BlockId, Vec<usize>> = HashMap::new();
+        for (position, meta) in blocks.iter().enumerate() {
+            let all = sources(meta).iter().copied().chain(former_sources(meta));
+            all.for_each(|source| by_source.entry(source).or_default().push(position));
+        }
+        let member = |meta: &&BlockMeta| {
+            let holders: BTreeSet<&Vec<usize>> = sources(meta).iter().map(|source| &by_source[source]).collect();
+            let holders = holders.into_iter().cloned().collect();
+            Member { range: meta.range(), resolution: meta.resolution(), filters: Filters::of(meta), holders }
+        };
+        Self(blocks.iter().map(member).collect())
+    }
+
+    /// Returns the blocks that a request needs. `condition` gets the position of a block.
+    pub fn needed(&self, question: Question<'_>, condition: impl Fn(usize) -> Condition) -> Vec<Need> {
+        let within = self.0.iter().enumerate().filter(|(_, member)| member.range.overlaps(question.range));
+        within.filter_map(|(position, _)| self.need(position, question, &condition)).collect()
+    }
+
+    fn need(&self, position: usize, question: Question<'_>, condition: &impl Fn(usize) -> Condition) -> Option<Need> {
+        let own = &self.0[position];
+        let resolutions = question.resolutions;
+        let own_condition = Some(condition(position)).filter(|own| *own != Condition::Elsewhere)?;
+        let is_better = |other: &usize| {
+            let resolution = self.0[*other].resolution;
+            let is_substitute =
+                own_condition == Condition::Unreadable && resolution <= resolutions.max.max(own.resolution);
+            (is_substitute || resolutions.rank(resolution) < resolutions.rank(own.resolution))
+                && condition(*other) == Condition::Readable
+        };
+        let has_series = |other: &Member| !other.filters.remove_more(&own.filters, question.matchers);
+        let mut covered = TimeSet::default();
+        let mut lacks_sources = false;
+        let mut expired: Vec<&Filters> = Vec::new();
+        for holders in &own.holders {
+            let mut better = holders.iter().filter(|other| is_better(other)).map(|other| &self.0[*other]);
+            match (better.clone().find(|other| has_series(other)), better.next()) {
+                (Some(whole), _) => covered.add(whole.range),
+                (None, Some(filtered)) => expired.push(&filtered.filters),
+                (None, None) => lacks_sources = true,
+            }
+        }
+        if !lacks_sources && expired.is_empty() {
+            return None;
+        }
+        // The times of the sources that others lack are not known. A late block can be within those that the others have.
+        let range = own.range.intersect(question.range);
+        let is_coarse = own.resolution > resolutions.preferred && !covered.outside(own.range).is_empty();
+        let times = if is_coarse { covered.outside(range).hull() } else { range };
+        expired.dedup();
+        let only_for = (!lacks_sources).then(|| expired.into_iter().flat_map(Filters::removed).collect());
+        (!times.is_empty()).then_some(Need { block: position, times, only_for })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{block, changed, coarse, damaged, extended};
+    use super::*;
+    use crate::FetchedBlock;
+    use serde_json::json;
+
+    const RAW: Resolutions = Resolutions { preferred: 0, max: 0 };
+
+    fn needs(blocks: &[FetchedBlock], selector: &str, range: TimeRange, resolutions: Resolutions) -> Vec<Need> {
+        let stream = Stream::new(&Vec::from_iter(blocks.iter().map(|block| &*block.meta)));
+        let condition = |at: usize| if blocks[at].is_intact() { Condition::Readable } else { Condition::Unreadable };
+        stream.needed(Question { matchers: &[selector.parse().unwrap()], range, resolutions }, condition)
+    }
+
+    fn positions(blocks: &[FetchedBlock], resolutions: Resolutions) -> Vec<usize> {
+        needs(blocks, "job=shop", TimeRange::ALL, resolutions).into_iter().map(|need| need.block).collect()
+    }
+
+    #[test]
+    fn each_source_is_read_in_the_best_resolution() {
+        let blocks =
+            [block(1, &[1, 2]), block(3, &[3]), coarse(4, &[1], 5), coarse(5, &[2], 5), coarse(6, &[1, 2], 60)];
+        assert_eq!(positions(&blocks, RAW), [0, 1]);
+        assert_eq!(positions(&blocks, Resolutions { preferred: 5, max: 5 }), [1, 2, 3]);
+        assert_eq!(positions(&blocks, Resolutions::ANY), [1, 4]);
+    }
+
+    #[test]
+    fn a_coarse_block_is_needed_for_the_times_whose_raw_data_have_expired() {
+        let blocks = [block(2, &[2]), coarse(3, &[1, 2], 5)];
+        assert_eq!(needs(&blocks, "job=shop", TimeRange::ALL, RAW)[1].times, TimeRange::new(10, 19));
+        assert_eq!(needs(&blocks, "job=shop", TimeRange::new(20, 29), RAW).len(), 1);
+    }
+
+    #[test]
+    fn an_import_hides_nothing_of_the_same_time() {
+        let import = changed(block(9, &[9]), |meta| meta.min_time = 0);
+        for resolutions in [RAW, Resolutions::ANY] {
+            assert_eq!(positions(&[import.clone(), coarse(3, &[1, 2], 5)], resolutions), [0, 1]);
+        }
+    }
+
+    #[test]
+    fn a_block_without_expired_series_stands_in_only_for_the_others() {
+        let filters = json!({"filtered": [{"matchers": ["pod!=\"\""], "expired": true}]});
+        let blocks = [extended(block(1, &[1]), &filters), coarse(2, &[1], 5)];
+        assert_eq!(needs(&blocks, "pod=\"\"", TimeRange::ALL, RAW).len(), 1);
+        let coarse = &needs(&blocks, "job=shop", TimeRange::ALL, RAW)[1];
+        assert_eq!(coarse.only_for, Some(vec![vec!["pod!=\"\"".parse().unwrap()]]));
+    }
+
+    #[test]
+    fn a_damaged_block_is_needed_only_if_no_allowed_block_has_its_sources() {
+        assert_eq!(positions(&[block(1, &[1]), damaged(coarse(2, &[1], 5))], Resolutions::ANY), [0]);
+        assert_eq!(positions(&[block(1, &[1]), block(2, &[2]), damaged(block(3, &[1, 2]))], RAW), [0, 1]);
+        assert_eq!(positions(&[block(1, &[1]), damaged(block(3, &[1, 2]))], RAW), [0, 1]);
+        assert_eq!(positions(&[damaged(block(1, &[1])), coarse(2, &[1], 5)], RAW), [0, 1]);
+    }
+}

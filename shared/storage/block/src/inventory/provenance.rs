@@ -1,0 +1,191 @@
+//! Farview's extension of `meta.json`: how a block was made. Only this file knows its keys.
+
+use super::expired::Filter;
+use crate::lineage::edits;
+use crate::rollups::Description;
+use crate::{BlockId, BlockMeta};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Deserializer, Serialize};
+use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
+
+/// The extension `farview` in the section `thanos` of `meta.json`.
+#[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Provenance {
+    /// The ID of the block, if a compactor of Farview has made it. Thanos' compactor copies the extension, which then has another ID.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub result: Option<BlockId>,
+    /// The reason why a result was given up, in a [tombstone](is_tombstone).
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub aborted: Option<String>,
+    /// The starts and ends of the times for which it has the regular blocks of a server, in ms.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub regular: Option<Vec<(i64, i64)>>,
+    /// The repairs, and the deletions by a label that roll-ups lack, which have changed its data.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "BTreeSet::is_empty")]
+    pub edits: BTreeSet<BlockId>,
+    /// The retention by metric that has removed series from it.
+    #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
+    pub filtered: Option<Vec<Filter>>,
+    /// The IDs of the deletions and retentions for which this very block was written.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Vec::is_empty")]
+    pub removed: Vec<String>,
+    /// The deletions that have removed samples from it, or from the blocks that it was made of.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "BTreeSet::is_empty")]
+    pub deletions: BTreeSet<BlockId>,
+    /// The blocks that it was made of, if a cancellation of one of the `deletions` may need them.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "BTreeSet::is_empty")]
+    pub inputs: BTreeSet<BlockId>,
+    /// The deletions that were open when the import or backfill of its samples began. They do not apply to it.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "BTreeSet::is_empty")]
+    pub exempt: BTreeSet<BlockId>,
+    /// The description of a roll-up.
+    #[serde(deserialize_with = "lenient", skip_serializing_if = "Option::is_none")]
+    pub rollup: Option<Description>,
+    /// Keys of later versions.
+    #[serde(flatten)]
+    pub rest: Map<String, Value>,
+}
+
+/// Reads a value in an unknown format as an empty one, so that it does not hide the other keys.
+fn lenient<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(from: D) -> Result<T, D::Error> {
+    Ok(T::deserialize(Value::deserialize(from)?).unwrap_or_default())
+}
+
+fn present<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(from: D) -> Result<Option<T>, D::Error> {
+    lenient(from).map(Some)
+}
+
+fn stored(meta: &BlockMeta) -> Option<&Value> {
+    meta.thanos.as_ref()?.rest.get("extensions")?.get("farview")
+}
+
+/// The way in which a compactor makes a block from others.
+#[derive(Debug, Clone)]
+pub enum Operation {
+    /// It merges blocks.
+    Merge,
+    /// It downsamples one block.
+    Downsample,
+    /// It writes one block again without some series.
+    Remove(Removed),
+    /// It makes a roll-up, or merges roll-ups.
+    RollUp(Description),
+}
+
+/// The removals for which a block is written again.
+#[derive(Debug, Clone, Default)]
+pub struct Removed {
+    /// See [`Provenance::removed`].
+    pub ids: Vec<String>,
+    /// The deletions that have samples in the block.
+    pub deletions: BTreeSet<BlockId>,
+    /// Those of them that select by a label which roll-ups lack.
+    pub edits: BTreeSet<BlockId>,
+    /// The retention, if series of the block have expired by it.
+    pub filters: Option<Vec<Filter>>,
+}
+
+impl Provenance {
+    /// Reads the provenance of a block. It is empty if another system has written the block.
+    pub fn of(meta: &BlockMeta) -> Self {
+        stored(meta).and_then(|value| Self::deserialize(value).ok()).unwrap_or_default()
+    }
+
+    /// Returns the provenance of the block `id`, which a compactor has made from `inputs`.
+    pub fn derive(id: BlockId, inputs: &[&BlockMeta], operation: Operation) -> Self {
+        let all: Vec<Self> = inputs.iter().map(|meta| Self::of(meta)).collect();
+        let mut new = Self {
+            result: Some(id),
+            edits: inputs.iter().flat_map(|meta| edits(meta)).collect(),
+            deletions: all.iter().flat_map(|input| input.deletions.clone()).collect(),
+            ..Self::default()
+        };
+        let first = all.into_iter().next().unwrap_or_default();
+        match operation {
+            Operation::Merge => {}
+            Operation::Downsample => new.filtered = first.filtered,
+            Operation::Remove(removed) => {
+                new.removed = removed.ids;
+                new.deletions.extend(removed.deletions);
+                new.edits.extend(removed.edits);
+                new.filtered = removed.filters.or(first.filtered);
+                new.exempt = first.exempt;
+                new.rollup = first.rollup;
+            }
+            Operation::RollUp(description) => {
+                // The description has the edits.
+                new.edits.clear();
+                new.rollup = Some(description);
+            }
+        }
+        if !new.deletions.is_empty() || !new.removed.is_empty() {
+            new.inputs = inputs.iter().map(|meta| meta.ulid).collect();
+        }
+        new
+    }
+
+    /// Writes the provenance into `meta`, beside the extensions of others.
+    pub fn store(&self, meta: &mut BlockMeta) {
+        let extensions = meta.thanos.get_or_insert_default().rest.entry("extensions").or_insert(Value::Null);
+        if !extensions.is_object() {
+            *extensions = json!({});
+        }
+        extensions["farview"] = json!(self);
+    }
+}
+
+/// Returns whether this `meta.json` is a tombstone: it has no data, and keeps a suspended compactor from completing its result. The extension
+/// alone does not prove it, because Thanos' compactor copies extensions into its results.
+pub fn is_tombstone(meta: &BlockMeta) -> bool {
+    meta.min_time == meta.max_time && meta.compaction.sources.is_empty() && Provenance::of(meta).aborted.is_some()
+}
+
+/// Returns whether the block lacks series whose retention has ended.
+pub fn is_filtered(meta: &BlockMeta) -> bool {
+    stored(meta).is_some_and(|value| value.get("filtered").is_some())
+}
+
+/// Returns whether the block is a roll-up.
+pub fn is_rollup(meta: &BlockMeta) -> bool {
+    stored(meta).is_some_and(|value| value.get("rollup").is_some())
+}
+
+/// Returns an ID for a block with the same sources as `old` that takes its place. Of such blocks, readers use the one with the lowest ID.
+pub fn id_in_place_of(old: BlockId) -> BlockId {
+    BlockId::generate_at((old.time() - 1).max(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::testing::{block, extended, id};
+    use super::*;
+
+    #[test]
+    fn the_forms_of_released_versions_are_stored_again_unchanged() {
+        let stream = json!({"labels": {"cluster": "a"}, "times": [[0, 9]]});
+        let rollup = json!({"details": {"detail_labels": ["pod"]}, "replica_labels": ["replica"], "resolution": 0,
+            "sources": [id(1)], "margin": [], "edits": [], "streams": [stream]});
+        for form in [
+            json!({"aborted": "taken over from a"}),
+            json!({"result": id(3), "regular": []}),
+            json!({"result": id(3), "regular": [[0, 7_200_000]], "edits": [id(2)], "later": {"key": 1}}),
+            json!({"result": id(3), "removed": [id(9), "00ff"], "deletions": [id(9)], "inputs": [id(1)]}),
+            json!({"result": id(3), "filtered": [{"matchers": ["pod!=\"\""], "expired": true}]}),
+            json!({"result": id(3), "rollup": rollup}),
+        ] {
+            let old = extended(block(3, &[1]), &form).meta;
+            let mut new = BlockMeta::clone(&block(3, &[1]).meta);
+            Provenance::of(&old).store(&mut new);
+            assert_eq!(new, *old);
+        }
+    }
+
+    #[test]
+    fn a_value_in_an_unknown_format_does_not_hide_the_others() {
+        let found =
+            Provenance::of(&extended(block(3, &[1]), &json!({"edits": 1, "filtered": true, "result": id(3)})).meta);
+        assert_eq!(found, Provenance { result: Some(id(3)), filtered: Some(Vec::new()), ..Provenance::default() });
+    }
+}
