@@ -1,6 +1,11 @@
 //! Tests properties of the rendered overlays that only matter in a real cluster: scheduling, access control and rollouts.
 
+use farview_integration::binary;
+use farview_integration::blocks::folder_bucket;
 use farview_integration::kubernetes::{Manifests, Pod, copy_overlays, stop_delay};
+use farview_model::TimeRange;
+use farview_workload::{HOUR, Mesh};
+use std::process::Command;
 
 /// Renders an overlay after replacing texts in its files.
 fn render(overlay: &str, changes: &[(&str, &str)]) -> Manifests {
@@ -77,4 +82,28 @@ fn all_pods_that_use_the_bucket_get_tokens_of_azure() {
     }
     let operator = render("../examples/prometheus-operator", &azure);
     assert_eq!(operator.kind("Prometheus").next().unwrap()["spec"]["podMetadata"]["labels"][label], "true");
+}
+
+#[test]
+fn the_nightly_backup_runs_with_its_shipped_flags() {
+    let changes = [("objstore-s3", "objstore-azure"), ("components:\n", "components:\n  - ../../components/backup\n")];
+    let manifests = render("east", &changes);
+    let template = &manifests.kind("CronJob").next().unwrap()["spec"]["jobTemplate"]["spec"]["template"];
+    assert_eq!(template["metadata"]["labels"]["azure.workload.identity/use"], "true");
+    let container = &template["spec"]["containers"][0];
+    assert!(container["image"].as_str().unwrap().starts_with("registry.example.com/farview:"));
+
+    let dir = tempfile::tempdir().unwrap();
+    for mount in container["volumeMounts"].as_array().unwrap() {
+        let folder = dir.path().join(&mount["mountPath"].as_str().unwrap()[1..]);
+        std::fs::create_dir_all(&folder).unwrap();
+        let bucket = folder_bucket(&dir.path().join(mount["name"].as_str().unwrap()));
+        std::fs::write(folder.join("objstore.yaml"), bucket).unwrap();
+    }
+    let hour = TimeRange::new(0, HOUR - 1);
+    Mesh::SMALL.write_blocks(&dir.path().join("objstore"), &[("cluster", "east")], 0, hour, HOUR).unwrap();
+    let args = container["args"].as_array().unwrap().iter().map(|arg| arg.as_str().unwrap().replace("=/etc", "=etc"));
+    let output = Command::new(binary().unwrap()).args(args).current_dir(&dir).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+    assert_eq!(crate::receive::blocks(&dir.path().join("objstore-backup")).len(), 1);
 }

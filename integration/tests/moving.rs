@@ -1,6 +1,8 @@
 //! Tests the ways in and out: import, remote read, federation, backup and restore, and the query frontend.
 
 use crate::receive::{blocks, flush, now, push, start, start_all, wait_for_pushes};
+use axum::http::StatusCode;
+use axum::response::Redirect;
 use farview_integration::blocks::folder_bucket;
 use farview_integration::kubernetes::tool;
 use farview_integration::process::{Answer, http};
@@ -14,6 +16,7 @@ use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
+use std::sync::Arc;
 
 const START: i64 = 1_700_006_400_000;
 const MONTHS: TimeRange = TimeRange { mint: START, maxt: START + 61 * DAY - 1 };
@@ -197,5 +200,86 @@ async fn a_backup_has_the_blocks_and_the_journal() {
     push(&url, time + 3).await;
     wait_for_pushes(&all, 4).await;
     let (is_done, said) = tools(&new.join("bucket"), &["bucket", "restore", &flag]).await;
-    assert!(!is_done && said.contains("newer journal"), "{said}");
+    assert!(is_done && said.contains("newer journal"), "{said}");
+    push(&url, time + 4).await;
+    wait_for_pushes(&all, 5).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_backup_fails_without_the_bucket_of_the_journal() {
+    let dir = tempfile::tempdir().unwrap();
+    let [old, new] = ["old", "new"].map(|name| dir.path().join(name));
+    [&old, &new].into_iter().for_each(|folder| std::fs::create_dir(folder).unwrap());
+    let journal = |site: &Path| format!("--farview.journal-objstore.config={}", folder_bucket(&site.join("journal")));
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&dir.path().join("backup")));
+    let time = now() - 60_000;
+    let (all, url) = start_all(&old, &[&journal(&old)]).await;
+    push(&url, time).await;
+    flush(&all.url()).await;
+    push(&url, time + 1).await;
+    for (site, command) in [(&old, "backup"), (&new, "restore")] {
+        let (is_done, said) = tools(&site.join("bucket"), &["bucket", command, &backup]).await;
+        assert!(!is_done && said.contains("set --farview.journal-objstore.config"), "{said}");
+        let (is_done, said) = tools(&site.join("bucket"), &["bucket", command, &backup, &journal(site)]).await;
+        assert!(is_done, "{said}");
+    }
+    let (restored, _) = start_all(&new, &[&journal(&new)]).await;
+    wait_for_pushes(&restored, 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_import_repeats_a_failed_request_and_compares_a_window_before_it_skips_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let day = TimeRange::new(START, START + DAY - 1);
+    let mut servers = Vec::new();
+    for workloads in [1, 2] {
+        let history = dir.path().join(format!("history-{workloads}"));
+        let block = Mesh { workloads, ..MESH }.write_blocks(&history, &[], 0, day, DAY).unwrap().remove(0);
+        let builder = Prometheus::builder().version(Version::Three).blocks(&history.join(block.ulid.to_string()));
+        servers.push(builder.start().await.unwrap());
+    }
+    // A gateway for two tenants. It is busy at first.
+    let (targets, answers) = tokio::sync::mpsc::unbounded_channel();
+    let answers = Arc::new(parking_lot::Mutex::new(answers));
+    let answer = move || {
+        let target: Option<String> = answers.lock().try_recv().unwrap();
+        let redirect = target.map(|url| Redirect::temporary(&format!("{url}/api/v1/read")));
+        std::future::ready(redirect.ok_or(StatusCode::SERVICE_UNAVAILABLE))
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let source = format!("--from-remote-read=http://{}", listener.local_addr().unwrap());
+    let router = axum::Router::new().fallback(move |_: axum::body::Bytes| answer());
+    tokio::spawn(axum::serve(listener, router).into_future());
+    targets.send(None).unwrap();
+    let range = ["--min-time=2023-11-15T00:00:00Z", "--max-time=2023-11-15T23:59:59.999Z"];
+    let args = ["import", &source, "--label=source=\"gateway\"", range[0], range[1]];
+    for (tenant, expected) in [(0, "1 imported"), (0, "0 imported"), (1, "1 imported")] {
+        targets.send(Some(servers[tenant].url())).unwrap();
+        let (is_done, said) = tools(&dir.path().join("bucket"), &args).await;
+        assert!(is_done && said.contains(&format!("blocks: {expected}")), "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn prometheus_federates_native_histograms() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, url) = start_all(dir.path(), &[]).await;
+    let recent = TimeRange::new(now() - 2 * MINUTE, now());
+    let series = Mesh { interval: 15_000, ..MESH }.series(0, recent).find(|one| !one.histograms.is_empty()).unwrap();
+    let metric = series.labels.metric_name().to_owned();
+    remote_write::send(&format!("{url}/api/v1/receive"), &[series]).await.unwrap();
+    let config = format!(
+        "scrape_configs: [{{job_name: federate, scrape_interval: 1s, honor_labels: true, metrics_path: /federate, \
+         scrape_native_histograms: true, params: {{'match[]': [{metric}]}}, static_configs: [{{targets: ['{}']}}]}}]",
+        all.http
+    );
+    let reader = Prometheus::builder().version(Version::Three).config(&config).start().await.unwrap();
+    let query = format!("sum(histogram_quantile(0.5, {metric})) + sum(histogram_count({metric}))");
+    let is_same = async || {
+        let copy = Answer::get(&reader.url(), "/api/v1/query", &[("query", &query)]).await.unwrap();
+        let original = all.query(&query, &[]).await.unwrap();
+        let is_same = !copy.vector().is_empty() && copy.vector() == original.vector();
+        if is_same { Ok(()) } else { Err(format!("{copy:?} {original:?}")) }
+    };
+    poll("Prometheus has the histogram", is_same).await.unwrap();
 }

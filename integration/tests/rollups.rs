@@ -1,5 +1,6 @@
 //! Tests roll-ups, retention by series and deletion with the data of a mesh.
 
+mod accidents;
 mod answers;
 mod cancellation;
 mod deletion;

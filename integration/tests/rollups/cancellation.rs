@@ -56,7 +56,7 @@ async fn a_deletion_is_cancelled_after_its_blocks_were_merged_downsampled_and_ro
     let status = delete_series(&site, &[]).await;
     assert!(status.contains(": cancelled at ") && !status.contains(SECRET), "{status}");
     site.compact(&[merge, "--delete-delay=0s"]).await;
-    assert!(tools(&site.bucket, &backup).await.0);
+    assert!(tools(&site.bucket, &[&backup[..], &["--delete", "--keep=0s"]].concat()).await.0);
     let expected = answers(&untouched, &queries).await;
     for site in [&site, &copy] {
         assert_eq!(answers(site, &queries).await, expected);

@@ -2,9 +2,11 @@
 
 use super::*;
 use crate::moving::tools;
+use crate::receive::{now, start_all};
 use farview_integration::process::http;
 use farview_model::{Labels, Series};
 use farview_testkit::poll;
+use serde_json::json;
 
 pub(super) const SECRET: &str = "jane@example.com";
 pub(super) const LOGINS: &str = "sum by (user) (count_over_time(logins[1h]))";
@@ -196,4 +198,29 @@ async fn a_deletion_by_pod_ends_although_its_roll_ups_have_just_been_merged() {
     site.compact(&["--downsampling.disable", "--delete-delay=0s"]).await;
     let status = delete_series(&site, &[]).await;
     assert!(status.contains(": finished at "), "{status}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn exemplars_and_statistics_do_not_show_the_labels_of_deleted_series() {
+    let site = Site::new();
+    let (all, url) = start_all(site.dir.path(), &["--store.deletions-interval=200ms"]).await;
+    let time = (now() - MINUTE) * 1_000_000;
+    let point = |user: &str| {
+        let attributes = json!([{"key": "user", "value": {"stringValue": user}}]);
+        let exemplars = json!([{"timeUnixNano": time, "asInt": 1, "traceId": "5b8efff798038103d269b633813fc60c"}]);
+        json!({"timeUnixNano": time, "asInt": 1, "attributes": attributes, "exemplars": exemplars})
+    };
+    let metric = json!({"name": "logins", "gauge": {"dataPoints": [point(SECRET), point("bob")]}});
+    let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]});
+    http().post(format!("{url}/api/v1/otlp")).json(&body).send().await.unwrap().error_for_status().unwrap();
+    let shows_secret = async |expected: bool| {
+        let exemplars = all.get("/api/v1/query_exemplars", &[("query", "logins")]).await.unwrap();
+        let statistics = all.get("/api/v1/status/tsdb", &[]).await.unwrap();
+        let texts = [exemplars, statistics].map(|answer| answer.json.to_string());
+        let is_right = texts.iter().all(|text| text.contains("bob") && text.contains(SECRET) == expected);
+        if is_right { Ok(()) } else { Err(texts.join("\n")) }
+    };
+    poll("the series are shown", async || shows_secret(true).await).await.unwrap();
+    delete_series(&site, &[&format!("--match={{user='{SECRET}'}}")]).await;
+    poll("the series is hidden", async || shows_secret(false).await).await.unwrap();
 }

@@ -8,6 +8,9 @@ patches:
   - target: {group: apps, name: prometheus|store|compact|receive|rule}
     patch: |-
       - {op: add, path: /spec/template/metadata/labels/azure.workload.identity~1use, value: "true"}
+  - target: {kind: CronJob, name: backup}
+    patch: |-
+      - {op: add, path: /spec/jobTemplate/spec/template/metadata/labels/azure.workload.identity~1use, value: "true"}
   - target: {kind: Prometheus}
     patch: |-
       apiVersion: monitoring.coreos.com/v1

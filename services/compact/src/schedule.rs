@@ -554,18 +554,20 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         Round { done: 1, ..Round::default() }
     }
 
-    /// Repeats a round until it makes no progress. Returns the last one.
+    /// Repeats a round until it makes no progress. Returns the last one, with the finished jobs of all.
     pub(crate) async fn exhaust<F: Future<Output = anyhow::Result<Round>>>(
         &self,
         round: impl Fn() -> F,
     ) -> anyhow::Result<Round> {
         let mut futile = 0;
+        let mut done = 0;
         loop {
             let round = round().await?;
+            done += round.done;
             match round.has_progress() {
                 _ if self.stop.is_cancelled() => return Ok(round),
                 true => futile = 0,
-                false if round.failed == 0 || futile >= FUTILE_ROUNDS => return Ok(round),
+                false if round.failed == 0 || futile >= FUTILE_ROUNDS => return Ok(Round { done, ..round }),
                 false => futile += 1,
             }
         }

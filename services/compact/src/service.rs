@@ -186,17 +186,18 @@ impl Service {
         let blocks = &self.blocks;
         let mut last = Round::default();
         for _ in 0..MAX_ROUNDS {
-            let mut round = blocks.create_all().await?;
+            let created = blocks.create_all().await?;
+            let mut changes = Round::default();
             if !blocks.stop.is_cancelled() {
-                round = round.plus(blocks.exhaust(|| self.refine()).await?);
+                changes = blocks.exhaust(|| self.refine()).await?;
             }
             if blocks.stop.is_cancelled() {
                 return Ok(true);
             }
-            // Marks and deletions can make further work due, such as the merging of roll-ups that have become final.
-            let removals = self.expire().await?.plus(self.clean(true).await?);
-            last = round.plus(removals);
-            if !removals.has_progress() {
+            // These changes can make further work due, such as the merging of roll-ups that have become final.
+            changes = changes.plus(self.expire().await?).plus(self.clean(true).await?);
+            last = created.plus(changes);
+            if !changes.has_progress() {
                 break;
             }
         }

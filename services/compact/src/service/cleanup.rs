@@ -20,10 +20,12 @@ impl Service {
             return Ok(Round::default());
         }
         let mut round = self.restore(&listings).await;
+        let restored = round.done;
         while round.has_progress() {
             listings = self.list().await?;
             round = self.restore(&listings).await;
         }
+        round.done += restored;
         self.make_final(&mut listings).await?;
         let Listings { rollups, blocks, inventory, .. } = &listings;
         let open = &inventory.deletions;
@@ -32,7 +34,7 @@ impl Service {
         round = round.plus(self.blocks.clean(blocks, inventory, BlockKind::Series, everything).await);
         round = round.plus(self.rollups.clean(rollups, inventory, BlockKind::Rollup, true).await);
         if !listings.due().is_empty() || !open.outcomes.is_empty() {
-            self.finish_deletions().await?;
+            round.done += self.finish_deletions().await?;
         }
         Ok(round)
     }
@@ -58,7 +60,7 @@ impl Service {
         round
     }
 
-    /// Returns whether marks have changed.
+    /// Returns whether marks have changed, or the cancellation has ended.
     async fn restore_one(&self, listings: &Listings, id: BlockId) -> anyhow::Result<bool> {
         let bucket = &self.blocks.worker.bucket;
         let has_changed = Cancellation::new(bucket, id, &listings.inventory).advance().await?;
@@ -67,6 +69,7 @@ impl Service {
         {
             request.finish(bucket, Outcome::Cancelled).await?;
             tracing::info!(%id, "restored the blocks of a cancelled deletion");
+            return Ok(true);
         }
         Ok(has_changed)
     }
@@ -86,14 +89,16 @@ impl Service {
         Ok(())
     }
 
-    /// Replaces the requests that are finished with their records, and deletes old outcomes.
-    async fn finish_deletions(&self) -> anyhow::Result<()> {
+    /// Replaces the requests that are finished with their records, and deletes old outcomes. Returns the number of these requests.
+    async fn finish_deletions(&self) -> anyhow::Result<usize> {
+        let mut finished = 0;
         let listings = self.list().await?;
         let (bucket, open, now) = (&self.blocks.worker.bucket, &listings.inventory.deletions, listings.rollups.time);
         for request in listings.due().iter().filter(|request| open.outcome(request) == Some(Outcome::Final)) {
             if remaining(bucket, request, &listings.inventory, now, i64::MIN).await?.is_empty() {
                 request.finish(bucket, Outcome::Final).await?;
                 tracing::info!(id = %request.id, "finished a deletion of series");
+                finished += 1;
             }
         }
         for (id, (_, time)) in &open.outcomes {
@@ -101,6 +106,6 @@ impl Service {
                 bucket.delete(&Outcome::key(*id)).await?;
             }
         }
-        Ok(())
+        Ok(finished)
     }
 }

@@ -206,8 +206,9 @@ impl Rollup {
         // One replica is enough. Its blocks begin with their first sample.
         let left: TimeSet =
             whole().map(|meta| TimeRange::new(meta.min_time.saturating_sub(2 * WINDOW), meta.max_time)).collect();
-        let has_all_times =
-            self.state == State::Final && self.streams.values().all(|times| times.without(&left).is_empty());
+        let has_all_times = self.state == State::Final
+            && self.streams.len() > 1
+            && self.streams.values().all(|times| times.without(&left).is_empty());
         !has_all_times && !self.description.is_within(whole())
     }
 

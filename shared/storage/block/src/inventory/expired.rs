@@ -9,7 +9,8 @@ use serde::{Deserialize, Serialize};
 /// Maximum number of selectors that describe the series of one filter.
 const MAX_SELECTORS: usize = 16;
 
-/// A selector of the retention that was applied to a block. The first one that matches a series has decided.
+/// A selector of the retention that was applied to a block. The first one that matches a series has decided. The last one of a
+/// retention has no matchers. Those of the retentions that were applied earlier follow it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Filter {
     /// The matchers, as in PromQL.
@@ -18,9 +19,12 @@ pub struct Filter {
     pub expired: bool,
 }
 
+/// The matchers of a [`Filter`], and whether its series have been removed.
+type Parsed = (Vec<Matcher>, bool);
+
 /// The [`Filter`]s of a block, parsed.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Filters(Vec<(Vec<Matcher>, bool)>);
+pub struct Filters(Vec<Parsed>);
 
 impl Filters {
     /// Reads the filters of a block.
@@ -36,48 +40,71 @@ impl Filters {
         self.0.iter().flat_map(|(matchers, _)| matchers).map(Matcher::name)
     }
 
+    /// Returns the filters of each retention that was applied.
+    fn retentions(&self) -> impl Iterator<Item = &[Parsed]> {
+        self.0.split_inclusive(|(matchers, _)| matchers.is_empty())
+    }
+
     /// Returns whether they may have removed series of a selector that `other` has not removed.
     pub fn remove_more(&self, other: &Self, selector: &[Matcher]) -> bool {
-        let mut own =
-            self.0.iter().filter(|filter| !(filter.1 && other.0.contains(filter) || excludes(&filter.0, selector)));
         let has_all = |matchers: &[Matcher]| {
             let is_implied = |matcher: &Matcher| matcher.name() == METRIC_NAME && metric_of(selector).is_some();
             matchers.iter().all(|matcher| is_implied(matcher) || selector.contains(matcher))
         };
-        own.find(|(matchers, expired)| *expired || has_all(matchers)).is_some_and(|(_, expired)| *expired)
+        let keeps = |filter: &&Parsed| !filter.1 && !excludes(&filter.0, selector);
+        self.retentions().any(|own| {
+            let is_shared = |at: usize| {
+                other.retentions().any(|theirs| {
+                    let earlier = theirs.iter().position(|filter| *filter == own[at]).map(|end| &theirs[..end]);
+                    earlier.is_some_and(|all| all.iter().filter(keeps).all(|kept| own[..at].contains(kept)))
+                })
+            };
+            let mut reached = own
+                .iter()
+                .enumerate()
+                .take_while(|(_, (matchers, expired))| *expired || excludes(matchers, selector) || !has_all(matchers));
+            reached.any(|(at, (matchers, expired))| *expired && !excludes(matchers, selector) && !is_shared(at))
+        })
     }
 
     /// Returns selectors that together match all removed series. With very many filters, they also match others.
     pub fn removed(&self) -> Vec<Vec<Matcher>> {
-        let mut all = Vec::new();
-        // A removed series fails one matcher of each earlier filter that keeps its series.
-        let mut not_kept: Vec<Vec<Matcher>> = vec![Vec::new()];
-        for (matchers, is_expired) in &self.0 {
-            if *is_expired {
-                all.extend(not_kept.iter().map(|others| [&matchers[..], others].concat()));
-            } else if not_kept.len() * matchers.len() <= MAX_SELECTORS {
-                let extend = |others: &Vec<Matcher>| -> Vec<Vec<Matcher>> {
-                    matchers.iter().map(|matcher| [&others[..], &[matcher.negated()]].concat()).collect()
-                };
-                not_kept = not_kept.iter().flat_map(extend).collect();
-            }
-        }
-        all
+        self.retentions().flat_map(removed_by).collect()
     }
 
     /// Returns whether they may have removed one of some series. `value` returns the value of a label, or `None` if the series differ in it.
     pub fn may_have_removed<'a>(&self, value: impl Fn(&str) -> Option<&'a str>) -> bool {
-        for (matchers, is_expired) in &self.0 {
-            let mut results = matchers.iter().map(|matcher| value(matcher.name()).map(|value| matcher.matches(value)));
-            if *is_expired && results.clone().all(|result| result != Some(false)) {
-                return true;
+        self.retentions().any(|filters| {
+            for (matchers, is_expired) in filters {
+                let mut results =
+                    matchers.iter().map(|matcher| value(matcher.name()).map(|value| matcher.matches(value)));
+                if *is_expired && results.clone().all(|result| result != Some(false)) {
+                    return true;
+                }
+                if results.all(|result| result == Some(true)) {
+                    return false;
+                }
             }
-            if results.all(|result| result == Some(true)) {
-                return false;
-            }
-        }
-        false
+            false
+        })
     }
+}
+
+fn removed_by(retention: &[Parsed]) -> Vec<Vec<Matcher>> {
+    let mut all = Vec::new();
+    // A removed series fails one matcher of each earlier filter that keeps its series.
+    let mut not_kept: Vec<Vec<Matcher>> = vec![Vec::new()];
+    for (matchers, is_expired) in retention {
+        if *is_expired {
+            all.extend(not_kept.iter().map(|others| [&matchers[..], others].concat()));
+        } else if not_kept.len() * matchers.len() <= MAX_SELECTORS {
+            let extend = |others: &Vec<Matcher>| -> Vec<Vec<Matcher>> {
+                matchers.iter().map(|matcher| [&others[..], &[matcher.negated()]].concat()).collect()
+            };
+            not_kept = not_kept.iter().flat_map(extend).collect();
+        }
+    }
+    all
 }
 
 #[cfg(test)]
@@ -104,6 +131,25 @@ mod tests {
     #[test]
     fn the_removed_series_leave_out_those_of_earlier_filters() {
         assert_eq!(filters().removed(), [selector("pod!=\"\",__name__!=up")]);
+    }
+
+    #[test]
+    fn a_changed_retention_does_not_bring_back_what_an_earlier_one_has_removed() {
+        let later = vec![(selector("__name__=short"), true), (Vec::new(), false)];
+        let both = Filters([later.clone(), filters().0].concat());
+        assert!(both.remove_more(&Filters(later), &selector("__name__=other")));
+        assert!(!both.remove_more(&filters(), &selector("__name__=other")));
+        assert_eq!(both.removed().len(), 2);
+    }
+
+    #[test]
+    fn the_same_filter_removes_less_after_one_that_keeps_series() {
+        let keeping = |metrics: &[&str]| {
+            let kept = metrics.iter().map(|metric| (selector(&format!("__name__={metric}")), false));
+            Filters(kept.chain([(Vec::new(), true)]).collect())
+        };
+        assert!(keeping(&["a"]).remove_more(&keeping(&["a", "b"]), &selector("__name__=b")));
+        assert!(!keeping(&["a"]).remove_more(&keeping(&["a", "b"]), &selector("__name__=c")));
     }
 
     #[test]

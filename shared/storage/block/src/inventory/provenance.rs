@@ -25,7 +25,7 @@ pub struct Provenance {
     /// The repairs, and the deletions by a label that roll-ups lack, which have changed its data.
     #[serde(deserialize_with = "lenient", skip_serializing_if = "BTreeSet::is_empty")]
     pub edits: BTreeSet<BlockId>,
-    /// The retention by metric that has removed series from it.
+    /// The retentions by metric that have removed series from it.
     #[serde(deserialize_with = "present", skip_serializing_if = "Option::is_none")]
     pub filtered: Option<Vec<Filter>>,
     /// The IDs of the deletions and retentions for which this very block was written.
@@ -110,7 +110,8 @@ impl Provenance {
                 new.removed = removed.ids;
                 new.deletions.extend(removed.deletions);
                 new.edits.extend(removed.edits);
-                new.filtered = removed.filters.or(first.filtered);
+                new.filtered =
+                    [removed.filters, first.filtered].into_iter().flatten().reduce(|new, old| [new, old].concat());
                 new.exempt = first.exempt;
                 new.rollup = first.rollup;
             }

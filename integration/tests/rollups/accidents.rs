@@ -1,0 +1,175 @@
+//! Tests accidents that the simulation of commands does not have: replicas, shards, copies of a block, and typing errors.
+
+use super::deletion::{SECRET, delete_series, with_logins};
+use super::*;
+use crate::moving::tools;
+use farview_model::{Labels, Series};
+use farview_workload::blocks::write_series;
+
+const EXPIRE: [&str; 4] = [
+    "--retention.resolution-raw=30d",
+    "--retention.resolution-5m=30d",
+    "--retention.resolution-1h=30d",
+    "--delete-delay=0s",
+];
+
+/// Uploads one block for [`DAYS`]. Each series has a metric name, a pod and a constant value.
+fn upload(site: &Site, external: &[(&str, &str)], series: &[(&str, &str, f64)]) -> PathBuf {
+    let constant = |(metric, pod, value): &(&str, &str, f64)| {
+        let timestamps: Vec<i64> = (DAYS.mint..DAYS.maxt).step_by(MINUTE as usize).collect();
+        let labels = Labels::from_pairs([("__name__", *metric), ("pod", *pod)]);
+        Series { labels, values: vec![*value; timestamps.len()], timestamps, ..Series::default() }
+    };
+    let block = write_series(&site.bucket, external, DAYS, series.iter().map(constant)).unwrap();
+    site.bucket.join(block.ulid.to_string())
+}
+
+/// Returns the answer of new services to `sum(cost)`.
+async fn cost(site: &Site, resolution: &str) -> Answer {
+    let [_store, query] = site.serve(&[]).await;
+    ask(&query, "sum(cost)", DAYS.maxt, resolution).await
+}
+
+#[track_caller]
+fn assert_constant(answer: &Answer, expected: f64) {
+    let values = Vec::from_iter(points(answer).into_values().flat_map(BTreeMap::into_values));
+    assert!(answer.is_complete() && values == [expected; 92], "{answer:?}");
+}
+
+fn name(block: &Path) -> &str {
+    block.file_name().unwrap().to_str().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_damaged_roll_up_is_named_in_answers_and_can_be_restored() {
+    let site = Site::new();
+    for cluster in ["east", "west"] {
+        upload(&site, &[("cluster", cluster)], &[("cost", "a", 1.0)]);
+    }
+    site.compact(&EXPIRE).await;
+    assert_eq!((blocks(&site.bucket).len(), site.rollups().len()), (0, 2));
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
+    assert!(tools(&site.bucket, &["bucket", "backup", &backup]).await.0);
+
+    let damaged = site.rollups().remove(0);
+    std::fs::remove_file(damaged.join("chunks/000001")).unwrap();
+    let answer = cost(&site, "5m").await;
+    assert!(answer.warnings().iter().any(|warning| warning.contains(name(&damaged))), "{answer:?}");
+    for command in [&["bucket", "verify"][..], &["bucket", "backup", &backup, "--delete", "--keep=0s"]] {
+        let (is_done, said) = tools(&site.bucket, command).await;
+        assert!(!is_done && said.contains(name(&damaged)), "{said}");
+    }
+    let (is_done, said) = tools(&site.bucket, &["bucket", "restore", &backup, "--id", name(&damaged)]).await;
+    assert!(is_done, "{said}");
+    assert_constant(&cost(&site, "5m").await, 2.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_repair_keeps_the_copy_whose_checksums_are_right() {
+    for damaged in 0..2 {
+        let site = Site::new();
+        let mut copies = [(); 2].map(|()| upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]));
+        copies.sort();
+        for copy in &copies {
+            let mut meta: Value = serde_json::from_slice(&std::fs::read(copy.join("meta.json")).unwrap()).unwrap();
+            meta["compaction"]["sources"] = serde_json::json!(copies.each_ref().map(|copy| name(copy)));
+            std::fs::write(copy.join("meta.json"), meta.to_string()).unwrap();
+        }
+        let file = copies[damaged].join("chunks/000001");
+        let mut bytes = std::fs::read(&file).unwrap();
+        bytes[20] ^= 1;
+        std::fs::write(file, bytes).unwrap();
+        let (_, said) = tools(&site.bucket, &["bucket", "verify", "--repair"]).await;
+        assert_eq!(blocks(&site.bucket), [copies[1 - damaged].clone()], "{said}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_totals_of_a_replica_stay_when_the_others_are_deleted() {
+    let site = Site::new();
+    for replica in ["0", "1"] {
+        upload(&site, &[("cluster", "east"), ("replica", replica)], &[("cost", "a", 1.0), ("other", "a", 1.0)]);
+    }
+    site.compact(&[]).await;
+    delete_series(&site, &["--match=cost{replica!='0'}", "--grace=0s", "--max-time=-1d"]).await;
+    site.compact(&["--delete-delay=0s"]).await;
+    let answer = cost(&site, "5m").await;
+    assert!(uses_rollups(&answer), "{answer:?}");
+    assert_constant(&answer, 1.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deleted_pod_leaves_the_totals_although_another_metric_has_expired() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "good", 1.0), ("cost", "bad", 9.0), ("noisy", "good", 1.0)]);
+    let flags = ["--retention.config=[{series: noisy, raw: 30d, 5m: 30d, 1h: 30d}]", "--delete-delay=0s"];
+    site.compact(&flags).await;
+    delete_series(&site, &["--match={pod='bad'}", "--grace=0s", "--max-time=-1d"]).await;
+    site.compact(&flags).await;
+    let [_store, query] = site.serve(&[]).await;
+    for text in ["sum(cost)", "sum(noisy)"] {
+        let answer = ask(&query, text, DAYS.maxt, "5m").await;
+        assert!(uses_rollups(&answer), "{answer:?}");
+        assert_constant(&answer, 1.0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shard_that_arrives_after_the_others_have_expired_is_added_to_the_totals() {
+    let site = Site::new();
+    for (replica, pod) in [("prometheus-k8s-0", "a"), ("prometheus-k8s-shard-1-0", "b")] {
+        upload(&site, &[("cluster", "east"), ("replica", replica)], &[("cost", pod, 1.0)]);
+        site.compact(&EXPIRE).await;
+        assert_eq!(blocks(&site.bucket), [] as [PathBuf; 0]);
+    }
+    assert_constant(&cost(&site, "5m").await, 2.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn series_that_two_retentions_have_removed_from_raw_data_are_read_from_downsampled_data() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("noisy", "a", 1.0), ("other", "a", 1.0)]);
+    for metric in ["cost", "noisy"] {
+        let retention = format!("--retention.config=[{{series: {metric}, raw: 30d}}]");
+        site.compact(&[&retention, "--rollups.disable", "--delete-delay=0s"]).await;
+    }
+    let [_store, query] = site.serve(&[]).await;
+    let time = ((START + DAY) / 1_000).to_string();
+    let answer = query.query("count({pod='a'})", &[("time", &time)]).await.unwrap();
+    assert_eq!(answer.vector()[0].1, "3", "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_dry_run_shows_what_a_deletion_takes_and_warns_of_typing_errors() {
+    let site = with_logins();
+    let said = delete_series(&site, &["--dry-run", "--match=logins{user=~'j.*'}", "--max-time=-1d"]).await;
+    let stream = r#"{cluster="east", replica="1"}: from 2023-11-23T00:00:00Z until 2023-11-24T23:59:00Z"#;
+    assert!(said.contains(stream) && said.contains(SECRET), "{said}");
+    assert!(!said.contains("bob") && !said.contains("warning"), "{said}");
+    for (flags, warning) in [
+        (["--match={cluster='east'}", "--max-time=-1d"], "matches all series"),
+        (["--match=logins", "--max-time=30d"], "is in the future"),
+        (["--match=login", "--max-time=-1d"], "matches no series"),
+    ] {
+        let said = delete_series(&site, &[&flags[..], &["--dry-run"]].concat()).await;
+        assert!(said.contains(warning), "{said}");
+    }
+    assert!(!site.bucket.join("farview/deletions").exists());
+
+    let retention = "--retention.config=[{matchers: ['cluster=\"east\"'], raw: 12m, 5m: 1y, 1h: 1y}]";
+    let said = site.compact(&["--dry-run", retention]).await;
+    assert!(said.contains("m means minutes") && said.contains("stay in roll-ups forever"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn remote_read_names_the_times_that_have_no_raw_samples() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);
+    site.compact(&[EXPIRE[0], "--delete-delay=0s"]).await;
+    let [_store, query] = site.serve(&[]).await;
+    let source = format!("--from-remote-read={}", query.url());
+    let range = ["--min-time=2023-11-23T00:00:00Z", "--max-time=2023-11-23T23:59:59Z"];
+    let copy = site.dir.path().join("copy");
+    let (is_done, said) = tools(&copy, &[&["import", &source, "--label=copy=\"a\""], &range[..]].concat()).await;
+    assert!(!is_done && said.contains("only raw samples can be read") && said.contains("2023-11-23T"), "{said}");
+}
