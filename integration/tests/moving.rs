@@ -2,7 +2,7 @@
 
 use crate::receive::{blocks, flush, now, push, start, start_all, wait_for_pushes};
 use axum::http::StatusCode;
-use axum::response::Redirect;
+use axum::http::header::CONTENT_TYPE;
 use farview_integration::blocks::folder_bucket;
 use farview_integration::kubernetes::tool;
 use farview_integration::process::{Answer, http};
@@ -241,14 +241,18 @@ async fn an_import_repeats_a_failed_request_and_compares_a_window_before_it_skip
     // A gateway for two tenants. It is busy at first.
     let (targets, answers) = tokio::sync::mpsc::unbounded_channel();
     let answers = Arc::new(parking_lot::Mutex::new(answers));
-    let answer = move || {
+    let forward = move |body: axum::body::Bytes| {
         let target: Option<String> = answers.lock().try_recv().unwrap();
-        let redirect = target.map(|url| Redirect::temporary(&format!("{url}/api/v1/read")));
-        std::future::ready(redirect.ok_or(StatusCode::SERVICE_UNAVAILABLE))
+        async move {
+            let url = target.ok_or(StatusCode::SERVICE_UNAVAILABLE)?;
+            let response = http().post(format!("{url}/api/v1/read")).body(body).send().await.unwrap();
+            let kind = [(CONTENT_TYPE, response.headers()[CONTENT_TYPE].clone())];
+            Ok::<_, StatusCode>((kind, response.bytes().await.unwrap()))
+        }
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let source = format!("--from-remote-read=http://{}", listener.local_addr().unwrap());
-    let router = axum::Router::new().fallback(move |_: axum::body::Bytes| answer());
+    let router = axum::Router::new().fallback(forward);
     tokio::spawn(axum::serve(listener, router).into_future());
     targets.send(None).unwrap();
     let range = ["--min-time=2023-11-15T00:00:00Z", "--max-time=2023-11-15T23:59:59.999Z"];
@@ -270,10 +274,11 @@ async fn prometheus_federates_native_histograms() {
     remote_write::send(&format!("{url}/api/v1/receive"), &[series]).await.unwrap();
     let config = format!(
         "scrape_configs: [{{job_name: federate, scrape_interval: 1s, honor_labels: true, metrics_path: /federate, \
-         scrape_native_histograms: true, params: {{'match[]': [{metric}]}}, static_configs: [{{targets: ['{}']}}]}}]",
+         scrape_protocols: [PrometheusProto], params: {{'match[]': [{metric}]}}, static_configs: [{{targets: ['{}']}}]}}]",
         all.http
     );
-    let reader = Prometheus::builder().version(Version::Three).config(&config).start().await.unwrap();
+    let builder = Prometheus::builder().version(Version::Three).arg("--enable-feature=native-histograms");
+    let reader = builder.config(&config).start().await.unwrap();
     let query = format!("sum(histogram_quantile(0.5, {metric})) + sum(histogram_count({metric}))");
     let is_same = async || {
         let copy = Answer::get(&reader.url(), "/api/v1/query", &[("query", &query)]).await.unwrap();

@@ -156,7 +156,7 @@ async fn a_dry_run_shows_what_a_deletion_takes_and_warns_of_typing_errors() {
     }
     assert!(!site.bucket.join("farview/deletions").exists());
 
-    let retention = "--retention.config=[{matchers: ['cluster=\"east\"'], raw: 12m, 5m: 1y, 1h: 1y}]";
+    let retention = "--retention.config=[{matchers: ['cluster=\"east\"'], raw: 1y, 5m: 1y, 1h: 12m}]";
     let said = site.compact(&["--dry-run", retention]).await;
     assert!(said.contains("m means minutes") && said.contains("stay in roll-ups forever"), "{said}");
 }

@@ -4,6 +4,7 @@ use crate::group::{DAY, LabelMap, WINDOW, is_live, labels, sources, without};
 use crate::plan::{Kind, MAX_INPUTS, Plan, Rules, SILENCE, Task};
 use crate::retention::Retention;
 use crate::view::View;
+use farview_block::inventory::expired::Filters;
 use farview_block::rollups::{Description, Details, Renewal, Rollup, State, with_margin};
 use farview_block::{BlockId, BlockMeta, FetchedBlock, Holders, Inventory, is_filtered};
 use farview_compaction::{Previous, RollUp};
@@ -69,15 +70,18 @@ fn overlapping<'a>(blocks: &[&'a FetchedBlock], range: TimeRange) -> Vec<&'a Fet
 
 /// Returns the blocks with the finest data of each source.
 fn finest<'a>(blocks: &[&'a FetchedBlock]) -> Vec<&'a FetchedBlock> {
-    let (mut all, mut covered) = (blocks.to_vec(), BTreeSet::<BlockId>::new());
+    let mut all = blocks.to_vec();
+    let mut covered: BTreeMap<BlockId, Vec<Filters>> = BTreeMap::new();
     all.sort_by_key(|block| {
         let meta = &block.meta;
         (!block.is_intact(), is_filtered(meta), meta.resolution(), Reverse(sources(meta).len()), meta.ulid)
     });
     all.retain(|block| {
-        let is_needed = sources(&block.meta).iter().any(|source| !covered.contains(source));
-        // A coarser block may have the series that have expired here.
-        covered.extend(sources(&block.meta).iter().filter(|_| !is_filtered(&block.meta)));
+        let own = Filters::of(&block.meta);
+        // A coarser block may have the series that have expired in a finer one.
+        let has_all = |finer: &Vec<Filters>| finer.iter().any(|filters| !filters.remove_more(&own, &[]));
+        let is_needed = sources(&block.meta).iter().any(|source| !covered.get(source).is_some_and(has_all));
+        sources(&block.meta).iter().for_each(|source| covered.entry(*source).or_default().push(own.clone()));
         is_needed
     });
     all.sort_by_key(|block| block.meta.min_time);
