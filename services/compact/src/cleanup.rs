@@ -1,7 +1,7 @@
 //! Marks blocks that others have replaced, and deletes the garbage that the inventory names.
 
 use crate::claim::{self, Claim};
-use crate::group::{Unit, WINDOW, is_live, is_tombstone, labels, without};
+use crate::group::{FORTNIGHT, Unit, is_live, is_tombstone, labels, without};
 use crate::plan::Rules;
 use crate::storage::Storage;
 use crate::view::View;
@@ -89,7 +89,7 @@ fn old_claims<'a>(view: &'a View, rules: &'a Rules) -> impl Iterator<Item = Step
     let mut units = BTreeSet::new();
     for block in view.fetched.blocks.values().filter(|block| is_live(block)) {
         let resolution = block.meta.resolution();
-        let window = block.meta.min_time.div_euclid(WINDOW);
+        let window = block.meta.min_time.div_euclid(FORTNIGHT);
         for labels in [labels(&block.meta).clone(), without(labels(&block.meta), &rules.replica_labels)] {
             units.insert(Unit { labels, resolution, window }.name());
         }

@@ -1,6 +1,6 @@
 //! Plans downsampling, and compares the sources of blocks with those of coarser ones.
 
-use crate::group::{FIVE_MINUTES, GroupKey, HOUR, WINDOW, labels, sources};
+use crate::group::{FIVE_MINUTES, FORTNIGHT, GroupKey, HOUR, labels, sources};
 use crate::overlap::end_of;
 use crate::plan::{Kind, Plan, Planner, Task};
 use farview_block::{BlockId, FetchedBlock, Holders, downsampling_step};
@@ -114,7 +114,7 @@ impl<'a> Planner<'a> {
             finer.flat_map(|resolution| self.blocks(key, resolution)).filter(|block| self.is_pending(key, block));
         pending
             .flat_map(|block| [block.meta.min_time, block.meta.range().maxt])
-            .map(|time| time.div_euclid(WINDOW))
+            .map(|time| time.div_euclid(FORTNIGHT))
             .collect()
     }
 

@@ -1,6 +1,6 @@
 //! Finds the blocks that are older than their retention.
 
-use crate::group::{GroupKey, WINDOW, labels, range_end, show};
+use crate::group::{FORTNIGHT, GroupKey, labels, range_end, show};
 use crate::plan::{Planner, Rules, SILENCE};
 use farview_block::{BlockId, FetchedBlock};
 use std::collections::BTreeSet;
@@ -37,7 +37,7 @@ impl Waiting {
         let (id, labels) = (block.meta.ulid, show(labels(&block.meta)));
         Self {
             text: format!("block {id} of {labels} is past its retention and is kept {reason}"),
-            is_overdue: now > range_end(&block.meta, WINDOW).saturating_add(SILENCE),
+            is_overdue: now > range_end(&block.meta, FORTNIGHT).saturating_add(SILENCE),
         }
     }
 }

@@ -11,7 +11,7 @@ use xxhash_rust::xxh64::Xxh64;
 pub(crate) const HOUR: i64 = 3_600_000;
 pub(crate) const DAY: i64 = 24 * HOUR;
 /// Length of a window, ms. It is the longest range that compaction creates, and the same as in [`Slots::of_block`].
-pub(crate) const WINDOW: i64 = 14 * DAY;
+pub(crate) const FORTNIGHT: i64 = 14 * DAY;
 /// The finer resolution of downsampled blocks, ms. The coarser one is [`HOUR`].
 pub(crate) const FIVE_MINUTES: i64 = 300_000;
 
@@ -50,7 +50,7 @@ impl Unit {
 
     /// Returns the slot by which compactors divide the units.
     pub(crate) fn slot(&self) -> u8 {
-        Slots::of_block(&Labels::from_pairs(&self.labels), self.window.saturating_mul(WINDOW))
+        Slots::of_block(&Labels::from_pairs(&self.labels), self.window.saturating_mul(FORTNIGHT))
     }
 }
 

@@ -1,6 +1,6 @@
 //! Plans compaction from the list of blocks, without I/O.
 
-use crate::group::{DAY, GroupKey, Groups, HOUR, LabelMap, Unit, WINDOW, labels, range_end, show};
+use crate::group::{DAY, FORTNIGHT, GroupKey, Groups, HOUR, LabelMap, Unit, labels, range_end, show};
 use crate::overlap::{are_strangers, clusters, end_of, overlaps, share_sources};
 use crate::retention::Retention;
 use farview_block::inventory::provenance::Removed;
@@ -113,8 +113,8 @@ impl Plan {
     /// Returns the units to claim, the earliest first.
     pub(crate) fn units(&self) -> Vec<Unit> {
         let windows: BTreeSet<i64> = match &self.task {
-            Task::RollUp(rollup, _) => [rollup.range.mint.div_euclid(WINDOW)].into(),
-            _ => self.inputs.iter().map(|block| block.meta.min_time.div_euclid(WINDOW)).collect(),
+            Task::RollUp(rollup, _) => [rollup.range.mint.div_euclid(FORTNIGHT)].into(),
+            _ => self.inputs.iter().map(|block| block.meta.min_time.div_euclid(FORTNIGHT)).collect(),
         };
         let unit = |window| Unit { labels: self.labels.clone(), resolution: self.resolution, window };
         windows.into_iter().map(unit).collect()
@@ -265,7 +265,7 @@ impl Stream<'_> {
         found.plans.retain(|plan| !plan.units().iter().any(|unit| blocked.contains(unit)));
         let planned = found.plans[first..].iter().flat_map(Plan::units).map(|unit| unit.window);
         let unfinished: BTreeSet<i64> = planned.chain(blocked.iter().map(|unit| unit.window)).collect();
-        let finished = self.finished(newest).filter(|meta| !unfinished.contains(&meta.min_time.div_euclid(WINDOW)));
+        let finished = self.finished(newest).filter(|meta| !unfinished.contains(&meta.min_time.div_euclid(FORTNIGHT)));
         found.finished.extend(finished.map(|meta| meta.ulid));
     }
 
@@ -276,7 +276,7 @@ impl Stream<'_> {
             ranges.filter(move |members| self.is_closed(members, range_end(&members[0].meta, size), newest)).flatten()
         };
         let expired = closed(2 * DAY).filter(|block| self.key.resolution == 0 && self.planner.is_expired(block, 0));
-        closed(WINDOW).chain(expired).map(|block| &*block.meta)
+        closed(FORTNIGHT).chain(expired).map(|block| &*block.meta)
     }
 
     /// Returns whether no more blocks are expected in the range with these members, which ends at `end`.
@@ -289,7 +289,7 @@ impl Stream<'_> {
         (newest >= end || has_ended())
             && self.is_settled(members, end)
             && !members.iter().any(|block| planner.is_mergeable(block) && planner.is_fresh(block))
-            && !self.awaited.contains(&end.saturating_sub(1).div_euclid(WINDOW))
+            && !self.awaited.contains(&end.saturating_sub(1).div_euclid(FORTNIGHT))
     }
 
     /// Plans the compaction of overlapping blocks. Plans by range are not sufficient for them, because such blocks may not lie within any range.
@@ -311,7 +311,7 @@ impl Stream<'_> {
             // Blocks of different replicas always overlap. They are merged by range, when all replicas have uploaded their blocks.
             let end = cluster.iter().map(|block| block.meta.max_time).max().unwrap_or_default();
             let is_torn = overlaps(cluster).any(|(a, b)| share_sources(&a.meta, &b.meta));
-            let crosses = |block: &&FetchedBlock| end_of(&block.meta) > range_end(&block.meta, WINDOW);
+            let crosses = |block: &&FetchedBlock| end_of(&block.meta) > range_end(&block.meta, FORTNIGHT);
             if is_torn || !has_newest && cluster.iter().any(crosses) && self.is_settled(cluster, end) {
                 self.add(cluster, taken, found);
             }
@@ -329,7 +329,7 @@ impl Stream<'_> {
                 taken.extend(ids);
                 let (first, second) = (a.meta.ulid, b.meta.ulid);
                 let labels = show(self.labels);
-                let window = |block: &FetchedBlock| block.meta.min_time.div_euclid(WINDOW);
+                let window = |block: &FetchedBlock| block.meta.min_time.div_euclid(FORTNIGHT);
                 let windows: BTreeSet<i64> = cluster.iter().map(|block| window(block)).collect();
                 found.obstacles.extend(windows.into_iter().map(|window| Obstacle {
                     unit: Unit { labels: self.labels.clone(), resolution: self.key.resolution, window },

@@ -3,7 +3,7 @@
 //! Each block is examined once for each deletion, and for each change of its expired selectors. If it has nothing to remove, it gets the
 //! object `removed-<id>`. Otherwise it is replaced by a block whose `meta.json` has the ID.
 
-use crate::group::{GroupKey, HOUR, WINDOW, labels, range_end};
+use crate::group::{FORTNIGHT, GroupKey, HOUR, labels, range_end};
 use crate::plan::{Kind, Plan, Planner, SILENCE, Task};
 use crate::retention::Rule;
 use crate::schedule::{Compactor, Round};
@@ -133,9 +133,9 @@ impl Planner<'_> {
 
     /// Returns whether a block will be neither merged nor downsampled any more.
     fn is_settled(&self, key: &GroupKey, block: &FetchedBlock) -> bool {
-        self.now > range_end(&block.meta, WINDOW).saturating_add(SILENCE)
+        self.now > range_end(&block.meta, FORTNIGHT).saturating_add(SILENCE)
             && !self.is_needed(key, block, |coarse| !self.aside.contains(&coarse.meta.ulid))
-            && !self.awaited_windows(key).contains(&block.meta.min_time.div_euclid(WINDOW))
+            && !self.awaited_windows(key).contains(&block.meta.min_time.div_euclid(FORTNIGHT))
             && !self.compactions(key).plans.iter().any(|plan| plan.ids().contains(&block.meta.ulid))
     }
 

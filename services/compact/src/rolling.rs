@@ -1,6 +1,6 @@
 //! Plans roll-ups from the lists of blocks and roll-ups, without I/O.
 
-use crate::group::{DAY, LabelMap, WINDOW, is_live, labels, sources, without};
+use crate::group::{DAY, FORTNIGHT, LabelMap, is_live, labels, sources, without};
 use crate::plan::{Kind, MAX_INPUTS, Plan, Rules, SILENCE, Task};
 use crate::retention::Retention;
 use crate::view::View;
@@ -149,7 +149,7 @@ impl Roller<'_> {
                 found.plans.extend(self.renew(&rollup.block.meta, renewal));
             }
         }
-        for size in [WINDOW, 2 * DAY] {
+        for size in [FORTNIGHT, 2 * DAY] {
             let mut ranges: BTreeMap<(&LabelMap, i64), Vec<&Rollup>> = BTreeMap::new();
             for rollup in good.iter().filter(|rollup| !taken.contains(&rollup.block.meta.ulid)) {
                 let meta = &rollup.block.meta;
@@ -200,7 +200,7 @@ impl Roller<'_> {
                 due.add(slot);
             }
         }
-        let mut ranges: Vec<TimeRange> = due.iter().flat_map(|range| divide(range, WINDOW)).collect();
+        let mut ranges: Vec<TimeRange> = due.iter().flat_map(|range| divide(range, FORTNIGHT)).collect();
         while let Some(range) = ranges.pop() {
             let all = overlapping(blocks, with_margin(range));
             let inputs = finest(&all);

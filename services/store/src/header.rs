@@ -92,7 +92,7 @@ impl Headers {
     }
 
     /// Unloads headers that have been idle for too long. The cache would otherwise do it only at the next access.
-    pub(crate) async fn tidy(&self) {
+    pub(crate) async fn clean_up(&self) {
         self.loaded.run_pending_tasks().await;
         self.metrics.header_bytes.set(self.loaded.weighted_size() as i64);
     }

@@ -176,7 +176,7 @@ impl Syncer {
         if synced && self.warm > 0 {
             self.prepare_headers().await;
         }
-        self.access.headers.tidy().await;
+        self.access.headers.clean_up().await;
         if let (Some(shards), true) = (&self.shards, synced) {
             shards.has_loaded(self.blocks.load().slots);
         }

@@ -1,6 +1,6 @@
 //! A planner that merges random blocks. The protocol must be safe with any plan.
 
-use crate::group::{Group, GroupKey, WINDOW, labels};
+use crate::group::{FORTNIGHT, Group, GroupKey, labels};
 use crate::plan::{Kind, Plan};
 use farview_block::{BlockId, FetchedBlock};
 use parking_lot::Mutex;
@@ -26,7 +26,7 @@ impl Choice {
         for block in &group.blocks {
             let is_mergeable = block.objects.no_compact_mark.is_none() && !aside.contains(&block.meta.ulid);
             if is_mergeable {
-                let window = if crosses { 0 } else { block.meta.min_time.div_euclid(WINDOW) };
+                let window = if crosses { 0 } else { block.meta.min_time.div_euclid(FORTNIGHT) };
                 windows.entry(window).or_default().push(block);
             }
         }
@@ -52,7 +52,7 @@ impl Choice {
     pub(super) fn rest(group: &Group) -> Option<Vec<BlockId>> {
         let mut windows: BTreeMap<i64, Vec<BlockId>> = BTreeMap::new();
         for block in group.blocks.iter().filter(|block| block.objects.no_compact_mark.is_none()) {
-            windows.entry(block.meta.min_time.div_euclid(WINDOW)).or_default().push(block.meta.ulid);
+            windows.entry(block.meta.min_time.div_euclid(FORTNIGHT)).or_default().push(block.meta.ulid);
         }
         windows.into_values().find(|blocks| blocks.len() > 1)
     }

@@ -49,7 +49,7 @@ impl Rollups {
         }
         self.fetcher.clean_cache(&fetched);
         self.listed = Arc::new(fetched);
-        self.access.headers.tidy().await;
+        self.access.headers.clean_up().await;
         Ok(())
     }
 

@@ -6,7 +6,7 @@
 use crate::Explosion;
 use crate::error::{JournalError, Result};
 use crate::storage::{CATALOG, Storage, key};
-use crate::timing::{WINDOW, elapsed};
+use crate::timing::{BLOCK_DURATION, elapsed};
 use farview_model::TimeRange;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -81,7 +81,7 @@ pub struct Cut {
 
 impl Cut {
     pub(crate) fn range(&self) -> TimeRange {
-        TimeRange::new(self.window, self.window.saturating_add(WINDOW - 1))
+        TimeRange::new(self.window, self.window.saturating_add(BLOCK_DURATION - 1))
     }
 }
 

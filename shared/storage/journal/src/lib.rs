@@ -52,4 +52,4 @@ pub use storage::{BucketStorage, Storage};
 pub use store::{JournalStore, Remarks};
 pub use tails::Form;
 pub use timeline::JournalTimeline;
-pub use timing::{Timing, WINDOW, window_of};
+pub use timing::{BLOCK_DURATION, Timing, window_of};

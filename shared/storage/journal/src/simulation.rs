@@ -9,7 +9,7 @@ mod world;
 
 use crate::segment::end_marker;
 use crate::storage::{CATALOG, key, log_folder};
-use crate::{Batch, Catalog, Journal, JournalMetrics, Parts, Timing, WINDOW, window_of};
+use crate::{BLOCK_DURATION, Batch, Catalog, Journal, JournalMetrics, Parts, Timing, window_of};
 use farview_head::record::{self, RecordWriter, records};
 use farview_head::{Head, point};
 use farview_model::{Labels, Slots, TimeRange};
@@ -136,7 +136,7 @@ async fn simulate(world: &Arc<World>, members: usize) -> Result<(), String> {
     let mut senders = Vec::new();
     for step in 0..240 {
         // Samples arrive in any order, for the window that ends during the simulation and for the one before.
-        let time = window_of(START) - world.below(2) as i64 * WINDOW + step * 37 % 241;
+        let time = window_of(START) - world.below(2) as i64 * BLOCK_DURATION + step * 37 % 241;
         senders.push(tokio::spawn(send(Arc::clone(world), time)));
         let member = world.below(members as u64) as usize;
         match world.below(120) {
@@ -282,7 +282,7 @@ async fn a_restart_reads_only_the_segments_after_intact_snapshots() {
     for is_damaged in [false, true] {
         let (world, process) = single().await;
         for time in START + 3..START + 30 {
-            send(Arc::clone(&world), time + WINDOW).await;
+            send(Arc::clone(&world), time + BLOCK_DURATION).await;
             sleep(Duration::from_secs(1)).await;
         }
         drop(process);

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 /// Length of a window in ms. Windows are aligned like the blocks of Prometheus.
-pub const WINDOW: i64 = 2 * 3_600_000;
+pub const BLOCK_DURATION: i64 = 2 * 3_600_000;
 
 /// Time for which samples may be missing from an answer without a warning.
 pub(crate) const MAX_LAG: Duration = Duration::from_secs(10);
 
 /// Returns the start of the window that contains `time`, in ms.
 pub fn window_of(time: i64) -> i64 {
-    time.saturating_sub(time.rem_euclid(WINDOW))
+    time.saturating_sub(time.rem_euclid(BLOCK_DURATION))
 }
 
 /// The intervals and delays of the protocol.

@@ -3,7 +3,7 @@
 use super::world::{START, Safeguard, World, times};
 use super::{MEMBERS, Process, is_tidy, send, send_in_series, share, single, start};
 use crate::storage::CATALOG;
-use crate::{Batch, Explosion, Growth, JournalStore, WINDOW};
+use crate::{BLOCK_DURATION, Batch, Explosion, Growth, JournalStore};
 use farview_head::record::{self, RecordWriter};
 use farview_model::{Labels, Matcher, Samples, Slots, TimeRange};
 use farview_series::ChunkData;
@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::sleep;
 
-const DAY: i64 = 12 * WINDOW;
+const DAY: i64 = 12 * BLOCK_DURATION;
 
 /// Starts all members without faults, and waits until they have their slots.
 async fn group() -> (Arc<World>, Vec<Process>) {
@@ -56,7 +56,7 @@ async fn a_bucket_that_refuses_writes_is_reported_while_senders_wait() {
         assert!(member.problems()[0].contains("the bucket refuses writes: simulated failure"));
         let (times, has_warning) = ask(&world, TimeRange::new(START, member.now())).await;
         assert_eq!((times.len(), has_warning), (3, true));
-        assert!(!ask(&world, TimeRange::new(0, START - WINDOW)).await.1, "earlier times are complete");
+        assert!(!ask(&world, TimeRange::new(0, START - BLOCK_DURATION)).await.1, "earlier times are complete");
         match is_repaired {
             true => world.lock().refuses_writes = false,
             false => sender.abort(),
@@ -89,7 +89,7 @@ async fn a_backlog_is_written_at_the_speed_of_a_slow_line_or_bucket() {
             tokio::spawn(async move {
                 for request in 0..3 {
                     let series = (0..240).map(|_| format!("{:08x}", world.below(1 << 32))).collect();
-                    send_in_series(Arc::clone(&world), START + WINDOW + sender * 3 + request, series).await;
+                    send_in_series(Arc::clone(&world), START + BLOCK_DURATION + sender * 3 + request, series).await;
                 }
             });
         }
@@ -103,7 +103,7 @@ async fn a_backlog_is_written_at_the_speed_of_a_slow_line_or_bucket() {
 async fn a_member_whose_clocks_have_stopped_does_not_pass_as_current() {
     for is_away in [false, true] {
         let (world, _process) = single().await;
-        let (member, later) = (world.member(0).unwrap(), START + WINDOW / 2);
+        let (member, later) = (world.member(0).unwrap(), START + BLOCK_DURATION / 2);
         sleep(Duration::from_secs(2)).await;
         member.progress.subscribe().changed().await.unwrap();
         send(Arc::clone(&world), later).await;
@@ -176,7 +176,7 @@ async fn a_year_of_cuts_and_restarts_leaves_nothing_behind() {
         let member = week as usize % MEMBERS;
         processes[member] = start(&world, member, share(member));
         for step in 0..5 {
-            send(Arc::clone(&world), START - WINDOW + week * 7 * DAY + step).await;
+            send(Arc::clone(&world), START - BLOCK_DURATION + week * 7 * DAY + step).await;
         }
         while world.lock().in_blocks.len() < 5 * (week as usize + 1) || !is_tidy(&world) {
             sleep(Duration::from_secs(5)).await;
@@ -197,7 +197,7 @@ async fn a_month_in_one_request_needs_one_entry_of_the_catalog_for_each_window()
     let (world, _process) = single().await;
     let (member, started) = (world.member(0).unwrap(), tokio::time::Instant::now());
     member
-        .write_all((1..=360).map(|back| (crate::window_of(START) - back * WINDOW, Batch::default())).collect())
+        .write_all((1..=360).map(|back| (crate::window_of(START) - back * BLOCK_DURATION, Batch::default())).collect())
         .await
         .unwrap();
     // A request takes 31 ms on average. Entries that compete for their numbers would need many times as many.
@@ -242,7 +242,7 @@ async fn blocks_wait_for_owners_that_are_behind() {
 #[tokio::test(start_paused = true)]
 async fn a_cut_that_is_closed_early_leaves_the_memory_before_the_end_of_its_window() {
     let (world, _process) = single().await;
-    let (member, time) = (world.member(0).unwrap(), START + 10 * WINDOW);
+    let (member, time) = (world.member(0).unwrap(), START + 10 * BLOCK_DURATION);
     send(Arc::clone(&world), time).await;
     let since = member.now() + 1;
     member.close_early(since, &[]).await.unwrap();
@@ -282,7 +282,7 @@ async fn ended_series_of_an_explosion_leave_all_members_early_and_answers_say_so
         let explosions = [Explosion::new(&Labels::from_pairs([("tenant_id", tenant)]), growth)];
         let cut = *member.catalog.refresh().await.unwrap().cuts.keys().next().unwrap();
         member.catalog.append(|state| state.close_for(cut, &explosions)).await.unwrap().unwrap();
-        send_in_series(Arc::clone(&world), time + WINDOW, "goes on".to_owned()).await;
+        send_in_series(Arc::clone(&world), time + BLOCK_DURATION, "goes on".to_owned()).await;
         while member.catalog.state().undone(cut).is_some() {
             sleep(member.timing.round).await;
         }

@@ -3,7 +3,7 @@
 use crate::error::{JournalError, Result};
 use crate::segment::end_marker;
 use crate::storage::CATALOG;
-use crate::{Blocks, Cut, Export, Form, Journal, Peers, Recent, Storage, WINDOW};
+use crate::{BLOCK_DURATION, Blocks, Cut, Export, Form, Journal, Peers, Recent, Storage};
 use async_trait::async_trait;
 use bytes::Bytes;
 use farview_head::Head;
@@ -20,7 +20,7 @@ use std::time::Duration;
 use tokio::time::{Instant, sleep, sleep_until};
 
 /// The time at the start, 30 s before the end of a window.
-pub(super) const START: i64 = 1000 * WINDOW - 30_000;
+pub(super) const START: i64 = 1000 * BLOCK_DURATION - 30_000;
 
 pub(super) const SNAPSHOTS: &str = "snapshots";
 
