@@ -98,6 +98,8 @@ impl Service {
             if remaining(bucket, request, &listings.inventory, now, i64::MIN).await?.is_empty() {
                 request.finish(bucket, Outcome::Final).await?;
                 tracing::info!(id = %request.id, "finished a deletion of series");
+                // The blocks that were exempt from it can be merged.
+                self.blocks.has_changed();
                 finished += 1;
             }
         }
