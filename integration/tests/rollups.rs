@@ -6,6 +6,7 @@ mod cancellation;
 mod deletion;
 mod random;
 mod refresh;
+mod resolutions;
 mod retention;
 
 use crate::receive::{blocks, start};

@@ -69,7 +69,7 @@ async fn only_eligible_queries_use_roll_ups_and_get_the_answers_of_raw_data() {
     assert!(explain(&query, TRAFFIC, &[]).await.contains("[rollup] from 2023-11-23T01:00:00Z to 2023-11-24T23:30:00Z"));
     for (text, reason) in OTHERS {
         assert!(!uses_rollups(&ask(&query, text, end, "auto").await), "{text}");
-        let explained = explain(&query, text, &[]).await;
+        let explained = explain(&query, text, &[("max_source_resolution", "5m")]).await;
         assert!(explained.contains(&format!("[noRollup] {reason}")), "{text}: {explained}");
     }
     assert!(

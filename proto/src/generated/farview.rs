@@ -26,6 +26,9 @@ pub struct EvaluateRequest {
     pub lookback: i64,
     #[prost(int64, tag = "9")]
     pub max_resolution: i64,
+    /// If set, coarser data than these are read only where the finer ones have expired.
+    #[prost(int64, optional, tag = "24")]
+    pub preferred_resolution: ::core::option::Option<i64>,
     #[prost(string, repeated, tag = "10")]
     pub replica_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Feature flags that change results.

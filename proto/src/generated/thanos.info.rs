@@ -106,6 +106,9 @@ pub struct FarviewInfo {
     /// Set by stores with deletions: the external labels of all blocks in the bucket, also of those that they do not serve.
     #[prost(message, repeated, tag = "1104")]
     pub bucket_streams: ::prost::alloc::vec::Vec<super::LabelSet>,
+    /// The version of the rules by which the endpoint evaluates queries.
+    #[prost(uint32, tag = "1105")]
+    pub engine_version: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewDeletion {

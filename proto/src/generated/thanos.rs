@@ -288,6 +288,9 @@ pub struct SeriesRequest {
     /// Samples that the client does not need, because it has them in roll-ups.
     #[prost(message, repeated, tag = "1001")]
     pub farview_covered: ::prost::alloc::vec::Vec<FarviewCovered>,
+    /// If set, coarser data than these, up to `max_resolution_window`, are read only where the finer ones have expired. In ms.
+    #[prost(int64, optional, tag = "1002")]
+    pub farview_preferred_resolution: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewCovered {

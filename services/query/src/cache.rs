@@ -96,7 +96,7 @@ impl Cache {
         let (fanout, build) = (&engine.fanout, process.build);
         let selector = config.endpoint.selector.read()?;
         let settings = hash((
-            (build.version, build.revision),
+            (build.version, build.revision, farview_model::ENGINE_VERSION),
             format!("{options:?} {:?} {:?}", engine.dedup, config.query.mode),
             (engine.dynamic_lookback, engine.uses_leaves, &config.query.partition_labels),
             (fanout.max_series, &fanout.selector_labels, selector.as_ref().map(|text| text.expose())),

@@ -226,7 +226,7 @@ pub(crate) struct QueryFlags {
     /// Increase the lookback delta for downsampled data.
     #[arg(long = "query.dynamic-lookback-delta", default_value_t = true, hide = true)]
     pub(crate) dynamic_lookback: bool,
-    /// Choose the resolution for requests without max_source_resolution: a fifth of the step, or by the ranges of an instant query.
+    /// Choose the resolution for requests without max_source_resolution: for each selector the coarsest that gives the answer of raw data.
     #[arg(long = "query.auto-downsampling")]
     pub(crate) auto_downsampling: bool,
     /// Return partial answers with warnings if endpoints are unavailable, instead of an error.

@@ -6,7 +6,6 @@ mod gate;
 pub(crate) mod listing;
 pub(crate) mod querier;
 pub(crate) mod query;
-pub(crate) mod resolution;
 pub(crate) mod running;
 
 use crate::config::{Config, Dedup, Mode, QueryFlags};
@@ -18,10 +17,12 @@ use crate::select::Fanout;
 use active::{ActiveQueries, ActiveQuery};
 use anyhow::Context;
 use farview_leaf::Settings;
+use farview_model::downsampled::Resolutions;
 use farview_model::{Budget, Reservation, Resolution, ShardInfo};
 use farview_promql::divide::Grid;
 use farview_promql::engine::{Answer, Engine, EngineOptions, Error, QueryContext, Value};
 use farview_promql::parse;
+use farview_promql::resolution::Policy;
 use farview_series::DedupFunc;
 use farview_telemetry::spans;
 use gate::{Gate, Refused};
@@ -188,11 +189,11 @@ impl QueryEngine {
         self.process_budget.child("--query.max-query-bytes", self.query_bytes)
     }
 
-    /// Returns the state for the use of leaves in a query with this maximum resolution, in ms.
-    pub(crate) fn leaves(&self, run: &Arc<QueryRun>, max_resolution: i64) -> Arc<Leaves> {
+    /// Returns the state for the use of leaves in a query.
+    pub(crate) fn leaves(&self, run: &Arc<QueryRun>, policy: Policy) -> Arc<Leaves> {
         let options = self.engine.options();
         let settings = Settings {
-            max_resolution,
+            resolutions: Resolutions { preferred: policy.preferred, max: policy.max() },
             replica_labels: run.replica_labels.clone(),
             tenant: run.tenant.id.clone(),
             matchers: run.tenant.restrict(&[]),
@@ -233,11 +234,11 @@ impl QueryEngine {
         if is_needed { Grid::margin(max_resolution) } else { 0 }
     }
 
-    /// Returns the source of the series for a query with this maximum resolution, in ms.
+    /// Returns the source of the series for a query.
     pub(crate) fn source(
         &self,
         run: &Arc<QueryRun>,
-        max_resolution: i64,
+        resolutions: Policy,
         shard: Option<ShardInfo>,
         span: Span,
     ) -> FanoutQueryable {
@@ -247,10 +248,10 @@ impl QueryEngine {
             dedup: self.dedup,
             // The query services below do not support shards and would evaluate all series.
             distribution: self.distribution.clone().filter(|_| shard.is_none()),
-            leaves: self.leaves(run, max_resolution),
+            leaves: self.leaves(run, resolutions),
             shard,
-            max_resolution,
-            margins: [self.margin(run, max_resolution), 0],
+            resolutions,
+            margins: [self.margin(run, resolutions.max()), 0],
             totals: None,
             runtime: tokio::runtime::Handle::current(),
             span,
@@ -319,7 +320,7 @@ impl QueryEngine {
         let _active = self.active.as_ref().map(|active| active.enter(&query.text));
         let cancelled = Arc::new(AtomicBool::new(false));
         let guard = CancelOnDrop { run: Arc::clone(run), engine: Arc::clone(&cancelled) };
-        let lookback = query.lookback_delta.or_else(|| self.lookback(query.max_resolution));
+        let lookback = query.lookback_delta.or_else(|| self.lookback(query.resolutions));
         let context = QueryContext {
             cancelled,
             deadline: Some(run.deadline.into_std()),
@@ -328,7 +329,7 @@ impl QueryEngine {
             analyze: query.analyze,
         };
         let span = tracing::info_span!(target: spans::TARGET, "evaluate", query = query.text, when = ?query.when);
-        let mut source = self.source(run, query.max_resolution, query.shard, span);
+        let mut source = self.source(run, query.resolutions, query.shard, span);
         (source.margins[1], source.totals) = (query.margin_after, query.totals);
         let engine = Arc::clone(&self.engine);
         let evaluated = farview_host::spawn_blocking(move || match query.when {
@@ -360,8 +361,14 @@ impl QueryEngine {
         Ok(ReservedAnswer { answer, memory })
     }
 
-    /// Returns a longer lookback delta for downsampled data, whose samples are further apart.
-    pub(crate) fn lookback(&self, max_resolution: i64) -> Option<i64> {
+    /// Returns a longer lookback delta for downsampled data, as Thanos has it. It also applies to raw samples. A window is visible for its own
+    /// length anyway, so it is only used if the user has chosen the resolution, or if the deduplication does not keep the windows.
+    pub(crate) fn lookback(&self, policy: Policy) -> Option<i64> {
+        let max_resolution = match self.dedup {
+            DedupFunc::Fill if policy.is_automatic => 0,
+            DedupFunc::Fill => policy.preferred,
+            _ => policy.max(),
+        };
         let configured = self.engine.options().lookback_delta;
         if !self.dynamic_lookback || max_resolution <= configured {
             return None;

@@ -69,7 +69,7 @@ impl LeafStore for BucketStore {
             let range = TimeRange::new(request.fragment.start, request.fragment.end);
             let mut lacking = Vec::new();
             for block in set.blocks.values().filter(|block| slots.contains(block.slot) && block.range.overlaps(range)) {
-                if block.resolution <= request.settings.max_resolution && !block.borrow().await {
+                if block.resolution <= request.settings.resolutions.max && !block.borrow().await {
                     lacking.push(Arc::clone(block));
                 }
             }

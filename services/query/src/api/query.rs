@@ -10,16 +10,19 @@ use super::{Api, MAX_POINTS, Settings};
 use crate::evaluate::evaluated::{Details, Evaluated};
 use crate::evaluate::querier::ExplainSource;
 use crate::evaluate::query::{Query, When};
-use crate::evaluate::resolution;
-use crate::request::with_reservation;
+use crate::request::{Notes, with_reservation};
 use axum::extract::State;
 use axum::response::Response;
 use farview_config::PromDuration;
+use farview_model::rollup::is_about_expiry;
 use farview_model::time::unix_millis;
 use farview_model::{ErrorKind, ShardInfo, TimeRange};
 use farview_promql::answer_json;
 use farview_promql::engine::{Stats, Timings, Value};
+use farview_promql::resolution::{Policy, Times};
+use farview_storeapi::{Cause, Notice};
 use serde_json::json;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -36,20 +39,26 @@ fn required_time(params: &Params, name: &str) -> Result<i64, ApiError> {
     time(text).ok_or_else(|| ApiError::parameter(name, format_args!("cannot parse {text:?} to a valid timestamp")))
 }
 
-/// Returns the maximum resolution of a query, ms. `step` is 0 for an instant query.
-fn resolution_for(api: &Api, params: &Params, step: i64) -> Result<i64, ApiError> {
+/// Returns the resolutions of a query. `step` is 0 for an instant query, and `range` is the time from its start to its end.
+fn resolutions_for(api: &Api, params: &Params, step: i64, range: i64) -> Result<Policy, ApiError> {
     let default = if step == 0 { api.settings.instant_resolution } else { 0 };
     let is_auto = params.get("max_source_resolution").map_or(api.settings.auto_downsampling, |text| text == "auto");
-    Ok(match (is_auto, step) {
-        (false, _) => params.duration("max_source_resolution")?.unwrap_or(default),
-        // The evaluation reports an invalid query.
-        (true, 0) => {
-            match params.get("query").filter(|text| text.contains('[')).map(|text| api.engine.engine.parse(text)) {
-                Some(Ok(expr)) => resolution::for_instant(&expr).max(default),
-                _ => default,
-            }
-        }
-        (true, _) => step / 5,
+    if !is_auto {
+        return Ok(Policy::fixed(params.duration("max_source_resolution")?.unwrap_or(default)));
+    }
+    let engine = &api.engine.engine;
+    let times = Times { step, range, default_subquery_step: engine.options().default_subquery_step };
+    // The evaluation reports an invalid query.
+    let expr = params.get("query").and_then(|text| engine.parse(text).ok()).filter(|_| default == 0);
+    Ok(expr.map_or(Policy::fixed(default), |expr| Policy::automatic(&expr, times)))
+}
+
+/// Returns a warning for each time at which an evaluation has found only too coarse data.
+fn expiry_warnings(notes: &Notes) -> impl Iterator<Item = String> {
+    let infos = notes.infos.iter().filter(|text| matches!(Notice::parse(text, 0).cause, Cause::Coarser(_)));
+    infos.filter_map(|text| {
+        let times = &text[text.rfind("between ")?..text.rfind(';')?];
+        Some(format!("PromQL warning: the query needs finer data, but {times}"))
     })
 }
 
@@ -61,16 +70,16 @@ fn is_resolution_open(params: &Params) -> bool {
 /// `/query`
 pub(super) async fn instant(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let query = required(&params, "query")?;
-    let resolution = resolution_for(&api, &params, 0)?;
-    answer(&api, &params, query, When::Instant(time_of(&params)?), resolution).await
+    let resolutions = resolutions_for(&api, &params, 0, 0)?;
+    answer(&api, &params, query, When::Instant(time_of(&params)?), resolutions).await
 }
 
 /// `/query_range`
 pub(super) async fn range(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let query = required(&params, "query")?;
     let (start, end, step) = range_of(&api, &params)?;
-    let resolution = resolution_for(&api, &params, step)?;
-    answer(&api, &params, query, When::Range { start, end, step }, resolution).await
+    let resolutions = resolutions_for(&api, &params, step, end.saturating_sub(start))?;
+    answer(&api, &params, query, When::Range { start, end, step }, resolutions).await
 }
 
 /// `/query_explain`
@@ -91,8 +100,8 @@ async fn explain(api: &Api, params: &Params, (start, end, step): (i64, i64, i64)
     let query = required(params, "query")?.to_owned();
     let run = params.run(&api.settings, api.engine.budget())?;
     let _cancel = run.cancelled.clone().drop_guard();
-    let plan =
-        ExplainSource(api.engine.source(&run, resolution_for(api, params, step)?, None, tracing::Span::current()));
+    let resolutions = resolutions_for(api, params, step, end.saturating_sub(start))?;
+    let plan = ExplainSource(api.engine.source(&run, resolutions, None, tracing::Span::current()));
     let turn = EXPLAINING.acquire().await;
     let explain = move || {
         let _turn = turn;
@@ -140,7 +149,7 @@ fn step(params: &Params, settings: &Settings, range: i64) -> Result<i64, ApiErro
     Ok(step)
 }
 
-async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resolution: i64) -> Result<Response, ApiError> {
+async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions: Policy) -> Result<Response, ApiError> {
     if let Some(engine) = params.get("engine")
         && !matches!(engine, "prometheus" | "thanos")
     {
@@ -164,7 +173,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
         when,
         margin_after: 0,
         totals: None,
-        max_resolution,
+        resolutions,
         lookback_delta,
         shard,
         analyze,
@@ -180,11 +189,15 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
     let request = params.run_with(&api.settings, attempts.partial_response, api.engine.budget())?;
     let (began, mut retries) = (Instant::now(), Retries::new(attempts.retries));
     let may_be_coarser = is_resolution_open(params) && api.settings.request_downsampled;
+    let mut expired = BTreeSet::new();
     let (Evaluated { mut value, memory, notes, annotations, coarser, details }, status) = loop {
         match api.cache.evaluate(&request, &query, bypass).await {
             // Raw data may have expired. Coarse data are better than none, unless the request excludes them.
-            Ok(answer) => match answer.0.coarser.filter(|coarser| *coarser > query.max_resolution) {
-                Some(coarser) if may_be_coarser => query.max_resolution = coarser,
+            Ok(answer) => match answer.0.coarser.filter(|coarser| *coarser > query.resolutions.fallback) {
+                Some(coarser) if may_be_coarser => {
+                    query.resolutions.fallback = coarser;
+                    expired.extend(expiry_warnings(&answer.0.notes));
+                }
                 _ => break answer,
             },
             Err(error) => retries.wait(&request, error.into()).await?,
@@ -194,11 +207,11 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
     let length = if let When::Range { start, end, .. } = when { Some(end - start) } else { None };
     api.engine.metrics.observe(length, began.elapsed());
     let duration = |millis: i64| PromDuration::from_millis(millis.unsigned_abs());
-    if query.max_resolution > max_resolution {
-        let resolution = duration(query.max_resolution);
-        notes.infos.push(format!("the data have a resolution of {resolution}, because finer ones have expired"));
+    // If only roll-ups remain that cannot answer the query, a warning says so.
+    if !notes.warnings.iter().any(|text| is_about_expiry(text)) {
+        notes.warnings.extend(expired);
     }
-    if let Some(coarser) = coarser.filter(|coarser| *coarser <= query.max_resolution) {
+    if let Some(coarser) = coarser.filter(|coarser| *coarser <= query.resolutions.max()) {
         let least = duration(2 * coarser);
         notes.infos.push(format!("functions such as rate need a range of at least {least} for these data"));
     }
@@ -226,7 +239,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, max_resoluti
             let (points, margin) = match when {
                 When::Instant(t) => (TimeRange::new(t, t), 0),
                 When::Range { start, end, .. } => {
-                    (TimeRange::new(start, end), api.engine.margin(run, query.max_resolution))
+                    (TimeRange::new(start, end), api.engine.margin(run, query.resolutions.max()))
                 }
             };
             end.push_str(&format!(",\"completeness\":{}", response::completeness(run, points, margin)));

@@ -13,6 +13,7 @@ use farview_model::rules::{RuleFilter, RuleGroup};
 use farview_model::time::unix_millis;
 use farview_model::{METRIC_NAME, MatchOp, Matcher, TimeRange};
 use farview_promql::engine::{Engine, Value};
+use farview_promql::resolution::Policy;
 use farview_storeapi::LabelsRequest;
 use serde_json::json;
 use std::collections::HashSet;
@@ -27,7 +28,7 @@ async fn scraped(api: &Api, params: &Params, now: i64) -> Result<Vec<(i64, f64)>
         when: When::Range { start: now - PERIOD, end: now, step: 2 * HOUR },
         margin_after: 0,
         totals: None,
-        max_resolution: HOUR,
+        resolutions: Policy::fixed(HOUR),
         lookback_delta: None,
         shard: None,
         analyze: false,

@@ -137,13 +137,13 @@ impl Cache {
 
     async fn plan(&self, run: &Arc<QueryRun>, query: &Query, steps: Steps, end: i64) -> Result<Plan, &'static str> {
         let engine = &self.engine;
-        let lookback = query.lookback_delta.or_else(|| engine.lookback(query.max_resolution));
+        let lookback = query.lookback_delta.or_else(|| engine.lookback(query.resolutions));
         let lookback = lookback.unwrap_or(engine.engine.options().lookback_delta);
         let reach = {
             let expr = engine.engine.parse(&query.text).map_err(|_| "the query is invalid")?;
-            Reach::of(&expr, TimeRange::new(steps.start, end), lookback, query.max_resolution)?
+            Reach::of(&expr, TimeRange::new(steps.start, end), lookback, query.resolutions.max())?
         };
-        let widest = Grid::margin(query.max_resolution);
+        let widest = Grid::margin(query.resolutions.max());
         let range = reach.read_by(steps.times(&steps.of_whole_parts()), widest);
         let read = reach.read_by(steps.times(&(0..steps.count)), widest);
         let is_recent = end > unix_millis(farview_host::now()) - RECENT;
@@ -155,7 +155,7 @@ impl Cache {
         }
         let request = FingerprintsRequest { range, selectors: reach.selectors.clone(), labels_only: false };
         let timeline = Arc::new(self.timeline(run, &request).await?);
-        let margin = if timeline.has_downsampled(read, query.max_resolution) {
+        let margin = if timeline.has_downsampled(read, query.resolutions.max()) {
             widest
         } else if timeline.has_several_sources(read, &run.replica_labels) {
             Grid::MARGIN
@@ -180,10 +180,10 @@ impl Cache {
         query: &Query,
         plan: Plan,
     ) -> Result<Option<(Evaluated, Status)>, QueryError> {
-        let (steps, Query { text, max_resolution, lookback_delta, shard, .. }) = (plan.steps, query);
+        let (steps, Query { text, resolutions, lookback_delta, shard, .. }) = (plan.steps, query);
         // Leaves are chosen by the same timeline, so that the entries have the data that their fingerprints stand for.
         let run = &run.fork_with(Some(Arc::clone(&plan.timeline)));
-        let key = self.keys(run, format_args!("{} {max_resolution} {lookback_delta:?} {shard:?} {text}", steps.step));
+        let key = self.keys(run, format_args!("{} {resolutions:?} {lookback_delta:?} {shard:?} {text}", steps.step));
         let keys: Vec<String> = plan.parts.iter().map(|part| key(&part.name)).collect();
         let is_valid = |entry: &Entry| entry.has_digest(plan.timeline.digest(plan.read_by_entry(entry.times())));
         let (entries, held) = storage.get(&keys, &run.budget, is_valid).await;

@@ -11,6 +11,7 @@ use farview_model::{Reservation, TimeRange, rollup};
 use farview_promql::distribute::{Distributable, Distributed};
 use farview_promql::divide::{Divisible, Division};
 use farview_promql::recent::TotalsEntry;
+use farview_promql::resolution::Policy;
 use farview_promql::source::EmptySource;
 use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
 use farview_series::{ChunkSeries, DedupFunc, SeriesReader};
@@ -29,8 +30,7 @@ pub(crate) struct FanoutQueryable {
     pub(crate) leaves: Arc<Leaves>,
     /// Shard of the series to evaluate. `None` for all series.
     pub(crate) shard: Option<ShardInfo>,
-    /// Maximum resolution of downsampled data, ms. 0 for raw data.
-    pub(crate) max_resolution: i64,
+    pub(crate) resolutions: Policy,
     /// See [`Queryable::margins`].
     pub(crate) margins: [i64; 2],
     pub(crate) totals: Option<Arc<dyn TotalsCache>>,
@@ -45,7 +45,7 @@ impl FanoutQueryable {
             partial_response: self.run.partial_response,
             without_replica_labels: self.run.replica_labels.clone(),
             tenant: self.run.tenant.id.clone(),
-            ..select_request(select, self.max_resolution)
+            ..select_request(select)
         }
     }
 }
@@ -76,7 +76,7 @@ impl Queryable for FanoutQueryable {
             return Ok(None);
         };
         let _within = (self.runtime.enter(), self.span.enter());
-        distribution.distribute(&self.fanout, &self.run, aggregation, self.max_resolution).map_err(source_error)
+        distribution.distribute(&self.fanout, &self.run, aggregation).map_err(source_error)
     }
 
     fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {
@@ -92,14 +92,18 @@ impl Queryable for FanoutQueryable {
         self.margins
     }
 
+    fn resolutions(&self) -> Policy {
+        self.resolutions
+    }
+
     fn rollups(&self) -> Option<TimeRange> {
-        let is_allowed = self.max_resolution >= rollup::WINDOW && self.shard.is_none();
+        let is_allowed = self.resolutions.max() >= rollup::WINDOW && self.shard.is_none();
         is_allowed.then(|| self.fanout.endpoints.rollups()).flatten()
     }
 
     fn recent_totals(&self, select: &Select, key: &str) -> Option<Box<dyn TotalsEntry>> {
         let _within = (self.runtime.enter(), self.span.enter());
-        self.totals.clone()?.entry(&self.run, select, &format!("{} {key}", self.max_resolution))
+        self.totals.clone()?.entry(&self.run, select, &format!("{:?} {key}", select.resolutions))
     }
 }
 
@@ -122,6 +126,10 @@ impl Queryable for ExplainSource {
 
     fn margins(&self) -> [i64; 2] {
         self.0.margins
+    }
+
+    fn resolutions(&self) -> Policy {
+        self.0.resolutions
     }
 
     fn rollups(&self) -> Option<TimeRange> {

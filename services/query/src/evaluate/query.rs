@@ -2,6 +2,7 @@
 
 use crate::request::QueryRun;
 use farview_promql::recent::TotalsEntry;
+use farview_promql::resolution::Policy;
 use farview_promql::{Select, duration};
 use farview_storeapi::ShardInfo;
 use std::sync::Arc;
@@ -21,8 +22,7 @@ pub(crate) struct Query {
     pub(crate) when: When,
     /// The time that is read after the last step, if the steps are a part of a longer query, ms.
     pub(crate) margin_after: i64,
-    /// Maximum resolution of downsampled data, ms.
-    pub(crate) max_resolution: i64,
+    pub(crate) resolutions: Policy,
     /// Overrides the lookback delta, ms.
     pub(crate) lookback_delta: Option<i64>,
     /// Shard of the series to evaluate. `None` for all series.

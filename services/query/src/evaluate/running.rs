@@ -122,7 +122,7 @@ impl QueryRecord {
             samples: 0,
             memory: 0,
             options: Options {
-                max_resolution: query.max_resolution,
+                max_resolution: query.resolutions.max(),
                 lookback_delta: query.lookback_delta,
                 partial_response: run.partial_response == PartialResponse::Warn,
                 replica_labels: replica_labels.split_terminator(',').map(str::to_owned).collect(),

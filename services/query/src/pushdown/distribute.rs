@@ -12,6 +12,7 @@ use crate::endpoints::{Api, Endpoint};
 use crate::request::QueryRun;
 use crate::select::Fanout;
 use farview_leaf::series::source_error;
+use farview_model::downsampled::Resolutions;
 use farview_model::{ErrorKind, Labels};
 use farview_promql::annotations::Severity;
 use farview_promql::distribute::{Distributable, Distributed, Grouping, PartAnswer, Variant};
@@ -123,9 +124,11 @@ impl Distribution {
         fanout: &Arc<Fanout>,
         run: &Arc<QueryRun>,
         aggregation: &Distributable,
-        max_resolution: i64,
     ) -> Result<Option<Box<dyn Distributed>>, StoreError> {
-        let Some((variant, parts)) = self.partition(fanout, run, aggregation) else { return Ok(None) };
+        let Resolutions { preferred, max: max_resolution } = aggregation.resolutions();
+        // The Query API has one resolution, which is also read where finer data exist.
+        let partition = self.partition(fanout, run, aggregation).filter(|_| preferred == max_resolution);
+        let Some((variant, parts)) = partition else { return Ok(None) };
         for select in &aggregation.selects {
             fanout.choose_endpoints(run, &run.criteria(select.range, &select.matchers, Api::Store))?;
         }

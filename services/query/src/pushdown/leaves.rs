@@ -104,7 +104,7 @@ impl Leaves {
     ) -> Division {
         let segment =
             |Stretch { steps, assignment }| Segment { leaves: assignment.map(|one| start(&steps, &one)), steps };
-        let (max_series, margin) = (self.settings.max_series, Grid::margin(self.settings.max_resolution));
+        let (max_series, margin) = (self.settings.max_series, Grid::margin(self.settings.resolutions.max));
         Division { segments: stretches.into_iter().map(segment).collect(), max_series, margin }
     }
 
@@ -113,7 +113,7 @@ impl Leaves {
         let (stretches, endpoints) =
             planned.unwrap_or_else(|reason| (plan::from_series(divisible, reason), ByAddress::new()));
         let selects = divisible.aggregation.selects.iter().map(|select| (&select.matchers[..], select.range));
-        let (worth, margin) = (self.fanout.sizes.stores_for(selects), Grid::margin(self.settings.max_resolution));
+        let (worth, margin) = (self.fanout.sizes.stores_for(selects), Grid::margin(self.settings.resolutions.max));
         let members = |owner: &str| endpoints.get(owner).map(|owner| self.members(owner)).unwrap_or_default();
         let addresses = |owner: &str| members(owner).into_iter().map(|member| member.address).collect();
         (spread::spread(stretches, divisible, worth, margin, addresses), endpoints)
@@ -146,7 +146,8 @@ impl Leaves {
         let groups = with_siblings(replicas::group(endpoints.values().cloned().collect()));
         let plan = |timeline: Option<&Timeline>, include: &dyn Fn(&Holder<'_>) -> bool| {
             let holders: Vec<_> = groups.iter().filter_map(|group| holder(group, timeline)).filter(include).collect();
-            let pieces = pieces::list(&holders, divisible, &self.settings.replica_labels, self.settings.max_resolution);
+            let pieces =
+                pieces::list(&holders, divisible, &self.settings.replica_labels, self.settings.resolutions.max);
             let is_expected = |all: &Vec<Labels>| pieces.iter().all(|piece| all.contains(&piece.group));
             match self.expected.as_ref().is_none_or(is_expected) {
                 true => (plan::plan(&pieces, divisible), pieces.is_empty()),
@@ -249,10 +250,10 @@ impl Leaves {
                 start: all.start,
                 end: all.end,
                 step: all.step,
-                grid: divisible.grid.part(steps, Grid::margin(self.settings.max_resolution)),
+                grid: divisible.grid.part(steps, Grid::margin(self.settings.resolutions.max)),
             },
             lookback: all.lookback,
-            settings: self.settings.clone(),
+            settings: Settings { resolutions: all.resolutions(), ..self.settings.clone() },
             slots: part.slots,
             slot_identities: Vec::new(),
             own: part.groups.clone(),
@@ -300,6 +301,7 @@ fn with_siblings(groups: Vec<Group>) -> Vec<Group> {
 fn is_leaf(info: &EndpointInfo) -> bool {
     (info.leaf.is_some() || info.is_journal_member() && info.data_version != 0)
         && info.version == env!("CARGO_PKG_VERSION")
+        && !info.has_other_engine
 }
 
 /// Describes endpoints with the same data.

@@ -3,8 +3,7 @@
 use crate::block_set::Needed;
 use crate::read::labels::{self, Question};
 use crate::read::postings::LazyConfig;
-use farview_block::inventory::needed::Resolutions;
-use farview_model::downsampled::sufficient_resolution;
+use farview_model::downsampled::{Resolutions, sufficient_resolution};
 use farview_model::{METRIC_NAME, TimeRange, metric_of};
 use farview_storeapi::SelectRequest;
 use futures::{StreamExt as _, stream};
@@ -18,7 +17,8 @@ pub(super) fn of(request: &SelectRequest) -> Resolutions {
     // The chosen blocks can overlap. Only Farview's query services, which ask for sources, combine resolutions correctly.
     let hints = request.hints.as_ref().filter(|_| request.sources);
     let sufficient = hints.map_or(i64::MAX, |hints| sufficient_resolution(&hints.func, hints.range));
-    Resolutions { preferred: sufficient.min(request.max_resolution), max: request.max_resolution }
+    let preferred = request.preferred_resolution.unwrap_or(i64::MAX).min(sufficient);
+    Resolutions { preferred: preferred.min(request.max_resolution), max: request.max_resolution }
 }
 
 /// Returns the times and the resolutions, in ms, of those too coarse blocks that have samples for the request.

@@ -17,6 +17,25 @@ pub struct Window {
     pub is_uncertain: bool,
 }
 
+/// The resolutions that a request accepts, in ms.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Resolutions {
+    /// The coarsest resolution that is sufficient for the function of the query.
+    pub preferred: i64,
+    /// The coarsest resolution for samples without such data.
+    pub max: i64,
+}
+
+impl Resolutions {
+    /// Accepts all, and prefers the coarsest.
+    pub const ANY: Self = Self { preferred: i64::MAX, max: i64::MAX };
+
+    /// Returns a key that is lower for a better resolution.
+    pub fn rank(self, resolution: i64) -> (bool, i64) {
+        if resolution <= self.preferred { (false, -resolution) } else { (true, resolution) }
+    }
+}
+
 /// Extends `range` to whole windows of the coarsest resolution up to `max_resolution` (ms). A reader needs all chunks in that time.
 #[inline]
 pub fn whole_windows(range: TimeRange, max_resolution: i64) -> TimeRange {

@@ -1,5 +1,6 @@
 //! The request to a leaf, and its conversion from and to protobuf.
 
+use farview_model::downsampled::Resolutions;
 use farview_model::{ErrorKind, Labels, Matcher, Slots};
 use farview_promql::divide::{Fragment, Grid};
 use farview_proto::farview::EvaluateRequest;
@@ -32,8 +33,8 @@ pub struct LeafRequest {
 /// The settings of a query. A leaf has none of its own, so that they cannot differ from those of the query service.
 #[derive(Debug, Clone)]
 pub struct Settings {
-    /// Maximum resolution of downsampled data, in ms; 0 for raw data.
-    pub max_resolution: i64,
+    /// The resolutions of all selectors.
+    pub resolutions: Resolutions,
     /// Empty if replicas are not deduplicated.
     pub replica_labels: Vec<String>,
     /// The tenant.
@@ -77,7 +78,10 @@ impl LeafRequest {
             },
             lookback: message.lookback,
             settings: Settings {
-                max_resolution: message.max_resolution,
+                resolutions: Resolutions {
+                    preferred: message.preferred_resolution.unwrap_or(message.max_resolution),
+                    max: message.max_resolution,
+                },
                 replica_labels: message.replica_labels,
                 tenant,
                 matchers: matchers_from_proto(&message.matchers)?,
@@ -109,7 +113,8 @@ impl LeafRequest {
             margin_before: fragment.grid.margins[0] as u32,
             margin_after: fragment.grid.margins[1] as u32,
             lookback: self.lookback,
-            max_resolution: settings.max_resolution,
+            max_resolution: settings.resolutions.max,
+            preferred_resolution: Some(settings.resolutions.preferred),
             replica_labels: settings.replica_labels.clone(),
             start_timestamps: settings.start_timestamps,
             type_and_unit_labels: settings.type_and_unit_labels,

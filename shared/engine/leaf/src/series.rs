@@ -7,8 +7,9 @@ use farview_series::{AggrChunk, ChunkSeries, Reading, SeriesReader};
 use farview_storeapi::{QueryHints, SelectRequest, StoreError};
 use std::any::Any;
 
-/// Returns the request for the series of a selector. `max_resolution` is that of the query, in ms.
-pub fn select_request(select: &Select, mut max_resolution: i64) -> SelectRequest {
+/// Returns the request for the series of a selector.
+pub fn select_request(select: &Select) -> SelectRequest {
+    let mut max_resolution = select.resolutions.max;
     if needs_two_samples(&select.func) && select.window > 0 {
         max_resolution = max_resolution.min(select.window / 2);
     }
@@ -17,6 +18,7 @@ pub fn select_request(select: &Select, mut max_resolution: i64) -> SelectRequest
     let grouping = (!select.grouping.is_empty() || select.by).then(|| (select.by, select.grouping.clone()));
     SelectRequest {
         max_resolution,
+        preferred_resolution: Some(select.resolutions.preferred).filter(|preferred| *preferred < max_resolution),
         aggregates: reading.aggregates().to_vec(),
         skip_chunks: select.labels_only,
         sources: true,

@@ -2,8 +2,10 @@
 
 use crate::series::{select_request, source_error, source_series};
 use crate::{LeafRequest, LeafStore};
+use farview_model::downsampled::Resolutions;
 use farview_model::{Budget, ErrorKind, Labels, Reservation};
 use farview_promql::divide::{Divisible, Division};
+use farview_promql::resolution::Policy;
 use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
 use farview_series::{AggrChunk, ChunkSeries, DedupFunc, Merge, SeriesReader};
 use farview_storeapi::{Frame, SelectRequest, StoreError};
@@ -73,7 +75,7 @@ impl Queryable for LeafSource {
             tenant: settings.tenant.clone(),
             slots: self.request.slots,
             takes_infos: true,
-            ..select_request(select, settings.max_resolution)
+            ..select_request(select)
         };
         request.matchers.extend(settings.matchers.iter().cloned());
         if let Some(kept) = select.kept.as_ref().filter(|_| self.store.reduces_labels()) {
@@ -95,6 +97,11 @@ impl Queryable for LeafSource {
             held: None,
             _task: AbortOnDropHandle::new(self.runtime.spawn(task.instrument(self.span.clone()))),
         }))
+    }
+
+    fn resolutions(&self) -> Policy {
+        let Resolutions { preferred, max } = self.request.settings.resolutions;
+        Policy { fallback: max, ..Policy::fixed(preferred) }
     }
 
     fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {

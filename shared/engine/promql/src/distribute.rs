@@ -4,6 +4,7 @@ use crate::answer::Stats;
 use crate::ast::Aggregate;
 use crate::error::SourceError;
 use crate::select::Select;
+use farview_model::downsampled::Resolutions;
 use farview_model::{Labels, METRIC_NAME, Series};
 
 /// An aggregation that other endpoints may evaluate.
@@ -21,6 +22,13 @@ pub struct Distributable {
     pub lookback: i64,
     /// The data that the selectors need. A remote endpoint must have access to all of it.
     pub selects: Vec<Select>,
+}
+
+impl Distributable {
+    /// Returns the resolutions of its selectors. All have the same.
+    pub fn resolutions(&self) -> Resolutions {
+        self.selects.first().map(|select| select.resolutions).unwrap_or_default()
+    }
 }
 
 /// A query to evaluate remotely, and the condition under which partial results can be combined.

@@ -11,6 +11,7 @@ use crate::parse;
 use crate::plan;
 pub use crate::profile::OperatorNode;
 use crate::profile::Profile;
+use crate::resolution::{Choices, Times};
 use crate::run::{Clock, Run};
 use crate::source::Queryable;
 use crate::tally::Tally;
@@ -176,7 +177,7 @@ impl Engine {
         let when = if step == 0 { When::instant(start) } else { When::range(source, &expr, start, end, step)? };
         let cx = QueryContext::default();
         let tree = self.with_stack(|| {
-            let run = Run { text: Some(query), ..self.run(&cx, source, when, Profile::recording(false)) };
+            let run = Run { text: Some(query), ..self.run(&cx, source, &expr, when, Profile::recording(false)) };
             exec::build_only(&run, &expr, when.grid)?;
             Ok(run.profile.tree())
         })?;
@@ -207,7 +208,7 @@ impl Engine {
         }
         let profile = if cx.analyze { Profile::recording(true) } else { Profile::default() };
         let statistics = plan::statistics_selectors(expr);
-        let run = Run { text, statistics, ..self.run(cx, source, when, profile) };
+        let run = Run { text, statistics, ..self.run(cx, source, expr, when, profile) };
         run.check()?;
         let evaluate = if when.fragment.is_some() { exec::evaluate_fragment } else { exec::evaluate };
         let value = evaluate(&run, expr, grid)?;
@@ -224,9 +225,21 @@ impl Engine {
         Ok(Answer { value, stats, analysis: run.profile.tree(), annotations: run.annotations })
     }
 
-    fn run<'r>(&'r self, query: &'r QueryContext, source: &'r dyn Queryable, when: When, profile: Profile) -> Run<'r> {
+    fn run<'r>(
+        &'r self,
+        query: &'r QueryContext,
+        source: &'r dyn Queryable,
+        expr: &Expr,
+        when: When,
+        profile: Profile,
+    ) -> Run<'r> {
         let When { grid: outer, end, instant, .. } = when;
         let lookback = query.lookback_delta.filter(|delta| *delta > 0).unwrap_or(self.options.lookback_delta);
+        let times = Times {
+            step: if instant { 0 } else { outer.step },
+            range: end.saturating_sub(outer.start),
+            default_subquery_step: self.options.default_subquery_step,
+        };
         let (annotations, counters) = Default::default();
         let tally = Tally::new(if self.options.per_step_stats { outer.count } else { 0 });
         Run {
@@ -244,6 +257,7 @@ impl Engine {
             end,
             instant,
             statistics: Vec::new(),
+            choices: Choices::of(expr, times, source.resolutions()),
             profile,
         }
     }

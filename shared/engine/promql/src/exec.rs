@@ -23,6 +23,7 @@ use range_fn::{RangeFn, Task};
 use scan::{Instant, RangeWork};
 use std::sync::atomic::Ordering;
 
+mod accuracy;
 mod aggregate;
 mod binary;
 mod column;
@@ -33,7 +34,6 @@ mod labels;
 mod measured;
 mod names;
 mod range_fn;
-mod resolution;
 mod scalar;
 mod scan;
 mod subquery;
@@ -156,6 +156,12 @@ pub(crate) fn build_only(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<(), E
     Ok(())
 }
 
+/// Adds a line to the explanation of the query.
+fn explain(run: &Run<'_>, text: impl FnOnce() -> String) {
+    let entered = run.profile.enter(text);
+    run.profile.leave(entered, Box::new(Ready(None)));
+}
+
 /// Returns the samples of a range vector, which has a single window.
 fn raw(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, Error> {
     let mut series = Vec::new();
@@ -165,7 +171,9 @@ fn raw(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, Error> {
             let windows = plan::matrix_windows(run, matrix, grid)?;
             let extension = matrix.selector.extension;
             let range = scan::extended_bounds(run, extension, windows);
-            let select = plan::select(&matrix.selector.matchers, range, windows.range, grid, &Enclosing::default());
+            let resolutions = run.choices.resolutions(matrix.selector_span);
+            let select =
+                plan::select(&matrix.selector.matchers, resolutions, range, windows.range, grid, &Enclosing::default());
             let mut stream = run.source.select(&select)?;
             while let Some(batch) = stream.next()? {
                 run.check()?;
@@ -358,7 +366,8 @@ fn build_call<'a>(
         "absent" => Ok(labels::absent(argument(0)?, call.args[0].unwrapped(), grid, Names::Keep)),
         "timestamp" => match &call.args[0].unwrapped().node {
             Node::Vector(selector) => {
-                scan::instant(run, selector, expr.span, grid, &Enclosing::named(name), Instant::Timestamp)
+                let span = call.args[0].unwrapped().span;
+                scan::instant(run, selector, span, grid, &Enclosing::named(name), Instant::Timestamp)
             }
             _ => instant_fn::build(run, call, grid),
         },

@@ -28,6 +28,7 @@ pub mod pretty;
 mod print;
 mod profile;
 pub mod recent;
+pub mod resolution;
 mod run;
 mod select;
 pub use farview_model::quote;

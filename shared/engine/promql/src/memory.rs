@@ -178,6 +178,7 @@ mod tests {
             func: String::new(),
             grouping: Vec::new(),
             by: false,
+            resolutions: Default::default(),
             labels_only: false,
             limit: 0,
             covered: Arc::default(),

@@ -8,6 +8,7 @@ use crate::grid::{Grid, Windows};
 use crate::parse::durations;
 use crate::run::Run;
 use crate::select::Select;
+use farview_model::downsampled::Resolutions;
 use farview_model::{METRIC_NAME, Matcher, TimeRange};
 
 /// The operators that enclose a selector, up to the next binary operator.
@@ -94,8 +95,16 @@ pub(crate) fn subquery_grid(run: &Run<'_>, subquery: &Subquery, grid: Grid) -> R
 }
 
 /// Creates the request that a selector sends to the source.
-pub(crate) fn select(matchers: &[Matcher], range: TimeRange, window: i64, grid: Grid, enclosing: &Enclosing) -> Select {
+pub(crate) fn select(
+    matchers: &[Matcher],
+    resolutions: Resolutions,
+    range: TimeRange,
+    window: i64,
+    grid: Grid,
+    enclosing: &Enclosing,
+) -> Select {
     Select {
+        resolutions,
         matchers: matchers.to_vec(),
         range,
         step: if grid.count > 1 { grid.step } else { 0 },

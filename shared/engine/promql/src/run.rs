@@ -7,6 +7,7 @@ use crate::error::Error;
 use crate::grid::Grid;
 use crate::options::{EngineOptions, QueryContext};
 use crate::profile::Profile;
+use crate::resolution::Choices;
 use crate::source::Queryable;
 use crate::tally::Tally;
 use farview_model::Reservation;
@@ -37,6 +38,7 @@ pub(crate) struct Run<'a> {
     pub(crate) instant: bool,
     /// Positions of the selectors for which only counts and sums of histograms are needed.
     pub(crate) statistics: Vec<Span>,
+    pub(crate) choices: Choices,
     pub(crate) profile: Profile,
 }
 

@@ -1,5 +1,6 @@
 //! The request for the series of a selector.
 
+use farview_model::downsampled::Resolutions;
 use farview_model::rollup::Covered;
 use farview_model::{Matcher, TimeRange};
 use std::sync::Arc;
@@ -26,6 +27,8 @@ pub struct Select {
     /// The only labels that the query reads, if it does not need all. The source may leave out the others, but must keep series apart and
     /// in the order of all their labels. From the first series with `__type__` or `__unit__` on, it must return all labels.
     pub kept: Option<Vec<String>>,
+    /// The resolutions of downsampled data that the source may return.
+    pub resolutions: Resolutions,
     /// Whether only labels are needed and no samples.
     pub labels_only: bool,
     /// Maximum number of series; 0 for no limit.

@@ -4,6 +4,7 @@ use crate::distribute::{Distributable, Distributed};
 use crate::divide::{Divisible, Division};
 pub use crate::error::SourceError;
 use crate::recent::TotalsEntry;
+use crate::resolution::Policy;
 pub use crate::select::Select;
 #[cfg(doc)]
 use farview_model::ErrorKind;
@@ -38,6 +39,11 @@ pub trait Queryable: Send + Sync {
     /// Returns the [margins](crate::divide::Grid::margins) of a range query, in ms.
     fn margins(&self) -> [i64; 2] {
         [0; 2]
+    }
+
+    /// Returns the resolutions that the query may read.
+    fn resolutions(&self) -> Policy {
+        Policy::default()
     }
 
     /// Returns the range from the first to the last time with [roll-ups](farview_model::rollup), if the query may use them.

@@ -4,7 +4,7 @@ pub use crate::labels::{labels_from_proto, labels_to_proto};
 use crate::request::{matchers_from_proto, matchers_to_proto};
 use crate::{Holding, MissingData};
 use bytes::Bytes;
-use farview_model::{Deletion, Labels, OpenDeletion, Slots, TimeRange};
+use farview_model::{Deletion, ENGINE_VERSION, Labels, OpenDeletion, Slots, TimeRange};
 use farview_proto::farview::LeafInfo;
 use farview_proto::thanos::info;
 use std::fmt;
@@ -92,6 +92,8 @@ pub struct EndpointInfo {
     pub instance_id: String,
     /// The version of the endpoint. Empty if it is not Farview.
     pub version: String,
+    /// Whether it evaluates queries by [other rules](ENGINE_VERSION) than this process.
+    pub has_other_engine: bool,
     /// An ID that is equal for endpoints with exactly the same data. Empty if unknown.
     pub data_identity: String,
     /// Notices about the endpoint's data for operators.
@@ -222,6 +224,7 @@ impl EndpointInfo {
             query: response.query.is_some(),
             status: response.status.is_some(),
             instance_id: farview.instance_id,
+            has_other_engine: !farview.version.is_empty() && farview.engine_version != ENGINE_VERSION,
             version: farview.version,
             data_identity: farview.data_identity,
             data_version: farview.data_version,
@@ -304,6 +307,7 @@ impl EndpointInfo {
             farview: Some(info::FarviewInfo {
                 instance_id: self.instance_id.clone(),
                 version: self.version.clone(),
+                engine_version: if self.has_other_engine { 0 } else { ENGINE_VERSION },
                 data_identity: self.data_identity.clone(),
                 data_version: self.data_version,
                 notices: self.notices.clone(),

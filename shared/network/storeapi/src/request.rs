@@ -41,6 +41,8 @@ pub struct SelectRequest {
     pub matchers: Vec<Matcher>,
     /// The maximum resolution in milliseconds; 0 for raw data.
     pub max_resolution: i64,
+    /// If set, coarser data than these are read only where the finer ones have expired. Stores of Thanos ignore it.
+    pub preferred_resolution: Option<i64>,
     /// The requested aggregates of downsampled blocks; empty for raw data.
     pub aggregates: Vec<Aggregate>,
     /// The reaction if a part of the response is unavailable.
@@ -88,6 +90,7 @@ impl SelectRequest {
             range,
             matchers,
             max_resolution: 0,
+            preferred_resolution: None,
             aggregates: Vec::new(),
             partial_response: PartialResponse::Warn,
             skip_chunks: false,
@@ -130,6 +133,7 @@ impl SelectRequest {
             range: TimeRange::new(request.min_time, request.max_time),
             matchers: matchers_from_proto(&request.matchers)?,
             max_resolution: request.max_resolution_window,
+            preferred_resolution: request.farview_preferred_resolution,
             aggregates: request
                 .aggregates
                 .iter()
@@ -172,6 +176,7 @@ impl SelectRequest {
             max_time: maxt,
             matchers: matchers_to_proto(&self.matchers),
             max_resolution_window: self.max_resolution,
+            farview_preferred_resolution: self.preferred_resolution,
             aggregates: self.aggregates.iter().map(|aggregate| aggregate_to_proto(*aggregate)).collect(),
             partial_response_disabled: self.partial_response == PartialResponse::Abort,
             partial_response_strategy: strategy(self.partial_response),

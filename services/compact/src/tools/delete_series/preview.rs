@@ -1,10 +1,11 @@
 //! Shows the series, streams and times that a deletion matches. It reads the indexes, in the coarsest resolution of each time.
 
 use crate::group::{LabelMap, labels, show};
-use farview_block::inventory::needed::{Condition, Question, Resolutions, Stream};
+use farview_block::inventory::needed::{Condition, Question, Stream};
 use farview_block::{BlockKind, FetchedBlock, Inventory};
 use farview_bootstrap::progress;
 use farview_compaction::{Matched, Options, Removal, examine};
+use farview_model::downsampled::Resolutions;
 use farview_model::time::rfc3339_seconds;
 use farview_model::{Deletion, Labels, Matcher, TimeRange};
 use farview_objstore::Bucket;

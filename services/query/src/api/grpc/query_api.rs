@@ -8,6 +8,7 @@ use crate::request::{QueryRun, with_reservation};
 use farview_model::ErrorKind;
 use farview_promql::annotations::Severity;
 use farview_promql::engine::Value;
+use farview_promql::resolution::Policy;
 use farview_proto::prometheus_copy::{Sample, TimeSeries};
 use farview_proto::thanos;
 use farview_storeapi::query::{ExactTimes, series_to_proto};
@@ -82,7 +83,7 @@ impl Services {
             when: evaluation.when,
             margin_after: 0,
             totals: None,
-            max_resolution: evaluation.max_resolution_seconds.saturating_mul(1_000),
+            resolutions: Policy::fixed(evaluation.max_resolution_seconds.saturating_mul(1_000)),
             lookback_delta: (evaluation.lookback_seconds > 0)
                 .then(|| evaluation.lookback_seconds.saturating_mul(1_000)),
             shard: shard_from_proto(evaluation.shard)?,
@@ -91,7 +92,8 @@ impl Services {
         };
         if let Some(ExactTimes { start, end, step, lookback, max_resolution }) = evaluation.exact {
             query.when = if step == 0 { When::Instant(start) } else { When::Range { start, end, step } };
-            (query.max_resolution, query.lookback_delta) = (max_resolution, Some(lookback));
+            query.resolutions = Policy::fixed(max_resolution);
+            query.lookback_delta = Some(lookback);
         }
         let held = self.0.engine.evaluate(&run, query).await.map_err(status)?;
         let (mut warnings, annotations) = (run.grpc_warnings(takes_infos), &held.answer.annotations);

@@ -38,7 +38,8 @@ pub(super) fn build<'a>(run: &Run<'_>, call: &'a Call, grid: Grid) -> Result<Op<
     let windows = Windows { grid, at: plan::fixed_time(run, at), offset, range: run.lookback };
     let range = windows.bounds();
     let matchers: Vec<Matcher> = names.iter().chain(&data).cloned().collect();
-    let stream = run.source.select(&plan::select(&matchers, range, 0, grid, &Enclosing::named("info")))?;
+    let resolutions = run.choices.resolutions(call.args[0].span);
+    let stream = run.source.select(&plan::select(&matchers, resolutions, range, 0, grid, &Enclosing::named("info")))?;
     Ok(Box::new(Info { base, stream: Some(stream), range, windows, names, data, held: None }))
 }
 

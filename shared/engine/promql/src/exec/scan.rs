@@ -3,9 +3,9 @@
 mod twins;
 mod windows;
 
+use super::accuracy::ResolutionCheck;
 use super::names::Names;
 use super::range_fn::{self, Buffers, Findings, RangeFn, Task, Windows};
-use super::resolution::ResolutionCheck;
 use super::scalar::Params;
 use super::{Column, Grid, Op, Operator, Visitor, labels, without_name};
 use crate::annotations::Note;
@@ -16,6 +16,7 @@ use crate::profile::Reader;
 use crate::run::{Hold, Run};
 use crate::source::{SampleSource, SeriesStream};
 use crate::tally::Scope;
+use farview_model::downsampled::Resolutions;
 use farview_model::{CounterResetHint, FloatHistogram, Labels, Matcher, Samples, TimeRange};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -118,6 +119,14 @@ pub(super) fn check_counter_name(run: &Run<'_>, span: Span, labels: &Labels) {
     }
 }
 
+/// Returns the resolutions for a selector, and adds their reason to the explanation of the query.
+fn resolutions(run: &Run<'_>, selector: Span) -> Resolutions {
+    if let Some(text) = run.choices.explain(selector) {
+        super::explain(run, || text);
+    }
+    run.choices.resolutions(selector)
+}
+
 /// Builds an instant selector.
 pub(super) fn instant<'a>(
     run: &Run<'_>,
@@ -140,7 +149,8 @@ pub(super) fn instant<'a>(
         range.maxt = range.maxt.saturating_add(run.lookback);
     }
     let names = Names::of(run, matches!(what, Instant::Newest | Instant::Smoothed));
-    let stream = run.source.select(&plan::select(&selector.matchers, range, 0, grid, enclosing))?;
+    let stream =
+        run.source.select(&plan::select(&selector.matchers, resolutions(run, span), range, 0, grid, enclosing))?;
     let leaf = Leaf {
         range,
         grid,
@@ -171,7 +181,8 @@ pub(super) fn range<'a>(
     if work.task.function.anchored().is_some() {
         range.mint = range.mint.saturating_sub(work.task.lookback);
     }
-    let select = plan::select(&matrix.selector.matchers, range, windows.range, windows.grid, enclosing);
+    let resolutions = resolutions(run, matrix.selector_span);
+    let select = plan::select(&matrix.selector.matchers, resolutions, range, windows.range, windows.grid, enclosing);
     let stream = run.source.select(&select)?;
     let leaf = Leaf {
         range,
@@ -303,7 +314,7 @@ impl Leaf {
     /// Returns whether the calculation uses the windows of downsampled data that end before or after its range.
     fn needs_neighbours(&self) -> bool {
         match &self.kernel {
-            Kernel::Instant(what, ..) => *what == Instant::Newest,
+            Kernel::Instant(what, ..) => matches!(what, Instant::Newest | Instant::Timestamp),
             Kernel::Range(RangeWork { task, .. }) => task.function.is_counter() && task.extension == Extension::None,
         }
     }
@@ -452,8 +463,8 @@ fn note_resets(histograms: &mut [Arc<FloatHistogram>]) {
 /// Sets each step of a column to the newest sample with `t - lookback < ts <= t`. Steps at which that sample is a stale
 /// marker stay empty.
 pub(super) fn newest(samples: &Samples, windows: Windows, what: Instant, out: &mut Column) -> u64 {
-    if !samples.windows.is_empty() && what == Instant::Newest {
-        return windows::newest(samples, windows, out);
+    if !samples.windows.is_empty() && matches!(what, Instant::Newest | Instant::Timestamp) {
+        return windows::newest(samples, windows, what, out);
     }
     if samples.histograms.is_empty() && what == Instant::Newest {
         return newest_float(samples, windows, out);

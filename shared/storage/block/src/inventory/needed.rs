@@ -6,27 +6,9 @@
 use super::expired::Filters;
 use crate::lineage::{former_sources, sources};
 use crate::{BlockId, BlockMeta};
+use farview_model::downsampled::Resolutions;
 use farview_model::{Matcher, TimeRange, TimeSet};
 use std::collections::{BTreeSet, HashMap};
-
-/// The resolutions that a request accepts, in ms.
-#[derive(Debug, Clone, Copy)]
-pub struct Resolutions {
-    /// The coarsest resolution that is sufficient for the function of the query.
-    pub preferred: i64,
-    /// The coarsest resolution for samples without such data.
-    pub max: i64,
-}
-
-impl Resolutions {
-    /// Accepts all, and prefers the coarsest.
-    pub const ANY: Self = Self { preferred: i64::MAX, max: i64::MAX };
-
-    /// Returns a key that is lower for a better resolution.
-    fn rank(self, resolution: i64) -> (bool, i64) {
-        if resolution <= self.preferred { (false, -resolution) } else { (true, resolution) }
-    }
-}
 
 /// A request for the samples of a stream.
 #[derive(Debug, Clone, Copy)]

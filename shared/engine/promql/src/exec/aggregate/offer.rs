@@ -59,18 +59,26 @@ struct Selectors {
 impl Selectors {
     /// Adds the selectors of `expr`, which is evaluated over `grid`. `times` has its times for each step of the aggregation.
     fn collect(&mut self, run: &Run<'_>, expr: &Expr, grid: Grid, times: Reach) -> Result<(), Error> {
-        let mut add = |selector: &VectorSelector, windows: Windows, window: i64| {
+        let mut add = |selector: &VectorSelector, span: Span, windows: Windows, window: i64| {
             let bounds = |windows| scan::extended_bounds(run, selector.extension, windows);
-            self.selects.push(plan::select(&selector.matchers, bounds(windows), window, grid, &Enclosing::default()));
+            let resolutions = run.choices.resolutions(span);
+            self.selects.push(plan::select(
+                &selector.matchers,
+                resolutions,
+                bounds(windows),
+                window,
+                grid,
+                &Enclosing::default(),
+            ));
             self.reaches.push(reach(times, windows, bounds));
         };
         let mut children: Vec<&Expr> = Vec::new();
         match &expr.node {
             Node::Number(_) | Node::String(_) => {}
-            Node::Vector(selector) => add(selector, plan::lookback_windows(run, selector, grid)?, 0),
+            Node::Vector(selector) => add(selector, expr.span, plan::lookback_windows(run, selector, grid)?, 0),
             Node::Matrix(matrix) => {
                 let windows = plan::matrix_windows(run, matrix, grid)?;
-                add(&matrix.selector, windows, windows.range);
+                add(&matrix.selector, matrix.selector_span, windows, windows.range);
             }
             // The default step depends on the configuration of the endpoint.
             Node::Subquery(subquery) if subquery.step.is_none() => self.obstacle = Some("a subquery has no step"),

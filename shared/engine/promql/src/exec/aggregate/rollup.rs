@@ -14,8 +14,8 @@ use super::{Groups, fold};
 use crate::ast::*;
 use crate::distribute::Grouping;
 use crate::error::Error;
-use crate::exec::resolution::ResolutionCheck;
-use crate::exec::{Column, Grid, Op, Operator, Ready, collect};
+use crate::exec::accuracy::ResolutionCheck;
+use crate::exec::{Column, Grid, Op, Operator, Ready, collect, explain};
 use crate::plan::{self, Enclosing};
 use crate::run::Run;
 use crate::source::{Select, SeriesStream};
@@ -51,12 +51,6 @@ pub(super) fn is_within(run: &Run<'_>, expr: &Expr, grid: Grid) -> bool {
     }
 }
 
-/// Adds a line to the explanation of the query.
-fn explain(run: &Run<'_>, text: impl FnOnce() -> String) {
-    let entered = run.profile.enter(text);
-    run.profile.leave(entered, Box::new(Ready(None)));
-}
-
 /// Builds an aggregation over roll-ups. Returns `None` if none can be used.
 pub(super) fn build<'a>(run: &Run<'_>, aggregate: &'a Aggregate, grid: Grid) -> Result<Option<Op<'a>>, Error> {
     let unused = |reason: &str| {
@@ -90,8 +84,14 @@ pub(super) fn build<'a>(run: &Run<'_>, aggregate: &'a Aggregate, grid: Grid) -> 
     }
     let (grouping, windows) = (aggregate.grouping.clone(), form.windows);
     let enclosing = Enclosing { func: form.func.to_owned(), grouping, by: !aggregate.without, kept: None };
-    let mut select =
-        plan::select(&form.selector.matchers, form.details_range(), form.range(), windows.grid, &enclosing);
+    let mut select = plan::select(
+        &form.selector.matchers,
+        form.resolutions,
+        form.details_range(),
+        form.range(),
+        windows.grid,
+        &enclosing,
+    );
     select.covered = Arc::new(found.covered.clone());
     let recent = Recent::open(run, &form, &found, &select);
     let details = run.source.select(&recent.remaining(&select))?;

@@ -4,6 +4,7 @@
 //! window too late and stay for another one, so that sums would count it together with its successor. The spans of the windows show when a
 //! series begins and ends.
 
+use super::Instant;
 use crate::exec::Column;
 use crate::grid::Windows;
 use farview_model::downsampled::Window;
@@ -37,7 +38,7 @@ fn end_within(windows: &[Window], at: usize, times: [&[i64]; 2]) -> Option<i64> 
 }
 
 /// Like [`newest`](super::newest), for samples with windows.
-pub(super) fn newest(samples: &Samples, steps: Windows, out: &mut Column) -> u64 {
+pub(super) fn newest(samples: &Samples, steps: Windows, what: Instant, out: &mut Column) -> u64 {
     let (times, windows) = ([&samples.timestamps[..], &samples.histogram_timestamps[..]], &samples.windows[..]);
     // Returns the time, kind and index of the last sample until a time.
     let last = |t: i64| {
@@ -72,15 +73,21 @@ pub(super) fn newest(samples: &Samples, steps: Windows, out: &mut Column) -> u64
         let is_within_hour =
             current.is_some_and(|window| window.resolution >= Resolution::OneHour.millis() && t > window.span.mint);
         match if is_within_hour { own().or(newest) } else { newest.or_else(own) } {
-            Some((_, 0, at)) if !is_stale_nan(samples.values[at]) => {
+            None => {}
+            Some((_, 0, at)) if is_stale_nan(samples.values[at]) => {}
+            Some((_, 1, at)) if samples.histograms[at].is_stale() => {}
+            Some((time, ..)) if what == Instant::Timestamp => {
+                out.set(k, time.min(t) as f64 / 1_000.0);
+                seen += 1;
+            }
+            Some((_, 0, at)) => {
                 out.set(k, samples.values[at]);
                 seen += 1;
             }
-            Some((_, 1, at)) if !samples.histograms[at].is_stale() => {
+            Some((_, _, at)) => {
                 out.set_histogram(k, Arc::clone(&samples.histograms[at]));
                 seen += samples.histograms[at].sample_count() as u64;
             }
-            _ => {}
         }
     }
     seen

@@ -5,6 +5,7 @@ use crate::exec::{Column, Grid};
 use crate::grid::Windows;
 use crate::plan;
 use crate::run::Run;
+use farview_model::downsampled::Resolutions;
 use farview_model::rollup::{self, MARGIN, MAX_GAP, WINDOW};
 use farview_model::{CounterResetHint, TimeRange};
 use std::sync::Arc;
@@ -30,6 +31,7 @@ pub(super) struct Form<'a> {
     /// The position of the selector.
     pub(super) span: Span,
     pub(super) windows: Windows,
+    pub(super) resolutions: Resolutions,
 }
 
 impl<'a> Form<'a> {
@@ -55,7 +57,7 @@ impl<'a> Form<'a> {
                     function,
                     call.func.name,
                     &matrix.selector,
-                    argument.span,
+                    matrix.selector_span,
                     plan::matrix_windows(run, matrix, grid).ok()?,
                 )
             }
@@ -68,7 +70,8 @@ impl<'a> Form<'a> {
         let Some(metric) = farview_model::metric_of(&selector.matchers) else {
             return Some(Err("the selector has no metric name"));
         };
-        let this = Self { aggregate, function, func, selector, metric, span, windows };
+        let resolutions = run.choices.resolutions(span);
+        let this = Self { aggregate, function, func, selector, metric, span, windows, resolutions };
         Some(this.obstacle(run).map_or(Ok(this), Err))
     }
 
@@ -87,6 +90,8 @@ impl<'a> Form<'a> {
             Some("the selector is anchored or smoothed")
         } else if options.delayed_name_removal || options.start_timestamps || options.per_step_stats {
             Some("a feature of --enable-feature changes the evaluation")
+        } else if !run.choices.may_use_rollups(self.span) {
+            Some("they are not exact enough for this step, range or enclosing expression")
         } else {
             None
         }

@@ -5,7 +5,8 @@ use crate::error::Error;
 use crate::plan::{self, Enclosing};
 use crate::run::{Hold, Run};
 use crate::source::SourceSeries;
-use farview_model::rollup::{COLUMN_LABEL, Covered, FUNC, MARGIN, Marker, Role, details_of, expired_label};
+use farview_model::downsampled::Resolutions;
+use farview_model::rollup::{COLUMN_LABEL, Covered, FUNC, MARGIN, Marker, Role, WINDOW, details_of, expired_label};
 use farview_model::{MatchOp, Matcher, TimeRange, TimeSet};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -43,6 +44,7 @@ impl Found {
         let matchers = [&form.selector.matchers[..], &[column]].concat();
         let mut stream = run.source.select(&plan::select(
             &matchers,
+            Resolutions { max: form.resolutions.max.max(WINDOW), ..form.resolutions },
             form.rollups_range(),
             form.range(),
             form.windows.grid,

@@ -72,6 +72,10 @@ impl Queryable for Source<'_> {
         self.pods.select(select)
     }
 
+    fn resolutions(&self) -> crate::resolution::Policy {
+        crate::resolution::Policy::fixed(WINDOW)
+    }
+
     fn rollups(&self) -> Option<TimeRange> {
         Some(ROLLED)
     }
