@@ -36,6 +36,13 @@ fn assert_constant(answer: &Answer, expected: f64) {
     assert!(answer.is_complete() && values == [expected; 92], "{answer:?}");
 }
 
+fn flip_a_bit(block: &Path) {
+    let file = block.join("chunks/000001");
+    let mut bytes = std::fs::read(&file).unwrap();
+    bytes[20] ^= 1;
+    std::fs::write(file, bytes).unwrap();
+}
+
 fn name(block: &Path) -> &str {
     block.file_name().unwrap().to_str().unwrap()
 }
@@ -59,8 +66,13 @@ async fn a_damaged_roll_up_is_named_in_answers_and_can_be_restored() {
         let (is_done, said) = tools(&site.bucket, command).await;
         assert!(!is_done && said.contains(name(&damaged)), "{said}");
     }
-    let (is_done, said) = tools(&site.bucket, &["bucket", "restore", &backup, "--id", name(&damaged)]).await;
+    let restore = ["bucket", "restore", &backup, "--id", name(&damaged)];
+    let (is_done, said) = tools(&site.bucket, &restore).await;
     assert!(is_done, "{said}");
+
+    flip_a_bit(&site.dir.path().join("backup/farview/rollups").join(name(&damaged)));
+    let (is_done, said) = tools(&site.bucket, &restore).await;
+    assert!(!is_done && said.contains("damaged in the backup"), "{said}");
     assert_constant(&cost(&site, "5m").await, 2.0);
 }
 
@@ -75,10 +87,7 @@ async fn a_repair_keeps_the_copy_whose_checksums_are_right() {
             meta["compaction"]["sources"] = serde_json::json!(copies.each_ref().map(|copy| name(copy)));
             std::fs::write(copy.join("meta.json"), meta.to_string()).unwrap();
         }
-        let file = copies[damaged].join("chunks/000001");
-        let mut bytes = std::fs::read(&file).unwrap();
-        bytes[20] ^= 1;
-        std::fs::write(file, bytes).unwrap();
+        flip_a_bit(&copies[damaged]);
         let (_, said) = tools(&site.bucket, &["bucket", "verify", "--repair"]).await;
         assert_eq!(blocks(&site.bucket), [copies[1 - damaged].clone()], "{said}");
     }
@@ -149,6 +158,7 @@ async fn a_dry_run_shows_what_a_deletion_takes_and_warns_of_typing_errors() {
     for (flags, warning) in [
         (["--match={cluster='east'}", "--max-time=-1d"], "matches all series"),
         (["--match=logins", "--max-time=30d"], "is in the future"),
+        (["--match=logins{usr!='bob'}", "--max-time=-1d"], "none of these series has the label usr"),
         (["--match=login", "--max-time=-1d"], "matches no series"),
     ] {
         let said = delete_series(&site, &[&flags[..], &["--dry-run"]].concat()).await;
@@ -172,4 +182,65 @@ async fn remote_read_names_the_times_that_have_no_raw_samples() {
     let copy = site.dir.path().join("copy");
     let (is_done, said) = tools(&copy, &[&["import", &source, "--label=copy=\"a\""], &range[..]].concat()).await;
     assert!(!is_done && said.contains("only raw samples can be read") && said.contains("2023-11-23T"), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_makes_no_cancelled_deletion_final() {
+    let site = Site::new();
+    let block = upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
+    let cancel = format!("--cancel={}", &delete_series(&site, &["--match=cost"]).await[..26]);
+    assert!(tools(&site.bucket, &["bucket", "backup", &backup]).await.0);
+    delete_series(&site, &[&cancel]).await;
+    std::fs::remove_dir_all(block).unwrap();
+    assert!(tools(&site.bucket, &["bucket", "restore", &backup]).await.0);
+    assert_constant(&cost(&site, "0s").await, 1.0);
+
+    // An empty bucket does not know of the cancellation.
+    let new = Site::new();
+    let (is_done, said) = tools(&new.bucket, &["bucket", "restore", &backup]).await;
+    assert!(is_done && said.contains(&cancel), "{said}");
+    delete_series(&new, &[&cancel]).await;
+    assert_constant(&cost(&new, "0s").await, 1.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_by_replica_is_not_lost_when_replicas_are_merged() {
+    let site = Site::new();
+    for replica in ["0", "1"] {
+        upload(&site, &[("cluster", "east"), ("replica", replica)], &[("cost", "good", 1.0), ("cost", "bad", 2.0)]);
+    }
+    site.upload(&MESH, 0, TimeRange::new(DAYS.maxt + 1, DAYS.maxt + HOUR));
+    // The chunks of both replicas are equal.
+    delete_series(&site, &["--match={pod='bad', replica='0'}"]).await;
+    assert_constant(&cost(&site, "0s").await, 3.0);
+    delete_series(&site, &["--match={pod='bad', replica='1'}"]).await;
+    site.compact(&["--deduplication.replica-label=replica"]).await;
+    assert_constant(&cost(&site, "0s").await, 1.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_totals_keep_the_growth_across_a_deleted_half_hour() {
+    let site = Site::new();
+    site.upload(&MESH, 0, DAYS);
+    site.compact(&[]).await;
+    let range = ["--min-time=2023-11-23T10:10:00Z", "--max-time=2023-11-23T10:40:00Z"];
+    delete_series(&site, &["--match=istio_requests_total", "--grace=0s", range[0], range[1]]).await;
+    site.compact(&["--delete-delay=0s"]).await;
+    let [_store, query] = site.serve(&[]).await;
+    let text = "sum(increase(istio_requests_total[3h]))";
+    let time = ((START + 12 * HOUR) / 1_000).to_string();
+    let rolled = query.query(text, &[("time", &time), ("max_source_resolution", "5m")]).await.unwrap();
+    assert!(uses_rollups(&rolled), "{rolled:?}");
+    assert_close(text, &points(&rolled), &points(&query.query(text, &[("time", &time)]).await.unwrap()), [0.01; 2]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_inputs_of_a_block_stay_when_a_job_finds_it_corrupt() {
+    let site = Site::new();
+    let inputs = site.upload(&MESH, 0, TimeRange::new(DAYS.mint, DAYS.maxt + HOUR));
+    site.compact(&["--downsampling.disable", "--rollups.disable"]).await;
+    flip_a_bit(blocks(&site.bucket).iter().find(|block| !inputs.contains(block)).unwrap());
+    let (is_done, said) = site.try_compact(&["--rollups.disable", "--delete-delay=0s"]).await;
+    assert!(!is_done && inputs.iter().all(|block| block.join("index").exists()), "{said}");
 }

@@ -64,7 +64,7 @@ async fn forms_that_summaries_would_change_have_the_answer_of_raw_data() {
         "count_over_time((status != 200)[1d:1m])",
         "max_over_time(rate(sent_total[5m])[1d:5m])",
         "max(load)",
-        "sum(load) > 90",
+        "sum(load) < 23",
         "increase(sent_total[1d]) > 3000",
         "count by (pod) (firing)",
         "timestamp(firing)",
@@ -128,4 +128,15 @@ async fn only_the_times_whose_data_have_expired_are_read_from_coarser_ones() {
         let raw = values(&ask(&query, text, later.maxt, "0s").await);
         assert_eq!(found[found.len() - raw.len()..], raw, "{text}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn totals_that_may_be_those_of_one_shard_have_a_warning() {
+    let site = Site::new();
+    let shard = |name| series("load", &[("pod", name), ("replica", name)], |_| Some(1.0));
+    write_series(&site.bucket, &[("cluster", "east")], WEEKS, ["a", "b"].map(shard)).unwrap();
+    site.compact(&["--downsampling.disable", "--retention.resolution-raw=30d", "--delete-delay=0s"]).await;
+    let [_store, query] = site.serve(&[]).await;
+    let warnings = graph(&query, "sum(load)", "12h", "auto").await.warnings();
+    assert!(warnings.iter().any(|text| text.contains("load may be too low")), "{warnings:?}");
 }

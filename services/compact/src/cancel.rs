@@ -30,7 +30,8 @@ pub async fn cancel_deletion(bucket: &Bucket, id: BlockId) -> anyhow::Result<()>
     let request =
         request.with_context(|| format!("there is no open deletion {id}; run the command without flags for a list"))?;
     if bucket.now() < request.due - LAST_CALL {
-        return Ok(request.remove(bucket).await?);
+        // The record keeps a restore from bringing the request back.
+        return Ok(request.finish(bucket, Outcome::Cancelled).await?);
     }
     let mut lister = Lister::new(bucket);
     if open.outcome(request) != Some(Outcome::Cancelled) {

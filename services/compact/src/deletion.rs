@@ -1,7 +1,7 @@
 //! Requests to delete series: how they are made, and what remains to be done for them.
 
+use crate::examined::may_contain;
 use crate::group::{HOUR, is_live, is_tombstone};
-use crate::removal::may_contain;
 use anyhow::{Context, ensure};
 use farview_block::deletions::Request;
 use farview_block::rollups::State;

@@ -21,6 +21,7 @@ mod cleanup;
 mod config;
 mod deletion;
 mod downsampling;
+mod examined;
 mod expiry;
 mod facts;
 mod group;

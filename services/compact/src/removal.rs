@@ -3,7 +3,8 @@
 //! Each block is examined once for each deletion, and for each change of its expired selectors. If it has nothing to remove, it gets the
 //! object `removed-<id>`. Otherwise it is replaced by a block whose `meta.json` has the ID.
 
-use crate::group::{FORTNIGHT, GroupKey, HOUR, labels, range_end};
+use crate::examined::{is_done, may_contain};
+use crate::group::{FORTNIGHT, GroupKey, labels, range_end};
 use crate::plan::{Kind, Plan, Planner, SILENCE, Task};
 use crate::retention::Rule;
 use crate::schedule::{Compactor, Round};
@@ -22,28 +23,6 @@ use serde_json::json;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use xxhash_rust::xxh64::xxh64;
-
-/// The symbols of a block can include those of series up to this far outside of its time, ms.
-const NEARBY: i64 = 2 * HOUR;
-
-/// Returns whether a removal is known to have nothing left to remove in a block.
-fn is_done(block: &FetchedBlock, id: &str) -> bool {
-    block.objects.files.contains_key(&format!("removed-{id}"))
-        || Provenance::of(&block.meta).removed.iter().any(|known| known == id)
-}
-
-/// Returns whether a block may contain samples or texts that a request deletes.
-pub(crate) fn may_contain(block: &FetchedBlock, request: &Request) -> bool {
-    let (range, external) = (block.meta.range(), labels(&block.meta));
-    let matches = |matcher: &Matcher| external.get(matcher.name()).is_none_or(|value| matcher.matches(value));
-    request
-        .deletion
-        .range
-        .overlaps(TimeRange::new(range.mint.saturating_sub(NEARBY), range.maxt.saturating_add(NEARBY)))
-        && request.deletion.matchers.iter().all(matches)
-        && !is_done(block, &request.id.to_string())
-        && !Provenance::of(&block.meta).exempt.contains(&request.id)
-}
 
 /// Returns the deletion as it applies to a block whose replicas have been combined, or `None` if it spares one of them. The samples of the
 /// others cannot be separated any more. `replica_labels` are those by which the compactor merges blocks.
@@ -80,6 +59,8 @@ pub(crate) struct Due<'a> {
     pub(crate) by_details: &'a BTreeSet<BlockId>,
     /// Blocks that have to be rolled up before their series expire.
     pub(crate) unrolled: &'a BTreeSet<BlockId>,
+    /// The roll-ups that were made from blocks without the samples of a request, each with its ID. They have no deleted sample.
+    pub(crate) remade: &'a BTreeSet<(BlockId, BlockId)>,
 }
 
 impl Due<'_> {
@@ -157,7 +138,10 @@ impl Planner<'_> {
         let requests: Vec<&Request> = due.requests.iter().filter(|request| may_contain(block, request)).collect();
         // A deletion that does not apply is examined too, so that the block is recorded as done.
         let nothing = || Deletion { matchers: Vec::new(), range: TimeRange::EMPTY };
-        let own = |request: &&Request| within_replicas(&request.deletion, block, &self.rules.replica_labels);
+        let own = |request: &&Request| {
+            let is_remade = due.remade.contains(&(block.meta.ulid, request.id));
+            within_replicas(&request.deletion, block, &self.rules.replica_labels).filter(|_| !is_remade)
+        };
         let deletions = requests.iter().map(|request| own(request).unwrap_or_else(nothing)).collect();
         Pending {
             removal: Removal { deletions, ..by_retention(if retention.is_some() { &rules } else { &[] }) },

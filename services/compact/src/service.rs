@@ -6,9 +6,10 @@ mod cleanup;
 
 use crate::cancel::needed_for_rollups;
 use crate::claim::mark_deleted;
+use crate::examined::may_contain;
 use crate::group::HOUR;
 use crate::plan::{Kind, Plan, Task};
-use crate::removal::{Due, may_contain};
+use crate::removal::Due;
 use crate::rolling::{Roller, Rolling, Settings};
 use crate::schedule::{Compactor, Round};
 use crate::storage::{BucketStorage, Storage};
@@ -16,8 +17,9 @@ use crate::view::View;
 use crate::work::Seats;
 use crate::worker::BlockWorker;
 use farview_block::deletions::{self, Outcome, Request};
-use farview_block::rollups::Description;
+use farview_block::rollups::{Description, Rollup, State};
 use farview_block::{BlockId, Inventory, MarkReason};
+use farview_model::rollup::MAX_GAP;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -54,6 +56,16 @@ pub(crate) struct Listings {
 }
 
 impl Listings {
+    /// See [`Due::remade`]. A final roll-up may have taken totals over from an earlier one.
+    fn remade(&self) -> BTreeSet<(BlockId, BlockId)> {
+        let current = self.inventory.assess_rollups().into_iter().filter(|rollup| rollup.state == State::Current);
+        let pairs = |rollup: Rollup| {
+            let id = rollup.block.meta.ulid;
+            rollup.description.edits.into_iter().map(move |edit| (id, edit))
+        };
+        current.flat_map(pairs).collect()
+    }
+
     /// Returns the requests whose grace period has ended, and that have not been cancelled.
     fn due(&self) -> Vec<Request> {
         let open = &self.inventory.deletions;
@@ -81,6 +93,7 @@ impl Service {
         self.blocks.metrics.open_deletions.set(open.requests.len() as i64);
         self.requests.lock().clone_from(&open.requests);
         let inventory = Inventory::new(Arc::clone(&rollups.fetched), Arc::clone(&blocks.fetched), open);
+        let inventory = if blocks.corrupt.is_empty() { inventory } else { inventory.with_faults(&blocks.corrupt) };
         let plan = |settings| {
             Roller { blocks: &blocks, rollups: &rollups, inventory: &inventory, settings, rules, source }.plan()
         };
@@ -105,10 +118,13 @@ impl Service {
         if restored.has_progress() {
             return Ok(restored);
         }
-        let (requests, Listings { rollups, blocks, rolling, .. }) = (listings.due(), listings);
+        let requests = listings.due();
+        let remade = if requests.is_empty() { BTreeSet::new() } else { listings.remade() };
+        let Listings { rollups, blocks, rolling, .. } = listings;
         let bucket = &self.blocks.worker.bucket;
         let by_details = self.by_details(&requests, &rollups);
-        let due = Due { bucket, requests: &requests, by_details: &by_details, unrolled: &rolling.unrolled };
+        let due =
+            Due { bucket, requests: &requests, by_details: &by_details, unrolled: &rolling.unrolled, remade: &remade };
         let round = self.blocks.remove(&blocks, &due).await;
         if round.has_progress() {
             return Ok(round);
@@ -121,7 +137,8 @@ impl Service {
         Ok(round.plus(self.rollups.remove(&rollups, &Due { by_details: &none, unrolled: &none, ..due }).await))
     }
 
-    /// Returns the IDs of the requests that select by a label that roll-ups lack, so that they cannot be applied to them.
+    /// Returns the IDs of the requests that cannot be applied to roll-ups: those that select by a label which roll-ups lack, and those of a
+    /// time so short that counters keep their growth across it.
     fn by_details(&self, requests: &[Request], rollups: &View) -> BTreeSet<BlockId> {
         let existing = rollups
             .fetched
@@ -138,7 +155,9 @@ impl Service {
         let lacking: BTreeSet<String> = all.flat_map(names).collect();
         let names_one =
             |request: &&Request| request.deletion.matchers.iter().any(|matcher| lacking.contains(matcher.name()));
-        requests.iter().filter(names_one).map(|request| request.id).collect()
+        let is_short =
+            |request: &Request| request.deletion.range.maxt.saturating_sub(request.deletion.range.mint) < MAX_GAP;
+        requests.iter().filter(|request| names_one(request) || is_short(request)).map(|request| request.id).collect()
     }
 
     async fn roll_up(&self, view: &View, rolling: &Rolling, requests: &[Request]) -> anyhow::Result<Round> {

@@ -1,13 +1,14 @@
 //! A snapshot of the bucket: its blocks and the claims on them.
 
 use crate::claim::{self, Aside, Cache, Claim, Claims, Listed};
+use crate::examined::may_contain;
 use crate::group::{Groups, groups, is_tombstone, labels, without};
 use crate::plan::{Planner, Rules};
 use crate::storage::Storage;
 use farview_block::filter::{self, Blocks, ExcludedBlocks};
 use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, Provenance, deletions};
 use farview_config::TimeOrDuration;
-use farview_model::{RelabelConfig, TimeRange};
+use farview_model::{Matcher, RelabelConfig, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -36,7 +37,9 @@ pub(crate) struct View {
     pub(crate) groups: Groups,
     /// Blocks that could not be compacted, and that an operator has to look at.
     pub(crate) aside: BTreeMap<BlockId, Aside>,
-    /// Blocks that are exempt from an open deletion. They are not mixed with others until it is finished.
+    /// The damage that jobs have found in blocks whose files are complete. The inputs of these blocks must stay.
+    pub(crate) corrupt: BTreeMap<BlockId, String>,
+    /// Blocks that an open deletion treats differently from others, so that they must not be mixed with those.
     pub(crate) exempt: BTreeSet<BlockId>,
     /// Blocks that are neither merged nor downsampled.
     unusable: BTreeSet<BlockId>,
@@ -59,16 +62,19 @@ impl View {
         let mut aside = claim::asides(&claims, time);
         aside.retain(|id, _| fetched.blocks.get(id).is_some_and(crate::group::is_live));
         aside.retain(|_, aside| aside.memory.is_none_or(|limit| rules.memory <= limit));
+        let corrupt = aside.values().filter(|aside| aside.command == mark_command(aside.block, "corrupt"));
+        let corrupt = corrupt.map(|aside| (aside.block, aside.reason.clone())).collect();
         aside.extend(
             groups.values().flat_map(|group| &group.blocks).filter_map(incomplete).map(|found| (found.block, found)),
         );
-        let exempt = exempt_blocks(storage, &groups).await?;
+        let mut exempt = exempt_blocks(storage, &groups).await?;
+        exempt.extend(deleted_by_replica(storage, &groups, &rules.replica_labels).await?);
         let unusable = aside.keys().chain(&exempt).copied().collect();
         // With the mark, an operator has accepted that the block is damaged.
         let is_marked =
             |id: &BlockId| fetched.blocks.get(id).is_some_and(|block| block.objects.no_compact_mark.is_some());
         aside.retain(|id, aside| aside.memory.is_some() || !is_marked(id));
-        Ok(Self { time, claims, fetched, excluded, groups, aside, exempt, unusable })
+        Ok(Self { time, claims, fetched, excluded, groups, aside, corrupt, exempt, unusable })
     }
 
     pub(crate) fn planner<'a>(&'a self, rules: &'a Rules) -> Planner<'a> {
@@ -128,6 +134,29 @@ async fn exempt_blocks<S: Storage>(storage: &S, groups: &Groups) -> Result<BTree
     let open = if all.is_empty() { Vec::new() } else { storage.list(deletions::OPEN).await? };
     let is_open = |id: &BlockId| open.iter().any(|object| object.key.ends_with(&format!("/{id}.json")));
     Ok(all.into_iter().filter(|(_, requests)| requests.iter().any(is_open)).map(|(id, _)| id).collect())
+}
+
+/// Returns the blocks that still have the samples of a deletion by a replica label. Merged replicas no longer have that label.
+async fn deleted_by_replica<S: Storage>(
+    storage: &S,
+    groups: &Groups,
+    replica_labels: &[String],
+) -> Result<Vec<BlockId>, BlockError> {
+    let has_replica = |block: &&FetchedBlock| replica_labels.iter().any(|name| labels(&block.meta).contains_key(name));
+    let replicas = Vec::from_iter(groups.values().flat_map(|group| &group.blocks).filter(has_replica));
+    let open = if replicas.is_empty() { Vec::new() } else { storage.list(deletions::OPEN).await? };
+    let mut found = Vec::new();
+    for object in open.iter().filter(|object| object.key.ends_with(".json")) {
+        let request = match storage.get(&object.key).await {
+            Err(error) if error.is_not_found() => None,
+            bytes => deletions::Request::parse(&bytes?),
+        };
+        let names_replica = |matcher: &Matcher| replica_labels.iter().any(|name| name == matcher.name());
+        if let Some(request) = request.filter(|request| request.deletion.matchers.iter().any(names_replica)) {
+            found.extend(replicas.iter().filter(|block| may_contain(block, &request)).map(|block| block.meta.ulid));
+        }
+    }
+    Ok(found)
 }
 
 /// Sets a block aside whose files are missing. A job could not tell this from a deletion, and would try again forever.

@@ -191,6 +191,12 @@ impl Tool for Backfill {
         let bucket =
             BucketConfig::read_required(&self.objstore)?.create(BucketMetrics::register(&mut Registry::default()))?;
         let bucket = Backfiller::start(bucket.purpose(Purpose::Upload), external.clone(), "ruler").await?;
+        // The deleted results would otherwise count as stored, and deleted series would enter the new ones.
+        let pause = bucket.time_until_hidden(range);
+        if !pause.is_zero() {
+            tracing::info!(?pause, "waiting until queries hide the series of a new deletion");
+            tokio::time::sleep(pause).await;
+        }
         let folder = self.data_dir.clone().unwrap_or_else(std::env::temp_dir);
         let (levels, circular) = levels(&book);
         let bar = progress::bar(levels.len() * windows(range).count(), "Evaluating");

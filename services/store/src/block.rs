@@ -9,7 +9,7 @@ use crate::metrics::ReadMetrics;
 use crate::pieces::{Pieces, Source};
 use bytes::Bytes;
 use farview_block::{BlockId, BlockMeta, BlockObjects, FetchedBlock, Provenance};
-use farview_model::{ExternalLabels, METRIC_NAME, OpenDeletion, TimeRange};
+use farview_model::{ExternalLabels, METRIC_NAME, TimeRange};
 use farview_objstore::{Bucket, Purpose};
 use parking_lot::Mutex;
 use std::ops::Range;
@@ -76,8 +76,8 @@ pub(crate) struct Block {
     pub(crate) external: ExternalLabels,
     pub(crate) range: TimeRange,
     pub(crate) resolution: i64,
-    /// The name of the source of its chunks. It is empty unless the block is exempt from deletions.
-    pub(crate) source_name: String,
+    /// The IDs of the deletions that do not apply to it, because it was imported after their request.
+    pub(crate) exempt: Vec<String>,
     /// The message about files that the listing lacks.
     damage: Option<String>,
     /// The slot by which stores divide blocks.
@@ -120,7 +120,7 @@ impl Block {
         let exempt = Provenance::of(&meta).exempt;
         let noun = if farview_block::inventory::provenance::is_rollup(&meta) { "roll-up" } else { "block" };
         Self {
-            source_name: OpenDeletion::exempt_source(exempt.iter().map(BlockId::to_string)).unwrap_or_default(),
+            exempt: exempt.iter().map(BlockId::to_string).collect(),
             damage: block.damage().map(|damage| format!("{noun} {} is damaged and is not read: {damage}", meta.ulid)),
             series_len: known([stats.series_max_size, estimates.series, SERIES_LEN], MAX_SERIES_LEN),
             chunk_len: known([stats.chunk_max_size, estimates.chunk, CHUNK_LEN], MAX_CHUNK_LEN),

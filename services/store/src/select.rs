@@ -385,6 +385,7 @@ impl Store for BucketStore {
             chunk_bytes: AtomicU64::new(0),
             successors: self.successors.clone(),
             limits: self.limits.clone(),
+            deletions: self.deletions.all(),
         });
         let downloads = Downloads::new(self.limits.downloaded);
         let mut tasks = JoinSet::new();

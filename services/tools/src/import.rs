@@ -14,7 +14,7 @@ mod writer;
 use crate::bucket::{BucketFlags, fetch, label};
 use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::{Backfiller, BlockId, BlockKind, Inventory};
+use farview_block::{Backfiller, BlockId, BlockKind, Inventory, is_filtered, lineage};
 use farview_bootstrap::{Tool, progress};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
 use farview_model::time::{rfc3339, rfc3339_seconds};
@@ -28,6 +28,7 @@ use std::collections::HashSet;
 use std::io::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use url::Url;
@@ -161,6 +162,8 @@ struct Job {
     known: Mutex<HashSet<BlockId>>,
     /// The sources that the bucket has only in downsampled blocks.
     downsampled: HashSet<BlockId>,
+    /// Whether a window has failed. The others are not tried again then.
+    has_failed: AtomicBool,
 }
 
 impl Job {
@@ -217,7 +220,9 @@ impl Job {
                 Origin::Files(_) => Ok(()),
             };
             match read {
-                Err(error) if error.is::<Transient>() && attempt < ATTEMPTS => {
+                Err(error)
+                    if error.is::<Transient>() && attempt < ATTEMPTS && !self.has_failed.load(Ordering::Relaxed) =>
+                {
                     tracing::warn!(%error, attempt, "cannot read from the source, trying again");
                     std::thread::sleep(Duration::from_secs(1 << (attempt - 1)));
                     attempt += 1;
@@ -273,7 +278,10 @@ impl Job {
             }
             anyhow::Ok(imported)
         };
-        let windows: Vec<Imported> = stream::iter(windows).map(import).buffered(concurrency).try_collect().await?;
+        let mut imports = stream::iter(windows).map(import).buffered(concurrency);
+        let windows = imports.by_ref().try_collect::<Vec<Imported>>().await;
+        self.has_failed.store(windows.is_err(), Ordering::Relaxed);
+        let windows = windows?;
         bar.finish_and_clear();
         let mut all = Imported::default();
         windows.into_iter().for_each(|one| all.add(one));
@@ -294,6 +302,15 @@ fn sources_in(inventory: &Inventory, counts: impl Fn(i64) -> bool) -> HashSet<Bl
             && counts(block.meta.resolution())
     });
     blocks.flat_map(|(_, block)| block.meta.compaction.sources.iter().copied()).collect()
+}
+
+/// Returns whether a block of a stream and time lacks series that its sources had, for another reason than a deletion.
+fn has_lost_series(inventory: &Inventory, external: &Labels, range: TimeRange) -> bool {
+    let in_use = inventory.described().filter(|(entry, _)| entry.kind == BlockKind::Series && entry.state.is_in_use());
+    let mut own = in_use
+        .map(|(_, block)| &block.meta)
+        .filter(|meta| meta.range().overlaps(range) && Labels::from_pairs(lineage::labels(meta)) == *external);
+    own.any(|meta| is_filtered(meta) || lineage::former_sources(meta).next().is_some())
 }
 
 /// Returns a URL without `path` at its end.
@@ -368,6 +385,7 @@ impl Tool for Import {
             again: self.again,
             known: known.into(),
             downsampled,
+            has_failed: AtomicBool::new(false),
         };
         let job = Arc::new(job);
         let (done, open): (Vec<_>, Vec<_>) = self.windows(range)?.into_iter().partition(|window| job.is_done(*window));
@@ -383,6 +401,12 @@ impl Tool for Import {
             out,
             "samples: {read} read, {in_bucket} in the new blocks, {repeated} with the series and time of another one"
         )?;
+        if skipped > 0 && has_lost_series(&inventory, &job.external, range) {
+            writeln!(
+                out,
+                "a retention by metric or a rewrite has removed series from these times; --again imports them once more"
+            )?;
+        }
         ensure!(read == in_bucket + repeated, "the numbers of samples differ; run the command with --again");
         ensure!(read > 0 || skipped > 0, "the source has no matching samples between --min-time and --max-time");
         if let Origin::Folder(folder) = &job.origin

@@ -1,6 +1,6 @@
 //! The commands, and their effects on the model.
 
-use super::model::{METRICS, Model, PODS, Sample, hours};
+use super::model::{Fate, METRICS, Model, PODS, Sample, hours};
 use super::{Operator, START};
 use crate::service::GRPC;
 use crate::{DAY, HOUR, temporary_folder};
@@ -199,6 +199,10 @@ impl Operator {
         let day = self.some_day();
         let name = self.clusters[at].name;
         self.settle().await;
+        if self.random.random_bool(0.2) {
+            // A user corrects a rule, and does not wait for the deletion of its results.
+            self.delete_selected(at, day, SELECTORS[3]).await?;
+        }
         // The rule reads raw data, but its result does not depend on them.
         let expr = format!("2 ^ hour() unless on () long{{cluster='{name}'}} < 0");
         let rule = serde_json::json!({"record": "recorded", "expr": expr, "labels": {"job": "recorded", "pod": "a"}});
@@ -215,7 +219,13 @@ impl Operator {
             format!("--label=cluster=\"{name}\""),
         ];
         match self.tool(at, "rules-backfill", &args).await {
-            (true, said) if said.contains("New samples: 0.") => {}
+            (true, said) if said.contains("New samples: 0.") => {
+                let model = &self.clusters[at].model;
+                let is_visible = |hour| {
+                    model.0.get(&Sample { metric: METRICS[2], pod: PODS[0], hour }).is_some_and(Fate::is_allowed)
+                };
+                ensure!(hours(day).all(is_visible), "the backfill takes deleted results for stored ones");
+            }
             (true, _) => {
                 self.clusters[at].model.add(hours(day).map(|hour| Sample { metric: METRICS[2], pod: PODS[0], hour }))
             }
@@ -229,7 +239,16 @@ impl Operator {
 
     async fn delete(&mut self, at: usize) -> anyhow::Result<()> {
         let day = self.some_day();
-        let (selector, matches) = *SELECTORS.choose(&mut self.random).unwrap();
+        let selector = *SELECTORS.choose(&mut self.random).unwrap();
+        self.delete_selected(at, day, selector).await
+    }
+
+    async fn delete_selected(
+        &mut self,
+        at: usize,
+        day: TimeRange,
+        (selector, matches): Selector,
+    ) -> anyhow::Result<()> {
         let args = [
             format!("--match={selector}"),
             format!("--min-time={}", rfc3339(day.mint)),

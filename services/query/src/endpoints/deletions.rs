@@ -36,11 +36,16 @@ impl Hidden {
         let mut exact: BTreeSet<&Labels> = own.collect();
         let stores = all.iter().filter(|info| info.role() == Role::Store);
         let in_buckets: BTreeSet<&Labels> = stores.flat_map(|info| &info.label_sets).collect();
-        // The bucket of a pushed stream is not known until its first block is uploaded.
-        let members = all.iter().filter(|info| info.is_journal_member()).flat_map(|info| &info.store);
-        exact.extend(
-            members.flat_map(|store| &store.tsdbs).map(|tsdb| &tsdb.labels).filter(|set| !in_buckets.contains(set)),
-        );
+        // A pushed stream is in no bucket until its first block is uploaded. The other streams of its receiver show which one it will be.
+        let is_only_bucket = all.iter().all(|info| info.role() != Role::Store || is_own(&info));
+        let mut pushed = Vec::new();
+        for store in all.iter().filter(|info| info.is_journal_member()).flat_map(|info| &info.store) {
+            let streams = store.tsdbs.iter().map(|tsdb| &tsdb.labels);
+            if is_only_bucket || streams.clone().any(|set| exact.contains(set)) {
+                pushed.extend(streams.filter(|set| !in_buckets.contains(set)));
+            }
+        }
+        exact.extend(pushed);
         let own: BTreeSet<Labels> = exact.iter().map(|set| without(set, replica_labels)).collect();
         let is_foreign = |set: &&Labels| {
             !exact.contains(set)
@@ -120,6 +125,7 @@ impl Endpoints {
 mod tests {
     use super::*;
     use farview_model::Deletion;
+    use farview_storeapi::info::{StoreInfo, TsdbInfo};
 
     fn labels(text: &str) -> Labels {
         Labels::from_pairs(text.split(',').filter_map(|pair| pair.split_once('=')))
@@ -127,6 +133,32 @@ mod tests {
 
     fn endpoint(component: &str, stream: &str) -> EndpointInfo {
         EndpointInfo { component: component.to_owned(), label_sets: vec![labels(stream)], ..EndpointInfo::default() }
+    }
+
+    #[test]
+    fn a_new_tenant_belongs_to_the_bucket_of_its_receiver() {
+        let deletion = Deletion { matchers: vec![Matcher::equal("job", "shop")], range: TimeRange::ALL };
+        let open = OpenDeletion { id: "1".to_owned(), deletion };
+        let receiver = |site: &str| {
+            let label_sets = Vec::from(["old", "new"].map(|tenant| labels(&format!("site={site},tenant={tenant}"))));
+            let tsdbs = label_sets.iter().map(|set| TsdbInfo { labels: set.clone(), range: TimeRange::ALL }).collect();
+            let store = StoreInfo {
+                range: TimeRange::ALL,
+                supports_sharding: true,
+                supports_without_replica_labels: true,
+                tsdbs,
+            };
+            EndpointInfo { label_sets, store: Some(store), shards: Some(Default::default()), ..endpoint("receive", "") }
+        };
+        let all = [
+            &EndpointInfo { deletions: vec![open.clone()], ..endpoint("store", "site=east,tenant=old") },
+            &endpoint("store", "site=west,tenant=old"),
+            &receiver("east"),
+            &receiver("west"),
+        ];
+        let hidden = Hidden::new(&open, &all, &[]);
+        let is_hidden = |site| hidden.matches(&labels(&format!("job=shop,site={site},tenant=new")));
+        assert_eq!(["east", "west"].map(is_hidden), [true, false]);
     }
 
     #[test]

@@ -12,7 +12,7 @@ use crate::read::chunks::{self, Batch, Part};
 use crate::read::postings::{self, Chosen};
 use crate::read::series::{self, ChunkLocation, List, Wanted};
 use crate::successors::Successors;
-use farview_model::{Budget, Labels, Matcher, TimeRange};
+use farview_model::{Budget, Labels, Matcher, OpenDeletion, TimeRange};
 use farview_series::{LabelRewriteError, LabelRewriter, Source, numbered};
 use farview_storeapi::SelectRequest;
 use futures::{StreamExt, stream};
@@ -42,6 +42,21 @@ pub(super) struct Request {
     pub(super) chunk_bytes: AtomicU64,
     pub(super) successors: Successors,
     pub(super) limits: Limits,
+    pub(super) deletions: Vec<OpenDeletion>,
+}
+
+impl Request {
+    /// Returns the name of the source of a block's chunks. It names the deletions that spare the block, so that its chunks are not dropped for
+    /// equal ones that are hidden. Usually it is empty.
+    fn source_name(&self, block: &Block) -> String {
+        let is_of_other_replica = |matcher: &Matcher| {
+            self.select.without_replica_labels.iter().any(|name| name == matcher.name())
+                && block.external.labels().get(matcher.name()).is_some_and(|value| !matcher.matches(value))
+        };
+        let of_others = self.deletions.iter().filter(|open| open.deletion.matchers.iter().any(is_of_other_replica));
+        let ids = block.exempt.iter().chain(of_others.map(|open| &open.id));
+        OpenDeletion::exempt_source(ids.cloned()).unwrap_or_default()
+    }
 }
 
 /// Reads the data of a block for a request and sends them in order. If the block is deleted in the meantime, reading continues with its
@@ -154,12 +169,10 @@ async fn read_batches(
         |name| names.contains(name),
         &request.budget,
     );
-    let mut relabel = relabel?.with_resolution(block.resolution).with_source_name(&block.source_name);
+    let source_name = request.source_name(block);
+    let mut relabel = relabel?.with_resolution(block.resolution).with_source_name(&source_name);
     let is_replica = |name: &str| select.without_replica_labels.iter().any(|label| label == name);
-    if block.has_merged_replicas()
-        && block.source_name.is_empty()
-        && block.external.labels().only(is_replica).is_empty()
-    {
+    if block.has_merged_replicas() && source_name.is_empty() && block.external.labels().only(is_replica).is_empty() {
         relabel = relabel.of_several_replicas();
     }
     let (added, origin) = relabel.only_adds().unzip();

@@ -158,6 +158,15 @@ impl Tool for Backup {
             // The earlier blocks may have the only readable copy of the samples that are left out.
             blocks.extend(states.read(*last).await?.blocks);
         }
+        if let Some(last) = states.times.last() {
+            let count = count_gone(&states.read(*last).await?, &before, &source);
+            if count > 0 {
+                writeln!(
+                    out,
+                    "{count} blocks of the previous state have expired or were removed, and no block replaces them"
+                )?;
+            }
+        }
         let requests = copy_deletions(&source, &backup, &before).await?;
         problems.extend(source.deletions.problems.iter().cloned());
         problems.extend(finish_journals(&journals, out).await?);
@@ -179,6 +188,15 @@ impl Tool for Backup {
         problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
         Ok(problems.is_empty())
     }
+}
+
+/// Returns the number of blocks of a state whose samples the bucket no longer has in any resolution.
+fn count_gone(state: &State, backup: &Inventory, bucket: &Inventory) -> usize {
+    let in_use = bucket.described().filter(|(entry, _)| entry.state.is_in_use());
+    let holders: Holders<'_> = in_use.map(|(_, block)| &*block.meta).collect();
+    let saved = state.blocks.iter().filter_map(|id| backup.blocks.blocks.get(id));
+    let is_in_use = |id: BlockId| bucket.get(id).is_some_and(|entry| entry.state.is_in_use());
+    saved.filter(|block| !is_in_use(block.meta.ulid) && !holders.have_all(&block.meta, |_| true)).count()
 }
 
 /// The result of copying blocks.

@@ -2,22 +2,25 @@
 
 mod plan;
 
-use super::backup::journals::Direction;
+use super::backup::journals::{Direction, JournalCopy};
 use super::backup::states::{State, States};
 use super::backup::{Buckets, copy_blocks, finish_journals};
-use super::metrics;
-use anyhow::{Context, ensure};
+use super::{metrics, verify};
+use anyhow::{Context, bail, ensure};
 use clap::Args;
-use farview_block::deletions::{self, FINISHED};
-use farview_block::{BlockId, DeletionMark, Inventory, JOURNALS, MarkReason, Mirror, change};
+use farview_block::deletions::{self, FINISHED, Request};
+use farview_block::{BlockId, BlockKind, DeletionMark, FetchedBlock, Inventory, JOURNALS, MarkReason, Mirror, change};
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, TimeOrDuration};
 use farview_model::TimeRange;
-use farview_model::time::rfc3339;
+use farview_model::time::{rfc3339, rfc3339_seconds};
 use farview_objstore::{Bucket, BucketConfig, Purpose};
 use farview_telemetry::logs::LogFlags;
 use plan::Plan;
 use std::io::Write;
+
+/// Time in which a restored deletion can be cancelled, in ms.
+const GRACE: i64 = 24 * 3_600_000;
 
 /// Flags of `restore`.
 #[derive(Debug, Args)]
@@ -81,13 +84,32 @@ impl Tool for Restore {
             plan.wanted > 0 || !plan.problems.is_empty() || range == TimeRange::ALL,
             "this state has no block between --min-time and --max-time"
         );
+        // These files replace others that may be good.
+        for (kind, block) in plan.blocks.iter().filter(|_| !self.ids.is_empty()) {
+            if let Some(problem) = check(&backup, *kind, block).await? {
+                bail!(problem);
+            }
+        }
         let mut problems = plan.problems.clone();
         if self.dry_run {
             states.times.iter().try_for_each(|time| writeln!(out, "state: {}", rfc3339(*time)))?;
             plan.describe(out)?;
-        } else {
+        }
+        let adds_journal = journals.iter().any(JournalCopy::is_needed);
+        let adds_samples = |range| adds_journal || plan.may_add_samples(range);
+        for request in missing_deletions(&state, adds_samples, &bucket, &target).await? {
+            let id = request.id;
+            let due = rfc3339_seconds(request.due);
+            writeln!(
+                out,
+                "deletion {id} was open in this state, so it applies again; until {due}, 'farview tools bucket delete-series --cancel={id}' takes it back"
+            )?;
+            if !self.dry_run {
+                request.write(&bucket).await?;
+            }
+        }
+        if !self.dry_run {
             problems.extend(apply(&plan, Mirror { from: &backup, to: &bucket }, &target, out).await?);
-            restore_deletions(&state, &bucket, &target).await?;
         }
         if has_journals {
             problems.extend(finish_journals(&journals, out).await?);
@@ -165,7 +187,7 @@ async fn apply(
         plan.contained
     )?;
     for (block, meta) in &plan.renamed {
-        match mirror.copy(farview_block::BlockKind::Series, block, Some(meta.clone())).await {
+        match mirror.copy(BlockKind::Series, block, Some(meta.clone())).await {
             Ok(()) => writeln!(
                 out,
                 "{}: added as {}, which the compactor merges with the later blocks",
@@ -183,13 +205,24 @@ async fn apply(
     Ok(problems)
 }
 
-/// Adds the requests that were open at the time of a state, because the restored blocks may still have their samples. A request that the bucket
-/// has finished stays finished. It would otherwise delete the samples that have been written again since.
-async fn restore_deletions(state: &State, bucket: &Bucket, target: &Inventory) -> anyhow::Result<()> {
+/// Returns the requests that were open at the time of a state, and whose samples the restored blocks may have. A request that the bucket has
+/// finished or cancelled stays so. The others may have been cancelled in a bucket that is lost, so their grace period begins again.
+async fn missing_deletions(
+    state: &State,
+    adds_samples: impl Fn(TimeRange) -> bool,
+    bucket: &Bucket,
+    target: &Inventory,
+) -> anyhow::Result<Vec<Request>> {
     let finished = deletions::read(bucket, FINISHED, &[]).await?.requests;
     let is_known = |id: BlockId| target.deletions.requests.iter().chain(&finished).any(|known| known.id == id);
-    for request in state.deletions().filter(|request| !is_known(request.id)) {
-        request.write(bucket).await?;
-    }
-    Ok(())
+    let is_missing = |request: &Request| !is_known(request.id) && adds_samples(request.deletion.range);
+    let postponed = |request: Request| Request { due: request.due.max(bucket.now() + GRACE), ..request };
+    Ok(state.deletions().filter(is_missing).map(postponed).collect())
+}
+
+/// Reads the checksums of a block in the backup. Returns the problem if it is damaged.
+async fn check(backup: &Bucket, kind: BlockKind, block: &FetchedBlock) -> anyhow::Result<Option<String>> {
+    let folder = tempfile::tempdir().context("cannot create a temporary folder for the block")?;
+    let fault = verify::read(folder.path(), &kind.folder(backup), block).await?;
+    Ok(fault.map(|fault| format!("{}: damaged in the backup, so nothing is restored: {fault}", block.meta.ulid)))
 }

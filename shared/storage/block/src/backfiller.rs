@@ -9,7 +9,10 @@ use farview_objstore::Bucket;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
 use std::path::Path;
+use std::time::Duration;
 
+/// Time after a request in which all stores and query services learn of it, in ms.
+const HIDDEN_AFTER: i64 = 60_000;
 /// Number of files of a block to upload at a time.
 const FILES_AT_ONCE: usize = 2;
 
@@ -51,6 +54,13 @@ impl Backfiller {
 
     fn deletions(&self, range: TimeRange) -> impl Iterator<Item = &Request> {
         self.deletions.iter().filter(move |request| request.deletion.range.overlaps(range))
+    }
+
+    /// Returns the time until queries hide the samples of all deletions in `range`.
+    pub fn time_until_hidden(&self, range: TimeRange) -> Duration {
+        let open = self.deletions(range).filter(|request| request.finished.is_none());
+        let left = open.map(|request| request.id.time() + HIDDEN_AFTER - self.bucket.now()).max();
+        Duration::from_millis(left.unwrap_or(0).clamp(0, HIDDEN_AFTER).unsigned_abs())
     }
 
     /// Returns a text that changes with each deletion in `range`, and is empty without any. It belongs into the hash from which a source is

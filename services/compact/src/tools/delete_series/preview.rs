@@ -95,6 +95,19 @@ pub(super) async fn print(
     } else if streams.values().all(|matches| !matches.spares_series) {
         writeln!(out, "warning: {selector} matches all series of these streams and times")?;
     }
+    let is_known = |name: &str| {
+        let mut matching = streams.iter().filter(|(_, matches)| matches.blocks > 0);
+        matching.any(|(stream, matches)| {
+            stream.contains_key(name) || matches.examples.iter().any(|labels| labels.get(name).is_some())
+        })
+    };
+    for matcher in deletion.matchers.iter().filter(|one| is_any && !one.value().is_empty() && !is_known(one.name())) {
+        writeln!(
+            out,
+            "warning: none of these series has the label {}, so {matcher} does not limit the deletion",
+            matcher.name()
+        )?;
+    }
     let is_total = |rollup: &&farview_block::rollups::Rollup| {
         rollup.has_outlived(&deletion.matchers)
             && rollup.block.meta.range().overlaps(deletion.range)
@@ -103,10 +116,14 @@ pub(super) async fn print(
     let rollups = inventory.assess_rollups();
     if let Some(range) = rollups.iter().filter(is_total).map(|one| one.block.meta.range()).reduce(TimeRange::union) {
         let [from, until] = [range.mint, range.maxt].map(rfc3339_seconds);
-        writeln!(
-            out,
-            "{selector} also applies to the totals from {from} until {until}, which only roll-ups have; they were not searched"
-        )?;
+        let lacks = |name: &&str| {
+            rollups.iter().filter(is_total).any(|rollup| rollup.description.details.detail_labels.contains(*name))
+        };
+        let totals = format!("the totals from {from} until {until}, which only roll-ups have");
+        match deletion.matchers.iter().map(Matcher::name).find(lacks) {
+            Some(name) => writeln!(out, "warning: {totals}, stay as they are, because they have no label {name}")?,
+            None => writeln!(out, "{selector} also applies to {totals}; they were not searched")?,
+        }
     }
     Ok(())
 }

@@ -156,6 +156,11 @@ impl JournalCopy {
         })
     }
 
+    /// Returns whether the target lacks a part of the journals.
+    pub(in crate::bucket) fn is_needed(&self) -> bool {
+        !self.entries.is_empty()
+    }
+
     /// Copies the catalogs. They come last, so that an interrupted run leaves a journal that has everything it refers to. Returns the number
     /// of all copied objects.
     pub(in crate::bucket) async fn finish(&self) -> anyhow::Result<usize> {

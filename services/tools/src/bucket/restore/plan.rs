@@ -187,6 +187,15 @@ impl<'a> Plan<'a> {
         self.blocks.push((item.kind, item.block));
     }
 
+    /// Returns whether the bucket may get samples of a time that it does not serve.
+    pub(super) fn may_add_samples(&self, range: TimeRange) -> bool {
+        let is_new =
+            |block: &&FetchedBlock| !self.present.contains(&block.meta.ulid) || self.marked.contains(&block.meta.ulid);
+        let blocks = self.blocks.iter().map(|(_, block)| *block).filter(is_new);
+        let mut all = blocks.chain(self.renamed.iter().map(|(block, _)| *block));
+        all.any(|block| block.meta.range().overlaps(range))
+    }
+
     /// Prints the changes.
     pub(super) fn describe(&self, out: &mut dyn Write) -> std::io::Result<()> {
         for (_, block) in &self.blocks {

@@ -122,11 +122,17 @@ impl Found {
             }
             return Some(format!("the query needs the label {label}"));
         }
+        // The total of a replica with a gap is too low, and does not show that.
+        let has_replicas = self.series.iter().any(|series| series.samples.has_replicas());
         if self.expired_until.is_some() {
+            if has_replicas {
+                let text =
+                    "may be too low: its roll-ups have a total for each replica or shard, and only one of them counts";
+                run.annotations.warn(form.span, format!("{} {text}", form.metric));
+            }
             return None;
         }
-        // The total of a replica with a gap is too low, and does not show that.
-        if self.series.iter().any(|series| series.samples.has_replicas()) {
+        if has_replicas {
             return Some(
                 "they were not deduplicated by all replica labels of the query (--rollups.replica-label)".to_owned(),
             );
