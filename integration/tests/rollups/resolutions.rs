@@ -106,6 +106,10 @@ async fn the_other_forms_are_within_their_bounds() {
         assert_eq!([found.len(), least.len(), most.len()], [22; 3], "{text}");
         assert!((0..22).all(|at| (least[at]..=most[at]).contains(&found[at])), "{text}: {found:?} {least:?} {most:?}");
     }
+    // Five minutes of samples touch at most two windows.
+    let visible = values(&graph(&query, "firing", "26m", "auto").await).len();
+    let in_raw_data = values(&graph(&query, "firing", "26m", "0s").await).len();
+    assert!((in_raw_data..=5 * in_raw_data / 2).contains(&visible), "{visible} instead of {in_raw_data}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -23,10 +23,9 @@ pub(super) fn around(range: TimeRange) -> TimeRange {
 /// Returns the last time at which the series is visible, if it ends within window `at`. `times` are those of all its samples.
 fn end_within(windows: &[Window], at: usize, times: [&[i64]; 2]) -> Option<i64> {
     let Window { span, t, resolution, .. } = windows[at];
-    let is_closed = resolution == 0 || span.maxt.rem_euclid(resolution) == resolution - 1;
     let later = times.into_iter().filter_map(|times| times.get(times.partition_point(|time| *time <= t)).copied());
     let next = later.chain(windows.get(at + 1).map(|next| next.span.mint)).min();
-    if is_closed || next.is_some_and(|next| next.saturating_sub(span.maxt) <= MAX_INTERVAL) {
+    if resolution == 0 || next.is_some_and(|next| next.saturating_sub(span.maxt) <= MAX_INTERVAL) {
         return None;
     }
     // The stale marker was one scrape after the last sample.
@@ -35,6 +34,13 @@ fn end_within(windows: &[Window], at: usize, times: [&[i64]; 2]) -> Option<i64> 
         .map(|window| (window.span.maxt.saturating_sub(window.span.mint) as f64 / (window.count - 0.5)) as i64)
         .min();
     Some(span.maxt.saturating_add(interval.unwrap_or(MAX_INTERVAL).min(MAX_INTERVAL)))
+}
+
+/// Returns whether the series has paused before window `at`. The time of its first sample in that window is then unknown.
+fn follows_pause(windows: &[Window], at: usize) -> bool {
+    let Window { span, resolution, .. } = windows[at];
+    let before = at.checked_sub(1).map(|before| windows[before].span.maxt);
+    resolution > 0 && span.mint.rem_euclid(resolution) == 0 && before.is_some_and(|end| end < span.mint - 1)
 }
 
 /// Like [`newest`](super::newest), for samples with windows.
@@ -66,7 +72,7 @@ pub(super) fn newest(samples: &Samples, steps: Windows, what: Instant, out: &mut
         }
         let own = || {
             current
-                .filter(|window| window.t > t)
+                .filter(|window| window.t > t && !(t == window.span.mint && follows_pause(windows, begun - 1)))
                 .and_then(|window| last(window.t).filter(|(time, ..)| *time == window.t))
         };
         // Within an hour, its own aggregate is closer than that of the previous hour, which Thanos returns.
