@@ -187,9 +187,10 @@ async fn remote_read_names_the_times_that_have_no_raw_samples() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restore_makes_no_cancelled_deletion_final() {
     let site = Site::new();
-    let block = upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);
+    let block = upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("other", "b", 1.0)]);
     let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
-    let cancel = format!("--cancel={}", &delete_series(&site, &["--match=cost"]).await[..26]);
+    let cancel = format!("--cancel={}", &delete_series(&site, &["--match={pod='a'}", "--grace=0s"]).await[..26]);
+    site.compact(&[]).await;
     assert!(tools(&site.bucket, &["bucket", "backup", &backup]).await.0);
     delete_series(&site, &[&cancel]).await;
     std::fs::remove_dir_all(block).unwrap();
@@ -243,4 +244,19 @@ async fn the_inputs_of_a_block_stay_when_a_job_finds_it_corrupt() {
     flip_a_bit(blocks(&site.bucket).iter().find(|block| !inputs.contains(block)).unwrap());
     let (is_done, said) = site.try_compact(&["--rollups.disable", "--delete-delay=0s"]).await;
     assert!(!is_done && inputs.iter().all(|block| block.join("index").exists()), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn tools_say_when_new_samples_meet_old_ones_or_a_deletion() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);
+    let corrected = Site::new();
+    upload(&corrected, &[], &[("cost", "a", 2.0)]);
+    let folder = corrected.bucket.display();
+    let label = "--label=cluster=\"east\"";
+    let (is_done, said) = tools(&site.bucket, &["import", &format!("--from-folder={folder}"), label]).await;
+    assert!(is_done && said.contains("to correct values"), "{said}");
+    delete_series(&site, &["--match=cost"]).await;
+    let (is_done, said) = tools(&site.bucket, &["bucket", "upload-blocks", &format!("--path={folder}"), label]).await;
+    assert!(!is_done && said.contains("also removes its series from these blocks"), "{said}");
 }

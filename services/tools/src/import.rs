@@ -14,7 +14,7 @@ mod writer;
 use crate::bucket::{BucketFlags, fetch, label};
 use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::{Backfiller, BlockId, BlockKind, Inventory, is_filtered, lineage};
+use farview_block::{Backfiller, BlockId, BlockKind, BlockMeta, Inventory, is_filtered, lineage};
 use farview_bootstrap::{Tool, progress};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
 use farview_model::time::{rfc3339, rfc3339_seconds};
@@ -304,13 +304,10 @@ fn sources_in(inventory: &Inventory, counts: impl Fn(i64) -> bool) -> HashSet<Bl
     blocks.flat_map(|(_, block)| block.meta.compaction.sources.iter().copied()).collect()
 }
 
-/// Returns whether a block of a stream and time lacks series that its sources had, for another reason than a deletion.
-fn has_lost_series(inventory: &Inventory, external: &Labels, range: TimeRange) -> bool {
+/// Returns the blocks of a stream that are in use.
+fn blocks_of<'a>(inventory: &'a Inventory, external: &Labels) -> impl Iterator<Item = &'a BlockMeta> {
     let in_use = inventory.described().filter(|(entry, _)| entry.kind == BlockKind::Series && entry.state.is_in_use());
-    let mut own = in_use
-        .map(|(_, block)| &block.meta)
-        .filter(|meta| meta.range().overlaps(range) && Labels::from_pairs(lineage::labels(meta)) == *external);
-    own.any(|meta| is_filtered(meta) || lineage::former_sources(meta).next().is_some())
+    in_use.map(|(_, block)| &*block.meta).filter(move |meta| Labels::from_pairs(lineage::labels(meta)) == *external)
 }
 
 /// Returns a URL without `path` at its end.
@@ -401,7 +398,17 @@ impl Tool for Import {
             out,
             "samples: {read} read, {in_bucket} in the new blocks, {repeated} with the series and time of another one"
         )?;
-        if skipped > 0 && has_lost_series(&inventory, &job.external, range) {
+        let earlier = || blocks_of(&inventory, &job.external);
+        let mut new = blocks.iter().filter_map(|id| stored.get(id));
+        if new.any(|block| earlier().any(|other| other.range().overlaps(block.meta.range()))) {
+            writeln!(
+                out,
+                "warning: the bucket already has samples with these labels and times. Of two values for one series and time, either may \
+                 count; to correct values, run 'farview tools bucket delete-series' before the import"
+            )?;
+        }
+        let has_lost_series = |meta: &BlockMeta| is_filtered(meta) || lineage::former_sources(meta).next().is_some();
+        if skipped > 0 && earlier().any(|meta| meta.range().overlaps(range) && has_lost_series(meta)) {
             writeln!(
                 out,
                 "a retention by metric or a rewrite has removed series from these times; --again imports them once more"

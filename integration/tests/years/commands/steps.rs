@@ -262,6 +262,7 @@ impl Operator {
         self.clusters[at].model.change(is_deleted, |fate| {
             fate.deleted_by.insert(id);
             fate.may_be_back = false;
+            fate.has_expired |= said.contains("stay as they are, because they have no label pod");
         });
         Ok(())
     }

@@ -18,6 +18,7 @@ use std::io::Write;
 
 const OUT_OF_REACH: &str = "Farview cannot delete series from:
   - the disk of a Prometheus server. Its sidecar serves them again when the deletion is finished: use its own delete_series
+  - servers and receivers that have not uploaded a block to this bucket yet. Their samples may stay visible until they do
   - old versions of objects, backups, and other buckets, including one that is only for journals
   - Memcached and Redis, which keep unused entries until they expire
   - the totals in roll-ups whose details have expired, if the selector has a detail label such as pod";

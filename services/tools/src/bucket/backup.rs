@@ -6,7 +6,8 @@ pub(super) mod states;
 use super::{BucketFlags, create, metrics, verify};
 use anyhow::{Context, ensure};
 use clap::Args;
-use farview_block::deletions::{Outcome, Request};
+use farview_block::deletions::{Changes, Outcome, Request};
+use farview_block::inventory::Entry;
 use farview_block::{BlockId, BlockKind, BlockState, FetchedBlock, Holders, Inventory, Mirror, change};
 use farview_bootstrap::{Tool, progress};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration};
@@ -139,9 +140,7 @@ impl Tool for Backup {
             states.add(State::of_all(&before)).await?;
         }
 
-        let needed = source.described().filter(|(entry, _)| entry.state.is_in_use());
-        let needed = needed.map(|(entry, block)| (entry.kind, block)).collect();
-        let mut copied = copy_blocks(Mirror { from: &bucket, to: &backup }, needed, &before, out).await?;
+        let mut copied = copy_blocks(Mirror { from: &bucket, to: &backup }, needed(&source), &before, out).await?;
         for entry in source.entries() {
             if let BlockState::Damaged(damage) = &entry.state {
                 copied.problems.retain(|problem| !problem.starts_with(&entry.id.to_string()));
@@ -188,6 +187,19 @@ impl Tool for Backup {
         problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
         Ok(problems.is_empty())
     }
+}
+
+/// Returns the blocks of the next state. While a deletion can be cancelled, these are its old blocks and not its results. A restore could
+/// otherwise bring back the deletion after its cancellation.
+fn needed(bucket: &Inventory) -> Vec<(BlockKind, &FetchedBlock)> {
+    let changes = Changes::of(bucket.deletions.reversible(), bucket);
+    let originals = BTreeSet::from_iter(changes.inputs().filter(|id| !changes.results.contains_key(id)));
+    let has_originals = originals.iter().all(|id| bucket.block(*id).is_some_and(FetchedBlock::is_intact));
+    let is_needed = |entry: &Entry| match has_originals {
+        true => originals.contains(&entry.id) || entry.state.is_in_use() && !changes.results.contains_key(&entry.id),
+        false => entry.state.is_in_use(),
+    };
+    bucket.described().filter(|(entry, _)| is_needed(entry)).map(|(entry, block)| (entry.kind, block)).collect()
 }
 
 /// Returns the number of blocks of a state whose samples the bucket no longer has in any resolution.
@@ -266,7 +278,7 @@ fn lacks_journal(source: &Inventory, journals: &[JournalCopy], now: i64) -> bool
 async fn copy_deletions(source: &Inventory, backup: &Bucket, before: &Inventory) -> anyhow::Result<Vec<Request>> {
     let listed = &source.deletions;
     let open = listed.requests.iter().filter(|request| listed.outcome(request) != Some(Outcome::Cancelled));
-    // Marked blocks are not copied, so the changes cannot be taken back in the copy.
+    // The copy may lack old blocks, so changes cannot be taken back there.
     let open: Vec<Request> = open.map(|request| Request { is_reversible: false, ..request.clone() }).collect();
     let known = &before.deletions.requests;
     for request in open.iter().filter(|request| known.iter().all(|one| one.id != request.id)) {

@@ -97,7 +97,12 @@ impl Tool for Restore {
         }
         let adds_journal = journals.iter().any(JournalCopy::is_needed);
         let adds_samples = |range| adds_journal || plan.may_add_samples(range);
-        for request in missing_deletions(&state, adds_samples, &bucket, &target).await? {
+        let finished = deletions::read(&bucket, FINISHED, &[]).await?.requests;
+        for request in finished.iter().filter(|one| !one.is_cancelled && plan.may_undo(one)) {
+            let id = request.id;
+            writeln!(out, "the finished deletion {id} may be undone; if it was intended, delete those series again")?;
+        }
+        for request in missing_deletions(&state, adds_samples, &finished, &target, bucket.now()) {
             let id = request.id;
             let due = rfc3339_seconds(request.due);
             writeln!(
@@ -207,17 +212,17 @@ async fn apply(
 
 /// Returns the requests that were open at the time of a state, and whose samples the restored blocks may have. A request that the bucket has
 /// finished or cancelled stays so. The others may have been cancelled in a bucket that is lost, so their grace period begins again.
-async fn missing_deletions(
+fn missing_deletions(
     state: &State,
     adds_samples: impl Fn(TimeRange) -> bool,
-    bucket: &Bucket,
+    finished: &[Request],
     target: &Inventory,
-) -> anyhow::Result<Vec<Request>> {
-    let finished = deletions::read(bucket, FINISHED, &[]).await?.requests;
-    let is_known = |id: BlockId| target.deletions.requests.iter().chain(&finished).any(|known| known.id == id);
+    now: i64,
+) -> Vec<Request> {
+    let is_known = |id: BlockId| target.deletions.requests.iter().chain(finished).any(|known| known.id == id);
     let is_missing = |request: &Request| !is_known(request.id) && adds_samples(request.deletion.range);
-    let postponed = |request: Request| Request { due: request.due.max(bucket.now() + GRACE), ..request };
-    Ok(state.deletions().filter(is_missing).map(postponed).collect())
+    let postponed = |request: Request| Request { due: request.due.max(now + GRACE), ..request };
+    state.deletions().filter(is_missing).map(postponed).collect()
 }
 
 /// Reads the checksums of a block in the backup. Returns the problem if it is damaged.

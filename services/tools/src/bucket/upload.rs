@@ -2,11 +2,12 @@
 
 use super::{BucketFlags, label};
 use clap::Args;
-use farview_block::{Shipper, ShipperConfig, ShipperMetrics, Source};
+use farview_block::{BlockId, Inventory, Shipper, ShipperConfig, ShipperMetrics, Source, deletions};
 use farview_bootstrap::Tool;
 use farview_bootstrap::progress;
 use farview_config::{Error, Flags};
-use farview_model::Labels;
+use farview_model::{Deletion, Labels};
+use farview_objstore::Bucket;
 use farview_telemetry::logs::LogFlags;
 use std::io::Write;
 use std::path::PathBuf;
@@ -73,7 +74,7 @@ impl Tool for UploadBlocks {
             source: Source(Source::BUCKET_UPLOAD.to_owned()),
         };
         let metrics = ShipperMetrics::default();
-        let mut shipper = Shipper::new(bucket, config, metrics.clone());
+        let mut shipper = Shipper::new(bucket.clone(), config, metrics.clone());
         let labels = Labels::from_pairs(self.labels);
         let bar = progress::bar(0, "uploading");
         let shown = async {
@@ -101,6 +102,27 @@ impl Tool for UploadBlocks {
             writeln!(out, "{} skipped because Prometheus has compacted them; {flag}", say(shipped.compacted))?;
         }
         writeln!(out, "{} uploaded", say(shipped.uploaded.len()))?;
-        Ok(shipped.compacted == 0)
+        let deletions = deletions_of(&bucket, &shipped.uploaded).await?;
+        for id in &deletions {
+            writeln!(
+                out,
+                "the open deletion {id} also removes its series from these blocks; 'farview tools import --from-folder' writes them again"
+            )?;
+        }
+        Ok(shipped.compacted == 0 && deletions.is_empty())
     }
+}
+
+/// Returns the IDs of the open deletions that apply to the labels and times of these blocks.
+async fn deletions_of(bucket: &Bucket, blocks: &[BlockId]) -> anyhow::Result<Vec<BlockId>> {
+    let mut open = deletions::read(bucket, deletions::OPEN, &[]).await?.requests;
+    if !open.is_empty() {
+        let inventory = Inventory::read(bucket).await?;
+        open.retain(|request| {
+            let Deletion { matchers, range } = &request.deletion;
+            let mut uploaded = blocks.iter().filter_map(|id| inventory.block(*id)).map(|block| &block.meta);
+            uploaded.any(|meta| meta.range().overlaps(*range) && meta.external_labels().strip(matchers).is_some())
+        });
+    }
+    Ok(open.into_iter().map(|request| request.id).collect())
 }

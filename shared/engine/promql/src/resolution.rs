@@ -198,6 +198,17 @@ impl Choice {
         Self { resolution: 0, limit, may_use_rollups: false }
     }
 
+    /// Returns a choice whose windows divide all offsets of the query. Otherwise, `x - x offset 2m` would subtract a window from itself.
+    fn for_offsets(self, offsets: &[i64]) -> Self {
+        let divides = |window: i64| offsets.iter().all(|offset| offset % window == 0);
+        let limit = Limit::Operator("an offset");
+        match self.resolution {
+            _ if !divides(WINDOW) => Self::raw(limit),
+            resolution if resolution > 0 && !divides(resolution) => Self { resolution: WINDOW, limit, ..self },
+            _ => self,
+        }
+    }
+
     fn of_instant(need: Need, step: i64) -> Self {
         // Roll-ups have the values at the ends of their windows, and no averages.
         let may_use_rollups = step >= 2 * WINDOW;
@@ -262,7 +273,9 @@ impl Choices {
         let root = Visit { expr, need: Need::Averages, step: times.step, parent: "", aggregation: None };
         let mut left = Vec::from_iter(policy.is_automatic.then_some(root));
         let mut found = Vec::new();
+        let mut offsets = Vec::new();
         while let Some(visit) = left.pop() {
+            offsets.extend(offset_of(visit.expr).map(millis));
             let below = |expr, need, parent| Visit { expr, need: visit.need.and(need), parent, ..visit };
             match &visit.expr.node {
                 Node::Number(_) | Node::String(_) => {}
@@ -307,6 +320,7 @@ impl Choices {
                 })),
             }
         }
+        found.iter_mut().for_each(|(.., choice)| *choice = choice.for_offsets(&offsets));
         Self { policy, by_position: with_one_resolution_in_each_aggregation(&found) }
     }
 
@@ -349,6 +363,15 @@ impl Choices {
             _ => "1h",
         };
         Some(format!("[resolution] {name}{reason}"))
+    }
+}
+
+fn offset_of(expr: &Expr) -> Option<&Duration> {
+    match &expr.node {
+        Node::Vector(selector) => selector.offset.as_ref(),
+        Node::Matrix(matrix) => matrix.selector.offset.as_ref(),
+        Node::Subquery(subquery) => subquery.offset.as_ref(),
+        _ => None,
     }
 }
 
@@ -403,6 +426,9 @@ mod tests {
             ("a * b", "0+ 0+"),
             ("a / on (pod) b", "0+ 0+"),
             ("a and b > 1", "5+ 0"),
+            ("m - m offset 2m", "0 0"),
+            ("m - m offset 1w", "5+ 5+"),
+            ("rate(m[1d]) - rate(m[1d] offset 30m)", "5+ 5+"),
             ("timestamp(m)", "0"),
             ("last_over_time(m[1d])", "0"),
             ("avg_over_time(m[1d:1m])", "0"),

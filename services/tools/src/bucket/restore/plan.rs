@@ -10,6 +10,7 @@
 //!
 //! The invariant: no sample leaves the bucket, and each sample of the state arrives or is named in a problem.
 
+use farview_block::deletions::Request;
 use farview_block::inventory::expired::Filters;
 use farview_block::lineage::{former_sources, labels, sources};
 use farview_block::rollups::Description;
@@ -58,14 +59,16 @@ impl<'a> Item<'a> {
         self.block.meta.range().overlaps(other.block.meta.range()) && !self.sources.is_disjoint(&other.sources)
     }
 
+    /// Returns whether a deletion, a retention or a rewrite has removed series from it, and not from `other`.
+    fn has_lost_more(&self, other: &Self) -> bool {
+        !self.deletions.is_subset(&other.deletions)
+            || self.filters.remove_more(&other.filters, &[])
+            || self.rewrites > other.rewrites
+    }
+
     /// Returns whether it has lost series that the related block `saved` has.
     fn is_reduced_from(&self, saved: &Self) -> bool {
-        let has_lost = || {
-            !self.deletions.is_subset(&saved.deletions)
-                || self.filters.remove_more(&saved.filters, &[])
-                || self.rewrites > saved.rewrites
-        };
-        self.level() >= saved.level() && self.is_related(saved) && has_lost()
+        self.level() >= saved.level() && self.is_related(saved) && self.has_lost_more(saved)
     }
 
     /// Returns whether `others` have all its sources, at all its times.
@@ -116,8 +119,9 @@ impl<'a> Plan<'a> {
         whole.retain(|item| item.block.marked_at().is_none());
         let remakeable = Vec::from_iter(target.assess_rollups().into_iter().filter(|rollup| !rollup.is_final()));
         let (discarded, mut staying): (Vec<Item<'_>>, Vec<_>) = reduced.into_iter().partition(|item| {
+            let has_its_series = |other: &&Item<'_>| other.level() <= item.level() && !other.has_lost_more(item);
             remakeable.iter().any(|rollup| rollup.block.meta.ulid == item.id())
-                || item.is_within(wanted.iter().chain(&whole).filter(|other| other.level() <= item.level()))
+                || item.is_within(wanted.iter().chain(&whole).filter(has_its_series))
         });
         staying.retain(|item| item.block.marked_at().is_none());
         plan.discarded = discarded.iter().map(|item| (item.kind, item.id())).collect();
@@ -187,13 +191,26 @@ impl<'a> Plan<'a> {
         self.blocks.push((item.kind, item.block));
     }
 
-    /// Returns whether the bucket may get samples of a time that it does not serve.
-    pub(super) fn may_add_samples(&self, range: TimeRange) -> bool {
+    /// Returns the blocks that the bucket gets, and does not serve yet.
+    fn added(&self) -> impl Iterator<Item = &'a FetchedBlock> {
         let is_new =
             |block: &&FetchedBlock| !self.present.contains(&block.meta.ulid) || self.marked.contains(&block.meta.ulid);
         let blocks = self.blocks.iter().map(|(_, block)| *block).filter(is_new);
-        let mut all = blocks.chain(self.renamed.iter().map(|(block, _)| *block));
-        all.any(|block| block.meta.range().overlaps(range))
+        blocks.chain(self.renamed.iter().map(|(block, _)| *block))
+    }
+
+    /// Returns whether the bucket may get samples of a time.
+    pub(super) fn may_add_samples(&self, range: TimeRange) -> bool {
+        self.added().any(|block| block.meta.range().overlaps(range))
+    }
+
+    /// Returns whether the bucket may get samples that a finished deletion has removed.
+    pub(super) fn may_undo(&self, request: &Request) -> bool {
+        self.added().any(|block| {
+            block.meta.range().overlaps(request.deletion.range)
+                && request.finished.is_some_and(|time| block.objects.modified < time)
+                && !Provenance::of(&block.meta).deletions.contains(&request.id)
+        })
     }
 
     /// Prints the changes.

@@ -4,7 +4,7 @@
 
 use super::{BlockKind, BlockState, Entry, Inventory};
 use crate::deletions::Changes;
-use crate::{BlockId, BlockMeta, BlockObjects};
+use crate::{BlockId, BlockMeta, BlockObjects, MarkReason};
 use farview_model::time::rfc3339;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -128,7 +128,9 @@ impl Inventory {
                 .map(Ok);
         }
         let since = block.marked_at().filter(|since| policy.now - since >= policy.delete_delay)?;
-        let may_go = matches!(entry.state, BlockState::Retired { .. }) || (policy.is_expired)(&block.meta);
+        let is_replaced = matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(_)));
+        let may_go =
+            matches!(entry.state, BlockState::Retired { .. }) || is_replaced && (policy.is_expired)(&block.meta);
         Some(if may_go { Ok(Reason::Marked(since)) } else { Err(Kept::LastCopy) })
     }
 
@@ -155,7 +157,7 @@ fn judge_partial(objects: &BlockObjects, policy: Policy<'_>) -> Option<Reason> {
 mod tests {
     use super::super::testing::{block, damaged, extended, id, listing, marked};
     use super::*;
-    use crate::{FetchedBlock, MarkReason};
+    use crate::FetchedBlock;
     use serde_json::json;
 
     const DAY: i64 = 86_400_000;

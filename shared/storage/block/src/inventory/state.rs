@@ -24,7 +24,8 @@ pub enum BlockState {
         /// The time of the mark, in ms.
         since: i64,
     },
-    /// It is marked as replaced, but its replacement is damaged or gone. It is served and kept.
+    /// It is marked as replaced, but its replacement is damaged or gone. Or it has expired, and its downsampled data are damaged. It is
+    /// served and kept.
     LastCopy,
     /// It has no `meta.json`: an upload or a deletion is in progress, or was interrupted.
     Uploading,
@@ -122,10 +123,21 @@ pub(super) fn of_all(listing: &Fetched) -> BTreeMap<BlockId, BlockState> {
         block.is_intact() && (is_live(block) || has_ended)
     };
     let dependable: Holders<'_> = blocks().filter(is_dependable).map(|block| &*block.meta).collect();
-    let is_last_copy = |block: &FetchedBlock| {
-        matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(_)))
-            && !dependable.have_copy_of(&block.meta)
-            && !is_rolled_up_again(&block.meta, listing)
+    let is_lost = |block: &&FetchedBlock| {
+        !block.is_intact() && (is_live(block) || matches!(block.objects.mark_reason, Some(MarkReason::Order(_))))
+    };
+    let lost: Holders<'_> = blocks().filter(is_lost).map(|block| &*block.meta).collect();
+    let is_last_copy = |block: &FetchedBlock| match block.objects.mark_reason {
+        Some(MarkReason::ReplacedBy(_)) => {
+            !dependable.have_copy_of(&block.meta) && !is_rolled_up_again(&block.meta, listing)
+        }
+        // A block expires only if its samples stay in a coarser resolution, as far as that is to be kept.
+        Some(MarkReason::Expired) => {
+            let is_coarser = |other: &BlockMeta| other.resolution() > block.meta.resolution();
+            let is_kept = |other: &BlockMeta| is_coarser(other) && is_live(&listing.blocks[&other.ulid]);
+            block.is_intact() && lost.have_all(&block.meta, is_coarser) && !dependable.have_all(&block.meta, is_kept)
+        }
+        _ => false,
     };
     let state = |block: &FetchedBlock| match (block.marked_at(), block.damage()) {
         _ if is_tombstone(&block.meta) => BlockState::Tombstone,
@@ -180,6 +192,16 @@ mod tests {
             states([damaged(block(1, &[7])), block(2, &[7])]),
             [BlockState::Replaced { by: id(2) }, BlockState::Current]
         );
+    }
+
+    #[test]
+    fn an_expired_block_is_the_last_copy_while_its_downsampled_data_are_damaged() {
+        let raw = || marked(block(1, &[1]), MarkReason::Expired);
+        let retired = BlockState::Retired { since: 0 };
+        assert_eq!(states([raw()])[0], retired);
+        assert_eq!(states([raw(), damaged(coarse(2, &[1], 5))])[0], BlockState::LastCopy);
+        assert_eq!(states([raw(), damaged(coarse(2, &[1], 5)), coarse(3, &[1], 60)])[0], retired);
+        assert_eq!(states([raw(), marked(damaged(coarse(2, &[1], 5)), MarkReason::Expired)])[0], retired);
     }
 
     #[test]
