@@ -98,6 +98,13 @@ async fn system_recovers_after_each_fault() {
     let named = files.iter().any(|file| error.contains(file.iter().rev().nth(2).unwrap().to_str().unwrap()));
     assert!(answer.status == 503 && named, "{answer:?}");
     files.iter().for_each(|file| std::fs::rename(away(file), file).unwrap());
+    // A listing that is under way may still lack the files.
+    for store in &world.archive.as_ref().unwrap().stores {
+        let listings = async || store.metric("thanos_blocks_meta_syncs_total", "").await.unwrap();
+        let before = listings().await;
+        let has_listed = async || (listings().await >= before + 3.0).then_some(()).ok_or_else(String::new);
+        poll("the store has listed the bucket again", has_listed).await.unwrap();
+    }
     until("the chunks are restored", async || ask(&world.global, &old, at, true).await, right).await;
 
     // Freeze one replica of a pair: first its sidecar, then its Prometheus.

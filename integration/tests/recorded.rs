@@ -62,6 +62,20 @@ fn similarity(wanted: &Matrix, got: &Matrix, steady: bool) -> (usize, usize, usi
     (common, near, missing)
 }
 
+/// Returns the entry for the same query as `entry`, in the resolution that Farview chooses. Thanos chooses by the step alone.
+async fn in_chosen_resolution<'a>(
+    query: &Farview,
+    pairs: &[(&str, &str)],
+    entry: &Value,
+    recorded: &'a [Value],
+) -> &'a Value {
+    let explanation = query.get("/api/v1/query_range_explain", pairs).await.unwrap().json.to_string();
+    let chosen = explanation.split_once("[resolution] ").unwrap().1.split([',', '"']).next().unwrap();
+    let mut params = entry["params"].clone();
+    params["max_source_resolution"] = chosen.replace("raw", "0s").into();
+    recorded.iter().find(|other| other["params"] == params).unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs ../shared/golden"]
 async fn recorded_range_queries_have_the_results_of_thanos() {
@@ -108,10 +122,14 @@ async fn recorded_range_queries_have_the_results_of_thanos() {
                 .map(|(name, value)| (name.as_str(), value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
                 .collect();
             let of = |name: &str| params.iter().find(|(key, _)| *key == name).map_or("", |(_, value)| value.as_str());
-            let raw = of("max_source_resolution") == "0s";
+            let pairs: Vec<(&str, &str)> = params.iter().map(|(name, value)| (*name, value.as_str())).collect();
+            let entry = match of("max_source_resolution") {
+                "auto" => in_chosen_resolution(&default, &pairs, entry, &recorded).await,
+                _ => entry,
+            };
+            let raw = entry["params"]["max_source_resolution"] == "0s";
             // Thanos adjusts counters at the first sample of a pair, so that the first step of a rate is too low.
             let skipped = usize::from(of("query").contains("rate(") && raw && of("dedup") == "true");
-            let pairs: Vec<(&str, &str)> = params.iter().map(|(name, value)| (*name, value.as_str())).collect();
             let answer = query.get("/api/v1/query_range", &pairs).await.unwrap();
             assert!(
                 answer.status == 200 && answer.is_complete(),

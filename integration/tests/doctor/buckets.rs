@@ -151,10 +151,11 @@ async fn a_backlog_is_found() {
         .await;
 }
 
-/// Runs the command of a finding.
-async fn mend(stage: &Stage, query: &farview_integration::Farview, check: &str, block: BlockId) {
+/// Runs the command of a finding. The `others` are found before and after that.
+async fn mend(stage: &Stage, query: &farview_integration::Farview, check: &str, others: &[&str], block: BlockId) {
+    let checks = [&[check], others].concat();
     let found =
-        doctor::expect(&binary().unwrap(), &[&format!("--url={}", query.url()), super::stage::ONLY_PARTS], &[check])
+        doctor::expect(&binary().unwrap(), &[&format!("--url={}", query.url()), super::stage::ONLY_PARTS], &checks)
             .await
             .unwrap();
     let command = found.findings[0]["command"].as_str().unwrap().strip_prefix("farview ").unwrap();
@@ -162,7 +163,7 @@ async fn mend(stage: &Stage, query: &farview_integration::Farview, check: &str, 
     let status =
         tokio::process::Command::new(binary().unwrap()).args(command.split(' ')).arg(stage.bucket()).output().await;
     assert!(status.as_ref().unwrap().status.success(), "{status:?}");
-    finds(query, &[]).await;
+    finds(query, others).await;
 }
 
 #[tokio::test]
@@ -171,7 +172,8 @@ async fn the_command_for_a_damaged_block_mends_it() {
     let id = stage.block(days_ago(2), 2 * HOUR, DAY);
     std::fs::remove_file(stage.bucket_folder().join(format!("{id}/chunks/000001"))).unwrap();
     let (store, _compactor) = (stage.store(&stage.bucket(), &[]), stage.compactor(&stage.bucket(), &[]));
-    mend(&stage, &stage.query(&[&store], &[]), "compaction-blocked", id).await;
+    // The mark lets the compactor go on. The store still cannot read the block.
+    mend(&stage, &stage.query(&[&store], &[]), "compaction-blocked", &["notice"], id).await;
 }
 
 #[tokio::test]
@@ -184,7 +186,7 @@ async fn the_command_for_a_block_that_is_not_downsampled_mends_it() {
     std::fs::File::open(mark).unwrap().set_modified(SystemTime::now() - Duration::from_hours(48)).unwrap();
     let (store, _compactor) =
         (stage.store(&stage.bucket(), &[]), stage.compactor(&stage.bucket(), &["--retention.resolution-raw=30d"]));
-    mend(&stage, &stage.query(&[&store], &[]), "downsampling-missing", id).await;
+    mend(&stage, &stage.query(&[&store], &[]), "downsampling-missing", &[], id).await;
 }
 
 #[tokio::test]

@@ -1,23 +1,12 @@
 //! The series that a retention by metric has removed from a block.
 
-use super::provenance::{Provenance, is_filtered};
+use super::provenance::{Filter, Provenance, is_filtered};
 use crate::BlockMeta;
 use farview_model::deletion::excludes;
 use farview_model::{METRIC_NAME, Matcher, metric_of};
-use serde::{Deserialize, Serialize};
 
 /// Maximum number of selectors that describe the series of one filter.
 const MAX_SELECTORS: usize = 16;
-
-/// A selector of the retention that was applied to a block. The first one that matches a series has decided. The last one of a
-/// retention has no matchers. Those of the retentions that were applied earlier follow it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Filter {
-    /// The matchers, as in PromQL.
-    pub matchers: Vec<String>,
-    /// Whether its series have been removed.
-    pub expired: bool,
-}
 
 /// The matchers of a [`Filter`], and whether its series have been removed.
 type Parsed = (Vec<Matcher>, bool);

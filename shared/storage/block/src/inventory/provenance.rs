@@ -1,8 +1,7 @@
 //! Farview's extension of `meta.json`: how a block was made. Only this file knows its keys.
 
-use super::expired::Filter;
 use crate::lineage::edits;
-use crate::rollups::Description;
+use crate::rollups::description::Description;
 use crate::{BlockId, BlockMeta};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize};
@@ -46,6 +45,16 @@ pub struct Provenance {
     /// Keys of later versions.
     #[serde(flatten)]
     pub rest: Map<String, Value>,
+}
+
+/// A selector of the retention that was applied to a block. The first one that matches a series has decided. The last one of a
+/// retention has no matchers. Those of the retentions that were applied earlier follow it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Filter {
+    /// The matchers, as in PromQL.
+    pub matchers: Vec<String>,
+    /// Whether its series have been removed.
+    pub expired: bool,
 }
 
 /// Reads a value in an unknown format as an empty one, so that it does not hide the other keys.
