@@ -37,7 +37,7 @@ async function lastStep(query: string, from: number, to: number, step: number, a
 
 /** Returns the time of the last data of a selector before `time`, in ms. It is exact to 2 hours. */
 const lastDataBefore = (time: number, selector: string, ask: Ask) =>
-  lastStep(`count(last_over_time(${selector}[2h]))`, time - SEARCHED, time, 2 * HOUR, ask);
+  lastStep(`count(present_over_time(${selector}[2h]))`, time - SEARCHED, time, 2 * HOUR, ask);
 
 /** Returns a hint if the selector contains a label or a value that does not exist. */
 async function checkMatchers(expr: string, selector: Selector, ask: Ask): Promise<Hint | undefined> {
