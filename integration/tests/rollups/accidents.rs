@@ -260,3 +260,16 @@ async fn tools_say_when_new_samples_meet_old_ones_or_a_deletion() {
     let (is_done, said) = tools(&site.bucket, &["bucket", "upload-blocks", &format!("--path={folder}"), label]).await;
     assert!(!is_done && said.contains("also removes its series from these blocks"), "{said}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_compactor_goes_on_after_a_marked_result_with_an_invalid_description() {
+    let site = Site::new();
+    let flags = ["--downsampling.disable", "--rollups.disable"];
+    let inputs = site.upload(&MESH, 0, TimeRange::new(DAYS.mint, DAYS.maxt + HOUR));
+    site.compact(&flags).await;
+    let result = blocks(&site.bucket).into_iter().find(|block| !inputs.contains(block)).unwrap();
+    std::fs::write(result.join("meta.json"), "{").unwrap();
+    std::fs::write(result.join("deletion-mark.json"), "{}").unwrap();
+    site.upload(&MESH, 0, TimeRange::new(DAYS.maxt + HOUR + 1, DAYS.maxt + 3 * DAY));
+    assert!(site.compact(&flags).await.contains("created"));
+}

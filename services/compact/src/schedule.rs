@@ -39,6 +39,8 @@ const STEPS_AT_ONCE: usize = 16;
 const HELP_EVERY: u64 = 6;
 /// Maximum number of consecutive retries without progress in a single pass.
 const FUTILE_ROUNDS: u32 = 3;
+/// Maximum number of rounds in a row whose jobs are all given up, before a single run fails.
+const MAX_REPEATED_ROUNDS: usize = 100;
 
 /// Intervals, delays and numbers of concurrent jobs.
 #[derive(Debug, Clone)]
@@ -561,9 +563,15 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
     ) -> anyhow::Result<Round> {
         let mut futile = 0;
         let mut done = 0;
+        let mut repeated = 0;
         loop {
             let round = round().await?;
             done += round.done;
+            repeated = if round.done == 0 { repeated + 1 } else { 0 };
+            anyhow::ensure!(
+                repeated < MAX_REPEATED_ROUNDS,
+                "{MAX_REPEATED_ROUNDS} rounds in a row have finished no job; the log names the jobs that were given up"
+            );
             match round.has_progress() {
                 _ if self.stop.is_cancelled() => return Ok(round),
                 true => futile = 0,

@@ -99,7 +99,10 @@ impl View {
         if described.is_none() && self.fetched.failed.contains_key(&result) {
             return Vacancy::Unknown(format!("the description of its last result {result} cannot be read"));
         }
-        if described.is_some() || self.fetched.corrupt.contains_key(&result) {
+        // A marked block with an invalid meta.json is listed as a partial one.
+        let is_invalid = self.fetched.corrupt.contains_key(&result)
+            || self.fetched.partial.get(&result).is_some_and(|objects| objects.meta.is_some());
+        if described.is_some() || is_invalid {
             let aborted = described.and_then(|block| Provenance::of(&block.meta).aborted);
             let attempt = if aborted.is_some_and(|why| why.starts_with(TAKEN_OVER)) { claim.attempt } else { 0 };
             let aside = claim.aside.iter().filter(|aside| self.unusable.contains(&aside.block)).cloned().collect();

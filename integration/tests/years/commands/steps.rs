@@ -159,6 +159,7 @@ impl Operator {
             fate.is_kept = false;
             fate.has_expired = true;
         });
+        ensure!(!format!("{result:?}").contains("rounds in a row"), "the compactor repeats a job without end");
         if cluster.is_damaged {
             return Ok(());
         }
