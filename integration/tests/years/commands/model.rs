@@ -33,7 +33,7 @@ pub(super) fn hours(range: TimeRange) -> std::ops::RangeInclusive<i64> {
     (range.mint - START) / HOUR..=(range.maxt - START) / HOUR
 }
 
-/// What has happened to a sample.
+/// The expected state of a sample after retentions, deletions and restores.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Fate {
     /// Whether the bucket must have it, unless it is deleted.

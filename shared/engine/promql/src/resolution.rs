@@ -116,7 +116,7 @@ pub struct Times {
     pub default_subquery_step: i64,
 }
 
-/// What the operators above an expression need from it. The stricter needs name the operator that has caused them.
+/// The accuracy that the enclosing operators require of an expression. The stricter variants name the operator that requires it.
 #[derive(Debug, Clone, Copy)]
 enum Need {
     /// They only add up and scale values, so the average of a window can stand for its samples.

@@ -1,4 +1,4 @@
-//! What may be deleted, and why the rest stays. No I/O.
+//! Finds the blocks that may be deleted, and gives the reason for each marked block that stays. No I/O.
 //!
 //! [`change::delete`](crate::change::delete) takes a [`Garbage`], and only this module can make one.
 
