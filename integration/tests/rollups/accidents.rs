@@ -273,3 +273,25 @@ async fn the_compactor_goes_on_after_a_marked_result_with_an_invalid_description
     site.upload(&MESH, 0, TimeRange::new(DAYS.maxt + HOUR + 1, DAYS.maxt + 3 * DAY));
     assert!(site.compact(&flags).await.contains("created"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_pod_is_not_hidden_by_totals_that_cannot_be_made_again() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("cost", "b", 2.0)]);
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
+    assert!(tools(&site.bucket, &["bucket", "backup", &backup]).await.0);
+    // The backup lacks this source of the roll-up.
+    upload(&site, &[("cluster", "east"), ("replica", "1")], &[("other", "a", 1.0)]);
+    delete_series(&site, &["--match={pod='b'}", "--grace=0s", "--max-time=-1d"]).await;
+    site.compact(&["--delete-delay=0s"]).await;
+    site.compact(&EXPIRE).await;
+    assert_constant(&cost(&site, "auto").await, 1.0);
+
+    let (is_done, said) = tools(&site.bucket, &["bucket", "restore", &backup]).await;
+    assert!(is_done, "{said}");
+    site.compact(&EXPIRE).await;
+    let [_store, query] = site.serve(&[]).await;
+    let warnings = ask(&query, "sum(cost)", DAYS.maxt, "auto").await.warnings();
+    assert!(warnings.iter().any(|text| text.contains("lack samples that were uploaded later")), "{warnings:?}");
+    assert!(!points(&ask(&query, "cost{pod='b'}", DAYS.maxt, "auto").await).is_empty());
+}

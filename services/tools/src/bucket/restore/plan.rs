@@ -7,6 +7,7 @@
 //! |---|---|
 //! | only sources that are restored | it is discarded, and A comes back |
 //! | later sources too | it stays. A is added under a new ID, and the compactor merges the two |
+//! | later sources too, and it is a roll-up that cannot be made again | the same, but A stays beside it like a late block |
 //!
 //! The invariant: no sample leaves the bucket, and each sample of the state arrives or is named in a problem.
 
@@ -129,11 +130,17 @@ impl<'a> Plan<'a> {
         for item in &wanted {
             let rivals = || staying.iter().filter(|other| other.is_reduced_from(item));
             let is_live = target.block(item.id()).is_some_and(|block| block.marked_at().is_none());
+            let is_raw = |other: &&Item<'_>| other.level() == (BlockKind::Series, 0);
+            let mut add_renamed = |rival| {
+                let meta = renamed(item, rival);
+                plan.renamed.extend(uploaded.of(meta.ulid).is_empty().then_some((item.block, meta)));
+            };
+            // It names the sources of the block, which would therefore expire without reaching the totals.
+            let has_deleted_totals =
+                |other: &&Item<'_>| other.kind == BlockKind::Rollup && !other.deletions.is_subset(&item.deletions);
             if let Some(rival) = rivals().find(|other| other.level() == item.level()) {
-                let is_raw = |other: &&Item<'_>| other.level() == (BlockKind::Series, 0);
                 if is_raw(&item) {
-                    let meta = renamed(item, rival);
-                    plan.renamed.extend(uploaded.of(meta.ulid).is_empty().then_some((item.block, meta)));
+                    add_renamed(rival);
                 } else if !rival.is_within(staying.iter().chain(&whole).filter(is_raw))
                     || !item.is_within(wanted.iter().filter(is_raw))
                 {
@@ -146,6 +153,18 @@ impl<'a> Plan<'a> {
                 }
             } else if !is_live && item.is_within(whole.iter().filter(|other| other.level() == item.level())) {
                 plan.contained += 1;
+            } else if let Some(rollup) = rivals().find(has_deleted_totals).filter(|_| !is_live) {
+                if is_raw(&item) {
+                    add_renamed(rollup);
+                } else if !item.is_within(wanted.iter().filter(is_raw)) {
+                    plan.add(item, target);
+                    plan.problems.push(format!(
+                        "{}: restored, but the totals in the roll-up {} lack the deleted series and cannot be made again; restore into an empty \
+                         bucket",
+                        item.id(),
+                        rollup.id()
+                    ));
+                }
             } else {
                 plan.add(item, target);
             }
