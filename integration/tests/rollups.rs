@@ -3,9 +3,12 @@
 mod accidents;
 mod answers;
 mod cancellation;
+mod dashboards;
 mod deletion;
+mod deltas;
+mod gaps;
+mod grammar;
 mod random;
-mod refresh;
 mod resolutions;
 mod retention;
 
@@ -13,7 +16,8 @@ use crate::receive::{blocks, start};
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::Answer;
 use farview_integration::{Farview, binary};
-use farview_model::TimeRange;
+use farview_model::{Labels, STALE_NAN_BITS, Series, TimeRange};
+use farview_workload::blocks::write_series;
 use farview_workload::{DAY, HOUR, MINUTE, Mesh};
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -23,6 +27,14 @@ use tempfile::TempDir;
 /// The start of a window of 14 days.
 const START: i64 = 1_406 * 14 * DAY;
 const DAYS: TimeRange = TimeRange { mint: START, maxt: START + 2 * DAY - 1 };
+const WEEKS: TimeRange = TimeRange { mint: START, maxt: START + 14 * DAY - 1 };
+/// The flags with which all blocks of these times expire.
+const EXPIRE: [&str; 4] = [
+    "--retention.resolution-raw=30d",
+    "--retention.resolution-5m=30d",
+    "--retention.resolution-1h=30d",
+    "--delete-delay=0s",
+];
 const MESH: Mesh = Mesh { workloads: 2, release_interval: 4 * HOUR, interval: MINUTE, ..Mesh::SMALL };
 const TRAFFIC: &str = "sum by (destination_workload) (rate(istio_requests_total[1h]))";
 const MEMORY: &str = "sum by (cluster) (container_memory_working_set_bytes)";
@@ -124,6 +136,36 @@ async fn ask(query: &Farview, text: &str, end: i64, resolution: &str) -> Answer 
     let answer = query.get("/api/v1/query_range", &params).await.unwrap();
     assert_eq!(answer.status, 200, "{answer:?}");
     answer
+}
+
+/// Returns a series with a sample in each minute for which `value` has one. It gets the minutes since [`START`].
+fn series(metric: &str, labels: &[(&str, &str)], value: impl Fn(i64) -> Option<f64>) -> Series {
+    let mut series = Series {
+        labels: Labels::from_pairs(labels.iter().copied().chain([("__name__", metric)])),
+        ..Series::default()
+    };
+    for minute in 0..14 * 24 * 60 {
+        let stale = || value(minute - 1).filter(|_| minute > 0).map(|_| f64::from_bits(STALE_NAN_BITS));
+        if let Some(value) = value(minute).or_else(stale) {
+            series.timestamps.push(START + minute * MINUTE + 7_000);
+            series.values.push(value);
+        }
+    }
+    series
+}
+
+/// Evaluates a query from the third to the thirteenth day. The steps are not at the ends of windows.
+async fn graph(query: &Farview, text: &str, step: &str, resolution: &str) -> Answer {
+    let [start, end] = [2, 12].map(|day| ((START + day * DAY + 22 * MINUTE) / 1_000).to_string());
+    let params =
+        [("query", text), ("start", &start), ("end", &end), ("step", step), ("max_source_resolution", resolution)];
+    let answer = query.get("/api/v1/query_range", &params).await.unwrap();
+    assert_eq!(answer.status, 200, "{text}: {answer:?}");
+    answer
+}
+
+fn values(answer: &Answer) -> Vec<f64> {
+    points(answer).into_values().flat_map(BTreeMap::into_values).collect()
 }
 
 fn uses_rollups(answer: &Answer) -> bool {

@@ -3,15 +3,6 @@
 use super::deletion::{SECRET, delete_series, with_logins};
 use super::*;
 use crate::moving::tools;
-use farview_model::{Labels, Series};
-use farview_workload::blocks::write_series;
-
-const EXPIRE: [&str; 4] = [
-    "--retention.resolution-raw=30d",
-    "--retention.resolution-5m=30d",
-    "--retention.resolution-1h=30d",
-    "--delete-delay=0s",
-];
 
 /// Uploads one block for [`DAYS`]. Each series has a metric name, a pod and a constant value.
 fn upload(site: &Site, external: &[(&str, &str)], series: &[(&str, &str, f64)]) -> PathBuf {

@@ -2,11 +2,12 @@
 
 use super::*;
 use farview_integration::remote_write;
-use farview_model::{Labels, Series};
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, Version};
 
-const ELIGIBLE: [(&str, [f64; 2]); 15] = [
+const ELIGIBLE: [(&str, [f64; 2]); 17] = [
+    ("sum(8 * rate(istio_requests_total{pod=~'.*', instance!=''}[1h]))", RATES),
+    ("sum(sum by (pod) (container_memory_working_set_bytes) / 1024)", EXACT),
     (TRAFFIC, RATES),
     ("sum(increase(istio_requests_total{response_code='200'}[1d] offset 1h))", RATES),
     ("sum without (instance, pod, id, name) (rate(container_cpu_usage_seconds_total[1h]))", RATES),
@@ -27,12 +28,12 @@ const ELIGIBLE: [(&str, [f64; 2]); 15] = [
 /// Queries that must not use roll-ups, with the reason in their explanation.
 const OTHERS: [(&str, &str); 10] = [
     ("sum by (pod) (rate(istio_requests_total[1h]))", "the query needs the label pod"),
-    ("sum(rate(istio_requests_total{instance!=''}[1h]))", "the query needs the label instance"),
+    ("sum(rate(istio_requests_total{instance!='a'}[1h]))", "the query needs the label instance"),
     ("sum without (instance) (rate(istio_requests_total[1h]))", "the query needs the label pod"),
     ("sum(rate(istio_requests_total{replica='0'}[1h]))", "the query needs the replica label replica"),
-    ("sum(rate(istio_requests_total[5m]))", "the range is shorter than 10m"),
-    ("sum(irate(istio_requests_total[1h]))", "roll-ups do not have this aggregation or function"),
-    ("avg(rate(istio_requests_total[1h]))", "roll-ups do not have this aggregation or function"),
+    ("max(max_over_time(istio_requests_total[5m]))", "the range is shorter than 10m"),
+    ("sum(delta(istio_requests_total[1h]))", "roll-ups do not have this aggregation or function"),
+    ("avg(rate(istio_requests_total[1h]))", "they are not exact enough"),
     ("count(istio_request_duration_milliseconds_bucket)", "roll-ups of buckets answer only rate and increase"),
     ("max(istio_request_duration_milliseconds_sum)", "roll-ups of the sums of histograms have no minimum and maximum"),
     ("sum({__name__=~'container_memory.*'})", "the selector has no metric name"),

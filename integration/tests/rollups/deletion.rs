@@ -4,7 +4,6 @@ use super::*;
 use crate::moving::tools;
 use crate::receive::{now, start_all};
 use farview_integration::process::http;
-use farview_model::{Labels, Series};
 use farview_testkit::poll;
 use serde_json::json;
 

@@ -6,7 +6,7 @@ use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 
 const QUERIES: usize = 200;
-/// Bounds for `min` and `max` of a selector, which are the extremes of five minutes instead of one time.
+/// Bounds for results that are those of five minutes instead of one time or a shorter range.
 const ANY: [f64; 2] = [f64::MAX; 2];
 const AGGREGATIONS: [&str; 10] = ["sum", "sum", "sum", "count", "avg", "group", "min", "max", "stddev", "stdvar"];
 /// An empty name stands for the selector itself.
@@ -35,7 +35,7 @@ const METRICS: [(&str, &str, &str); 3] = [
 /// Returns a query, and the bounds of its error if it is eligible for roll-ups.
 fn query(rng: &mut StdRng) -> (String, Option<[f64; 2]>) {
     let (aggregation, function) = (*AGGREGATIONS.choose(rng).unwrap(), *FUNCTIONS.choose(rng).unwrap());
-    let is_rate = matches!(function, "rate" | "increase");
+    let is_rate = matches!(function, "rate" | "irate" | "increase");
     let (metric, details, kept) = *METRICS[..if is_rate { 2 } else { 3 }].choose(rng).unwrap();
     // Each part is a text, and whether it allows roll-ups.
     let mut choose = |good: &[String], bad: &[String]| {
@@ -47,8 +47,8 @@ fn query(rng: &mut StdRng) -> (String, Option<[f64; 2]>) {
         &["by (pod)".into(), format!("by ({kept}, instance)"), "without (pod)".into(), format!("without ({kept})")],
     );
     let matchers = choose(
-        &[String::new(), format!("{kept}!=''"), "cluster='east'".into(), "absent!='x'".into()],
-        &["pod=~'.*[a-m]'".into(), "instance!=''".into(), "replica='1'".into()],
+        &[String::new(), format!("{kept}!=''"), "cluster='east'".into(), "absent!='x'".into(), "instance!=''".into()],
+        &["pod=~'.*[a-m]'".into(), "instance!='a'".into(), "replica='1'".into()],
     );
     let range = match function {
         "" => (String::new(), true),
@@ -60,12 +60,13 @@ fn query(rng: &mut StdRng) -> (String, Option<[f64; 2]>) {
     let is_direct = rng.random_bool(0.9);
     let text = format!("{aggregation} {} ({function}({selector}){})", grouping.0, if is_direct { "" } else { " > 0" });
     let bounds = match (aggregation, function) {
+        ("sum", _) if is_rate && (function == "irate" || !range.1) => Some(ANY),
         ("sum", "rate" | "increase") => Some([0.003, 0.05]),
         ("sum" | "count" | "avg" | "group", "") | ("min", "min_over_time") | ("max", "max_over_time") => Some(EXACT),
         ("min" | "max", "") => Some(ANY),
         _ => None,
     };
-    (text, bounds.filter(|_| is_direct && grouping.1 && matchers.1 && range.1))
+    (text, bounds.filter(|_| is_direct && grouping.1 && matchers.1 && (range.1 || is_rate)))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,26 +1,6 @@
 //! Compares the answers in the automatic resolution with those of raw data, for data that punish averages.
 
 use super::*;
-use farview_model::{Labels, STALE_NAN_BITS, Series};
-use farview_workload::blocks::write_series;
-
-const WEEKS: TimeRange = TimeRange { mint: START, maxt: START + 14 * DAY - 1 };
-
-/// Returns a series with a sample in each minute for which `value` has one. It gets the minutes since [`START`].
-fn series(metric: &str, labels: &[(&str, &str)], value: impl Fn(i64) -> Option<f64>) -> Series {
-    let mut series = Series {
-        labels: Labels::from_pairs(labels.iter().copied().chain([("__name__", metric)])),
-        ..Series::default()
-    };
-    for minute in 0..14 * 24 * 60 {
-        let stale = || value(minute - 1).filter(|_| minute > 0).map(|_| f64::from_bits(STALE_NAN_BITS));
-        if let Some(value) = value(minute).or_else(stale) {
-            series.timestamps.push(START + minute * MINUTE + 7_000);
-            series.values.push(value);
-        }
-    }
-    series
-}
 
 async fn site(flags: &[&str]) -> Site {
     let site = Site::new();
@@ -39,20 +19,6 @@ async fn site(flags: &[&str]) -> Site {
     write_series(&site.bucket, &[("cluster", "east")], WEEKS, all).unwrap();
     site.compact(flags).await;
     site
-}
-
-/// Evaluates a query from the third to the thirteenth day. The steps are not at the ends of windows.
-async fn graph(query: &Farview, text: &str, step: &str, resolution: &str) -> Answer {
-    let [start, end] = [2, 12].map(|day| ((START + day * DAY + 22 * MINUTE) / 1_000).to_string());
-    let params =
-        [("query", text), ("start", &start), ("end", &end), ("step", step), ("max_source_resolution", resolution)];
-    let answer = query.get("/api/v1/query_range", &params).await.unwrap();
-    assert_eq!(answer.status, 200, "{text}: {answer:?}");
-    answer
-}
-
-fn values(answer: &Answer) -> Vec<f64> {
-    points(answer).into_values().flat_map(BTreeMap::into_values).collect()
 }
 
 #[tokio::test(flavor = "multi_thread")]

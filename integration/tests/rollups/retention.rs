@@ -44,7 +44,7 @@ async fn totals_stay_when_all_blocks_have_expired() {
         let warnings = ask(&query, text, DAYS.maxt, "auto").await.warnings().join("\n");
         assert_eq!(warnings.matches("have expired before 2023-11-25").count(), 1, "{text}: {warnings}");
     }
-    let short = ask(&query, "sum(rate(istio_requests_total[5m]))", DAYS.maxt, "auto").await;
+    let short = ask(&query, "rate(istio_requests_total[5m])", DAYS.maxt, "auto").await;
     assert!(short.json["infos"].to_string().contains("need a range of at least 10m"), "{short:?}");
     for text in [MEMORY, "never_scraped", "istio_requests_total{response_code='418'}"] {
         assert_eq!(ask(&query, text, DAYS.maxt, "auto").await.warnings(), [""; 0], "{text}");

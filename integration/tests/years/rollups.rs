@@ -20,31 +20,6 @@ fn lacks_data(answer: &Answer) -> bool {
 }
 
 impl World {
-    /// Checks that the cached totals of the last hours change no answer. A request for statistics does not use them.
-    pub(crate) async fn check_refresh(&mut self) -> anyhow::Result<()> {
-        let (text, service) = ("round(sum by (cluster) (increase(scraped[2h])))", &self.services.queries[0]);
-        for end in [1, 0].map(|steps| (self.now() / STEP - steps) * STEP) {
-            let options =
-                format!("start={}&end={}&step=35m&max_source_resolution=5m", rfc3339(end - 200 * STEP), rfc3339(end));
-            // With the same text, steps could be cached from a time when they had no roll-up.
-            let cached = Answer::of(service, &format!("{text} # {end} {}", self.now()), &options).await?;
-            let plain = Answer::of(service, text, &format!("{options}&stats=all")).await?;
-            if lacks_data(&cached) || lacks_data(&plain) || !uses_rollups(&cached) || !uses_rollups(&plain) {
-                return Ok(());
-            }
-            let [cached, plain] =
-                [cached, plain].map(|answer| Vec::from_iter(answer.series.into_iter().flat_map(|(_, points)| points)));
-            let differing = cached.iter().zip(&plain).find(|(a, b)| a.0 != b.0 || a.1.abs_diff(b.1) > 1);
-            ensure!(
-                cached.len() == plain.len() && differing.is_none(),
-                "until {}, the cache changes {text}: {differing:?}",
-                rfc3339(end)
-            );
-        }
-        self.tally.refreshes += 1;
-        Ok(())
-    }
-
     /// Checks the times that still have raw data. Answers that lack an endpoint are not compared.
     pub(crate) async fn check_rollups(&mut self) -> anyhow::Result<()> {
         let start = EPOCH.max(self.compactors.kept_from(0) + 2 * HOUR).max(self.now() - 10_000 * STEP) / STEP * STEP;

@@ -44,7 +44,6 @@ pub(crate) struct Tally {
     pub(crate) from_cache: usize,
     pub(crate) from_leaves: usize,
     pub(crate) from_rollups: usize,
-    pub(crate) refreshes: usize,
     /// Deletions that have been finished.
     pub(crate) deletions: usize,
     pub(crate) cancellations: usize,
@@ -162,7 +161,6 @@ impl World {
             self.site.network.delay(ip, 0);
             self.settle().await?;
         }
-        self.check_refresh().await?;
         self.check_rollups().await
     }
 

@@ -290,15 +290,20 @@ impl RollupFlags {
     /// Returns the settings, or `None` if no roll-ups are made. `merged` has the replica labels of compaction.
     pub(crate) fn read(&self, merged: &[String]) -> anyhow::Result<Option<Settings>> {
         let details: Details = self.details.parse()?.unwrap_or_default();
-        let mut names = details.metrics.values().flatten().chain(&details.detail_labels);
-        if let Some(name) =
-            names.find(|name| name.is_empty() || name.starts_with("__") || name.contains(',') || *name == "le")
+        if let Some(name) = details
+            .names()
+            .find(|name| name.is_empty() || name.starts_with("__") || name.contains(',') || *name == "le")
         {
             bail!("{}: {name:?} cannot be a detail label: remove it from the list", self.details.origin());
         }
         let replica_labels: BTreeSet<String> =
             self.replica_labels.iter().chain(merged).map(|name| name.trim().to_owned()).collect();
-        Ok((!self.disable).then(|| Settings { details, replica_labels: replica_labels.into_iter().collect() }))
+        // Many exporters have an ordinary label with this name.
+        let is_certain =
+            |name: &&String| *name != "replica" || merged.contains(name) || self.replica_labels != REPLICA_LABELS;
+        let series_replica_labels = replica_labels.iter().filter(is_certain).cloned().collect();
+        let replica_labels = replica_labels.into_iter().collect();
+        Ok((!self.disable).then_some(Settings { details, replica_labels, series_replica_labels }))
     }
 }
 

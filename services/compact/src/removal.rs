@@ -55,7 +55,7 @@ pub(crate) struct Due<'a> {
     /// The requests whose grace period has ended.
     pub(crate) requests: &'a [Request],
     /// Those of them after which roll-ups have to be made again.
-    pub(crate) by_details: &'a BTreeSet<BlockId>,
+    pub(crate) edits: &'a BTreeSet<BlockId>,
     /// Blocks that have to be rolled up before their series expire.
     pub(crate) unrolled: &'a BTreeSet<BlockId>,
     /// The roll-ups that were made from blocks without the samples of a request, each with its ID. They have no deleted sample.
@@ -94,7 +94,7 @@ impl Pending<'_> {
         let deletions: BTreeSet<BlockId> = found.map(|(request, _)| request.id).collect();
         let removed = Removed {
             ids: self.ids(),
-            edits: &deletions & due.by_details,
+            edits: &deletions & due.edits,
             deletions,
             filters: self.retention.filter(|_| findings.has_expired()).map(|(_, filters)| filters),
         };

@@ -24,6 +24,8 @@ pub(crate) struct Settings {
     pub(crate) details: Details,
     /// Sorted.
     pub(crate) replica_labels: Vec<String>,
+    /// Those of them that also tell replicas apart if they are labels of the series.
+    pub(crate) series_replica_labels: Vec<String>,
 }
 
 /// The work on the roll-ups of a bucket.
@@ -126,7 +128,7 @@ impl Roller<'_> {
         let mut all = self.inventory.assess_rollups();
         // The inputs of a damaged roll-up are used only if it cannot be made again.
         all.retain(|rollup| is_live(&rollup.block) || rollup.is_final());
-        let (good, outdated): (Vec<Rollup>, _) = all.into_iter().partition(|rollup| self.is_good(rollup));
+        let (good, outdated): (Vec<Rollup>, _) = all.into_iter().partition(|rollup| self.is_good(rollup, &groups));
         let outdated =
             outdated.iter().map(|rollup| rollup.block.meta.ulid).filter(|id| !self.rollups.excluded.contains_key(id));
         let (mut found, mut missing) =
@@ -173,10 +175,20 @@ impl Roller<'_> {
     }
 
     /// Returns whether a roll-up can stay.
-    fn is_good(&self, rollup: &Rollup) -> bool {
-        let (own, settings, group) = (&rollup.description, self.settings, labels(&rollup.block.meta));
-        let is_as_set = own.details == settings.details.clone().besides(group)
-            && rollup.streams.keys().all(|stream| without(stream, &settings.replica_labels) == *group);
+    fn is_good(&self, rollup: &Rollup, groups: &BTreeMap<LabelMap, Vec<&FetchedBlock>>) -> bool {
+        let own = &rollup.description;
+        let group = labels(&rollup.block.meta);
+        // An update alone must not make a roll-up coarser.
+        let would_be_coarser = || {
+            let blocks = overlapping(groups.get(group).map_or(&[], Vec::as_slice), rollup.block.meta.range());
+            finest(&blocks).iter().any(|block| block.meta.resolution() > own.resolution)
+        };
+        let is_up_to_date = match own.format < Description::FORMAT {
+            true => would_be_coarser(),
+            false => own.details == self.settings.details.clone().besides(group),
+        };
+        let is_as_set = is_up_to_date
+            && rollup.streams.keys().all(|stream| without(stream, &self.settings.replica_labels) == *group);
         rollup.is_final() || rollup.state == State::Current && is_as_set && rollup.block.is_intact()
     }
 
@@ -234,16 +246,9 @@ impl Roller<'_> {
 
     fn roll_up(&self, group: &LabelMap, range: TimeRange, inputs: &[&FetchedBlock], all: &[&FetchedBlock]) -> Plan {
         let details = self.settings.details.clone().besides(group);
-        let mut description = Description {
-            details: details.clone(),
-            replica_labels: self.settings.replica_labels.clone(),
-            resolution: overlapping(inputs, range)
-                .iter()
-                .map(|block| block.meta.resolution())
-                .max()
-                .unwrap_or_default(),
-            ..Description::default()
-        };
+        let resolution = overlapping(inputs, range).iter().map(|block| block.meta.resolution()).max();
+        let mut description =
+            Description::new(details.clone(), self.settings.replica_labels.clone(), resolution.unwrap_or_default());
         all.iter().for_each(|block| description.add_block(&block.meta, range));
         // Blocks that have been merged still have the labels of their sidecars, which queries then do not have to ask.
         for meta in
@@ -255,8 +260,9 @@ impl Roller<'_> {
                 description.add_times(labels(meta), [meta.range().intersect(range)]);
             }
         }
+        let replica_labels = self.settings.series_replica_labels.clone();
         let task = Task::RollUp(
-            Box::new(RollUp { source: self.source.clone(), range, details, previous: None }),
+            Box::new(RollUp { source: self.source.clone(), range, details, replica_labels, previous: None }),
             Arc::new(description),
         );
         Plan {
@@ -277,7 +283,17 @@ impl Roller<'_> {
         description.resolution = description.resolution.max(coarsest.unwrap_or_default());
         let replica_labels = description.replica_labels.clone();
         let previous = Some(Previous { meta: Arc::clone(meta), take_over: renewal.take_over.clone(), replica_labels });
-        let what = RollUp { source: self.source.clone(), range, details: description.details.clone(), previous };
+        let what = RollUp {
+            source: self.source.clone(),
+            range,
+            details: description.details.clone(),
+            replica_labels: if description.format == 0 {
+                Vec::new()
+            } else {
+                self.settings.series_replica_labels.clone()
+            },
+            previous,
+        };
         let is_due = !self.rollups.excluded.contains_key(&meta.ulid) && inputs.iter().all(|block| self.is_ready(block));
         is_due.then(|| Plan {
             kind: Kind::Compact,

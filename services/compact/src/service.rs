@@ -17,9 +17,8 @@ use crate::view::View;
 use crate::work::Seats;
 use crate::worker::BlockWorker;
 use farview_block::deletions::{self, Outcome, Request};
-use farview_block::rollups::{Description, Rollup, State};
+use farview_block::rollups::{Description, Details, Rollup, State};
 use farview_block::{BlockId, Inventory, MarkReason};
-use farview_model::rollup::MAX_GAP;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -122,9 +121,8 @@ impl Service {
         let remade = if requests.is_empty() { BTreeSet::new() } else { listings.remade() };
         let Listings { rollups, blocks, rolling, .. } = listings;
         let bucket = &self.blocks.worker.bucket;
-        let by_details = self.by_details(&requests, &rollups);
-        let due =
-            Due { bucket, requests: &requests, by_details: &by_details, unrolled: &rolling.unrolled, remade: &remade };
+        let edits = self.edits(&requests, &rollups);
+        let due = Due { bucket, requests: &requests, edits: &edits, unrolled: &rolling.unrolled, remade: &remade };
         let round = self.blocks.remove(&blocks, &due).await;
         if round.has_progress() {
             return Ok(round);
@@ -134,30 +132,28 @@ impl Service {
             return Ok(round);
         }
         let none = BTreeSet::new();
-        Ok(round.plus(self.rollups.remove(&rollups, &Due { by_details: &none, unrolled: &none, ..due }).await))
+        Ok(round.plus(self.rollups.remove(&rollups, &Due { edits: &none, unrolled: &none, ..due }).await))
     }
 
-    /// Returns the IDs of the requests that cannot be applied to roll-ups: those that select by a label which roll-ups lack, and those of a
-    /// time so short that counters keep their growth across it.
-    fn by_details(&self, requests: &[Request], rollups: &View) -> BTreeSet<BlockId> {
+    /// Returns the IDs of the requests that cannot be applied to roll-ups: those that select by a label which roll-ups lack, and those with a
+    /// start, because counters keep their growth across the gap.
+    fn edits(&self, requests: &[Request], rollups: &View) -> BTreeSet<BlockId> {
         let existing = rollups
             .fetched
             .blocks
             .values()
             .filter(|_| !requests.is_empty())
             .filter_map(|block| Description::of(&block.meta));
-        let all = existing
-            .map(|one| Settings { details: one.details, replica_labels: one.replica_labels })
-            .chain(self.settings.clone());
-        let names = |Settings { details, replica_labels }| {
-            details.metrics.into_values().flatten().chain(details.detail_labels).chain(replica_labels)
+        let names = |details: &Details, replica_labels: &[String]| {
+            Vec::from_iter(details.names().chain(replica_labels).cloned())
         };
-        let lacking: BTreeSet<String> = all.flat_map(names).collect();
+        let future = self.settings.iter().flat_map(|settings| names(&settings.details, &settings.replica_labels));
+        let lacking: BTreeSet<String> =
+            existing.flat_map(|one| names(&one.details, &one.replica_labels)).chain(future).collect();
         let names_one =
             |request: &&Request| request.deletion.matchers.iter().any(|matcher| lacking.contains(matcher.name()));
-        let is_short =
-            |request: &Request| request.deletion.range.maxt.saturating_sub(request.deletion.range.mint) < MAX_GAP;
-        requests.iter().filter(|request| names_one(request) || is_short(request)).map(|request| request.id).collect()
+        let leaves_gap = |request: &Request| request.deletion.range.mint > 0;
+        requests.iter().filter(|request| names_one(request) || leaves_gap(request)).map(|request| request.id).collect()
     }
 
     async fn roll_up(&self, view: &View, rolling: &Rolling, requests: &[Request]) -> anyhow::Result<Round> {

@@ -2,8 +2,7 @@
 //!
 //! Each request asks the endpoints for their current timelines. An [`entry`] is used only if the fingerprints of the times that it has read
 //! are those with which it was computed. [`range`] answers range queries: [`reach`] finds the times that steps read, and [`parts`] divides
-//! the steps. [`labels`] answers requests for labels and series, and [`totals`] keeps the hours after the last roll-up. [`storage`]
-//! holds the entries.
+//! the steps. [`labels`] answers requests for labels and series. [`storage`] holds the entries.
 
 mod entry;
 mod labels;
@@ -11,7 +10,6 @@ mod parts;
 mod range;
 mod reach;
 pub(crate) mod storage;
-mod totals;
 
 use crate::config::Config;
 use crate::endpoints::timeline::Timeline;

@@ -252,7 +252,6 @@ impl QueryEngine {
             shard,
             resolutions,
             margins: [self.margin(run, resolutions.max()), 0],
-            totals: None,
             runtime: tokio::runtime::Handle::current(),
             span,
         }
@@ -330,7 +329,7 @@ impl QueryEngine {
         };
         let span = tracing::info_span!(target: spans::TARGET, "evaluate", query = query.text, when = ?query.when);
         let mut source = self.source(run, query.resolutions, query.shard, span);
-        (source.margins[1], source.totals) = (query.margin_after, query.totals);
+        source.margins[1] = query.margin_after;
         let engine = Arc::clone(&self.engine);
         let evaluated = farview_host::spawn_blocking(move || match query.when {
             When::Instant(t) => engine.instant(&context, &source, &query.text, t),

@@ -1,7 +1,6 @@
 //! Converts OTLP metrics to the series that Prometheus would store for them.
 //!
-//! A delta is stored as a counter that was reset within its interval: a zero, followed by the value. `rate` and `increase` then add up the
-//! deltas. This needs no state, so it is right with any number of members and with repeated requests.
+//! Sums and histograms with delta temporality are stored as described in [`deltas`].
 
 mod json;
 mod messages;
@@ -14,7 +13,7 @@ use crate::refusal::Refusal;
 use crate::sample::{self, Sample, Series, Value};
 use axum::http::StatusCode;
 use bytes::Bytes;
-use farview_model::{FloatHistogram, METRIC_NAME, STALE_NAN_BITS, Span};
+use farview_model::{FloatHistogram, METRIC_NAME, Resolution, STALE_NAN_BITS, Span, deltas};
 use farview_storeapi::wire::Cursor;
 use messages::{
     Buckets, CUMULATIVE, DELTA, Exemplar, ExponentialPoint, HistogramPoint, KeyValue, Metric, NumberPoint,
@@ -25,8 +24,6 @@ use prost::Message;
 use std::collections::{BTreeSet, HashMap};
 use std::hash::BuildHasher;
 
-/// Maximum time between a delta and the zero before it, in ms. A rare delta then still has both within the usual range of `rate`.
-const MAX_RESET_DISTANCE: i64 = 60_000;
 /// The work for a label besides copying its texts, in bytes.
 const LABEL_WORK: usize = 64;
 /// `DATA_POINT_FLAGS_NO_RECORDED_VALUE_MASK`
@@ -261,21 +258,20 @@ impl Converter<'_> {
                 return self.reject(1, text);
             }
         }
+        // Downsampling would put a delta into the window after its interval, and its reset into the one before.
+        let begins_window = self.is_delta && point.time % Resolution::FiveMinutes.millis() == 0;
+        let time = point.time - i64::from(begins_window);
         let reset = (self.is_delta && !point.is_stale).then(|| {
-            let distance = if point.start > 0 { (point.time - point.start) / 2 } else { 1 };
             let value = match &value {
-                Value::Float(_) => Value::Float(0.0),
-                Value::Histogram(sent) => {
-                    let (schema, zero_threshold) = (sent.schema, sent.zero_threshold);
-                    Value::Histogram(Box::new(FloatHistogram { schema, zero_threshold, ..FloatHistogram::default() }))
-                }
+                Value::Float(_) => Value::Float(deltas::RESET),
+                Value::Histogram(sent) => Value::Histogram(Box::new(deltas::reset_before(sent))),
             };
-            Sample { time: point.time - distance.clamp(1, MAX_RESET_DISTANCE), start: 0, value }
+            Sample { time: time - 1, start: 0, value }
         });
         let start = if self.is_delta { 0 } else { point.start };
         self.intake.add(&mut Series {
             labels,
-            samples: reset.into_iter().chain([Sample { time: point.time, start, value }]).collect(),
+            samples: reset.into_iter().chain([Sample { time, start, value }]).collect(),
             exemplars: exemplars.into_iter().filter_map(exemplar).collect(),
             fault: None,
         })

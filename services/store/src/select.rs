@@ -17,7 +17,7 @@ use crate::error::ReadError;
 use crate::metrics::RequestMetrics;
 use crate::read::labels::{self, Question};
 use crate::read::postings::LazyConfig;
-use crate::rollups::Matching;
+use crate::rollups::{self, Matching};
 use crate::status::Status;
 use crate::successors::Successors;
 use arc_swap::ArcSwap;
@@ -26,9 +26,9 @@ use farview_block::inventory::needed;
 use farview_bootstrap::{Process, fit_memory};
 use farview_config::TimeOrDuration;
 use farview_model::downsampled::Resolutions;
-use farview_model::rollup::Covered;
+use farview_model::rollup::{Covered, Role, is_internal};
 use farview_model::time::unix_millis;
-use farview_model::{Budget, BudgetExceeded, ErrorKind, Matcher, Slots, TimeRange};
+use farview_model::{Budget, BudgetExceeded, ErrorKind, Matcher, Slots, TimeRange, TimeSet};
 use farview_proto::hintspb;
 use farview_series::ChunkSeries;
 use farview_storeapi::request::matchers_from_proto;
@@ -40,7 +40,7 @@ use futures::{StreamExt, stream};
 use prost::Message;
 use prost_types::Any;
 use read_ahead::ReadAhead;
-use reading::{Request, read_block};
+use reading::{Request, read_block, read_substitutes};
 use relay::{Input, Relay};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -213,10 +213,23 @@ impl BucketStore {
     }
 
     /// Returns the plan for a request for series or for roll-ups.
-    fn plan_series(&self, request: &SelectRequest, set: &BlockSet, rollups: &Matching<'_>) -> Result<Plan, StoreError> {
+    async fn plan_series(
+        &self,
+        request: &SelectRequest,
+        set: &BlockSet,
+        rollups: &Matching<'_>,
+    ) -> Result<Plan, StoreError> {
         if request.is_for_rollups() {
             check_slots(set, request.slots)?;
-            let (blocks, markers) = rollups.choose(&self.deletions.all());
+            let mut coarse = TimeSet::default();
+            if rollups.asks_for(Role::Coarse.name()) {
+                let raw = Resolutions::default();
+                let plan =
+                    self.plan(request.range, &rollups.selector, raw, request.slots, None, &Covered::default())?;
+                let found = resolutions::coarser_times(plan.too_coarse, self.limits.lazy_config).await;
+                coarse.extend(found.into_iter().map(|(times, _)| times));
+            }
+            let (blocks, markers) = rollups.choose(&self.deletions.all(), &coarse);
             return Ok(Plan { blocks, markers, ..Plan::default() });
         }
         let hints = request.any_hints.as_ref();
@@ -256,7 +269,10 @@ impl BucketStore {
         let _permit = self.acquire_permit().await?;
         let lazy_config = self.limits.lazy_config;
         let (range, started) = (request.range, Instant::now());
-        let reads = plan.blocks.into_iter().map(|(block, matchers)| async move {
+        let set = self.blocks.load_full();
+        let rollups =
+            rollups::for_labels(&set.rollups, request, range.intersect(self.limits.range()), lazy_config).await;
+        let reads = plan.blocks.into_iter().chain(rollups).map(|(block, matchers)| async move {
             let mut found = BTreeSet::new();
             let mut read = labels::read(&block, question, &matchers, range, lazy_config, &mut found).await;
             if read.as_ref().is_err_and(ReadError::is_deleted)
@@ -287,10 +303,11 @@ impl BucketStore {
                 Err(error) => missing(request.partial_response, &mut answer, error)?,
             }
         }
-        let without = &request.without_replica_labels;
+        let is_hidden =
+            |label: &str| is_internal(label) || request.without_replica_labels.iter().any(|name| name == label);
         answer.values = match question {
-            Question::Names => values.into_iter().filter(|name| !without.contains(name)).collect(),
-            Question::Values(label) if without.iter().any(|name| name == label) => Vec::new(),
+            Question::Names => values.into_iter().filter(|name| !is_hidden(name)).collect(),
+            Question::Values(label) if is_hidden(label) => Vec::new(),
             Question::Values(_) => values.into_iter().collect(),
         };
         if request.limit > 0 {
@@ -362,10 +379,12 @@ impl Drop for RequestPermit {
 impl Store for BucketStore {
     async fn select(&self, request: SelectRequest) -> Result<SelectStream, StoreError> {
         let set = self.blocks.load_full();
-        let rollups = Matching::new(&set.rollups, &request, self.limits.range());
-        let plan = self.plan_series(&request, &set, &rollups)?;
         let permit = self.acquire_permit().await?;
-        let expired = self.within_limits(rollups.expired(self.limits.lazy_config)).await?;
+        let planning = async {
+            let rollups = Matching::new(&set.rollups, &request, self.limits.range(), self.limits.lazy_config).await;
+            Ok::<_, StoreError>((self.plan_series(&request, &set, &rollups).await?, rollups.expired().await))
+        };
+        let (plan, expired) = self.within_limits(planning).await??;
         let coarser = self.within_limits(resolutions::coarser_times(plan.too_coarse, self.limits.lazy_config)).await?;
         let coarser = coarser.into_iter().chain(expired.coarser).reduce(either);
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
@@ -395,8 +414,14 @@ impl Store for BucketStore {
             tasks.spawn(Arc::clone(&downloads).of(reading));
             Input { block, batches, held: [None, None] }
         });
+        let mut inputs = Vec::from_iter(inputs);
+        for (served, matchers) in expired.substitutes {
+            let (sender, batches) = mpsc::channel(1);
+            inputs.push(Input { block: Arc::clone(&served.block), batches, held: [None, None] });
+            tasks.spawn(Arc::clone(&downloads).of(read_substitutes(served, matchers, Arc::clone(&task), sender)));
+        }
         let relay = Relay {
-            inputs: inputs.collect(),
+            inputs,
             missing: plan.missing.into_iter().chain(expired.damaged).collect(),
             coarser: coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution)),
             markers: plan.markers,

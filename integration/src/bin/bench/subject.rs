@@ -5,7 +5,6 @@ use crate::table::Column;
 use anyhow::{Context, ensure};
 use farview_integration::Farview;
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// A request to Prometheus' HTTP API.
@@ -51,8 +50,6 @@ pub(crate) struct Subject {
     /// The greatest difference from the answers of the reference.
     pub(crate) tolerance: f64,
     pub(crate) has_native_histograms: bool,
-    /// Whether each query gets another comment, so that a cache cannot reuse its steps.
-    pub(crate) varies_text: bool,
 }
 
 impl Subject {
@@ -60,16 +57,7 @@ impl Subject {
     pub(crate) fn new<'a>(column: Column, processes: impl IntoIterator<Item = &'a Farview>) -> Self {
         let processes: Vec<_> = processes.into_iter().collect();
         let (url, pids) = (processes[0].url(), processes.iter().filter_map(|process| process.pid()).collect());
-        Self {
-            column,
-            url,
-            pids,
-            params: Vec::new(),
-            tenant: None,
-            tolerance: ROUNDING,
-            has_native_histograms: true,
-            varies_text: false,
-        }
+        Self { column, url, pids, params: Vec::new(), tenant: None, tolerance: ROUNDING, has_native_histograms: true }
     }
 
     pub(crate) fn victoria(process: &Farview) -> Self {
@@ -88,16 +76,11 @@ impl Subject {
             let builder = reqwest::Client::builder().tls_certs_only([]).no_gzip().timeout(Duration::from_secs(600));
             builder.build().expect("the settings are valid")
         });
-        static SENT: AtomicU64 = AtomicU64::new(0);
-        let mut params = request.params.clone();
-        for (_, text) in params.iter_mut().filter(|(name, _)| self.varies_text && *name == "query") {
-            *text += &format!(" # {}", SENT.fetch_add(1, Ordering::Relaxed));
-        }
         let url = format!("{}/api/v1/{}", self.url, request.path);
         let builder = if request.path.starts_with("label/") {
-            CLIENT.get(url).query(&params)
+            CLIENT.get(url).query(&request.params)
         } else {
-            CLIENT.post(url).form(&params)
+            CLIENT.post(url).form(&request.params)
         };
         let builder = self.tenant.iter().fold(builder, |builder, tenant| builder.header("thanos-tenant", tenant));
         let response = builder.query(&self.params).send().await.with_context(|| self.describe(request))?;

@@ -168,17 +168,8 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
     });
     let shard = shard.transpose()?.flatten();
     let asker = params.asker(&api.settings);
-    let mut query = Query {
-        text: text.to_owned(),
-        when,
-        margin_after: 0,
-        totals: None,
-        resolutions,
-        lookback_delta,
-        shard,
-        analyze,
-        asker,
-    };
+    let mut query =
+        Query { text: text.to_owned(), when, margin_after: 0, resolutions, lookback_delta, shard, analyze, asker };
     let completeness = params.switch("completeness", false)?;
     let describes_evaluation = analyze || completeness || params.get("stats").is_some();
     let bypass = params.no_store().or(describes_evaluation.then_some("the request asks for details of the evaluation"));

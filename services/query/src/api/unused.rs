@@ -27,7 +27,6 @@ async fn scraped(api: &Api, params: &Params, now: i64) -> Result<Vec<(i64, f64)>
         text: format!("min(min_over_time({COMPLETE}[2h]))"),
         when: When::Range { start: now - PERIOD, end: now, step: 2 * HOUR },
         margin_after: 0,
-        totals: None,
         resolutions: Policy::fixed(HOUR),
         lookback_delta: None,
         shard: None,

@@ -5,7 +5,6 @@ use farview_model::classic::Repair;
 use farview_model::{Labels, Series, TimeRange};
 use farview_promql::annotations::Raised;
 use farview_promql::ast::Span;
-use farview_promql::recent::RecentTotals;
 use farview_proto::prometheus_copy::Histogram;
 use farview_storeapi::histogram;
 use prost::Message;
@@ -35,16 +34,6 @@ pub(super) struct Entry {
     /// The annotations of single steps.
     #[prost(message, repeated, tag = "8")]
     raised: Vec<StoredRaised>,
-    /// The first and last time of [`RecentTotals::read`].
-    #[prost(sint64, tag = "9")]
-    read_from: i64,
-    #[prost(sint64, tag = "10")]
-    read_until: i64,
-    /// The hashes and times of [`RecentTotals::paused`].
-    #[prost(fixed64, repeated, tag = "11")]
-    paused: Vec<u64>,
-    #[prost(sint64, repeated, tag = "12")]
-    paused_since: Vec<i64>,
 }
 
 /// A [`Raised`].
@@ -114,28 +103,6 @@ impl Entry {
 
     pub(super) fn times(&self) -> TimeRange {
         TimeRange::new(self.first, self.last)
-    }
-
-    pub(super) fn of_totals(RecentTotals { read, times, series, paused }: RecentTotals, digest: u128) -> Self {
-        let (paused, paused_since) = paused.into_iter().unzip();
-        Self {
-            read_from: read.mint,
-            read_until: read.maxt,
-            paused,
-            paused_since,
-            ..Self::new(times, 1, digest, series.into_iter())
-        }
-    }
-
-    /// Returns the times on which totals depend.
-    pub(super) fn read(&self) -> TimeRange {
-        TimeRange::new(self.read_from, self.read_until)
-    }
-
-    /// Returns the totals, or `None` if they are malformed.
-    pub(super) fn into_totals(self) -> Option<RecentTotals> {
-        let (read, times, series) = (self.read(), self.times(), self.series(1)?);
-        Some(RecentTotals { read, times, series, paused: self.paused.into_iter().zip(self.paused_since).collect() })
     }
 
     /// Keeps those annotations that are about its steps.

@@ -111,12 +111,11 @@ fn notes_of(entry: &Entry) -> Notes {
 impl Cache {
     /// Answers a query. `bypass` is a reason not to use the cache.
     pub(crate) async fn evaluate(
-        self: &Arc<Self>,
+        &self,
         run: &Arc<QueryRun>,
         query: &Query,
         bypass: Option<&'static str>,
     ) -> Result<(Evaluated, Status), QueryError> {
-        let query = &Query { totals: bypass.is_none().then(|| Arc::clone(self) as _), ..query.clone() };
         let mut status = Status::Off;
         if let (Some(storage), When::Range { start, end, step }) = (&self.ranges, query.when) {
             let steps = Steps { start, step, count: (end - start) / step + 1 };

@@ -108,11 +108,6 @@ impl Timeline {
         }
     }
 
-    /// Returns the request that it answers.
-    pub(crate) fn request(&self) -> &FingerprintsRequest {
-        &self.request
-    }
-
     /// Reports whether it describes these selectors within a time range.
     pub(crate) fn describes(&self, matchers: &[Matcher], range: TimeRange) -> bool {
         let own = &self.request;

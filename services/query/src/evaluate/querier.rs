@@ -1,7 +1,6 @@
 //! Connects the PromQL engine with the endpoints: each selector becomes a fan-out. The merged series are deduplicated
 //! when they are decoded.
 
-use super::query::TotalsCache;
 use crate::pushdown::distribute::Distribution;
 use crate::pushdown::leaves::Leaves;
 use crate::request::QueryRun;
@@ -10,7 +9,6 @@ use farview_leaf::series::{select_request, source_error, source_series};
 use farview_model::{Reservation, TimeRange, rollup};
 use farview_promql::distribute::{Distributable, Distributed};
 use farview_promql::divide::{Divisible, Division};
-use farview_promql::recent::TotalsEntry;
 use farview_promql::resolution::Policy;
 use farview_promql::source::EmptySource;
 use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
@@ -33,7 +31,6 @@ pub(crate) struct FanoutQueryable {
     pub(crate) resolutions: Policy,
     /// See [`Queryable::margins`].
     pub(crate) margins: [i64; 2],
-    pub(crate) totals: Option<Arc<dyn TotalsCache>>,
     /// Runtime and tracing span for calls to endpoints. The engine calls this type from its own threads.
     pub(crate) runtime: Handle,
     pub(crate) span: Span,
@@ -97,13 +94,8 @@ impl Queryable for FanoutQueryable {
     }
 
     fn rollups(&self) -> Option<TimeRange> {
-        let is_allowed = self.resolutions.max() >= rollup::WINDOW && self.shard.is_none();
-        is_allowed.then(|| self.fanout.endpoints.rollups()).flatten()
-    }
-
-    fn recent_totals(&self, select: &Select, key: &str) -> Option<Box<dyn TotalsEntry>> {
-        let _within = (self.runtime.enter(), self.span.enter());
-        self.totals.clone()?.entry(&self.run, select, &format!("{:?} {key}", select.resolutions))
+        let is_allowed = self.resolutions.is_automatic || self.resolutions.max() >= rollup::WINDOW;
+        (is_allowed && self.shard.is_none()).then(|| self.fanout.endpoints.rollups()).flatten()
     }
 }
 

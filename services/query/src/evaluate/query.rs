@@ -1,17 +1,8 @@
 //! A query with its options.
 
-use crate::request::QueryRun;
-use farview_promql::recent::TotalsEntry;
+use farview_promql::duration;
 use farview_promql::resolution::Policy;
-use farview_promql::{Select, duration};
 use farview_storeapi::ShardInfo;
-use std::sync::Arc;
-
-/// A cache for the totals of the hours after the last roll-up.
-pub(crate) trait TotalsCache: Send + Sync {
-    /// See [`Queryable::recent_totals`](farview_promql::Queryable::recent_totals). It blocks, and needs the context of the runtime.
-    fn entry(self: Arc<Self>, run: &Arc<QueryRun>, select: &Select, key: &str) -> Option<Box<dyn TotalsEntry>>;
-}
 
 /// A query with its options.
 #[derive(Clone)]
@@ -31,8 +22,6 @@ pub(crate) struct Query {
     pub(crate) analyze: bool,
     /// Origin of the query according to the request headers, such as a dashboard panel, a rule or a user.
     pub(crate) asker: String,
-    /// Set if the evaluation may use the cache.
-    pub(crate) totals: Option<Arc<dyn TotalsCache>>,
 }
 
 /// Evaluation times of a query, ms.

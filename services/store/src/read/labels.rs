@@ -76,7 +76,8 @@ pub(crate) async fn read(
     Ok(())
 }
 
-async fn has_series(
+/// Returns whether a block has a series that matches and has samples in `range`.
+pub(crate) async fn has_series(
     block: &Block,
     matchers: &[Matcher],
     range: TimeRange,

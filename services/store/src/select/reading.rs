@@ -1,6 +1,9 @@
 //! Reads the data of a block for a request.
 
 mod misplaced;
+mod substitutes;
+
+pub(super) use substitutes::read_substitutes;
 
 use super::read_ahead::ReadAhead;
 use super::{FIRST_SERIES, Limits};
@@ -26,6 +29,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Expected memory of the labels of a series read from an index, in bytes.
 const LABELS_COST: u64 = 384;
+/// Expected memory of the texts of the labels of a series, in bytes.
+const TEXTS_COST: u64 = 1_024;
 /// Minimum number of series to read from an index at once.
 const MIN_SERIES: usize = 4;
 

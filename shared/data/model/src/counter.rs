@@ -1,7 +1,7 @@
 //! Arithmetic for the values of counters.
 
 use crate::histogram::Combined;
-use crate::{CounterResetHint, FloatHistogram, HistogramError};
+use crate::{CounterResetHint, FloatHistogram, HistogramError, deltas};
 use std::sync::Arc;
 
 /// A value of a counter: a float or a native histogram.
@@ -12,6 +12,8 @@ pub trait CounterValue: Clone {
     fn count(&self) -> f64;
     /// Returns whether the counter was reset between `previous` and this value.
     fn is_reset(&self, previous: &Self) -> bool;
+    /// Returns whether it is the value before a [delta](crate::deltas).
+    fn precedes_delta(&self) -> bool;
     /// Adds another value.
     #[must_use]
     fn plus(&self, other: &Self) -> Self;
@@ -42,6 +44,11 @@ impl CounterValue for f64 {
     #[inline]
     fn is_reset(&self, previous: &Self) -> bool {
         self < previous
+    }
+
+    #[inline]
+    fn precedes_delta(&self) -> bool {
+        deltas::is_reset(*self)
     }
 
     #[inline]
@@ -77,6 +84,10 @@ impl CounterValue for Arc<FloatHistogram> {
 
     fn is_reset(&self, previous: &Self) -> bool {
         self.detect_reset(previous)
+    }
+
+    fn precedes_delta(&self) -> bool {
+        self.count == 0.0 && deltas::is_reset(self.sum)
     }
 
     fn plus(&self, other: &Self) -> Self {

@@ -11,6 +11,7 @@ pub mod budget;
 pub mod classic;
 pub mod counter;
 pub mod deletion;
+pub mod deltas;
 pub mod downsampled;
 pub mod error;
 pub mod escape;
@@ -59,4 +60,4 @@ pub const METRIC_NAME: &str = "__name__";
 
 /// The version of the rules by which queries are evaluated. Increase it when a query gets another result for the same samples. Results of
 /// leaves and cached parts are used only if they have the same version.
-pub const ENGINE_VERSION: u32 = 1;
+pub const ENGINE_VERSION: u32 = 2;

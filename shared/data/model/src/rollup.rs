@@ -14,7 +14,7 @@ use crate::{FloatHistogram, Labels, LabelsBuilder, METRIC_NAME, TimeRange, TimeS
 pub const WINDOW: i64 = 5 * 60_000;
 /// Roll-ups begin and end at multiples of this time, in ms.
 pub const ALIGNMENT: i64 = 8 * 3_600_000;
-/// A counter without a sample for longer than this has ended, in ms.
+/// A roll-up knows the sample before each gap up to this length, in ms.
 pub const MAX_GAP: i64 = 3_600_000;
 /// A window can depend on samples this long before its end, in ms.
 pub const MARGIN: i64 = MAX_GAP + 2 * WINDOW;
@@ -27,6 +27,8 @@ pub const COLUMN_LABEL: &str = "__rollup__";
 pub const DETAILS_LABEL: &str = "__rollup_details__";
 /// The label that separates floats from the two kinds of native histograms, which cannot be added to each other.
 pub const BUCKETS_LABEL: &str = "__rollup_buckets__";
+/// The label with the names of the replica labels that the series had, separated by commas. External labels are not among them.
+pub const REPLICAS_LABEL: &str = "__rollup_replicas__";
 const REASON_LABEL: &str = "__rollup_reason__";
 const EXPIRED_LABEL: &str = "__rollup_expired__";
 
@@ -41,12 +43,25 @@ pub fn window_of(t: i64) -> i64 {
     t.saturating_add((WINDOW - t.rem_euclid(WINDOW)) % WINDOW)
 }
 
+/// Returns the timestamp for a gap from `from` to `to`: the end of the window of `to`, plus a millisecond for each window since that of `from`.
+pub fn time_of_gap(from: i64, to: i64) -> i64 {
+    let end = window_of(to);
+    end.saturating_add((end.saturating_sub(window_of(from)) / WINDOW).clamp(0, WINDOW - 1))
+}
+
+/// Returns the ends of the two windows in a [`time_of_gap`].
+pub fn gap_at(t: i64) -> (i64, i64) {
+    let windows = t.rem_euclid(WINDOW);
+    let end = t.saturating_sub(windows);
+    (end.saturating_sub(windows * WINDOW), end)
+}
+
 /// Returns the value of [`BUCKETS_LABEL`] for a histogram.
 pub fn buckets_of(histogram: &FloatHistogram) -> &'static str {
     if histogram.uses_custom_buckets() { "custom" } else { "exponential" }
 }
 
-/// A value that a roll-up has for each window.
+/// A value that a roll-up has for each window, or for each gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Column {
     /// The growth of the counters within the window. Growths can be added over windows, blocks and clusters.
@@ -59,11 +74,21 @@ pub enum Column {
     Min,
     /// The largest sample in the window.
     Max,
+    /// The growth across a gap, at its [`time_of_gap`]. As in PromQL, it counts only for a range that contains both ends of the gap.
+    Gap,
+    /// The first values of counters that seem to be older than their first sample. They may have had a gap that began before the time that
+    /// was read, so up to this growth is missing. The timestamp is the [`time_of_gap`] from the start of that time.
+    Start,
 }
 
 impl Column {
     /// All columns.
-    pub const ALL: [Self; 5] = [Self::Growth, Self::Sum, Self::Count, Self::Min, Self::Max];
+    pub const ALL: [Self; 7] = [Self::Growth, Self::Sum, Self::Count, Self::Min, Self::Max, Self::Gap, Self::Start];
+
+    /// Returns the column of a series of a roll-up.
+    pub fn of(labels: &Labels) -> Option<Self> {
+        Self::ALL.into_iter().find(|column| labels.get(COLUMN_LABEL) == Some(column.name()))
+    }
 
     /// Returns the value of [`COLUMN_LABEL`].
     pub fn name(self) -> &'static str {
@@ -73,6 +98,8 @@ impl Column {
             Self::Count => "count",
             Self::Min => "min",
             Self::Max => "max",
+            Self::Gap => "gap",
+            Self::Start => "start",
         }
     }
 
@@ -80,7 +107,7 @@ impl Column {
     /// The extremes of a histogram's sum only tell the age of pods, and would take a seventh of the bytes.
     pub fn exists_for(self, metric: &str) -> bool {
         match self {
-            Self::Growth => true,
+            Self::Growth | Self::Gap | Self::Start => true,
             Self::Sum | Self::Count => !metric.ends_with("_bucket"),
             Self::Min | Self::Max => !metric.ends_with("_bucket") && !metric.ends_with("_sum"),
         }
@@ -98,15 +125,23 @@ pub enum Role {
     Unusable,
     /// A receiver or ruler has samples that roll-ups may lack.
     Pending,
+    /// The raw samples have expired. A store sends this marker only if the matcher for [`COLUMN_LABEL`] names it.
+    Coarse,
 }
 
 impl Role {
-    const NAMES: [(Self, &str); 4] = [
-        (Self::Complete, "complete"),
-        (Self::Partial, "partial"),
-        (Self::Unusable, "unusable"),
-        (Self::Pending, "pending"),
-    ];
+    const ALL: [Self; 5] = [Self::Complete, Self::Partial, Self::Unusable, Self::Pending, Self::Coarse];
+
+    /// Returns the value of [`COLUMN_LABEL`].
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Complete => "complete",
+            Self::Partial => "partial",
+            Self::Unusable => "unusable",
+            Self::Pending => "pending",
+            Self::Coarse => "coarse",
+        }
+    }
 }
 
 /// The labels of a series that describes roll-ups. The time ranges of its chunks are the times that it describes.
@@ -118,7 +153,7 @@ pub struct Marker {
     pub external: Labels,
     /// The detail labels of the metric.
     pub details: Vec<String>,
-    /// The reason for [`Role::Unusable`].
+    /// The reason for [`Role::Unusable`], or a limit of roll-ups that are used.
     pub reason: String,
     /// Whether the series with detail labels have expired.
     pub is_expired: bool,
@@ -133,10 +168,7 @@ impl Marker {
     /// Returns the labels of its series.
     pub fn labels(&self) -> Labels {
         let mut labels = LabelsBuilder::new(&self.external);
-        Role::NAMES
-            .iter()
-            .filter(|(role, _)| *role == self.role)
-            .for_each(|(_, name)| _ = labels.set(COLUMN_LABEL, name));
+        labels.set(COLUMN_LABEL, self.role.name());
         labels.set(DETAILS_LABEL, &self.details.join(","));
         labels.set(REASON_LABEL, &self.reason);
         labels.set(EXPIRED_LABEL, if self.is_expired { "true" } else { "" });
@@ -145,7 +177,7 @@ impl Marker {
 
     /// Reads the labels of a series. Returns `None` if it is not a marker.
     pub fn parse(labels: &Labels) -> Option<Self> {
-        let (role, _) = Role::NAMES.into_iter().find(|(_, name)| labels.get(COLUMN_LABEL) == Some(name))?;
+        let role = Role::ALL.into_iter().find(|role| labels.get(COLUMN_LABEL) == Some(role.name()))?;
         Some(Self {
             role,
             external: labels.without(|name| is_internal(name) || name == METRIC_NAME),
@@ -162,10 +194,10 @@ pub fn expired_label(metric: &str, label: &str, until: i64) -> String {
     format!("the label {label} of {metric} has expired before {until}; only totals without it remain for that time")
 }
 
-/// Returns the message for a query that roll-ups cannot answer, at times at which only they remain.
-pub fn expired_series(metric: &str, until: i64) -> String {
+/// Returns the message for a query about times at which only roll-ups remain. `outcome` says what they do for the query.
+pub fn expired_series(metric: &str, until: i64, outcome: &str) -> String {
     let until = crate::time::rfc3339_seconds(until.saturating_add(1));
-    format!("series of {metric} have expired before {until}; their roll-ups remain, but cannot answer this query")
+    format!("series of {metric} have expired before {until}; {outcome}")
 }
 
 /// Returns whether a message is one of [`expired_label`] and [`expired_series`].

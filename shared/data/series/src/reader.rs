@@ -1,5 +1,7 @@
 //! Reads the samples of a series from its chunks: selects the aggregate, the source and the time range.
 
+mod deltas;
+
 use crate::combine::combine_chunks;
 use crate::combine::order::lists;
 use crate::combine::windows::{Sources, single};
@@ -42,8 +44,24 @@ impl SeriesReader {
         if !chunks.iter().any(AggrChunk::is_downsampled) {
             return self.read_wanted(within(range), range, out);
         }
+        if self.reading != Reading::Counter || !chunks.iter().any(deltas::begins_with_one) {
+            return self.read_downsampled(chunks, range, out);
+        }
+        // The first delta depends on the total before it.
+        let first =
+            within(whole_windows(range, i64::MAX)).next().map_or(range.mint, |chunk| chunk.mint.min(range.mint));
+        let mut totals = Samples::default();
+        self.read_downsampled(chunks, whole_windows(TimeRange::new(first, range.maxt), i64::MAX), &mut totals)?;
+        deltas::of_totals(chunks, &totals, range, out);
+        Ok(())
+    }
+
+    fn read_downsampled(&self, chunks: &[AggrChunk], range: TimeRange, out: &mut Samples) -> Result<(), ChunkError> {
         let whole = whole_windows(range, i64::MAX);
-        if out.is_empty() && out.windows.is_empty() && single::read(within(whole), self.reading, range, out) {
+        if out.is_empty()
+            && out.windows.is_empty()
+            && single::read(self.within(chunks, whole), self.reading, range, out)
+        {
             return Ok(());
         }
         self.read_windows(chunks, range, out)

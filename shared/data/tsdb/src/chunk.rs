@@ -32,6 +32,11 @@ impl Chunk {
         (self.encoding == Encoding::Xor).then(|| xor::first_time(&self.data))?
     }
 
+    /// Like [`Chunk::first_xor_time`], for the first value.
+    pub fn first_xor_value(&self) -> Option<f64> {
+        (self.encoding == Encoding::Xor).then(|| xor::first_value(&self.data))?
+    }
+
     /// Decodes the samples in `range` and appends them to `out`. Their timestamps must be in ascending order.
     ///
     /// # Errors

@@ -52,6 +52,13 @@ pub(crate) fn first_time(data: &[u8]) -> Option<i64> {
     BitReader { bytes: data, at: 16 }.varint().ok()
 }
 
+/// Returns the first value, which follows the number of samples and the varint of the first timestamp.
+pub(crate) fn first_value(data: &[u8]) -> Option<f64> {
+    let sample = data.get(2..)?;
+    let last_of_time = sample.iter().position(|byte| byte & 0x80 == 0)?;
+    Some(f64::from_be_bytes(*sample[last_of_time + 1..].first_chunk()?))
+}
+
 /// A sample, with the state that the next one needs.
 #[derive(Debug, Clone, Copy, Default)]
 struct Sample {

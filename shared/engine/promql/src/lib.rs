@@ -27,7 +27,6 @@ mod plan;
 pub mod pretty;
 mod print;
 mod profile;
-pub mod recent;
 pub mod resolution;
 mod run;
 mod select;

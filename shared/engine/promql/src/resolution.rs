@@ -20,6 +20,8 @@ const WINDOWS_IN_STEP: i64 = 5;
 const WINDOWS_IN_RANGE: i64 = 12;
 /// The same for an instant query, or for a step that has too few windows.
 const WINDOWS_IN_LONG_RANGE: i64 = 72;
+/// The same below a subtraction, which magnifies the error, as in `1 - availability`.
+const WINDOWS_IN_DIFFERENCE: i64 = 720;
 
 /// Functions of a range that the aggregates of its windows give.
 const OF_WINDOWS: [&str; 8] = [
@@ -211,7 +213,7 @@ impl Choice {
 
     fn of_instant(need: Need, step: i64) -> Self {
         // Roll-ups have the values at the ends of their windows, and no averages.
-        let may_use_rollups = step >= 2 * WINDOW;
+        let may_use_rollups = step >= WINDOW;
         match need {
             Need::ExactValues(operator) => Self::raw(Limit::Operator(operator)),
             Need::CloseValues(operator) => Self { may_use_rollups, ..Self::raw(Limit::Operator(operator)) },
@@ -221,7 +223,7 @@ impl Choice {
         }
     }
 
-    fn of_range(function: &'static str, need: Need, step: i64, range: i64) -> Self {
+    fn of_range(function: &'static str, need: Need, Visit { step, is_subtracted, .. }: Visit<'_>, range: i64) -> Self {
         if let Need::ExactValues(operator) = need {
             return Self::raw(Limit::Operator(operator));
         }
@@ -229,7 +231,8 @@ impl Choice {
             return Self::raw(Limit::Operator(function));
         }
         let by_range = range / WINDOWS_IN_RANGE;
-        let longest = by_range.min(step / WINDOWS_IN_STEP).max(range / WINDOWS_IN_LONG_RANGE);
+        let by_long_range = range / if is_subtracted { WINDOWS_IN_DIFFERENCE } else { WINDOWS_IN_LONG_RANGE };
+        let longest = by_range.min(step / WINDOWS_IN_STEP).max(by_long_range);
         let stored = [Resolution::OneHour, Resolution::FiveMinutes].map(Resolution::millis);
         let resolution = stored.into_iter().find(|window| *window <= longest).unwrap_or(0);
         let limit = match resolution {
@@ -239,7 +242,11 @@ impl Choice {
         };
         // Roll-ups have the growth within each window, so they need few windows.
         let is_growth = matches!(function, "rate" | "increase");
-        Self { resolution, limit, may_use_rollups: resolution > 0 || is_growth && step >= 2 * WINDOW }
+        Self {
+            resolution,
+            limit,
+            may_use_rollups: resolution > 0 || is_growth && step >= WINDOW && range >= 2 * WINDOW,
+        }
     }
 }
 
@@ -257,6 +264,8 @@ struct Visit<'a> {
     need: Need,
     /// The step at which it is evaluated, in ms.
     step: i64,
+    /// Whether it is on either side of a subtraction.
+    is_subtracted: bool,
     /// The operator that directly encloses it.
     parent: &'static str,
     /// The position of its outermost aggregation.
@@ -270,7 +279,8 @@ impl Choices {
             // The evaluation reports an invalid duration.
             Duration::Expr(expr) => durations::fold(expr, times.step, times.range).unwrap_or(0),
         };
-        let root = Visit { expr, need: Need::Averages, step: times.step, parent: "", aggregation: None };
+        let root =
+            Visit { expr, need: Need::Averages, step: times.step, is_subtracted: false, parent: "", aggregation: None };
         let mut left = Vec::from_iter(policy.is_automatic.then_some(root));
         let mut found = Vec::new();
         let mut offsets = Vec::new();
@@ -288,7 +298,7 @@ impl Choices {
                 Node::Matrix(matrix) => {
                     let need = for_selector(visit.need, &matrix.selector);
                     let function = if visit.parent.is_empty() { "a range vector" } else { visit.parent };
-                    let choice = Choice::of_range(function, need, visit.step, millis(&matrix.range));
+                    let choice = Choice::of_range(function, need, visit, millis(&matrix.range));
                     found.push((matrix.selector_span, visit.aggregation, choice));
                 }
                 Node::Subquery(subquery) => {
@@ -300,7 +310,9 @@ impl Choices {
                 Node::Unary(unary) => left.push(below(&unary.expr, Need::Averages, "")),
                 Node::Binary(binary) => {
                     let [lhs, rhs] = Need::of_binary(binary);
-                    left.extend([below(&binary.lhs, lhs, ""), below(&binary.rhs, rhs, "")]);
+                    let is_subtracted = visit.is_subtracted || binary.op == BinaryOp::Sub;
+                    let sides = [below(&binary.lhs, lhs, ""), below(&binary.rhs, rhs, "")];
+                    left.extend(sides.map(|side| Visit { is_subtracted, ..side }));
                 }
                 Node::Aggregate(aggregate) => {
                     let name = aggregate.op.text();
@@ -341,9 +353,9 @@ impl Choices {
         Resolutions { preferred, max: preferred.max(self.policy.fallback) }
     }
 
-    /// Returns whether the aggregation of a selector may read roll-ups.
+    /// Returns whether the aggregation of a selector may read roll-ups although its series exist.
     pub(crate) fn may_use_rollups(&self, selector: Span) -> bool {
-        self.get(selector).may_use_rollups || self.policy.fallback >= WINDOW
+        self.get(selector).may_use_rollups
     }
 
     /// Describes the choice for a selector, if the planner has made it.
@@ -447,7 +459,9 @@ mod tests {
             ("rate(m[11h])", 720, "5+"),
             ("rate(m[12h])", 60, "5+"),
             ("rate(m[15m])", 15, "0+"),
-            ("rate(m[15m])", 5, "0"),
+            ("rate(m[15m])", 5, "0+"),
+            ("rate(m[15m])", 4, "0"),
+            ("rate(m[5m])", 15, "0"),
             ("max_over_time(m[15m])", 720, "0"),
             ("histogram_quantile(0.9, sum by (le) (rate(m[1d])))", 720, "60+"),
             ("max_over_time(rate(m[5m])[1d:5m])", 720, "0"),
@@ -458,6 +472,8 @@ mod tests {
             ("increase(m[3d]) * on (job) objective", 0, "60+ 0"),
             ("sum(increase(m[3d]) * on (job) objective)", 0, "0+ 0"),
             ("increase(m[30d]) > 1", 0, "0"),
+            ("1 - rate(m[1d])", 0, "0"),
+            ("1 - rate(m[28d])", 0, "5+"),
         ] {
             assert_eq!(choose(query, step), expected, "{query}");
         }

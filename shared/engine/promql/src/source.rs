@@ -3,7 +3,6 @@
 use crate::distribute::{Distributable, Distributed};
 use crate::divide::{Divisible, Division};
 pub use crate::error::SourceError;
-use crate::recent::TotalsEntry;
 use crate::resolution::Policy;
 pub use crate::select::Select;
 #[cfg(doc)]
@@ -48,11 +47,6 @@ pub trait Queryable: Send + Sync {
 
     /// Returns the range from the first to the last time with [roll-ups](farview_model::rollup), if the query may use them.
     fn rollups(&self) -> Option<TimeRange> {
-        None
-    }
-
-    /// Returns the place for the recent totals of a selector. `key` describes everything else on which they depend.
-    fn recent_totals(&self, _: &Select, _key: &str) -> Option<Box<dyn TotalsEntry>> {
         None
     }
 }

@@ -13,7 +13,7 @@ use crate::lineage::{LabelMap, edits, is_live, labels, sources, without};
 use crate::{BlockId, BlockMeta, FetchedBlock, Provenance, is_filtered, is_tombstone};
 use farview_model::rollup::{MARGIN, WINDOW};
 use farview_model::{Matcher, TimeRange, TimeSet};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 /// The folder of the roll-ups in a bucket.
@@ -67,15 +67,20 @@ impl Rollup {
 
     /// Returns whether it may have totals for a selector whose series with detail labels have expired.
     pub fn has_outlived(&self, selector: &[Matcher]) -> bool {
+        self.lacks_sources(|filters| !filters.remove_more(&self.filters, selector))
+    }
+
+    /// Returns whether some of its blocks have expired as a whole.
+    pub fn has_outlived_blocks(&self) -> bool {
+        self.lacks_sources(|_| true)
+    }
+
+    /// Returns whether it has samples that the live blocks with acceptable filters lack.
+    fn lacks_sources(&self, is_acceptable: impl Fn(&Filters) -> bool) -> bool {
         if !self.is_final() {
             return false;
         }
-        let whole = || {
-            self.remains
-                .iter()
-                .filter(|(_, filters)| !filters.remove_more(&self.filters, selector))
-                .map(|(meta, _)| &**meta)
-        };
+        let whole = || self.remains.iter().filter(|(_, filters)| is_acceptable(filters)).map(|(meta, _)| &**meta);
         // One replica is enough. Its blocks begin with their first sample.
         let left: TimeSet =
             whole().map(|meta| TimeRange::new(meta.min_time.saturating_sub(2 * WINDOW), meta.max_time)).collect();
@@ -85,11 +90,15 @@ impl Rollup {
         !has_all_times && !self.description.is_within(whole())
     }
 
-    /// Like [`Rollup::has_outlived`], for a selector whose series have no other labels than `names`.
-    pub fn has_outlived_with(&self, selector: &[Matcher], names: &BTreeSet<String>) -> bool {
-        let absent = self.remains.iter().flat_map(|(_, filters)| filters.names()).filter(|name| !names.contains(*name));
-        let absent = absent.map(|name| Matcher::equal(name, ""));
-        self.has_outlived(&Vec::from_iter(selector.iter().cloned().chain(absent)))
+    /// Returns selectors for the series that retentions by metric have removed from its blocks.
+    pub fn expired_selectors(&self) -> Vec<Vec<Matcher>> {
+        let mut all = Vec::new();
+        for selector in self.remains.iter().flat_map(|(_, filters)| filters.removed()) {
+            if !all.contains(&selector) {
+                all.push(selector);
+            }
+        }
+        all
     }
 
     /// Returns whether series of a selector may have expired in it, although blocks still have them.

@@ -31,6 +31,16 @@ impl Joiner {
         }
     }
 
+    /// Adds an input for those series of `input` that have some replica labels, given as symbols. Returns its number.
+    pub(crate) fn add_replica(&mut self, input: usize, labels: &[(u32, u32)]) -> usize {
+        let own = &self.sources[input];
+        let values: String = labels.iter().map(|(name, value)| format!("{name:010}{value:010}")).collect();
+        let replica = Labels::from_pairs(own.replica.iter().chain([("series", values.as_str())]));
+        self.sources.push(Arc::new(Source { replica, ..Source::clone(own) }));
+        self.blocks.push(self.blocks[input]);
+        self.blocks.len() - 1
+    }
+
     /// Sorts the chunks of a series and combines those that overlap. Duplicate chunks are dropped.
     pub(crate) fn join(&self, pieces: &mut Vec<Piece>) -> Result<(), CompactionError> {
         let key = |piece: &Piece| (piece.mint, piece.maxt);

@@ -3,24 +3,28 @@
 //! The series of a group are not adjacent in the index. So the totals of the groups are kept in memory, and written to sorted runs when they
 //! exceed their share of it. The runs are merged at the end.
 
+mod groups;
+mod replicas;
 mod runs;
 mod totals;
 
+use crate::input::Piece;
 use crate::job::{self, Reading};
 use crate::join::Joiner;
 use crate::queue::Queue;
-use crate::spool::Spool;
-use crate::{CompactionError, Input, Options, Overlap, Progress, Written, symbols};
+use crate::{CompactionError, Input, Options, Overlap, Progress, Written};
 use farview_block::rollups::{Details, TakeOver, with_margin};
 use farview_block::{BlockId, BlockMeta};
 use farview_model::rollup::{DETAILS_LABEL, details_of, is_internal};
-use farview_model::{Labels, METRIC_NAME, TimeRange};
+use farview_model::{Labels, TimeRange};
 use farview_objstore::Bucket;
-use farview_tsdb::index::SymbolTable;
-use hashbrown::{HashMap, HashSet};
+use groups::{Groups, Key, positions};
+use hashbrown::HashSet;
+use replicas::{Replicas, United};
 use runs::Runs;
+use std::collections::BTreeSet;
 use std::sync::Arc;
-use totals::{Scratchpad, Totals};
+use totals::Totals;
 
 /// A roll-up to make.
 #[derive(Debug, Clone)]
@@ -31,6 +35,8 @@ pub struct RollUp {
     pub range: TimeRange,
     /// The labels to remove.
     pub details: Details,
+    /// The labels of series by which replicas differ.
+    pub replica_labels: Vec<String>,
     /// Set if the blocks lack series whose totals an earlier roll-up has.
     pub previous: Option<Previous>,
 }
@@ -93,10 +99,6 @@ impl Previous {
     }
 }
 
-/// The labels of a group, as symbols. A detail label has the value [`REMOVED`].
-type Key = Vec<(u32, u32)>;
-const REMOVED: u32 = u32::MAX;
-
 /// Makes a roll-up, and writes the chunks and the index of block `id` to `bucket`. Replicas among the inputs are deduplicated as in queries.
 ///
 /// # Errors
@@ -105,7 +107,7 @@ pub async fn roll_up(
     bucket: &Bucket,
     inputs: Vec<Input>,
     id: BlockId,
-    RollUp { source, range, details, previous }: RollUp,
+    RollUp { source, range, details, replica_labels, previous }: RollUp,
     options: &Options,
     progress: Arc<Progress>,
 ) -> Result<Written, CompactionError> {
@@ -129,7 +131,7 @@ pub async fn roll_up(
                 });
                 runs.add(groups)
             };
-            add_up(&mut reading, range, &details, memory, add)?;
+            add_up(&mut reading, range, &details, &replica_labels, memory, add)?;
             let Reading { inputs, symbols, folder, budget } = reading;
             drop((inputs, symbols));
             runs.write(writer, &folder, budget)
@@ -142,80 +144,33 @@ fn add_up(
     reading: &mut Reading,
     range: TimeRange,
     details: &Details,
+    replica_labels: &[String],
     memory: usize,
     mut add_run: impl FnMut(Vec<(Labels, Totals)>) -> Result<(), CompactionError>,
 ) -> Result<(), CompactionError> {
-    let Reading { inputs, symbols, .. } = reading;
-    let (joiner, name) = (Joiner::new(inputs, Overlap::Fill), symbols::position(symbols, METRIC_NAME)?);
-    let (mut labels, mut pieces, mut key) = (Key::new(), Vec::new(), Key::new());
-    let (mut groups, mut size) = (HashMap::<Key, Totals>::new(), 0);
-    let (mut metric, mut pad) = (Metric::default(), Scratchpad::default());
+    let Reading { inputs, symbols, folder, .. } = reading;
+    let mut joiner = Joiner::new(inputs, Overlap::Fill);
+    let mut replicas = Replicas::new(positions(symbols, replica_labels)?, folder, memory);
+    let mut groups = Groups::new(range, details, symbols)?;
+    let mut labels = Key::new();
+    let mut pieces = Vec::new();
     let mut queue = Queue::new(inputs);
+    let mut add = |labels: &Key, replica_labels: &BTreeSet<u32>, pieces: &[Piece], joiner: &Joiner| {
+        groups.add(labels, replica_labels, pieces, joiner)?;
+        if groups.size > memory { add_run(groups.take()?) } else { Ok(()) }
+    };
     while queue.next(with_margin(range), &mut labels, &mut pieces)? {
-        // A query reads roll-ups only by the name of a metric.
-        let Some((_, symbol)) = labels.iter().find(|label| Some(label.0) == name && !pieces.is_empty()) else {
-            continue;
-        };
-        if metric.symbol != Some(*symbol) {
-            metric = Metric::new(*symbol, details, symbols)?;
-        }
-        key.clear();
-        key.extend(
-            labels.iter().map(|(name, value)| (*name, if metric.details.contains(name) { REMOVED } else { *value })),
-        );
-        if !groups.contains_key(&key) {
-            groups.insert(key.clone(), Totals::new(range));
-            size += size_of::<(Key, Totals)>() + size_of_val(&key[..]);
-        }
-        let Some(totals) = groups.get_mut(&key) else { continue };
-        let before = totals.size();
-        let added = totals.add(&metric.name, &pieces, &joiner, &mut pad);
-        added.map_err(|error| joiner.culprit(&pieces, &error.to_string()))?;
-        size += totals.size() - before;
-        if size > memory {
-            add_run(named(&mut groups, symbols)?)?;
-            size = 0;
-        }
-    }
-    add_run(named(&mut groups, symbols)?)
-}
-
-/// The metric of the current series.
-#[derive(Default)]
-struct Metric {
-    symbol: Option<u32>,
-    name: String,
-    /// The symbols of its detail labels.
-    details: Vec<u32>,
-}
-
-impl Metric {
-    fn new(symbol: u32, all: &Details, symbols: &SymbolTable<Spool>) -> Result<Self, CompactionError> {
-        let (name, mut details) = (symbols.get(symbol)?, Vec::new());
-        for label in all.of(&name) {
-            details.extend(symbols::position(symbols, label)?);
-        }
-        Ok(Self { symbol: Some(symbol), name, details })
-    }
-}
-
-/// Takes the groups, with their labels as text.
-fn named(
-    groups: &mut HashMap<Key, Totals>,
-    symbols: &SymbolTable<Spool>,
-) -> Result<Vec<(Labels, Totals)>, CompactionError> {
-    let mut all = Vec::with_capacity(groups.len());
-    for (key, totals) in groups.drain() {
-        let (mut pairs, mut removed) = (Vec::new(), Vec::new());
-        for (name, value) in key {
-            match (symbols.get(name)?, value) {
-                (name, REMOVED) => removed.push(name),
-                (name, _) if is_internal(&name) => {}
-                (name, value) => pairs.push((name, symbols.get(value)?)),
+        match &mut replicas {
+            _ if pieces.is_empty() => {}
+            None => add(&labels, &BTreeSet::new(), &pieces, &joiner)?,
+            Some(replicas) => {
+                replicas.release(&labels, |one| add(&one.labels, &one.replica_labels, &one.pieces, &joiner))?;
+                replicas.hold(&labels, &mut pieces, &mut joiner)?;
             }
         }
-        pairs.extend((!removed.is_empty()).then(|| (DETAILS_LABEL.to_owned(), removed.join(","))));
-        all.push((Labels::from_pairs(pairs), totals));
     }
-    Ok(all)
+    if let Some(replicas) = &mut replicas {
+        replicas.release(&[], |one: United| add(&one.labels, &one.replica_labels, &one.pieces, &joiner))?;
+    }
+    add_run(groups.take()?)
 }

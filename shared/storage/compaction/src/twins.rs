@@ -16,11 +16,16 @@ struct Known<T> {
 }
 
 /// The results of the last series.
-#[derive(Default)]
 pub(crate) struct Twins<T> {
     known: VecDeque<Known<T>>,
     bytes: usize,
     chunks: Vec<u8>,
+}
+
+impl<T> Default for Twins<T> {
+    fn default() -> Self {
+        Self { known: VecDeque::new(), bytes: 0, chunks: Vec::new() }
+    }
 }
 
 impl<T> Twins<T> {

@@ -27,7 +27,13 @@ async fn groups_that_do_not_fit_into_the_memory_have_the_same_totals() {
     let mut results: Vec<Series> = Vec::new();
     for memory in [256 << 20, 20 << 20] {
         let (id, options) = (BlockId::generate(), Options { memory, part_size: 1 << 20, ..Options::default() });
-        let what = RollUp { source: bucket.clone(), range, details: Details::default(), previous: None };
+        let what = RollUp {
+            source: bucket.clone(),
+            range,
+            details: Details::default(),
+            replica_labels: Vec::new(),
+            previous: None,
+        };
         let written = roll_up(&bucket, vec![input(&block, 0)], id, what, &options, Arc::default()).await.unwrap();
         describe_result(dir.path(), id, 0, &written);
         results.push(chunks(dir.path(), id));

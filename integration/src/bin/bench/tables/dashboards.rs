@@ -27,7 +27,7 @@ const CONCURRENCY: usize = 4;
 /// Number of blocks that the servers of the pair keep after their upload.
 const KEPT_BLOCKS: usize = 3;
 /// The default size of the cache, which [`Farview`] sets to 0.
-pub(super) const CACHE: &str = "--query.cache-size=128MiB";
+const CACHE: &str = "--query.cache-size=128MiB";
 /// Name of the column without leaves, pairs and cache. Its answers are the reference.
 const PLAIN: &str = "plain";
 

@@ -2,7 +2,6 @@
 //! Prometheus servers.
 
 use super::compactor;
-use super::dashboards::CACHE;
 use super::sidecar::HEAD;
 use crate::data::{self, Replica};
 use crate::questions::{self, Question};
@@ -18,8 +17,6 @@ use std::path::Path;
 
 /// The time in ms that only the pair has. In an installation, the newest roll-up ends between 3 and 11 hours ago.
 const RECENT: i64 = 6 * HOUR;
-/// Name of the column with roll-ups and the cache. As for a query that ends now, the cache has only the totals of the recent hours.
-const REFRESH: &str = "refresh";
 
 pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
     let (mesh, range) = (run.size.weeks.0, compactor::range(run));
@@ -40,8 +37,8 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
             .iter()
             .filter(|block| block.join("meta.json").exists())
             .try_for_each(|block| link(block, &plain))?;
-        let rollups = ["roll-ups", REFRESH].into_iter().filter(|_| bucket.join(FOLDER).exists());
-        let rollups = rollups.map(|name| ("5m", build.variant(name), answers::DOWNSAMPLED, &bucket));
+        let has_rollups = bucket.join(FOLDER).exists();
+        let rollups = has_rollups.then(|| ("5m", build.variant("roll-ups"), answers::DOWNSAMPLED, &bucket));
         // Each resolution has its own store and query service, so that their memory can be compared.
         let columns = [
             ("0s", build.column(), answers::REPLICAS, &plain),
@@ -50,13 +47,10 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
         ];
         for (resolution, column, tolerance, bucket) in columns.into_iter().chain(rollups) {
             let store = servers::store(build, dir, bucket).await?;
-            let is_refresh = column.name.ends_with(REFRESH);
-            let flags = is_refresh.then_some(CACHE);
-            let query = servers::query(build, dir, &[&store, &sidecars[0], &sidecars[1]], flags.as_slice()).await?;
+            let query = servers::query(build, dir, &[&store, &sidecars[0], &sidecars[1]], &[]).await?;
             let processes = [&query, &store, &first.process, &second.process].into_iter().chain(&sidecars);
             let mut subject = Subject::new(column, processes).within(tolerance);
             subject.params.push(("max_source_resolution", resolution));
-            subject.varies_text = is_refresh;
             subjects.push(subject);
             running.extend([query, store]);
         }

@@ -82,7 +82,6 @@ impl Services {
             text: evaluation.text.clone(),
             when: evaluation.when,
             margin_after: 0,
-            totals: None,
             resolutions: Policy::fixed(evaluation.max_resolution_seconds.saturating_mul(1_000)),
             lookback_delta: (evaluation.lookback_seconds > 0)
                 .then(|| evaluation.lookback_seconds.saturating_mul(1_000)),

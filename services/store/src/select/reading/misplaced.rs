@@ -1,7 +1,7 @@
 //! Reads blocks whose index has series that are out of order, because their labels were written unsorted. Prometheus up to 2.8 and some
 //! remote writers produce such blocks. All series of a request are read and sorted before the first one is sent.
 
-use super::{Output, Request, fetch, in_answer, list, parts, series_cost};
+use super::{Output, Request, TEXTS_COST, fetch, in_answer, list, parts, series_cost};
 use crate::block::Block;
 use crate::error::ReadError;
 use crate::header::Loaded;
@@ -10,9 +10,6 @@ use crate::read::series::List;
 use farview_model::TimeRange;
 use farview_series::{Source, numbered};
 use std::sync::Arc;
-
-/// Expected memory of the texts of the labels of a series, in bytes.
-const TEXTS_COST: u64 = 1_024;
 
 /// Reads the selected series of a block and sends them sorted by their final labels.
 pub(super) async fn read(

@@ -3,8 +3,13 @@
 use super::{ALIGNMENT, MAX_GAP, WINDOW, window_of};
 use crate::counter::CounterValue;
 use crate::downsampled::Window;
-use crate::{FloatHistogram, Samples};
+use crate::{FloatHistogram, Samples, TimeRange, deltas};
 use std::sync::Arc;
+
+/// A longer time between two samples is a gap, unless the series is scraped that rarely. In ms.
+const MIN_GAP: i64 = 2 * WINDOW;
+/// A counter that begins with at most this number is new. Many counters appear with their first events.
+const FIRST_EVENTS: f64 = 10.0;
 
 /// The growth of a counter in the time `(from, to]`. It belongs to the window that contains `to`.
 #[derive(Debug, Clone, PartialEq)]
@@ -15,6 +20,17 @@ pub struct Growth<V> {
     pub to: i64,
     /// The growth.
     pub amount: V,
+}
+
+/// The growth of one series, in the order of time.
+#[derive(Debug)]
+pub struct Growths<V> {
+    /// For [`Column::Growth`](super::Column::Growth).
+    pub windows: Vec<Growth<V>>,
+    /// For [`Column::Gap`](super::Column::Gap).
+    pub gaps: Vec<Growth<V>>,
+    /// For [`Column::Start`](super::Column::Start).
+    pub start: Option<Growth<f64>>,
 }
 
 /// The samples of one kind of a series.
@@ -43,56 +59,101 @@ impl<'a> Points<'a, Arc<FloatHistogram>> {
 }
 
 impl<V: CounterValue> Points<'_, V> {
-    /// Appends the growth between all samples to `out`, in the order of time. No sample after `until` (ms) is known.
+    /// Returns the growth between all samples. No sample outside of `read` is known.
     ///
     /// As in PromQL, the first value does not count, and the growth is extrapolated by half a scrape where the series begins and ends.
-    pub fn growths(&self, until: i64, out: &mut Vec<Growth<V>>) {
+    pub fn growths(&self, read: TimeRange) -> Growths<V> {
         let is_number = |value: &V| !value.is_missing() && value.count().is_finite();
         let count = self.values.iter().filter(|value| is_number(value)).count();
-        let (times, values) = (&self.times[..count], &self.values[..count]);
+        let times = &self.times[..count];
+        let values = &self.values[..count];
         // Usually only the last sample is a stale marker.
         if self.values[count..].iter().any(is_number) {
             let numbers =
                 self.times.iter().copied().zip(self.values.iter().cloned()).filter(|(_, value)| is_number(value));
             let (times, values): (Vec<i64>, Vec<V>) = numbers.unzip();
-            return Points { times: &times, values: &values, windows: self.windows }.growths(until, out);
+            return Points { times: &times, values: &values, windows: self.windows }.growths(read);
         }
+        let mut all = Growths { windows: Vec::with_capacity(count / 4), gaps: Vec::new(), start: None };
+        if deltas::are_deltas(times, values) {
+            let delta =
+                |at| Some(Growth { from: times[at] - 1, to: times[at], amount: deltas::growth(times, values, at)? });
+            all.windows.extend((0..count).filter_map(delta));
+            return all;
+        }
+        let longest = self.longest_step(times);
         let mut begin = 0;
-        for run in times.chunk_by(|a, b| b.saturating_sub(*a) <= MAX_GAP) {
-            Points { times: run, values: &values[begin..begin + run.len()], windows: self.windows }.run(until, out);
-            begin += run.len();
+        for run in times.chunk_by(|a, b| b.saturating_sub(*a) <= longest) {
+            let end = begin + run.len();
+            let points = Points { times: run, values: &values[begin..end], windows: self.windows };
+            points.run([begin == 0, end == count], read.maxt, &mut all.windows);
+            if begin > 0 {
+                all.gaps.push(Growth { from: times[begin - 1], to: run[0], amount: self.change(begin - 1, begin) });
+            } else if !points.is_new(&all.windows, longest) {
+                all.start = Some(Growth { from: read.mint, to: run[0], amount: values[0].count() });
+            }
+            begin = end;
         }
+        all
     }
 
-    /// Like [`Points::growths`], for numbers without a long gap.
-    fn run(&self, until: i64, out: &mut Vec<Growth<V>>) {
-        let (times, mut at) = (self.times, 0);
+    /// Returns the longest time between two samples that is no gap, in ms.
+    fn longest_step(&self, times: &[i64]) -> i64 {
+        let steps = times.array_windows().map(|[a, b]| b.saturating_sub(*a));
+        if steps.clone().all(|step| step <= MIN_GAP) {
+            return MIN_GAP;
+        }
+        let mut steps = Vec::from_iter(steps);
+        let middle = (steps.len() - 1) / 2;
+        let usual = *steps.select_nth_unstable(middle).1;
+        usual.saturating_mul(2).max(self.resolution()).clamp(MIN_GAP, MAX_GAP)
+    }
+
+    /// Returns the resolution of the downsampled data in ms, or 0.
+    fn resolution(&self) -> i64 {
+        self.windows.iter().map(|window| window.resolution).max().unwrap_or(0)
+    }
+
+    /// Returns whether a counter with these growths can have reached its first value within `time` ms.
+    fn is_new(&self, growths: &[Growth<V>], time: i64) -> bool {
+        let first = self.values[0].count();
+        let total: f64 = growths.iter().map(|growth| growth.amount.count()).sum();
+        let length = self.times[self.times.len() - 1].saturating_sub(self.times[0]).max(1);
+        first <= total * time as f64 / length as f64 || first <= FIRST_EVENTS && first.fract() == 0.0
+    }
+
+    /// Appends the growth of numbers without a gap. The flags say whether the series begins and ends with them.
+    fn run(&self, [is_first, is_last]: [bool; 2], until: i64, out: &mut Vec<Growth<V>>) {
+        let times = self.times;
+        let certain_step = self.resolution().max(MIN_GAP);
+        let mut at = 0;
         while at + 1 < times.len() {
             let (from, end) = (times[at], window_of(times[at + 1]));
-            let is_gap = times[at + 1] - from > WINDOW;
-            let last = if is_gap { at + 1 } else { at + times[at + 1..].iter().take_while(|t| **t <= end).count() };
+            let is_distant = times[at + 1] - from > WINDOW;
+            let last = if is_distant { at + 1 } else { at + times[at + 1..].iter().take_while(|t| **t <= end).count() };
             let (to, amount) = (times[last], self.change(at, last));
             let length = (to - from) as f64;
             let is_downsampled =
                 |_: &f64| self.windows.last().is_some_and(|window| window.span.maxt.max(window.t) >= from);
             let interval = || self.scrape_interval().filter(is_downsampled).unwrap_or(length / (last - at) as f64);
             // A series with long intervals would seem to end at the end of each roll-up.
-            let ends =
-                (at == 0 || last + 1 == times.len()).then(interval).filter(|interval| *interval <= WINDOW as f64);
-            if let Some(interval) = ends.filter(|_| at == 0) {
+            let begins = is_first && at == 0;
+            let finishes = is_last && last + 1 == times.len();
+            let ends = (begins || finishes).then(interval).filter(|interval| *interval <= WINDOW as f64);
+            if let Some(interval) = ends.filter(|_| begins) {
                 let to_zero = if amount.count() > 0.0 { self.values[0].count().max(0.0) / amount.count() } else { 1.0 };
                 let amount = amount.about((interval / 2.0 / length.max(interval)).min(to_zero));
                 out.push(Growth { from: from.saturating_sub((interval as i64 / 2).max(1)), to: from, amount });
             }
-            let after = ends.filter(|_| last + 1 == times.len()).map(|interval| {
+            let after = ends.filter(|_| finishes).map(|interval| {
                 let goes_on = (until.saturating_sub(to) as f64) < interval * 1.1;
                 let time = if goes_on { interval * 1.1 } else { interval / 2.0 };
                 // A downsampled value is at the end of its window, so the growth of a whole scrape can follow it within milliseconds.
                 let amount = amount.about(time / length.max(interval));
                 Growth { from: to, to: to.saturating_add((time as i64).max(1)), amount }
             });
-            match is_gap {
-                true => spread(Growth { from, to, amount }, out),
+            match is_distant {
+                true => spread(Growth { from, to, amount }, to - from > certain_step, out),
                 false => out.push(Growth { from, to, amount }),
             }
             out.extend(after);
@@ -167,9 +228,10 @@ fn ends(first: i64, last: i64) -> impl Iterator<Item = i64> {
 }
 
 /// Divides the growth between two distant samples among the windows. An earlier roll-up does not know the second sample, so its windows get
-/// nothing.
-fn spread<V: CounterValue>(Growth { from, to, amount }: Growth<V>, out: &mut Vec<Growth<V>>) {
-    let mut from = from.max(to.saturating_sub(to.rem_euclid(ALIGNMENT) + WINDOW));
+/// nothing. If another roll-up may take the distance for a gap, all windows must be in the roll-up that would have this gap.
+fn spread<V: CounterValue>(Growth { from, to, amount }: Growth<V>, may_be_gap: bool, out: &mut Vec<Growth<V>>) {
+    let last = if may_be_gap { window_of(to) } else { to };
+    let mut from = from.max(last.saturating_sub(last.rem_euclid(ALIGNMENT) + WINDOW));
     let length = (to - from) as f64;
     while from < to {
         let end = window_of(from + 1).min(to);
@@ -185,9 +247,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     fn growths(times: &[i64], values: &[f64], until: i64) -> Vec<Growth<f64>> {
-        let mut out = Vec::new();
-        Points { times, values, windows: &[] }.growths(until, &mut out);
-        out
+        let all = Points { times, values, windows: &[] }.growths(TimeRange::new(0, until));
+        [all.windows, all.gaps].concat()
     }
 
     fn by_window(all: Vec<Growth<f64>>) -> BTreeMap<i64, f64> {
@@ -214,10 +275,28 @@ mod tests {
             resolution: WINDOW,
             is_uncertain: false,
         };
-        let (windows, mut all) = ([window(0, WINDOW - 1, 10.0), window(WINDOW, WINDOW + 9, 1.0)], Vec::new());
-        Points { times: &[9, WINDOW - 1, WINDOW + 9], values: &[0.0, 90.0, 100.0], windows: &windows }
-            .growths(i64::MAX, &mut all);
-        assert_eq!(by_window(all)[&(2 * WINDOW)], 10.0 + 5.0);
+        let windows = [window(0, WINDOW - 1, 10.0), window(WINDOW, WINDOW + 9, 1.0)];
+        let points = Points { times: &[9, WINDOW - 1, WINDOW + 9], values: &[0.0, 90.0, 100.0], windows: &windows };
+        assert_eq!(by_window(points.growths(TimeRange::ALL).windows)[&(2 * WINDOW)], 10.0 + 5.0);
+    }
+
+    #[test]
+    fn a_gap_keeps_its_growth_and_both_of_its_ends() {
+        let times = [1, 2, 3, 100, 101].map(|minute| minute * 60_000);
+        let all =
+            Points { times: &times, values: &[0.0, 1.0, 2.0, 502.0, 503.0], windows: &[] }.growths(TimeRange::ALL);
+        assert_eq!(all.gaps, [Growth { from: times[2], to: times[3], amount: 500.0 }]);
+        assert_eq!(super::super::gap_at(super::super::time_of_gap(times[2], times[3])), (WINDOW, 20 * WINDOW));
+    }
+
+    #[test]
+    fn only_a_counter_that_begins_far_above_zero_may_have_had_a_gap() {
+        let start = |values: [f64; 2]| {
+            let points = Points { times: &[WINDOW, WINDOW + 60_000], values: &values, windows: &[] };
+            points.growths(TimeRange::ALL).start.map(|start| start.amount)
+        };
+        let found = [[3.0, 3.0], [500.0, 1_500.0], [500.0, 501.0], [0.5, 0.501]].map(start);
+        assert_eq!(found, [None, None, Some(500.0), Some(0.5)]);
     }
 
     #[test]

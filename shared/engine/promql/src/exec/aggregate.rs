@@ -14,6 +14,7 @@ use crate::run::Run;
 use farview_model::Labels;
 use hashbrown::HashMap;
 
+mod assembly;
 mod choose;
 mod distributed;
 mod fold;

@@ -3,7 +3,7 @@
 //! The samples are decoded once, and indices move over them from step to step. State is reused for the next window
 //! where possible ([`float`], [`sums`]).
 //! [`histogram`] handles windows with histograms, and [`extended`] handles `anchored` and
-//! `smoothed`. [`downsampled`] handles samples that represent many raw ones.
+//! `smoothed`. [`downsampled`] handles samples that represent many raw ones, and [`deltas`] those of OpenTelemetry.
 
 use super::column::Column;
 use crate::annotations::{Annotations, Note, Operation};
@@ -12,6 +12,7 @@ pub(crate) use crate::grid::Windows;
 use farview_model::{Samples, is_stale_nan, vectorized};
 use std::sync::Arc;
 
+mod deltas;
 mod downsampled;
 mod extended;
 mod float;
@@ -342,6 +343,8 @@ pub(crate) fn evaluate(task: &Task, samples: &Samples, buffers: &mut Buffers, ou
         }
     } else if task.extension != Extension::None {
         extended::evaluate(task, samples, out, &mut findings);
+    } else if deltas::applies(task.function, samples) {
+        deltas::evaluate(task, samples, out, &mut findings);
     } else if !samples.windows.is_empty() && downsampled::is_weighted(task.function) {
         downsampled::evaluate(task, samples, out, &mut findings);
     } else if samples.histograms.is_empty() {

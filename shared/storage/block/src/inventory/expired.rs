@@ -24,11 +24,6 @@ impl Filters {
         Self(all.iter().map(parse).collect())
     }
 
-    /// Returns the names of the labels by which they select.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.0.iter().flat_map(|(matchers, _)| matchers).map(Matcher::name)
-    }
-
     /// Returns the filters of each retention that was applied.
     fn retentions(&self) -> impl Iterator<Item = &[Parsed]> {
         self.0.split_inclusive(|(matchers, _)| matchers.is_empty())

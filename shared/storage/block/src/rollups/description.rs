@@ -2,6 +2,7 @@
 
 use crate::lineage::{LabelMap, edits, former_sources, labels, sources};
 use crate::{BlockId, BlockMeta};
+use farview_model::rollup::Column;
 use farview_model::{TimeRange, TimeSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet, HashSet};
@@ -21,6 +22,14 @@ const DETAIL_LABELS: [&str; 11] = [
     "uid",
 ];
 
+/// The labels that change with a pod. By default they are removed too, but only from the series of pods.
+const PLACEMENT_LABELS: [&str; 8] =
+    ["host_ip", "image", "image_id", "image_spec", "kubernetes_node", "node", "node_name", "nodename"];
+/// A series with one of these labels belongs to a pod, unless its metric is about a server.
+const POD_LABELS: [&str; 3] = ["kubernetes_pod_name", "pod", "pod_name"];
+/// The beginnings of the names of metrics about servers. Their exporters often run in a pod.
+const SERVER_METRICS: [&str; 7] = ["instance:", "instance_", "kube_node_", "kubelet_", "machine_", "node:", "node_"];
+
 /// The labels that roll-ups remove. This is also the format of `--rollups.config`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -34,7 +43,10 @@ pub struct Details {
 
 impl Default for Details {
     fn default() -> Self {
-        Self { detail_labels: DETAIL_LABELS.map(str::to_owned).into(), metrics: BTreeMap::new() }
+        Self {
+            detail_labels: DETAIL_LABELS.into_iter().chain(PLACEMENT_LABELS).map(str::to_owned).collect(),
+            metrics: BTreeMap::new(),
+        }
     }
 }
 
@@ -42,6 +54,22 @@ impl Details {
     /// Returns the detail labels of a metric.
     pub fn of(&self, metric: &str) -> &BTreeSet<String> {
         self.metrics.get(metric).unwrap_or(&self.detail_labels)
+    }
+
+    /// Returns whether all series of a metric lose a label.
+    pub fn always_removes(&self, metric: &str, name: &str) -> bool {
+        self.of(metric).contains(name) && (self.metrics.contains_key(metric) || !PLACEMENT_LABELS.contains(&name))
+    }
+
+    /// Returns the labels by which a series of a metric belongs to a pod, and loses all detail labels.
+    pub fn pod_labels(&self, metric: &str) -> impl Iterator<Item = &'static str> {
+        let is_of_server = SERVER_METRICS.iter().any(|start| metric.starts_with(start)) && !metric.contains("_pod_");
+        POD_LABELS.into_iter().filter(move |name| !is_of_server && self.of(metric).contains(*name))
+    }
+
+    /// Returns the detail labels of all metrics.
+    pub fn names(&self) -> impl Iterator<Item = &String> {
+        self.metrics.values().flatten().chain(&self.detail_labels)
     }
 
     /// Removes the names of external labels, which roll-ups always keep.
@@ -65,6 +93,12 @@ pub struct Stream {
 /// The extension `farview.rollup` in the `meta.json` of a roll-up.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Description {
+    /// The version of the rules by which it was made. The first roll-ups have none.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub format: u32,
+    /// The names of its columns. The first roll-ups do not name them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub columns: Vec<String>,
     /// The labels that were removed.
     pub details: Details,
     /// The external labels by which its blocks were deduplicated.
@@ -81,11 +115,29 @@ pub struct Description {
     pub streams: Vec<Stream>,
 }
 
+fn is_zero(number: &u32) -> bool {
+    *number == 0
+}
+
 impl Description {
+    /// The current format. Since format 1, gaps have their own columns, and replicas are also deduplicated by labels of the series.
+    pub const FORMAT: u32 = 1;
+
+    /// Creates the description of a roll-up in the current format, without blocks.
+    pub fn new(details: Details, replica_labels: Vec<String>, resolution: i64) -> Self {
+        let columns = Column::ALL.map(|column| column.name().to_owned()).into();
+        Self { format: Self::FORMAT, columns, details, replica_labels, resolution, ..Self::default() }
+    }
+
+    /// Returns whether the roll-up has a column.
+    pub fn has(&self, column: Column) -> bool {
+        self.columns.iter().any(|name| name == column.name()) || self.format == 0 && column < Column::Gap
+    }
+
     /// Returns whether two roll-ups were made in the same way, so that they can be merged.
     pub fn is_like(&self, other: &Self) -> bool {
-        (&self.details, &self.replica_labels, self.resolution)
-            == (&other.details, &other.replica_labels, other.resolution)
+        (self.format, &self.details, &self.replica_labels, self.resolution)
+            == (other.format, &other.details, &other.replica_labels, other.resolution)
     }
 
     /// Records that the roll-up for `range` has the samples of a block.

@@ -66,6 +66,29 @@ fn take_bytes(from: &mut Bytes) -> Bytes {
     from.split_to(len)
 }
 
+/// Appends chunks to a record.
+pub(super) fn put_pieces(out: &mut Vec<u8>, pieces: &[Piece]) {
+    for piece in pieces {
+        out.put_i64(piece.mint);
+        out.put_i64(piece.maxt);
+        out.put_u32(piece.input as u32);
+        put_bytes(out, piece.chunk.stored());
+    }
+}
+
+/// Appends the chunks that [`put_pieces`] has written to `out`.
+pub(super) fn take_pieces(mut from: Bytes, out: &mut Vec<Piece>) -> Result<(), CompactionError> {
+    while from.has_remaining() {
+        out.push(Piece {
+            mint: from.get_i64(),
+            maxt: from.get_i64(),
+            input: from.get_u32() as usize,
+            chunk: SegmentChunk::decode(take_bytes(&mut from)).map_err(internal)?,
+        });
+    }
+    Ok(())
+}
+
 impl Runs {
     /// Creates runs that keep `buffer` bytes of series and `limit` bytes of symbols in memory.
     pub(super) fn new(folder: &Path, buffer: usize, limit: usize) -> Self {
@@ -106,11 +129,7 @@ impl Runs {
                 self.size += text.len() + SYMBOL_BYTES;
             }
         }
-        for piece in pieces {
-            record.put_i64(piece.mint);
-            record.put_i64(piece.maxt);
-            put_bytes(&mut record, piece.chunk.stored());
-        }
+        put_pieces(&mut record, pieces);
         self.spool.add(&(record.len() as u32).to_be_bytes())?;
         self.spool.add(&record)?;
         Ok(())
@@ -154,17 +173,9 @@ impl Runs {
             heads.extend(self.next(run)?);
         }
         let (mut pieces, mut parts) = (Vec::new(), 0);
-        while let Some(Reverse((labels, run, mut chunks))) = heads.pop() {
+        while let Some(Reverse((labels, run, chunks))) = heads.pop() {
             heads.extend(self.next(run)?);
-            while chunks.has_remaining() {
-                let (mint, maxt) = (chunks.get_i64(), chunks.get_i64());
-                pieces.push(Piece {
-                    mint,
-                    maxt,
-                    chunk: SegmentChunk::decode(take_bytes(&mut chunks)).map_err(internal)?,
-                    input: 0,
-                });
-            }
+            take_pieces(chunks, &mut pieces)?;
             parts += 1;
             if heads.peek().is_some_and(|Reverse((next, ..))| *next == labels) {
                 continue;
@@ -183,8 +194,8 @@ impl Runs {
 
 /// Combines the parts of a series from several runs.
 fn combine(labels: &Labels, pieces: &[Piece]) -> Result<Vec<Piece>, CompactionError> {
-    let column = Column::ALL.into_iter().find(|column| labels.get(COLUMN_LABEL) == Some(column.name()));
-    let (column, mut totals) = (column.unwrap_or(Column::Sum), Totals::new(TimeRange::ALL));
+    let column = Column::of(labels).unwrap_or(Column::Sum);
+    let mut totals = Totals::new(TimeRange::ALL);
     for piece in pieces {
         let mut samples = Samples::default();
         if let ChunkData::Raw(chunk) = piece.open().map_err(internal)?.data {

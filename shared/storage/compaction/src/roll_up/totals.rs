@@ -5,8 +5,8 @@ use crate::join::Joiner;
 use crate::twins::Twins;
 use farview_block::rollups::with_margin;
 use farview_model::counter::CounterValue;
-use farview_model::rollup::windows::{Growth, Points};
-use farview_model::rollup::{Column, WINDOW, buckets_of, window_of};
+use farview_model::rollup::windows::{Growth, Growths, Points};
+use farview_model::rollup::{Column, WINDOW, buckets_of, time_of_gap, window_of};
 use farview_model::{CounterResetHint, FloatHistogram, Samples, TimeRange, is_stale_nan};
 use farview_series::{AggrChunk, DedupFunc, SeriesReader};
 use farview_tsdb::ChunkError;
@@ -17,6 +17,8 @@ type Histogram = Arc<FloatHistogram>;
 
 /// Estimated memory of a histogram, in bytes.
 const HISTOGRAM_BYTES: usize = 600;
+/// Estimated memory of a float in a map, in bytes.
+const ENTRY_BYTES: usize = 40;
 
 /// The values of consecutive windows.
 #[derive(Debug)]
@@ -63,30 +65,26 @@ impl<V> Track<V> {
 #[derive(Default)]
 pub(super) struct Scratchpad {
     samples: Samples,
-    growths: Twins<Growths>,
-}
-
-/// The growth of one series.
-#[derive(Default)]
-struct Growths {
-    floats: Vec<Growth<f64>>,
-    histograms: Vec<Growth<Histogram>>,
+    growths: Twins<(Growths<f64>, Growths<Histogram>)>,
 }
 
 /// The columns of a group.
 #[derive(Debug)]
 pub(super) struct Totals {
     range: TimeRange,
-    /// In the order of [`Column::ALL`].
+    /// The columns with a value for each window, in the order of [`Column::ALL`].
     floats: [Track<f64>; 5],
     histograms: BTreeMap<(Column, &'static str), Track<Histogram>>,
+    /// The columns with a value for each gap, by timestamp.
+    float_gaps: BTreeMap<Column, BTreeMap<i64, f64>>,
+    histogram_gaps: BTreeMap<&'static str, BTreeMap<i64, Histogram>>,
 }
 
 fn combine(column: Column, a: f64, b: f64) -> f64 {
     match column {
         Column::Min => a.min(b),
         Column::Max => a.max(b),
-        Column::Growth | Column::Sum | Column::Count => a + b,
+        _ => a + b,
     }
 }
 
@@ -99,25 +97,41 @@ fn shorten(growth: f64) -> f64 {
 impl Totals {
     /// Creates totals for the windows that end in `range`.
     pub(super) fn new(range: TimeRange) -> Self {
-        Self { range, floats: Default::default(), histograms: BTreeMap::new() }
+        Self {
+            range,
+            floats: Default::default(),
+            histograms: BTreeMap::new(),
+            float_gaps: BTreeMap::new(),
+            histogram_gaps: BTreeMap::new(),
+        }
     }
 
     /// Returns the approximate memory, in bytes. It never decreases.
     pub(super) fn size(&self) -> usize {
         let floats = self.floats.iter().map(|track| track.values.capacity() * size_of::<Option<f64>>());
-        floats.chain(self.histograms.values().map(|track| track.values.len() * HISTOGRAM_BYTES)).sum()
+        let float_gaps = self.float_gaps.values().map(|gaps| gaps.len() * ENTRY_BYTES);
+        let histograms = self.histograms.values().map(|track| track.values.len());
+        let histograms: usize = histograms.chain(self.histogram_gaps.values().map(BTreeMap::len)).sum();
+        floats.chain(float_gaps).sum::<usize>() + histograms * HISTOGRAM_BYTES
     }
 
     #[inline]
     fn add_float(&mut self, column: Column, end: i64, value: f64) {
-        if self.range.contains(end) {
-            self.floats[column as usize].add(end, value, |a, b| combine(column, *a, *b));
+        match self.floats.get_mut(column as usize) {
+            _ if !self.range.contains(end) => {}
+            Some(track) => track.add(end, value, |a, b| combine(column, *a, *b)),
+            None => *self.float_gaps.entry(column).or_default().entry(end).or_default() += value,
         }
     }
 
     fn add_histogram(&mut self, column: Column, end: i64, value: Histogram) {
-        if self.range.contains(end) {
-            self.histograms.entry((column, buckets_of(&value))).or_default().add(end, value, CounterValue::plus);
+        match column {
+            _ if !self.range.contains(end) => {}
+            Column::Gap => {
+                let entry = self.histogram_gaps.entry(buckets_of(&value)).or_default().entry(end);
+                entry.and_modify(|known| *known = CounterValue::plus(known, &value)).or_insert(value);
+            }
+            _ => self.histograms.entry((column, buckets_of(&value))).or_default().add(end, value, CounterValue::plus),
         }
     }
 
@@ -136,18 +150,16 @@ impl Totals {
             SeriesReader::new(func, DedupFunc::Fill).read(chunks, range, samples)
         };
         let mut opened = None;
-        let Growths { floats, histograms } = growths.result(pieces, || {
+        let (floats, histograms) = growths.result(pieces, || {
             read("rate", opened.insert(joiner.open(pieces)?), samples)?;
-            let mut all = Growths::default();
-            Points::floats(samples).growths(range.maxt, &mut all.floats);
-            Points::histograms(samples).growths(range.maxt, &mut all.histograms);
-            let size = all.floats.capacity() * size_of::<Growth<f64>>() + all.histograms.len() * HISTOGRAM_BYTES;
-            Ok::<_, ChunkError>((all, size))
+            let floats = Points::floats(samples).growths(range);
+            let histograms = Points::histograms(samples).growths(range);
+            let size = (floats.windows.capacity() + floats.gaps.capacity()) * size_of::<Growth<f64>>()
+                + (histograms.windows.len() + histograms.gaps.len()) * HISTOGRAM_BYTES;
+            Ok::<_, ChunkError>(((floats, histograms), size))
         })?;
-        floats.iter().for_each(|one| self.add_float(Column::Growth, window_of(one.to), one.amount));
-        histograms
-            .iter()
-            .for_each(|one| self.add_histogram(Column::Growth, window_of(one.to), Arc::clone(&one.amount)));
+        self.add_growths(floats, Self::add_float);
+        self.add_growths(histograms, Self::add_histogram);
         if !Column::Sum.exists_for(metric) {
             return Ok(());
         }
@@ -181,6 +193,18 @@ impl Totals {
         Ok(())
     }
 
+    fn add_growths<V: Clone>(&mut self, growths: &Growths<V>, add: impl Fn(&mut Self, Column, i64, V)) {
+        for one in &growths.windows {
+            add(self, Column::Growth, window_of(one.to), one.amount.clone());
+        }
+        for gap in &growths.gaps {
+            add(self, Column::Gap, time_of_gap(gap.from, gap.to), gap.amount.clone());
+        }
+        if let Some(start) = &growths.start {
+            self.add_float(Column::Start, time_of_gap(start.from, start.to), shorten(start.amount));
+        }
+    }
+
     /// Adds the minimum and the maximum of raw samples in each window.
     fn add_extremes(&mut self, mut times: &[i64], mut values: &[f64]) {
         while let Some(end) = times.first().copied().map(window_of) {
@@ -208,22 +232,30 @@ impl Totals {
     /// Returns the columns that have values, each with the kind of its histograms.
     pub(super) fn take(self) -> impl Iterator<Item = (Column, &'static str, Samples)> {
         let floats = Column::ALL.into_iter().zip(self.floats).map(|(column, track)| {
-            let (timestamps, values) = track
-                .points()
-                .map(|(t, value)| (t, if column == Column::Growth { shorten(value) } else { value }))
-                .unzip();
-            (column, "", Samples { timestamps, values, ..Samples::default() })
+            let rounded = |(t, value)| (t, if column == Column::Growth { shorten(value) } else { value });
+            (column, "", float_samples(track.points().map(rounded)))
         });
-        let histograms = self.histograms.into_iter().map(|((column, buckets), track)| {
-            // A chunk of counters would end at each decrease.
-            let gauge =
-                |value| FloatHistogram { counter_reset_hint: CounterResetHint::Gauge, ..Arc::unwrap_or_clone(value) };
-            let (histogram_timestamps, histograms) =
-                track.points().map(|(t, value)| (t, Arc::new(gauge(value).compacted()))).unzip();
-            (column, buckets, Samples { histogram_timestamps, histograms, ..Samples::default() })
-        });
-        floats.chain(histograms).filter(|(.., samples)| !samples.is_empty())
+        let float_gaps = self.float_gaps.into_iter().map(|(column, gaps)| (column, "", float_samples(gaps)));
+        let histograms = self.histograms.into_iter();
+        let histograms =
+            histograms.map(|((column, buckets), track)| (column, buckets, histogram_samples(track.points())));
+        let histogram_gaps =
+            self.histogram_gaps.into_iter().map(|(buckets, gaps)| (Column::Gap, buckets, histogram_samples(gaps)));
+        floats.chain(float_gaps).chain(histograms).chain(histogram_gaps).filter(|(.., samples)| !samples.is_empty())
     }
+}
+
+fn float_samples(points: impl IntoIterator<Item = (i64, f64)>) -> Samples {
+    let (timestamps, values) = points.into_iter().unzip();
+    Samples { timestamps, values, ..Samples::default() }
+}
+
+fn histogram_samples(points: impl IntoIterator<Item = (i64, Histogram)>) -> Samples {
+    // A chunk of counters would end at each decrease.
+    let gauge = |value| FloatHistogram { counter_reset_hint: CounterResetHint::Gauge, ..Arc::unwrap_or_clone(value) };
+    let (histogram_timestamps, histograms) =
+        points.into_iter().map(|(t, value)| (t, Arc::new(gauge(value).compacted()))).unzip();
+    Samples { histogram_timestamps, histograms, ..Samples::default() }
 }
 
 #[cfg(test)]

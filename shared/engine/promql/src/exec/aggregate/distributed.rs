@@ -3,6 +3,7 @@
 //! [`parts`] combines results for different parts of the data. The source must guarantee that no series belongs to two
 //! parts. If any result cannot be used, in particular after a warning, all steps are evaluated locally.
 
+use super::assembly::Assembly;
 use super::offer::{self, Offer};
 use super::parts::{self, Merge, Plan, Rewritten};
 use super::{build_here, rollup};
@@ -12,13 +13,11 @@ use crate::ast::*;
 use crate::distribute::PartAnswer;
 use crate::divide::{Division, Placement, Segment};
 use crate::error::Error;
-use crate::exec::{Column, Grid, Op, Operator, Ready, collect, same_labels};
+use crate::exec::{Column, Grid, Op, Operator, Ready, collect};
 use crate::plan;
-use crate::run::{Hold, Run};
+use crate::run::Run;
 use crate::tally::Scope;
-use farview_model::Labels;
 use farview_model::time::rfc3339;
-use hashbrown::HashMap;
 use std::sync::atomic::Ordering;
 
 /// Offers an aggregation to the source. Returns `None` if it must be evaluated locally.
@@ -47,7 +46,7 @@ pub(super) fn build<'a>(
         }
         Division { segments: vec![Segment { steps: 0..grid.count, leaves: Ok(distributed) }], ..Division::default() }
     } else {
-        if let Some(op) = rollup::build(run, aggregate, grid)? {
+        if let Some(op) = rollup::build(run, expr, aggregate, grid)? {
             return Ok(Some(op));
         }
         if rollup::is_within(run, &aggregate.expr, grid) {
@@ -136,7 +135,7 @@ impl<'a> DistributedAggregate<'a> {
     fn evaluate(&self, run: &Run<'_>, division: Division) -> Result<Option<Vec<Column>>, Error> {
         let series_before = run.counters.series.load(Ordering::Relaxed);
         let mut remarks = Remarks::default();
-        let mut result = Assembly { columns: Vec::new(), index: HashMap::new(), hold: run.hold(0, 0)? };
+        let mut result = Assembly::new(run)?;
         // No series are requested before all leaves have answered. A refusal thus leaves no warnings about parts of the time range,
         // and no unread stream occupies a store while its leaf waits.
         let (mut local, grid_of) = (Vec::new(), |steps: &_| self.grid.part(steps, division.margin));
@@ -207,39 +206,6 @@ impl Remarks {
         run.counters.samples_read.fetch_add(self.samples_read, Ordering::Relaxed);
         run.counters.series.fetch_add(self.series, Ordering::Relaxed);
         run.counters.peak.fetch_max(self.peak_samples, Ordering::Relaxed);
-    }
-}
-
-/// The result for all steps, which is put together from those of the segments.
-struct Assembly {
-    columns: Vec<Column>,
-    index: HashMap<Labels, usize>,
-    hold: Hold,
-}
-
-impl Assembly {
-    /// Adds the result of the segment that begins at step `first` of `count`.
-    fn add(&mut self, run: &Run<'_>, columns: Vec<Column>, first: usize, count: usize) -> Result<(), Error> {
-        for part in columns {
-            self.hold.grow(run, part.size_bytes(), part.sample_count())?;
-            if part.len() == count {
-                self.columns.push(part);
-                continue;
-            }
-            let at = *self.index.entry(part.labels.clone()).or_insert(self.columns.len());
-            if at == self.columns.len() {
-                self.hold.grow(run, Column::bytes_for(count - part.len()), 0)?;
-                self.columns.push(Column::new(part.labels.clone(), count));
-            }
-            let whole = &mut self.columns[at];
-            for (k, point) in part.present.iter().filter_map(|k| Some((first + k, part.point(k)?))) {
-                if whole.present.get(k) {
-                    return Err(same_labels());
-                }
-                whole.put(k, point);
-            }
-        }
-        Ok(())
     }
 }
 

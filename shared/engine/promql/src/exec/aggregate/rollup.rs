@@ -1,39 +1,108 @@
 //! Aggregations from [roll-ups](farview_model::rollup).
 //!
-//! The roll-ups are read first. The series with their detail labels are then requested for the remaining times, and contribute in the same
-//! way. A source may send more than that, so a window in which a group has a roll-up hides the series of this group.
+//! A long query would read every pod that has ever run, and the pods may have expired. Roll-ups have their totals. This module decides which
+//! steps of an aggregation are taken from them ([`Usage`]); the other steps are evaluated as usual. [`terms`] rewrites the aggregation as totals
+//! of selectors, [`form`] says which columns they need, and [`reading`] evaluates them.
+//!
+//! For example, `sum(irate(m[5m]))` over a year with 90 days of raw data takes the first 275 days from roll-ups, with a warning.
+//!
+//! The invariant: while raw data exist, the result is theirs within the bounds of `docs/reference/promql.md`. So a step whose roll-ups may lack
+//! the growth across a gap is evaluated from series, too.
 
 mod contribution;
 mod form;
 mod found;
-mod recent;
+mod reading;
 mod slots;
+mod terms;
 mod totals;
 
-use super::{Groups, fold};
+use super::assembly::Assembly;
 use crate::ast::*;
-use crate::distribute::Grouping;
 use crate::error::Error;
-use crate::exec::accuracy::ResolutionCheck;
-use crate::exec::{Column, Grid, Op, Operator, Ready, collect, explain};
-use crate::plan::{self, Enclosing};
+use crate::exec::{Column, Grid, Op, Operator, collect, explain};
+use crate::grid::Windows;
+use crate::plan;
 use crate::run::Run;
-use crate::source::{Select, SeriesStream};
 use crate::tally::Scope;
-use contribution::{Contribution, each, of_details, of_rollup};
-use farview_model::rollup::{self, COLUMN_LABEL, WINDOW};
+use farview_model::rollup::{WINDOW, expired_series};
 use farview_model::time::rfc3339_seconds;
-use farview_model::{Labels, Samples, TimeRange, TimeSet};
+use farview_model::{TimeRange, TimeSet};
 use form::Form;
 use found::Found;
-use hashbrown::HashMap;
-use recent::{Gaps, Recent};
-use slots::Slots;
+use reading::{Reading, by_labels, combine};
+use std::ops::Range;
 use std::sync::Arc;
-use totals::Totals;
+use terms::Terms;
 
-/// Number of roll-ups that are decoded at a time.
-const BATCH: usize = 128;
+/// The steps that an aggregation takes from roll-ups.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Usage {
+    /// All of them, because the planner or the user has chosen roll-ups.
+    Always,
+    /// Those whose raw samples have expired.
+    WithoutRawData,
+    /// Those whose series have expired in all resolutions.
+    WithoutSeries,
+}
+
+/// The [`Terms`] of an aggregation, all of which roll-ups can answer.
+struct Plan<'a> {
+    /// The summands, followed by the divisor.
+    forms: Vec<Form<'a>>,
+    has_divisor: bool,
+    assumption: Option<&'static str>,
+}
+
+impl<'a> Plan<'a> {
+    /// Returns `None` if roll-ups are out of the question, and an error if they may exist but cannot answer.
+    fn of(run: &Run<'_>, aggregate: &'a Aggregate, grid: Grid) -> Option<Result<Self, &'static str>> {
+        run.source.rollups()?;
+        let Terms { summands, divisor, assumption } = Terms::of(aggregate);
+        let forms = summands.into_iter().chain(divisor).map(|term| Form::of(run, aggregate, term, grid));
+        let forms: Result<Vec<_>, _> = forms.collect::<Option<_>>()?;
+        Some(forms.map(|forms| Self { forms, has_divisor: divisor.is_some(), assumption }))
+    }
+
+    fn usage(&self, run: &Run<'_>) -> Option<Usage> {
+        if self.assumption.is_some() {
+            Some(Usage::WithoutSeries)
+        } else if self.forms.iter().all(|form| run.choices.may_use_rollups(form.span)) {
+            Some(Usage::Always)
+        } else {
+            (run.source.resolutions().fallback >= WINDOW).then_some(Usage::WithoutRawData)
+        }
+    }
+
+    /// Returns the steps from the first to the last one that lacks the data for another evaluation, and the last time without these data.
+    fn lacking_steps(&self, run: &Run<'_>, usage: Usage) -> Result<Option<(Range<usize>, i64)>, Error> {
+        let mut lacking = TimeSet::default();
+        for form in &self.forms {
+            let found = Found::markers(run, form)?;
+            lacking.extend(found.expired.iter());
+            lacking.extend(found.coarse.iter().filter(|_| usage == Usage::WithoutRawData));
+        }
+        let steps = self.forms.iter().flat_map(|form| steps_within(form, &lacking));
+        Ok(hull(steps).map(|steps| (steps, lacking.hull().maxt)))
+    }
+}
+
+/// Returns the steps that would read series at some of these times.
+fn steps_within(form: &Form<'_>, times: &TimeSet) -> impl Iterator<Item = usize> {
+    let windows = Windows { range: form.written_range, ..form.windows };
+    (0..windows.grid.count).filter(move |k| {
+        let end = windows.end(*k);
+        times.overlaps(TimeRange::new(end.saturating_sub(windows.range), end))
+    })
+}
+
+fn hull(steps: impl Iterator<Item = usize>) -> Option<Range<usize>> {
+    steps.map(|k| k..k + 1).reduce(|a, b| a.start.min(b.start)..a.end.max(b.end))
+}
+
+fn describe(range: TimeRange) -> String {
+    format!("from {} to {}", rfc3339_seconds(range.mint), rfc3339_seconds(range.maxt.saturating_add(1)))
+}
 
 /// Returns whether an expression contains an aggregation that may be answered from roll-ups.
 pub(super) fn is_within(run: &Run<'_>, expr: &Expr, grid: Grid) -> bool {
@@ -47,193 +116,183 @@ pub(super) fn is_within(run: &Run<'_>, expr: &Expr, grid: Grid) -> bool {
         Node::Subquery(subquery) => {
             plan::subquery_grid(run, subquery, grid).is_ok_and(|(_, grid)| is_within(run, &subquery.expr, grid))
         }
-        Node::Aggregate(aggregate) => matches!(Form::of(run, aggregate, grid), Some(Ok(_))) || within(&aggregate.expr),
+        Node::Aggregate(aggregate) => {
+            let is_likely = |plan: Plan<'_>| match plan.usage(run) {
+                Some(Usage::Always | Usage::WithoutRawData) => true,
+                Some(Usage::WithoutSeries) | None => false,
+            };
+            Plan::of(run, aggregate, grid).is_some_and(|plan| plan.is_ok_and(is_likely)) || within(&aggregate.expr)
+        }
     }
 }
 
-/// Builds an aggregation over roll-ups. Returns `None` if none can be used.
-pub(super) fn build<'a>(run: &Run<'_>, aggregate: &'a Aggregate, grid: Grid) -> Result<Option<Op<'a>>, Error> {
+/// Builds an aggregation over roll-ups. Returns `None` if none are used.
+pub(super) fn build<'a>(
+    run: &Run<'_>,
+    expr: &'a Expr,
+    aggregate: &'a Aggregate,
+    grid: Grid,
+) -> Result<Option<Op<'a>>, Error> {
     let unused = |reason: &str| {
         explain(run, || format!("[noRollup] {reason}"));
         Ok(None)
     };
-    let form = match Form::of(run, aggregate, grid) {
+    let plan = match Plan::of(run, aggregate, grid) {
         None => return Ok(None),
         Some(Err(reason)) => return unused(reason),
-        Some(Ok(form)) => form,
+        Some(Ok(plan)) => plan,
     };
-    let found = Found::read(run, &form)?;
-    if let Some(reason) = found.obstacle(run, &form) {
-        return unused(&reason);
-    }
-    let describe = |range: TimeRange| {
-        format!("from {} to {}", rfc3339_seconds(range.mint), rfc3339_seconds(range.maxt.saturating_add(1)))
+    let lacking = match plan.usage(run) {
+        Some(Usage::Always) => Some((0..grid.count, None)),
+        Some(usage) => plan.lacking_steps(run, usage)?.map(|(steps, until)| (steps, Some(until))),
+        None => None,
     };
-    found.used.iter().for_each(|range| explain(run, || format!("[rollup] {}", describe(range))));
-    found
-        .reasons
-        .iter()
-        .for_each(|(reason, times)| explain(run, || format!("[noRollup] {}: {reason}", describe(times.hull()))));
-    run.annotations
-        .info(form.span, format!("{} is read from roll-ups, which have a resolution of 5 minutes", form.metric));
-    if !found.partial.is_empty() {
-        run.annotations.warn(
-            form.span,
-            format!("the roll-ups {} lack samples that were uploaded later", describe(found.partial.hull())),
-        );
+    let Some((steps, lacking_until)) = lacking else {
+        return unused("they are not exact enough for this step, range or enclosing expression");
+    };
+    let mut all = Vec::new();
+    for form in plan.forms.iter().map(|form| form.part(grid.part(&steps, 0))) {
+        let found = Found::read(run, &form)?;
+        if let Some(reason) = found.obstacle(run, &form) {
+            return unused(&reason);
+        }
+        if lacking_until.is_none() && found.are_too_few(&form) {
+            return unused("they cover less than half of the time");
+        }
+        all.push((form, found));
     }
-    let (grouping, windows) = (aggregate.grouping.clone(), form.windows);
-    let enclosing = Enclosing { func: form.func.to_owned(), grouping, by: !aggregate.without, kept: None };
-    let mut select = plan::select(
-        &form.selector.matchers,
-        form.resolutions,
-        form.details_range(),
-        form.range(),
-        windows.grid,
-        &enclosing,
-    );
-    select.covered = Arc::new(found.covered.clone());
-    let recent = Recent::open(run, &form, &found, &select);
-    let details = run.source.select(&recent.remaining(&select))?;
-    let slots = Slots::new(windows, form.function, recent.borders(windows));
+    let mut readings = Vec::new();
+    for (form, found) in all {
+        annotate(run, &form, &found, plan.assumption, lacking_until);
+        readings.push(Reading::open(run, form, found)?);
+    }
+    let mut others = Vec::new();
+    for part in [0..steps.start, steps.end..grid.count].into_iter().filter(|part| !part.is_empty()) {
+        // A margin would reach into the expired times.
+        others.push((part.start, super::build(run, expr, aggregate, grid.part(&part, 0))?));
+    }
+    let scope = run.tally.scope();
     Ok(Some(Box::new(RolledUp {
-        form,
-        slots,
-        select,
-        scope: run.tally.scope(),
-        inputs: Some((found, recent, details)),
+        expr,
+        aggregate,
+        grid,
+        steps,
+        readings,
+        has_divisor: plan.has_divisor,
+        others,
+        scope,
     })))
 }
 
-struct RolledUp<'a> {
-    form: Form<'a>,
-    slots: Slots,
-    /// The request for all series with detail labels.
-    select: Select,
-    scope: Scope,
-    /// The roll-ups, the totals of an earlier query, and the series for the other times.
-    inputs: Option<(Found, Recent, Box<dyn SeriesStream>)>,
-}
-
-/// The windows for which roll-ups exist.
-struct Masks {
-    by_labels: HashMap<Labels, TimeSet>,
-    /// The lists of the labels that the roll-ups lack.
-    detail_labels: Vec<Vec<String>>,
-    /// The last of the windows.
-    end: i64,
-}
-
-impl Masks {
-    /// Returns the windows in which roll-ups have the samples of a series with detail labels.
-    fn of(&self, labels: &Labels, samples: &Samples) -> TimeSet {
-        let first =
-            [&samples.timestamps, &samples.histogram_timestamps].into_iter().filter_map(|all| all.first()).min();
-        let first = samples.windows.first().map(|window| window.span.mint).into_iter().chain(first.copied()).min();
-        // Most series begin after the last roll-up.
-        let Some(first) = first.map(|t| t.saturating_sub(WINDOW)).filter(|t| *t <= self.end) else {
-            return TimeSet::default();
-        };
-        let key = |list: &Vec<String>| labels.without(|name| list.iter().any(|detail| detail == name));
-        let own = self.detail_labels.iter().filter_map(|list| self.by_labels.get(&key(list)));
-        own.flat_map(TimeSet::iter).filter(|range| range.maxt >= first).collect()
+/// Says for which times a term is read from roll-ups, and how that changes its result.
+fn annotate(run: &Run<'_>, form: &Form<'_>, found: &Found, assumption: Option<&str>, lacking_until: Option<i64>) {
+    let Form { metric, span, .. } = *form;
+    found.used.iter().for_each(|range| explain(run, || format!("[rollup] {}", describe(range))));
+    for (reason, times) in &found.reasons {
+        explain(run, || format!("[noRollup] {}: {reason}", describe(times.hull())));
+    }
+    run.annotations.info(span, format!("{metric} is read from roll-ups, which have a resolution of 5 minutes"));
+    for limit in &found.limits {
+        run.annotations.info(span, format!("only the roll-ups of {metric} remain for some times, and {limit}"));
+    }
+    if !found.partial.is_empty() {
+        let times = describe(found.partial.hull());
+        run.annotations.warn(span, format!("the roll-ups {times} lack samples that were uploaded later"));
+    }
+    let last_window = "each point is the rate of the last 5 minutes";
+    match (lacking_until, assumption) {
+        (Some(until), Some(assumption)) => {
+            let outcome = format!("the result for that time is an estimate from roll-ups, which assumes {assumption}");
+            run.annotations.warn(span, expired_series(metric, until, &outcome));
+        }
+        (Some(until), None) if form.is_last_window => {
+            let until = rfc3339_seconds(until.saturating_add(1));
+            run.annotations
+                .warn(span, format!("raw samples of {metric} have expired before {until}; until then, {last_window}"));
+        }
+        (None, _) if form.is_last_window => run.annotations.info(span, format!("with roll-ups, {last_window}")),
+        _ => {}
     }
 }
 
-/// The result for a series with detail labels.
-struct Detail {
-    hidden: TimeSet,
-    contribution: Contribution,
-    gaps: Gaps,
+struct RolledUp<'a> {
+    expr: &'a Expr,
+    aggregate: &'a Aggregate,
+    grid: Grid,
+    /// The steps that are taken from roll-ups.
+    steps: Range<usize>,
+    /// One for each of the [`Plan::forms`].
+    readings: Vec<Reading<'a>>,
+    has_divisor: bool,
+    /// The operators for the other steps, each with its first step.
+    others: Vec<(usize, Op<'a>)>,
+    scope: Scope,
 }
 
 impl Operator for RolledUp<'_> {
     fn next(&mut self, run: &Run<'_>) -> Result<Option<Vec<Column>>, Error> {
-        let Some((found, mut recent, mut details)) = self.inputs.take() else { return Ok(None) };
-        let (form, slots) = (&self.form, &self.slots);
-        let (mut totals, masks) = self.add_rollups(run, found)?;
-        let others = loop {
-            match self.add_details(run, &masks, &mut recent, details)? {
-                Some(others) => break others,
-                None => details = run.source.select(&self.select)?,
-            }
+        let Some(form) = self.readings.first().map(|reading| reading.form) else { return Ok(None) };
+        let mut terms = Vec::new();
+        let mut uncertain = Vec::new();
+        for mut reading in std::mem::take(&mut self.readings) {
+            let outcome = reading.evaluate(run)?;
+            uncertain.extend(steps_for_series(run, &reading, &outcome.uncertain));
+            terms.push(outcome.columns);
+        }
+        let divisor = terms.pop_if(|_| self.has_divisor);
+        let mut columns = match terms.len() {
+            1 => terms.remove(0),
+            _ => combine(run, &form, AggregateOp::Sum, terms.into_iter().flatten().collect())?,
         };
-        recent.keep(slots, &others.values);
-        totals.absorb(others);
-        let Totals { values, counts, holds: _holds, .. } = totals;
-        // Floats and the two kinds of histograms have columns of their own. The usual aggregation warns if they meet.
-        let op = if form.combine() == rollup::Column::Sum { AggregateOp::Sum } else { form.aggregate.op };
-        let columns = Box::new(Ready(Some(values.into_columns(slots))));
-        let mut op = fold::build(
-            columns,
-            op,
-            Groups::new(Grouping::of(form.aggregate)),
-            form.windows.grid.count,
-            form.aggregate.expr.span,
-        );
-        let mut columns = collect(&mut op, run)?.columns;
-        let counts: HashMap<Labels, Column> =
-            counts.into_columns(slots).into_iter().map(|column| (column.labels.clone(), column)).collect();
-        columns.iter_mut().for_each(|column| form.finish(column, counts.get(&column.labels)));
-        Ok(Some(columns))
+        if let Some(divisor) = divisor {
+            divide(&mut columns, &divisor);
+        }
+        if let Some(steps) = hull(uncertain.into_iter()) {
+            for column in &mut columns {
+                steps.clone().for_each(|k| column.remove(k));
+            }
+            let steps = self.steps.start + steps.start..self.steps.start + steps.end;
+            let grid = self.grid.part(&steps, 0);
+            let op = run.tally.within(|| super::build_here(run, self.expr, self.aggregate, grid), |_| self.scope)?;
+            self.others.push((steps.start, op));
+        }
+        columns.retain(|column| !column.present.is_empty());
+        let mut result = Assembly::new(run)?;
+        result.add(run, columns, self.steps.start, self.grid.count)?;
+        for (first, mut op) in std::mem::take(&mut self.others) {
+            result.add(run, collect(&mut op, run)?.columns, first, self.grid.count)?;
+        }
+        Ok(Some(result.columns))
     }
 }
 
-impl RolledUp<'_> {
-    fn add_rollups(&self, run: &Run<'_>, found: Found) -> Result<(Totals, Masks), Error> {
-        let (form, slots, mut spare) = (&self.form, &self.slots, Vec::new());
-        let mut by_labels = HashMap::<Labels, TimeSet>::new();
-        let mut totals = Totals::new(run, form, slots, self.scope)?;
-        for batch in found.series.chunks(BATCH) {
-            let all = each(run, (batch, form.rollups_range()), &mut spare, |_, samples, twin| {
-                twin.cloned().unwrap_or_else(|| Arc::new(of_rollup(form, slots, &found.ignored, samples)))
-            })?;
-            for (series, one) in batch.iter().zip(all) {
-                let labels = series.labels.without(rollup::is_internal);
-                let is_count = form.aggregate.op == AggregateOp::Avg
-                    && series.labels.get(COLUMN_LABEL) == Some(rollup::Column::Count.name());
-                let parts = if is_count { [&one.counts, &one.values] } else { [&one.values, &one.counts] };
-                totals.add(run, form, &labels, parts, one.samples)?;
-                by_labels.entry(labels).or_default().extend(one.windows.iter());
-            }
-        }
-        let end = by_labels.values().map(|mask| mask.hull().maxt).max().unwrap_or(i64::MIN);
-        Ok((totals, Masks { by_labels, detail_labels: found.detail_labels.into_iter().collect(), end }))
+/// Returns the `uncertain` steps that can be evaluated from series. The others get a warning.
+fn steps_for_series(run: &Run<'_>, reading: &Reading<'_>, uncertain: &[usize]) -> Vec<usize> {
+    let Reading { form, found, .. } = reading;
+    let first = steps_within(form, &found.expired).last().map_or(0, |last| last + 1);
+    let (expired, others) = uncertain.split_at(uncertain.partition_point(|k| *k < first));
+    if let Some(steps) = hull(expired.iter().copied()) {
+        let [from, until] = [steps.start, steps.end - 1].map(|k| rfc3339_seconds(form.windows.grid.at(k)));
+        let text = "counters appear far above zero, and their growth during a gap before that would be missing";
+        run.annotations.warn(form.span, format!("{} may be too low from {from} to {until}: {text}", form.metric));
     }
+    others.to_vec()
+}
 
-    /// Adds up the series with detail labels. Returns `None` if the totals of the earlier query turn out to be incomplete.
-    fn add_details(
-        &self,
-        run: &Run<'_>,
-        masks: &Masks,
-        recent: &mut Recent,
-        mut details: Box<dyn SeriesStream>,
-    ) -> Result<Option<Totals>, Error> {
-        let (form, slots, mut spare) = (&self.form, &self.slots, Vec::new());
-        let mut totals = Totals::new(run, form, slots, self.scope)?;
-        let check = ResolutionCheck { func: form.func.to_owned(), range: form.range(), span: form.span };
-        let (range, ends) = (recent.remaining(&self.select).range, recent.ends);
-        let first_slot = ends.reused.map_or(0, |end| slots.after(end));
-        while let Some(batch) = details.next()? {
-            let all = each(run, (&batch, range), &mut spare, |labels, samples, twin: Option<&Arc<Detail>>| {
-                let hidden = masks.of(labels, samples);
-                twin.filter(|twin| twin.hidden == hidden).cloned().unwrap_or_else(|| {
-                    check.annotate(&run.annotations, samples);
-                    let mut contribution = of_details(form, slots, &hidden, samples);
-                    contribution.values.drop_before(first_slot);
-                    Arc::new(Detail { hidden, contribution, gaps: ends.gaps(form, samples) })
-                })
-            })?;
-            for (series, Detail { contribution: one, gaps, .. }) in batch.iter().zip(all.iter().map(Arc::as_ref)) {
-                if !recent.observe(&series.labels, gaps) {
-                    return Ok(None);
-                }
-                totals.add(run, form, &series.labels, [&one.values, &one.counts], one.samples)?;
+/// Divides the values of each group by those of the same group in `divisors`.
+fn divide(columns: &mut [Column], divisors: &[Column]) {
+    let divisors = by_labels(divisors);
+    for column in columns {
+        let own = divisors.get(&column.labels);
+        for k in column.present.clone().iter() {
+            let Some(divisor) = own.and_then(|own| own.float(k)) else {
+                column.remove(k);
+                continue;
+            };
+            column.values[k] /= divisor;
+            if let Some(histogram) = column.histograms.as_mut().and_then(|all| all[k].as_mut()) {
+                Arc::make_mut(histogram).divide_by(divisor);
             }
         }
-        for series in recent.take_reused() {
-            totals.add_to(run, &series.labels, [&slots.parts_of(&series), &Default::default()])?;
-        }
-        Ok(Some(totals))
     }
 }

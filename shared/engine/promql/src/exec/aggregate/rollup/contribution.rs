@@ -8,8 +8,9 @@ use crate::exec::Column;
 use crate::exec::scan::{self, Instant};
 use crate::run::Run;
 use crate::source::SourceSeries;
-use farview_model::rollup::windows::{Growth, Points};
-use farview_model::rollup::{WINDOW, window_of};
+use farview_model::counter::CounterValue;
+use farview_model::rollup::windows::{Growth, Growths, Points};
+use farview_model::rollup::{self, WINDOW, gap_at, window_of};
 use farview_model::{Labels, Samples, TimeRange, TimeSet};
 use std::sync::Arc;
 
@@ -22,6 +23,10 @@ pub(super) struct Contribution {
     pub(super) values: Parts,
     /// The numbers of values, for `avg`.
     pub(super) counts: Parts,
+    /// The growth across gaps, by step.
+    pub(super) gaps: Parts,
+    /// See [`rollup::Column::Start`].
+    pub(super) starts: Vec<Growth<f64>>,
     /// The windows in which a roll-up has values.
     pub(super) windows: TimeSet,
     pub(super) samples: u64,
@@ -74,9 +79,28 @@ fn add_runs(mut times: &[i64], out: &mut TimeSet) {
 }
 
 /// Returns the contribution of a column of a roll-up, without the `ignored` windows.
-pub(super) fn of_rollup(form: &Form<'_>, slots: &Slots, ignored: &TimeSet, samples: &Samples) -> Contribution {
+pub(super) fn of_rollup(
+    form: &Form<'_>,
+    slots: &Slots,
+    column: Option<rollup::Column>,
+    ignored: &TimeSet,
+    samples: &Samples,
+) -> Contribution {
     let mut one = Contribution { samples: samples.len() as u64, ..Contribution::default() };
-    let parts = &mut one.values;
+    if let Some(column @ (rollup::Column::Gap | rollup::Column::Start)) = column {
+        let floats = gaps(&samples.timestamps, &samples.values, ignored);
+        let histograms = gaps(&samples.histogram_timestamps, &samples.histograms, ignored);
+        let ends = floats.iter().map(|gap| gap.to).chain(histograms.iter().map(|gap| gap.to));
+        one.windows = ends.map(|end| TimeRange::new(end, end)).collect();
+        if column == rollup::Column::Start {
+            return Contribution { starts: floats, ..one };
+        }
+        slots::across_gaps(form.windows, floats.into_iter(), &mut one.gaps.floats);
+        slots::across_gaps(form.windows, histograms.into_iter(), &mut one.gaps.histograms);
+        return one;
+    }
+    let is_divisor = form.op == AggregateOp::Avg && column == Some(rollup::Column::Count);
+    let parts = if is_divisor { &mut one.counts } else { &mut one.values };
     add_runs(&samples.timestamps, &mut one.windows);
     add_runs(&samples.histogram_timestamps, &mut one.windows);
     one.windows = one.windows.without(ignored);
@@ -91,20 +115,64 @@ pub(super) fn of_rollup(form: &Form<'_>, slots: &Slots, ignored: &TimeSet, sampl
     one
 }
 
-/// Returns the contribution of a series with detail labels, without the `hidden` windows, which roll-ups have.
-pub(super) fn of_details(form: &Form<'_>, slots: &Slots, hidden: &TimeSet, samples: &Samples) -> Contribution {
-    let (range, op) = (form.details_range(), form.aggregate.op);
+/// Decodes the samples of a column for gaps, without those that end in the `ignored` windows.
+fn gaps<V: Clone>(times: &[i64], values: &[V], ignored: &TimeSet) -> Vec<Growth<V>> {
+    let gap = |(t, amount): (&i64, &V)| {
+        let (from, to) = gap_at(*t);
+        (!ignored.contains(to)).then(|| Growth { from, to, amount: amount.clone() })
+    };
+    times.iter().zip(values).filter_map(gap).collect()
+}
+
+/// The times at which the series of a group are in roll-ups.
+#[derive(Clone, Copy)]
+pub(super) struct Rolled<'a> {
+    /// The windows that roll-ups have.
+    pub(super) hidden: &'a TimeSet,
+    /// The samples that sources may have left out.
+    pub(super) skipped: &'a TimeSet,
+}
+
+impl Rolled<'_> {
+    /// Returns the growth that roll-ups do not have, by slot and across gaps by step. Appends the uncertain growth to `starts`.
+    fn remaining<V: CounterValue>(
+        self,
+        form: &Form<'_>,
+        slots: &Slots,
+        Growths { windows, gaps, start }: Growths<V>,
+        starts: &mut Vec<Growth<f64>>,
+    ) -> [Vec<(usize, V)>; 2] {
+        let hull = self.hidden.hull();
+        let is_shown = |to: i64| !hull.contains(window_of(to)) || !self.hidden.contains(window_of(to));
+        // Samples that were left out look like a gap.
+        let (seeming, gaps): (Vec<_>, Vec<_>) = gaps.into_iter().filter(|gap| is_shown(gap.to)).partition(|gap| {
+            let between = TimeRange::new(gap.from, gap.to);
+            self.skipped.overlaps(between) && self.hidden.overlaps(between)
+        });
+        let seeming = seeming.iter().map(|gap| (gap.to, gap.amount.count()));
+        let uncertain = start.filter(|start| is_shown(start.to)).map(|start| (start.to, start.amount));
+        let uncertain = uncertain.into_iter().chain(seeming).filter(|_| form.may_lack_growth());
+        starts.extend(uncertain.map(|(to, amount)| Growth { from: to, to, amount }));
+        let [mut by_slot, mut by_step] = [Vec::new(), Vec::new()];
+        slots.spread(windows.into_iter().filter(|growth| is_shown(growth.to)), &mut by_slot);
+        slots::across_gaps(form.windows, gaps.into_iter(), &mut by_step);
+        [by_slot, by_step]
+    }
+}
+
+/// Returns the contribution of a series with detail labels, without the windows that roll-ups have.
+pub(super) fn of_details(form: &Form<'_>, slots: &Slots, rolled: Rolled<'_>, samples: &Samples) -> Contribution {
+    let range = form.details_range();
+    let op = form.op;
     let mut one = Contribution { samples: samples.len() as u64, ..Contribution::default() };
-    let hull = hidden.hull();
-    let is_hidden = |t| hull.contains(t) && hidden.contains(t);
+    let hull = rolled.hidden.hull();
+    let is_hidden = |t| hull.contains(t) && rolled.hidden.contains(t);
     match form.function {
         Function::Rate | Function::Increase => {
-            let (mut floats, mut histograms) = (Vec::with_capacity(samples.values.len() / 4), Vec::new());
-            Points::floats(samples).growths(range.maxt, &mut floats);
-            Points::histograms(samples).growths(range.maxt, &mut histograms);
-            let is_shown = |to| !is_hidden(window_of(to));
-            slots.spread(floats.into_iter().filter(|Growth { to, .. }| is_shown(*to)), &mut one.values.floats);
-            slots.spread(histograms.into_iter().filter(|Growth { to, .. }| is_shown(*to)), &mut one.values.histograms);
+            let floats = Points::floats(samples).growths(range);
+            [one.values.floats, one.gaps.floats] = rolled.remaining(form, slots, floats, &mut one.starts);
+            let histograms = Points::histograms(samples).growths(range);
+            [one.values.histograms, one.gaps.histograms] = rolled.remaining(form, slots, histograms, &mut one.starts);
         }
         // A sample that is also in a roll-up changes no minimum or maximum.
         Function::OverTime => {

@@ -25,14 +25,26 @@ pub(super) struct Found {
     pub(super) covered: Covered,
     /// The times with roll-ups that cannot be used, by reason.
     pub(super) reasons: BTreeMap<String, TimeSet>,
-    /// The last time whose details have expired, if the query reads such times.
-    expired_until: Option<i64>,
+    /// The limits of the roll-ups that are used.
+    pub(super) limits: BTreeSet<String>,
+    /// The times at which only these roll-ups remain.
+    pub(super) expired: TimeSet,
+    /// The times with roll-ups and without raw samples, if they were asked for.
+    pub(super) coarse: TimeSet,
     _hold: Hold,
 }
 
 impl Found {
     pub(super) fn read(run: &Run<'_>, form: &Form<'_>) -> Result<Self, Error> {
-        let names: Vec<&str> = form.columns().iter().map(|column| column.name()).collect();
+        Self::request(run, form, &Vec::from_iter(form.columns().iter().map(|column| column.name())))
+    }
+
+    /// Reads only the markers, and also those for the times without raw samples.
+    pub(super) fn markers(run: &Run<'_>, form: &Form<'_>) -> Result<Self, Error> {
+        Self::request(run, form, &[Role::Coarse.name()])
+    }
+
+    fn request(run: &Run<'_>, form: &Form<'_>, names: &[&str]) -> Result<Self, Error> {
         let column = Matcher::new(MatchOp::Regex, COLUMN_LABEL, names.join("|"))
             .map_err(|error| Error::Invalid(error.to_string()))?;
         let enclosing = Enclosing {
@@ -79,7 +91,7 @@ impl Found {
                 }
                 // No time is covered, but stores must know that the query uses roll-ups.
                 Role::Partial => _ = complete.entry(marker.external.clone()).or_default(),
-                Role::Pending => {}
+                Role::Pending | Role::Coarse => {}
             }
         }
         reasons.retain(|_, times| !times.is_empty());
@@ -87,17 +99,22 @@ impl Found {
         let shorten = |range: TimeRange| TimeRange::new(range.mint, range.maxt.saturating_sub(MARGIN));
         let covered =
             complete.into_iter().map(|(labels, times)| (labels, times.without(&pending).iter().map(shorten).collect()));
+        let used = times(&is_used).without(&ignored);
+        let coarse = times(&|marker| marker.role == Role::Coarse);
+        let limits = markers.iter().filter(|(marker, times)| is_used(marker) && times.overlaps(bounds));
         Ok(Self {
             series,
+            limits: limits.map(|(marker, _)| marker.reason.clone()).filter(|text| !text.is_empty()).collect(),
+            coarse: coarse.without(&used.outside(TimeRange::ALL)),
             detail_labels: markers
                 .iter()
                 .filter(|(marker, _)| is_used(marker))
                 .map(|(marker, _)| marker.details.clone())
                 .collect(),
-            used: within(times(&is_used).without(&ignored)),
+            used: within(used),
             partial: within(times(&|marker| marker.role == Role::Partial)),
             covered: Covered(covered.collect()),
-            expired_until: expired.overlaps(bounds).then(|| expired.hull().maxt),
+            expired,
             ignored,
             reasons,
             _hold: hold,
@@ -115,16 +132,17 @@ impl Found {
                     .to_owned(),
             );
         }
+        let expired_until = self.expired.overlaps(form.windows.bounds()).then(|| self.expired.hull().maxt);
         let kept = |name: &&str| form.aggregate.without && !form.aggregate.grouping.iter().any(|label| label == name);
         if let Some(label) = self.series.iter().flat_map(|series| details_of(&series.labels)).find(kept) {
-            if let Some(until) = self.expired_until {
+            if let Some(until) = expired_until {
                 run.annotations.warn(form.span, expired_label(form.metric, label, until));
             }
             return Some(format!("the query needs the label {label}"));
         }
         // The total of a replica with a gap is too low, and does not show that.
         let has_replicas = self.series.iter().any(|series| series.samples.has_replicas());
-        if self.expired_until.is_some() {
+        if expired_until.is_some() {
             if has_replicas {
                 let text =
                     "may be too low: its roll-ups have a total for each replica or shard, and only one of them counts";
@@ -137,10 +155,13 @@ impl Found {
                 "they were not deduplicated by all replica labels of the query (--rollups.replica-label)".to_owned(),
             );
         }
-        // Leaves are faster for the other times.
+        None
+    }
+
+    /// Returns whether the roll-ups cover so little that leaves would be faster.
+    pub(super) fn are_too_few(&self, form: &Form<'_>) -> bool {
         let length = |range: TimeRange| i128::from(range.maxt) - i128::from(range.mint) + 1;
         let since = TimeRange::new(self.used.hull().mint, form.windows.bounds().maxt);
-        (2 * self.used.iter().map(length).sum::<i128>() < length(since))
-            .then(|| "they cover less than half of the time".to_owned())
+        !self.expired.overlaps(form.windows.bounds()) && 2 * self.used.iter().map(length).sum::<i128>() < length(since)
     }
 }

@@ -9,10 +9,9 @@ use crate::grid::Windows;
 use farview_model::counter::CounterValue;
 use farview_model::rollup::windows::Growth;
 use farview_model::rollup::{Column as Combine, WINDOW};
-use farview_model::{FloatHistogram, Labels, Series};
+use farview_model::{FloatHistogram, Labels};
 use hashbrown::HashMap;
 use std::collections::BTreeMap;
-use std::hash::Hash;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -60,11 +59,16 @@ pub(super) struct Parts {
     pub(super) histograms: Vec<(usize, Histogram)>,
 }
 
-impl Parts {
-    /// Removes the values of the slots before `first`.
-    pub(super) fn drop_before(&mut self, first: usize) {
-        self.floats.retain(|(slot, _)| *slot >= first);
-        self.histograms.retain(|(slot, _)| *slot >= first);
+/// Appends the growth across gaps for each step whose range contains both ends of the gap.
+pub(super) fn across_gaps<V: Clone>(
+    windows: Windows,
+    gaps: impl Iterator<Item = Growth<V>>,
+    out: &mut Vec<(usize, V)>,
+) {
+    for Growth { from, to, amount } in gaps {
+        let steps = windows.steps_over([&[to]]);
+        let contains = |k: &usize| to <= windows.end(*k) && windows.end(*k).saturating_sub(windows.range) < from;
+        out.extend(steps.filter(contains).map(|k| (k, amount.clone())));
     }
 }
 
@@ -78,8 +82,12 @@ pub(super) struct Slots {
 }
 
 impl Slots {
-    /// `more` has further times at which the slots of a range are divided.
-    pub(super) fn new(windows: Windows, function: Function, more: Vec<i64>) -> Self {
+    /// Returns one slot for each step.
+    pub(super) fn of_steps(windows: Windows) -> Self {
+        Self::new(windows, Function::Selector)
+    }
+
+    pub(super) fn new(windows: Windows, function: Function) -> Self {
         let ends = || (0..windows.grid.count).map(|k| windows.end(k));
         if function == Function::Selector {
             return Self {
@@ -88,26 +96,11 @@ impl Slots {
                 steps: (0..windows.grid.count).map(|k| k..k + 1).collect(),
             };
         }
-        let mut borders: Vec<i64> =
-            ends().flat_map(|end| [end.saturating_sub(windows.range), end]).chain(more).collect();
+        let mut borders: Vec<i64> = ends().flat_map(|end| [end.saturating_sub(windows.range), end]).collect();
         borders.sort_unstable();
         borders.dedup();
         let at = |t: i64| borders.partition_point(|border| *border < t);
         Self { function, steps: ends().map(|end| at(end.saturating_sub(windows.range))..at(end)).collect(), borders }
-    }
-
-    /// Returns the first slot of a range that does not begin before `t`.
-    pub(super) fn after(&self, t: i64) -> usize {
-        self.borders.partition_point(|border| *border < t)
-    }
-
-    /// Assigns each sample to the slot that contains its time.
-    pub(super) fn parts_of(&self, series: &Series) -> Parts {
-        let slot = |t: i64| self.after(t).saturating_sub(1);
-        Parts {
-            floats: series.timestamps.iter().zip(&series.values).map(|(t, value)| (slot(*t), *value)).collect(),
-            histograms: series.histograms.iter().map(|(t, value)| (slot(*t), Arc::clone(value))).collect(),
-        }
     }
 
     /// Appends the values of windows, each with its end, in the order of time.
@@ -248,43 +241,6 @@ impl Table {
                 * (len * size_of::<Option<f64>>() + group.size_bytes())) as u64
     }
 
-    /// Adds the values of another table.
-    pub(super) fn absorb(&mut self, other: Self) {
-        fn merge<K: Eq + Hash, V: CounterValue>(
-            how: Combine,
-            own: &mut HashMap<K, Vec<Option<V>>>,
-            other: HashMap<K, Vec<Option<V>>>,
-        ) {
-            for (key, values) in other {
-                let known = own.entry(key).or_insert_with(|| vec![None; values.len()]);
-                known
-                    .iter_mut()
-                    .zip(values)
-                    .for_each(|(known, value)| *known = either(how, known.as_ref(), value.as_ref()));
-            }
-        }
-        merge(self.how, &mut self.floats, other.floats);
-        merge(self.how, &mut self.histograms, other.histograms);
-    }
-
-    /// Returns the values of the slots of a range up to the border `end`, each at the end of its slot.
-    pub(super) fn until(&self, slots: &Slots, end: i64) -> Vec<Series> {
-        fn samples<V: Clone>(ends: &[i64], values: &[Option<V>]) -> impl Iterator<Item = (i64, V)> {
-            ends.iter().zip(values).filter_map(|(t, value)| Some((*t, value.clone()?)))
-        }
-        let ends = &slots.borders[1..=slots.after(end)];
-        let floats = self.floats.iter().map(|(labels, all)| {
-            let (timestamps, values) = samples(ends, all).unzip();
-            Series { labels: labels.clone(), timestamps, values, ..Series::default() }
-        });
-        let histograms = self.histograms.iter().map(|((labels, _), all)| Series {
-            labels: labels.clone(),
-            histograms: samples(ends, all).collect(),
-            ..Series::default()
-        });
-        floats.chain(histograms).collect()
-    }
-
     /// Returns a column for each group and kind of values.
     pub(super) fn into_columns(self, slots: &Slots) -> Vec<Column> {
         let floats = BTreeMap::from_iter(self.floats).into_iter().map(|(labels, values)| {
@@ -318,7 +274,7 @@ mod tests {
             // Histograms take the general way.
             let ways = [(Function::Increase, Combine::Sum, true), (Function::Increase, Combine::Sum, false), (Function::OverTime, Combine::Max, false)];
             for (function, how, is_general) in ways {
-                let (slots, mut parts) = (Slots::new(windows, function, vec![start - range / 2]), Parts::default());
+                let (slots, mut parts) = (Slots::new(windows, function), Parts::default());
                 let (times, floats): (Vec<_>, Vec<_>) = points().unzip();
                 match is_general {
                     true => slots.windows(points(), how, &mut parts.floats),
