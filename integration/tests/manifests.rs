@@ -85,6 +85,16 @@ fn all_pods_that_use_the_bucket_get_tokens_of_azure() {
 }
 
 #[test]
+fn the_retention_component_gives_the_compactor_its_file() {
+    let manifests = render("east", &[("components:\n", "components:\n  - ../../components/retention\n")]);
+    let compactor = manifests.pods().into_iter().find(|pod| pod.name.contains("compact")).unwrap().spec.to_string();
+    let has_file = |map: &&serde_json::Value| map["data"]["retention.yaml"].is_string();
+    let map = manifests.kind("ConfigMap").find(has_file).unwrap();
+    assert!(compactor.contains("--retention.config-file=/etc/farview/retention/retention.yaml"), "{compactor}");
+    assert!(compactor.contains(&map["metadata"]["name"].to_string()), "{compactor}");
+}
+
+#[test]
 fn the_nightly_backup_runs_with_its_shipped_flags() {
     let changes = [("objstore-s3", "objstore-azure"), ("components:\n", "components:\n  - ../../components/backup\n")];
     let manifests = render("east", &changes);
