@@ -59,7 +59,8 @@ pub struct Installation {
     /// The Alertmanager behind the inbox, or the reason why none runs. Debian's build needs a mount namespace, which some containers forbid.
     pub alertmanager: anyhow::Result<Farview>,
     binary: PathBuf,
-    _surroundings: (S3Server, Vec<Target>, Vec<Prometheus>),
+    server: S3Server,
+    _senders: (Vec<Target>, Vec<Prometheus>),
 }
 
 impl Installation {
@@ -128,7 +129,8 @@ impl Installation {
             inbox,
             alertmanager,
             binary: binary.to_owned(),
-            _surroundings: (server, targets, agents),
+            server,
+            _senders: (targets, agents),
         })
     }
 

@@ -2,6 +2,7 @@
 
 mod accidents;
 mod answers;
+mod buckets;
 mod cancellation;
 mod dashboards;
 mod deletion;

@@ -273,3 +273,62 @@ async fn users_of_one_process_see_only_their_tenants() {
         .unwrap();
     assert!(flush.text().await.unwrap().contains("other web sites"));
 }
+
+#[tokio::test]
+async fn a_silent_cluster_is_missing_until_it_returns_or_is_declared_gone() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, url) = start_all(dir.path(), &["--no-farview.compaction"]).await;
+    let began = now();
+    let scrape = async |cluster: &str, minutes: std::ops::Range<i64>| {
+        for minute in minutes {
+            let up = gauge("up", began + minute * 60_000, [("cluster", cluster.to_owned())].into_iter());
+            assert_eq!(send(&url, &[], &up).await, "200 {}");
+        }
+    };
+    // The first cluster goes on for the time of the test, and the last one has never been steady.
+    for (cluster, minutes) in [("east", -20..20), ("west", -20..-3), ("north", -20..-3), ("job", -10..-3)] {
+        scrape(cluster, minutes).await;
+    }
+    let names = |answer: &Answer, cluster: &str| answer.warnings().iter().any(|text| text.contains(cluster));
+    let names_both = |answer: &Answer| names(answer, "west") && names(answer, "north");
+    let answer = all.until("sum(up)", &[], "warnings", names_both).await.unwrap();
+    assert_eq!(answer.warnings().len(), 2, "{answer:?}");
+    assert!(all.query("up{cluster='east'}", STRICT).await.unwrap().is_complete());
+    let earlier = (began / 1_000 - 600).to_string();
+    assert!(all.query("sum(up)", &[("time", &earlier)]).await.unwrap().is_complete());
+    wait_for_finding(&all, "The sender west@").await;
+
+    scrape("north", -3..20).await;
+    let only_west = |answer: &Answer| answer.warnings().len() == 1 && names(answer, "west");
+    let answer = all.until("sum(up)", &[], "one warning", only_west).await.unwrap();
+    let warning = answer.warnings().remove(0);
+    let address = warning.split(' ').nth(1).unwrap();
+    let gone = http().post(format!("{}/api/v1/endpoints/gone", all.url())).form(&[("address", address)]).send();
+    assert_eq!(gone.await.unwrap().status(), 200);
+    assert!(all.query("sum(up)", STRICT).await.unwrap().is_complete());
+}
+
+#[tokio::test]
+async fn a_query_over_three_members_has_all_of_a_request_or_nothing() {
+    let dir = tempfile::tempdir().unwrap();
+    let dns = DnsServer::start().await.unwrap();
+    let (receivers, query) = three(dir.path(), &dns, &[]).await;
+    let start = now() - 60_000;
+    let pushes = async {
+        for round in 0..60 {
+            push(&receivers.url, start + round).await;
+        }
+    };
+    let has_all = |answer: &Answer| {
+        assert!(count(answer).is_multiple_of(SERIES), "{answer:?}");
+        count(answer) == 60 * SERIES
+    };
+    // The first one is evaluated in the members, and the second one in the query service.
+    let of_series = "sum(count_over_time(pushed[1d]) and pushed)";
+    let (_, first, second) = tokio::join!(
+        pushes,
+        query.until(COUNT, STRICT, "all samples", has_all),
+        query.until(of_series, STRICT, "all samples", has_all)
+    );
+    first.and(second).unwrap();
+}

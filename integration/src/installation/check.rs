@@ -45,5 +45,6 @@ pub async fn run(installation: &mut Installation) -> anyhow::Result<()> {
     faults::rulers(installation).await?;
     faults::receivers(installation).await?;
     faults::prometheus(installation).await?;
-    faults::each_process(installation).await
+    faults::each_process(installation).await?;
+    faults::buckets(installation).await
 }

@@ -17,7 +17,7 @@ async fn rare_deltas_and_those_of_several_workers_add_up_in_all_resolutions() {
         "--tsdb.out-of-order.time-window=100y".to_owned(),
     ];
     let receiver = start(site.dir.path(), "receive", &flags).await;
-    let workers = (1..60).flat_map(|minute| [0, 1_000, 2_000].map(|delay| (minute * MINUTE + delay, 10)));
+    let workers = (1..60).flat_map(|minute| [0, 1_000, 1_001, 1_002, 2_000].map(|delay| (minute * MINUTE + delay, 10)));
     let sent = [
         ("once", vec![(30 * MINUTE, 100)]),
         ("twice", vec![(10 * MINUTE + 7, 50), (105 * MINUTE, 50)]),

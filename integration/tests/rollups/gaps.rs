@@ -139,3 +139,20 @@ async fn a_roll_up_in_the_first_format_is_read_and_made_again() {
         assert_eq!(site.compact(&[]).await.contains("created a roll-up"), !is_made_again);
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_range_that_begins_at_the_end_of_a_gap_lacks_the_growth_across_it() {
+    let site = Site::new();
+    let gap = 5 * DAY_IN_MINUTES - 300..5 * DAY_IN_MINUTES + 24;
+    upload(
+        &site,
+        WEEKS,
+        &[series("requests_total", &[], |minute| (!gap.contains(&minute)).then_some(minute as f64 * 60.0))],
+    );
+    site.compact(&[]).await;
+    let [_store, query] = site.serve(&[]).await;
+    for (range, resolution) in [("1h", "5m"), ("12h", "1h")] {
+        let answer = graph(&query, &format!("rate(requests_total[{range}])"), "1h", resolution).await;
+        assert!(values(&answer).iter().all(|rate| *rate < 1.1) && !values(&answer).is_empty(), "{answer:?}");
+    }
+}

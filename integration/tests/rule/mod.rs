@@ -1,8 +1,10 @@
 //! Tests rulers with real query services, Prometheus servers and an Alertmanager. `FARVIEW_RULE_ROUNDS` sets the number of faults.
 
 mod backfill;
+mod bucket;
 mod doctor;
 mod faults;
+mod inhibition;
 mod missing;
 mod outages;
 mod reference;

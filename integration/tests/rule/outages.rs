@@ -19,6 +19,7 @@ const RULES: &str = r#"groups:
   - {record: "cluster:time", expr: "time() * max by (cluster) (up)"}
   - {record: "all:time", expr: "time() * count(max by (cluster) (up)) / 2"}
   - {record: "derived:time", expr: "max(all:time)"}
+  - {alert: Half, expr: "derived:time < time() * 0.75"}
 "#;
 
 /// Starts a Prometheus, and returns it with its sidecar.
@@ -73,6 +74,9 @@ async fn rules_go_on_without_a_replica_a_ruler_and_a_cluster() {
     edge.1.kill().await.unwrap();
     let gone = arrival(inbox, "Gone", killed, Received::is_firing).await;
     assert!(gone.annotations["missing_data"].to_string().contains("edge"), "{gone:?}");
+    // It begins with provisional results. The stored ones are compared below.
+    let half = arrival(inbox, "Half", killed, Received::is_firing).await;
+    assert!(half.annotations["missing_data"].to_string().contains("edge"), "{half:?}");
     next_tick(inbox, "main").await;
     assert_each_second(&query.url(), "cluster:time{cluster='main'}", began).await;
     let is_of_edge = |alert: &Received| alert.labels["cluster"] == "edge";
@@ -83,6 +87,7 @@ async fn rules_go_on_without_a_replica_a_ruler_and_a_cluster() {
         assert_each_second(&query.url(), metric, began).await;
     }
     arrival(inbox, "Gone", killed, |alert| !alert.is_firing()).await;
+    arrival(inbox, "Half", killed, |alert| !alert.is_firing()).await;
     next_tick(inbox, "edge").await;
     assert_uninterrupted(&inbox.named("Both"));
 }

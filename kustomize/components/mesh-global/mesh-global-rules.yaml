@@ -1,8 +1,10 @@
 # Availability of every service of a mesh over all clusters, from the series that the mesh-* components record in each cluster. The names
 # are those of sloth, with the objective global-availability. While a cluster is missing, the results wait, because they would be wrong.
+# The alerts can still begin. The offset is the time that pushed samples may take without a warning.
 groups:
   - name: mesh-global-sli
     interval: 30s
+    query_offset: 1m
     rules:
       - record: global:mesh_requests:rate5m
         expr: |
@@ -36,6 +38,7 @@ groups:
         expr: avg_over_time(global:mesh_requests:rate5m[1h])
   - name: mesh-global-sli-long
     interval: 2m
+    query_offset: 1m
     rules:
       - record: slo:sli_error:ratio_rate1d
         expr: sum_over_time(global:mesh_request_errors:rate5m[1d]) / (sum_over_time(global:mesh_requests:rate5m[1d]) > 0)
@@ -48,6 +51,7 @@ groups:
         labels: {sloth_window: 30d}
   - name: mesh-global-objectives
     interval: 30s
+    query_offset: 1m
     rules:
       # If the clusters have different objectives for a service, the highest one counts.
       - record: slo:objective:ratio

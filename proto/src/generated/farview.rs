@@ -29,6 +29,9 @@ pub struct EvaluateRequest {
     /// If set, coarser data than these are read only where the finer ones have expired.
     #[prost(int64, optional, tag = "24")]
     pub preferred_resolution: ::core::option::Option<i64>,
+    /// The time at which the query began, in Unix ms. Receivers leave out later writes.
+    #[prost(int64, optional, tag = "25")]
+    pub began: ::core::option::Option<i64>,
     #[prost(string, repeated, tag = "10")]
     pub replica_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
     /// Feature flags that change results.
@@ -916,6 +919,9 @@ pub struct FollowRequest {
     /// If it is not empty, only the records of these series are returned, with their labels. Each ID has 16 bytes.
     #[prost(bytes = "bytes", tag = "6")]
     pub series: ::prost::bytes::Bytes,
+    /// Return only the segments that were acknowledged in the same second as the first one.
+    #[prost(bool, tag = "7")]
+    pub by_second: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FollowResponse {
@@ -928,6 +934,12 @@ pub struct FollowResponse {
     /// The size of the records if they are compressed with zstd. Otherwise 0.
     #[prost(uint64, tag = "3")]
     pub size: u64,
+    /// With `by_second`: the end of that second by the clock of the writer, in Unix ms.
+    #[prost(int64, optional, tag = "4")]
+    pub acknowledged: ::core::option::Option<i64>,
+    /// With `by_second`: whether segments of later seconds follow.
+    #[prost(bool, tag = "5")]
+    pub has_more: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ExportRequest {

@@ -109,6 +109,36 @@ pub struct FarviewInfo {
     /// The version of the rules by which the endpoint evaluates queries.
     #[prost(uint32, tag = "1105")]
     pub engine_version: u32,
+    /// Set by receivers.
+    #[prost(message, repeated, tag = "1106")]
+    pub senders: ::prost::alloc::vec::Vec<FarviewSender>,
+    /// Set by stores: a hash of the name of their bucket.
+    #[prost(fixed64, tag = "1107")]
+    pub bucket_id: u64,
+}
+/// How far a sender has delivered the samples of the series that a receiver holds. Times are in Unix ms.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct FarviewSender {
+    /// A name without spaces that is equal in all receivers.
+    #[prost(string, tag = "1")]
+    pub name: ::prost::alloc::string::String,
+    /// The labels that all of its series have.
+    #[prost(message, optional, tag = "2")]
+    pub labels: ::core::option::Option<super::LabelSet>,
+    /// The time of its last `up` in a series that has not ended.
+    #[prost(int64, optional, tag = "3")]
+    pub last_scrape: ::core::option::Option<i64>,
+    /// The time of the last stale marker that ends a series `up`.
+    #[prost(int64, optional, tag = "4")]
+    pub last_end: ::core::option::Option<i64>,
+    /// The scrape interval, in ms.
+    #[prost(int64, tag = "5")]
+    pub interval: i64,
+    #[prost(bool, tag = "6")]
+    pub is_steady: bool,
+    /// Set while samples that the receiver has refused are outstanding: the time up to which they have arrived.
+    #[prost(int64, optional, tag = "7")]
+    pub backlog_after: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewDeletion {

@@ -291,6 +291,9 @@ pub struct SeriesRequest {
     /// If set, coarser data than these, up to `max_resolution_window`, are read only where the finer ones have expired. In ms.
     #[prost(int64, optional, tag = "1002")]
     pub farview_preferred_resolution: ::core::option::Option<i64>,
+    /// The time at which the query began, in Unix ms. Receivers leave out later writes.
+    #[prost(int64, optional, tag = "1003")]
+    pub farview_began: ::core::option::Option<i64>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewCovered {
@@ -332,7 +335,10 @@ pub struct FarviewNotice {
     pub min_time: i64,
     #[prost(int64, tag = "2")]
     pub max_time: i64,
-    #[prost(oneof = "farview_notice::Cause", tags = "3, 4, 5, 6, 7")]
+    /// The labels that all affected series have.
+    #[prost(message, optional, tag = "10")]
+    pub labels: ::core::option::Option<LabelSet>,
+    #[prost(oneof = "farview_notice::Cause", tags = "3, 4, 5, 6, 7, 8, 9")]
     pub cause: ::core::option::Option<farview_notice::Cause>,
 }
 /// Nested message and enum types in `FarviewNotice`.
@@ -353,6 +359,12 @@ pub mod farview_notice {
         /// No store of a Thanos query service matches the request.
         #[prost(bool, tag = "7")]
         NothingMatched(bool),
+        /// A receiver refuses new series at a limit.
+        #[prost(bool, tag = "8")]
+        Refused(bool),
+        /// A member of a journal cannot read or write its bucket.
+        #[prost(bool, tag = "9")]
+        JournalBehind(bool),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

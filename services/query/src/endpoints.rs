@@ -288,6 +288,24 @@ impl Endpoints {
         self.announcements().iter().filter_map(|info| info.rollups).reduce(TimeRange::union)
     }
 
+    /// Reports whether two buckets have matching data for the same times, with external labels that differ at most in replica labels.
+    pub(crate) fn is_in_several_buckets(&self, criteria: &EndpointCriteria<'_>) -> bool {
+        let mut streams: HashMap<Labels, Vec<(u64, TimeRange)>> = HashMap::new();
+        for info in self.announcements().iter().filter(|info| info.bucket_id != 0) {
+            for tsdb in info.store.iter().flat_map(|store| &store.tsdbs).filter(|tsdb| criteria.may_match(&tsdb.labels))
+            {
+                let range = tsdb.range.intersect(criteria.range);
+                let labels = tsdb.labels.without(|name| criteria.replica_labels.iter().any(|label| label == name));
+                let known = streams.entry(labels).or_default();
+                if known.iter().any(|(bucket, other)| *bucket != info.bucket_id && !other.intersect(range).is_empty()) {
+                    return true;
+                }
+                known.push((info.bucket_id, range));
+            }
+        }
+        false
+    }
+
     /// Reports whether every DNS name has been resolved and every address has been contacted.
     pub(crate) fn is_tried(&self) -> bool {
         self.peers.peers().is_tried()
@@ -383,6 +401,12 @@ impl Endpoints {
         let live: Vec<(String, Arc<EndpointInfo>)> = all.iter().filter_map(Endpoint::announcement).collect();
         let mut missing = ledger.missing(&live, criteria, farview_host::now());
         let second_addresses = ledger.second_addresses(criteria);
+        // While a receiver is away, it is unknown how far the senders have got.
+        let has_receivers = missing.iter().all(|one| one.replica_answers || Role::of(&one.component) != Role::Receive);
+        let asks_receivers = criteria.api == Api::Store && criteria.store_matchers.is_empty();
+        if has_receivers && asks_receivers {
+            missing.extend(ledger.late_senders(criteria, farview_host::now()));
+        }
         drop(ledger);
         missing.retain(|missing| missing.unknown || self.selector.keeps(&missing.labels));
         for missing in &mut missing {

@@ -202,10 +202,14 @@ impl QueryEngine {
             max_samples: options.max_samples,
             max_series: self.fanout.max_series,
             max_bytes: self.query_bytes,
+            began: Some(run.began),
         };
         let mut leaves = self.leaves_with(run, settings);
         if self.dedup != DedupFunc::Fill && !run.replica_labels.is_empty() {
             leaves.obstacle.get_or_insert("--deduplication.func is not the default");
+        }
+        if !run.attached.is_empty() {
+            leaves.obstacle.get_or_insert("a ruler has attached series");
         }
         Arc::new(leaves)
     }
@@ -247,7 +251,7 @@ impl QueryEngine {
             run: Arc::clone(run),
             dedup: self.dedup,
             // The query services below do not support shards and would evaluate all series.
-            distribution: self.distribution.clone().filter(|_| shard.is_none()),
+            distribution: self.distribution.clone().filter(|_| shard.is_none() && run.attached.is_empty()),
             leaves: self.leaves(run, resolutions),
             shard,
             resolutions,

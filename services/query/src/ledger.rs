@@ -4,6 +4,7 @@
 //! member of a name has announced. If a member stops or leaves the name, its record stays until others have its data
 //! (`succession`), or until an operator declares it gone for good. Query services with the same configuration share
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
+//! `senders` does the same for those who push samples to receivers.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
 
@@ -13,6 +14,7 @@ mod exchange;
 mod missing;
 mod pseudonym;
 mod record;
+mod senders;
 mod succession;
 #[cfg(test)]
 mod tests;
@@ -119,6 +121,8 @@ pub struct Ledger {
     /// Endpoints that are unavailable, and data that available ones no longer announce. The most recent ones are first.
     absent: Vec<Record>,
     declarations: Vec<Declaration>,
+    /// By their names.
+    senders: BTreeMap<String, senders::Sender>,
     expect_for: Duration,
     replica_labels: Vec<String>,
     started: SystemTime,
@@ -137,6 +141,7 @@ impl Ledger {
             present,
             absent,
             declarations,
+            senders: BTreeMap::new(),
             expect_for,
             replica_labels,
             started: now,
@@ -158,6 +163,7 @@ impl Ledger {
             self.record(&earlier, now);
         }
         self.record(names, now);
+        self.observe_senders(now);
     }
 
     fn record(&mut self, names: &[Name], now: SystemTime) {

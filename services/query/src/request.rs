@@ -7,7 +7,7 @@ use crate::endpoints::timeline::Timeline;
 use crate::endpoints::{Api, Endpoint, EndpointCriteria};
 use crate::ledger::Missing;
 use farview_model::time::unix_millis;
-use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, TimeRange};
+use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, Series, TimeRange};
 use farview_storeapi::fingerprints::hash;
 use farview_storeapi::status::MESSAGE_SIZE;
 use farview_storeapi::{Cause, MissingData, Notice, PartialResponse, StoreError, notice};
@@ -45,6 +45,10 @@ pub(crate) struct QueryRun {
     pub(crate) is_outermost: bool,
     /// The value of [`farview_facts::ruler::METRICS_HEADER`].
     pub(crate) ruler_metrics: Option<u64>,
+    /// The series that a ruler has sent along with its query.
+    pub(crate) attached: Arc<[Series]>,
+    /// The time at which the evaluation began, in Unix ms. All of its selectors see the writes to receivers up to this time.
+    pub(crate) began: i64,
     /// Start of the time in which the evaluation only waits for endpoints. `None` while it computes.
     waiting_since: Mutex<Option<Instant>>,
     report: Mutex<Report>,
@@ -180,6 +184,8 @@ impl QueryRun {
             timeline: None,
             is_outermost: false,
             ruler_metrics: None,
+            attached: Arc::default(),
+            began: unix_millis(farview_host::now()),
             waiting_since: Mutex::default(),
             report: Mutex::default(),
         })
@@ -198,6 +204,7 @@ impl QueryRun {
         if let Some(fork) = Arc::get_mut(&mut fork) {
             (fork.deadline, fork.timeline, fork.is_outermost) = (self.deadline, timeline, self.is_outermost);
             fork.ruler_metrics = self.ruler_metrics;
+            fork.attached = Arc::clone(&self.attached);
         }
         fork
     }

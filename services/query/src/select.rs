@@ -5,6 +5,7 @@
 //! with the size of the answer. A fault of an endpoint ends its stream but not the answer: if partial responses are
 //! allowed, the answer gets a warning, otherwise the query fails.
 
+pub(crate) mod attached;
 mod deleted;
 mod gaps;
 mod labels;
@@ -216,6 +217,7 @@ impl Fanout {
         keeps_exemptions: bool,
     ) -> Result<BatchReceiver, StoreError> {
         request.matchers.extend(run.tenant.enforced.clone());
+        request.began.get_or_insert(run.began);
         let (out, batches) = mpsc::channel(BATCHES_AHEAD);
         if !take_matchers(&self.selector_labels, &mut request.matchers) {
             return Ok(batches);

@@ -1,21 +1,21 @@
 //! Decides which new series are refused while a tenant or this member is at a limit.
 //!
-//! Only the metrics that have grown are restricted, and only their series with the label that has caused it. Series that exist go on. Each member
-//! decides from the series in its own memory, so the members need not agree.
+//! A tenant within its share is never restricted. Within a tenant, only the targets that have [grown](crate::growth) lose new series, unless
+//! the others exceed the share too. Series that exist go on. Each member decides from the series in its own memory, so the members need
+//! not agree.
 
-use crate::growth;
+use crate::growth::{self, Cause};
 use crate::refusal::Refusal;
 use crate::tenants::Tenants;
 use arc_swap::ArcSwap;
 use axum::http::StatusCode;
-use farview_head::Stream;
+use farview_head::{SeriesRef, Stream};
 use farview_journal::{Explosion, Growth, Journal};
 use farview_model::time::rfc3339_seconds;
-use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
-use farview_storeapi::SelectRequest;
+use farview_model::{Labels, Slots, TimeRange};
+use farview_storeapi::{Notice, SelectRequest, notice};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashSet};
-use std::fmt;
 use std::sync::Arc;
 
 /// A series has ended if it has had no sample for this time, in ms.
@@ -35,6 +35,8 @@ const MENTIONED_FOR: i64 = 3 * 3_600_000;
 /// Number of new series that a restriction admits below the limit: in each round, and at most at once. A corrected sender can so create its
 /// series, while one that is not corrected cannot fill the memory again whenever its earlier series have ended.
 const ALLOWANCE: (u32, u32) = (10, 2_000);
+/// Time after which the search for causes is repeated although a tenant has not grown, in ms.
+const SEARCH_INTERVAL: i64 = 60_000;
 /// Maximum number of streams of a tenant. Further replica labels stay labels of their series, because each stream becomes a block.
 const MAX_STREAMS: usize = 64;
 
@@ -61,7 +63,11 @@ struct State {
 pub(crate) struct Restriction {
     tenant: String,
     series: Explosion,
+    /// See [`Cause::label`].
+    label: (String, String),
     limit: Limit,
+    /// The number of series of the tenant that no restriction applied to when this one began.
+    spared: usize,
     /// In ms.
     pub(crate) since: i64,
     state: Mutex<State>,
@@ -69,7 +75,7 @@ pub(crate) struct Restriction {
 
 impl Restriction {
     pub(crate) fn is_new_name(&self, metric: &str) -> bool {
-        matches!(&self.series.growth, Growth::Names(known) if !known.contains(metric))
+        matches!(&self.series.growth, Growth::Names(known) if self.label.0.is_empty() && !known.contains(metric))
     }
 
     pub(crate) fn applies_to(&self, labels: &[(&str, &str)]) -> bool {
@@ -92,35 +98,49 @@ impl Restriction {
         if self.limit == Limit::Memory { StatusCode::BAD_REQUEST } else { StatusCode::TOO_MANY_REQUESTS }
     }
 
-    fn affects(&self, request: &SelectRequest) -> bool {
-        self.series.may_match(&request.matchers)
-            && request.range.overlaps(TimeRange::new(self.since, self.state.lock().lifted.unwrap_or(i64::MAX)))
+    fn is_in_force(&self) -> bool {
+        self.state.lock().lifted.is_none()
+    }
+
+    fn times(&self) -> TimeRange {
+        TimeRange::new(self.since, self.state.lock().lifted.unwrap_or(i64::MAX))
+    }
+
+    /// Describes the series that it refuses.
+    pub(crate) fn notice(&self) -> Notice {
+        let label = match &self.label {
+            (metric, label) if metric.is_empty() => format!("the label \"{label:.100}\""),
+            (metric, label) => format!("the label \"{label:.100}\" of the metric \"{metric:.200}\""),
+        };
+        let series = match &self.series.growth {
+            Growth::Label { .. } => "its new series",
+            Growth::Names(_) if self.label.0.is_empty() => "new metrics",
+            Growth::Names(_) => "all new series",
+        };
+        let target = Labels::from_pairs(&self.series.target);
+        let target = if target.is_empty() { String::new() } else { format!(" from {:.300}", target.to_string()) };
+        let tenant = &self.tenant;
+        let since = rfc3339_seconds(self.since);
+        let reason = match self.limit {
+            Limit::Series(limit) => format!(
+                "since {since}: tenant {tenant:?} has reached its head_series_limit of {limit} (--receive.limits-config)"
+            ),
+            Limit::Memory => format!(
+                "for tenant {tenant:?} since {since}: the memory for series is nearly full (--farview.journal-memory)"
+            ),
+        };
+        let notice = notice::refused(&label, &format!("{series}{target} are refused {reason}"));
+        Notice { labels: self.series.labels(), times: self.times(), ..notice }
     }
 }
 
-impl fmt::Display for Restriction {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (tenant, since) = (&self.tenant, rfc3339_seconds(self.since));
-        match &self.series.growth {
-            Growth::Label { metric, label } => write!(
-                f,
-                "the label \"{label:.100}\" of the metric \"{metric:.200}\" has too many values, so its new series are refused"
-            )?,
-            Growth::Names(_) => {
-                write!(f, "the label \"{METRIC_NAME}\" has too many values, so new metrics are refused")?
-            }
-        }
-        match self.limit {
-            Limit::Series(limit) => write!(
-                f,
-                " since {since}: tenant {tenant:?} has reached its head_series_limit of {limit} (--receive.limits-config)"
-            ),
-            Limit::Memory => write!(
-                f,
-                " for tenant {tenant:?} since {since}: the memory for series is nearly full (--farview.journal-memory)"
-            ),
-        }
-    }
+/// The number of series that a tenant may have in this member.
+#[derive(Debug, Clone, Copy)]
+struct Share {
+    limit: Limit,
+    series: usize,
+    /// Whether series count also after their end, because they take memory until they leave.
+    counts_ended: bool,
 }
 
 /// The result of the last round.
@@ -136,11 +156,7 @@ pub(crate) struct Verdict {
 impl Verdict {
     /// Returns the restrictions that are in force for a tenant.
     pub(crate) fn of(&self, tenant: &str) -> Vec<Arc<Restriction>> {
-        self.restrictions
-            .iter()
-            .filter(|one| one.tenant == tenant && one.state.lock().lifted.is_none())
-            .cloned()
-            .collect()
+        self.restrictions.iter().filter(|one| one.tenant == tenant && one.is_in_force()).cloned().collect()
     }
 
     /// Returns the reason why a tenant cannot write at all.
@@ -154,8 +170,10 @@ impl Verdict {
     }
 
     /// Describes the series that are missing from the answer to a request.
-    pub(crate) fn remarks(&self, request: &SelectRequest) -> impl Iterator<Item = String> {
-        self.restrictions.iter().filter(|one| one.affects(request)).take(3).map(ToString::to_string)
+    pub(crate) fn remarks(&self, request: &SelectRequest) -> impl Iterator<Item = Notice> {
+        let affects =
+            |one: &&Arc<Restriction>| one.series.may_match(&request.matchers) && request.range.overlaps(one.times());
+        self.restrictions.iter().filter(affects).take(3).map(|one| one.notice())
     }
 
     /// Returns the series that were refused for lack of memory, and the time before which cuts should be closed for them, in ms. That is
@@ -181,8 +199,8 @@ pub(crate) struct Admission {
     pub(crate) verdict: ArcSwap<Verdict>,
     /// `--farview.journal-memory`, in bytes.
     max_memory: u64,
-    /// The number of series at the last search for causes, for each tenant that is at its limit. `None` stands for the whole member.
-    searched: Mutex<BTreeMap<Option<String>, usize>>,
+    /// The number of series at the last search for causes, and its time in ms, for each tenant that exceeds its share.
+    searched: Mutex<BTreeMap<String, (usize, i64)>>,
 }
 
 fn count(streams: &[Arc<Stream>]) -> usize {
@@ -193,9 +211,60 @@ fn bytes(streams: &[Arc<Stream>]) -> u64 {
     streams.iter().map(|stream| stream.usage().bytes as u64).sum()
 }
 
-/// Returns whether the number of series that have not ended is too high.
-fn exceeds(streams: &[Arc<Stream>], now: i64, is_too_high: impl Fn(usize) -> bool) -> bool {
-    is_too_high(count(streams)) && is_too_high(streams.iter().map(|stream| stream.count_active(now - ACTIVE_FOR)).sum())
+/// Returns the number of series that have not ended.
+fn count_active(streams: &[Arc<Stream>], now: i64) -> usize {
+    streams.iter().map(|stream| stream.count_active(now - ACTIVE_FOR)).sum()
+}
+
+/// Divides `capacity` equally, and gives what the small tenants do not use to the others. Returns the share of these, unless there is enough.
+fn fair_share(usage: impl Iterator<Item = u64>, mut capacity: u64) -> Option<u64> {
+    let mut usage = Vec::from_iter(usage);
+    usage.sort_unstable();
+    for (at, used) in usage.iter().enumerate() {
+        let share = capacity / (usage.len() - at) as u64;
+        if *used > share {
+            return Some(share);
+        }
+        capacity -= used;
+    }
+    None
+}
+
+/// Adds restrictions for a tenant that exceeds its share.
+fn restrict(
+    restrictions: &mut Vec<Arc<Restriction>>,
+    (tenant, external): (&str, &Labels),
+    streams: &[Arc<Stream>],
+    share: Share,
+    now: i64,
+) {
+    let own = Vec::from_iter(restrictions.iter().filter(|one| one.tenant == tenant && one.is_in_force()));
+    let all = Vec::from_iter(streams.iter().map(|stream| stream.select(&[], TimeRange::ALL, Slots::ALL)));
+    let counts = |series: &SeriesRef<'_>| {
+        (share.counts_ended || !series.has_ended() && series.range().maxt >= now - ACTIVE_FOR)
+            && !own.iter().any(|one| one.series.includes(series.pairs()))
+    };
+    let others: Vec<SeriesRef<'_>> = all.iter().flat_map(|series| series.iter()).filter(counts).collect();
+    // Beside restricted series that exist, a configured limit leaves the others room for a tenth of it.
+    let spared = own.iter().map(|one| one.spared).min().filter(|_| share.limit != Limit::Memory);
+    let room = spared.map_or(share.series, |spared| share.series.min(spared + share.series / 10));
+    let live = if share.counts_ended { others.len() } else { growth::count_live(&others) };
+    let is_too_large = live > room || others.len() > 2 * share.series;
+    let mut causes = growth::grown_targets(&others, share.series / if is_too_large { 100 } else { 10 });
+    if causes.is_empty() && is_too_large {
+        causes.extend(growth::of_all_targets(&others));
+    }
+    let explosion = |cause: &Cause<'_>| Explosion::new(external, cause.target.iter().copied(), cause.series.clone());
+    let explosions: Vec<Explosion> = causes.iter().map(explosion).collect();
+    let is_spared = |series: &&SeriesRef<'_>| !explosions.iter().any(|one| one.includes(series.pairs()));
+    let spared = others.iter().filter(is_spared).count();
+    for (series, Cause { label, .. }) in explosions.into_iter().zip(causes) {
+        let state = Mutex::new(State { needed: now, refused: None, allowance: 0, lifted: None });
+        let limit = share.limit;
+        let restriction = Restriction { tenant: tenant.to_owned(), series, label, limit, spared, since: now, state };
+        tracing::warn!("{}", restriction.notice().text);
+        restrictions.push(Arc::new(restriction));
+    }
 }
 
 impl Admission {
@@ -214,56 +283,33 @@ impl Admission {
         let mut by_tenant: BTreeMap<String, Vec<Arc<Stream>>> = BTreeMap::new();
         streams.iter().for_each(|stream| by_tenant.entry(tenant_of(stream)).or_default().push(Arc::clone(stream)));
 
-        let mut exceeded: BTreeMap<Option<String>, (Limit, &[Arc<Stream>])> = BTreeMap::new();
-        for (tenant, streams) in &by_tenant {
-            let limit = tenants.limits(tenant).head_series;
-            if exceeds(streams, now, |own| in_all_slots(own) > limit) {
-                exceeded.insert(Some(tenant.clone()), (Limit::Series(limit), streams));
-            }
-        }
-        let (used, max) = (bytes(&streams), self.max_memory);
-        if used > max / 100 * RESTRICTED_FROM || exceeds(&streams, now, |own| own as u64 > max / BYTES_PER_SERIES) {
-            exceeded.insert(None, (Limit::Memory, &streams));
-        }
-
+        let exceeded = self.exceeded_shares(&by_tenant, tenants, now, in_all_slots);
         let mut restrictions = self.verdict.load().restrictions.clone();
         restrictions.retain(|one| {
-            let is_exceeded = exceeded.contains_key(&None) || exceeded.contains_key(&Some(one.tenant.clone()));
             let is_raised =
                 matches!(one.limit, Limit::Series(limit) if tenants.limits(&one.tenant).head_series > limit);
-            review(one, is_exceeded, is_raised, now)
+            review(one, exceeded.contains_key(&*one.tenant), is_raised, now)
         });
         let mut searched = self.searched.lock();
-        searched.retain(|scope, _| exceeded.contains_key(scope));
-        for (scope, (limit, streams)) in exceeded {
+        searched.retain(|tenant, _| exceeded.contains_key(tenant.as_str()));
+        for (tenant, share) in exceeded {
             // The search reads all series, and has the same result until there are new ones.
-            let series = count(streams);
-            if searched.get(&scope).is_some_and(|before| series.abs_diff(*before) <= before / 50) {
-                continue;
-            }
-            searched.insert(scope, series);
-            let all = streams.iter().map(|stream| (tenant_of(stream), stream.select(&[], TimeRange::ALL, Slots::ALL)));
-            for (tenant, cause) in growth::causes(&all.collect::<Vec<_>>()) {
-                let is_same = |one: &Arc<Restriction>| {
-                    let is_names = |cause: &Growth| matches!(cause, Growth::Names(_));
-                    one.tenant == tenant
-                        && (one.series.growth == cause || is_names(&one.series.growth) && is_names(&cause))
-                        && one.state.lock().lifted.is_none()
-                };
-                if !restrictions.iter().any(is_same) {
-                    let external = tenants.external_labels(&tenant).unwrap_or_default();
-                    let state = Mutex::new(State { needed: now, refused: None, allowance: 0, lifted: None });
-                    let restriction =
-                        Restriction { tenant, series: Explosion::new(&external, cause), limit, since: now, state };
-                    tracing::warn!("{restriction}");
-                    restrictions.push(Arc::new(restriction));
-                }
+            let series = count(&by_tenant[tenant]);
+            let is_same = |(before, time): &(usize, i64)| {
+                series.abs_diff(*before) <= before / 100 && now - time < SEARCH_INTERVAL
+            };
+            if !searched.get(tenant).is_some_and(is_same) {
+                searched.insert(tenant.to_owned(), (series, now));
+                let external = tenants.external_labels(tenant).unwrap_or_default();
+                restrict(&mut restrictions, (tenant, &external), &by_tenant[tenant], share, now);
             }
         }
 
-        // Beyond the limit, only the tenants with less than an equal share go on. The others keep their samples and send them later.
-        let full = (used > max).then(|| {
-            let spared = by_tenant.iter().filter(|(_, streams)| bytes(streams) <= max / by_tenant.len() as u64);
+        // Beyond the limit, only the tenants within their share go on. The others keep their samples and send them later.
+        let max = self.max_memory;
+        let full = fair_share(by_tenant.values().map(|streams| bytes(streams)), max).map(|share| {
+            let spared = by_tenant.iter().filter(|(_, streams)| bytes(streams) <= share);
+            let used = bytes(&streams);
             let text = format!("the series of this member take {used} bytes, more than {max} (--farview.journal-memory); add members or memory");
             (spared.map(|(tenant, _)| tenant.clone()).collect(), text)
         });
@@ -271,6 +317,36 @@ impl Admission {
         let crowded = crowded
             .map(|(tenant, streams)| (tenant.clone(), streams.iter().map(|one| one.external().clone()).collect()));
         self.verdict.store(Arc::new(Verdict { restrictions, full, crowded: crowded.collect() }));
+    }
+
+    /// Returns the tenants that exceed a share, each with the smallest one.
+    fn exceeded_shares<'a>(
+        &self,
+        by_tenant: &'a BTreeMap<String, Vec<Arc<Stream>>>,
+        tenants: &Tenants,
+        now: i64,
+        in_all_slots: impl Fn(usize) -> u64,
+    ) -> BTreeMap<&'a str, Share> {
+        let all = || by_tenant.values();
+        let capacity = self.max_memory / BYTES_PER_SERIES;
+        // Counting the active series takes time.
+        let by_series = fair_share(all().map(|streams| count(streams) as u64), capacity)
+            .and_then(|_| fair_share(all().map(|streams| count_active(streams, now) as u64), capacity));
+        let by_bytes = fair_share(all().map(|streams| bytes(streams)), self.max_memory / 100 * RESTRICTED_FROM);
+        let smallest = |(tenant, streams): (&'a String, &Vec<Arc<Stream>>)| {
+            let held = count(streams);
+            let part = |share: u64, whole: u64| (held as u128 * u128::from(share) / u128::from(whole)) as usize;
+            let limit = tenants.limits(tenant).head_series;
+            let configured =
+                (in_all_slots(held) > limit).then(|| (Limit::Series(limit), part(limit, in_all_slots(held))));
+            let of_active = configured.into_iter().chain(by_series.map(|share| (Limit::Memory, share as usize)));
+            let of_active = of_active.filter(|(_, series)| count_active(streams, now) > *series);
+            let of_active = of_active.map(|(limit, series)| Share { limit, series, counts_ended: false });
+            let of_all = by_bytes.filter(|share| bytes(streams) > *share).map(|share| part(share, bytes(streams)));
+            let of_all = of_all.map(|series| Share { limit: Limit::Memory, series, counts_ended: true });
+            Some((tenant.as_str(), of_active.chain(of_all).min_by_key(|share| share.series)?))
+        };
+        by_tenant.iter().filter_map(smallest).collect()
     }
 }
 
@@ -303,8 +379,15 @@ mod tests {
     use crate::metrics::Metrics;
     use farview_head::record::{RecordWriter, key};
     use farview_head::{Head, point};
+    use farview_model::METRIC_NAME;
 
     const MINUTE: i64 = 60_000;
+
+    #[test]
+    fn the_large_tenants_share_what_the_small_ones_leave() {
+        let share = |usage: &[u64]| fair_share(usage.iter().copied(), 100);
+        assert_eq!([share(&[10, 90]), share(&[10, 91]), share(&[80, 10, 60])], [None, Some(90), Some(45)]);
+    }
 
     #[test]
     fn ended_series_make_room_for_a_corrected_sender_but_not_for_another_explosion() {

@@ -25,7 +25,7 @@ use farview_proto::thanos::metadata_server::MetadataServer;
 use farview_proto::thanos::status_server::StatusServer;
 use farview_siblings::Siblings;
 use farview_storeapi::federated::FederatedServer;
-use farview_storeapi::{AnswerLimits, Notice, SelectRequest};
+use farview_storeapi::{AnswerLimits, SelectRequest};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -53,6 +53,7 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
     let timing = Timing {
         interval: flags.interval.map_or(usual, Into::into),
         write_timeout: flags.timeout.get(),
+        isolates_writes: true,
         ..Timing::default()
     };
     Ok(JournalSettings {
@@ -65,6 +66,7 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
         hash: !flags.hash_func.is_empty(),
         max_exemplars,
         timing,
+        may_join_later: false,
     })
 }
 
@@ -96,10 +98,12 @@ async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::
         siblings,
     };
     let settings = journal_settings(&config.journal, config.limits.max_exemplars)?;
+    // The other services of `farview all` work without the bucket.
+    let settings = JournalSettings { may_join_later: process.shared_routes().is_some(), ..settings };
     farview_member::join(settings, member, &config.as_ref().grpc, process).await
 }
 
-/// Compares the series with the limits and the labels with those of the other members, until it is dropped.
+/// Follows the senders, and compares the series with the limits and the labels with those of the other members, until it is dropped.
 async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
     let mut logged = None;
     loop {
@@ -113,9 +117,12 @@ async fn watch(receiver: Arc<Receiver>, labels: CommonLabels) {
             let _ = tokio::time::timeout(Duration::from_secs(5), receiver.journal.close_early(time, &explosions)).await;
         }
         let receiver = Arc::clone(&receiver);
-        let _ =
-            tokio::task::spawn_blocking(move || receiver.admission.round(&receiver.journal, &receiver.rules.tenants))
-                .await;
+        let round = move || {
+            let Receiver { journal, deliveries, admission, rules, .. } = &*receiver;
+            deliveries.round(journal.head(), journal.slots(), journal.now());
+            admission.round(journal, &rules.tenants);
+        };
+        let _ = tokio::task::spawn_blocking(round).await;
     }
 }
 
@@ -199,8 +206,8 @@ impl farview_bootstrap::App for App {
             AnswerLimits { series: limits.request_series, samples: limits.request_samples },
         );
         let (admission, common) = (Arc::clone(&receiver.admission), labels.clone());
-        let store = store.with_remarks(Arc::new(move |request: &SelectRequest| {
-            admission.verdict.load().remarks(request).map(Notice::info).chain(common.notice(request)).collect()
+        let store = store.with_labels(labels.own.clone()).with_remarks(Arc::new(move |request: &SelectRequest| {
+            admission.verdict.load().remarks(request).chain(common.notice(request)).collect()
         }));
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes =

@@ -160,6 +160,13 @@ pub(crate) struct TenantFlags {
     /// blocks. Repeatable, or a comma-separated list.
     #[arg(long = "receive.replica-label", value_delimiter = ',', value_name = "LABEL", default_values = ["prometheus_replica", "__replica__"])]
     pub(crate) replica_labels: Vec<String>,
+    /// Label that tells the senders of a tenant apart. Answers have a warning while one of them is silent or behind. Repeatable, or a
+    /// comma-separated list.
+    #[arg(long = "farview.sender-label", value_delimiter = ',', value_name = "LABEL", default_values = ["cluster"])]
+    pub(crate) sender_labels: Vec<String>,
+    /// Treat a sender that is silent or behind as a missing source.
+    #[arg(long = "farview.expect-senders", default_value_t = true)]
+    pub(crate) expects_senders: bool,
     /// HTTP header with the tenant of a request.
     #[arg(long = "receive.tenant-header", default_value = "THANOS-TENANT")]
     pub(crate) header: String,

@@ -1,127 +1,207 @@
-//! Finds the metrics and labels that have caused the growth of the series in memory.
+//! Finds the series that have caused the growth of a tenant.
+//!
+//! The newest quarter of its series count as new. A target has grown if it has added more than a quarter to its series. A new target has
+//! grown if it has more than twice the series that the targets of its job usually have, so a rollout is no growth.
 
-use farview_head::{Selection, SeriesRef};
+use farview_head::SeriesRef;
 use farview_journal::Growth;
 use farview_model::METRIC_NAME;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
-/// Maximum number of causes that are returned.
-const MAX_CAUSES: usize = 100;
+/// Maximum number of targets that are restricted one by one. If more have grown, the cause is common to all targets.
+const MAX_TARGETS: usize = 100;
 /// Maximum number of series of a metric whose labels are compared.
 const MAX_COMPARED: usize = 2_000;
+/// The first samples of series that have always existed are spread over this time, in ms.
+const SCRAPE_SPREAD: i64 = 60_000;
+/// A target is live if it has a sample within this time before the last one of its tenant, in ms.
+const LIVE_FOR: i64 = 90_000;
+
+/// The values of `job`, `instance` and `pod`. The last one is set only without an instance.
+type Target<'a> = [&'a str; 3];
+
+/// Series that have grown.
+#[derive(Debug, PartialEq)]
+pub(crate) struct Cause<'a> {
+    /// The labels of their target. Empty for all targets.
+    pub(crate) target: Vec<(&'a str, &'a str)>,
+    pub(crate) series: Growth,
+    /// The label with the most new values, and its metric. The metric is empty if the label is `__name__`.
+    pub(crate) label: (String, String),
+}
 
 #[derive(Default)]
-struct Count<'a> {
+struct Parts<'a> {
+    old: Vec<SeriesRef<'a>>,
     new: Vec<SeriesRef<'a>>,
-    old: usize,
-    /// Number of series that have ended since the first new one began.
-    ended: usize,
 }
 
-impl Count<'_> {
-    /// Series that replace others, as in a rollout, count a tenth. They take memory, but only for some hours.
-    fn growth(&self) -> usize {
-        self.new.len() - self.ended.min(self.new.len() * 9 / 10)
-    }
-
-    fn label(&self) -> String {
-        let mut values: BTreeMap<&str, HashSet<&str>> = BTreeMap::new();
-        for (name, value) in
-            self.new.iter().step_by(self.new.len().div_ceil(MAX_COMPARED)).flat_map(|series| series.pairs())
-        {
-            values.entry(name).or_default().insert(value);
-        }
-        values.iter().max_by_key(|(_, values)| values.len()).map_or(METRIC_NAME, |(name, _)| name).to_owned()
-    }
+fn target(series: SeriesRef<'_>) -> Target<'_> {
+    let value = |name| series.get(name).unwrap_or_default();
+    let instance = value("instance");
+    [value("job"), instance, if instance.is_empty() { value("pod") } else { "" }]
 }
 
-/// Returns the greatest causes, each with its tenant. Together, they have half of the newest quarter of the series.
-pub(crate) fn causes(streams: &[(String, Selection)]) -> Vec<(String, Growth)> {
-    let all =
-        || streams.iter().flat_map(|(tenant, series)| series.iter().map(move |one| (tenant.as_str(), one))).enumerate();
-    let mut starts: Vec<(i64, usize)> = all().map(|(at, (_, series))| (series.range().mint, at)).collect();
-    let (total, rank) = (starts.len(), starts.len() * 3 / 4);
-    if total == 0 {
+fn median(mut sizes: Vec<usize>) -> Option<usize> {
+    sizes.sort_unstable();
+    sizes.get(sizes.len().checked_sub(1)? / 2).copied()
+}
+
+/// Returns the time at which the newest quarter of the series begins.
+fn start_of_newest(series: &[SeriesRef<'_>]) -> Option<i64> {
+    let mut starts: Vec<i64> = series.iter().map(|one| one.range().mint).collect();
+    let rank = starts.len().checked_sub(1)? * 3 / 4;
+    Some(*starts.select_nth_unstable(rank).1)
+}
+
+/// Returns the number of series whose targets still send samples. Those that a rollout has left without stale markers do not count.
+pub(crate) fn count_live(series: &[SeriesRef<'_>]) -> usize {
+    let mut targets: HashMap<Target<'_>, (usize, i64)> = HashMap::new();
+    for one in series {
+        let (count, last) = targets.entry(target(*one)).or_insert((0, i64::MIN));
+        *count += 1;
+        *last = one.range().maxt.max(*last);
+    }
+    let newest = targets.values().map(|(_, last)| *last).max().unwrap_or(0);
+    targets.values().filter(|(_, last)| newest.saturating_sub(*last) <= LIVE_FOR).map(|(count, _)| count).sum()
+}
+
+/// Returns the targets that have grown most, if they have added at least `min_growth` series together.
+pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> Vec<Cause<'a>> {
+    let oldest = series.iter().map(|one| one.range().mint).min().unwrap_or(0);
+    let since = start_of_newest(series).unwrap_or(0).max(oldest.saturating_add(SCRAPE_SPREAD));
+    let mut targets: BTreeMap<Target<'a>, Parts<'a>> = BTreeMap::new();
+    for one in series {
+        let parts = targets.entry(target(*one)).or_default();
+        if one.range().mint < since { &mut parts.old } else { &mut parts.new }.push(*one);
+    }
+    let mut sizes: HashMap<&str, Vec<usize>> = HashMap::new();
+    for ([job, ..], parts) in targets.iter().filter(|(_, parts)| !parts.old.is_empty()) {
+        sizes.entry(job).or_default().push(parts.old.len());
+    }
+    let of_tenant = median(sizes.values().flatten().copied().collect()).unwrap_or(0);
+    let usual: HashMap<&str, usize> = sizes.into_iter().filter_map(|(job, all)| Some((job, median(all)?))).collect();
+    let has_grown = |([job, ..], parts): &(Target<'a>, Parts<'a>)| match parts.old.len() {
+        0 => parts.new.len() > 2 * usual.get(job).unwrap_or(&of_tenant),
+        old => parts.new.len() > old / 4,
+    };
+    let mut grown: Vec<_> = targets.into_iter().filter(has_grown).collect();
+    let largest = grown.iter().map(|(_, parts)| parts.new.len()).max().unwrap_or(0);
+    grown.retain(|(_, parts)| parts.new.len() >= largest / 10);
+    if grown.iter().map(|(_, parts)| parts.new.len()).sum::<usize>() < min_growth {
         return Vec::new();
     }
-    let since = *starts.select_nth_unstable(rank).1;
-    let mut metrics: HashMap<(&str, &str), Count<'_>> = HashMap::new();
-    for (at, (tenant, series)) in all() {
-        let count = metrics.entry((tenant, series.metric_name())).or_default();
-        count.ended += usize::from(series.has_ended() && series.range().maxt >= since.0);
-        match (series.range().mint, at) >= since {
-            true => count.new.push(series),
-            false => count.old += 1,
-        }
+    if grown.len() > MAX_TARGETS {
+        let old = series.iter().copied().filter(|one| one.range().mint < since).collect();
+        let new = grown.into_iter().flat_map(|(_, parts)| parts.new).collect();
+        return Vec::from_iter(Parts { old, new }.cause(Vec::new()));
     }
-    // Small metrics that are new as a whole count together.
-    let is_new_name = |count: &Count<'_>| count.old == 0 && count.new.len() <= (total - rank) / 100;
-    let mut growth: HashMap<(&str, Option<&str>), usize> = HashMap::new();
-    for (&(tenant, metric), count) in &metrics {
-        *growth.entry((tenant, Some(metric).filter(|_| !is_new_name(count)))).or_default() += count.growth();
-    }
-    let mut growth = Vec::from_iter(growth);
-    growth.sort_unstable_by_key(|(key, count)| (Reverse(*count), *key));
-    let mut left = growth.iter().map(|(_, count)| count).sum::<usize>().div_ceil(2);
-    let needed = growth.into_iter().take_while(|(_, count)| {
-        let is_needed = left > 0;
-        left = left.saturating_sub(*count);
-        is_needed
-    });
-    let cause = |((tenant, metric), _): ((&str, Option<&str>), usize)| {
-        let cause = match metric {
-            Some(metric) => Growth::Label { metric: metric.to_owned(), label: metrics[&(tenant, metric)].label() },
-            None => {
-                let established = metrics.iter().filter(|((own, _), count)| *own == tenant && !is_new_name(count));
-                Growth::Names(established.map(|((_, metric), _)| (*metric).to_owned()).collect())
-            }
-        };
-        (tenant.to_owned(), cause)
+    let cause = |([job, instance, pod], parts): (Target<'a>, Parts<'a>)| {
+        let pod = instance.is_empty().then_some(("pod", pod));
+        parts.cause([("job", job), ("instance", instance)].into_iter().chain(pod).collect())
     };
-    needed.take(MAX_CAUSES).map(cause).collect()
+    grown.into_iter().filter_map(cause).collect()
+}
+
+/// Returns the cause for a tenant that is too large although no target has grown.
+pub(crate) fn of_all_targets<'a>(series: &[SeriesRef<'a>]) -> Option<Cause<'a>> {
+    let since = start_of_newest(series)?;
+    let (old, new) = series.iter().partition(|one| one.range().mint < since);
+    Parts { old, new }.cause(Vec::new())
+}
+
+impl<'a> Parts<'a> {
+    /// Describes the new series as narrowly as possible: as those of one metric, as those of new metrics, or as all.
+    fn cause(&self, target: Vec<(&'a str, &'a str)>) -> Option<Cause<'a>> {
+        let mut metrics: HashMap<&str, Vec<SeriesRef<'a>>> = HashMap::new();
+        self.new.iter().for_each(|one| metrics.entry(one.metric_name()).or_default().push(*one));
+        let (metric, largest) = metrics.iter().max_by_key(|(name, all)| (all.len(), Reverse(**name)))?;
+        let label = ((*metric).to_owned(), most_varied(largest));
+        if largest.len() * 2 >= self.new.len() {
+            let series = Growth::Label { metric: label.0.clone(), label: label.1.clone() };
+            return Some(Cause { target, series, label });
+        }
+        let known: BTreeSet<&str> = self.old.iter().map(|one| one.metric_name()).collect();
+        let in_new_metrics: usize =
+            metrics.iter().filter(|(name, _)| !known.contains(*name)).map(|(_, all)| all.len()).sum();
+        if in_new_metrics * 2 < self.new.len() || metrics.len() < largest.len() {
+            return Some(Cause { target, series: Growth::Names(BTreeSet::new()), label });
+        }
+        let series = Growth::Names(known.into_iter().map(str::to_owned).collect());
+        Some(Cause { target, series, label: (String::new(), METRIC_NAME.to_owned()) })
+    }
+}
+
+/// Returns the label with the most values.
+fn most_varied(series: &[SeriesRef<'_>]) -> String {
+    let mut values: BTreeMap<&str, HashSet<&str>> = BTreeMap::new();
+    for (name, value) in series.iter().step_by(series.len().div_ceil(MAX_COMPARED)).flat_map(|one| one.pairs()) {
+        values.entry(name).or_default().insert(value);
+    }
+    values.iter().max_by_key(|(_, values)| values.len()).map_or(METRIC_NAME, |(name, _)| name).to_owned()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use farview_head::record::{RecordWriter, key};
-    use farview_head::{Head, point};
-    use farview_model::{Labels, STALE_NAN_BITS, Slots, TimeRange};
+    use farview_head::{Head, Selection, point};
+    use farview_model::{Labels, Slots, TimeRange};
+    use std::ops::Range;
 
-    /// Each item is a metric, a label with its value, and a sample.
-    fn causes_of(samples: impl Iterator<Item = (String, (&'static str, usize), i64, f64)>) -> Vec<Growth> {
-        let (head, mut out) = (Head::new(0), RecordWriter::new(&Labels::empty()));
-        for (metric, (label, value), time, sample) in samples {
-            let mut points = Vec::new();
-            point::put_sample(&mut points, time, 0, sample);
-            let labels = [(METRIC_NAME, metric), ("job", (value % 3).to_string()), (label, value.to_string())];
-            out.series(&key(&Labels::from_pairs(labels)), &points);
-        }
-        head.add(0, &out.finish(), Slots::ALL).unwrap();
-        let all = [("t".to_owned(), head.streams()[0].select(&[], TimeRange::ALL, Slots::ALL))];
-        causes(&all).into_iter().map(|(_, cause)| cause).collect()
+    const LATER: i64 = 600_000;
+
+    /// Returns series of some pods with a sample at one time. `metric` gives the name for each value of the label `id`.
+    fn pods(pods: Range<usize>, ids: Range<usize>, time: i64, metric: fn(usize) -> String) -> Vec<(Labels, i64)> {
+        let labels = |pod: usize, id| [(METRIC_NAME, metric(id)), ("pod", pod.to_string()), ("id", id.to_string())];
+        pods.flat_map(|pod| ids.clone().map(move |id| (Labels::from_pairs(labels(pod, id)), time))).collect()
     }
 
-    fn pods(
-        numbers: std::ops::Range<usize>,
-        time: i64,
-        value: f64,
-    ) -> impl Iterator<Item = (String, (&'static str, usize), i64, f64)> {
-        numbers.map(move |number| ("good".to_owned(), ("pod", number), time, value))
+    fn requests(_: usize) -> String {
+        "requests".to_owned()
+    }
+
+    fn select(parts: &[Vec<(Labels, i64)>]) -> Selection {
+        let head = Head::new(0);
+        let mut out = RecordWriter::new(&Labels::empty());
+        for (labels, time) in parts.iter().flatten() {
+            let mut points = Vec::new();
+            point::put_sample(&mut points, *time, 0, 1.0);
+            out.series(&key(labels), &points);
+        }
+        head.add(0, &out.finish(), Slots::ALL).unwrap();
+        head.streams()[0].select(&[], TimeRange::ALL, Slots::ALL)
     }
 
     #[test]
     fn a_larger_rollout_at_the_same_time_is_not_the_cause() {
-        let rollout = pods(0..600, 2, f64::from_bits(STALE_NAN_BITS)).chain(pods(3000..3600, 2, 1.0));
-        let requests = (0..400).map(|number| ("bad".to_owned(), ("id", number), 2, 1.0));
-        let expected = Growth::Label { metric: "bad".to_owned(), label: "id".to_owned() };
-        assert_eq!(causes_of(pods(0..3000, 1, 1.0).chain(rollout).chain(requests)), [expected]);
+        let old = pods(0..300, 0..10, 0, requests);
+        let all = select(&[old, pods(300..360, 0..10, LATER, requests), pods(7..8, 10..400, LATER, requests)]);
+        let causes = grown_targets(&Vec::from_iter(all.iter()), 100);
+        let series = Growth::Label { metric: "requests".to_owned(), label: "id".to_owned() };
+        assert_eq!((causes.len(), &causes[0].series), (1, &series));
+        assert_eq!(causes[0].target, [("job", ""), ("instance", ""), ("pod", "7")]);
+    }
+
+    #[test]
+    fn a_rollout_without_stale_markers_is_no_growth() {
+        let all = select(&[pods(0..100, 0..10, 0, requests), pods(100..200, 0..10, LATER, requests)]);
+        let all = Vec::from_iter(all.iter());
+        assert_eq!((grown_targets(&all, 1).len(), count_live(&all)), (0, 1_000));
     }
 
     #[test]
     fn an_id_in_the_names_of_metrics_is_one_cause() {
-        let names = (0..1000).map(|number| (format!("request_{number}"), ("pod", 0), 2, 1.0));
-        assert_eq!(causes_of(pods(0..3000, 1, 1.0).chain(names)), [Growth::Names(["good".to_owned()].into())]);
+        let all = select(&[pods(0..300, 0..10, 0, requests), pods(0..1, 0..1_000, LATER, |id| format!("job_{id}"))]);
+        let causes = grown_targets(&Vec::from_iter(all.iter()), 100);
+        assert_eq!((causes.len(), &causes[0].series), (1, &Growth::Names(["requests".to_owned()].into())));
+    }
+
+    #[test]
+    fn growth_in_very_many_targets_is_one_cause_for_all_of_them() {
+        let all = select(&[pods(0..300, 0..10, 0, requests), pods(0..300, 10..400, LATER, requests)]);
+        let causes = grown_targets(&Vec::from_iter(all.iter()), 100);
+        assert_eq!((causes.len(), causes[0].target.len(), &*causes[0].label.1), (1, 0, "id"));
     }
 }

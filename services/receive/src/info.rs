@@ -23,7 +23,7 @@ pub(crate) struct ReceiverInfo {
 #[async_trait]
 impl Info for ReceiverInfo {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
-        let Receiver { journal, rules, .. } = &*self.receiver;
+        let Receiver { journal, rules, deliveries, .. } = &*self.receiver;
         let mut shards = self.shards.info();
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
@@ -47,8 +47,9 @@ impl Info for ReceiverInfo {
             instance_id: self.instance_id.clone(),
             version: env!("CARGO_PKG_VERSION").to_owned(),
             notices: journal.problems().into_iter().chain(self.labels.problem()).collect(),
-            data_version: JournalTimeline::version(shards.slots),
-            shards: Some(shards),
+            data_version: if journal.is_open() { JournalTimeline::version(shards.slots) } else { 0 },
+            shards: journal.is_open().then_some(shards),
+            senders: deliveries.announced(),
             ..EndpointInfo::default()
         };
         Ok(Response::new(info.to_proto()))

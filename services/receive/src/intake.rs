@@ -2,6 +2,7 @@
 
 use crate::admission::{Restriction, Verdict};
 use crate::config::check_tenant;
+use crate::deliveries::Sampled;
 use crate::memory::{Memory, Pool};
 use crate::refusal::Refusal;
 use crate::sample::{LONG_LABELS, Sample, Series, Value, check_sample, normalise, show};
@@ -29,6 +30,8 @@ const PART_BYTES: usize = 256 << 10;
 const MIN_PART_BYTES: usize = 64 << 10;
 /// Maximum number of streams with replica labels in a request. Further series keep these labels.
 const MAX_REPLICAS: usize = 256;
+/// The first series of a request that are [`Sampled`], and the distance between the further ones.
+const SAMPLED: (u64, u64) = (16, 64);
 
 /// The settings that apply to all requests.
 pub(crate) struct Rules {
@@ -62,10 +65,15 @@ impl Outcome {
         self.rejected.values().map(|(count, _)| count).sum()
     }
 
+    /// Returns the error for a request that the sender has to repeat, although its other samples are stored.
+    pub(crate) fn take_passing_fault(&mut self) -> Option<Refusal> {
+        self.rejected.remove(&StatusCode::SERVICE_UNAVAILABLE).map(|(_, reason)| Refusal::unavailable(reason))
+    }
+
     /// Returns the error for a request of which a limit has refused everything. If some samples are stored, the status becomes 400
     /// instead: a sender that repeated the request would never get to its later samples.
     pub(crate) fn settle(&mut self) -> Result<(), Refusal> {
-        for status in [StatusCode::SERVICE_UNAVAILABLE, StatusCode::TOO_MANY_REQUESTS, StatusCode::FORBIDDEN] {
+        for status in [StatusCode::TOO_MANY_REQUESTS, StatusCode::FORBIDDEN] {
             match self.rejected.remove(&status) {
                 Some((_, reason)) if self.floats + self.histograms == 0 => return Err(Refusal::new(status, reason)),
                 Some((count, reason)) => {
@@ -139,6 +147,8 @@ pub(crate) struct Intake {
     pub(crate) outcome: Outcome,
     /// The series with the least ID, by which senders are compared.
     pub(crate) witness: Option<Witness>,
+    /// Some of its series. If it is refused, they show when its sender has caught up.
+    pub(crate) sampled: Vec<Sampled>,
     rules: Arc<Rules>,
     verdict: Arc<Verdict>,
     sender: Sender,
@@ -154,7 +164,21 @@ pub(crate) struct Intake {
 impl Intake {
     pub(crate) fn new(rules: Arc<Rules>, verdict: Arc<Verdict>, sender: Sender, now: i64, memory: Memory) -> Self {
         let (outcome, witness, streams, places, described, key, points) = Default::default();
-        Self { memory, outcome, witness, rules, verdict, sender, now, streams, places, described, key, points }
+        Self {
+            memory,
+            outcome,
+            witness,
+            sampled: Vec::new(),
+            rules,
+            verdict,
+            sender,
+            now,
+            streams,
+            places,
+            described,
+            key,
+            points,
+        }
     }
 
     /// Adds a series and empties `series`. Invalid parts are recorded in the outcome; an error refuses the whole request.
@@ -249,6 +273,13 @@ impl Intake {
         });
         samples.sort_by_key(|sample| sample.time);
         let stream = &mut self.streams[place];
+        if let Some((first, last)) = samples.first().zip(samples.last())
+            && (self.outcome.sent_series <= SAMPLED.0 || self.outcome.sent_series.is_multiple_of(SAMPLED.1))
+        {
+            self.memory.add(self.key.len() + size_of::<Sampled>())?;
+            let times = TimeRange::new(first.time, last.time);
+            self.sampled.push(Sampled { external: stream.external.clone(), key: self.key.clone(), times });
+        }
         if let Some(refusal) = &stream.refusal {
             self.outcome.reject(refusal.status, samples.len(), || refusal.text.clone());
             return Ok(());
@@ -348,7 +379,7 @@ impl Intake {
                 self.put(place, &samples)?;
             } else {
                 is_limited |= restriction.status() == StatusCode::TOO_MANY_REQUESTS;
-                self.outcome.reject(restriction.status(), samples.len(), || restriction.to_string());
+                self.outcome.reject(restriction.status(), samples.len(), || restriction.notice().text);
             }
         }
         Ok(is_limited.then(|| self.streams[place].tenant.clone()))

@@ -2,9 +2,9 @@
 //!
 //! - [`http`] and [`grpc`] accept requests. [`compression`], [`remote_write`] and [`otlp`] decode them.
 //! - [`intake`] checks their series and converts them to records, and [`receiver`] writes these to the journal.
-//! - [`tenants`] has the external labels and limits of each tenant. At a limit, [`admission`] refuses new series of the metrics that
+//! - [`tenants`] has the external labels and limits of each tenant. At a limit, [`admission`] refuses new series of the targets that
 //!   [`growth`] has found. [`memory`] limits the requests themselves.
-//! - [`senders`] and [`members`] notice labels that would spoil answers.
+//! - [`senders`] and [`members`] notice labels that would spoil answers. [`deliveries`] finds the senders whose samples are outstanding.
 //! - [`info`] announces the data, [`metadata`] serves exemplars and metadata, and [`status`] statistics. The journal itself serves the
 //!   series.
 
@@ -12,6 +12,7 @@ mod admission;
 mod app;
 mod compression;
 mod config;
+mod deliveries;
 mod fuzzing;
 mod growth;
 mod grpc;

@@ -1,6 +1,7 @@
 //! Applies the limits to a request and writes it to the journal.
 
 use crate::admission::Admission;
+use crate::deliveries::Deliveries;
 use crate::intake::{Intake, Outcome, Rules};
 use crate::memory::Memory;
 use crate::metrics::Metrics;
@@ -9,6 +10,7 @@ use crate::senders::{self, Sender, Twins};
 use axum::http::StatusCode;
 use farview_facts::{Limits, Problem, Reporter};
 use farview_journal::{Journal, compute};
+use farview_model::Slots;
 use farview_siblings::{Kind, StepAside};
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
@@ -19,12 +21,15 @@ use tokio::sync::Semaphore;
 const REPORTED_FOR: i64 = 5 * 60_000;
 /// Minimum time between two lines in the log about the same kind of problem, in ms.
 const LOG_INTERVAL: i64 = 10_000;
+/// A sender has a backlog after a request that took this long, in ms.
+const HELD_UP_AFTER: i64 = 10_000;
 
 /// Stores the requests of all protocols.
 pub(crate) struct Receiver {
     pub(crate) journal: Arc<Journal>,
     pub(crate) rules: Arc<Rules>,
     pub(crate) admission: Arc<Admission>,
+    pub(crate) deliveries: Deliveries,
     pub(crate) step_aside: StepAside,
     metrics: Metrics,
     decoders: Arc<Semaphore>,
@@ -99,6 +104,7 @@ impl Receiver {
         let this = Self {
             journal,
             admission: Arc::new(Admission::new(max_series_memory)),
+            deliveries: Deliveries::new(&rules.tenants.flags),
             step_aside: StepAside::default(),
             metrics,
             decoders: Arc::new(Semaphore::new(rules.tenants.max_concurrency().unwrap_or(cores).min(cores))),
@@ -112,7 +118,7 @@ impl Receiver {
         let (refusals, twins) = (this.refusals.clone(), this.twins.clone());
         facts.add_known(move |own| {
             let restricted =
-                admission.verdict.load().refusing().map(|one| Problem { since: one.since, error: one.to_string() });
+                admission.verdict.load().refusing().map(|one| Problem { since: one.since, error: one.notice().text });
             (own.refused_samples, own.twin_senders) = (restricted.or(refusals.recent()), twins.recent());
             own.pushed_replica_labels = senders::replica_labels(journal.head());
             let flag = Some("--farview.journal-memory".to_owned());
@@ -159,7 +165,14 @@ impl Receiver {
             self.twins.log("two senders have equal labels", &text);
             self.twins.record(text);
         }
+        let arrived = self.journal.now();
         let written = self.write(&sender.tenant, &mut intake).await;
+        let now = self.journal.now();
+        let is_repeated = written.as_ref().is_err_and(|refusal| refusal.status == StatusCode::SERVICE_UNAVAILABLE);
+        if is_repeated || now - arrived >= HELD_UP_AFTER {
+            let slots = if self.journal.is_open() { self.journal.slots() } else { Slots::ALL };
+            self.deliveries.note_backlog(intake.sampled, slots, arrived, now);
+        }
         let (outcome, metrics) = (intake.outcome, &self.metrics);
         let status = written.as_ref().err().map(|refusal| &refusal.status).or(outcome.rejected.keys().next());
         metrics.observe(
@@ -181,11 +194,20 @@ impl Receiver {
         check_limit(tenant, "series_limit", limits.series, intake.outcome.sent_series)?;
         check_limit(tenant, "samples_limit", limits.samples, intake.outcome.sent_samples)?;
         for (place, external, series) in intake.doubts() {
-            if let Some(tenant) = intake.resolve(place, &self.journal.known_series(&external, series).await)? {
+            let known = self.journal.known_series(&external, series).await.map_err(|error| {
+                Refusal::unavailable(format!(
+                    "new series are restricted, and it is unknown which ones are new: {error}"
+                ))
+            })?;
+            if let Some(tenant) = intake.resolve(place, &known)? {
                 self.metrics.limited.get_or_create(&[("tenant", tenant)]).inc();
             }
         }
-        intake.outcome.settle()?;
-        self.journal.write_all(intake.take_batches()).await.map_err(Refusal::unavailable)
+        let fault = intake.outcome.take_passing_fault();
+        if fault.is_none() {
+            intake.outcome.settle()?;
+        }
+        self.journal.write_all(intake.take_batches()).await.map_err(Refusal::unavailable)?;
+        fault.map_or(Ok(()), Err)
     }
 }

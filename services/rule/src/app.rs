@@ -105,6 +105,7 @@ async fn join(
         start_timestamps: false,
         hash: !results.hash_func.is_empty(),
         max_exemplars: 0,
+        may_join_later: true,
     };
     let (journal, membership) = farview_member::join(settings, member, grpc, process).await?;
     Ok((Some(journal), membership))
@@ -193,7 +194,8 @@ impl farview_bootstrap::App for App {
         destinations
             .extend(journal.clone().map(|one| ("journal".to_owned(), Destination::Journal(one, external.clone()))));
         let limits = AnswerLimits { series: results.request_series, samples: results.request_samples };
-        let store = journal.clone().map(|journal| Arc::new(JournalStore::new(journal, limits)));
+        let store =
+            journal.clone().map(|journal| Arc::new(JournalStore::new(journal, limits).with_labels(external.clone())));
 
         let dns = HickoryConfig { name_servers: config.members.dns_servers.clone(), ..HickoryConfig::default() };
         let lookup: Arc<dyn Lookup> = Arc::new(HickoryLookup::new(dns).context("DNS")?);
@@ -220,6 +222,7 @@ impl farview_bootstrap::App for App {
             recent: journal.clone().zip(store.clone()).map(recent),
             client: Arc::clone(&client),
             external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
+            added: Default::default(),
             ignored: rules.ignored_labels.clone(),
             is_divided,
             outage_tolerance,

@@ -14,6 +14,9 @@ use std::ops::Range;
 use std::sync::Arc;
 use xxhash_rust::xxh64::xxh64;
 
+/// Maximum time for which results are kept or computed again for their readers, in ms.
+const MAX_NEEDED_PAST: i64 = 7 * 3_600_000;
+
 /// The settings that apply to all rule files.
 #[derive(Debug, Clone)]
 pub(crate) struct Defaults {
@@ -86,6 +89,10 @@ pub(crate) struct RuleEntry {
     pub(crate) earlier: Option<String>,
     /// The time by which its ranges and offsets reach into the past of these rules, in ms.
     pub(crate) reach: i64,
+    /// Whether it may read results of rules that it does not wait for, such as the alerts of other groups.
+    pub(crate) reads_unknown_rules: bool,
+    /// The time for which its past results decide which alerts fire, in ms: through `for`, and through the ranges of its readers.
+    pub(crate) needed_past: i64,
     /// The labels in which a result has to differ from a missing source to be independent of it.
     pub(crate) kept: KeptLabels,
     /// Whether a step of a range query may have another value than an instant query.
@@ -136,6 +143,8 @@ impl Book {
                 followers: Vec::new(),
                 earlier: None,
                 reach: 0,
+                reads_unknown_rules: false,
+                needed_past: 0,
                 kept: KeptLabels::none(),
                 needs_instant_queries: ["start()", "end()", "step()", "range()"].iter().any(|f| rule.query.contains(f)),
                 is_read: false,
@@ -158,6 +167,7 @@ impl Book {
         book.place();
         book.break_cycles();
         book.align();
+        book.find_needed_past();
         book
     }
 
@@ -173,7 +183,9 @@ impl Book {
             let Ok(expr) = parse(&entry.rule.expr, &defaults.parse) else { continue };
             let own = self.groups[entry.group].rules.clone();
             for (selector, reach) in reaches(&expr) {
-                let candidates = match farview_model::metric_of(&selector.matchers) {
+                let metric = farview_model::metric_of(&selector.matchers);
+                entry.reads_unknown_rules |= matches!(metric, None | Some(ALERTS | ALERTS_FOR_STATE));
+                let candidates = match metric {
                     None | Some(ALERTS | ALERTS_FOR_STATE) => own.clone().collect(),
                     Some(name) => recorders.get(name).cloned().unwrap_or_default(),
                 };
@@ -238,13 +250,36 @@ impl Book {
         for at in 0..self.rules.len() {
             let own = self.groups[self.rules[at].group].rules.clone();
             let mut producers = std::mem::take(&mut self.rules[at].producers);
+            let count = producers.len();
             producers.retain(|producer| is_free[*producer as usize] || own.contains(&(*producer as usize)));
+            self.rules[at].reads_unknown_rules |= producers.len() < count;
             let followers = self.rules[at].followers.clone();
             for producer in producers.iter().chain(&followers).map(|producer| *producer as usize) {
                 self.rules[producer].is_read = true;
                 self.rules[producer].is_read_in_group |= own.contains(&producer);
             }
             self.rules[at].producers = producers;
+        }
+    }
+
+    fn find_needed_past(&mut self) {
+        for entry in &mut self.rules {
+            let hold = entry.rule.alerting.as_ref().map_or(0, |alerting| alerting.hold);
+            entry.needed_past =
+                if hold > 0 { hold.saturating_add(self.groups[entry.group].schedule.interval) } else { 0 };
+        }
+        // The producers form no cycle.
+        let mut changed: Vec<usize> = (0..self.rules.len()).collect();
+        while let Some(reader) = changed.pop() {
+            let reach = self.rules[reader].needed_past.saturating_add(self.rules[reader].reach);
+            for producer in self.rules[reader].producers.clone() {
+                let entry = &mut self.rules[producer as usize];
+                let needed = reach.saturating_add(self.groups[entry.group].schedule.interval).min(MAX_NEEDED_PAST);
+                if entry.needed_past < needed {
+                    entry.needed_past = needed;
+                    changed.push(producer as usize);
+                }
+            }
         }
     }
 

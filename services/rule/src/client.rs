@@ -19,7 +19,7 @@ use farview_model::Labels;
 use farview_model::number::push_time;
 use farview_rules::Sample;
 use farview_siblings::{Kind, Need};
-use farview_storeapi::{Cause, Notice};
+use farview_storeapi::{Cause, Notice, attached};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -61,6 +61,8 @@ pub(crate) struct Query<'a> {
     pub(crate) max_bytes: usize,
     /// The name of this ruler if it does not find its results. The query service tells the doctor.
     pub(crate) unseen_ruler: Option<&'a str>,
+    /// The value of [`attached::PARAMETER`].
+    pub(crate) attached: Option<&'a str>,
 }
 
 impl<'a> Query<'a> {
@@ -75,6 +77,7 @@ impl<'a> Query<'a> {
             resolution: None,
             max_bytes: usize::MAX,
             unseen_ruler: None,
+            attached: None,
         }
     }
 
@@ -100,6 +103,8 @@ pub(crate) struct Answer {
     pub(crate) is_from_farview: bool,
     /// Whether the query service has said that it is not ready.
     pub(crate) is_from_unready: bool,
+    /// Whether the query service has used the [attached](Query::attached) series.
+    pub(crate) has_used_attached: bool,
     /// Whether histograms were rebuilt from JSON, which lacks some of their fields.
     pub(crate) has_rebuilt_histograms: bool,
     /// Describes a histogram that could not be rebuilt.
@@ -108,13 +113,17 @@ pub(crate) struct Answer {
 
 impl Answer {
     /// Adds a warning. Thanos marks only those of PromQL, so all others may mean missing data. Over gRPC, infos arrive as warnings too.
-    fn add_warning(&mut self, text: String, replica_labels: Option<&str>) {
-        let notice = Notice::parse(&text, 0);
+    ///
+    /// `meaning` is set if a query service of Farview has sent the cause of the warning. Otherwise that is read from the text.
+    fn add_warning(&mut self, text: String, meaning: Option<&str>, replica_labels: Option<&str>) {
+        let mut notice = Notice::parse(&text, crate::clock::now());
+        meaning.inspect(|meaning| notice.decode_meaning(meaning));
+        // Refused series never arrive, so waiting for them would only stop the rules.
         let is_note = notice.is_info
             || text.starts_with("PromQL ")
-            || notice.cause == Cause::NothingMatched
+            || matches!(notice.cause, Cause::NothingMatched | Cause::Refused)
             || text.ends_with(" annotations omitted");
-        if is_note { self.notes.push(text) } else { self.missing.push(Lack::parse(text, replica_labels)) }
+        if is_note { self.notes.push(text) } else { self.missing.push(Lack::new(notice, replica_labels)) }
     }
 
     pub(crate) fn has_promql_warnings(&self) -> bool {
@@ -203,7 +212,7 @@ impl Client {
         let limit = self.timeout;
         let answer = timeout(limit, async {
             let answer = self.first_answer(self.routes(true), query).await?;
-            if answer.has_rebuilt_histograms && self.grpc.is_some() {
+            if answer.has_rebuilt_histograms && self.grpc.is_some() && query.attached.is_none() {
                 return self.first_answer(self.routes(false), query).await;
             }
             answer.lost_histogram.clone().map_or(Ok(answer), |text| Err(Failure::Rejected(text)))
@@ -217,9 +226,10 @@ impl Client {
 
     /// Evaluates a range query, and returns an answer for each step.
     pub(crate) async fn query_steps(&self, query: Query<'_>) -> Result<Vec<Answer>, Failure> {
-        let Answer { samples, missing, notes, .. } = self.query(query).await?;
+        let Answer { samples, missing, notes, has_used_attached, .. } = self.query(query).await?;
         let count = (query.end - query.start) / query.step + 1;
-        let mut steps: Vec<_> = (0..count).map(|_| Answer { missing: missing.clone(), ..Answer::default() }).collect();
+        let mut steps: Vec<_> =
+            (0..count).map(|_| Answer { missing: missing.clone(), has_used_attached, ..Answer::default() }).collect();
         steps.first_mut().into_iter().for_each(|first| first.notes.clone_from(&notes));
         for sample in samples {
             let distance = sample.t.checked_sub(query.start).filter(|distance| distance % query.step == 0);
@@ -337,11 +347,11 @@ impl Client {
     async fn ask(&self, address: &str, route: &Route<'_>, query: Query<'_>) -> Result<Answer, Failure> {
         match route {
             Route::Http(servers) => {
-                let request = self.request(servers.http.request(self.method.clone(), Self::url(address, query)), query);
+                let request = self.request(servers.http.request(self.method(query), Self::url(address, query)), query);
                 read(servers.http.send(request).await, query).await
             }
             Route::Local(local) => {
-                let request = self.request(local.request(self.method.clone(), &Self::url("", query)), query);
+                let request = self.request(local.request(self.method(query), &Self::url("", query)), query);
                 read(local.send(request).await, query).await
             }
             Route::Grpc { channel, is_farview } => {
@@ -349,6 +359,10 @@ impl Client {
                 Ok(Answer { is_from_farview: *is_farview, ..answer })
             }
         }
+    }
+
+    fn method(&self, query: Query<'_>) -> Method {
+        if query.attached.is_some() && !self.only_prometheus_params { Method::POST } else { self.method.clone() }
     }
 
     fn parameters(&self, query: Query<'_>) -> Vec<(&'static str, String)> {
@@ -360,6 +374,7 @@ impl Client {
         let mut parameters = vec![("query", query.text.to_owned())];
         if !self.only_prometheus_params {
             parameters.extend([("dedup", "true".to_owned()), ("partial_response", "true".to_owned())]);
+            parameters.extend(query.attached.map(|series| (attached::PARAMETER, series.to_owned())));
             // VictoriaMetrics would answer for a time 30 seconds earlier, and takes the step of an instant query for its lookback.
             parameters.push(("nocache", "1".to_owned()));
             times.extend((query.step == 0 && query.lookback > 0).then_some(("step", query.lookback)));
@@ -382,7 +397,7 @@ impl Client {
         let name = query.unseen_ruler.and_then(|name| HeaderValue::from_str(name).ok());
         let request = name.into_iter().fold(request, |request, name| request.header(UNSEEN_HEADER, name));
         let parameters = self.parameters(query);
-        if self.method == Method::GET { request.query(&parameters) } else { request.form(&parameters) }
+        if self.method(query) == Method::GET { request.query(&parameters) } else { request.form(&parameters) }
     }
 }
 
@@ -397,6 +412,7 @@ async fn read(sent: Result<Response, String>, query: Query<'_>) -> Result<Answer
     let (is_complete, replica_labels) =
         (header("x-farview-complete").map(|value| value == "true"), header("x-farview-replica-labels"));
     let is_from_unready = header(READY_HEADER).is_some();
+    let has_used_attached = header(attached::HEADER).is_some();
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| Failure::Unavailable(root_cause(&error)))? {
         if body.len() + chunk.len() > query.max_bytes {
@@ -410,7 +426,7 @@ async fn read(sent: Result<Response, String>, query: Query<'_>) -> Result<Answer
     let (is_large, is_range) = (body.len() > 64 << 10, query.step > 0);
     let parse = move || json::answer(&body, (is_complete, replica_labels.as_deref()), is_range);
     let answer = if is_large { farview_host::blocking(parse).await } else { parse() }?;
-    Ok(Answer { is_from_unready, ..answer })
+    Ok(Answer { is_from_unready, has_used_attached, ..answer })
 }
 
 /// Formats ms as seconds, without rounding.

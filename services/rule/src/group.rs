@@ -125,6 +125,11 @@ impl GroupRun {
                 // No rule could be evaluated either.
                 Unreadable::Unavailable(_) => i64::MAX,
                 Unreadable::Loading(_) => MAX_LOAD_WAIT,
+                Unreadable::NoJournal(_) => {
+                    tracing::warn!(group = self.scope.group().id, %error, "rebuilding the alerts from the data");
+                    self.rules.iter_mut().for_each(|rule| rule.rebuild(&self.scope));
+                    break;
+                }
                 Unreadable::Incomplete(_) => interval.max(MIN_MAKE_UP),
             };
             let text = format!("the earlier state of the group cannot be read: {error}");
@@ -267,13 +272,13 @@ impl GroupRun {
     async fn fill(&mut self) -> bool {
         let Self { scope, rules, .. } = self;
         let first = rules.iter().filter_map(|rule| rule.ready_gap(scope)).map(|gap| gap.first).min();
-        let Some(first) = first.filter(|_| !scope.shared.output.is_stalled()) else { return false };
+        let Some(first) = first else { return false };
         let (interval, steps) = (scope.group().schedule.interval, self.steps);
         // A later rule must not get ahead of a reader from which its results cannot be hidden.
         let with_followers =
             rules.iter().filter(|rule| !rule.entry(scope).followers.is_empty() && rule.entry(scope).earlier.is_none());
         let ends = with_followers
-            .flat_map(RuleRun::wanted_gaps)
+            .flat_map(|rule| rule.wanted_gaps(scope))
             .filter(|gap| gap.last >= first)
             .map(|gap| gap.first - interval);
         let last = ends.fold(first + (steps - 1) * interval, i64::min).max(first);

@@ -169,7 +169,7 @@ impl Manager {
 
     async fn check(&mut self) -> anyhow::Result<()> {
         // Until the others have been contacted, this member would take all groups.
-        if self.membership.shards.held().borrow().is_none() {
+        if self.membership.shards.held().borrow().is_none() && self.shared.history.journal_error().is_none() {
             return Ok(());
         }
         let siblings = self.membership.members.siblings();

@@ -44,6 +44,8 @@ struct AlertmanagersFile {
 
 /// Alertmanagers with the same settings.
 struct Set {
+    /// Its position in the configuration.
+    number: usize,
     servers: Servers,
     path: String,
     timeout: Duration,
@@ -60,11 +62,16 @@ struct Inner {
     query_url: String,
     query_template: Template,
     metrics: Metrics,
-    /// The reason why the last alerts were not accepted, by the URL of the Alertmanager.
+    /// The reason why the last alerts were not accepted, by the [key](Set::key) of the Alertmanager.
     problems: Mutex<HashMap<String, Option<Problem>>>,
 }
 
 impl Set {
+    /// Identifies one of its Alertmanagers. Another set may have the same URL with other credentials.
+    fn key(&self, url: &str) -> String {
+        format!("{} {url}", self.number)
+    }
+
     /// Sends an empty list of alerts to all Alertmanagers, until one accepts it.
     async fn try_any(self: Arc<Self>) -> Result<(), String> {
         let urls = self.servers.urls();
@@ -99,15 +106,15 @@ fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Resul
     for url in flags.urls.iter().filter(|url| !url.trim().is_empty()) {
         configs.push(ServersConfig::from_flag(url, 9093).context("--alertmanagers.url")?);
     }
-    let start = |config: ServersConfig| {
+    let start = |(number, config): (usize, ServersConfig)| {
         let path = match config.api_version.as_deref().unwrap_or("v2") {
             version @ ("v1" | "v2") => format!("/api/{version}/alerts"),
             other => bail!("api_version: {other:?} is neither v1 nor v2"),
         };
         let timeout = config.timeout.filter(|time| !time.is_zero()).unwrap_or(flags.send_timeout).get();
-        Ok(Arc::new(Set { servers: Servers::start(config, finder, &process.tasks)?, path, timeout }))
+        Ok(Arc::new(Set { number, servers: Servers::start(config, finder, &process.tasks)?, path, timeout }))
     };
-    configs.into_iter().map(start).collect::<Result<_, _>>().context("--alertmanagers.config")
+    configs.into_iter().enumerate().map(start).collect::<Result<_, _>>().context("--alertmanagers.config")
 }
 
 impl Notifier {
@@ -194,7 +201,7 @@ impl Notifier {
                 asked.push(async move {
                     let error =
                         set.send(&url, "[]".to_owned()).await.err().map(|(_, error)| Problem { since: now(), error });
-                    let problem = self.0.problems.lock().get(&url).cloned().flatten().or(error);
+                    let problem = self.0.problems.lock().get(&set.key(&url)).cloned().flatten().or(error);
                     (url, problem)
                 });
             }
@@ -211,7 +218,8 @@ impl Notifier {
                 count => format!("Alertmanager (entry {} of {count})", position + 1),
             };
             let problems = self.0.problems.lock();
-            let is_suspect = set.servers.urls().iter().all(|url| problems.get(url).is_some_and(Option::is_some));
+            let is_suspect =
+                set.servers.urls().iter().all(|url| problems.get(&set.key(url)).is_some_and(Option::is_some));
             Need::new(Kind::Alertmanager, name, is_suspect, Arc::clone(set).try_any())
         };
         sets.iter().enumerate().map(need).collect()
@@ -237,31 +245,35 @@ impl Notifier {
 impl Inner {
     /// Runs a task for each Alertmanager.
     async fn run(self: Arc<Self>) {
-        let (mut tasks, mut running) = (JoinSet::new(), HashMap::<String, AbortHandle>::new());
+        let mut tasks = JoinSet::new();
+        let mut running = HashMap::<String, (String, AbortHandle)>::new();
         loop {
-            let sets = self.sets.iter().flat_map(|set| set.servers.urls().into_iter().map(move |url| (url, set)));
-            let current: HashMap<String, &Arc<Set>> = sets.collect();
-            for (url, task) in running.extract_if(|url, _| !current.contains_key(url)) {
+            let all = self.sets.iter().flat_map(|set| set.servers.urls().into_iter().map(move |url| (url, set)));
+            let current: HashMap<String, (String, &Arc<Set>)> =
+                all.map(|(url, set)| (set.key(&url), (url, set))).collect();
+            for (key, (url, task)) in running.extract_if(|key, _| !current.contains_key(key)) {
                 task.abort();
-                self.problems.lock().remove(&url);
-                let labels = [("alertmanager", url)];
-                self.metrics.alerts.sent.remove(&labels);
-                self.metrics.alerts.errors.remove(&labels);
-                self.metrics.alerts.latency.remove(&labels);
+                self.problems.lock().remove(&key);
+                if current.values().all(|(other, _)| *other != url) {
+                    let labels = [("alertmanager", url)];
+                    self.metrics.alerts.sent.remove(&labels);
+                    self.metrics.alerts.errors.remove(&labels);
+                    self.metrics.alerts.latency.remove(&labels);
+                }
             }
             self.tidy(&current.keys().cloned().collect::<Vec<_>>());
-            for (url, set) in current {
-                let start = |url: &String| tasks.spawn(Arc::clone(&self).serve(Arc::clone(set), url.clone()));
-                running.entry(url).or_insert_with_key(start);
+            for (key, (url, set)) in current {
+                let start = || (url.clone(), tasks.spawn(Arc::clone(&self).serve(Arc::clone(set), url.clone())));
+                running.entry(key).or_insert_with(start);
             }
             while tasks.try_join_next().is_some() {}
             sleep(CHECK_INTERVAL).await;
         }
     }
 
-    fn tidy(&self, urls: &[String]) {
+    fn tidy(&self, keys: &[String]) {
         let (mut queue, metrics) = (self.queue.lock(), &self.metrics.alerts);
-        queue.set_readers(urls);
+        queue.set_readers(keys);
         let (removed, unsent) = queue.trim(now());
         metrics.popped.inc_by(removed);
         metrics.dropped.inc_by(unsent);
@@ -271,14 +283,15 @@ impl Inner {
     async fn serve(self: Arc<Self>, set: Arc<Set>, base: String) {
         let (metrics, labels) = (&self.metrics.alerts, [("alertmanager", base.clone())]);
         let (sent, errors) = (metrics.sent.get_or_create_owned(&labels), metrics.errors.get_or_create_owned(&labels));
+        let key = set.key(&base);
         let (mut pushed, mut delay) = (self.pushed.subscribe(), RETRY_DELAYS.0);
         loop {
             pushed.mark_unchanged();
-            let (batch, until) = self.queue.lock().read(&base, MAX_BATCH, now());
+            let (batch, until) = self.queue.lock().read(&key, MAX_BATCH, now());
             if batch.is_empty() {
                 // The alerts that it has failed to take have expired.
                 if delay > RETRY_DELAYS.0 {
-                    self.problems.lock().remove(&base);
+                    self.problems.lock().remove(&key);
                 }
                 let _ = pushed.changed().await;
                 continue;
@@ -287,7 +300,7 @@ impl Inner {
             let began = Instant::now();
             let failure = set.send(&base, body).await.err();
             let error = failure.as_ref().map(|(_, error)| error.clone());
-            Problem::update(self.problems.lock().entry(base.clone()).or_default(), error, now());
+            Problem::update(self.problems.lock().entry(key.clone()).or_default(), error, now());
             metrics.latency.get_or_create(&labels).observe(began.elapsed().as_secs_f64());
             errors.inc_by(failure.is_some().into());
             match failure {
@@ -306,7 +319,7 @@ impl Inner {
                     continue;
                 }
             }
-            self.queue.lock().mark_read(&base, until);
+            self.queue.lock().mark_read(&key, until);
             delay = RETRY_DELAYS.0;
         }
     }

@@ -1,10 +1,12 @@
 //! The status of a group. The API, other groups and the task that keeps alerts alive read it.
 
 pub(crate) mod gaps;
+pub(crate) mod kept;
 
 use crate::book::Book;
 use crate::client::lack::Lack;
 use crate::status::gaps::Gaps;
+use crate::status::kept::Kept;
 use farview_facts::Problem;
 use farview_model::time::rfc3339_seconds;
 use farview_rules::Alert;
@@ -73,6 +75,7 @@ pub(crate) struct RuleStatus {
     /// The last time that is evaluated or given up, in ms; `None` until it is known where the previous member has stopped.
     pub(crate) cursor: Option<i64>,
     pub(crate) visible: Visible,
+    pub(crate) kept: Kept,
     /// The pending and firing alerts.
     pub(crate) alerts: Vec<Alert>,
     /// The time at which the firing alerts are sent again unless the rule is evaluated first, in ms.

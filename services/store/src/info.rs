@@ -26,6 +26,7 @@ pub(crate) struct BucketInfo {
     pub(crate) limits: Limits,
     pub(crate) deletions: Deletions,
     pub(crate) instance_id: String,
+    pub(crate) bucket_id: u64,
     /// Whether the store evaluates aggregations.
     pub(crate) is_leaf: bool,
     /// Set if the blocks are divided among stores.
@@ -73,6 +74,7 @@ impl Info for BucketInfo {
             rollups: rollups.reduce(TimeRange::union),
             bucket_streams: if deletions.is_empty() { Vec::new() } else { status.streams.clone() },
             deletions,
+            bucket_id: self.bucket_id,
             listed_until: status.listed_until.min(served.maxt),
             label_sets: tsdbs.iter().map(|tsdb| tsdb.labels.clone()).collect(),
             component: Component::STORE.to_owned(),

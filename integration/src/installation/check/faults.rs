@@ -8,6 +8,7 @@ use anyhow::ensure;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, METRIC_NAME, Series};
 use farview_testkit::poll;
+use farview_testkit::s3::Fault;
 use farview_workload::remote_write::Request;
 use std::time::SystemTime;
 
@@ -36,6 +37,35 @@ pub(super) async fn rulers(installation: &mut Installation) -> anyhow::Result<()
     }
     println!("without {owner}, the other ruler sends the same alert, with no gap");
     clusters.container("global", &owner)?.restart()
+}
+
+/// Takes all buckets away, restarts the rulers meanwhile, and checks that the global alert goes on and the pushed samples arrive later.
+pub(super) async fn buckets(installation: &mut Installation) -> anyhow::Result<()> {
+    let began = unix_millis(SystemTime::now());
+    installation.server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    for ruler in ["rule-0/rule", "rule-1/rule"] {
+        let ruler = installation.clusters.container("global", ruler)?;
+        ruler.kill().await?;
+        ruler.restart()?;
+        ruler.ready().await?;
+    }
+    let restarted = unix_millis(SystemTime::now());
+    let has_new = async || {
+        let all = installation.inbox.named(ALERT);
+        all.iter().any(|alert| alert.arrived > restarted).then_some(()).ok_or(String::new())
+    };
+    poll("a ruler without its bucket sends the global alert", has_new).await?;
+    let has_backlog = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("sender edge@"));
+    installation.global().until(PODS, &[], "a warning about the senders of edge", has_backlog).await?;
+    installation.server.heal();
+    catch_up(installation.global()).await?;
+    let resolved =
+        installation.inbox.named(ALERT).into_iter().find(|alert| alert.arrived > began && !alert.is_firing());
+    ensure!(resolved.is_none(), "the alert was resolved: {resolved:?}");
+    println!(
+        "without any bucket, the rulers start and send the global alert, and edge counts as missing until it has caught up"
+    );
+    Ok(())
 }
 
 /// Waits until all tenants have delivered a scrape that starts after now. Returns the time until which all samples have therefore arrived.

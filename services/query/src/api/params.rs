@@ -8,7 +8,7 @@ use farview_bootstrap::WholeQuery;
 use farview_facts::ruler::METRICS_HEADER;
 use farview_model::{Budget, ErrorKind, Matcher};
 use farview_promql::{duration, parse};
-use farview_storeapi::PartialResponse;
+use farview_storeapi::{PartialResponse, attached};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
@@ -196,9 +196,12 @@ impl Params {
             self.duration("timeout")?.map_or(settings.timeout, |millis| Duration::from_millis(millis.max(0) as u64));
         let tenant = self.tenant(settings)?;
         let timeout = timeout.min(settings.timeout);
+        let attached = self.get(attached::PARAMETER).map(attached::decode).transpose();
+        let attached = attached.map_err(|error| ApiError::parameter(attached::PARAMETER, error))?;
         let mut run = QueryRun::new(partial, replica_labels, store_matchers, tenant, timeout, budget);
         if let Some(run) = Arc::get_mut(&mut run) {
             run.is_outermost = true;
+            run.attached = attached.unwrap_or_default().into();
             run.ruler_metrics = self.headers.get(METRICS_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
         }
         Ok(run)

@@ -12,6 +12,7 @@ use crate::evaluate::querier::ExplainSource;
 use crate::evaluate::query::{Query, When};
 use crate::request::{Notes, with_reservation};
 use axum::extract::State;
+use axum::http::HeaderValue;
 use axum::response::Response;
 use farview_config::PromDuration;
 use farview_model::rollup::is_about_expiry;
@@ -20,9 +21,9 @@ use farview_model::{ErrorKind, ShardInfo, TimeRange};
 use farview_promql::answer_json;
 use farview_promql::engine::{Stats, Timings, Value};
 use farview_promql::resolution::{Policy, Times};
-use farview_storeapi::{Cause, Notice};
+use farview_storeapi::{Cause, Notice, attached};
 use serde_json::json;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
@@ -173,6 +174,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
     let completeness = params.switch("completeness", false)?;
     let describes_evaluation = analyze || completeness || params.get("stats").is_some();
     let bypass = params.no_store().or(describes_evaluation.then_some("the request asks for details of the evaluation"));
+    let bypass = bypass.or(params.get(attached::PARAMETER).map(|_| "a ruler has attached series"));
     let (op, attempts) = match when {
         When::Instant(_) => ("query", api.settings.instant),
         When::Range { .. } => ("query_range", api.settings.range),
@@ -226,6 +228,10 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
             analysis["fanout"] = response::fanout(&run.endpoint_stats());
             end.push_str(&format!(",\"analysis\":{analysis}"));
         }
+        if run.ruler_metrics.is_some() && !run.is_complete() {
+            let meanings = run.notices(false).into_iter().map(|notice| (notice.text.clone(), notice.encode_meaning()));
+            end.push_str(&format!(",\"notices\":{}", json!(BTreeMap::from_iter(meanings))));
+        }
         if completeness {
             let (points, margin) = match when {
                 When::Instant(t) => (TimeRange::new(t, t), 0),
@@ -241,6 +247,9 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
     let mut response = response::success(["{".to_owned()].into_iter().chain(pieces).chain([end]), &notes);
     if let Some(names) = (!notes.complete).then(|| request.replica_labels.join(",").parse().ok()).flatten() {
         response.headers_mut().insert(response::REPLICA_LABELS, names);
+    }
+    if !request.attached.is_empty() {
+        response.headers_mut().insert(attached::HEADER, HeaderValue::from_static("true"));
     }
     Ok(api.cache.report(op, status, response))
 }

@@ -15,6 +15,7 @@ impl Endpoints {
         let is_down = |address: &str| by_address.get(address).is_none_or(|endpoint| endpoint.live.is_none());
         let missing =
             self.own_missing(replica_labels).into_iter().filter(|one| !one.replica_answers && is_down(&one.address));
+        let missing = missing.filter(|one| one.component != farview_storeapi::SenderInfo::COMPONENT);
         let missing: HashMap<String, String> = missing.map(|one| (one.address, one.problem)).collect();
         // These data belong to a name that has other addresses now, or had other addresses for a sibling.
         let unlisted = missing.iter().filter(|(address, _)| !by_address.contains_key(address.as_str())).min();

@@ -1,12 +1,14 @@
 //! Connects the PromQL engine with the endpoints: each selector becomes a fan-out. The merged series are deduplicated
 //! when they are decoded.
 
+use crate::endpoints::Api;
 use crate::pushdown::distribute::Distribution;
 use crate::pushdown::leaves::Leaves;
 use crate::request::QueryRun;
+use crate::select::attached::Attached;
 use crate::select::{BatchReceiver, Fanout};
 use farview_leaf::series::{select_request, source_error, source_series};
-use farview_model::{Reservation, TimeRange, rollup};
+use farview_model::{Matcher, Reservation, TimeRange, rollup};
 use farview_promql::distribute::{Distributable, Distributed};
 use farview_promql::divide::{Divisible, Division};
 use farview_promql::resolution::Policy;
@@ -56,10 +58,13 @@ impl Queryable for FanoutQueryable {
         } else {
             self.dedup
         };
-        let batches = self.fanout.select(&self.run, self.request(select)).map_err(source_error)?;
+        let request = self.request(select);
+        let attached = Attached::select(&self.run.attached, &request).map_err(source_error)?;
+        let batches = self.fanout.select(&self.run, request).map_err(source_error)?;
         Ok(Box::new(FanoutStream {
             run: Arc::clone(&self.run),
             batches,
+            attached,
             reader: SeriesReader::new(&select.func, dedup),
             shard: self.shard.clone(),
             held: None,
@@ -95,7 +100,14 @@ impl Queryable for FanoutQueryable {
 
     fn rollups(&self) -> Option<TimeRange> {
         let is_allowed = self.resolutions.is_automatic || self.resolutions.max() >= rollup::WINDOW;
-        (is_allowed && self.shard.is_none()).then(|| self.fanout.endpoints.rollups()).flatten()
+        (is_allowed && self.shard.is_none() && self.run.attached.is_empty())
+            .then(|| self.fanout.endpoints.rollups())
+            .flatten()
+    }
+
+    fn is_in_several_buckets(&self, matchers: &[Matcher], range: TimeRange) -> bool {
+        let matchers = self.run.tenant.restrict(matchers);
+        self.fanout.endpoints.is_in_several_buckets(&self.run.criteria(range, &matchers, Api::Store))
     }
 }
 
@@ -127,11 +139,16 @@ impl Queryable for ExplainSource {
     fn rollups(&self) -> Option<TimeRange> {
         self.0.rollups()
     }
+
+    fn is_in_several_buckets(&self, matchers: &[Matcher], range: TimeRange) -> bool {
+        self.0.is_in_several_buckets(matchers, range)
+    }
 }
 
 struct FanoutStream {
     run: Arc<QueryRun>,
     batches: BatchReceiver,
+    attached: Attached,
     shard: Option<ShardInfo>,
     reader: SeriesReader,
     /// Memory of the batch that the engine processes.
@@ -141,14 +158,21 @@ struct FanoutStream {
 impl SeriesStream for FanoutStream {
     fn next(&mut self) -> Result<Option<Vec<SourceSeries>>, SourceError> {
         self.held = None;
-        let Some(batch) = self.run.wait_for_endpoints(|| farview_host::wait(self.batches.recv())) else {
+        let batch = self.run.wait_for_endpoints(|| farview_host::wait(self.batches.recv()));
+        let batch = batch.transpose().map_err(source_error)?;
+        let is_end = batch.is_none();
+        let (series, held) = batch.map(|batch| (batch.series, batch.held)).unzip();
+        self.held = held;
+        let mut series = series.unwrap_or_default();
+        if is_end || !series.is_empty() {
+            self.attached.add_to(&mut series);
+        }
+        if is_end && series.is_empty() {
             return Ok(None);
-        };
-        let batch = batch.map_err(source_error)?;
-        self.held = Some(batch.held);
+        }
         // Shards are filtered here, because some stores do not support them.
         let wanted = |series: &ChunkSeries| self.shard.as_ref().is_none_or(|shard| shard.matches(&series.labels));
-        let series = batch.series.into_iter().filter(wanted).map(|series| source_series(series, self.reader));
+        let series = series.into_iter().filter(wanted).map(|series| source_series(series, self.reader));
         Ok(Some(series.collect()))
     }
 }

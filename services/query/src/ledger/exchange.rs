@@ -1,6 +1,7 @@
 //! Declarations that an endpoint is gone for good, and the expectations that query services share with each other.
 
 use super::record::{Record, State};
+use super::senders::Sender;
 use super::{Api, Ledger, elapsed, pseudonym};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
@@ -46,6 +47,8 @@ pub struct Expectations {
     records: Vec<SharedRecord>,
     /// All current addresses, with the ages of those that are newcomers.
     listed: BTreeMap<String, Option<Duration>>,
+    /// Their times are those of their samples.
+    senders: BTreeMap<String, Sender>,
 }
 
 impl Expectations {
@@ -125,6 +128,9 @@ fn before(now: SystemTime, age: Duration) -> SystemTime {
 impl Ledger {
     /// Returns the reason why [`Self::forget`] would fail.
     pub fn refusal(&self, address: &str) -> Option<Refusal> {
+        if self.senders.contains_key(address) {
+            return None;
+        }
         let records = self.absent.iter().filter(|record| record.address == address);
         let listing = self.listed.get(address).filter(|_| !self.present.contains_key(address));
         let own = self.names.get_key_value(address).filter(|(_, own)| !own.is_available()).map(|(name, _)| name);
@@ -151,6 +157,11 @@ impl Ledger {
         self.declare(address, id, now);
         self.settle(Vec::new(), now);
         Ok(())
+    }
+
+    /// Returns the time at which an endpoint or a sender was declared gone.
+    pub(super) fn declared_gone(&self, address: &str) -> Option<SystemTime> {
+        self.declarations.iter().find(|known| known.address == address).map(|known| known.at)
     }
 
     /// Keeps the latest declaration about each address.
@@ -196,7 +207,8 @@ impl Ledger {
             .listed
             .iter()
             .map(|(address, listing)| (address.clone(), listing.is_newcomer.then(|| elapsed(listing.since, now))));
-        Expectations { gone, records: records.collect(), listed: listed.collect() }
+        let senders = if self.tenant_label.is_none() { self.senders.clone() } else { BTreeMap::new() };
+        Expectations { gone, records: records.collect(), listed: listed.collect(), senders }
     }
 
     /// Returns a record that shows neither the names nor the metrics of tenants, if these are kept apart.
@@ -229,6 +241,7 @@ impl Ledger {
             self.declare(address, *id, before(now, *age));
         }
         self.apply_declarations(now);
+        self.learn_senders(&sibling.senders);
         let own: HashSet<(&str, &str)> = self.absent.iter().map(|own| (&*own.address, &*own.instance)).collect();
         let is_news = |shared: &SharedRecord, record: &Record| {
             let present = self.present.get(&record.address).map(|(own, _)| own);

@@ -21,7 +21,7 @@ use crate::select::Fanout;
 use crate::select::sizes::Size;
 use evaluation::Task;
 use farview_leaf::{LeafRequest, Settings};
-use farview_model::{Labels, Slots, TimeRange};
+use farview_model::{Labels, Slots, TimeRange, rollup};
 use farview_promql::distribute::Distributed;
 use farview_promql::divide::{Divisible, Division, Fragment, Grid, Segment};
 use farview_storeapi::fingerprints::FingerprintsRequest;
@@ -221,6 +221,9 @@ impl Leaves {
             if !matching.missing.is_empty() {
                 return Err("an expected endpoint is missing");
             }
+            if matching.chosen.iter().flat_map(|one| &one.info).any(|info| has_only_rollups(info, select.range)) {
+                return Err("only roll-ups remain for some times");
+            }
             if matching.chosen.iter().any(|endpoint| !endpoint.extra_matchers.is_empty()) {
                 return Err("--selector.relabel-config excludes a part of an endpoint");
             }
@@ -261,6 +264,16 @@ impl Leaves {
             required: part.required.clone(),
         }
     }
+}
+
+/// Reports whether a leaf has roll-ups from before its first block within a time range. No step would go to it, so it could not report that.
+fn has_only_rollups(info: &EndpointInfo, range: TimeRange) -> bool {
+    let Some((rollups, holdings)) = info.rollups.zip(info.leaf.as_ref()) else { return false };
+    let first_block = holdings.iter().flat_map(|holding| &holding.extents).map(|extent| extent.range.mint).min();
+    // A roll-up can begin before its first block.
+    let until = first_block.map_or(i64::MAX, |first| first.saturating_sub(1));
+    until.saturating_sub(rollups.mint) >= rollup::ALIGNMENT
+        && !rollups.intersect(range).intersect(TimeRange::new(i64::MIN, until)).is_empty()
 }
 
 fn has_leaves(stretches: &[Stretch]) -> bool {

@@ -12,7 +12,7 @@ use std::sync::Arc;
 const MAX_PARTS: usize = 8;
 
 /// The beginning of the name of a group of receivers, which is also the endpoint in the sources of their chunks.
-const JOURNAL: &str = "journal-";
+pub(super) const JOURNAL: &str = "journal-";
 
 /// A part of the series of an endpoint, which has its own request.
 #[derive(Debug, Clone, Default, PartialEq)]

@@ -103,3 +103,42 @@ async fn users_write_only_their_tenants() {
     until("the old token is refused", async || send("e", "", "a=2").await.starts_with("401")).await;
     check(send("new", "", "a=2").await, 200, "");
 }
+
+#[tokio::test]
+async fn an_explosion_in_one_pod_spares_the_other_pods_with_the_same_metric_and_other_tenants() {
+    let stage = Stage::start(&["--farview.journal-memory=4MiB"]).await;
+    let pod = |name: usize, time| many(&format!("__name__=requests,pod=web-{name},host"), 0..10, time);
+    check(stage.write("", &Vec::from_iter((0..50).flat_map(|name| pod(name, now() - 120_000)))).await, 200, "");
+    let gateway = "__name__=requests,pod=gateway,host";
+    check(stage.write("", &many(gateway, 0..2_000, now())).await, 200, "");
+    let new = async || stage.write("", &many(gateway, now() as usize..now() as usize + 1, now())).await;
+    until("the limit is reached", async || new().await.starts_with("400")).await;
+    check(new().await, 400, r#"its new series from {pod="gateway"} are refused"#);
+    check(stage.write("", &pod(50, now())).await, 200, "");
+    check(stage.write("shop", &many(gateway, 0..500, now())).await, 200, "");
+}
+
+#[tokio::test]
+async fn a_configured_limit_holds_although_no_target_has_grown() {
+    let stage = Stage::start(&["--receive.limits-config=write: {default: {head_series_limit: 100}}"]).await;
+    let pod = |name: i64| {
+        Vec::from_iter((0..10).flat_map(|n| series(format!("__name__=m{n},pod={name}"), &sample(now(), 1.0))))
+    };
+    check(stage.write("", &Vec::from_iter((0..11).flat_map(pod))).await, 200, "");
+    until("the limit is reached", async || stage.write("", &pod(now())).await.starts_with("429")).await;
+    check(stage.write("", &pod(3)).await, 200, "");
+}
+
+#[tokio::test]
+async fn a_request_with_two_tenants_is_repeated_if_one_of_them_finds_no_memory() {
+    let stage = Stage::start(&["--farview.journal-memory=1MiB", "--receive.split-tenant-label-name=team"]).await;
+    let both =
+        |time| [many("__name__=m,team=quiet,id", 0..1, time), many("__name__=m,team=noisy,id", 0..1, time)].concat();
+    check(stage.write("", &[both(now()), many("__name__=m,team=noisy,id", 1..5_000, now())].concat()).await, 200, "");
+    let repeat = async || {
+        let response = stage.write("", &both(now())).await;
+        assert!(!response.starts_with("400"), "{response}");
+        response.starts_with("503")
+    };
+    until("the memory is full", repeat).await;
+}

@@ -79,7 +79,11 @@ impl Info for RulerInfo {
             let tsdbs = info.label_sets.iter().map(|labels| TsdbInfo { labels: labels.clone(), range: held }).collect();
             info.store =
                 Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs });
-            (info.notices, info.data_version) = (journal.problems(), data_version);
+            info.notices = journal.problems();
+            match journal.is_open() {
+                true => info.data_version = data_version,
+                false => info.shards = None,
+            }
         }
         Ok(Response::new(info.to_proto()))
     }

@@ -34,7 +34,7 @@ macro_rules! read {
             bytes += message.encoded_len();
             match message.result {
                 _ if bytes > $max_bytes => return Err(too_large($max_bytes)),
-                Some(Part::Warnings(text)) => answer.add_warning(text, None),
+                Some(Part::Warnings(text)) => answer.add_warning(text, None, None),
                 Some(Part::Timeseries(series)) => add(&mut answer, series),
                 Some(Part::TimeseriesBatch(batch)) => batch.series.into_iter().for_each(|one| add(&mut answer, one)),
                 Some(Part::Stats(_)) | None => {}

@@ -10,6 +10,7 @@ use reqwest::StatusCode;
 use serde::de::value::MapAccessDeserializer;
 use serde::de::{MapAccess, Visitor};
 use serde::{Deserialize, Deserializer};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 #[derive(Deserialize)]
@@ -26,6 +27,9 @@ struct Data {
     #[serde(rename = "resultType")]
     kind: String,
     result: Option<Items>,
+    /// The causes of the warnings, by their texts.
+    #[serde(default)]
+    notices: HashMap<String, String>,
 }
 
 #[derive(Deserialize)]
@@ -156,7 +160,10 @@ pub(super) fn answer(
         ..Answer::default()
     };
     // An incomplete answer without a warning has only infos, for example about a replica. A request that accepts no partial answer gets it too.
-    envelope.warnings.into_iter().flatten().for_each(|text| answer.add_warning(text, replica_labels));
+    for text in envelope.warnings.into_iter().flatten() {
+        let meaning = data.notices.get(&text).map(String::as_str);
+        answer.add_warning(text, meaning, replica_labels);
+    }
     if is_complete == Some(true) {
         answer.notes.extend(answer.missing.drain(..).map(|lack| lack.text));
     }

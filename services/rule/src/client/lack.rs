@@ -2,13 +2,15 @@
 
 use farview_model::Labels;
 use farview_rules::Pattern;
-use farview_storeapi::{Cause, MissingData, Notice, Role};
+use farview_storeapi::{Cause, MissingData, Notice, Role, SenderInfo, notice};
 use std::sync::Arc;
 
 /// The source of a rule's data if no query service answers.
 pub(crate) const QUERY_SERVICE: &str = "query service";
 /// The source of the series that rules read from other rules.
 pub(crate) const RESULTS: &str = "results of rules";
+/// The source of the samples that receivers and rulers cannot read or write.
+pub(crate) const BUCKET: &str = "bucket";
 /// The source of results whose times were not evaluated.
 pub(crate) const MISSED: &str = "missed evaluations";
 
@@ -32,19 +34,34 @@ impl Lack {
         }
     }
 
-    /// Reads the warning of a query service. `replica_labels` is `None` if it has not named them.
-    pub(crate) fn parse(text: String, replica_labels: Option<&str>) -> Self {
-        let notice = Notice::parse(&text, 0);
+    /// Interprets the warning of a query service. `replica_labels` is `None` if it has not named them.
+    pub(crate) fn new(notice: Notice, replica_labels: Option<&str>) -> Self {
         let endpoint = if let Cause::Missing(data) = &notice.cause { Some(data.clone()) } else { None };
         let is_replica = |name: &str| replica_labels.is_some_and(|all| all.split(',').any(|label| label == name));
-        let labels = endpoint.as_ref().map(|data| data.labels.without(is_replica)).unwrap_or_default();
+        let labels = endpoint.as_ref().map_or(&notice.labels, |data| &data.labels);
+        let labels = labels.without(|name| is_replica(name) || name == farview_model::METRIC_NAME);
         let source = match (&endpoint, notice.origin()) {
+            _ if notice::quotes_journal_behind(&notice.text) => BUCKET.to_owned(),
             (None, Some(address)) => format!("endpoint {address}"),
             (None, None) => QUERY_SERVICE.to_owned(),
             (Some(data), _) if labels.is_empty() => format!("{} {}", data.component, data.endpoint),
             (Some(data), _) => format!("{} {labels}", data.component),
         };
-        Self { pattern: Pattern { labels, is_exact: replica_labels.is_some(), source: source.into() }, text, endpoint }
+        let pattern = Pattern { labels, is_exact: replica_labels.is_some(), source: source.into() };
+        Self { pattern, text: notice.text, endpoint }
+    }
+
+    /// Returns whether it is about the stored results of the ruler with the labels `own`.
+    pub(crate) fn is_of_journal(&self, own: &Labels) -> bool {
+        let labels = self.endpoint.as_ref().map_or(&self.pattern.labels, |data| &data.labels);
+        let is_ruler = self.endpoint.as_ref().is_some_and(|data| Role::of(&data.component) == Role::Rule);
+        let is_behind = &*self.pattern.source == BUCKET && !labels.is_empty();
+        (is_ruler || is_behind) && own.with(labels) == *own
+    }
+
+    /// Returns the time up to which a sender has delivered, in ms.
+    pub(crate) fn delivered_until(&self) -> Option<i64> {
+        self.endpoint.as_ref().filter(|data| data.component == SenderInfo::COMPONENT).map(|data| data.since)
     }
 
     /// Returns whether the source is a ruler that differs from the one with the labels `own` only in replica labels. It has the same results.
@@ -68,13 +85,17 @@ impl Lack {
 mod tests {
     use super::*;
 
+    fn parse(text: String, replica_labels: Option<&str>) -> Lack {
+        Lack::new(Notice::parse(&text, 0), replica_labels)
+    }
+
     #[test]
     fn only_a_ruler_with_another_replica_label_is_a_replica() {
         let own = Labels::from_pairs([("replica", "a"), ("ruler", "global")]);
         let is_replica = |component: &str, replica: &str, ruler: &str, replica_labels| {
             let text =
                 format!(r#"{component} r:1 with {{replica="{replica}", ruler="{ruler}"}} is missing for 3s, its data"#);
-            Lack::parse(text, replica_labels).is_of_replica(&own)
+            parse(text, replica_labels).is_of_replica(&own)
         };
         assert!(is_replica("rule", "b", "global", Some("replica")));
         assert!(
@@ -94,10 +115,10 @@ mod tests {
             (format!("q:1: s:2: block 7 cannot be read: {edge} failed, "), "endpoint s:2", 0),
             ("no endpoint is known yet".to_owned(), QUERY_SERVICE, 0),
         ] {
-            let pattern = Lack::parse(text.clone(), Some("rule_replica,replica")).pattern;
+            let pattern = parse(text.clone(), Some("rule_replica,replica")).pattern;
             assert_eq!((&*pattern.source, pattern.labels.len(), pattern.is_exact), (source, labels, true), "{text}");
         }
-        let pattern = Lack::parse(format!("{edge} is late, its data are missing"), None).pattern;
+        let pattern = parse(format!("{edge} is late, its data are missing"), None).pattern;
         assert_eq!((pattern.labels.len(), pattern.is_exact), (2, false));
     }
 }

@@ -1,14 +1,86 @@
-//! Finds out which results of other rules an evaluation lacks.
+//! Finds out which results of other rules an evaluation lacks, and which [kept](crate::status::kept) ones it sends along with its query.
 
 use super::scope::Scope;
 use crate::book::RuleEntry;
-use crate::client::lack::{Lack, RESULTS};
+use crate::client::lack::{BUCKET, Lack, RESULTS};
+use crate::client::{Answer, Failure};
 use crate::status::{Health, RuleStatus};
-use farview_rules::{Doubt, Pattern, Strategy};
+use farview_model::{Labels, Series, is_stale_nan};
+use farview_rules::{Doubt, Pattern, Sample, Strategy};
+use farview_storeapi::attached;
 use parking_lot::MutexGuard;
+use std::collections::BTreeMap;
 
 /// Time by which the results of another group may be older than its previous evaluation time, in ms.
 const MAX_LAG: i64 = 15_000;
+/// The default lookback delta of query services, in ms.
+pub(super) const LOOKBACK: i64 = 5 * 60_000;
+
+/// The results of other rules for one query.
+#[derive(Default)]
+pub(super) struct Inputs {
+    /// The results that the query lacks.
+    pub(super) lacks: Vec<Lack>,
+    /// The results that the query service does not have.
+    samples: Vec<Sample>,
+    /// Whether some of these are not provisional, and wait for their destination.
+    has_unstored: bool,
+    /// Whether they include all results that the journal may lack.
+    replace_unstored: bool,
+    /// Whether they include all results that the query needs.
+    replace_stored: bool,
+}
+
+impl Inputs {
+    /// Returns the value of [`Query::attached`](crate::client::Query::attached).
+    pub(super) async fn attached(&self, scope: &Scope) -> Result<Option<String>, Failure> {
+        if self.samples.is_empty() {
+            return Ok(None);
+        }
+        let added = scope.shared.history.added_labels(scope.group()).await?;
+        let mut by_labels: BTreeMap<&Labels, BTreeMap<i64, &Sample>> = BTreeMap::new();
+        for sample in &self.samples {
+            let known = by_labels.entry(&sample.labels).or_default().entry(sample.t).or_insert(sample);
+            // Another rule has taken over the series.
+            if is_stale_nan(known.value) {
+                *known = sample;
+            }
+        }
+        let series = |(labels, samples): (&Labels, BTreeMap<i64, &Sample>)| {
+            let labels = scope.shared.output.stored_labels(labels)?.with(&added);
+            let mut series = Series { labels, ..Series::default() };
+            for (t, sample) in samples {
+                match &sample.histogram {
+                    Some(histogram) => series.histograms.push((t, histogram.clone())),
+                    None => {
+                        series.timestamps.push(t);
+                        series.values.push(sample.value);
+                    }
+                }
+            }
+            Some(series)
+        };
+        let all: Vec<Series> = by_labels.into_iter().filter_map(series).collect();
+        Ok((!all.is_empty()).then(|| attached::encode(&all)))
+    }
+
+    /// Corrects the missing data of an answer, in view of the attached results.
+    pub(super) fn correct(&self, answer: &mut Answer, scope: &Scope) {
+        if self.has_unstored && !answer.has_used_attached {
+            let text = "results that the rule reads are not stored, and the query service takes no attached series";
+            answer.missing.push(Lack::of(RESULTS, text));
+        } else if self.replace_unstored {
+            // A member that is behind still has the earlier results.
+            let has_earlier = |lack: &Lack| {
+                &*lack.pattern.source == BUCKET
+                    && lack.endpoint.is_none()
+                    && scope.shared.history.journal_error().is_none()
+            };
+            let own = &scope.shared.external;
+            answer.missing.retain(|lack| !(lack.is_of_journal(own) && (self.replace_stored || has_earlier(lack))));
+        }
+    }
+}
 
 /// A rule whose results another one reads.
 struct Input<'a> {
@@ -56,9 +128,43 @@ impl Input<'_> {
 
 /// Returns the results of other rules that queries lack for an evaluation of the rule `reader` at time `t`.
 pub(super) fn lacks(scope: &Scope, reader: usize, t: i64, is_present: bool) -> Vec<Lack> {
-    let (mut lacks, reach) = (Vec::new(), scope.board.book.rules[reader].reach);
+    examine(scope, reader, t, is_present, None).lacks
+}
+
+/// Returns the inputs of the rule `reader` for the present time `t`.
+pub(super) fn of_present(scope: &Scope, reader: usize, t: i64) -> Inputs {
+    examine(scope, reader, t, true, Some(t))
+}
+
+/// Returns the inputs of the rule `reader` for the past times from `first` to `last`. Their lacks are those of the last time.
+pub(super) fn of_past(scope: &Scope, reader: usize, first: i64, last: i64) -> Inputs {
+    examine(scope, reader, last, false, Some(first))
+}
+
+/// Collects the lacks for the time `t`, and the samples for the times from `first` on.
+fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option<i64>) -> Inputs {
+    let entry = &scope.board.book.rules[reader];
+    let reach = entry.reach;
+    let is_read = !entry.producers.is_empty() || !entry.followers.is_empty();
+    let is_output_behind = is_read && scope.shared.output.is_behind();
+    let is_complete = is_output_behind && !entry.reads_unknown_rules;
+    let mut found = Inputs { replace_unstored: is_complete, replace_stored: is_complete, ..Inputs::default() };
+    let Inputs { lacks, samples, has_unstored, replace_stored, .. } = &mut found;
     for input in inputs(scope, reader, t, is_present) {
         let name = input.name;
+        let kept = &input.status.kept;
+        // The first evaluation time of the input that the query needs, and the first one that it may see.
+        let needed_from = input.needed.saturating_sub(t - first.unwrap_or(t)).saturating_sub(reach);
+        let seen_from = first.map(|_| needed_from.saturating_sub(LOOKBACK));
+        if is_output_behind {
+            let count = samples.len();
+            samples.extend(seen_from.into_iter().flat_map(|first| kept.written(first)).cloned());
+            *has_unstored |= samples.len() > count;
+            *replace_stored &= kept.first().is_some_and(|first| first <= needed_from);
+            if kept.lost_until >= Some(needed_from) {
+                lacks.push(Lack::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
+            }
+        }
         if input.is_behind() {
             let cause = match &input.status.health {
                 Health::Incomplete(cause) if input.status.cursor < Some(input.needed) => cause.lacks.first(),
@@ -77,6 +183,10 @@ pub(super) fn lacks(scope: &Scope, reader: usize, t: i64, is_present: bool) -> V
         let gaps = input.status.visible.gaps.iter();
         let gaps = gaps.filter(|gap| gap.last >= input.needed.saturating_sub(reach) && gap.first <= input.newest);
         let gaps = gaps.filter(|gap| !gap.is_skipped || input.is_in_group && !is_present);
+        // The other strategies would store what they derive from provisional results, or never use it.
+        if let Some(first) = seen_from.filter(|_| is_present && scope.group().strategy == Strategy::Auto) {
+            samples.extend(gaps.clone().flat_map(|gap| kept.provisional(first, gap)).cloned());
+        }
         let doubt: Doubt = gaps.flat_map(|gap| gap.doubt.patterns()).cloned().collect();
         lacks.extend(doubt.patterns().iter().map(|pattern| Lack {
             text: format!("the rule {name} has results that wait for: {}", pattern.source),
@@ -84,7 +194,7 @@ pub(super) fn lacks(scope: &Scope, reader: usize, t: i64, is_present: bool) -> V
             endpoint: None,
         }));
     }
-    lacks
+    found
 }
 
 /// Returns whether the rule `reader` reads another group that has not reached the past time `t` yet.

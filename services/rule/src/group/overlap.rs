@@ -20,7 +20,7 @@ const MIN_PAUSE: Duration = Duration::from_secs(1);
 
 /// Returns how far any member has evaluated a group. The result is empty if that is unknown, so that no alert is lost.
 pub(crate) async fn shared_progress(history: &History, group: &GroupEntry) -> Past {
-    if !history.is_divided {
+    if !history.is_divided || history.journal_error().is_some() {
         return Past::default();
     }
     let now = now();

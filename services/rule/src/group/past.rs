@@ -16,6 +16,8 @@ use tokio::time::{Instant, sleep};
 pub(super) const MAX_STEPS: i64 = 120;
 /// Up to this number of times, instant queries are used, which rules can share.
 const MAX_INSTANT_STEPS: usize = 2;
+/// In ms.
+const DELIVERY_MARGIN: i64 = 1_000;
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(super) enum MadeUp {
@@ -30,20 +32,26 @@ impl RuleRun {
     async fn answers(&self, scope: &Scope, times: &[i64]) -> Option<Vec<Result<Answer, String>>> {
         let (group, entry) = (scope.group(), self.entry(scope));
         scope.shared.output.wait_for_room().await;
+        let Some((first, last)) = times.first().zip(times.last()) else { return Some(Vec::new()) };
+        let inputs = inputs::of_past(scope, self.number, *first, *last);
         if times.len() > MAX_INSTANT_STEPS && !entry.needs_instant_queries {
+            let attached = inputs.attached(scope).await.ok()?;
             let query = Query::steps(
                 self.earlier(scope, times[0]).unwrap_or(&entry.rule.expr),
                 times[0] - group.query_offset,
                 times.len(),
                 group.schedule.interval,
             );
-            if let Ok(steps) = scope.shared.client.query_steps(query).await {
+            if let Ok(mut steps) =
+                scope.shared.client.query_steps(Query { attached: attached.as_deref(), ..query }).await
+            {
+                steps.iter_mut().for_each(|answer| inputs.correct(answer, scope));
                 return Some(steps.into_iter().map(Ok).collect());
             }
         }
         let mut answers = Vec::new();
         for time in times {
-            answers.push(match self.query(scope, *time).await {
+            answers.push(match self.query(scope, *time, &inputs).await {
                 Ok(answer) => Ok(answer),
                 Err(Failure::Rejected(text)) => Err(text),
                 Err(Failure::Unavailable(_)) => return None,
@@ -85,9 +93,23 @@ impl RuleRun {
     }
 
     /// Returns the gaps whose sources may have returned.
-    pub(super) fn wanted_gaps(&self) -> impl Iterator<Item = &Gap> {
+    pub(super) fn wanted_gaps(&self, scope: &Scope) -> impl Iterator<Item = &Gap> {
         let now = now();
-        self.gaps.iter().filter(move |gap| gap.retry.0 <= now && !self.own_doubt.covers(&gap.doubt))
+        let delivered = self.last_delivered(scope);
+        // The results would only fill the queue. A ruler without its journal needs them to find out which alerts fire.
+        let has_room = self.state.rule().alerting.is_some()
+            || !scope.shared.output.is_stalled()
+            || self.is_rebuilt && scope.shared.output.lost().is_none();
+        let has_data = move |gap: &Gap| !self.own_doubt.covers(&gap.doubt) || Some(gap.first) <= delivered;
+        self.gaps.iter().filter(move |gap| has_room && gap.retry.0 <= now && has_data(gap))
+    }
+
+    /// Returns the last evaluation time for which the senders that are behind have delivered.
+    fn last_delivered(&self, scope: &Scope) -> Option<i64> {
+        let group = scope.group();
+        // A fill also reads the time after its last one, and the margin of a sender may have grown.
+        let margin = group.schedule.interval + DELIVERY_MARGIN;
+        self.delivered_until.map(|time| time.saturating_add(group.query_offset).saturating_sub(margin))
     }
 
     /// Lets other rules go on without the gaps that the group has no time to fill. Those whose source is still missing stay as they are.
@@ -104,7 +126,7 @@ impl RuleRun {
 
     /// Returns the first of [`Self::wanted_gaps`] that does not wait for other rules.
     pub(super) fn ready_gap(&self, scope: &Scope) -> Option<&Gap> {
-        self.wanted_gaps().find(|gap| !self.doubt_of_inputs(scope, gap.first).covers(&gap.doubt))
+        self.wanted_gaps(scope).find(|gap| !self.doubt_of_inputs(scope, gap.first).covers(&gap.doubt))
     }
 
     /// Fills the times up to `last` of [`Self::ready_gap`].
@@ -113,6 +135,8 @@ impl RuleRun {
         let (rule, schedule, cursor) =
             (Arc::clone(self.state.rule()), scope.group().schedule, self.cursor().unwrap_or(0));
         let with_doubt = |time| (time, self.doubt_of_inputs(scope, time));
+        let delivered = self.last_delivered(scope).filter(|_| self.own_doubt.covers(&gap.doubt));
+        let last = delivered.map_or(last, |delivered| delivered.min(last));
         let own = schedule.times(gap.first, gap.last.min(last)).map(with_doubt);
         let mut steps: Vec<(i64, Doubt)> = own.take_while(|(_, doubt)| !doubt.covers(&gap.doubt)).collect();
         let (Some(&(first, _)), Some(&(until, _))) = (steps.first(), steps.last()) else {
@@ -146,7 +170,7 @@ impl RuleRun {
                 .and_then(|answer| state.evaluate_partly(&cx, answer.samples, &doubt, &mut |_| Ok(Vec::new())).ok());
             let mut samples = output.filter(|_| is_recording && time >= first).unwrap_or_default().samples;
             samples.retain(|sample| gap.doubt.affects(&sample.labels) && (time <= until || is_stale_nan(sample.value)));
-            results.push(samples);
+            results.extend((time >= first).then_some((time, samples)));
             left.extend((first..=until).contains(&time).then(|| (time, gap.doubt.intersection(&doubt))));
         }
         scope.shared.metrics.made_up.inc_by(left.len() as u64);
@@ -163,7 +187,7 @@ impl RuleRun {
         } else if until == cursor {
             self.state.add_series(state.series().iter().filter(|labels| gap.doubt.affects(labels)).cloned());
         }
-        results.into_iter().for_each(|samples| self.store(scope, samples, true));
+        results.into_iter().for_each(|(time, samples)| self.store(scope, time, samples, true));
         self.publish(scope);
     }
 }

@@ -1,5 +1,6 @@
 //! Continues a rule where another process has left it, and stores what the next one needs for that.
 
+use super::inputs;
 use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
 use crate::client::lack::MISSED;
@@ -17,6 +18,9 @@ const MAX_REPEATED: usize = 8;
 impl RuleRun {
     /// Returns whether the stored past of the rule is still worth reading.
     pub(super) fn awaits_past(&mut self, scope: &Scope) -> bool {
+        if scope.shared.history.journal_error().is_some() {
+            self.new_since = self.new_since.map(|since| self.first_time.map_or(since, |_| now()));
+        }
         let is_over =
             |since: &mut i64| self.first_time.is_some() && now() - *since > scope.shared.restore.outage_tolerance;
         self.new_since.take_if(is_over);
@@ -28,6 +32,17 @@ impl RuleRun {
         let cursor = scope.group().schedule.latest(self.new_since.unwrap_or_else(now));
         self.status.lock().cursor.get_or_insert(cursor);
         self.publish(scope);
+    }
+
+    /// Makes a gap of the past that decides which alerts fire. Filling it rebuilds their state without the journal.
+    pub(super) fn rebuild(&mut self, scope: &Scope) {
+        let schedule = scope.group().schedule;
+        let last = schedule.latest(self.new_since.unwrap_or_else(now));
+        let first = schedule.latest(last - self.entry(scope).needed_past.min(scope.shared.catch_up));
+        self.is_rebuilt = true;
+        if first < last {
+            self.add_gap(scope, Gap::new(first, last, Doubt::total(MISSED)));
+        }
     }
 
     /// Takes over the cursor, the gaps and the alerts. If the rule has been evaluated meanwhile, the times in between become a gap.
@@ -95,7 +110,9 @@ impl RuleRun {
             Some(_) => self.state.restored_times(cursor, scope.group().schedule.interval),
         };
         for time in times.into_iter().rev().take(MAX_REPEATED).rev() {
-            let (Ok(answer), mut then) = (self.query(scope, time).await, RuleState::new(Arc::clone(&rule))) else {
+            let inputs = inputs::of_past(scope, self.number, time, time);
+            let (Ok(answer), mut then) = (self.query(scope, time, &inputs).await, RuleState::new(Arc::clone(&rule)))
+            else {
                 break;
             };
             drop(Self::evaluate(&mut then, scope, time, answer.samples, &Doubt::default()).await);

@@ -1,6 +1,6 @@
 //! One rule of a running group, and its evaluation for the current time.
 
-use super::inputs;
+use super::inputs::{self, Inputs, LOOKBACK};
 use super::scope::Scope;
 use super::visibility::Visibility;
 use crate::book::RuleEntry;
@@ -10,9 +10,10 @@ use crate::clock::now;
 use crate::plan::{Plan, Unusable};
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
-use farview_model::Labels;
+use farview_model::{Labels, is_stale_nan};
 use farview_rules::{Doubt, EvalError, Output, Rule, RuleState, Sample, Strategy};
 use parking_lot::Mutex;
+use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -49,6 +50,10 @@ pub(crate) struct RuleRun {
     pub(super) doubt: Doubt,
     /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
     pub(super) own_doubt: Doubt,
+    /// The time up to which the data have arrived that the last query lacked, if all of them are those of senders. In ms.
+    pub(super) delivered_until: Option<i64>,
+    /// The last time whose results the destination has lost and that has become a gap, in ms.
+    lost_until: i64,
     /// The last time that was filled, with the state after it.
     pub(super) replay: Option<Box<(i64, RuleState)>>,
     /// The time since which it waits for the state that another process has left, in ms.
@@ -57,6 +62,8 @@ pub(crate) struct RuleRun {
     pub(super) first_time: Option<i64>,
     /// Whether another process has made the last evaluation, so that the state lacks what is not stored.
     pub(super) is_taken_over: bool,
+    /// Whether it has begun without the journal.
+    pub(super) is_rebuilt: bool,
     /// Whether the last evaluation has not sent its firing alerts, because its time was over.
     holds_alerts: bool,
     /// The series about this rule that the stored progress of the group has.
@@ -75,10 +82,13 @@ impl RuleRun {
             gaps: Gaps::default(),
             doubt: Doubt::default(),
             own_doubt: Doubt::default(),
+            delivered_until: None,
+            lost_until: 0,
             replay: None,
             new_since: Some(now()),
             first_time: None,
             is_taken_over: false,
+            is_rebuilt: false,
             holds_alerts: false,
             marks: Vec::new(),
             visibility: Visibility::default(),
@@ -138,16 +148,22 @@ impl RuleRun {
         }
     }
 
-    pub(super) async fn query(&self, scope: &Scope, t: i64) -> Result<Answer, Failure> {
-        let (shared, earlier, t) = (&scope.shared, self.earlier(scope, t), t - scope.group().query_offset);
-        if let Some(plan) = self.plan.as_ref().filter(|_| earlier.is_none()) {
+    pub(super) async fn query(&self, scope: &Scope, t: i64, inputs: &Inputs) -> Result<Answer, Failure> {
+        let shared = &scope.shared;
+        let earlier = self.earlier(scope, t);
+        let t = t - scope.group().query_offset;
+        let attached = inputs.attached(scope).await?;
+        if let Some(plan) = self.plan.as_ref().filter(|_| earlier.is_none() && attached.is_none()) {
             match plan.evaluate(&shared.client, &shared.engine, t).await {
                 Ok(samples) => return Ok(Answer { samples, ..Answer::default() }),
                 Err(Unusable::Unavailable(text)) => return Err(Failure::Unavailable(text)),
                 Err(Unusable::Separately | Unusable::Lasting) => {}
             }
         }
-        shared.client.query(Query::instant("rule", earlier.unwrap_or(&self.state.rule().expr), t)).await
+        let query = Query::instant("rule", earlier.unwrap_or(&self.state.rule().expr), t);
+        let mut answer = shared.client.query(Query { attached: attached.as_deref(), ..query }).await?;
+        inputs.correct(&mut answer, scope);
+        Ok(answer)
     }
 
     /// Returns the expression to use instead of that of the rule, if a later rule that it reads has been evaluated for the time `t`.
@@ -185,12 +201,14 @@ impl RuleRun {
         if may_make_up && is_healthy {
             return Ok(Step::MakeUp(Vec::new()));
         }
-        let mut lacks = inputs::lacks(scope, self.number, t, true);
+        let mut inputs = inputs::of_present(scope, self.number, t);
+        let mut lacks = std::mem::take(&mut inputs.lacks);
         if group.strategy == Strategy::Abort && !lacks.is_empty() {
             return Err(lacks);
         }
-        let (result, missing, has_warnings) = match self.query(scope, t).await {
+        let (result, missing, has_warnings) = match self.query(scope, t, &inputs).await {
             Err(Failure::Unavailable(text)) => {
+                self.delivered_until = None;
                 self.own_doubt = Doubt::total(QUERY_SERVICE);
                 return Err(vec![Lack::of(QUERY_SERVICE, text)]);
             }
@@ -201,6 +219,7 @@ impl RuleRun {
             }
         };
         self.own_doubt = self.doubt_of(scope, &missing);
+        self.delivered_until = missing.iter().map(Lack::delivered_until).min().flatten();
         lacks.splice(..0, missing);
         let doubt = self.doubt_of(scope, &lacks);
         // Waiting in each interval of a long outage would only delay the alerts.
@@ -328,7 +347,7 @@ impl RuleRun {
         let mut status = self.status.lock();
         (status.cursor, status.alerts) = (Some(t), self.state.alerts().cloned().collect());
         drop(status);
-        let Output { mut samples, template_errors, template_expansions } = output.inspect_err(|_| {
+        let Output { mut samples, provisional, template_errors, template_expansions } = output.inspect_err(|_| {
             scope.metrics.failures.inc();
             self.publish(scope);
         })?;
@@ -344,15 +363,34 @@ impl RuleRun {
         shared.notifier.push(notifications, &entry.rule.query, schedule.interval.max(shared.resend_delay));
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));
-        self.store(scope, samples, is_past);
+        if entry.is_read && entry.rule.alerting.is_none() && !doubt.is_empty() {
+            self.keep_provisional(scope, t, provisional, doubt);
+        }
+        self.store(scope, t, samples, is_past);
         self.publish(scope);
         Ok(count)
     }
 
-    /// Queues samples of one time. Other rules get to know of them when queries have them.
-    pub(super) fn store(&mut self, scope: &Scope, samples: Vec<Sample>, is_past: bool) {
+    /// Keeps the provisional results for the time `t`, with stale markers for the series that they no longer have.
+    fn keep_provisional(&self, scope: &Scope, t: i64, mut samples: Vec<Sample>, doubt: &Doubt) {
+        let kept = &mut self.status.lock().kept;
+        let previous = kept.last_provisional().iter().filter(|sample| !is_stale_nan(sample.value));
+        let mut ended: HashSet<&Labels> = previous.map(|sample| &sample.labels).chain(self.state.series()).collect();
+        samples.iter().for_each(|sample| _ = ended.remove(&sample.labels));
+        let ended = ended.into_iter().filter(|labels| doubt.affects(labels));
+        samples.extend(ended.map(|labels| Sample::stale(labels.clone(), t - scope.group().query_offset)));
+        kept.add(t, samples, true);
+    }
+
+    /// Queues the samples of the time `t`. Other rules get to know of them when queries have them.
+    pub(super) fn store(&mut self, scope: &Scope, t: i64, samples: Vec<Sample>, is_past: bool) {
         let entry = self.entry(scope);
         if entry.is_read {
+            let mut status = self.status.lock();
+            let oldest = status.cursor.unwrap_or(t) - entry.needed_past - LOOKBACK;
+            status.kept.add(t, samples.clone(), false);
+            status.kept.trim(oldest, scope.shared.output.is_behind());
+            drop(status);
             self.visibility.store(&scope.shared, samples, is_past, is_past || entry.is_read_in_group);
         } else {
             scope.shared.output.push(samples, is_past);
@@ -388,7 +426,7 @@ impl RuleRun {
     pub(super) fn add_gap(&mut self, scope: &Scope, gap: Gap) {
         let is_alerting = self.state.rule().alerting.is_some();
         if !is_alerting || self.memory(scope) > 0 && !gap.is_skipped {
-            self.gaps.add(gap, scope.group().schedule.interval);
+            self.gaps.cover(gap, scope.group().schedule.interval);
         }
         if is_alerting {
             self.gaps.limit(1);
@@ -420,13 +458,29 @@ impl RuleRun {
             // The state of the alerts has to be stored, or it would soon be too old for a restore.
             scope.shared.output.push(self.state.abort(&scope.context(cursor)).samples, true);
         }
+        let has_lost = self.add_lost_results(scope);
         let expired = self.gaps.expire(schedule.next(t - self.memory(scope) - 1));
         for (first, last) in expired.iter().filter(|_| self.state.rule().alerting.is_none()) {
             scope.metrics.missed(*first, schedule.latest(*last), schedule.interval);
         }
-        if has_changed || has_skipped || !expired.is_empty() {
+        if has_changed || has_skipped || has_lost || !expired.is_empty() {
             self.publish(scope);
         }
+    }
+
+    /// Makes a gap of the results that did not fit into the queue of their destination. Returns whether there are new ones.
+    fn add_lost_results(&mut self, scope: &Scope) -> bool {
+        let group = scope.group();
+        let lost = scope.shared.output.lost().filter(|_| self.state.rule().alerting.is_none());
+        let Some((lost, (first_time, cursor))) = lost.zip(self.first_time.zip(self.cursor())) else { return false };
+        let first = group.schedule.next(self.lost_until.max(lost.mint - 1).max(first_time - 1));
+        let last = group.schedule.latest(lost.maxt + group.query_offset).min(cursor);
+        if first > last {
+            return false;
+        }
+        self.lost_until = last;
+        self.add_gap(scope, Gap::new(first, last, Doubt::total(MISSED)));
+        true
     }
 
     /// Counts an interval in which the rule could not be evaluated.

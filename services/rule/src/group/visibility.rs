@@ -1,4 +1,5 @@
-//! Finds out when queries have the results of a rule, so that the rules that read them can go on.
+//! Finds out when queries have the results of a rule, so that the rules that read them can go on. While the destination
+//! fails, nobody waits: the readers then send the [kept](crate::status::kept) results along with their queries.
 
 use super::scope::Shared;
 use crate::results::output::Ticket;
@@ -59,7 +60,12 @@ impl Visibility {
     pub(super) async fn wait(&mut self, shared: &Shared) {
         let Some(pending) = self.pending.as_deref() else { return };
         let (deadline, probe) = (pending.queued + MAX_WAIT, pending.probe.clone());
-        if timeout_at(deadline, shared.output.stored(pending.ticket)).await.is_err() {
+        let is_behind = || shared.output.is_behind();
+        if !is_behind() && timeout_at(deadline, shared.output.stored(pending.ticket)).await.is_err() && !is_behind() {
+            return;
+        }
+        if is_behind() {
+            self.pending = None;
             return;
         }
         match &shared.history.recent {

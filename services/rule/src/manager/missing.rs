@@ -1,6 +1,6 @@
-//! The built-in alert for each source whose data rules lack.
+//! The built-in alerts: one for each outage that rules lack data from, and one for results that are not stored.
 
-use crate::client::lack::Lack;
+use crate::client::lack::{BUCKET, Lack, MISSED, RESULTS};
 use crate::clock::now;
 use crate::group::Shared;
 use crate::status::{Board, Health, INCOMPLETE};
@@ -9,6 +9,7 @@ use farview_proto::thanos::rules_client::RulesClient;
 use farview_proto::thanos::{RulesRequest, rules_response};
 use farview_rules::Notification;
 use farview_shards::{Members, Sibling};
+use farview_storeapi::SenderInfo;
 use farview_storeapi::federated::group_from_proto;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,6 +19,9 @@ use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 const NAME: &str = "FarviewRuleDataMissing";
+const NOT_STORED: &str = "FarviewRuleResultsNotStored";
+/// The components that have the data of many label sets. All their endpoints count as one source.
+const SHARED: [&str; 2] = ["receive", "store"];
 /// Maximum number of groups, of rules and of descriptions in an annotation.
 const MAX_NAMES: usize = 10;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -67,6 +71,19 @@ async fn lacking_rules(sibling: Sibling) -> Result<Vec<Lacking>, tonic::Status> 
     Ok(found)
 }
 
+/// Returns the outage to which a source belongs, of those in `all`. `known` had an alert or a waiting time of their own before.
+fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<str>, Outage>) -> &'a str {
+    let component = |source: &'a str| source.split(' ').next().unwrap_or(source);
+    let cause = [BUCKET, SHARED[0]].into_iter().find(|cause| all.iter().any(|other| component(other) == *cause));
+    let own = component(source);
+    if SHARED.contains(&own) {
+        return cause.filter(|cause| *cause == BUCKET).unwrap_or(own);
+    }
+    // Without the bucket or the receivers, no sender can deliver and no result is stored.
+    let follows = own == SenderInfo::COMPONENT && !known.contains_key(source) || [RESULTS, MISSED].contains(&source);
+    cause.filter(|_| follows).unwrap_or(source)
+}
+
 impl Outage {
     /// Adds the rules of other members that lack the same source. Returns whether there are any.
     fn add_others(&mut self, others: &[Lacking]) -> bool {
@@ -84,10 +101,47 @@ impl MissingSources {
         if self.missing_for == 0 {
             return;
         }
+        tokio::join!(self.watch_sources(), self.watch_destinations());
+    }
+
+    async fn watch_destinations(&self) {
+        let period = self.shared.resend_delay.max(1_000);
+        let mut sent: Option<(i64, Notification)> = None;
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            let now = now();
+            let problems = self.shared.output.problems();
+            let oldest = problems.iter().min_by_key(|(_, problem)| problem.since);
+            let Some((destination, problem)) = oldest.filter(|(_, problem)| now - problem.since >= self.missing_for)
+            else {
+                if let Some((_, alert)) = sent.take() {
+                    self.send(Notification { ends_at: now, resolved: true, ..alert }, period);
+                }
+                continue;
+            };
+            if sent.as_ref().is_none_or(|(time, _)| now - time >= period) {
+                let description =
+                    format!("The results of rules wait in memory. Destination {destination}: {}", problem.error);
+                let annotations =
+                    [("summary", "The results of rules are not stored".to_owned()), ("description", description)];
+                let alert = Notification {
+                    labels: Labels::from_pairs([("alertname", NOT_STORED), ("severity", "warning")]).with(&self.labels),
+                    annotations: annotations.into_iter().map(|(name, text)| (name.to_owned(), text)).collect(),
+                    starts_at: sent.map_or(now, |(_, before)| before.starts_at),
+                    ends_at: 0,
+                    resolved: false,
+                };
+                self.send(alert.clone(), period);
+                sent = Some((now, alert));
+            }
+        }
+    }
+
+    async fn watch_sources(&self) {
         let (period, mut known) = (self.shared.resend_delay.max(1_000), BTreeMap::<Arc<str>, Outage>::new());
         loop {
             sleep(CHECK_INTERVAL).await;
-            let (now, mut current) = (now(), self.outages());
+            let (now, mut current) = (now(), self.outages(&known));
             for (source, outage) in &mut current {
                 (outage.since, outage.sent_at) =
                     known.remove(source).map_or((now, None), |before| (before.since, before.sent_at));
@@ -119,14 +173,18 @@ impl MissingSources {
         self.shared.notifier.push(vec![alert], "farview_rule_incomplete_rules", period);
     }
 
-    fn outages(&self) -> BTreeMap<Arc<str>, Outage> {
-        let (board, mut outages) = (Arc::clone(&self.board.borrow()), BTreeMap::<_, Outage>::new());
-        for (entry, status) in board.book.rules.iter().zip(&board.rules) {
-            let Some(Health::Incomplete(cause)) = status.as_ref().map(|status| status.lock().health.clone()) else {
-                continue;
-            };
+    fn outages(&self, known: &BTreeMap<Arc<str>, Outage>) -> BTreeMap<Arc<str>, Outage> {
+        let board = Arc::clone(&self.board.borrow());
+        let lacking = board.book.rules.iter().zip(&board.rules).filter_map(|(entry, status)| {
+            let Health::Incomplete(cause) = status.as_ref()?.lock().health.clone() else { return None };
+            Some((entry, cause))
+        });
+        let lacking = Vec::from_iter(lacking);
+        let sources = lacking.iter().flat_map(|(_, cause)| &cause.lacks).map(|lack| &*lack.pattern.source).collect();
+        let mut outages = BTreeMap::<_, Outage>::new();
+        for (entry, cause) in &lacking {
             for lack @ Lack { pattern, text, .. } in &cause.lacks {
-                let outage = outages.entry(Arc::clone(&pattern.source)).or_default();
+                let outage = outages.entry(outage_of(&pattern.source, &sources, known).into()).or_default();
                 outage.groups.insert(board.book.groups[entry.group].group.name.clone());
                 outage.rules.insert(entry.rule.name.clone());
                 outage.texts.entry(lack.mark().to_owned()).or_insert_with(|| text.clone());
@@ -157,5 +215,24 @@ impl MissingSources {
             ends_at: 0,
             resolved: false,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_sources_that_one_fault_takes_away_are_one_outage() {
+        let known = BTreeMap::from([("sender {cluster=\"old\"}".into(), Outage::default())]);
+        let outages = |sources: &[&'static str]| {
+            let all = sources.iter().copied().collect();
+            BTreeSet::from_iter(sources.iter().map(|source| outage_of(source, &all, &known)))
+        };
+        let receivers = ["receive a:1", "receive {tenant_id=\"a\"}", "sender {cluster=\"west\"}", RESULTS];
+        assert_eq!(outages(&receivers), ["receive"].into());
+        assert_eq!(outages(&[&receivers[..], &[BUCKET, "store a:2"]].concat()), [BUCKET].into());
+        let others = [BUCKET, "sender {cluster=\"old\"}", "sidecar {cluster=\"east\"}"];
+        assert_eq!(outages(&others), others.into());
     }
 }

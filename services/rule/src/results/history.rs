@@ -8,7 +8,7 @@ use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_n
 use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Sample, Saved};
 use farview_storeapi::notice::take_labels;
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 /// The series whose value is the last evaluation time of a group in seconds. Rules that are behind their group, or have gaps, have further ones with
 /// the label `rule`.
@@ -43,6 +43,8 @@ pub(crate) struct History {
     pub(crate) client: Arc<Client>,
     /// The labels that the stored series of this ruler get.
     pub(crate) external: Labels,
+    /// The result of [`Self::added_labels`].
+    pub(crate) added: OnceLock<Labels>,
     /// `--restore-ignored-label`
     pub(crate) ignored: Vec<String>,
     /// Whether the ruler is one of several members.
@@ -81,13 +83,15 @@ pub(crate) enum Unreadable {
     Unavailable(String),
     /// The members do not have the whole journal in memory.
     Loading(String),
+    /// This member has not been able to open the journal since its start.
+    NoJournal(String),
     /// A source that may have it is missing, or the query is refused.
     Incomplete(String),
 }
 
 impl std::fmt::Display for Unreadable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (Self::Unavailable(text) | Self::Loading(text) | Self::Incomplete(text)) = self;
+        let (Self::Unavailable(text) | Self::Loading(text) | Self::NoJournal(text) | Self::Incomplete(text)) = self;
         f.write_str(text)
     }
 }
@@ -112,6 +116,9 @@ fn selector(matchers: &[Matcher]) -> String {
 impl History {
     /// Reads the past of a group up to the time `until`.
     pub(crate) async fn read(&self, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
+        if let Some(error) = self.journal_error() {
+            return Err(Unreadable::NoJournal(error));
+        }
         let (interval, offset) = (group.schedule.interval, group.query_offset);
         let progress = progress_matchers(group);
         let range = TimeRange::new(until.saturating_sub(self.max_age).saturating_sub(interval), until);
@@ -133,6 +140,28 @@ impl History {
         let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
         past.alerts = self.alerts(journal, &names, range).await?;
         Ok(past)
+    }
+
+    /// Returns the reason why this member has not joined its journal.
+    pub(crate) fn journal_error(&self) -> Option<String> {
+        self.recent.as_ref()?.journal.opening_error()
+    }
+
+    /// Returns the labels that an endpoint of remote write adds to the results, such as that of its tenant.
+    pub(crate) async fn added_labels(&self, group: &GroupEntry) -> Result<Labels, Failure> {
+        if self.recent.is_some() {
+            return Ok(Labels::empty());
+        }
+        if let Some(added) = self.added.get() {
+            return Ok(added.clone());
+        }
+        let own = [&self.own(&progress_matchers(group))[..], &[Matcher::equal("rule", "")]].concat();
+        let text = selector(&own);
+        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
+        // Without a stored series, there is none from which the attached ones could differ.
+        let Some(stored) = self.client.query(query).await?.samples.pop() else { return Ok(Labels::empty()) };
+        let sent = progress_labels(&group.id, "").with(&self.external);
+        Ok(self.added.get_or_init(|| stored.labels.without(|name| sent.get(name).is_some())).clone())
     }
 
     /// Reads the furthest progress of a group that any member has written in the range, without the alerts.

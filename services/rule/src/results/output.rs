@@ -21,8 +21,14 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::time::{Instant, sleep};
 
-/// Maximum time for which results wait.
+/// Time for which results wait before rules no longer expect to find them in queries.
+const BEHIND_AFTER: Duration = Duration::from_secs(3);
+/// Time in which queries get the results after the destination has caught up.
+const VISIBLE_WITHIN: Duration = Duration::from_secs(20);
+/// Maximum time for which results wait for an endpoint of remote write.
 const MAX_WAIT: Duration = Duration::from_hours(1);
+/// Dropped results that are further apart belong to different outages, in ms.
+const OUTAGE_PAUSE: i64 = 30 * 60_000;
 /// Time after which a destination counts as failed. No gaps are filled while all have.
 const STALLED_AFTER: Duration = Duration::from_mins(1);
 /// Maximum number of samples, and their approximate maximum size in bytes, in one write to the journal.
@@ -77,6 +83,22 @@ struct Waiting {
     bytes: usize,
     /// The time at which the oldest samples of the running write arrived.
     writing: Option<Instant>,
+    /// The last time at which results were stored late.
+    late_at: Option<Instant>,
+    /// The times of the results that were dropped in the last outage, in ms.
+    lost: Option<TimeRange>,
+}
+
+impl Waiting {
+    fn is_late(&self) -> bool {
+        self.writing.is_some_and(|since| since.elapsed() > BEHIND_AFTER)
+    }
+
+    fn lose(&mut self, samples: &[Sample]) {
+        let times = samples.iter().map(|sample| TimeRange::new(sample.t, sample.t)).reduce(TimeRange::union);
+        let is_same_outage = |lost: &TimeRange| times.is_none_or(|times| times.mint - lost.maxt < OUTAGE_PAUSE);
+        self.lost = times.into_iter().chain(self.lost.filter(is_same_outage)).reduce(TimeRange::union);
+    }
 }
 
 fn size(samples: &[Sample]) -> usize {
@@ -193,6 +215,17 @@ impl Output {
         self.queues.iter().all(|queue| queue.is_stalled())
     }
 
+    /// Returns whether queries may lack results, because no destination has taken them in time.
+    pub(crate) fn is_behind(&self) -> bool {
+        self.queues.iter().all(|queue| queue.is_behind())
+    }
+
+    /// Returns the times of the results that the only destination has not got because it failed for too long, in ms.
+    pub(crate) fn lost(&self) -> Option<TimeRange> {
+        let [queue] = &self.queues[..] else { return None };
+        queue.waiting.lock().lost
+    }
+
     /// Slows down evaluations that are made up to the speed of the destinations.
     pub(crate) async fn wait_for_room(&self) {
         let is_full = |queue: &Arc<Queue>| {
@@ -214,6 +247,11 @@ impl Output {
 
 impl Queue {
     fn push(&self, entry: Entry) {
+        if let Destination::Journal(journal, external) = &self.destination
+            && !journal.is_open()
+        {
+            batches(external, &entry.samples).values().for_each(|batch| journal.hold(&batch.records));
+        }
         let mut waiting = self.waiting.lock();
         waiting.bytes += size(&entry.samples);
         waiting.results.push_back(entry);
@@ -221,6 +259,7 @@ impl Queue {
             && let Some(Entry { samples: oldest, .. }) = waiting.results.pop_front()
         {
             waiting.bytes -= size(&oldest);
+            waiting.lose(&oldest);
             self.dropped.inc_by(oldest.len() as u64);
         }
         self.pending.set(waiting.bytes as i64);
@@ -231,9 +270,18 @@ impl Queue {
         self.waiting.lock().writing.is_some_and(|since| since.elapsed() > STALLED_AFTER)
     }
 
+    fn is_behind(&self) -> bool {
+        let waiting = self.waiting.lock();
+        let is_closed = matches!(&self.destination, Destination::Journal(journal, _) if !journal.is_open());
+        is_closed || waiting.is_late() || waiting.late_at.is_some_and(|time| time.elapsed() < VISIBLE_WITHIN)
+    }
+
     /// Removes the oldest results, and joins them. They have the arrival of the first and the ticket of the last.
     fn take(&self) -> Option<Entry> {
         let mut waiting = self.waiting.lock();
+        if waiting.is_late() {
+            waiting.late_at = Some(Instant::now());
+        }
         waiting.writing = waiting.results.front().map(|entry| entry.arrived);
         let mut batch = waiting.results.pop_front()?;
         let mut bytes = size(&batch.samples);
@@ -268,6 +316,11 @@ impl Queue {
                 counter.inc_by(samples.len() as u64);
             }
             self.stored.send_modify(|stored| *stored = ticket.max(*stored));
+            if let Destination::Journal(journal, _) = &self.destination
+                && !self.is_behind()
+            {
+                journal.release_held().await;
+            }
         }
     }
 
@@ -284,14 +337,19 @@ impl Queue {
             Problem::update(&mut self.problem.lock(), error, crate::clock::now());
             match written {
                 Ok(()) => return true,
-                Err(WriteError::Temporary(error)) if arrived.elapsed() < MAX_WAIT => {
+                Err(WriteError::Temporary(ref error))
+                    if arrived.elapsed() < MAX_WAIT || matches!(self.destination, Destination::Journal(..)) =>
+                {
                     if delay == RETRY_DELAYS.0 {
                         tracing::warn!(destination = self.name, error, "cannot store results, retrying");
                     }
                     sleep(delay).await;
                     delay = (2 * delay).min(RETRY_DELAYS.1);
                 }
-                Err(WriteError::Temporary(error) | WriteError::Refused(error)) => {
+                Err(WriteError::Temporary(ref error) | WriteError::Refused(ref error)) => {
+                    if matches!(written, Err(WriteError::Temporary(_))) {
+                        self.waiting.lock().lose(samples);
+                    }
                     tracing::error!(destination = self.name, error, samples = samples.len(), "dropping results");
                     return false;
                 }
@@ -310,7 +368,8 @@ fn drop_replaced_markers(batch: &mut Vec<Sample>) {
     }
 }
 
-async fn write_to_journal(journal: &Journal, external: &Labels, samples: &[Sample]) -> Result<(), WriteError> {
+/// Returns the records of samples by their windows.
+fn batches(external: &Labels, samples: &[Sample]) -> BTreeMap<i64, Batch> {
     let mut windows: BTreeMap<i64, (RecordWriter, Batch)> = BTreeMap::new();
     let (mut key, mut points) = (Vec::new(), Vec::new());
     for Sample { labels, t, value, histogram } in samples {
@@ -335,10 +394,16 @@ async fn write_to_journal(journal: &Journal, external: &Labels, samples: &[Sampl
         records.series(&key, &points);
         (batch.samples, batch.range) = (batch.samples + 1, batch.range.union(TimeRange::new(*t, *t)));
     }
+    windows
+        .into_iter()
+        .map(|(window, (records, batch))| (window, Batch { records: records.finish(), ..batch }))
+        .collect()
+}
+
+async fn write_to_journal(journal: &Journal, external: &Labels, samples: &[Sample]) -> Result<(), WriteError> {
     // The newest window has the progress of the groups, which must not be stored before their results.
-    for (window, (records, batch)) in windows {
-        let written = journal.write(window, Batch { records: records.finish(), ..batch }).await;
-        written.map_err(|error| WriteError::Temporary(error.to_string()))?;
+    for (window, batch) in batches(external, samples) {
+        journal.write(window, batch).await.map_err(|error| WriteError::Temporary(error.to_string()))?;
     }
     Ok(())
 }

@@ -35,7 +35,7 @@ impl Gap {
 pub(crate) struct Gaps(Vec<Gap>);
 
 impl Gaps {
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &Gap> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Gap> + Clone {
         self.0.iter()
     }
 
@@ -58,6 +58,19 @@ impl Gaps {
             None => self.0.insert(at, gap),
         }
         self.limit(MAX_GAPS);
+    }
+
+    /// Like [`Self::add`], for times that may have gaps. These are joined with it.
+    pub(crate) fn cover(&mut self, mut gap: Gap, interval: i64) {
+        if gap.first > gap.last || gap.doubt.is_empty() {
+            return;
+        }
+        let times = gap.first..=gap.last;
+        let overlaps = |other: &mut Gap| other.first <= *times.end() && other.last >= *times.start();
+        for other in self.0.extract_if(.., overlaps) {
+            gap = Gap::new(gap.first.min(other.first), gap.last.max(other.last), gap.doubt.union(&other.doubt));
+        }
+        self.add(gap, interval);
     }
 
     /// Joins the oldest gaps until at most `count` are left.

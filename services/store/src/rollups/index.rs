@@ -109,7 +109,7 @@ impl Index<'_> {
                 all.needed.get_or_insert_with(|| name.to_owned());
                 continue;
             }
-            if !is_always_removed && !(may_be_detail(name) && self.has_listed(&settled, DETAILS_LABEL, name).await) {
+            if !(is_always_removed || may_be_detail(name) && self.has_listed(&settled, DETAILS_LABEL, name).await) {
                 all.matchers.extend(matcher.cloned());
                 continue;
             }

@@ -1,7 +1,7 @@
 //! The streams in memory.
 
 use crate::record::{self, Kind, Record, SeriesId, records};
-use crate::{RecordError, Stream};
+use crate::{RecordError, Stream, Write};
 use farview_model::{Labels, Slots};
 use hashbrown::HashSet;
 use parking_lot::Mutex;
@@ -30,11 +30,25 @@ impl Head {
     /// # Errors
     /// [`RecordError`] if `data` is malformed, or lacks the labels of an [unknown](Self::unknown) series. Some records may have been added.
     pub fn add(&self, cut: u64, data: &[u8], slots: Slots) -> Result<u64, RecordError> {
+        self.add_write(cut, data, slots, None)
+    }
+
+    /// Like [`Self::add`], for records that a [`View`](crate::View) shows only as a whole.
+    ///
+    /// # Errors
+    /// The same as for [`Self::add`].
+    pub fn add_write(
+        &self,
+        cut: u64,
+        data: &[u8],
+        slots: Slots,
+        write: Option<&Arc<Write>>,
+    ) -> Result<u64, RecordError> {
         let mut conflicts = 0;
         in_groups(data, slots, |external, records| {
             let new = || Arc::new(Stream::new(external.clone()));
             let stream = Arc::clone(self.streams.lock().entry(external.clone()).or_insert_with(new));
-            stream.add(cut, records, self.max_exemplars, &mut conflicts)
+            stream.add((cut, write), records, self.max_exemplars, &mut conflicts)
         })?;
         Ok(conflicts)
     }

@@ -10,6 +10,7 @@
 mod changes;
 mod head;
 mod index;
+mod isolation;
 mod order;
 mod pairs;
 pub mod point;
@@ -23,6 +24,7 @@ mod tests;
 mod wire;
 
 pub use head::Head;
+pub use isolation::{View, Write};
 pub use order::{Ordered, in_order};
 pub use run::{chunks, count_samples};
 pub use selection::{Points, Selection, SeriesRef};

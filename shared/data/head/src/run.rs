@@ -118,6 +118,18 @@ pub fn chunks(points: &[u8], range: TimeRange) -> Result<Vec<AggrChunk>, RecordE
     merge(points, range, if range == TimeRange::ALL { Rewrite::Unfilled } else { Rewrite::Overlapped })
 }
 
+/// Removes the samples after `until` from sorted chunks.
+pub(crate) fn end_at(chunks: &mut Vec<AggrChunk>, until: i64) -> Result<(), RecordError> {
+    chunks.retain(|chunk| chunk.mint <= until);
+    if let Some(AggrChunk { data: ChunkData::Raw(last), .. }) = chunks.pop_if(|last| last.maxt > until) {
+        let mut samples = Vec::new();
+        decode(&last, &mut samples)?;
+        samples.retain(|sample| sample.time <= until);
+        chunks.extend(pack(samples)?);
+    }
+    Ok(())
+}
+
 /// Returns the number of different samples in records that have each series once.
 ///
 /// # Errors

@@ -3,7 +3,7 @@
 use crate::RecordError;
 use crate::pairs::{Pairs, Sets};
 use crate::record::SeriesId;
-use crate::run::chunks;
+use crate::run::{chunks, end_at};
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_series::AggrChunk;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ pub(crate) struct Selected {
     pub(crate) labels: usize,
     pub(crate) range: TimeRange,
     pub(crate) has_ended: bool,
+    pub(crate) until: i64,
     pub(crate) points: Option<Arc<Points>>,
 }
 
@@ -24,6 +25,8 @@ pub struct Points {
     /// Sorted by time. They do not overlap.
     pub(crate) groups: Vec<Vec<u8>>,
     pub(crate) range: TimeRange,
+    /// Later samples are left out.
+    pub(crate) until: i64,
 }
 
 impl Points {
@@ -36,6 +39,7 @@ impl Points {
         for points in &self.groups {
             all.extend(chunks(points, self.range)?);
         }
+        end_at(&mut all, self.until)?;
         Ok(all)
     }
 }
@@ -84,6 +88,11 @@ impl<'a> SeriesRef<'a> {
     /// Returns the times of its first and last sample.
     pub fn range(self) -> TimeRange {
         self.series.range
+    }
+
+    /// Returns the time up to which its samples belong to the selection. Later ones are from writes that it does not see.
+    pub fn until(self) -> i64 {
+        self.series.until
     }
 
     /// Returns whether its last sample is a stale marker.

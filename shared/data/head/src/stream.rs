@@ -3,6 +3,7 @@
 use crate::RecordError;
 use crate::changes::Changes;
 use crate::index::Index;
+use crate::isolation::{View, Write, Writes};
 use crate::pairs::{Sets, numbers};
 use crate::record::{self, Kind, Record, RecordWriter, SeriesId};
 use crate::run::Run;
@@ -52,14 +53,14 @@ impl Series {
     fn selected(&self) -> Selected {
         let range = self.runs.iter().fold(TimeRange::EMPTY, |range, run| range.union(run.range));
         let has_ended = self.runs.iter().all(|run| run.has_ended || run.range.maxt < range.maxt);
-        Selected { id: self.id, labels: self.labels, range, has_ended, points: None }
+        Selected { id: self.id, labels: self.labels, range, has_ended, until: range.maxt, points: None }
     }
 
     fn runs_in(&self, range: TimeRange) -> impl Iterator<Item = &Run> {
         self.runs.iter().filter(move |run| run.range.overlaps(range))
     }
 
-    fn points(&self, range: TimeRange) -> Points {
+    fn points(&self, range: TimeRange, until: i64) -> Points {
         let mut runs: Vec<&Run> = self.runs_in(range).collect();
         runs.sort_by_key(|run| run.range.mint);
         // Only runs that overlap are merged, so that the chunks of the others need not be encoded again.
@@ -71,7 +72,7 @@ impl Series {
             }
             end = end.max(run.range.maxt);
         }
-        Points { groups, range }
+        Points { groups, range, until }
     }
 
     /// Returns the memory of its runs, in bytes.
@@ -108,6 +109,7 @@ struct Content {
     exemplars: BTreeMap<Note, u8>,
     metadata: BTreeMap<Note, u8>,
     changes: Changes,
+    writes: Writes,
     /// Without the index.
     bytes: usize,
 }
@@ -130,7 +132,7 @@ impl Content {
 
     fn add_points(
         &mut self,
-        cut: u64,
+        (cut, write): (u64, Option<&Arc<Write>>),
         record: &Record<'_>,
         id: SeriesId,
         conflicts: &mut u64,
@@ -153,16 +155,22 @@ impl Content {
             series.runs.reserve_exact(1);
             series.runs.push(Run::new(cut));
         }
+        let last = series.runs.iter().fold(i64::MIN, |last, run| last.max(run.range.maxt));
         let range = series.runs[at].add(record.value, conflicts);
         self.bytes += series.run_bytes();
-        range.map(|range| self.changes.add(range))
+        let range = range?;
+        self.changes.add(range);
+        if let Some(write) = write {
+            self.writes.add(write, &id, last, range);
+        }
+        Ok(())
     }
 
     /// Removes the series without samples, and the pairs that only they have.
     fn remove_empty(&mut self) {
-        let Self { series, sets, index, exemplars, metadata, changes, .. } = std::mem::take(self);
+        let Self { series, sets, index, exemplars, metadata, changes, writes, .. } = std::mem::take(self);
         let (pairs, bytes) = ({ index }.pairs, exemplars.keys().chain(metadata.keys()).map(Note::size_bytes).sum());
-        *self = Self { exemplars, metadata, changes, bytes, ..Self::default() };
+        *self = Self { exemplars, metadata, changes, writes, bytes, ..Self::default() };
         let mut renumbered = HashMap::new();
         for series in series.into_iter().filter(|series| !series.runs.is_empty()) {
             let renumber = |old| {
@@ -222,7 +230,7 @@ impl Stream {
 
     pub(crate) fn add(
         &self,
-        cut: u64,
+        (cut, write): (u64, Option<&Arc<Write>>),
         records: &[Record<'_>],
         max_exemplars: usize,
         conflicts: &mut u64,
@@ -230,7 +238,7 @@ impl Stream {
         let ids: Vec<Option<SeriesId>> = records.iter().map(Record::series).collect();
         self.change(|content| {
             records.iter().zip(ids).try_for_each(|(record, id)| match id {
-                Some(id) => content.add_points(cut, record, id, conflicts),
+                Some(id) => content.add_points((cut, write), record, id, conflicts),
                 None if record.kind == Kind::Known => Err(RecordError("the ID of a series has the wrong size")),
                 None => content.add_note(cut, record, max_exemplars),
             })
@@ -308,7 +316,7 @@ impl Stream {
 
     /// Returns the matching series that may have samples in `range`, in no particular order. The matchers do not apply to external labels.
     pub fn select(&self, matchers: &[Matcher], range: TimeRange, slots: Slots) -> Selection {
-        self.select_with_points(matchers, range, slots, &mut 0)
+        self.select_with_points(matchers, range, slots, View::ALL, &mut 0)
     }
 
     /// Like [`Self::select`], but also copies the points of all series if they fit into `budget` bytes, which it reduces.
@@ -319,6 +327,7 @@ impl Stream {
         matchers: &[Matcher],
         range: TimeRange,
         slots: Slots,
+        view: View,
         budget: &mut usize,
     ) -> Selection {
         let content = self.content.read();
@@ -333,12 +342,15 @@ impl Stream {
         let left = present.iter().flat_map(|series| series.runs_in(range)).try_fold(*budget, take);
         *budget = left.unwrap_or(*budget);
         let mut sets = Sets::default();
-        let selected = |series: &Series| Selected {
-            labels: sets.push(content.sets.get(series.labels)),
-            points: left.map(|_| Arc::new(series.points(range))),
-            ..series.selected()
+        let visible_until = content.writes.visible_until(view);
+        let selected = |series: &Series| {
+            let selected = series.selected();
+            let until = selected.until.min(visible_until(&series.id));
+            let points = left.map(|_| Arc::new(series.points(range, until)));
+            Selected { labels: sets.push(content.sets.get(series.labels)), until, points, ..selected }
         };
         let series = present.into_iter().map(selected).collect();
+        drop(visible_until);
         let mut found = Selection { pairs: content.index.pairs.clone(), sets, series };
         // Regular expressions can be slow, and must not delay new samples.
         drop(content);
@@ -372,6 +384,17 @@ impl Stream {
         self.content.read().changes.within(range)
     }
 
+    /// Returns the times of the samples that a [`View`] may leave out at the time `now`, in Unix ms.
+    pub fn unsettled(&self, now: i64) -> Vec<TimeRange> {
+        self.content.read().writes.unsettled(now)
+    }
+
+    /// Returns the time of the last sample of a series.
+    pub fn last_sample(&self, series: &SeriesId) -> Option<i64> {
+        let content = self.content.read();
+        Some(content.series[content.find(series)?].selected().range.maxt)
+    }
+
     /// Returns the number of chunks of the series in `slots`.
     pub(crate) fn count_chunks(&self, slots: Slots) -> usize {
         let content = self.content.read();
@@ -389,8 +412,16 @@ impl Stream {
     /// # Errors
     /// [`RecordError`] if its points are malformed.
     pub fn chunks(&self, series: &SeriesId, range: TimeRange) -> Result<Vec<AggrChunk>, RecordError> {
+        self.chunks_until(series, range, i64::MAX)
+    }
+
+    /// Like [`Self::chunks`], without the samples after [`SeriesRef::until`].
+    ///
+    /// # Errors
+    /// The same as for [`Self::chunks`].
+    pub fn chunks_until(&self, series: &SeriesId, range: TimeRange, until: i64) -> Result<Vec<AggrChunk>, RecordError> {
         let content = self.content.read();
-        let points = content.find(series).map(|number| content.series[number].points(range));
+        let points = content.find(series).map(|number| content.series[number].points(range, until));
         drop(content);
         points.map_or(Ok(Vec::new()), |points| points.chunks())
     }

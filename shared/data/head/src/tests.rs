@@ -231,9 +231,9 @@ fn a_selection_with_points_has_no_part_of_a_later_write() {
     let head = Head::new(0);
     head.add(1, &record(0, 10, 1.0, false), Slots::ALL).unwrap();
     let (stream, mut budget) = (head.stream(&tenant()).unwrap(), 1_000);
-    let copied = stream.select_with_points(&[], TimeRange::ALL, Slots::ALL, &mut budget);
+    let copied = stream.select_with_points(&[], TimeRange::ALL, Slots::ALL, crate::View::ALL, &mut budget);
     assert!(budget < 1_000);
-    let too_large = stream.select_with_points(&[], TimeRange::ALL, Slots::ALL, &mut 1);
+    let too_large = stream.select_with_points(&[], TimeRange::ALL, Slots::ALL, crate::View::ALL, &mut 1);
     assert!(too_large.iter().next().unwrap().points().is_none());
 
     let replacement = [record(0, 20, f64::from_bits(STALE_NAN_BITS), false), record(1, 20, 1.0, false)];

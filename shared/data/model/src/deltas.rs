@@ -40,6 +40,26 @@ pub fn are_deltas<V: CounterValue>(times: &[i64], values: &[V]) -> bool {
     (1..count.min(SEARCHED)).chain(count.saturating_sub(SEARCHED).max(1)..count).any(is_pair)
 }
 
+/// Adds each delta that has taken the place of a reset to the one before it, so that any reader of counters finds it. Returns `None` if
+/// there is none.
+pub fn joined<V: CounterValue>(times: &[i64], values: &[V]) -> Option<(Vec<i64>, Vec<V>)> {
+    let is_delta = |value: &V| !value.is_missing() && !value.precedes_delta();
+    let lacks_reset = |at: usize| {
+        at > 0 && times[at].saturating_sub(times[at - 1]) == 1 && is_delta(&values[at]) && is_delta(&values[at - 1])
+    };
+    if !are_deltas(times, values) || !(0..times.len()).any(lacks_reset) {
+        return None;
+    }
+    let mut all: Vec<(i64, V)> = Vec::with_capacity(times.len());
+    for at in 0..times.len() {
+        match all.last_mut().filter(|_| lacks_reset(at)) {
+            Some((_, sum)) => *sum = sum.plus(&values[at]),
+            None => all.push((times[at], values[at].clone())),
+        }
+    }
+    Some(all.into_iter().unzip())
+}
+
 /// Returns the growth that a sample adds. The series may have been an ordinary counter at that time.
 pub fn growth<V: CounterValue>(times: &[i64], values: &[V], at: usize) -> Option<V> {
     let value = &values[at];

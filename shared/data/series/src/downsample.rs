@@ -11,7 +11,7 @@ use crate::chunk_series::Aggregated;
 use crate::combine::lane::are_finite;
 use crate::counter::decode_totals;
 use crate::{AggrChunk, ChunkData};
-use farview_model::{Samples, TimeRange, is_stale_nan};
+use farview_model::{Samples, TimeRange, deltas, is_stale_nan};
 use farview_tsdb::{Chunk, ChunkError};
 
 /// Assumed interval of raw samples in ms, from which the number of chunks is derived.
@@ -25,16 +25,20 @@ const MAX_WINDOWS: usize = 140;
 /// [`ChunkError`] if the number of buckets of a histogram does not match its spans.
 pub fn downsample_raw(samples: &Samples, resolution: i64) -> Result<Vec<AggrChunk>, ChunkError> {
     let mut out = Vec::new();
-    let (times, others) = (&samples.timestamps, &samples.histogram_timestamps);
+    let joined = deltas::joined(&samples.timestamps, &samples.values);
+    let (times, values) = joined.as_ref().map_or((&samples.timestamps, &samples.values), |(times, all)| (times, all));
+    let joined = deltas::joined(&samples.histogram_timestamps, &samples.histograms);
+    let own = (&samples.histogram_timestamps, &samples.histograms);
+    let (others, all_histograms) = joined.as_ref().map_or(own, |(times, all)| (times, all));
     let (mut float, mut histogram) = (0, 0);
     while float < times.len() || histogram < others.len() {
         let next = others.get(histogram);
         let end = float + times[float..].partition_point(|t| next.is_none_or(|next| t < next));
-        floats(&times[float..end], &samples.values[float..end], resolution, &mut out);
+        floats(&times[float..end], &values[float..end], resolution, &mut out);
         float = end;
         let next = times.get(float);
         let end = histogram + others[histogram..].partition_point(|t| next.is_none_or(|next| t <= next));
-        histograms::raw(&others[histogram..end], &samples.histograms[histogram..end], resolution, &mut out)?;
+        histograms::raw(&others[histogram..end], &all_histograms[histogram..end], resolution, &mut out)?;
         histogram = end;
     }
     Ok(out)

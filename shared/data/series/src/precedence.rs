@@ -5,10 +5,12 @@ use farview_model::is_stale_nan;
 
 /// Returns the order of samples with the same time, of which the greatest is kept. `value` is the float, or the count of a histogram.
 ///
-/// A stale marker is the least, followed by NaN. A histogram is greater than a float. Otherwise, the values decide.
+/// A stale marker is the least, followed by NaN. A histogram is greater than a float. Otherwise, the values decide, except that the
+/// zero before a [delta](farview_model::deltas) never replaces a negative one.
 pub fn rank(value: f64, is_histogram: bool) -> (bool, bool, bool, i64) {
     let bits = value.to_bits().cast_signed();
-    (!is_stale_nan(value), !value.is_nan(), is_histogram, if bits < 0 { bits ^ i64::MAX } else { bits })
+    let order = if bits < 0 && !farview_model::deltas::is_reset(value) { bits ^ i64::MAX } else { bits };
+    (!is_stale_nan(value), !value.is_nan(), is_histogram, order)
 }
 
 /// Returns whether the third of four consecutive samples is a stale marker between scrapes of which none is missing. Such a marker comes

@@ -51,6 +51,8 @@ pub struct Settings {
     pub max_series: u64,
     /// Maximum memory of the evaluation, in bytes; 0 for no limit.
     pub max_bytes: u64,
+    /// See [`SelectRequest::began`](farview_storeapi::SelectRequest::began).
+    pub began: Option<i64>,
 }
 
 impl LeafRequest {
@@ -90,6 +92,7 @@ impl LeafRequest {
                 max_samples: message.max_samples as usize,
                 max_series: message.max_series,
                 max_bytes: message.max_bytes,
+                began: message.began,
             },
             slots,
             slot_identities: message.slot_identities,
@@ -122,6 +125,7 @@ impl LeafRequest {
             max_samples: settings.max_samples as u64,
             max_series: settings.max_series,
             max_bytes: settings.max_bytes,
+            began: settings.began,
             own: self.own.iter().map(labels_to_proto).collect(),
             foreign: self.foreign.iter().map(labels_to_proto).collect(),
             required: self.required.iter().map(Holding::to_proto).collect(),

@@ -74,6 +74,7 @@ impl Queryable for LeafSource {
             without_replica_labels: settings.replica_labels.clone(),
             tenant: settings.tenant.clone(),
             slots: self.request.slots,
+            began: settings.began,
             takes_infos: true,
             ..select_request(select)
         };

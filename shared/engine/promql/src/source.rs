@@ -49,6 +49,12 @@ pub trait Queryable: Send + Sync {
     fn rollups(&self) -> Option<TimeRange> {
         None
     }
+
+    /// Returns whether several buckets have series for a selector whose external labels differ at most in replica labels. A roll-up has
+    /// only the totals of its own bucket.
+    fn is_in_several_buckets(&self, _matchers: &[farview_model::Matcher], _range: TimeRange) -> bool {
+        false
+    }
 }
 
 /// A source without series, for queries that are only explained.

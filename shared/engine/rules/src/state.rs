@@ -32,6 +32,8 @@ pub struct Context<'a> {
 pub struct Output {
     /// The samples to store, followed by the stale markers of the series that have ended.
     pub samples: Vec<Sample>,
+    /// The samples of a recording rule that may be wrong, because data are missing. They must not be stored.
+    pub provisional: Vec<Sample>,
     /// The errors of templates. They are also the text of their labels and annotations.
     pub template_errors: Vec<String>,
     /// The number of expanded templates.
@@ -220,13 +222,13 @@ impl RuleState {
             return Err(EvalError::SameLabels("rule", pair[0].labels.clone()));
         }
         check_limit(cx, samples.len(), "series")?;
-        samples.retain(|sample| !doubt.affects(&sample.labels));
+        let provisional = samples.extract_if(.., |sample| doubt.affects(&sample.labels)).collect();
         let waiting: Vec<Labels> = self.series.extract_if(.., |labels| doubt.affects(labels)).collect();
         self.add_stale_markers(cx, &mut samples);
         if !waiting.is_empty() {
             self.add_series(waiting);
         }
-        Ok(Output { samples, ..Output::default() })
+        Ok(Output { samples, provisional, ..Output::default() })
     }
 
     fn alert_samples(&mut self, cx: &Context<'_>) -> Vec<Sample> {

@@ -213,6 +213,11 @@ impl Shards {
         ShardsInfo { replica_labels, ..self.0.assignment.lock().info() }
     }
 
+    /// Sets the group of a member that did not know it at its start.
+    pub fn set_group(&self, group: String) {
+        self.0.assignment.lock().member.group = group;
+    }
+
     /// Tells the other members to take over the slots of this one, which serves them until it stops.
     pub fn leave(&self) {
         self.0.assignment.lock().is_leaving = true;

@@ -60,6 +60,7 @@ pub struct StepAside(Arc<Shared>);
 #[derive(Default)]
 struct Shared {
     group: String,
+    shards: Option<Shards>,
     readiness: Readiness,
     sources: Mutex<Vec<Source>>,
     /// The faults of the last round.
@@ -76,6 +77,7 @@ impl StepAside {
     pub fn start(Peers { peers, instance_id, group, shards }: Peers<'_>, process: &Process) -> Self {
         let this = Self(Arc::new(Shared {
             group: group.to_owned(),
+            shards: shards.clone(),
             readiness: process.readiness.clone(),
             ..Shared::default()
         }));
@@ -114,6 +116,12 @@ impl StepAside {
         }
         let faults = self.0.faults.lock();
         faults.values().find(|(own, _)| *own == kind).map(|(_, fault)| fault.error.clone())
+    }
+
+    /// Returns the group of the member. A member of a journal learns it only when it joins.
+    fn group(&self) -> String {
+        let joined = self.0.shards.as_ref().filter(|_| self.0.group.is_empty());
+        joined.map_or_else(|| self.0.group.clone(), |shards| shards.info().group)
     }
 
     fn members_aside(&self) -> Vec<SteppedAside> {
@@ -180,7 +188,7 @@ impl JsonMethod for StepAside {
     async fn call(&self, request: String) -> Result<Reply, Status> {
         let question: Question =
             serde_json::from_str(&request).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        if question.group != self.0.group {
+        if question.group != self.group() {
             return Ok(Reply::default());
         }
         self.0.heard.lock().insert(question.from, (question.reach, Instant::now()));

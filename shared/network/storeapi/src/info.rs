@@ -2,7 +2,7 @@
 
 pub use crate::labels::{labels_from_proto, labels_to_proto};
 use crate::request::{matchers_from_proto, matchers_to_proto};
-use crate::{Holding, MissingData};
+use crate::{Holding, MissingData, SenderInfo};
 use bytes::Bytes;
 use farview_model::{Deletion, ENGINE_VERSION, Labels, OpenDeletion, Slots, TimeRange};
 use farview_proto::farview::LeafInfo;
@@ -116,6 +116,10 @@ pub struct EndpointInfo {
     pub bucket_streams: Vec<Labels>,
     /// A store has found all blocks that receivers uploaded before this time, in Unix ms; 0 if it is unknown.
     pub listed_until: i64,
+    /// Set by a store: a hash of the location of its bucket; 0 if it is unknown.
+    pub bucket_id: u64,
+    /// Set by a receiver: how far its senders have delivered.
+    pub senders: Vec<SenderInfo>,
 }
 
 /// The shards of a store that divides the blocks of a bucket with other stores.
@@ -202,6 +206,8 @@ impl EndpointInfo {
             deletions: farview.deletions.iter().filter_map(deletion).collect(),
             bucket_streams: farview.bucket_streams.iter().map(labels_from_proto).collect(),
             listed_until: farview.listed_until,
+            bucket_id: farview.bucket_id,
+            senders: farview.senders.into_iter().map(SenderInfo::from_proto).collect(),
             label_sets,
             component: response.component_type,
             store: response.store.map(|store| StoreInfo {
@@ -316,6 +322,8 @@ impl EndpointInfo {
                 deletions: self.deletions.iter().map(deletion).collect(),
                 bucket_streams: self.bucket_streams.iter().map(labels_to_proto).collect(),
                 listed_until: self.listed_until,
+                bucket_id: self.bucket_id,
+                senders: self.senders.iter().map(SenderInfo::to_proto).collect(),
                 shards: self.shards.as_ref().map(|shards| info::FarviewShards {
                     group: shards.group.clone(),
                     member: shards.member.clone(),

@@ -11,10 +11,12 @@
 //! - [`query`] has the client for the Query API, which evaluates PromQL.
 //! - [`EndpointInfo`] is the information that an endpoint returns about itself.
 //! - [`fingerprints`] has client and server for the hashes by which query services validate cached answers.
+//! - [`attached`] encodes the series that a ruler sends along with a query.
 //! - [`notice`] writes and reads the messages about missing data.
 //! - [`status`] defines the mapping between kinds of errors and gRPC codes.
 
 mod answer;
+pub mod attached;
 pub mod client;
 pub mod codec;
 pub mod encodings;
@@ -30,6 +32,7 @@ mod missing;
 pub mod notice;
 pub mod query;
 pub mod request;
+mod sender;
 pub mod server;
 pub mod status;
 pub mod store;
@@ -45,6 +48,7 @@ pub use info::{Component, EndpointInfo, Role, ShardsInfo, StoreInfo, TsdbInfo};
 pub use missing::MissingData;
 pub use notice::{Cause, Notice};
 pub use request::{LabelsRequest, PartialResponse, QueryHints, SelectRequest, ShardInfo};
+pub use sender::SenderInfo;
 pub use server::StoreServer;
 pub use store::{LabelsAnswer, SelectStream, Store};
 pub use wire::FrameError;

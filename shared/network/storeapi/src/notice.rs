@@ -3,12 +3,16 @@
 //! A stream of series carries the [`Cause`] of a message beside its text. The other APIs, Thanos and earlier versions pass on only the text.
 //! Only this file writes and reads the texts that have a cause, and their wording is a part of the protocol.
 
+use crate::labels::{labels_from_proto, labels_to_proto};
 use crate::{MissingData, StoreError, times};
+use base64::Engine;
+use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use farview_model::quote::unquote;
 use farview_model::time::rfc3339;
 use farview_model::{ErrorKind, Labels, TimeRange};
 use farview_proto::thanos::FarviewNotice;
 use farview_proto::thanos::farview_notice::Cause as WireCause;
+use prost::Message;
 use std::fmt;
 
 /// Maximum number of label sets in the message about a failed endpoint.
@@ -20,6 +24,11 @@ const UNITS: [(&str, i64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), 
 const EVICTED: &str = "; they are missing until a store has loaded the block that was uploaded at ";
 const SECOND_ADDRESS: &str = "has never answered. It counts as a second address of a server that answers with the other IP version. If it is \
      a server of its own, its data are missing";
+
+/// Words of the message about series that a limit refuses.
+const REFUSED: &str = "has too many values, so ";
+/// The first words of the message of a member that cannot use its bucket.
+const JOURNAL_BEHIND: &str = "samples that were sent ";
 
 /// The prefix of infos in protobuf messages. Clients that do not know it show them as warnings.
 const INFO: &str = "info: ";
@@ -35,6 +44,8 @@ pub struct Notice {
     pub cause: Cause,
     /// The times that the message is about.
     pub times: TimeRange,
+    /// The labels that all affected series have, as far as they are known. Those of [`Cause::Missing`] are in its data.
+    pub labels: Labels,
 }
 
 /// The reason for a notice.
@@ -50,6 +61,10 @@ pub enum Cause {
     Evicted(i64),
     /// No store of a Thanos query service matches the request. Nothing is missing.
     NothingMatched,
+    /// A receiver refuses new series at a limit. Their samples will not arrive later.
+    Refused,
+    /// A member of a journal cannot read or write its bucket.
+    JournalBehind,
     /// Anything else.
     Other,
 }
@@ -58,7 +73,7 @@ impl Notice {
     /// Creates a warning without a particular cause. Its text may end with [`times::describe`].
     pub fn warning(text: impl Into<String>) -> Self {
         let text = text.into();
-        Self { times: times::parse(&text), text, is_info: false, cause: Cause::Other }
+        Self { times: times::parse(&text), text, is_info: false, cause: Cause::Other, labels: Labels::empty() }
     }
 
     /// Creates an info without a particular cause.
@@ -100,8 +115,11 @@ impl Notice {
             Some(WireCause::NotScraped(_)) => Cause::NotScraped,
             Some(WireCause::Evicted(uploaded)) => Cause::Evicted(uploaded),
             Some(WireCause::NothingMatched(_)) => Cause::NothingMatched,
+            Some(WireCause::Refused(_)) => Cause::Refused,
+            Some(WireCause::JournalBehind(_)) => Cause::JournalBehind,
             None => Cause::Other,
         };
+        self.labels = meaning.labels.as_ref().map(labels_from_proto).unwrap_or_default();
         self.times = TimeRange::new(meaning.min_time, meaning.max_time);
     }
 
@@ -113,9 +131,25 @@ impl Notice {
             Cause::NotScraped => Some(WireCause::NotScraped(true)),
             Cause::Evicted(uploaded) => Some(WireCause::Evicted(*uploaded)),
             Cause::NothingMatched => Some(WireCause::NothingMatched(true)),
+            Cause::Refused => Some(WireCause::Refused(true)),
+            Cause::JournalBehind => Some(WireCause::JournalBehind(true)),
             Cause::Other => None,
         };
-        FarviewNotice { min_time: self.times.mint, max_time: self.times.maxt, cause }
+        let labels = (!self.labels.is_empty()).then(|| labels_to_proto(&self.labels));
+        FarviewNotice { min_time: self.times.mint, max_time: self.times.maxt, cause, labels }
+    }
+
+    /// Returns the cause, the times and the labels as a protobuf message in base64, for a JSON answer.
+    pub fn encode_meaning(&self) -> String {
+        URL_SAFE_NO_PAD.encode(self.meaning().encode_to_vec())
+    }
+
+    /// Takes the cause, the times and the labels from a result of [`Self::encode_meaning`], unless it is invalid.
+    pub fn decode_meaning(&mut self, text: &str) {
+        let bytes = URL_SAFE_NO_PAD.decode(text).ok();
+        if let Some(meaning) = bytes.and_then(|bytes| FarviewNotice::decode(&bytes[..]).ok()) {
+            self.set_meaning(meaning);
+        }
     }
 }
 
@@ -174,6 +208,21 @@ pub fn evicted(series: &str, uploaded: i64) -> Notice {
     Notice { cause: Cause::Evicted(uploaded), ..Notice::info(text) }
 }
 
+/// Returns the notice about series that a limit refuses. `label` has grown, and `effect` says what is refused and why.
+pub fn refused(label: &str, effect: &str) -> Notice {
+    Notice { cause: Cause::Refused, ..Notice::info(format!("{label} {REFUSED}{effect}")) }
+}
+
+/// Returns the notice of a member that cannot use its bucket. `rest` begins with the times of the samples, such as "after …".
+pub fn journal_behind(rest: &str) -> Notice {
+    Notice { cause: Cause::JournalBehind, ..Notice::warning(format!("{JOURNAL_BEHIND}{rest}")) }
+}
+
+/// Returns whether a message or an error quotes one of [`journal_behind`].
+pub fn quotes_journal_behind(text: &str) -> bool {
+    text.contains(JOURNAL_BEHIND)
+}
+
 fn parse_cause(text: &str, now: i64) -> Cause {
     if let Some(missing) = parse_missing(text, now) {
         Cause::Missing(Box::new(missing))
@@ -181,6 +230,10 @@ fn parse_cause(text: &str, now: i64) -> Cause {
         Cause::Coarser(resolution)
     } else if let Some(uploaded) = parse_evicted(text) {
         Cause::Evicted(uploaded)
+    } else if text.starts_with(JOURNAL_BEHIND) {
+        Cause::JournalBehind
+    } else if text.starts_with("the label ") && text.contains(REFUSED) {
+        Cause::Refused
     } else if text.contains("has not scraped all targets yet") {
         Cause::NotScraped
     } else if text.contains("No StoreAPIs matched for this query") {

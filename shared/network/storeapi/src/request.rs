@@ -75,6 +75,8 @@ pub struct SelectRequest {
     pub covered: Arc<Covered>,
     /// The only labels that a leaf needs from the store in its process. The series keep the order of all their labels.
     pub kept_labels: Option<Arc<[String]>>,
+    /// The time at which the query began, in Unix ms. Receivers leave out later writes.
+    pub began: Option<i64>,
 }
 
 impl SelectRequest {
@@ -106,6 +108,7 @@ impl SelectRequest {
             takes_infos: false,
             covered: Arc::default(),
             kept_labels: None,
+            began: None,
         }
     }
 
@@ -130,6 +133,7 @@ impl SelectRequest {
         Ok(Self {
             covered: Arc::new(covered),
             kept_labels: None,
+            began: request.farview_began,
             range: TimeRange::new(request.min_time, request.max_time),
             matchers: matchers_from_proto(&request.matchers)?,
             max_resolution: request.max_resolution_window,
@@ -177,6 +181,7 @@ impl SelectRequest {
             matchers: matchers_to_proto(&self.matchers),
             max_resolution_window: self.max_resolution,
             farview_preferred_resolution: self.preferred_resolution,
+            farview_began: self.began,
             aggregates: self.aggregates.iter().map(|aggregate| aggregate_to_proto(*aggregate)).collect(),
             partial_response_disabled: self.partial_response == PartialResponse::Abort,
             partial_response_strategy: strategy(self.partial_response),

@@ -12,8 +12,8 @@ use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 const VERSION: u64 = 1;
@@ -167,7 +167,8 @@ impl State {
 /// The catalog of a journal, as far as this member has read it.
 pub struct Catalog {
     pub(crate) storage: Arc<dyn Storage>,
-    id: String,
+    /// Set when the catalog has been read for the first time.
+    id: Arc<OnceLock<String>>,
     state: Mutex<Arc<State>>,
     /// The last time at which the catalog was read to its end, in ms.
     read_at: AtomicI64,
@@ -176,25 +177,31 @@ pub struct Catalog {
 }
 
 impl Catalog {
-    /// Reads the catalog, and creates it if it does not exist.
-    ///
-    /// # Errors
-    /// [`JournalError`] if the bucket fails or an entry is damaged.
-    pub async fn open(storage: Arc<dyn Storage>) -> Result<Self> {
+    /// Creates a catalog that is not [open](Self::open) yet.
+    pub fn new(storage: Arc<dyn Storage>) -> Self {
         let read_at = storage.now().into();
-        let mut this =
-            Self { storage, id: String::new(), state: Mutex::default(), read_at, adding: Default::default() };
-        if this.read(1).await?.is_none() {
-            this.create(1, Event::Journal {}).await?;
-        }
-        this.id = this.read_existing(1).await?.id;
-        this.load().await?;
-        Ok(this)
+        Self { storage, id: Arc::default(), state: Mutex::default(), read_at, adding: Default::default() }
     }
 
-    /// Returns the random ID of the journal.
+    /// Reads the catalog, and creates it if it does not exist.
+    pub(crate) async fn open(&self) -> Result<()> {
+        if self.read(1).await?.is_none() {
+            self.create(1, Event::Journal {}).await?;
+        }
+        let id = self.read_existing(1).await?.id;
+        self.load().await?;
+        self.id.get_or_init(|| id);
+        Ok(())
+    }
+
+    /// Returns the random ID of the journal. It is empty until the catalog is open.
     pub fn id(&self) -> &str {
-        &self.id
+        self.id.get().map_or("", String::as_str)
+    }
+
+    /// Returns the place of [`Self::id`].
+    pub fn shared_id(&self) -> Arc<OnceLock<String>> {
+        Arc::clone(&self.id)
     }
 
     pub(crate) fn state(&self) -> Arc<State> {

@@ -37,29 +37,44 @@ pub enum Growth {
 pub struct Explosion {
     /// The external labels of their tenant.
     external: BTreeMap<String, String>,
-    /// The series within the tenant.
+    /// The labels of their target. An empty value stands for a label that they lack. Without any, they are of all targets.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub target: BTreeMap<String, String>,
+    /// The series within the target.
     pub growth: Growth,
 }
 
 impl Explosion {
-    /// Describes the series of the tenant with these external labels.
-    pub fn new(external: &Labels, growth: Growth) -> Self {
-        Self { external: external.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(), growth }
+    /// Describes the series of a target of the tenant with these external labels.
+    pub fn new<'a>(external: &'a Labels, target: impl IntoIterator<Item = (&'a str, &'a str)>, growth: Growth) -> Self {
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        Self { external: external.iter().map(owned).collect(), target: target.into_iter().map(owned).collect(), growth }
+    }
+
+    /// Returns the labels that all of these series have.
+    pub fn labels(&self) -> Labels {
+        let metric = if let Growth::Label { metric, .. } = &self.growth { metric.as_str() } else { "" };
+        let own = Labels::from_pairs(&self.target).with(&Labels::from_pairs([(METRIC_NAME, metric)]));
+        own.with(&Labels::from_pairs(&self.external))
     }
 
     /// Returns whether a series of the tenant is one of them.
-    pub fn includes<'a>(&self, mut labels: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> bool {
-        let name = labels.clone().find(|(name, _)| *name == METRIC_NAME).map_or("", |(_, value)| value);
-        match &self.growth {
-            Growth::Label { metric, label } => metric == name && labels.any(|(own, _)| own == label),
-            Growth::Names(known) => !known.contains(name),
-        }
+    pub fn includes<'a>(&self, labels: impl Iterator<Item = (&'a str, &'a str)> + Clone) -> bool {
+        let value = |wanted: &str| labels.clone().find(|(name, _)| *name == wanted).map_or("", |(_, value)| value);
+        let has_grown = match &self.growth {
+            Growth::Label { metric, label } => metric == value(METRIC_NAME) && !value(label).is_empty(),
+            Growth::Names(known) => !known.contains(value(METRIC_NAME)),
+        };
+        has_grown && self.target.iter().all(|(name, own)| value(name) == own)
     }
 
     /// Returns whether a selector may match one of the series.
     pub fn may_match(&self, matchers: &[Matcher]) -> bool {
         let external = ExternalLabels::new(Labels::from_pairs(self.external.clone()));
         let Some(matchers) = external.strip(matchers) else { return false };
+        if matchers.iter().any(|matcher| self.target.get(matcher.name()).is_some_and(|own| !matcher.matches(own))) {
+            return false;
+        }
         let mut names = matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
         match &self.growth {
             Growth::Label { metric, .. } => names.all(|matcher| matcher.matches(metric)),
@@ -110,11 +125,16 @@ impl Journal {
         let is_due = |done: i64| elapsed(done, self.now()) + NOTICE_AHEAD >= self.timing.keep_explosions;
         let cuts = self.evicting(&state).filter(|(_, closed, done)| range.mint <= *closed && is_due(*done));
         let all = cuts.flat_map(|(cut, closed, done)| cut.explosions.iter().map(move |one| (closed, done, one)));
-        let (closed, done, one) = all.filter(|(.., one)| one.may_match(matchers)).max_by_key(|(_, done, _)| *done)?;
+        let all = Vec::from_iter(all.filter(|(.., one)| one.may_match(matchers)));
+        let (closed, done, one) = *all.iter().max_by_key(|(_, done, _)| *done)?;
+        let common = |common: Labels, other: Labels| common.only(|name| common.get(name) == other.get(name));
+        let labels = all.iter().map(|(.., one)| one.labels()).reduce(common)?;
         let series = match &one.growth {
             Growth::Label { metric, label } => format!("the metric \"{metric:.200}\" with the label \"{label:.100}\""),
             Growth::Names(_) => "new metrics".to_owned(),
         };
-        Some(notice::evicted(&format!("series of {series} that ended before {}", rfc3339_seconds(closed)), done))
+        let notice =
+            notice::evicted(&format!("series of {series} that ended before {}", rfc3339_seconds(closed)), done);
+        Some(Notice { labels, ..notice })
     }
 }

@@ -15,7 +15,7 @@ use farview_proto::farview::{
 };
 use farview_shards::Members;
 use farview_storeapi::StoreError;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tonic::{Request, Response, Status};
 
@@ -33,11 +33,15 @@ const MIN_COMPRESSED_BYTES: usize = 256;
 pub struct GrpcPeers {
     /// The members.
     pub members: Arc<Members>,
-    /// The ID of the journal.
-    pub journal: String,
+    /// The ID of the journal, once it is open.
+    pub journal: Arc<OnceLock<String>>,
 }
 
 impl GrpcPeers {
+    fn journal(&self) -> String {
+        self.journal.get().cloned().unwrap_or_default()
+    }
+
     fn client(&self, member: &str) -> Result<JournalClient<Channel>> {
         let sibling = self.members.siblings().into_iter().find(|sibling| sibling.name == member);
         let channel = sibling.ok_or_else(|| failed(member, "it does not respond"))?.channel;
@@ -92,15 +96,15 @@ impl Peers for GrpcPeers {
     async fn follow(&self, member: &str, log: u64, next: u64, slots: Slots, form: Form) -> Result<Recent> {
         let (short, series) =
             (!matches!(form, Form::Full), if let Form::Named(all) = form { all.concat() } else { Vec::new() });
-        let (journal, slots) = (self.journal.clone(), slots.to_string());
-        let request = FollowRequest { journal, log, next, slots, short, series: series.into() };
-        let FollowResponse { records, next, size } =
+        let (journal, slots) = (self.journal(), slots.to_string());
+        let request = FollowRequest { journal, log, next, slots, short, series: series.into(), by_second: true };
+        let FollowResponse { records, next, size, acknowledged, has_more } =
             answer(member, SHORT_TIMEOUT, self.client(member)?.follow(request)).await?;
-        Ok(Recent { records: decompress(member, records, size).await?, next })
+        Ok(Recent { records: decompress(member, records, size).await?, next, acknowledged, has_more })
     }
 
     async fn export(&self, member: &str, cut: u64, slot: u8, complete: bool) -> Result<Export> {
-        let request = ExportRequest { journal: self.journal.clone(), cut, slot: slot.into(), complete, compress: true };
+        let request = ExportRequest { journal: self.journal(), cut, slot: slot.into(), complete, compress: true };
         let ExportResponse { records, next, size } =
             answer(member, EXPORT_TIMEOUT, self.client(member)?.export(request)).await?;
         Ok(Export { records: decompress(member, records, size).await?, next: next.into_iter().collect() })
@@ -108,12 +112,12 @@ impl Peers for GrpcPeers {
 
     async fn known_series(&self, member: &str, external: &Labels, series: &[SeriesId]) -> Result<Vec<SeriesId>> {
         let (stream, series) = (record::key(external).into(), series.concat().into());
-        let request = KnownSeriesRequest { journal: self.journal.clone(), stream, series };
+        let request = KnownSeriesRequest { journal: self.journal(), stream, series };
         Ok(ids(&answer(member, KNOWN_TIMEOUT, self.client(member)?.known_series(request)).await?.series))
     }
 
     async fn current_slots(&self, member: &str) -> Result<Slots> {
-        let request = CurrentSlotsRequest { journal: self.journal.clone() };
+        let request = CurrentSlotsRequest { journal: self.journal() };
         let response = answer(member, SHORT_TIMEOUT, self.client(member)?.current_slots(request)).await?;
         response.slots.parse().map_err(|error: SlotsError| failed(member, error))
     }
@@ -137,16 +141,17 @@ fn refusal(error: JournalError) -> Status {
 #[async_trait]
 impl journal_server::Journal for JournalService {
     async fn follow(&self, request: Request<FollowRequest>) -> Result<Response<FollowResponse>, Status> {
-        let FollowRequest { journal, log, next, slots, short, series } = request.into_inner();
+        let FollowRequest { journal, log, next, slots, short, series, by_second } = request.into_inner();
         let slots = slots.parse().map_err(|error: SlotsError| Status::invalid_argument(error.to_string()))?;
         let form = match short {
             false => Form::Full,
             true if series.is_empty() => Form::Short,
             true => Form::Named(ids(&series)),
         };
-        let Recent { records, next } = self.journal(&journal)?.recent(log, next, slots, form).await.map_err(refusal)?;
+        let Recent { records, next, acknowledged, has_more } =
+            self.journal(&journal)?.recent(log, next, slots, form, by_second).await.map_err(refusal)?;
         let (records, size) = compress(records, short).await;
-        Ok(Response::new(FollowResponse { records, next, size }))
+        Ok(Response::new(FollowResponse { records, next, size, acknowledged, has_more }))
     }
 
     async fn export(&self, request: Request<ExportRequest>) -> Result<Response<ExportResponse>, Status> {

@@ -1,5 +1,6 @@
 //! A member of a journal.
 
+use crate::opening::Opening;
 use crate::owner::Progress;
 use crate::tails::Tails;
 use crate::writer::Inbox;
@@ -27,7 +28,7 @@ pub struct Parts {
     pub metrics: JournalMetrics,
 }
 
-/// A member of a journal. It works only while [`Journal::run`] runs.
+/// A member of a journal. It works only after [`Journal::open`], and while [`Journal::run`] runs.
 pub struct Journal {
     pub(crate) name: String,
     pub(crate) storage: Arc<dyn Storage>,
@@ -44,12 +45,14 @@ pub struct Journal {
     pub(crate) round_wanted: Notify,
     /// Held while the blocks of a cut are written.
     pub(crate) cutting: Mutex<()>,
+    pub(crate) opening: Opening,
 }
 
 impl Journal {
     /// Creates a member that holds no slots yet.
     pub fn new(Parts { name, catalog, peers, blocks, head, timing, metrics }: Parts) -> Self {
         Self {
+            opening: Opening::new(catalog.storage.now()),
             name,
             storage: Arc::clone(&catalog.storage),
             catalog,

@@ -21,6 +21,7 @@ mod eviction;
 mod grpc;
 mod journal;
 mod metrics;
+mod opening;
 mod owner;
 mod peers;
 mod reader;

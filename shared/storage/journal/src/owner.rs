@@ -92,9 +92,11 @@ impl Journal {
         .await
     }
 
-    /// Returns those of some series of a stream that their owners hold. Each series is given with its slot. If no owner answers, it
-    /// counts as unknown.
-    pub async fn known_series(&self, external: &Labels, mut series: Vec<(u8, SeriesId)>) -> HashSet<SeriesId> {
+    /// Returns those of some series of a stream that their owners hold. Each series is given with its slot.
+    ///
+    /// # Errors
+    /// [`JournalError`] if no owner of one of the slots answers.
+    pub async fn known_series(&self, external: &Labels, mut series: Vec<(u8, SeriesId)>) -> Result<HashSet<SeriesId>> {
         let (own, mut known) = (self.slots(), HashSet::new());
         let local = series.extract_if(.., |(slot, _)| own.contains(*slot)).map(|(_, id)| id).collect();
         known.extend(self.own_series(external, local).await);
@@ -108,11 +110,19 @@ impl Journal {
                 series.retain(|(slot, _)| !slots.contains(*slot));
             }
         }
-        known
+        match series.first() {
+            Some((slot, _)) => {
+                Err(JournalError::Unavailable(format!("no receiver that holds the slot {slot} answers")))
+            }
+            None => Ok(known),
+        }
     }
 
     /// Fails unless this member has held `slots` all the time since `before`.
     pub(crate) fn check_held(&self, before: &Progress, slots: Slots) -> Result<()> {
+        if !self.is_open() {
+            return Ok(());
+        }
         let now = self.progress();
         let is_held =
             |slot| before.reader.slots.contains(slot) && before.releases.get(&slot) == now.releases.get(&slot);
@@ -306,7 +316,7 @@ impl Journal {
             let requests = Vec::from_iter(batch.iter().map(|slot| get(*slot, others.clone())));
             for (export, working) in try_join_all(requests).await? {
                 others.retain(|other| working.contains(other));
-                self.add(cut.number, export.records, slots).await?;
+                self.add(cut.number, export.records, slots, None).await?;
                 for (log, next) in &mut next {
                     *next = export.next.get(log).map_or(1, |theirs| *theirs.min(next));
                 }

@@ -14,6 +14,10 @@ pub struct Recent {
     pub(crate) records: Bytes,
     /// The number after the last acknowledged segment.
     pub(crate) next: u64,
+    /// The end of the second in which the writer has acknowledged them, in Unix ms. Earlier versions do not tell.
+    pub(crate) acknowledged: Option<i64>,
+    /// Whether segments of a later second follow.
+    pub(crate) has_more: bool,
 }
 
 /// The data that an owner holds of a cut and slot.

@@ -4,9 +4,10 @@ use crate::catalog::{Cut, State};
 use crate::error::Result;
 use crate::segment::{self, Segment};
 use crate::storage::{key, log_folder};
-use crate::timing::elapsed;
+use crate::timing::{elapsed, local_now};
 use crate::{Form, Journal, Recent, compute};
 use bytes::Bytes;
+use farview_head::Write;
 use farview_head::record::with_labels;
 use farview_model::Slots;
 use futures::future::join_all;
@@ -127,16 +128,32 @@ impl Journal {
         Ok(())
     }
 
-    /// Adds records to the memory.
-    pub(crate) async fn add(&self, cut: u64, records: Bytes, slots: Slots) -> Result<()> {
+    /// Adds records to the memory. `acknowledged` is set for those of [`Recent`] segments.
+    pub(crate) async fn add(&self, cut: u64, records: Bytes, slots: Slots, acknowledged: Option<i64>) -> Result<()> {
         let head = Arc::clone(&self.head);
-        self.metrics.conflicts.inc_by(compute(move || head.add(cut, &records, slots)).await?);
+        let write = acknowledged.filter(|_| self.timing.isolates_writes).map(Write::new);
+        let add = move || {
+            let conflicts = head.add_write(cut, &records, slots, write.as_ref());
+            write.inspect(|write| write.finish(local_now()));
+            conflicts
+        };
+        self.metrics.conflicts.inc_by(compute(add).await?);
         Ok(())
     }
 
-    /// Returns the newest records of a log that this member writes.
-    pub(crate) async fn recent(&self, log: u64, next: u64, slots: Slots, form: Form) -> Result<Recent> {
-        let segments = self.tails.since(log, next)?;
+    /// Returns the newest records of a log that this member writes. With `by_second`, they are those of one second.
+    pub(crate) async fn recent(
+        &self,
+        log: u64,
+        next: u64,
+        slots: Slots,
+        form: Form,
+        by_second: bool,
+    ) -> Result<Recent> {
+        let mut segments = self.tails.since(log, next)?;
+        if by_second {
+            segments.keep_first_second();
+        }
         if segments.is_empty() {
             segments.read(slots, &form)
         } else {
@@ -183,13 +200,19 @@ impl LogReader<'_> {
     async fn follow(&self, form: Form) -> Result<Recent> {
         let (writer, next) = (&self.cut.logs[&self.log], self.position.next);
         match *writer == self.journal.name {
-            true => self.journal.recent(self.log, next, self.slots, form).await,
+            true => self.journal.recent(self.log, next, self.slots, form, true).await,
             false => self.journal.peers.follow(writer, self.log, next, self.slots, form).await,
         }
     }
 
     async fn ask_writer(&mut self) -> Result<()> {
-        let Recent { mut records, next } = self.follow(Form::Short).await?;
+        while self.read_second().await? {}
+        Ok(())
+    }
+
+    /// Adds the next segments that the writer has acknowledged within one second. Returns whether it has later ones.
+    async fn read_second(&mut self) -> Result<bool> {
+        let Recent { mut records, next, acknowledged, has_more } = self.follow(Form::Short).await?;
         if !records.is_empty() {
             // A write can end one series and begin another one. Queries would find neither if the known series were added first.
             let (head, short) = (Arc::clone(&self.journal.head), records.clone());
@@ -198,13 +221,13 @@ impl LogReader<'_> {
                 let named = self.follow(Form::Named(unknown)).await?.records;
                 records = compute(move || with_labels(&records, &named)).await?.into();
             }
-            self.journal.add(self.cut.number, records, self.slots).await?;
+            self.journal.add(self.cut.number, records, self.slots, acknowledged).await?;
         }
         self.position.advance(next);
         self.position.answered = Instant::now();
         // The segments from here on are new, and a listing would delay a round.
         self.position.listed.get_or_insert(0);
-        Ok(())
+        Ok(has_more)
     }
 
     /// Reads segments until the end marker or the first free number.

@@ -68,7 +68,8 @@ fn start(world: &Arc<World>, member: usize, slots: Slots) -> Process {
     let (held, receiver) = watch::channel(Some(slots));
     let task = tokio::spawn(async move {
         let catalog = loop {
-            if let Ok(catalog) = Catalog::open(access.clone()).await {
+            let catalog = Catalog::new(access.clone());
+            if catalog.open().await.is_ok() {
                 break catalog;
             }
         };

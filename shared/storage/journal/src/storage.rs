@@ -30,6 +30,10 @@ pub trait Storage: Send + Sync {
     fn ahead(&self) -> i64 {
         0
     }
+    /// Fails if an object cannot be written, or may be created twice.
+    async fn check(&self) -> Result<()> {
+        Ok(())
+    }
     /// Reads an object. Returns `None` if it does not exist.
     async fn get(&self, key: &str) -> Result<Option<Bytes>>;
     /// Creates an object unless it exists. Returns whether it has this content afterwards. After an error, it may still be created.
@@ -48,20 +52,9 @@ pub struct BucketStorage {
 }
 
 impl BucketStorage {
-    /// Opens the folder of the journal `name`.
-    ///
-    /// # Errors
-    /// [`JournalError`] if the bucket cannot be written, or may create an object twice.
-    pub async fn open(bucket: &Bucket, name: &str) -> Result<Self> {
-        let this = Self { bucket: bucket.purpose(Purpose::Journal), folder: format!("farview/journal/{name}") };
-        if !this.bucket.has_atomic_create(&this.key(&format!("probe-{:032x}", rand::random::<u128>()))).await? {
-            return Err(JournalError::Unavailable(format!(
-                "bucket {} does not support conditional writes, without which samples could be lost; keep the journal in \
-                 another bucket or in a folder with --farview.journal-objstore.config",
-                bucket.name()
-            )));
-        }
-        Ok(this)
+    /// Creates the storage of the journal `name`. It sends no request.
+    pub fn new(bucket: &Bucket, name: &str) -> Self {
+        Self { bucket: bucket.purpose(Purpose::Journal), folder: format!("farview/journal/{name}") }
     }
 
     /// Writes, reads and deletes an object, to find out whether the bucket works. `id` is unique to this process.
@@ -90,6 +83,17 @@ impl Storage for BucketStorage {
 
     fn ahead(&self) -> i64 {
         self.now() - unix_millis(farview_host::now())
+    }
+
+    async fn check(&self) -> Result<()> {
+        if !self.bucket.has_atomic_create(&self.key(&format!("probe-{:032x}", rand::random::<u128>()))).await? {
+            return Err(JournalError::Unavailable(format!(
+                "bucket {} does not support conditional writes, without which samples could be lost; keep the journal in \
+                 another bucket or in a folder with --farview.journal-objstore.config",
+                self.bucket.name()
+            )));
+        }
+        Ok(())
     }
 
     async fn get(&self, key: &str) -> Result<Option<Bytes>> {
@@ -129,7 +133,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let line = Line::to(folder.path(), Duration::from_millis(50), 100_000.0).unwrap();
         let bucket = Bucket::over("far", Arc::new(line), BucketMetrics::register(&mut Default::default()));
-        let (storage, segment) = (BucketStorage::open(&bucket, "a").await.unwrap(), Bytes::from(vec![1; 8 << 20]));
+        let (storage, segment) = (BucketStorage::new(&bucket, "a"), Bytes::from(vec![1; 8 << 20]));
         assert!(storage.create("1", segment.clone()).await.unwrap());
         assert!(storage.get("1").await.unwrap() == Some(segment));
     }

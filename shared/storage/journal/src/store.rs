@@ -2,11 +2,11 @@
 
 use crate::owner::Progress;
 use crate::storage::{key, log_folder};
-use crate::timing::{MAX_LAG, elapsed};
+use crate::timing::{MAX_LAG, elapsed, local_now};
 use crate::{Cut, Journal, JournalError, compute, window_of};
 use async_trait::async_trait;
 use farview_head::record::SeriesId;
-use farview_head::{Ordered, Points, Selection, SeriesRef, Stream};
+use farview_head::{Ordered, Points, Selection, SeriesRef, Stream, View};
 use farview_model::TimeSet;
 use farview_model::rollup::{COLUMN_LABEL, MARGIN, Marker, Role};
 use farview_model::time::rfc3339_seconds;
@@ -14,7 +14,7 @@ use farview_model::{ExternalLabels, Labels, Matcher, Slots, TimeRange, Warnings}
 use farview_series::{ChunkSeries, Source};
 use farview_storeapi::{
     AnswerLimits, AnswerWriter, Frame, LabelsAnswer, LabelsRequest, Notice, PartialResponse, SelectRequest,
-    SelectStream, Stop, Store, StoreError,
+    SelectStream, Stop, Store, StoreError, notice,
 };
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ const CONCURRENT_SEARCHES: usize = 4;
 /// A search among more series runs in another thread. For fewer ones, waking the thread costs more than the search.
 const MAX_SERIES_IN_TASK: usize = 200;
 const SERIES_PER_FRAME: usize = 512;
-/// Maximum size of the points that a request copies during its search, in bytes. Larger answers can have parts of later writes.
+/// Maximum size of the points that a request copies during its search, in bytes. Larger answers can have late samples of later writes.
 const MAX_COPIED_BYTES: usize = 1 << 20;
 
 /// The StoreAPI of a member.
@@ -40,6 +40,8 @@ pub struct JournalStore {
     limits: AnswerLimits,
     searches: Arc<Semaphore>,
     remarks: Option<Remarks>,
+    /// The external labels that the service gives to all of its series.
+    labels: Labels,
 }
 
 /// Returns what the service of a member has to say about the series for a request.
@@ -49,7 +51,7 @@ pub type Remarks = Arc<dyn Fn(&SelectRequest) -> Vec<Notice> + Send + Sync>;
 struct Scope {
     progress: Arc<Progress>,
     slots: Slots,
-    missing: Vec<String>,
+    missing: Vec<Notice>,
 }
 
 /// A series of an answer.
@@ -61,6 +63,7 @@ struct Found {
     number: usize,
     stream: Arc<Stream>,
     series: SeriesId,
+    until: i64,
     points: Option<Arc<Points>>,
 }
 
@@ -103,7 +106,8 @@ impl Journal {
 
     /// Describes the samples that this member should have and may lack, and a wrong clock.
     pub fn problems(&self) -> Vec<String> {
-        self.missing(&self.progress(), TimeRange::ALL).into_iter().chain(self.clock_problem()).collect()
+        let missing = self.missing(&self.progress(), TimeRange::ALL);
+        missing.into_iter().map(|notice| notice.text).chain(self.clock_problem()).collect()
     }
 
     /// Waits until the memory is current enough for a request with samples up to `maxt`, or until the lag causes a warning.
@@ -129,29 +133,27 @@ impl Journal {
         let _ = timeout(limit, progress.wait_for(is_settled)).await;
     }
 
-    fn missing(&self, Progress { reader, error, .. }: &Progress, range: TimeRange) -> Vec<String> {
-        let mut missing = Vec::new();
+    fn missing(&self, Progress { reader, error, .. }: &Progress, range: TimeRange) -> Vec<Notice> {
+        let mut missing = Vec::from_iter(self.opening_notice());
         if let Some(until) = reader.complete_until.filter(|_| self.lag(reader) > MAX_LAG) {
             let reason =
                 error.as_ref().map_or_else(|| "the bucket or this member is slow".to_owned(), ToString::to_string);
-            missing.push(format!(
-                "samples that were sent after {} may be missing: {reason}",
-                rfc3339_seconds(until.bucket)
-            ));
+            let since = rfc3339_seconds(until.bucket);
+            missing.push(notice::journal_behind(&format!("after {since} may be missing: {reason}")));
         } else if let Some(failure) =
             self.refusal().filter(|failure| elapsed(range.maxt, failure.since) <= SENDER_DELAY)
         {
             let (since, reason) = (rfc3339_seconds(failure.since), failure.reason);
-            missing.push(format!(
-                "samples that were sent after {since} may be missing, because the bucket refuses writes: {reason}"
-            ));
+            missing.push(notice::journal_behind(&format!(
+                "after {since} may be missing, because the bucket refuses writes: {reason}"
+            )));
         }
         for cut in self.catalog.state().cuts.values().filter(|cut| cut.range().overlaps(range)) {
             if let Some((log, number)) = reader.damaged(cut).first() {
                 let (from, key) = (rfc3339_seconds(cut.window), key(&log_folder(*log), *number));
-                missing.push(format!(
+                missing.push(Notice::warning(format!(
                     "samples of the two hours from {from} are missing: the object {key} of the journal is damaged"
-                ));
+                )));
             }
         }
         missing
@@ -161,7 +163,19 @@ impl Journal {
 impl JournalStore {
     /// Creates the StoreAPI of a member.
     pub fn new(journal: Arc<Journal>, limits: AnswerLimits) -> Self {
-        Self { journal, limits, searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)), remarks: None }
+        Self {
+            journal,
+            limits,
+            searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)),
+            remarks: None,
+            labels: Labels::empty(),
+        }
+    }
+
+    /// Names the external labels that the service gives to all of its series. Notices about missing samples then have them.
+    #[must_use]
+    pub fn with_labels(self, labels: Labels) -> Self {
+        Self { labels, ..self }
     }
 
     /// Adds notices to the answers with series.
@@ -183,12 +197,12 @@ impl JournalStore {
         slots: Slots,
     ) -> Result<Vec<Arc<Stream>>, StoreError> {
         let Scope { progress, missing, .. } = self.scope(Some(slots), range).await?;
-        missing.into_iter().try_for_each(|text| Err(unavailable(text)))?;
+        missing.into_iter().try_for_each(|notice| Err(unavailable(notice.text)))?;
         let mut all = Vec::new();
         for matchers in selectors {
             self.journal.evicted(matchers, range).map_or(Ok(()), |notice| Err(unavailable(notice.text)))?;
             let streams = |found: Vec<(Arc<Stream>, _)>| Vec::from_iter(found.into_iter().map(|(stream, _)| stream));
-            all.extend(self.search((matchers.clone(), range, slots), 0, streams).await);
+            all.extend(self.search((matchers.clone(), range, slots), View::ALL, 0, streams).await);
         }
         all.sort_by(|a, b| a.external().cmp(b.external()));
         all.dedup_by(|a, b| Arc::ptr_eq(a, b));
@@ -198,20 +212,29 @@ impl JournalStore {
 
     async fn scope(&self, requested: Option<Slots>, range: TimeRange) -> Result<Scope, StoreError> {
         let journal = &self.journal;
-        journal.catch_up(range.maxt).await;
+        let is_open = journal.is_open();
+        if is_open {
+            journal.catch_up(range.maxt).await;
+        }
         let progress = journal.progress();
-        let slots = requested.unwrap_or(progress.reader.slots);
+        let slots = if is_open { requested.unwrap_or(progress.reader.slots) } else { Slots::ALL };
         journal.check_held(&progress, slots)?;
         let mut missing = journal.missing(&progress, range);
+        for notice in &mut missing {
+            // Services with other labels may share the journal.
+            let streams = journal.head.streams();
+            let is_common = |name: &str| streams.iter().all(|one| one.external().get(name) == self.labels.get(name));
+            notice.labels = self.labels.only(is_common);
+        }
         if requested.is_none() {
             // The client does not know of slots, and cannot notice that some have no owner.
             let owned = journal.peers.members().iter().fold(slots, |all, (_, theirs)| all.union(*theirs));
             if owned != Slots::ALL {
                 let count = Slots::ALL.difference(owned).len();
-                missing.push(format!(
+                missing.push(Notice::warning(format!(
                     "{count} of {} parts of the recent series are not loaded by any member",
                     Slots::COUNT
-                ));
+                )));
             }
         } else if let Some(problem) = missing.first() {
             // After an error, the query service asks the other owner.
@@ -219,7 +242,7 @@ impl JournalStore {
                 if theirs.contains_all(slots)
                     && journal.peers.current_slots(&name).await.is_ok_and(|current| current.contains_all(slots))
                 {
-                    return Err(unavailable(problem.clone()));
+                    return Err(unavailable(problem.text.clone()));
                 }
             }
         }
@@ -239,7 +262,7 @@ impl JournalStore {
         };
         let marker = ChunkSeries::marker(
             &Marker::new(Role::Pending, Labels::empty()),
-            &self.search((matchers, range, slots), 0, times).await,
+            &self.search((matchers, range, slots), View::ALL, 0, times).await,
         );
         let frame = (!marker.chunks.is_empty()).then(|| Ok(Frame::Series(vec![marker])));
         Ok(Box::pin(futures::stream::iter(frame)))
@@ -249,6 +272,7 @@ impl JournalStore {
     async fn search<T: Send + 'static>(
         &self,
         (matchers, range, slots): (Vec<Matcher>, TimeRange, Slots),
+        view: View,
         mut budget: usize,
         collect: impl FnOnce(Vec<(Arc<Stream>, Selection)>) -> T + Send + 'static,
     ) -> T {
@@ -260,7 +284,7 @@ impl JournalStore {
             let _turn = turn;
             let select = |stream: Arc<Stream>| {
                 let own = ExternalLabels::new(stream.external().clone()).strip(&matchers)?;
-                let series = stream.select_with_points(&own, range, slots, &mut budget);
+                let series = stream.select_with_points(&own, range, slots, view, &mut budget);
                 (!series.is_empty()).then_some((stream, series))
             };
             collect(streams.into_iter().filter_map(select).collect())
@@ -273,13 +297,13 @@ impl JournalStore {
         let LabelsRequest { matchers, range, without_replica_labels: replica_labels, limit, .. } = request;
         let Scope { progress, slots, missing } = self.scope(request.slots, range).await?;
         let mut warnings = Warnings::default();
-        for text in missing {
+        for Notice { text, .. } in missing {
             match request.partial_response {
                 PartialResponse::Abort => return Err(unavailable(text)),
                 PartialResponse::Warn => warnings.add(text),
             }
         }
-        let values = self.search((matchers, range, slots), 0, move |streams| {
+        let values = self.search((matchers, range, slots), View::ALL, 0, move |streams| {
             let is_kept = |name: &str| !replica_labels.iter().any(|replica| replica == name);
             let mut found = BTreeSet::new();
             for (stream, series) in &streams {
@@ -322,17 +346,26 @@ impl Store for JournalStore {
         if request.is_for_rollups() {
             return self.pending(request).await;
         }
-        let (mut scope, mut infos) = (self.scope(request.slots, request.range).await?, Vec::new());
+        let arrived = local_now();
+        let before = self.journal.progress();
+        let mut scope = self.scope(request.slots, request.range).await?;
+        let is_alone = request.slots.is_none_or(|slots| slots == Slots::ALL);
+        let has_waited = !Arc::ptr_eq(&before, &scope.progress);
+        let view = match is_alone && has_waited {
+            true => View::new(local_now(), local_now(), true),
+            false => View::new(request.began.unwrap_or(arrived), arrived, is_alone),
+        };
+        let mut infos = Vec::new();
         let evicted = self.journal.evicted(&request.matchers, request.range);
         for notice in self.remarks.iter().flat_map(|remarks| remarks(&request)).chain(evicted) {
             match notice.is_info {
                 true => infos.extend(request.remark(notice)),
-                false => scope.missing.push(notice.text),
+                false => scope.missing.push(notice),
             }
         }
         let (selection, copy) = ((request.matchers.clone(), request.range, scope.slots), request.clone());
         let budget = if request.skip_chunks { 0 } else { MAX_COPIED_BYTES };
-        let found = self.search(selection, budget, move |streams| in_order(streams, &copy)).await;
+        let found = self.search(selection, view, budget, move |streams| in_order(streams, &copy)).await;
         let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
         let task = async move {
             if let Err(Stop::Failed(error)) = send(&journal, &request, (scope, infos), found, &mut answer).await {
@@ -359,7 +392,7 @@ fn in_order(streams: Vec<(Arc<Stream>, Selection)>, request: &SelectRequest) -> 
     all.retain(|one| request.shard.as_ref().is_none_or(|shard| shard.matches(&one.labels)));
     let found = |Ordered { stream, series, labels, replica, number }: Ordered<'_>| {
         let stream = Arc::clone(&streams[stream].0);
-        Found { labels, replica, number, stream, series: series.id(), points: series.points() }
+        Found { labels, replica, number, stream, series: series.id(), until: series.until(), points: series.points() }
     };
     all.into_iter().map(found).collect()
 }
@@ -371,8 +404,11 @@ async fn send(
     found: Vec<Found>,
     answer: &mut AnswerWriter,
 ) -> Result<(), Stop> {
-    for text in scope.missing {
-        answer.missing(unavailable(text)).await?;
+    for notice in scope.missing {
+        match request.partial_response {
+            PartialResponse::Abort => return Err(unavailable(notice.text).into()),
+            PartialResponse::Warn => answer.frame(Frame::Warning(notice)).await?,
+        }
     }
     for info in infos {
         answer.frame(info).await?;
@@ -408,7 +444,7 @@ fn join(group: &[Found], request: &SelectRequest) -> Result<ChunkSeries, Journal
         let source = Arc::new(Source { replica: one.replica.clone(), resolution: 0, endpoint: String::new() });
         let own = match &one.points {
             Some(points) => points.chunks(),
-            None => one.stream.chunks(&one.series, request.range),
+            None => one.stream.chunks_until(&one.series, request.range, one.until),
         };
         for mut chunk in own? {
             chunk.source = Some(Arc::clone(&source));

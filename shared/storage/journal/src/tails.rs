@@ -4,6 +4,7 @@
 //! know. The writer therefore remembers nothing about its readers.
 
 use crate::error::{JournalError, Result};
+use crate::timing::local_now;
 use crate::{Batch, Part, Recent, segment};
 use bytes::Bytes;
 use farview_head::record::{SeriesCopier, SeriesId, copy_slots};
@@ -35,6 +36,8 @@ pub(crate) struct Written {
     pub(crate) object: Bytes,
     /// Their frames are slices of the object.
     parts: Arc<[Part]>,
+    /// The end of the second in which it was acknowledged, in Unix ms.
+    acknowledged: i64,
 }
 
 impl Written {
@@ -45,7 +48,7 @@ impl Written {
         for part in batch.parts.iter_mut().rev() {
             part.frame = rest.split_off(rest.len() - part.frame.len());
         }
-        Ok(Self { object, parts: batch.parts.into() })
+        Ok(Self { object, parts: batch.parts.into(), acknowledged: 0 })
     }
 
     fn size_bytes(&self) -> usize {
@@ -67,9 +70,19 @@ struct Tail {
 pub(crate) struct Segments {
     first: u64,
     all: Vec<Written>,
+    acknowledged: Option<i64>,
+    has_more: bool,
 }
 
 impl Segments {
+    /// Keeps the segments that were acknowledged in the same second as the first one.
+    pub(crate) fn keep_first_second(&mut self) {
+        self.acknowledged = self.all.first().map(|first| first.acknowledged);
+        let count = self.all.iter().take_while(|segment| Some(segment.acknowledged) == self.acknowledged).count();
+        self.has_more = count < self.all.len();
+        self.all.truncate(count);
+    }
+
     /// Returns the records of `slots`.
     pub(crate) fn read(self, slots: Slots, form: &Form) -> Result<Recent> {
         let mut records = Vec::new();
@@ -88,7 +101,8 @@ impl Segments {
                 return Err(JournalError::Unavailable("the segments are too large for one response".to_owned()));
             }
         }
-        Ok(Recent { records: records.into(), next: self.first + self.all.len() as u64 })
+        let next = self.first + self.all.len() as u64;
+        Ok(Recent { records: records.into(), next, acknowledged: self.acknowledged, has_more: self.has_more })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -103,11 +117,12 @@ impl Tails {
             Some(tail.segments.range(skipped..).map(|(_, segment)| segment.clone()).collect())
         });
         let missing = || JournalError::Unavailable(format!("segment {first} of log {log} is not in memory"));
-        Ok(Segments { first, all: all.ok_or_else(missing)? })
+        Ok(Segments { first, all: all.ok_or_else(missing)?, acknowledged: None, has_more: false })
     }
 
     /// Adds the segment before the number `next`.
-    pub(crate) fn push(&self, log: u64, next: u64, segment: Written) {
+    pub(crate) fn push(&self, log: u64, next: u64, mut segment: Written) {
+        segment.acknowledged = (local_now().div_euclid(1_000) + 1) * 1_000;
         let mut tails = self.0.lock();
         let tail = tails.entry(log).or_default();
         tail.segments.push_back((Instant::now(), segment));

@@ -1,10 +1,13 @@
 //! Tells query services at which times a member has samples for some selectors, and whether these have changed.
 
 use crate::JournalStore;
+use crate::timing::local_now;
 use farview_model::Slots;
 use farview_shards::Shards;
 use farview_storeapi::StoreError;
-use farview_storeapi::fingerprints::{Fingerprint, FingerprintSource, Fingerprints, FingerprintsRequest, hash};
+use farview_storeapi::fingerprints::{
+    Fingerprint, FingerprintSource, Fingerprints, FingerprintsRequest, UNSETTLED, hash,
+};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -37,6 +40,9 @@ impl FingerprintSource for JournalTimeline {
         for stream in streams {
             for (range, version) in stream.versions(request.range) {
                 all.add(&request, stream.external(), Fingerprint::raw(range, hash((self.salt, version))));
+            }
+            for range in stream.unsettled(local_now()) {
+                all.add(&request, stream.external(), Fingerprint::raw(range, UNSETTLED));
             }
         }
         Ok(all)

@@ -46,6 +46,8 @@ pub struct Timing {
     pub keep_segments: Duration,
     /// Time for which end markers and entries of the catalog are kept. They stop members that wake up from a suspension.
     pub keep_markers: Duration,
+    /// Whether queries see each request [as a whole](farview_head::View). If several members answer, that delays its samples.
+    pub isolates_writes: bool,
 }
 
 impl Default for Timing {
@@ -66,6 +68,7 @@ impl Default for Timing {
             keep_explosions: Duration::from_mins(4),
             keep_segments: Duration::from_hours(6),
             keep_markers: Duration::from_hours(30 * 24),
+            isolates_writes: false,
         }
     }
 }
@@ -73,4 +76,9 @@ impl Default for Timing {
 /// Returns the time from `since` to `now`, both in ms, or zero if `since` is later.
 pub(crate) fn elapsed(since: i64, now: i64) -> Duration {
     Duration::from_millis(u64::try_from(now.saturating_sub(since)).unwrap_or(0))
+}
+
+/// Returns the time by the clock of this machine, in Unix ms. Query services do not know that of the bucket.
+pub(crate) fn local_now() -> i64 {
+    farview_model::time::unix_millis(farview_host::now())
 }

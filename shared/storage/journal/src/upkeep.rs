@@ -156,6 +156,9 @@ impl Journal {
     /// # Errors
     /// [`JournalError`](crate::JournalError) if the bucket fails, or the owners do not deliver the samples in time.
     pub async fn flush(&self) -> Result<()> {
+        if let Some(error) = self.opening_error() {
+            return Err(crate::JournalError::Unavailable(error));
+        }
         let state = self.catalog.refresh().await?;
         let cuts: Vec<u64> = state.cuts.keys().copied().filter(|cut| state.undone(*cut).is_some()).collect();
         for cut in &cuts {

@@ -109,6 +109,9 @@ impl Journal {
         if batch.size() > MAX_BATCH_BYTES {
             return Err(JournalError::Unavailable(format!("the samples take more than {MAX_BATCH_BYTES} bytes")));
         }
+        if let Some(error) = self.opening_error() {
+            return Err(JournalError::Unavailable(error));
+        }
         let (written, receiver) = oneshot::channel();
         self.inbox.requests.lock().push((window, Request { batch, arrived: Instant::now(), written }));
         self.inbox.arrived.notify_one();

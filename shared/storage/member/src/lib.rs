@@ -17,6 +17,7 @@ use farview_storeapi::{StoreServer, fingerprints};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// Number of members that hold each series.
@@ -25,6 +26,10 @@ const OWNERS: usize = 2;
 pub const FOLDER_INTERVAL: Duration = Duration::from_millis(50);
 /// Time in which query services learn of new slots of a member.
 const ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(10);
+/// Time for which a starting member waits for its bucket before it goes on without it.
+const OPEN_WAIT: Duration = Duration::from_secs(5);
+/// Time between two attempts to open the journal.
+const OPEN_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time for ending the logs at shutdown.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -71,6 +76,8 @@ pub struct JournalSettings {
     pub max_exemplars: usize,
     /// The intervals and delays.
     pub timing: Timing,
+    /// Whether the service starts also if the journal cannot be opened. It then joins as soon as it can.
+    pub may_join_later: bool,
 }
 
 /// A member and its view of the others.
@@ -129,8 +136,8 @@ impl Membership {
     }
 }
 
-/// Opens the buckets of the journal and of the blocks.
-async fn open(
+/// Creates the clients for the buckets of the journal and of the blocks.
+fn open(
     settings: &JournalSettings,
     process: &Process,
     metrics: &JournalMetrics,
@@ -141,8 +148,7 @@ async fn open(
     // Members delete only objects of the journal.
     bucket.report_to(&process.facts, if own.is_some() { Rights::Write } else { Rights::Delete });
     own.iter().for_each(|own| own.report_to(&process.facts, Rights::Delete));
-    let storage =
-        BucketStorage::open(own.as_ref().unwrap_or(&bucket), &settings.name).await.context("open the journal")?;
+    let storage = BucketStorage::new(own.as_ref().unwrap_or(&bucket), &settings.name);
 
     let (folder, flag) = &settings.folder;
     let blocks = BucketBlocks::new(&bucket, folder.join("farview-cuts"), settings.source, metrics.clone());
@@ -162,16 +168,14 @@ pub async fn join(
     process: &Process,
 ) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let metrics = process.registry.register(JournalMetrics::register);
-    let (storage, blocks) = open(&settings, process, &metrics).await?;
-    let catalog = Catalog::open(Arc::<BucketStorage>::clone(&storage)).await.context("read the journal")?;
+    let (storage, blocks) = open(&settings, process, &metrics)?;
+    let catalog = Catalog::new(Arc::<BucketStorage>::clone(&storage));
+    let id = catalog.shared_id();
     let instance_id = member.instance_id.clone();
-    let id = catalog.id().to_owned();
-    // Query services recognise pushed series by this prefix.
-    let membership = Membership::new(format!("journal-{id}"), member, grpc, process)?;
+    let membership = Membership::new(String::new(), member, grpc, process)?;
     let Membership { shards, members, step_aside } = membership.clone();
     let name = shards.info().member;
-    tracing::info!(name, journal = id, "joining the journal");
-    let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: id });
+    let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: Arc::clone(&id) });
     let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));
     let timing = settings.timing;
     let journal = Arc::new(Journal::new(Parts { name, catalog, peers, blocks, head, timing, metrics }));
@@ -182,9 +186,33 @@ pub async fn join(
         let attempt = async move { storage.probe(&id).await.map_err(|error| error.to_string()) };
         vec![Need::new(Kind::Bucket, "the bucket", watched.has_trouble(), attempt)]
     });
+    if !settings.may_join_later {
+        journal.open().await.context("open the journal")?;
+    }
 
+    let (joined, mut has_joined) = watch::channel(false);
+    let member = Arc::clone(&journal);
+    let slots = shards.clone();
+    process.tasks.spawn("journal", move |stop| async move {
+        let run = async {
+            keep_opening(&member).await;
+            // Query services recognise pushed series by this prefix.
+            slots.set_group(format!("journal-{}", id.get().map_or("", String::as_str)));
+            tracing::info!(name = slots.info().member, journal = id.get(), "joining the journal");
+            joined.send_replace(true);
+            member.run(slots.held(), |loaded| slots.has_loaded(loaded)).await;
+        };
+        stop.run_until_cancelled(run).await;
+        let _ = tokio::time::timeout(END_TIMEOUT, member.end_logs()).await;
+        Ok(())
+    });
     let ready = process.readiness.latch("loading the recent series");
+    if tokio::time::timeout(OPEN_WAIT, has_joined.wait_for(|joined| *joined)).await.is_err() {
+        tracing::warn!(error = journal.opening_error(), "starting without the journal");
+        ready.open();
+    }
     process.tasks.spawn("members", move |stop| async move {
+        stop.run_until_cancelled(has_joined.wait_for(|joined| *joined)).await;
         // A rollout has to wait until this member has its series. If the others lack series too, senders should not wait for that.
         let report = |division: Division| {
             let others = members.siblings().iter().fold(Slots::NONE, |all, sibling| all.union(sibling.slots));
@@ -195,13 +223,20 @@ pub async fn join(
         members.run(stop, report).await;
         Ok(())
     });
-    let member = Arc::clone(&journal);
-    process.tasks.spawn("journal", move |stop| async move {
-        stop.run_until_cancelled(member.run(shards.held(), |slots| shards.has_loaded(slots))).await;
-        let _ = tokio::time::timeout(END_TIMEOUT, member.end_logs()).await;
-        Ok(())
-    });
     Ok((journal, membership))
+}
+
+/// Returns when the journal is open.
+async fn keep_opening(journal: &Journal) {
+    let mut is_logged = false;
+    while !journal.is_open()
+        && let Err(error) = journal.open().await
+    {
+        if !std::mem::replace(&mut is_logged, true) {
+            tracing::error!(%error, "cannot open the journal, retrying");
+        }
+        tokio::time::sleep(OPEN_INTERVAL).await;
+    }
 }
 
 /// Adds the gRPC services by which query services and other members read the journal.

@@ -135,7 +135,7 @@ impl Rounds {
     /// Returns the states of the siblings that reply and could take over.
     async fn ask(&mut self, own: &Reach, offer: Option<Reach>) -> Vec<Reach> {
         let question = Question {
-            group: self.member.0.group.clone(),
+            group: self.member.group(),
             from: self.instance_id.clone(),
             needs: own.faults.keys().cloned().collect(),
             reach: offer,

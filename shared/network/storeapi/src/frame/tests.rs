@@ -63,7 +63,13 @@ fn arb_notice() -> impl Strategy<Value = Notice> {
         prop::sample::select(vec![Cause::NotScraped, Cause::NothingMatched, Cause::Other]),
     ];
     (".{0,200}|No StoreAPIs matched for this query", cause, any::<(bool, i64, i64)>()).prop_map(
-        |(text, cause, (is_info, mint, maxt))| Notice { text, is_info, cause, times: TimeRange::new(mint, maxt) },
+        |(text, cause, (is_info, mint, maxt))| Notice {
+            labels: Labels::from_pairs([("tenant_id", &text)]),
+            text,
+            is_info,
+            cause,
+            times: TimeRange::new(mint, maxt),
+        },
     )
 }
 

@@ -22,7 +22,8 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
                     (Critical, format!("Answers lack {data}, and say so. Requests that accept no partial answer fail."))
                 }
             };
-            let summary = format!("The endpoint {} is missing: {}.", missing.address, missing.problem);
+            let kind = if missing.component == "sender" { "sender" } else { "endpoint" };
+            let summary = format!("The {kind} {} is missing: {}.", missing.address, missing.problem);
             let finding = match missing.can_be_forgotten {
                 true => Finding::new(
                     severity,

@@ -215,7 +215,7 @@ async fn each_member_learns_from_the_owners_which_series_exist() {
     let keys = (START..START + 40).map(|time| record::key(&Labels::from_pairs([("n", time.to_string())])));
     let series: Vec<_> = keys.map(|key| (RecordWriter::new(&external).slot(&key), record::id(&key))).collect();
     for member in 0..MEMBERS {
-        let known = world.member(member).unwrap().known_series(&external, series.clone()).await;
+        let known = world.member(member).unwrap().known_series(&external, series.clone()).await.unwrap();
         assert_eq!(known, series[..20].iter().map(|(_, id)| *id).collect());
     }
 }
@@ -279,7 +279,7 @@ async fn ended_series_of_an_explosion_leave_all_members_early_and_answers_say_so
         send_in_series(Arc::clone(&world), time - 2, "ends".to_owned()).await;
         send_in_series(Arc::clone(&world), time - 1, "goes on".to_owned()).await;
         let growth = Growth::Label { metric: String::new(), label: label.to_owned() };
-        let explosions = [Explosion::new(&Labels::from_pairs([("tenant_id", tenant)]), growth)];
+        let explosions = [Explosion::new(&Labels::from_pairs([("tenant_id", tenant)]), [], growth)];
         let cut = *member.catalog.refresh().await.unwrap().cuts.keys().next().unwrap();
         member.catalog.append(|state| state.close_for(cut, &explosions)).await.unwrap().unwrap();
         send_in_series(Arc::clone(&world), time + BLOCK_DURATION, "goes on".to_owned()).await;

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 #[derive(Debug, Clone, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Azure {
-    storage_account: String,
+    pub(super) storage_account: String,
     storage_account_key: Secret,
     storage_connection_string: Secret,
     storage_create_container: bool,

@@ -21,7 +21,7 @@ use tokio::sync::OnceCell;
 #[serde(default, deny_unknown_fields)]
 pub(super) struct S3 {
     pub(super) bucket: String,
-    endpoint: String,
+    pub(super) endpoint: String,
     region: String,
     disable_dualstack: bool,
     aws_sdk_auth: bool,

@@ -142,6 +142,10 @@ fn interpolated(
         return None;
     }
     let (first, last) = (within.start, within.end - 1);
+    // The total before a gap is outside of the range, and so is the growth across that gap.
+    if from.is_some() && all[first].span.mint.saturating_sub(time(first - 1)) > all[first].resolution.max(1) {
+        return None;
+    }
     let used = first - usize::from(from.is_some())..within.end + usize::from(to.is_some());
     let interval =
         seconds(time(used.start), time(used.end - 1)) / (all[used.end - 1].total - all[used.start].total).max(1.0);

@@ -142,13 +142,18 @@ impl Found {
         }
         // The total of a replica with a gap is too low, and does not show that.
         let has_replicas = self.series.iter().any(|series| series.samples.has_replicas());
+        let is_divided = run.source.is_in_several_buckets(&form.selector.matchers, form.windows.bounds());
         if expired_until.is_some() {
-            if has_replicas {
+            if has_replicas || is_divided {
+                let part = if is_divided { "bucket" } else { "replica or shard" };
                 let text =
-                    "may be too low: its roll-ups have a total for each replica or shard, and only one of them counts";
+                    format!("may be too low: its roll-ups have a total for each {part}, and only one of them counts");
                 run.annotations.warn(form.span, format!("{} {text}", form.metric));
             }
             return None;
+        }
+        if is_divided {
+            return Some("several buckets have series with the same external labels".to_owned());
         }
         if has_replicas {
             return Some(

@@ -1,0 +1,201 @@
+//! The senders of pushed samples. One that is silent or behind is a missing source, like an endpoint that is away.
+//!
+//! Each receiver announces what the series in its slots show. The ledger takes the furthest progress, and remembers a steady sender after
+//! its series have left the receivers.
+
+use super::{EndpointCriteria, Ledger, Missing};
+use farview_model::time::{rfc3339_seconds, unix_millis};
+use farview_model::{Labels, TimeRange};
+use farview_storeapi::SenderInfo;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime};
+
+/// Delay beyond the scrape interval that is normal, in ms.
+const NORMAL_DELAY: i64 = 60_000;
+/// A sender that was behind has caught up at this delay beyond its scrape interval, or after [`NORMAL_DELAY`]. In ms.
+const CAUGHT_UP_AT: i64 = 15_000;
+/// Time after which a silent sender is forgotten, in ms. By default, rulers make up missed evaluations for this time.
+const EXPECTED_FOR: i64 = 36 * 3_600_000;
+
+/// A sender that is steady or has a backlog. Times are in Unix ms.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Sender {
+    #[serde(serialize_with = "as_map")]
+    labels: Labels,
+    /// The time of its last `up`, if it is expected to send more.
+    last_scrape: Option<i64>,
+    interval: i64,
+    /// The last time at which its delay was not normal.
+    behind_at: Option<i64>,
+    #[serde(skip)]
+    backlog_after: Option<i64>,
+}
+
+fn as_map<S: serde::Serializer>(labels: &Labels, out: S) -> Result<S::Ok, S::Error> {
+    out.collect_map(labels.iter())
+}
+
+impl Sender {
+    fn update(&mut self, announced: &[&SenderInfo], now: i64) {
+        self.backlog_after = announced.iter().filter_map(|info| info.backlog_after).min();
+        let last_scrape = announced.iter().filter_map(|info| info.last_scrape).max();
+        let last_end = announced.iter().filter_map(|info| info.last_end).max();
+        let interval = announced.iter().map(|info| info.interval).filter(|interval| *interval > 0).min();
+        self.interval = interval.unwrap_or(self.interval);
+        if self.last_scrape.is_some() || announced.iter().any(|info| info.is_steady) {
+            self.last_scrape = self.last_scrape.max(last_scrape);
+        }
+        // Its targets were removed. A series from before a restart of the sender may have no stale marker.
+        let has_ended = last_end > self.last_scrape
+            && last_scrape.is_none_or(|last| last_end > Some(last.saturating_add(2 * self.interval)));
+        if has_ended {
+            self.last_scrape = None;
+        }
+        if self.delay(now) > NORMAL_DELAY {
+            self.behind_at = Some(now);
+        }
+    }
+
+    fn delay(&self, now: i64) -> i64 {
+        self.last_scrape.map_or(0, |last| now.saturating_sub(last).saturating_sub(self.interval))
+    }
+
+    /// Returns the time up to which its samples have arrived and the reason for the delay, unless that delay is normal.
+    fn behind(&self, now: i64) -> Option<(i64, String)> {
+        if let Some(time) = self.backlog_after {
+            let time_text = rfc3339_seconds(time);
+            return Some((
+                time,
+                format!("the receivers have refused its requests, and it has delivered up to {time_text}"),
+            ));
+        }
+        let was_behind = self.behind_at.is_some_and(|time| now - time < NORMAL_DELAY);
+        let limit = if was_behind { CAUGHT_UP_AT } else { NORMAL_DELAY };
+        let last = self.last_scrape.filter(|_| self.delay(now) > limit)?;
+        Some((last, format!("its last scrape that has arrived is that of {}", rfc3339_seconds(last))))
+    }
+}
+
+impl Ledger {
+    /// Updates the senders with the announcements of the available receivers.
+    pub(super) fn observe_senders(&mut self, now: SystemTime) {
+        let now = unix_millis(now);
+        let mut announced: BTreeMap<&str, Vec<&SenderInfo>> = BTreeMap::new();
+        for info in self.present.values().flat_map(|(_, info)| &info.senders).filter(|_| !self.expect_for.is_zero()) {
+            announced.entry(&info.name).or_default().push(info);
+            let is_recent = info.last_scrape.is_some_and(|last| now.saturating_sub(last) < EXPECTED_FOR);
+            if (info.is_steady && is_recent || info.backlog_after.is_some()) && !self.senders.contains_key(&info.name) {
+                self.senders.insert(info.name.clone(), Sender { labels: info.labels.clone(), ..Sender::default() });
+            }
+        }
+        self.senders.retain(|name, sender| {
+            sender.update(announced.get(name.as_str()).map_or(&[], Vec::as_slice), now);
+            if let Some(last) = sender.last_scrape.take_if(|last| now.saturating_sub(*last) >= EXPECTED_FOR) {
+                let last_scrape = rfc3339_seconds(last);
+                tracing::warn!(name, labels = %sender.labels, last_scrape, "a silent sender is no longer expected");
+            }
+            sender.last_scrape.is_some() || sender.backlog_after.is_some()
+        });
+    }
+
+    /// Adopts the senders of a sibling that this service has not seen, because they had been silent for hours when it started.
+    pub(super) fn learn_senders(&mut self, senders: &BTreeMap<String, Sender>) {
+        let is_from_receivers = self.records().any(|record| record.role() == farview_storeapi::Role::Receive);
+        for (name, sender) in senders.iter().filter(|(_, sender)| is_from_receivers && sender.behind_at.is_some()) {
+            if sender.last_scrape.is_some_and(|last| last < unix_millis(self.started)) {
+                self.senders.entry(name.clone()).or_insert_with(|| sender.clone());
+            }
+        }
+    }
+
+    /// Returns the senders whose outstanding samples may match a request.
+    pub(crate) fn late_senders(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
+        let now = unix_millis(now);
+        let missing = |(name, sender): (&String, &Sender)| {
+            let (arrived, problem) = sender.behind(now)?;
+            // The other targets, and the other shards of its queue, may not have got that far.
+            let margin = sender.interval.saturating_add((now.saturating_sub(arrived) / 4).clamp(0, NORMAL_DELAY));
+            let complete = arrived.saturating_sub(margin).max(0);
+            let gap = criteria.range.intersect(TimeRange::new(complete + 1, i64::MAX));
+            let is_gone = self.declared_gone(name).is_some_and(|time| unix_millis(time) >= arrived);
+            (!gap.is_empty() && !is_gone && criteria.may_match(&sender.labels)).then(|| Missing {
+                address: name.clone(),
+                component: SenderInfo::COMPONENT.to_owned(),
+                labels: sender.labels.clone(),
+                since: SystemTime::UNIX_EPOCH + Duration::from_millis(complete.unsigned_abs()),
+                problem,
+                replica_answers: false,
+                unknown: false,
+                gaps: vec![gap],
+            })
+        };
+        self.senders.iter().filter_map(missing).collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ledger::{Member, Name};
+    use farview_model::Matcher;
+    use farview_storeapi::EndpointInfo;
+    use std::sync::Arc;
+
+    const MINUTE: i64 = 60_000;
+
+    fn at(minute: i64) -> SystemTime {
+        SystemTime::UNIX_EPOCH + Duration::from_mins(minute.unsigned_abs())
+    }
+
+    /// Lets a receiver announce the last scrape and the last end of a sender, or nothing. Returns whether the sender is then missing.
+    fn is_missing(ledger: &mut Ledger, minute: i64, times: Option<[Option<i64>; 2]>) -> bool {
+        let sender = |[last_scrape, last_end]: [Option<i64>; 2]| SenderInfo {
+            name: "west".to_owned(),
+            labels: Labels::from_pairs([("cluster", "west")]),
+            last_scrape: last_scrape.map(|minute| minute * MINUTE),
+            last_end: last_end.map(|minute| minute * MINUTE),
+            interval: 30_000,
+            is_steady: last_scrape.is_some(),
+            backlog_after: None,
+        };
+        let senders = times.map(sender).into_iter().collect();
+        let info = EndpointInfo { component: "receive".to_owned(), senders, ..EndpointInfo::default() };
+        let members = vec![Member::up("r:1", Arc::new(info))];
+        ledger.observe(&[Name { name: "r:1".to_owned(), members, ..Name::default() }], at(minute));
+        !ledger.late_senders(&EndpointCriteria::ALL, at(minute)).is_empty()
+    }
+
+    fn ledger(minute: i64) -> Ledger {
+        Ledger::new(Duration::from_mins(5), Vec::new(), at(minute))
+    }
+
+    #[test]
+    fn a_silent_sender_is_missing_for_its_labels_and_times_until_it_is_forgotten() {
+        let mut ledger = ledger(0);
+        assert_eq!([101, 102].map(|minute| is_missing(&mut ledger, minute, Some([Some(100), None]))), [false, true]);
+        let matchers = [Matcher::equal("cluster", "east")];
+        let other_cluster = EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL };
+        let earlier = EndpointCriteria { range: TimeRange::new(0, 98 * MINUTE), ..EndpointCriteria::ALL };
+        assert!([other_cluster, earlier].iter().all(|criteria| ledger.late_senders(criteria, at(102)).is_empty()));
+        assert!(is_missing(&mut ledger, 600, None));
+
+        let mut sibling = self::ledger(600);
+        assert!(!is_missing(&mut sibling, 600, None));
+        sibling.learn(&ledger.share(true, at(600)), at(600));
+        assert!(is_missing(&mut sibling, 601, None));
+        assert!(!is_missing(&mut ledger, 100 + 36 * 60, None));
+    }
+
+    #[test]
+    fn a_sender_that_has_ended_its_targets_or_was_declared_gone_is_not_missing() {
+        let mut ledger = ledger(0);
+        assert!(!is_missing(&mut ledger, 100, Some([Some(100), None])));
+        assert!(!is_missing(&mut ledger, 110, Some([None, Some(101)])));
+        assert!(is_missing(&mut ledger, 130, Some([Some(120), Some(101)])));
+        ledger.forget("west", at(131)).unwrap();
+        assert!(!is_missing(&mut ledger, 132, Some([Some(120), Some(101)])));
+        assert!(is_missing(&mut ledger, 150, Some([Some(140), Some(101)])));
+    }
+}

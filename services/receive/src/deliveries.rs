@@ -1,0 +1,247 @@
+//! Finds out up to which time each sender has delivered, so that query services can tell a late sample from one that does not exist.
+//!
+//! A sender is a tenant and the values of some labels, such as `cluster`. Two things show that its samples are outstanding. A steady sender
+//! has sent `up` for 15 minutes, and is expected to go on. And a sender whose request was refused has a backlog, until some series of that
+//! request have reached the present.
+//!
+//! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
+//! show, and the query services put that together.
+
+use crate::config::TenantFlags;
+use farview_head::record::{self, RecordWriter, SeriesId};
+use farview_head::{Head, SeriesRef, Stream};
+use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use farview_storeapi::SenderInfo;
+use parking_lot::Mutex;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Time for which a steady sender has sent `up`, in ms.
+const STEADY_AFTER: i64 = 15 * 60_000;
+/// Maximum time between two scrapes of a steady sender, in ms.
+const MAX_INTERVAL: i64 = 5 * 60_000;
+/// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
+const CAUGHT_UP_WITHIN: i64 = 5_000;
+/// Time without progress after which a backlog is over if the refused samples have arrived, in ms.
+const IDLE_FOR: i64 = 20_000;
+/// Time after which a sender that does not repeat a refused request has dropped it, in ms.
+const DROPPED_AFTER: i64 = 120_000;
+/// Maximum number of series by which a backlog is followed.
+const MAX_FOLLOWED: usize = 64;
+/// Maximum number of senders with a backlog, and of those that are announced.
+const MAX_SENDERS: usize = 10_000;
+
+/// A series of a request.
+pub(crate) struct Sampled {
+    pub(crate) external: Labels,
+    pub(crate) key: Vec<u8>,
+    /// The times of its samples.
+    pub(crate) times: TimeRange,
+}
+
+/// The samples that a sender has kept after a refusal. Times are in ms.
+struct Backlog {
+    /// Some of its series, with their external labels.
+    series: BTreeSet<(Labels, SeriesId)>,
+    /// The age of its samples when the first request was refused.
+    usual_delay: i64,
+    /// The time of the last refused sample.
+    refused_until: i64,
+    arrived_until: i64,
+    /// The time of the last refusal or progress.
+    active: i64,
+}
+
+impl Backlog {
+    /// Reads the progress. Returns whether samples are still outstanding.
+    fn update(&mut self, head: &Head, now: i64) -> bool {
+        let last = self.series.iter().filter_map(|(external, id)| head.stream(external)?.last_sample(id)).max();
+        if let Some(last) = last.filter(|last| *last > self.arrived_until) {
+            self.arrived_until = last;
+            self.active = now;
+        }
+        match self.arrived_until >= self.refused_until {
+            true => now - self.arrived_until > self.usual_delay + CAUGHT_UP_WITHIN && now - self.active < IDLE_FOR,
+            false => now - self.active < DROPPED_AFTER,
+        }
+    }
+}
+
+/// The progress of all senders.
+#[derive(Default)]
+pub(crate) struct Deliveries {
+    /// `--farview.sender-label`; `None` if senders are not expected.
+    sender_labels: Option<Vec<String>>,
+    replica_labels: Vec<String>,
+    backlogs: Mutex<BTreeMap<Labels, Backlog>>,
+    announced: Mutex<Vec<SenderInfo>>,
+}
+
+impl Deliveries {
+    pub(crate) fn new(flags: &TenantFlags) -> Self {
+        let sender_labels = flags.expects_senders.then(|| flags.sender_labels.clone());
+        Self { sender_labels, replica_labels: flags.replica_labels.clone(), ..Self::default() }
+    }
+
+    /// Returns the result of the last round.
+    pub(crate) fn announced(&self) -> Vec<SenderInfo> {
+        self.announced.lock().clone()
+    }
+
+    fn is_sender_label(&self, name: &str) -> bool {
+        self.sender_labels.iter().flatten().any(|label| label == name)
+    }
+
+    /// Returns the labels of the sender of a series. The two senders of a pair have the same ones.
+    fn sender<'a>(&self, external: &Labels, own: impl Iterator<Item = (&'a str, &'a str)>) -> Labels {
+        let all = Labels::from_pairs(own.filter(|(name, _)| self.is_sender_label(name))).with(external);
+        all.without(|name| self.replica_labels.iter().any(|label| label == name))
+    }
+
+    /// Records a request that arrived at a time and was refused or held up. This member holds the series of `slots`.
+    pub(crate) fn note_backlog(&self, series: Vec<Sampled>, slots: Slots, arrived: i64, now: i64) {
+        let mut backlogs = self.backlogs.lock();
+        for Sampled { external, key, times } in series.into_iter().filter(|_| self.sender_labels.is_some()) {
+            let sender = self.sender(&external, record::labels(&key).unwrap_or_default().iter());
+            let has_room = backlogs.len() < MAX_SENDERS || backlogs.contains_key(&sender);
+            if !has_room || !slots.contains(RecordWriter::new(&external).slot(&key)) {
+                continue;
+            }
+            let backlog = backlogs.entry(sender).or_insert(Backlog {
+                series: BTreeSet::new(),
+                usual_delay: (arrived - times.maxt).max(0),
+                refused_until: times.maxt,
+                arrived_until: times.mint - 1,
+                active: now,
+            });
+            backlog.active = now;
+            if backlog.series.len() < MAX_FOLLOWED {
+                backlog.refused_until = backlog.refused_until.max(times.maxt);
+                backlog.series.insert((external, record::id(&key)));
+            }
+        }
+    }
+
+    /// Reads the progress from the series in memory. It is called every second, and may block.
+    pub(crate) fn round(&self, head: &Head, slots: Slots, now: i64) {
+        if self.sender_labels.is_none() {
+            return;
+        }
+        let streams = head.streams();
+        let up = [Matcher::equal(METRIC_NAME, "up")];
+        let found = Vec::from_iter(streams.iter().map(|stream| stream.select(&up, TimeRange::ALL, slots)));
+        let mut targets: BTreeMap<Labels, Vec<(&Stream, SeriesRef<'_>)>> = BTreeMap::new();
+        for (stream, all) in streams.iter().zip(&found) {
+            for series in all.iter() {
+                targets.entry(self.sender(stream.external(), series.pairs())).or_default().push((stream, series));
+            }
+        }
+        let mut senders: BTreeMap<Labels, SenderInfo> =
+            targets.into_iter().take(MAX_SENDERS).map(|(labels, all)| (labels, scrapes(&all))).collect();
+        let mut backlogs = self.backlogs.lock();
+        backlogs.retain(|_, backlog| backlog.update(head, now));
+        for (labels, backlog) in backlogs.iter() {
+            senders.entry(labels.clone()).or_default().backlog_after = Some(backlog.arrived_until);
+        }
+        drop(backlogs);
+        let named = senders.into_iter().map(|(labels, info)| SenderInfo { name: self.name(&labels), labels, ..info });
+        *self.announced.lock() = named.collect();
+    }
+
+    /// Returns the name of a sender. It does not show the tenant, because other tenants may see it.
+    fn name(&self, labels: &Labels) -> String {
+        let values = labels.iter().filter(|(name, _)| self.is_sender_label(name)).map(|(_, value)| value);
+        let plain = |letter: char| if letter.is_alphanumeric() || "-.".contains(letter) { letter } else { '_' };
+        let values: String = Vec::from_iter(values).join("-").chars().take(100).map(plain).collect();
+        format!("{}@{:08x}", if values.is_empty() { "tenant" } else { &values }, labels.hash64() as u32)
+    }
+}
+
+/// Describes a sender by its series `up`.
+fn scrapes(all: &[(&Stream, SeriesRef<'_>)]) -> SenderInfo {
+    let last = |has_ended| {
+        let own = all.iter().filter(|(_, series)| series.has_ended() == has_ended);
+        own.map(|(_, series)| series.range().maxt).max()
+    };
+    let mut info = SenderInfo { last_scrape: last(false), last_end: last(true), ..SenderInfo::default() };
+    let Some(last_scrape) = info.last_scrape else { return info };
+    let current =
+        all.iter().filter(|(_, series)| !series.has_ended() && last_scrape - series.range().maxt <= MAX_INTERVAL);
+    let Some((stream, oldest)) = current.min_by_key(|(_, series)| series.range().mint) else { return info };
+    let range = TimeRange::new(oldest.range().maxt - STEADY_AFTER - MAX_INTERVAL, oldest.range().maxt);
+    let mut samples = Samples::default();
+    for chunk in stream.chunks(&oldest.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
+        // Queries report a chunk that cannot be decoded.
+        let _ = chunk.decode(range, &mut samples);
+    }
+    if let Some([first, .., last]) = samples.timestamps.chunk_by(|a, b| b - a <= MAX_INTERVAL).next_back() {
+        let mut distances = Vec::from_iter(samples.timestamps.array_windows().map(|[a, b]| b - a));
+        distances.sort_unstable();
+        info.interval = distances[distances.len() / 2].min(MAX_INTERVAL);
+        info.is_steady = last - first >= STEADY_AFTER;
+    }
+    info
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_head::point;
+    use farview_model::STALE_NAN_BITS;
+
+    const MINUTE: i64 = 60_000;
+
+    fn deliveries() -> Deliveries {
+        Deliveries::new(&farview_config::parse::<crate::Config>(Vec::<String>::new()).unwrap().tenants)
+    }
+
+    fn add(head: &Head, metric: &str, times: impl IntoIterator<Item = i64>, value: f64) -> Sampled {
+        let external = Labels::from_pairs([("prometheus_replica", "a"), ("tenant_id", "t")]);
+        let key = record::key(&Labels::from_pairs([(METRIC_NAME, metric), ("cluster", "far west")]));
+        let mut points = Vec::new();
+        times.into_iter().for_each(|time| point::put_sample(&mut points, time, 0, value));
+        let mut out = RecordWriter::new(&external);
+        out.series(&key, &points);
+        head.add(0, &out.finish(), Slots::ALL).unwrap();
+        Sampled { external, key, times: TimeRange::EMPTY }
+    }
+
+    fn announced(deliveries: &Deliveries, head: &Head, now: i64) -> Option<SenderInfo> {
+        deliveries.round(head, Slots::ALL, now);
+        deliveries.announced().pop()
+    }
+
+    #[test]
+    fn a_sender_is_steady_after_15_minutes_without_a_pause() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        add(&head, "up", [0, 1, 30, 31, 60].map(|minute| minute * MINUTE), 1.0);
+        assert!(!announced(&deliveries, &head, 0).unwrap().is_steady);
+        add(&head, "up", (61..=75).map(|minute| minute * MINUTE), 1.0);
+        let info = announced(&deliveries, &head, 0).unwrap();
+        assert_eq!((info.is_steady, info.interval, info.last_scrape), (true, MINUTE, Some(75 * MINUTE)));
+        assert_eq!(info.labels, Labels::from_pairs([("cluster", "far west"), ("tenant_id", "t")]));
+        assert!(info.name.starts_with("far_west@"), "{}", info.name);
+        add(&head, "up", [76 * MINUTE], f64::from_bits(STALE_NAN_BITS));
+        let info = announced(&deliveries, &head, 0).unwrap();
+        assert_eq!((info.last_scrape, info.last_end), (None, Some(76 * MINUTE)));
+    }
+
+    #[test]
+    fn a_backlog_lasts_until_the_sender_has_caught_up_or_has_given_up() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        let refuse = |time, now| {
+            let series = Sampled { times: TimeRange::new(time, time), ..add(&head, "errors", [0], 1.0) };
+            deliveries.note_backlog(vec![series], Slots::ALL, time + 1_000, now);
+        };
+        let backlog = |now| announced(&deliveries, &head, now).and_then(|info| info.backlog_after);
+        refuse(MINUTE, 10 * MINUTE);
+        assert_eq!(backlog(11 * MINUTE), Some(MINUTE - 1));
+        add(&head, "errors", [MINUTE, 10 * MINUTE], 1.0);
+        assert_eq!(backlog(12 * MINUTE), Some(10 * MINUTE));
+        add(&head, "errors", [12 * MINUTE], 1.0);
+        assert_eq!(backlog(12 * MINUTE + 2_000), None);
+        refuse(13 * MINUTE, 14 * MINUTE);
+        assert_eq!([backlog(15 * MINUTE).is_some(), backlog(16 * MINUTE).is_some()], [true, false]);
+    }
+}

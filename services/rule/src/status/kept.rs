@@ -1,0 +1,115 @@
+//! The last results of a rule that other rules read.
+//!
+//! Rules read each other's results through a query service. That fails for two kinds of results: those that wait for their destination, and
+//! provisional ones, which are never stored. The reader therefore sends both along with its query. For example, while a cluster is away,
+//! `sum(errors)` is not recorded. An alert on the recorded series gets the sum of the other clusters, and may begin with it.
+//!
+//! Provisional results are only returned for a gap. The reader lacks data for that gap, so its own results are provisional too.
+
+use super::gaps::Gap;
+use farview_rules::Sample;
+use std::collections::VecDeque;
+
+/// Maximum number of samples of one rule.
+const MAX_SAMPLES: usize = 100_000;
+/// Results within this time before the last one are kept while the destination works, in ms. Queries may not have got them when it fails.
+const RECENT: i64 = 30_000;
+
+/// The results for one evaluation time.
+#[derive(Debug)]
+struct Evaluation {
+    t: i64,
+    samples: Vec<Sample>,
+    is_provisional: bool,
+}
+
+/// Times are evaluation times in ms.
+#[derive(Debug, Default)]
+pub(crate) struct Kept {
+    /// In order of time.
+    evaluations: VecDeque<Evaluation>,
+    samples: usize,
+    /// The last time whose results were removed although they may not be stored.
+    pub(crate) lost_until: Option<i64>,
+}
+
+impl Kept {
+    pub(crate) fn add(&mut self, t: i64, samples: Vec<Sample>, is_provisional: bool) {
+        self.samples += samples.len();
+        let at = self.evaluations.partition_point(|other| other.t <= t);
+        self.evaluations.insert(at, Evaluation { t, samples, is_provisional });
+    }
+
+    /// Removes the results before `oldest`, and those that are stored. `is_behind` tells that the destination fails.
+    pub(crate) fn trim(&mut self, oldest: i64, is_behind: bool) {
+        if !is_behind {
+            let last = self.evaluations.back().map_or(0, |last| last.t);
+            self.evaluations.retain(|one| one.is_provisional || last - one.t <= RECENT);
+            self.samples = self.evaluations.iter().map(|one| one.samples.len()).sum();
+            self.lost_until = None;
+        }
+        while let Some(first) = self.evaluations.front() {
+            let is_last = self.evaluations.back().is_some_and(|last| last.t == first.t);
+            if is_last || first.t >= oldest && self.samples <= MAX_SAMPLES {
+                break;
+            }
+            self.samples -= first.samples.len();
+            self.lost_until = self.lost_until.max(Some(first.t).filter(|_| is_behind && !first.is_provisional));
+            self.evaluations.pop_front();
+        }
+    }
+
+    /// Returns the first time whose results it has.
+    pub(crate) fn first(&self) -> Option<i64> {
+        self.evaluations.iter().find(|one| !one.is_provisional).map(|one| one.t)
+    }
+
+    /// Returns the samples from the time `first` on that were handed to the destination.
+    pub(crate) fn written(&self, first: i64) -> impl Iterator<Item = &Sample> {
+        self.evaluations.iter().filter(move |one| !one.is_provisional && one.t >= first).flat_map(|one| &one.samples)
+    }
+
+    /// Returns the provisional samples from the time `first` on for the results that a gap lacks.
+    pub(crate) fn provisional<'a>(&'a self, first: i64, gap: &'a Gap) -> impl Iterator<Item = &'a Sample> {
+        let times = gap.first.max(first)..=gap.last;
+        let own = self.evaluations.iter().filter(move |one| one.is_provisional && times.contains(&one.t));
+        own.flat_map(|one| &one.samples).filter(|sample| gap.doubt.affects(&sample.labels))
+    }
+
+    /// Returns the samples of the last provisional evaluation.
+    pub(crate) fn last_provisional(&self) -> &[Sample] {
+        self.evaluations.iter().rfind(|one| one.is_provisional).map_or(&[], |one| &one.samples)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_model::Labels;
+    use farview_rules::Doubt;
+
+    fn kept(is_provisional: bool) -> Kept {
+        let mut kept = Kept::default();
+        for t in (0..10).map(|minute| minute * 60_000) {
+            kept.add(t, vec![Sample::float(Labels::empty(), t, 1.0)], is_provisional);
+        }
+        kept
+    }
+
+    #[test]
+    fn results_stay_while_the_destination_fails_and_a_loss_is_known() {
+        let mut kept = kept(false);
+        kept.trim(120_000, true);
+        assert_eq!((kept.written(0).count(), kept.lost_until), (8, Some(60_000)));
+        kept.trim(120_000, false);
+        assert_eq!((kept.written(0).count(), kept.lost_until), (1, None));
+    }
+
+    #[test]
+    fn provisional_results_are_returned_only_for_a_gap() {
+        let mut kept = kept(true);
+        kept.trim(0, false);
+        let gap = Gap::new(60_000, 180_000, Doubt::total("west"));
+        assert_eq!((kept.written(0).count(), kept.provisional(0, &gap).count()), (0, 3));
+    }
+}

@@ -1,0 +1,41 @@
+//! The progress of a sender of pushed samples, as a receiver announces it.
+
+use crate::labels::{labels_from_proto, labels_to_proto};
+use farview_model::Labels;
+use farview_proto::thanos::info::FarviewSender;
+
+/// How far a sender has delivered the samples of the series that one receiver holds. Times are in Unix ms.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct SenderInfo {
+    /// A name without spaces that is equal in all receivers.
+    pub name: String,
+    /// The labels that all of its series have.
+    pub labels: Labels,
+    /// The time of its last `up` in a series that has not ended.
+    pub last_scrape: Option<i64>,
+    /// The time of the last stale marker that ends a series `up`.
+    pub last_end: Option<i64>,
+    /// The scrape interval, in ms.
+    pub interval: i64,
+    /// Whether it has sent `up` for long enough to be expected.
+    pub is_steady: bool,
+    /// Set while samples that the receiver has refused are outstanding: the time up to which they have arrived.
+    pub backlog_after: Option<i64>,
+}
+
+impl SenderInfo {
+    /// The component of a sender in [`MissingData`](crate::MissingData).
+    pub const COMPONENT: &'static str = "sender";
+
+    pub(crate) fn from_proto(sender: FarviewSender) -> Self {
+        let FarviewSender { name, labels, last_scrape, last_end, interval, is_steady, backlog_after } = sender;
+        let labels = labels.as_ref().map(labels_from_proto).unwrap_or_default();
+        Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after }
+    }
+
+    pub(crate) fn to_proto(&self) -> FarviewSender {
+        let Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after } = self.clone();
+        let labels = Some(labels_to_proto(&labels));
+        FarviewSender { name, labels, last_scrape, last_end, interval, is_steady, backlog_after }
+    }
+}

@@ -1,0 +1,78 @@
+//! A member whose bucket has not answered since its start. It serves only the samples that its service [holds](Journal::hold) in memory.
+
+use crate::error::Result;
+use crate::{BLOCK_DURATION, Journal, compute};
+use farview_model::Slots;
+use farview_model::time::rfc3339_seconds;
+use farview_storeapi::{Notice, notice};
+use parking_lot::Mutex;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+/// The cuts of samples that are not stored have numbers from here on. The catalog never gets that far.
+const UNSTORED: u64 = 1 << 62;
+
+pub(crate) struct Opening {
+    /// The start of the member, in ms.
+    since: i64,
+    /// The error of the last attempt.
+    error: Mutex<String>,
+    /// The newest cut with samples that are not stored; 0 if there is none.
+    newest: AtomicU64,
+}
+
+impl Opening {
+    pub(crate) fn new(since: i64) -> Self {
+        Self { since, error: Mutex::new("the bucket has not answered yet".to_owned()), newest: AtomicU64::new(0) }
+    }
+}
+
+impl Journal {
+    /// Checks the bucket and reads the catalog.
+    ///
+    /// # Errors
+    /// [`JournalError`](crate::JournalError) if the bucket fails, may create an object twice, or has a damaged catalog.
+    pub async fn open(&self) -> Result<()> {
+        let opened = async {
+            self.storage.check().await?;
+            self.catalog.open().await
+        };
+        opened.await.inspect_err(|error| *self.opening.error.lock() = error.to_string())
+    }
+
+    /// Returns whether [`Self::open`] has succeeded.
+    pub fn is_open(&self) -> bool {
+        !self.catalog.id().is_empty()
+    }
+
+    /// Returns the reason why it is not open.
+    pub fn opening_error(&self) -> Option<String> {
+        (!self.is_open()).then(|| format!("the journal cannot be opened: {}", self.opening.error.lock()))
+    }
+
+    /// Describes the samples that answers lack while it is not open.
+    pub(crate) fn opening_notice(&self) -> Option<Notice> {
+        let error = self.opening_error()?;
+        let since = rfc3339_seconds(self.opening.since);
+        Some(notice::journal_behind(&format!("before {since}, or to other members, may be missing: {error}")))
+    }
+
+    /// Serves records that are not stored, for two to four hours. That is about the time for which stored ones stay in memory.
+    pub fn hold(&self, records: &[u8]) {
+        let cut = UNSTORED + (self.now() / BLOCK_DURATION).unsigned_abs();
+        if self.opening.newest.fetch_max(cut, Ordering::Relaxed) < cut {
+            self.head.retain(|other, _| other < UNSTORED || other + 1 >= cut);
+        }
+        if let Err(error) = self.head.add(cut, records, Slots::ALL) {
+            tracing::error!(%error, "cannot keep samples in memory");
+        }
+    }
+
+    /// Removes the records of [`Self::hold`], because they are stored.
+    pub async fn release_held(&self) {
+        if self.opening.newest.swap(0, Ordering::Relaxed) > 0 {
+            let head = Arc::clone(&self.head);
+            compute(move || head.retain(|cut, _| cut < UNSTORED)).await;
+        }
+    }
+}
