@@ -107,12 +107,16 @@ pub(crate) fn unnamed(rollups: &[Rollup], inventory: &Inventory, retention: &Ret
     if beside.is_empty() {
         return Vec::new();
     }
-    let intact = rollups.iter().filter(|rollup| rollup.block.is_intact());
-    let named: BTreeSet<&BlockId> = intact.flat_map(|rollup| &rollup.description.sources).collect();
+    // A source can reach into several roll-ups, and each of them needs it.
+    let is_named = |block: &FetchedBlock, source: &BlockId| {
+        let has_source = |rollup: &Rollup| rollup.block.is_intact() && rollup.description.sources.contains(source);
+        let mut own = lacking.iter().filter(|rollup| is_beside(block, rollup));
+        own.all(|own| rollups.iter().any(|other| other.block.meta.range().overlaps(own.block.meta.range()) && has_source(other)))
+    };
     let whole: Holders<'_> = beside.iter().map(|block| &*block.meta).filter(|meta| !is_filtered(meta)).collect();
     let is_last = |block: &&&FetchedBlock| {
         let has_coarser = |id: &BlockId| whole.of(*id).iter().any(|other| other.resolution() > block.meta.resolution());
-        sources(&block.meta).iter().any(|source| !named.contains(source) && !has_coarser(source))
+        sources(&block.meta).iter().any(|source| !is_named(block, source) && !has_coarser(source))
     };
     beside.iter().filter(is_last).map(|block| block.meta.ulid).collect()
 }

@@ -50,6 +50,9 @@ struct Member {
     filters: Filters,
     /// For each of its sources, the positions of the blocks that have it. Equal lists occur once.
     holders: BTreeSet<Vec<usize>>,
+    id: BlockId,
+    /// Its newest source that no finer block has.
+    newest_coarse: Option<BlockId>,
 }
 
 /// The blocks with the same external labels.
@@ -67,7 +70,10 @@ impl Stream {
         let member = |meta: &&BlockMeta| {
             let holders: BTreeSet<&Vec<usize>> = sources(meta).iter().map(|source| &by_source[source]).collect();
             let holders = holders.into_iter().cloned().collect();
-            Member { range: meta.range(), resolution: meta.resolution(), filters: Filters::of(meta), holders }
+            let resolution = meta.resolution();
+            let is_coarse = |source: &&BlockId| by_source[source].iter().all(|at| blocks[*at].resolution() >= resolution);
+            let newest_coarse = sources(meta).iter().filter(is_coarse).max().copied();
+            Member { range: meta.range(), resolution, filters: Filters::of(meta), holders, id: meta.ulid, newest_coarse }
         };
         Self(blocks.iter().map(member).collect())
     }
@@ -96,6 +102,8 @@ impl Stream {
         for holders in &own.holders {
             let mut better = holders.iter().filter(|other| is_better(other)).map(|other| &self.0[*other]);
             match (better.clone().find(|other| has_series(other)), better.next()) {
+                // A source that was written after this block may be an import into its times.
+                (Some(whole), _) if own.newest_coarse > Some(whole.id) => {}
                 (Some(whole), _) => covered.add(whole.range),
                 (None, Some(filtered)) => expired.push(&filtered.filters),
                 (None, None) => lacks_sources = true,
@@ -147,6 +155,13 @@ mod tests {
         let blocks = [block(2, &[2]), coarse(3, &[1, 2], 5)];
         assert_eq!(needs(&blocks, "job=shop", TimeRange::ALL, RAW)[1].times, TimeRange::new(10, 19));
         assert_eq!(needs(&blocks, "job=shop", TimeRange::new(20, 29), RAW).len(), 1);
+    }
+
+    #[test]
+    fn a_restored_raw_block_does_not_stand_in_for_a_later_import() {
+        let with_import = changed(coarse(10, &[1, 2, 9], 5), |meta| meta.max_time = 30);
+        let needs = needs(&[block(2, &[2]), with_import], "job=shop", TimeRange::new(20, 29), RAW);
+        assert_eq!(needs[1].times, TimeRange::new(20, 29));
     }
 
     #[test]
