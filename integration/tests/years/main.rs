@@ -106,6 +106,12 @@ fn no_command_loses_or_hides_a_sample() {
     each_seed(20, run_commands);
 }
 
+/// These seeds have late sources across two roll-ups, in a leaf, and beside a restored block.
+#[test]
+fn imports_are_never_hidden() {
+    run_seeds([170, 186, 420], 14, run_commands);
+}
+
 #[test]
 fn every_sample_is_answered_once_or_named_as_missing() {
     each_seed(1, operate);
@@ -117,13 +123,16 @@ fn rules_have_the_results_of_the_complete_data() {
 }
 
 fn each_seed(runs: u64, operate: impl AsyncFn(u64, u64) -> bool) {
+    let first = setting("SEED", 6);
+    run_seeds(first..first + setting("RUNS", runs), setting("DAYS", 14), operate);
+}
+
+fn run_seeds(seeds: impl IntoIterator<Item = u64>, days: u64, operate: impl AsyncFn(u64, u64) -> bool) {
     // A process has one simulated machine.
     static MACHINE: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
     let _machine = MACHINE.lock();
-    let (first, days) = (setting("SEED", 6), setting("DAYS", 14));
     // The end of its runtime ends all tasks of an installation.
     let runtime = || tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build().unwrap();
-    let seeds = first..first + setting("RUNS", runs);
-    let failed: Vec<u64> = seeds.filter(|seed| !runtime().block_on(operate(*seed, days))).collect();
+    let failed: Vec<u64> = seeds.into_iter().filter(|seed| !runtime().block_on(operate(*seed, days))).collect();
     assert!(failed.is_empty(), "seeds {failed:?} failed; repeat one with `./justw years 1 SEED {days}`");
 }

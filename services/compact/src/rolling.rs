@@ -111,7 +111,9 @@ pub(crate) fn unnamed(rollups: &[Rollup], inventory: &Inventory, retention: &Ret
     let is_named = |block: &FetchedBlock, source: &BlockId| {
         let has_source = |rollup: &Rollup| rollup.block.is_intact() && rollup.description.sources.contains(source);
         let mut own = lacking.iter().filter(|rollup| is_beside(block, rollup));
-        own.all(|own| rollups.iter().any(|other| other.block.meta.range().overlaps(own.block.meta.range()) && has_source(other)))
+        own.all(|own| {
+            rollups.iter().any(|other| other.block.meta.range().overlaps(own.block.meta.range()) && has_source(other))
+        })
     };
     let whole: Holders<'_> = beside.iter().map(|block| &*block.meta).filter(|meta| !is_filtered(meta)).collect();
     let is_last = |block: &&&FetchedBlock| {

@@ -34,7 +34,7 @@ fn cut_series(series: &mut ChunkSeries, deletions: &[Hidden], replica_labels: &[
         );
     }
     series.chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
-    super::sources::end_exemptions(series);
+    farview_leaf::series::end_exemptions(series);
     Ok(())
 }
 

@@ -1,12 +1,13 @@
 //! Merges the series of all endpoints.
 
-use super::sources::{Part, end_exemptions, join_copies};
+use super::sources::{Part, join_copies};
 use super::stream::EndpointTask;
 use super::{Batch, FRAMES_AHEAD, Fanout, Message, StreamError, cancelled, criteria, size_bytes};
 use crate::call::Timing;
 use crate::call::stragglers::StragglerWatch;
 use crate::endpoints::Endpoint;
 use crate::request::QueryRun;
+use farview_leaf::series::end_exemptions;
 use farview_model::{ErrorKind, Labels, Reservation, Slots};
 use farview_series::{AggrChunk, ChunkSeries, Merge};
 use farview_storeapi::{SelectRequest, StoreError};

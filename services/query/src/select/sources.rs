@@ -157,17 +157,6 @@ pub(crate) fn join_copies(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
     }
 }
 
-/// Gives the chunks that are exempt from deletions the source of the other chunks of their replica, so that all their samples count.
-pub(crate) fn end_exemptions(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
-    let is_exempt = |source: &Source| OpenDeletion::is_exempt_source(&source.endpoint);
-    for at in 0..chunks.len() {
-        let Some(own) = chunks[at].source.as_ref().filter(|source| is_exempt(source)) else { continue };
-        let all = chunks.iter().filter_map(|chunk| chunk.source.as_ref());
-        let same = all.filter(|other| other.replica == own.replica && other.resolution == own.resolution);
-        chunks[at].source = same.min_by_key(|other| (is_exempt(other), *other)).cloned();
-    }
-}
-
 /// Reports whether two sources have the samples of one server. Different servers with the same labels scrape at different times.
 fn are_copies(chunks: &[AggrChunk], sources: [&Arc<Source>; 2]) -> bool {
     overlap_only_at_cuts(chunks, sources) || share_their_times(chunks, sources)

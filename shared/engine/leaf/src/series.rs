@@ -1,9 +1,9 @@
 //! Connects the engine with StoreAPI. Query services and leaves share this code, so that they evaluate the same samples.
 
 use farview_model::downsampled::{needs_two_samples, whole_windows};
-use farview_model::{ErrorKind, FloatHistogram, Samples, Series, TimeRange, TimeSet};
+use farview_model::{ErrorKind, FloatHistogram, OpenDeletion, Samples, Series, TimeRange, TimeSet};
 use farview_promql::{SampleSource, Select, SourceError, SourceSeries};
-use farview_series::{AggrChunk, ChunkSeries, Reading, SeriesReader};
+use farview_series::{AggrChunk, ChunkSeries, Reading, SeriesReader, Source};
 use farview_storeapi::{QueryHints, SelectRequest, StoreError};
 use std::any::Any;
 
@@ -41,8 +41,20 @@ pub fn memory_size(series: &Series) -> u64 {
     (size_of_val(series) + series.labels.size_bytes() + samples) as u64
 }
 
+/// Gives the chunks that are exempt from deletions the source of the other chunks of their replica, so that all their samples count.
+pub fn end_exemptions(ChunkSeries { chunks, .. }: &mut ChunkSeries) {
+    let is_exempt = |source: &Source| OpenDeletion::is_exempt_source(&source.endpoint);
+    for at in 0..chunks.len() {
+        let Some(own) = chunks[at].source.as_ref().filter(|source| is_exempt(source)) else { continue };
+        let all = chunks.iter().filter_map(|chunk| chunk.source.as_ref());
+        let same = all.filter(|other| other.replica == own.replica && other.resolution == own.resolution);
+        chunks[at].source = same.min_by_key(|other| (is_exempt(other), *other)).cloned();
+    }
+}
+
 /// Converts a series for the engine. Its replicas are deduplicated when it is decoded.
-pub fn source_series(series: ChunkSeries, reader: SeriesReader) -> SourceSeries {
+pub fn source_series(mut series: ChunkSeries, reader: SeriesReader) -> SourceSeries {
+    end_exemptions(&mut series);
     SourceSeries { labels: series.labels, samples: Box::new(Chunks { chunks: series.chunks, reader }) }
 }
 

@@ -71,9 +71,17 @@ impl Stream {
             let holders: BTreeSet<&Vec<usize>> = sources(meta).iter().map(|source| &by_source[source]).collect();
             let holders = holders.into_iter().cloned().collect();
             let resolution = meta.resolution();
-            let is_coarse = |source: &&BlockId| by_source[source].iter().all(|at| blocks[*at].resolution() >= resolution);
+            let is_coarse =
+                |source: &&BlockId| by_source[source].iter().all(|at| blocks[*at].resolution() >= resolution);
             let newest_coarse = sources(meta).iter().filter(is_coarse).max().copied();
-            Member { range: meta.range(), resolution, filters: Filters::of(meta), holders, id: meta.ulid, newest_coarse }
+            Member {
+                range: meta.range(),
+                resolution,
+                filters: Filters::of(meta),
+                holders,
+                id: meta.ulid,
+                newest_coarse,
+            }
         };
         Self(blocks.iter().map(member).collect())
     }
