@@ -229,7 +229,10 @@ async fn golden_signals_of_a_mesh_are_visible_across_clusters() {
 
     // Both clusters get the same number of requests, so the global error ratio is their mean.
     let mean = FAILURE_INTERVALS.iter().map(|(_, every)| 0.5 / *every as f64).sum::<f64>();
-    until(global, "slo:sli_error:ratio_rate5m{ruler='global'}", "the global error ratios", |answer| {
+    // The global rules are a minute behind, because of their `query_offset`. That is longer than one wait may take.
+    let recorded = "slo:sli_error:ratio_rate5m{ruler='global'}";
+    until(global, recorded, "the first global error ratios", |answer| !answer.vector().is_empty()).await;
+    until(global, recorded, "the global error ratios", |answer| {
         let ratios = numbers(answer, ["cluster", "mesh"]);
         ratios.len() == 2 && ratios.values().all(|ratio| (ratio / mean - 1.0).abs() < 0.2)
     })

@@ -83,6 +83,9 @@ async fn the_shipped_retention_keeps_totals_and_servers() {
     }
     let warnings = ask(&query, "{namespace='shop'}", END, "auto").await.warnings();
     assert!(warnings[0].contains("series of this selector have expired"), "{warnings:?}");
+    let time = ((START + DAY) / 1_000).to_string();
+    let warnings = query.query("memory", &[("time", &time), ("partial_response", "false")]).await.unwrap().warnings();
+    assert!(warnings[0].contains("series of memory have expired"), "{warnings:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -124,4 +127,7 @@ async fn short_rates_take_roll_ups_only_without_raw_samples_or_on_request() {
         let answer = query.query(text, &[("time", &time), ("max_source_resolution", resolution)]).await.unwrap();
         assert_eq!((uses_rollups(&answer), values(&answer), answer.warnings()), (expected, vec![2.0], Vec::new()));
     }
+    let [start, end] = [START, START + DAY].map(|time| (time / 1_000).to_string());
+    let listed = query.get("/api/v1/series", &[("match[]", "memory"), ("start", &start), ("end", &end)]).await.unwrap();
+    assert_eq!(listed.json["data"].as_array().unwrap().len(), 2, "{listed:?}");
 }

@@ -44,16 +44,18 @@ async fn rare_deltas_and_those_of_several_workers_add_up_in_all_resolutions() {
     write_series(&site.bucket, &[("tenant_id", "default-tenant")], WEEKS, [up]).unwrap();
 
     let time = ((START + 6 * DAY + 12 * HOUR) / 1_000).to_string();
-    for expired in 0..=3 {
+    // In the first round, the receiver has raw copies of the downsampled deltas.
+    for (expired, resolution, others) in
+        [(0, "5m", &[&receiver][..]), (0, "0s", &[]), (1, "5m", &[]), (2, "1h", &[]), (3, "auto", &[])]
+    {
         site.compact(&[&EXPIRE[..expired], &EXPIRE[3..]].concat()).await;
-        let [_store, query] = site.serve(&[]).await;
+        let [_store, query] = site.serve(others).await;
         for (name, deltas) in &sent {
             let total = deltas.iter().map(|(_, count)| *count as f64).sum::<f64>();
             for metric in [format!("{name}_total"), (*name).to_owned()] {
                 let forms = [format!("increase({metric}[3d])"), format!("sum(rate({metric}[3d])) * 3d")];
                 let sum = (expired < 3).then(|| format!("sum_over_time({metric}[3d])"));
                 for text in forms.into_iter().chain(sum) {
-                    let resolution = ["0s", "5m", "1h", "auto"][expired];
                     let answer =
                         query.query(&text, &[("time", &time), ("max_source_resolution", resolution)]).await.unwrap();
                     let is_right = matches!(values(&answer)[..], [found] if (found - total).abs() < 1e-6);

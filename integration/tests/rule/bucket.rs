@@ -4,7 +4,8 @@ use super::{addresses, arrival, assert_each_second, now, rule_arguments, start};
 use farview_integration::alerts::{Inbox, Received};
 use farview_testkit::s3::{Fault, S3Server};
 
-/// `Tick` has a new alert every 4 s, which ends the previous one. `Old` and `OldRecorded` need the past hour to fire.
+/// `Tick` has a new alert every 4 s, which ends the previous one. The others need the past to fire. Answers about `unknown`
+/// are incomplete while the bucket is away.
 const RULES: &str = r#"groups:
 - name: records
   rules:
@@ -17,6 +18,8 @@ const RULES: &str = r#"groups:
   - {record: "own:one", expr: "vector(1)"}
   - {alert: Old, expr: "vector(1)", for: 1h}
   - {alert: OldRecorded, expr: "min_over_time(own:one[1m])", for: 20m}
+  - {record: "own:partial", expr: "absent(unknown)"}
+  - {alert: OldPartial, expr: "own:partial", for: 20m}
 "#;
 
 /// Waits until an alert begins after now, and ends again.
@@ -57,7 +60,7 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
     ruler.kill().await.unwrap();
     let restarted = now();
     ruler.restart().unwrap();
-    for name in ["Old", "OldRecorded", "FarviewRuleResultsNotStored"] {
+    for name in ["Old", "OldRecorded", "OldPartial", "FarviewRuleResultsNotStored"] {
         arrival(&inbox, name, restarted, Received::is_firing).await;
     }
     next_tick(&inbox).await;

@@ -16,6 +16,7 @@
     reason = "a failed step fails the test, and long runs show their progress"
 )]
 
+mod agent;
 mod bucket;
 mod check;
 mod clock;

@@ -7,7 +7,11 @@ use farview_storeapi::{Component, EndpointInfo, StoreInfo, TsdbInfo};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-pub(crate) const CLUSTERS: [&str; 2] = ["east", "west"];
+pub(crate) const CLUSTERS: [&str; 3] = ["east", "west", "edge"];
+/// The position of the cluster that pushes its samples. The others have sidecars.
+pub(crate) const PUSHING: usize = 2;
+/// The `query_offset` of the rules over pushed samples, ms. The shipped rules have the same.
+pub(crate) const OFFSET: i64 = 60_000;
 /// Interval of scrapes and rules, ms.
 pub(crate) const INTERVAL: i64 = 10_000;
 /// The load of a cluster changes at multiples of this time, ms.
@@ -38,6 +42,14 @@ pub(crate) const RULES: &str = "groups:
   - {record: 'cluster:load', expr: sum by (cluster) (load)}
   - {record: 'total:load', expr: 'sum(cluster:load)'}
   - {alert: Recorded, expr: 'cluster:load > 0', for: 10s}
+- name: pushed
+  query_offset: 1m
+  rules:
+  - {record: 'pushed:time', expr: vector(time())}
+  - {record: 'cluster:pushed', expr: sum by (cluster) (pushed)}
+  - {alert: Pushed, expr: 'cluster:pushed > 0', for: 10s}
+- name: last
+  rules:
 ";
 
 /// The value of a series at each time, with its cluster.
@@ -49,8 +61,8 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    fn load(self, cluster: usize, time: i64) -> f64 {
-        let mut random = StdRng::seed_from_u64(self.seed ^ ((time / PERIOD) as u64) << 20 ^ (cluster as u64) << 63);
+    pub(crate) fn load(self, cluster: usize, time: i64) -> f64 {
+        let mut random = StdRng::seed_from_u64(self.seed ^ ((time / PERIOD) as u64) << 20 ^ (cluster as u64) << 60);
         random.random_range(0..2) as f64 * (cluster + 1) as f64
     }
 
@@ -71,6 +83,7 @@ impl Model {
             ("late", "order:time", one(Box::new(|_| 0.0))),
             ("direct:load", "direct:time", one(Box::new(total))),
             ("cluster:load", "chain:time", vec![of_cluster(0), of_cluster(1)]),
+            ("cluster:pushed", "pushed:time", vec![of_cluster(PUSHING)]),
             ("total:load", "chain:time", one(Box::new(total))),
         ]
     }

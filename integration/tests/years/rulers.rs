@@ -1,11 +1,13 @@
-//! Three rulers over two clusters, with outages, takeovers and reloads. Their alerts and series are compared with those of the complete data.
+//! Three rulers over three clusters, with outages of the clusters and the bucket, takeovers and reloads. Their alerts and series are compared with those of the complete data.
 //!
 //! A ruler works in every interval, so this installation runs without jumps, apart from one outage of up to a day.
 
+use crate::agent::Agent;
+use crate::bucket::Fault;
 use crate::clock::millis;
-use crate::rule_model::{CLUSTERS, INTERVAL, Model, RULES};
+use crate::rule_model::{CLUSTERS, INTERVAL, Model, OFFSET, PUSHING, RULES};
 use crate::samples::{EPOCH, Pods};
-use crate::service::{GRPC, HTTP, Service};
+use crate::service::{GRPC, HTTP, REMOTE_WRITE, Service};
 use crate::services::start_query;
 use crate::sidecar::Sidecar;
 use crate::site::Site;
@@ -17,10 +19,13 @@ use rand::{Rng, SeedableRng};
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
 use tempfile::TempDir;
 
 /// Time within which the return of a cluster must have its effect on alerts, ms.
 const RECOVERY: i64 = 2 * INTERVAL;
+/// Time within which all services notice the return of the bucket, ms.
+const BUCKET_RECOVERY: i64 = MINUTE;
 
 pub(crate) struct Rulers {
     site: Arc<Site>,
@@ -30,7 +35,11 @@ pub(crate) struct Rulers {
     sidecars: Vec<(usize, Service, i64)>,
     members: Vec<Service>,
     query: Service,
-    _store: Service,
+    store: Service,
+    receiver: Arc<Service>,
+    agent: Arc<Agent>,
+    /// The time at which the bucket answers again.
+    bucket_returns: i64,
     files: TempDir,
     /// Time of the last event that may delay all rules.
     disturbed: i64,
@@ -62,7 +71,15 @@ impl Rulers {
             "--sync-block-duration=1m".to_owned(),
         ];
         let store = store.start::<farview_store::App>("store", &flags).await;
-        let query = start_query(&site, "query", &[CLUSTERS[0], CLUSTERS[1], "rule", "store"], None).await;
+        let receiver = Service::machine(&site, "receive");
+        let flags = [
+            site.bucket_flag(receiver.disk.path(), &receiver.line),
+            format!("--tsdb.path={}", receiver.disk.path().display()),
+            format!("--remote-write.address={}:{REMOTE_WRITE}", receiver.ip),
+        ];
+        let receiver = Arc::new(receiver.start::<farview_receive::App>("receive", &flags).await);
+        let agent = Agent::start(&site, model, &receiver);
+        let query = start_query(&site, "query", &[CLUSTERS[0], CLUSTERS[1], "receive", "rule", "store"], None).await;
         let (members, firing, log) = Default::default();
         let mut this = Self {
             site,
@@ -71,7 +88,10 @@ impl Rulers {
             sidecars,
             members,
             query,
-            _store: store,
+            store,
+            receiver,
+            agent,
+            bucket_returns: 0,
             files: temporary_folder(),
             disturbed: now,
             firing,
@@ -92,6 +112,7 @@ impl Rulers {
 
     async fn add_member(&mut self) {
         let member = Service::machine(&self.site, "rule");
+        member.line.fail(Fault::Down, self.bucket_returns - self.site.clock.now());
         let flags = [
             self.site.bucket_flag(member.disk.path(), &member.line),
             format!("--data-dir={}", member.disk.path().display()),
@@ -112,12 +133,39 @@ impl Rulers {
         format!("sidecar {at} of {} is unreachable for {} s", CLUSTERS[*cluster], duration / 1_000)
     }
 
+    fn cut_agent(&self, duration: i64) -> String {
+        self.agent.cut_until.fetch_max(self.site.clock.now() + duration, Relaxed);
+        format!("the agent has no network for {} s", duration / 1_000)
+    }
+
+    fn cut_bucket(&mut self, duration: i64) -> String {
+        let now = self.site.clock.now();
+        self.bucket_returns = self.bucket_returns.max(now + duration);
+        for service in self.members.iter().chain([&self.store, &self.receiver]) {
+            service.line.fail(Fault::Down, self.bucket_returns - now);
+        }
+        format!("the bucket fails for {} s", duration / 1_000)
+    }
+
+    /// Returns a duration between a second and a few minutes, ms.
+    fn outage(&mut self) -> i64 {
+        self.random.random_range(7f64..12.5).exp() as i64
+    }
+
     async fn event(&mut self, round: i64) -> String {
         let (at, now) = (self.random.random_range(0..3), self.site.clock.now());
-        match self.random.random_range(0..7) {
+        match self.random.random_range(0..11) {
             0..3 => {
-                let duration = self.random.random_range(7f64..12.0).exp() as i64;
+                let duration = self.outage();
                 self.cut(at, duration)
+            }
+            7..9 => {
+                let duration = self.outage();
+                self.cut_agent(duration)
+            }
+            9.. => {
+                let duration = self.outage();
+                self.cut_bucket(duration)
             }
             3 => {
                 self.write_rules(round);
@@ -148,7 +196,9 @@ impl Rulers {
     /// Returns the evaluation times of the group of a rule that have passed, from `from`.
     async fn times(&self, stamp: &str, from: i64) -> anyhow::Result<Vec<i64>> {
         let first = self.samples(stamp, from).await?.into_values().next().and_then(|points| points.into_keys().next());
-        Ok((first.context("no results")?..self.site.clock.now() - RECOVERY).step_by(INTERVAL as usize).collect())
+        Ok((first.context("no results")?..self.site.clock.now() - RECOVERY - OFFSET)
+            .step_by(INTERVAL as usize)
+            .collect())
     }
 
     /// Returns the samples of a metric since `from`, by cluster.
@@ -168,7 +218,7 @@ impl Rulers {
 
     /// Compares the firing alerts with those that the complete data give for the last evaluations. `first_times` has an
     /// evaluation time of each alert about the load.
-    async fn check_alerts(&mut self, first_times: [i64; 2]) -> anyhow::Result<()> {
+    async fn check_alerts(&mut self, first_times: [i64; 3]) -> anyhow::Result<()> {
         let (json, now) = (self.get("alerts").await?, self.site.clock.now());
         if now - self.disturbed < INTERVAL {
             return Ok(());
@@ -176,18 +226,26 @@ impl Rulers {
         let text = |alert: &Value, name: &str| alert["labels"][name].as_str().unwrap_or_default().to_owned();
         let firing = list(&json["data"]["alerts"]).filter(|alert| alert["state"] == "firing");
         let firing: BTreeSet<_> = firing.map(|alert| (text(alert, "alertname"), text(alert, "cluster"))).collect();
-        for (cluster, name) in CLUSTERS.iter().enumerate() {
-            let is_away =
-                self.sidecars.iter().filter(|(of, ..)| *of == cluster).all(|(.., until)| now < until + RECOVERY);
-            for (alert, first) in ["Direct", "Recorded"].into_iter().zip(first_times) {
-                let key = (alert.to_owned(), (*name).to_owned());
-                // An alert may be at most one interval later than in Prometheus.
-                let last = now - (now - first) % INTERVAL;
-                let expected = BTreeSet::from([last - INTERVAL, last].map(|time| self.model.fires(cluster, time)));
-                let may_keep_its_state = is_away && self.firing.contains(&key) == firing.contains(&key);
-                let is_right = expected.contains(&firing.contains(&key)) || may_keep_its_state;
-                ensure!(is_right, "at {}, {key:?} should fire: {expected:?}, but the alerts are {json}", rfc3339(now));
-            }
+        // Receivers that cannot store may lack the samples of any cluster.
+        let lacks_bucket = now < self.bucket_returns + BUCKET_RECOVERY;
+        let [direct, recorded, pushed] = first_times;
+        let scraped = [0, 1].map(|cluster| [("Direct", cluster, direct, 0), ("Recorded", cluster, recorded, 0)]);
+        for (alert, cluster, first, offset) in
+            scraped.into_iter().flatten().chain([("Pushed", PUSHING, pushed, OFFSET)])
+        {
+            let returns = match cluster {
+                PUSHING => Some(self.agent.last_behind.load(Relaxed)),
+                _ => self.sidecars.iter().filter(|(of, ..)| *of == cluster).map(|(.., until)| *until).min(),
+            };
+            let is_away = returns.is_some_and(|returns| now < returns + RECOVERY) || cluster == PUSHING && lacks_bucket;
+            let key = (alert.to_owned(), CLUSTERS[cluster].to_owned());
+            // An alert may be at most one interval later than in Prometheus.
+            let last = now - offset - (now - offset - first) % INTERVAL;
+            let expected = BTreeSet::from([last - INTERVAL, last].map(|time| self.model.fires(cluster, time)));
+            let fires = firing.contains(&key);
+            let keeps_its_state = self.firing.contains(&key) == fires;
+            let is_right = expected.contains(&fires) || keeps_its_state && (is_away || fires && lacks_bucket);
+            ensure!(is_right, "at {}, {key:?} should fire: {expected:?}, but the alerts are {json}", rfc3339(now));
         }
         for alert in ["Both", "Slow"] {
             ensure!(
@@ -233,15 +291,20 @@ impl Rulers {
     }
 
     pub(crate) async fn run(&mut self, rounds: i64) -> anyhow::Result<()> {
-        tokio::time::sleep(millis(5 * INTERVAL)).await;
+        tokio::time::sleep(millis(5 * INTERVAL + 2 * OFFSET)).await;
         let (from, long_outage) = (self.site.clock.now() - INTERVAL, self.random.random_range(0..rounds));
-        let first = async |stamp| self.times(stamp, from - MINUTE).await?.first().copied().context("no evaluation");
-        let first_times = [first("direct:time").await?, first("chain:time").await?];
+        let first =
+            async |stamp| self.times(stamp, from - MINUTE - OFFSET).await?.first().copied().context("no evaluation");
+        let first_times = [first("direct:time").await?, first("chain:time").await?, first("pushed:time").await?];
         for round in 0..rounds {
             let now = rfc3339(self.site.clock.now());
             if round == long_outage {
                 let duration = self.random.random_range(14f64..18.3).exp() as i64;
-                let text = self.cut(2, duration + MINUTE);
+                let text = match self.random.random_range(0..3) {
+                    0 => self.cut(2, duration + MINUTE),
+                    1 => self.cut_agent(duration + MINUTE),
+                    _ => self.cut_bucket(duration + MINUTE),
+                };
                 self.log.push(format!("{now} {text}, and all processes are suspended"));
                 tokio::time::sleep(millis(RECOVERY)).await;
                 self.site.clock.jump(duration);
@@ -254,8 +317,9 @@ impl Rulers {
             tokio::time::sleep(millis(self.random.random_range(INTERVAL / 2..3 * INTERVAL / 2))).await;
             self.check_alerts(first_times).await?;
         }
-        let last = self.sidecars.iter().map(|(.., until)| *until - self.site.clock.now()).max().unwrap_or(0);
-        tokio::time::sleep(millis(last.max(0) + 3 * MINUTE)).await;
+        let others = [self.bucket_returns, self.agent.cut_until.load(Relaxed), self.site.clock.now()];
+        let last = self.sidecars.iter().map(|(.., until)| *until).chain(others).max().unwrap();
+        tokio::time::sleep(millis(last - self.site.clock.now() + 5 * MINUTE)).await;
         self.check_series(from).await
     }
 }

@@ -13,7 +13,7 @@ pub(crate) const CLUSTER: &str = "edge";
 pub(crate) const MAX_AGE: i64 = 2 * DAY;
 /// The part of each day in which the cluster runs, ms. The blocks of receivers take most of the time of a simulation.
 const SHIFT: i64 = DAY / 6;
-const HEADERS: &str = "Content-Type: application/x-protobuf\r\nContent-Encoding: snappy\r\n";
+pub(crate) const HEADERS: &str = "Content-Type: application/x-protobuf\r\nContent-Encoding: snappy\r\n";
 
 pub(crate) struct Sender {
     /// Samples count as accepted when they are sent, and as required when they are acknowledged.

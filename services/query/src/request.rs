@@ -6,6 +6,7 @@ mod tenancy;
 use crate::endpoints::timeline::Timeline;
 use crate::endpoints::{Api, Endpoint, EndpointCriteria};
 use crate::ledger::Missing;
+use farview_model::rollup::is_about_expiry;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, ErrorKind, Labels, Matcher, Reservation, Series, TimeRange};
 use farview_storeapi::fingerprints::hash;
@@ -374,7 +375,9 @@ impl QueryRun {
     /// Returns the current warnings and infos.
     pub(crate) fn notes(&self) -> Notes {
         let all = &self.report.lock().notices;
-        let texts = |infos| all.values().filter(|one| one.is_info == infos).map(|one| one.text.clone()).collect();
+        // Without partial responses, a store reports expired series as an info, because a warning would fail the request.
+        let is_info = |one: &Notice| one.is_info && !is_about_expiry(&one.text);
+        let texts = |infos| all.values().filter(|one| is_info(one) == infos).map(|one| one.text.clone()).collect();
         Notes { warnings: texts(false), infos: texts(true), complete: all.values().all(Notice::is_hint) }
     }
 

@@ -141,6 +141,8 @@ struct Share {
     series: usize,
     /// Whether series count also after their end, because they take memory until they leave.
     counts_ended: bool,
+    /// The time since which a series must have a sample to be active, in ms.
+    active_since: i64,
 }
 
 /// The result of the last round.
@@ -201,6 +203,8 @@ pub(crate) struct Admission {
     max_memory: u64,
     /// The number of series at the last search for causes, and its time in ms, for each tenant that exceeds its share.
     searched: Mutex<BTreeMap<String, (usize, i64)>>,
+    /// The time of the newest sample of each tenant, and its age when it arrived, in ms.
+    delays: Mutex<BTreeMap<String, (i64, i64)>>,
 }
 
 fn count(streams: &[Arc<Stream>]) -> usize {
@@ -212,8 +216,8 @@ fn bytes(streams: &[Arc<Stream>]) -> u64 {
 }
 
 /// Returns the number of series that have not ended.
-fn count_active(streams: &[Arc<Stream>], now: i64) -> usize {
-    streams.iter().map(|stream| stream.count_active(now - ACTIVE_FOR)).sum()
+fn count_active(streams: &[Arc<Stream>], since: i64) -> usize {
+    streams.iter().map(|stream| stream.count_active(since)).sum()
 }
 
 /// Divides `capacity` equally, and gives what the small tenants do not use to the others. Returns the share of these, unless there is enough.
@@ -241,7 +245,7 @@ fn restrict(
     let own = Vec::from_iter(restrictions.iter().filter(|one| one.tenant == tenant && one.is_in_force()));
     let all = Vec::from_iter(streams.iter().map(|stream| stream.select(&[], TimeRange::ALL, Slots::ALL)));
     let counts = |series: &SeriesRef<'_>| {
-        (share.counts_ended || !series.has_ended() && series.range().maxt >= now - ACTIVE_FOR)
+        (share.counts_ended || !series.has_ended() && series.range().maxt >= share.active_since)
             && !own.iter().any(|one| one.series.includes(series.pairs()))
     };
     let others: Vec<SeriesRef<'_>> = all.iter().flat_map(|series| series.iter()).filter(counts).collect();
@@ -269,7 +273,21 @@ fn restrict(
 
 impl Admission {
     pub(crate) fn new(max_memory: u64) -> Self {
-        Self { verdict: ArcSwap::default(), max_memory, searched: Mutex::default() }
+        Self { verdict: ArcSwap::default(), max_memory, searched: Mutex::default(), delays: Mutex::default() }
+    }
+
+    /// Returns the time since which the series of each tenant must have a sample to be active. Its senders may be behind.
+    fn active_since(&self, by_tenant: &BTreeMap<String, Vec<Arc<Stream>>>, now: i64) -> BTreeMap<String, i64> {
+        let mut delays = self.delays.lock();
+        delays.retain(|tenant, _| by_tenant.contains_key(tenant));
+        for (tenant, streams) in by_tenant {
+            let times = streams.iter().flat_map(|stream| stream.versions(TimeRange::ALL));
+            let newest = times.map(|(times, _)| times.maxt).max().unwrap_or(now);
+            if delays.get(tenant).is_none_or(|(known, _)| *known < newest) {
+                delays.insert(tenant.clone(), (newest, now.saturating_sub(newest).max(0)));
+            }
+        }
+        delays.iter().map(|(tenant, (_, delay))| (tenant.clone(), now.saturating_sub(*delay) - ACTIVE_FOR)).collect()
     }
 
     /// Compares the series in memory with the limits, and replaces the verdict. It is called every second, and may block.
@@ -329,21 +347,24 @@ impl Admission {
     ) -> BTreeMap<&'a str, Share> {
         let all = || by_tenant.values();
         let capacity = self.max_memory / BYTES_PER_SERIES;
+        let since = self.active_since(by_tenant, now);
+        let active = |(tenant, streams): (&String, &Vec<Arc<Stream>>)| count_active(streams, since[tenant]) as u64;
         // Counting the active series takes time.
         let by_series = fair_share(all().map(|streams| count(streams) as u64), capacity)
-            .and_then(|_| fair_share(all().map(|streams| count_active(streams, now) as u64), capacity));
+            .and_then(|_| fair_share(by_tenant.iter().map(active), capacity));
         let by_bytes = fair_share(all().map(|streams| bytes(streams)), self.max_memory / 100 * RESTRICTED_FROM);
         let smallest = |(tenant, streams): (&'a String, &Vec<Arc<Stream>>)| {
             let held = count(streams);
+            let active_since = since[tenant];
             let part = |share: u64, whole: u64| (held as u128 * u128::from(share) / u128::from(whole)) as usize;
             let limit = tenants.limits(tenant).head_series;
             let configured =
                 (in_all_slots(held) > limit).then(|| (Limit::Series(limit), part(limit, in_all_slots(held))));
             let of_active = configured.into_iter().chain(by_series.map(|share| (Limit::Memory, share as usize)));
-            let of_active = of_active.filter(|(_, series)| count_active(streams, now) > *series);
-            let of_active = of_active.map(|(limit, series)| Share { limit, series, counts_ended: false });
+            let of_active = of_active.filter(|(_, series)| count_active(streams, active_since) > *series);
+            let of_active = of_active.map(|(limit, series)| Share { limit, series, counts_ended: false, active_since });
             let of_all = by_bytes.filter(|share| bytes(streams) > *share).map(|share| part(share, bytes(streams)));
-            let of_all = of_all.map(|series| Share { limit: Limit::Memory, series, counts_ended: true });
+            let of_all = of_all.map(|series| Share { limit: Limit::Memory, series, counts_ended: true, active_since });
             Some((tenant.as_str(), of_active.chain(of_all).min_by_key(|share| share.series)?))
         };
         by_tenant.iter().filter_map(smallest).collect()
@@ -415,6 +436,11 @@ mod tests {
                 && !restriction.applies_to(&[(METRIC_NAME, "m")])
         );
         assert_eq!([admitted(20 * MINUTE, 5), admitted(21 * MINUTE, 500)], [5, 500]);
+
+        // A sender that is an hour behind has the same limit.
+        let admission = Admission::new(1 << 30);
+        admission.decide(head.streams(), &tenants, 60 * MINUTE, |own| own as u64);
+        assert_eq!(admission.verdict.load().of("t").len(), 1);
 
         // At the limit for memory, cuts are closed when the explosion begins, and again when it ends.
         let admission = Admission::new(1 << 10);

@@ -19,6 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 const STEADY_AFTER: i64 = 15 * 60_000;
 /// Maximum time between two scrapes of a steady sender, in ms.
 const MAX_INTERVAL: i64 = 5 * 60_000;
+/// Maximum time by which the clock of a sender is ahead, in ms.
+const MAX_SKEW: i64 = 60_000;
+/// A delay of a scrape by more than this time is a pause, in ms.
+const MIN_PAUSE: i64 = 60_000;
+/// Time after a pause in which its samples may still arrive, in ms.
+const BACKLOG_WITHIN: i64 = 60_000;
+/// Maximum number of jobs of a sender whose intervals are compared.
+const MAX_JOBS: usize = 16;
 /// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
 const CAUGHT_UP_WITHIN: i64 = 5_000;
 /// Time without progress after which a backlog is over if the refused samples have arrived, in ms.
@@ -136,7 +144,7 @@ impl Deliveries {
             }
         }
         let mut senders: BTreeMap<Labels, SenderInfo> =
-            targets.into_iter().take(MAX_SENDERS).map(|(labels, all)| (labels, scrapes(&all))).collect();
+            targets.into_iter().take(MAX_SENDERS).map(|(labels, all)| (labels, scrapes(&all, now))).collect();
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.update(head, now));
         for (labels, backlog) in backlogs.iter() {
@@ -157,29 +165,71 @@ impl Deliveries {
 }
 
 /// Describes a sender by its series `up`.
-fn scrapes(all: &[(&Stream, SeriesRef<'_>)]) -> SenderInfo {
-    let last = |has_ended| {
-        let own = all.iter().filter(|(_, series)| series.has_ended() == has_ended);
-        own.map(|(_, series)| series.range().maxt).max()
+fn scrapes(all: &[(&Stream, SeriesRef<'_>)], now: i64) -> SenderInfo {
+    let (ended, mut going): (Vec<_>, Vec<_>) = all.iter().copied().partition(|(_, series)| series.has_ended());
+    // A stray sample from the future must not hide that the scrapes have stopped.
+    let is_regular = |(_, series): &(&Stream, SeriesRef<'_>)| {
+        series.range().mint < series.range().maxt && series.range().maxt <= now + MAX_SKEW
     };
-    let mut info = SenderInfo { last_scrape: last(false), last_end: last(true), ..SenderInfo::default() };
-    let Some(last_scrape) = info.last_scrape else { return info };
-    let current =
-        all.iter().filter(|(_, series)| !series.has_ended() && last_scrape - series.range().maxt <= MAX_INTERVAL);
-    let Some((stream, oldest)) = current.min_by_key(|(_, series)| series.range().mint) else { return info };
-    let range = TimeRange::new(oldest.range().maxt - STEADY_AFTER - MAX_INTERVAL, oldest.range().maxt);
-    let mut samples = Samples::default();
-    for chunk in stream.chunks(&oldest.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
-        // Queries report a chunk that cannot be decoded.
-        let _ = chunk.decode(range, &mut samples);
+    if going.iter().any(is_regular) {
+        going.retain(is_regular);
     }
-    if let Some([first, .., last]) = samples.timestamps.chunk_by(|a, b| b - a <= MAX_INTERVAL).next_back() {
-        let mut distances = Vec::from_iter(samples.timestamps.array_windows().map(|[a, b]| b - a));
-        distances.sort_unstable();
-        info.interval = distances[distances.len() / 2].min(MAX_INTERVAL);
-        info.is_steady = last - first >= STEADY_AFTER;
+    let last = |all: &[(&Stream, SeriesRef<'_>)]| all.iter().map(|(_, series)| series.range().maxt).max();
+    let mut info = SenderInfo { last_scrape: last(&going), last_end: last(&ended), ..SenderInfo::default() };
+    let Some(last_scrape) = info.last_scrape else { return info };
+    going.retain(|(_, series)| last_scrape - series.range().maxt <= MAX_INTERVAL);
+    // Jobs differ in their intervals. Each is judged by its oldest target.
+    going.sort_by_key(|(_, series)| series.range().mint);
+    let mut jobs = BTreeSet::new();
+    going.retain(|(_, series)| jobs.len() < MAX_JOBS && jobs.insert(series.get("job")));
+    let all = Vec::from_iter(going.iter().filter_map(|(stream, series)| Rhythm::of(stream, *series)));
+    info.is_steady = all.iter().any(|one| one.is_steady);
+    info.interval = all.iter().filter_map(|one| one.interval).min().unwrap_or(0);
+    // After an outage, the newest scrape may overtake the backlog.
+    let open_pause = |one: &Rhythm| one.pause.filter(|pause| now - pause.maxt < BACKLOG_WITHIN);
+    if let Some(pauses) = all.iter().map(open_pause).collect::<Option<Vec<_>>>()
+        && let Some(before) = pauses.iter().map(|pause| pause.mint).max()
+    {
+        info.last_scrape = Some(before);
+        info.last_end = None;
     }
     info
+}
+
+/// The recent scrapes of a target.
+struct Rhythm {
+    /// In ms.
+    interval: Option<i64>,
+    is_steady: bool,
+    /// The times of the scrapes around its last pause.
+    pause: Option<TimeRange>,
+}
+
+impl Rhythm {
+    fn of(stream: &Stream, series: SeriesRef<'_>) -> Option<Self> {
+        let whole = series.range();
+        let range = TimeRange::new(whole.maxt - STEADY_AFTER - MAX_INTERVAL, whole.maxt);
+        let mut samples = Samples::default();
+        for chunk in stream.chunks(&series.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
+            // Queries report a chunk that cannot be decoded.
+            let _ = chunk.decode(range, &mut samples);
+        }
+        let mut times = samples.timestamps;
+        let run = times.chunk_by(|a, b| b - a <= MAX_INTERVAL).next_back()?;
+        let is_steady = run[run.len() - 1] - run[0] >= STEADY_AFTER;
+        let mut distances = Vec::from_iter(run.array_windows().map(|[a, b]| b - a));
+        distances.sort_unstable();
+        let interval = distances.get(distances.len() / 2).copied();
+        if whole.mint < range.mint {
+            times.insert(0, range.mint);
+        }
+        let longest = interval.unwrap_or(0) + MIN_PAUSE;
+        let pause = times.array_windows().rfind(|[a, b]| b - a > longest);
+        let pause = pause.map(|[a, b]| TimeRange::new(if *a == range.mint { whole.mint } else { *a }, *b));
+        // A target that is scraped rarely has no pause between its scrapes.
+        let is_rare = interval.is_none() && times.array_windows().all(|[a, b]| b - a > MAX_INTERVAL) && times.len() > 2;
+        (!is_rare).then_some(Self { interval, is_steady, pause })
+    }
 }
 
 #[cfg(test)]
@@ -195,8 +245,12 @@ mod tests {
     }
 
     fn add(head: &Head, metric: &str, times: impl IntoIterator<Item = i64>, value: f64) -> Sampled {
+        add_of_job(head, [metric, "node"], times, value)
+    }
+
+    fn add_of_job(head: &Head, [metric, job]: [&str; 2], times: impl IntoIterator<Item = i64>, value: f64) -> Sampled {
         let external = Labels::from_pairs([("prometheus_replica", "a"), ("tenant_id", "t")]);
-        let key = record::key(&Labels::from_pairs([(METRIC_NAME, metric), ("cluster", "far west")]));
+        let key = record::key(&Labels::from_pairs([(METRIC_NAME, metric), ("cluster", "far west"), ("job", job)]));
         let mut points = Vec::new();
         times.into_iter().for_each(|time| point::put_sample(&mut points, time, 0, value));
         let mut out = RecordWriter::new(&external);
@@ -217,13 +271,34 @@ mod tests {
         add(&head, "up", [0, 1, 30, 31, 60].map(|minute| minute * MINUTE), 1.0);
         assert!(!announced(&deliveries, &head, 0).unwrap().is_steady);
         add(&head, "up", (61..=75).map(|minute| minute * MINUTE), 1.0);
-        let info = announced(&deliveries, &head, 0).unwrap();
+        let info = announced(&deliveries, &head, 80 * MINUTE).unwrap();
         assert_eq!((info.is_steady, info.interval, info.last_scrape), (true, MINUTE, Some(75 * MINUTE)));
         assert_eq!(info.labels, Labels::from_pairs([("cluster", "far west"), ("tenant_id", "t")]));
         assert!(info.name.starts_with("far_west@"), "{}", info.name);
         add(&head, "up", [76 * MINUTE], f64::from_bits(STALE_NAN_BITS));
-        let info = announced(&deliveries, &head, 0).unwrap();
+        let info = announced(&deliveries, &head, 80 * MINUTE).unwrap();
         assert_eq!((info.last_scrape, info.last_end), (None, Some(76 * MINUTE)));
+    }
+
+    #[test]
+    fn slow_jobs_and_stray_samples_do_not_hide_a_silence() {
+        let head = Head::new(0);
+        add(&head, "up", (4..=200).map(|scrape| scrape * MINUTE / 4), 1.0);
+        add_of_job(&head, ["up", "slow"], (0..=10).map(|scrape| scrape * 5 * MINUTE), 1.0);
+        add_of_job(&head, ["up", "slower"], (0..=5).map(|scrape| scrape * 10 * MINUTE), 1.0);
+        add_of_job(&head, ["up", "stray"], [75 * MINUTE], 1.0);
+        let info = announced(&deliveries(), &head, 52 * MINUTE).unwrap();
+        assert_eq!((info.is_steady, info.interval, info.last_scrape), (true, MINUTE / 4, Some(50 * MINUTE)));
+    }
+
+    #[test]
+    fn a_scrape_that_overtakes_the_backlog_counts_when_that_has_arrived_or_is_overdue() {
+        let head = Head::new(0);
+        let last = |minute: i64| announced(&deliveries(), &head, minute * MINUTE).unwrap().last_scrape;
+        add(&head, "up", (0..=30).chain([34]).map(|minute| minute * MINUTE), 1.0);
+        assert_eq!([34, 35].map(last), [Some(30 * MINUTE), Some(34 * MINUTE)]);
+        add(&head, "up", (31..34).map(|minute| minute * MINUTE), 1.0);
+        assert_eq!(last(34), Some(34 * MINUTE));
     }
 
     #[test]

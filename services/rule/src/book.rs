@@ -264,7 +264,11 @@ impl Book {
 
     fn find_needed_past(&mut self) {
         for entry in &mut self.rules {
-            let hold = entry.rule.alerting.as_ref().map_or(0, |alerting| alerting.hold);
+            let hold = entry
+                .rule
+                .alerting
+                .as_ref()
+                .map_or(0, |alerting| alerting.hold.saturating_add(alerting.keep_firing_for));
             entry.needed_past =
                 if hold > 0 { hold.saturating_add(self.groups[entry.group].schedule.interval) } else { 0 };
         }

@@ -11,6 +11,7 @@
 mod inputs;
 mod overlap;
 mod past;
+mod rebuild;
 mod resume;
 mod rule;
 mod scope;
@@ -127,7 +128,7 @@ impl GroupRun {
                 Unreadable::Loading(_) => MAX_LOAD_WAIT,
                 Unreadable::NoJournal(_) => {
                     tracing::warn!(group = self.scope.group().id, %error, "rebuilding the alerts from the data");
-                    self.rules.iter_mut().for_each(|rule| rule.rebuild(&self.scope));
+                    self.rules.iter_mut().for_each(|rule| rule.begin_rebuild(&self.scope));
                     break;
                 }
                 Unreadable::Incomplete(_) => interval.max(MIN_MAKE_UP),
@@ -162,6 +163,11 @@ impl GroupRun {
     async fn use_spare_time(&mut self) {
         drop(self.restore().await);
         self.confirm_all().await;
+        for rule in &mut self.rules {
+            while rule.continue_rebuild(&self.scope).await {
+                self.starved = 0;
+            }
+        }
         if self.rules.iter().any(|rule| rule.ready_gap(&self.scope).is_some()) {
             // The present of other groups needs the connections to the query services too.
             let shared = Arc::clone(&self.scope.shared);

@@ -76,6 +76,8 @@ pub(crate) struct RuleStatus {
     pub(crate) cursor: Option<i64>,
     pub(crate) visible: Visible,
     pub(crate) kept: Kept,
+    /// Whether it has yet to evaluate its past for lack of the journal.
+    pub(crate) is_rebuilding: bool,
     /// The pending and firing alerts.
     pub(crate) alerts: Vec<Alert>,
     /// The time at which the firing alerts are sent again unless the rule is evaluated first, in ms.

@@ -110,7 +110,8 @@ async fn daily_requests(
     history: TimeRange,
     resolution: &str,
 ) -> anyhow::Result<(f64, u64)> {
-    let pods = if resolution == ROLLUPS { "" } else { ", pod!=''" };
+    // Roll-ups cannot answer a matcher on the value of a detail label.
+    let pods = if resolution == ROLLUPS { "" } else { ", pod!='none'" };
     let (query, start) = (format!("sum(increase({REQUESTS}{{cluster='{cluster}'{pods}}}[1d]))"), history.mint + DAY);
     let (from, until) = (seconds(start), seconds(history.maxt));
     let times = [("start", &*from), ("end", &until), ("step", "1d")];

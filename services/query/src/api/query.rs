@@ -48,7 +48,9 @@ fn resolutions_for(api: &Api, params: &Params, step: i64, range: i64) -> Result<
         return Ok(Policy::fixed(params.duration("max_source_resolution")?.unwrap_or(default)));
     }
     let engine = &api.engine.engine;
-    let times = Times { step, range, default_subquery_step: engine.options().default_subquery_step };
+    let options = engine.options();
+    let lookback = params.duration("lookback_delta")?.filter(|delta| *delta > 0).unwrap_or(options.lookback_delta);
+    let times = Times { step, range, default_subquery_step: options.default_subquery_step, lookback };
     // The evaluation reports an invalid query.
     let expr = params.get("query").and_then(|text| engine.parse(text).ok()).filter(|_| default == 0);
     Ok(expr.map_or(Policy::fixed(default), |expr| Policy::automatic(&expr, times)))

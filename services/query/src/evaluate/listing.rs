@@ -52,7 +52,13 @@ impl Listing {
                 values.extend(fanout.labels(&run, request).await?);
                 continue;
             }
-            let request = SelectRequest { skip_chunks: true, ..SelectRequest::new(range, matchers) };
+            let request = SelectRequest {
+                skip_chunks: true,
+                // Downsampled data list the series whose raw data have expired.
+                max_resolution: farview_model::Resolution::OneHour.millis(),
+                preferred_resolution: Some(0),
+                ..SelectRequest::new(range, matchers)
+            };
             let request = SelectRequest { partial_response, without_replica_labels, limit, tenant, ..request };
             let mut batches = fanout.select(&run, request)?;
             let mut count = 0;

@@ -44,6 +44,7 @@ impl Lack {
             _ if notice::quotes_journal_behind(&notice.text) => BUCKET.to_owned(),
             (None, Some(address)) => format!("endpoint {address}"),
             (None, None) => QUERY_SERVICE.to_owned(),
+            (Some(data), _) if data.component.is_empty() && labels.is_empty() => format!("endpoint {}", data.endpoint),
             (Some(data), _) if labels.is_empty() => format!("{} {}", data.component, data.endpoint),
             (Some(data), _) => format!("{} {labels}", data.component),
         };

@@ -145,6 +145,9 @@ pub(super) fn of_past(scope: &Scope, reader: usize, first: i64, last: i64) -> In
 fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option<i64>) -> Inputs {
     let entry = &scope.board.book.rules[reader];
     let reach = entry.reach;
+    let is_rebuilding = scope.board.rules[reader].as_ref().is_some_and(|status| status.lock().is_rebuilding);
+    // The other strategies would store what they derive from provisional results, or never use it.
+    let takes_provisional = (is_present || is_rebuilding) && scope.group().strategy == Strategy::Auto;
     let is_read = !entry.producers.is_empty() || !entry.followers.is_empty();
     let is_output_behind = is_read && scope.shared.output.is_behind();
     let is_complete = is_output_behind && !entry.reads_unknown_rules;
@@ -183,8 +186,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
         let gaps = input.status.visible.gaps.iter();
         let gaps = gaps.filter(|gap| gap.last >= input.needed.saturating_sub(reach) && gap.first <= input.newest);
         let gaps = gaps.filter(|gap| !gap.is_skipped || input.is_in_group && !is_present);
-        // The other strategies would store what they derive from provisional results, or never use it.
-        if let Some(first) = seen_from.filter(|_| is_present && scope.group().strategy == Strategy::Auto) {
+        if let Some(first) = seen_from.filter(|_| takes_provisional) {
             samples.extend(gaps.clone().flat_map(|gap| kept.provisional(first, gap)).cloned());
         }
         let doubt: Doubt = gaps.flat_map(|gap| gap.doubt.patterns()).cloned().collect();
@@ -200,6 +202,13 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
 /// Returns whether the rule `reader` reads another group that has not reached the past time `t` yet.
 pub(super) fn awaits_other_group(scope: &Scope, reader: usize, t: i64) -> bool {
     inputs(scope, reader, t, false).any(|input| !input.is_in_group && input.is_behind())
+}
+
+/// Returns whether the rule `reader` reads a rule that has not [rebuilt](super::rebuild) its past up to the time `t` yet.
+pub(super) fn awaits_rebuild(scope: &Scope, reader: usize, t: i64) -> bool {
+    let producers = scope.board.book.rules[reader].producers.iter();
+    let mut all = producers.filter_map(|number| scope.board.rules[*number as usize].as_ref());
+    all.any(|status| status.lock().is_rebuilding) || awaits_other_group(scope, reader, t)
 }
 
 /// Describes the rules whose results the rule `reader` no longer waits for, because queries do not return them.

@@ -29,7 +29,7 @@ pub(super) enum MadeUp {
 
 impl RuleRun {
     /// Returns the answer for each time, or the reason why the query is refused. Returns `None` if no query service answers.
-    async fn answers(&self, scope: &Scope, times: &[i64]) -> Option<Vec<Result<Answer, String>>> {
+    pub(super) async fn answers(&self, scope: &Scope, times: &[i64]) -> Option<Vec<Result<Answer, String>>> {
         let (group, entry) = (scope.group(), self.entry(scope));
         scope.shared.output.wait_for_room().await;
         let Some((first, last)) = times.first().zip(times.last()) else { return Some(Vec::new()) };
@@ -96,7 +96,7 @@ impl RuleRun {
     pub(super) fn wanted_gaps(&self, scope: &Scope) -> impl Iterator<Item = &Gap> {
         let now = now();
         let delivered = self.last_delivered(scope);
-        // The results would only fill the queue. A ruler without its journal needs them to find out which alerts fire.
+        // The results would only fill the queue. A ruler without its journal needs them for the rules that read them.
         let has_room = self.state.rule().alerting.is_some()
             || !scope.shared.output.is_stalled()
             || self.is_rebuilt && scope.shared.output.lost().is_none();
@@ -120,7 +120,7 @@ impl RuleRun {
         self.publish(scope);
     }
 
-    fn doubt_of_inputs(&self, scope: &Scope, t: i64) -> Doubt {
+    pub(super) fn doubt_of_inputs(&self, scope: &Scope, t: i64) -> Doubt {
         inputs::doubt(self.entry(scope), &inputs::lacks(scope, self.number, t, false))
     }
 

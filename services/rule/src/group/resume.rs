@@ -34,17 +34,6 @@ impl RuleRun {
         self.publish(scope);
     }
 
-    /// Makes a gap of the past that decides which alerts fire. Filling it rebuilds their state without the journal.
-    pub(super) fn rebuild(&mut self, scope: &Scope) {
-        let schedule = scope.group().schedule;
-        let last = schedule.latest(self.new_since.unwrap_or_else(now));
-        let first = schedule.latest(last - self.entry(scope).needed_past.min(scope.shared.catch_up));
-        self.is_rebuilt = true;
-        if first < last {
-            self.add_gap(scope, Gap::new(first, last, Doubt::total(MISSED)));
-        }
-    }
-
     /// Takes over the cursor, the gaps and the alerts. If the rule has been evaluated meanwhile, the times in between become a gap.
     pub(super) fn resume(&mut self, scope: &Scope, past: &Past) {
         let (schedule, rule) = (scope.group().schedule, Arc::clone(self.state.rule()));

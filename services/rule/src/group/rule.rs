@@ -39,6 +39,13 @@ pub(super) enum Step {
     MakeUp(Vec<Arc<str>>),
 }
 
+/// The evaluation times that a [rebuild](super::rebuild) has left, in ms, and the state after those before.
+pub(super) struct Rebuild {
+    pub(super) next: i64,
+    pub(super) last: i64,
+    pub(super) state: RuleState,
+}
+
 pub(crate) struct RuleRun {
     /// Its number in the book.
     pub(crate) number: usize,
@@ -64,6 +71,7 @@ pub(crate) struct RuleRun {
     pub(super) is_taken_over: bool,
     /// Whether it has begun without the journal.
     pub(super) is_rebuilt: bool,
+    pub(super) rebuild: Option<Box<Rebuild>>,
     /// Whether the last evaluation has not sent its firing alerts, because its time was over.
     holds_alerts: bool,
     /// The series about this rule that the stored progress of the group has.
@@ -89,6 +97,7 @@ impl RuleRun {
             first_time: None,
             is_taken_over: false,
             is_rebuilt: false,
+            rebuild: None,
             holds_alerts: false,
             marks: Vec::new(),
             visibility: Visibility::default(),
@@ -121,7 +130,7 @@ impl RuleRun {
 
     /// Returns whether it has something to do between two evaluations.
     pub(super) fn has_work(&self) -> bool {
-        !self.gaps.is_empty() || self.new_since.is_some() || self.visibility.is_pending()
+        !self.gaps.is_empty() || self.new_since.is_some() || self.rebuild.is_some() || self.visibility.is_pending()
     }
 
     /// Returns whether the last attempt has left the rule behind.

@@ -2,7 +2,7 @@
 //!
 //! The series of a request are in different slots, and each member adds them at its own time. The members therefore remember for a few
 //! seconds which samples each [`Write`] has added. All of them leave out the same writes for a query: those that were acknowledged less
-//! than two seconds before the query began. A member that answers for all slots leaves out only those that it has added since then.
+//! than two seconds before the query began. A member without peers leaves out only those that it has added since then.
 //!
 //! Only samples after the last one of their series can be left out. Late samples are visible at once.
 
@@ -43,21 +43,21 @@ impl Write {
 #[derive(Debug, Clone, Copy)]
 pub struct View {
     began: i64,
-    has_all_slots: bool,
+    is_alone: bool,
 }
 
 impl View {
     /// All writes.
-    pub const ALL: Self = Self { began: i64::MAX, has_all_slots: false };
+    pub const ALL: Self = Self { began: i64::MAX, is_alone: false };
 
     /// Returns the view of a query that began at a time by its own clock. Times are in Unix ms.
-    pub fn new(began: i64, now: i64, has_all_slots: bool) -> Self {
-        Self { began: began.clamp(now - MAX_AGE, now + ADDED_WITHIN), has_all_slots }
+    pub fn new(began: i64, now: i64, is_alone: bool) -> Self {
+        Self { began: began.clamp(now - MAX_AGE, now + ADDED_WITHIN), is_alone }
     }
 
     fn hides(self, write: &Write) -> bool {
         write.acknowledged > self.began - ADDED_WITHIN
-            && (!self.has_all_slots || write.added.load(Ordering::Acquire) > self.began)
+            && (!self.is_alone || write.added.load(Ordering::Acquire) > self.began)
     }
 }
 
@@ -83,7 +83,7 @@ impl Writes {
     pub(crate) fn add(&mut self, write: &Arc<Write>, id: &SeriesId, mut last: i64, range: TimeRange) {
         if range.mint <= last {
             // A later request of the sender may have arrived first, from another writer.
-            let later = self.0.iter().filter(|other| other.write.acknowledged > write.acknowledged);
+            let later = self.0.iter().filter(|other| other.write.acknowledged >= write.acknowledged);
             last =
                 later.filter_map(|other| other.series.get(&key(id))).fold(last, |last, (before, _)| last.min(*before));
         }
@@ -98,7 +98,8 @@ impl Writes {
         let after = last.max(range.mint.saturating_sub(1));
         let added = &mut self.0[at];
         added.range = added.range.union(TimeRange::new(after + 1, range.maxt));
-        added.series.entry(key(id)).or_insert((last, after));
+        let known = added.series.entry(key(id)).or_insert((last, after));
+        known.1 = known.1.min(after);
     }
 
     /// Returns a function that gives the time up to which a query sees the samples of a series.
@@ -133,14 +134,24 @@ mod tests {
         write.finish(added);
     }
 
-    fn count(head: &Head, began: i64, has_all_slots: bool) -> usize {
-        let view = View::new(began, began, has_all_slots);
+    fn count(head: &Head, began: i64, is_alone: bool) -> usize {
+        let view = View::new(began, began, is_alone);
         let found = head.streams()[0].select_with_points(&[], TimeRange::ALL, Slots::ALL, view, &mut 100_000);
         let mut samples = Samples::default();
         for chunk in found.iter().flat_map(|series| series.points().unwrap().chunks().unwrap()) {
             chunk.raw().unwrap().decode(TimeRange::ALL, &mut samples).unwrap();
         }
         samples.len()
+    }
+
+    #[test]
+    fn writes_of_the_same_second_are_hidden_together_in_any_order() {
+        let head = Head::new(0);
+        for times in [0..20, 40..60, 20..40] {
+            let acknowledged = if times.start == 0 { 1_000 } else { 11_000 };
+            add(&head, acknowledged, acknowledged, times);
+        }
+        assert_eq!([12_999, 13_000].map(|began| count(&head, began, false)), [20, 60]);
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Arithmetic for the values of counters.
 
 use crate::histogram::Combined;
-use crate::{CounterResetHint, FloatHistogram, HistogramError, deltas};
+use crate::{CounterResetHint, FloatHistogram, HistogramError};
 use std::sync::Arc;
 
 /// A value of a counter: a float or a native histogram.
@@ -48,7 +48,7 @@ impl CounterValue for f64 {
 
     #[inline]
     fn precedes_delta(&self) -> bool {
-        deltas::is_reset(*self)
+        is_negative_zero(*self)
     }
 
     #[inline]
@@ -87,7 +87,7 @@ impl CounterValue for Arc<FloatHistogram> {
     }
 
     fn precedes_delta(&self) -> bool {
-        self.count == 0.0 && deltas::is_reset(self.sum)
+        self.count == 0.0 && is_negative_zero(self.sum)
     }
 
     fn plus(&self, other: &Self) -> Self {
@@ -115,4 +115,9 @@ fn combined(histogram: &Arc<FloatHistogram>, result: Result<Combined, HistogramE
         _ => CounterResetHint::NotReset,
     };
     Arc::new(FloatHistogram { counter_reset_hint, ..result.histogram })
+}
+
+/// Returns whether a float is the value before a [delta](crate::deltas).
+pub(crate) fn is_negative_zero(value: f64) -> bool {
+    value == 0.0 && value.is_sign_negative()
 }

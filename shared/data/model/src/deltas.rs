@@ -29,7 +29,7 @@ pub fn reset_before(delta: &FloatHistogram) -> FloatHistogram {
 
 /// Returns whether a float is [`RESET`].
 pub fn is_reset(value: f64) -> bool {
-    value.to_bits() == RESET.to_bits()
+    crate::counter::is_negative_zero(value)
 }
 
 /// Returns whether a series begins or ends with deltas.

@@ -88,9 +88,16 @@ impl SeriesReader {
         let around =
             whole_windows(TimeRange::new(whole.mint.saturating_sub(1), whole.maxt.saturating_add(1)), i64::MAX);
         self.read_wanted(within(whole).filter(is_raw), around, &mut raw)?;
+        if self.reading == Reading::Counter && chunks.iter().any(deltas::begins_with_one) {
+            deltas::join(&mut raw);
+            sources.has_deltas = true;
+        }
         sources.add_raw(raw);
         if !sources.combine(range, out) {
             self.read_wanted(within(range).filter(is_raw), range, out)?;
+            if sources.has_deltas {
+                deltas::join(out);
+            }
         }
         Ok(())
     }

@@ -239,6 +239,7 @@ impl Engine {
             step: if instant { 0 } else { outer.step },
             range: end.saturating_sub(outer.start),
             default_subquery_step: self.options.default_subquery_step,
+            lookback,
         };
         let (annotations, counters) = Default::default();
         let tally = Tally::new(if self.options.per_step_stats { outer.count } else { 0 });

@@ -116,6 +116,8 @@ pub struct Times {
     pub range: i64,
     /// The step of subqueries that have none.
     pub default_subquery_step: i64,
+    /// The lookback delta.
+    pub lookback: i64,
 }
 
 /// The accuracy that the enclosing operators require of an expression. The stricter variants name the operator that requires it.
@@ -284,13 +286,21 @@ impl Choices {
         let mut left = Vec::from_iter(policy.is_automatic.then_some(root));
         let mut found = Vec::new();
         let mut offsets = Vec::new();
+        let mut reads_clock = false;
         while let Some(visit) = left.pop() {
             offsets.extend(offset_of(visit.expr).map(millis));
+            reads_clock |=
+                matches!(&visit.expr.node, Node::Call(call) if matches!(call.func.name, "time" | "timestamp"));
             let below = |expr, need, parent| Visit { expr, need: visit.need.and(need), parent, ..visit };
             match &visit.expr.node {
                 Node::Number(_) | Node::String(_) => {}
                 Node::Vector(selector) => {
-                    let mut choice = Choice::of_instant(for_selector(visit.need, selector), visit.step);
+                    // Summaries have no stale markers. They show a series as long as the default lookback delta would.
+                    let need = match times.lookback {
+                        WINDOW => visit.need,
+                        _ => Need::ExactValues("the lookback delta"),
+                    };
+                    let mut choice = Choice::of_instant(for_selector(need, selector), visit.step);
                     // Roll-ups have the extremes of whole windows.
                     choice.may_use_rollups &= !matches!(visit.parent, "min" | "max");
                     found.push((visit.expr.span, visit.aggregation, choice));
@@ -332,7 +342,10 @@ impl Choices {
                 })),
             }
         }
-        found.iter_mut().for_each(|(.., choice)| *choice = choice.for_offsets(&offsets));
+        for (.., choice) in &mut found {
+            // In `time() - last_success`, a tiny error of the timestamp is a large error of the age.
+            *choice = if reads_clock { Choice::raw(Limit::Operator("time")) } else { choice.for_offsets(&offsets) };
+        }
         Self { policy, by_position: with_one_resolution_in_each_aggregation(&found) }
     }
 
@@ -414,8 +427,12 @@ mod tests {
 
     /// Returns the resolution of each selector in minutes, with a plus if it may read roll-ups.
     fn choose(query: &str, step_in_minutes: i64) -> String {
+        choose_with_lookback(query, step_in_minutes, WINDOW)
+    }
+
+    fn choose_with_lookback(query: &str, step_in_minutes: i64, lookback: i64) -> String {
         let expr = parse(query, &Options::default()).unwrap();
-        let times = Times { step: step_in_minutes * 60_000, range: 0, default_subquery_step: 60_000 };
+        let times = Times { step: step_in_minutes * 60_000, range: 0, default_subquery_step: 60_000, lookback };
         let choices = Choices::of(&expr, times, Policy::automatic(&expr, times));
         let mut positions = Vec::from_iter(choices.by_position.keys().copied());
         positions.sort_by_key(|span| span.start);
@@ -442,6 +459,8 @@ mod tests {
             ("m - m offset 1w", "5+ 5+"),
             ("rate(m[1d]) - rate(m[1d] offset 30m)", "5+ 5+"),
             ("timestamp(m)", "0"),
+            ("time() - m", "0"),
+            ("timestamp(a) - sum(b)", "0 0"),
             ("last_over_time(m[1d])", "0"),
             ("avg_over_time(m[1d:1m])", "0"),
             ("avg_over_time(m[1d:1h])", "5+"),
@@ -449,6 +468,13 @@ mod tests {
             ("count_over_time(m[1d:1h])", "0"),
         ] {
             assert_eq!(choose(query, 720), expected, "{query}");
+        }
+    }
+
+    #[test]
+    fn another_lookback_delta_needs_raw_samples_for_instant_selectors() {
+        for lookback in [60_000, 3 * WINDOW] {
+            assert_eq!(choose_with_lookback("sum(a) + sum(rate(b[1d]))", 720, lookback), "0 60+");
         }
     }
 

@@ -69,7 +69,8 @@ impl LogLevel {
 }
 
 /// Libraries with verbose internal debug messages. They are logged only at level `warn` and above.
-const NOISY: [&str; 8] = ["h2", "hyper", "hyper_util", "tower", "tonic", "rustls", "opentelemetry", "hickory_proto"];
+const NOISY: [&str; 9] =
+    ["object_store", "h2", "hyper", "hyper_util", "tower", "tonic", "rustls", "opentelemetry", "hickory_proto"];
 
 /// Writes logs to standard error and sends spans to `tracer`, if given. Only the first call in a process has an effect;
 /// later calls happen in tests that start several services.

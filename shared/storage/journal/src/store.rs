@@ -349,7 +349,8 @@ impl Store for JournalStore {
         let arrived = local_now();
         let before = self.journal.progress();
         let mut scope = self.scope(request.slots, request.range).await?;
-        let is_alone = request.slots.is_none_or(|slots| slots == Slots::ALL);
+        // Even if this member has all slots, another one may answer the next selector of the query.
+        let is_alone = self.journal.peers.members().is_empty();
         let has_waited = !Arc::ptr_eq(&before, &scope.progress);
         let view = match is_alone && has_waited {
             true => View::new(local_now(), local_now(), true),

@@ -21,6 +21,8 @@ use std::sync::Arc;
 /// The data of one series from all sources.
 pub(crate) struct Sources<'a> {
     reading: Reading,
+    /// Whether the series is a counter of deltas. Late samples add to its growth, unlike those of an ordinary counter.
+    pub(crate) has_deltas: bool,
     /// The raw samples, followed by the downsampled data in order of preference.
     tracks: Vec<Track<'a>>,
 }
@@ -72,7 +74,7 @@ impl<'a> Sources<'a> {
         for (number, track) in tracks.iter_mut().enumerate() {
             track.pieces.iter_mut().for_each(|piece| piece.track = number);
         }
-        Ok(Self { reading, tracks })
+        Ok(Self { reading, has_deltas: false, tracks })
     }
 
     /// Returns whether the downsampled data may come from several replicas.

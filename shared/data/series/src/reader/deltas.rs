@@ -23,6 +23,18 @@ pub(super) fn begins_with_one(chunk: &AggrChunk) -> bool {
     })
 }
 
+/// Gives raw deltas the form in which they are downsampled, so that both can be read as one counter.
+pub(super) fn join(raw: &mut Samples) {
+    if let Some(floats) = deltas::joined(&raw.timestamps, &raw.values) {
+        (raw.timestamps, raw.values) = floats;
+        raw.start_timestamps.clear();
+    }
+    if let Some(histograms) = deltas::joined(&raw.histogram_timestamps, &raw.histograms) {
+        (raw.histogram_timestamps, raw.histograms) = histograms;
+        raw.histogram_start_timestamps.clear();
+    }
+}
+
 /// Returns the times at which downsampled deltas end and an ordinary counter follows. Its first value is no growth. A store sends such a
 /// series if it has only the growth for the earlier time.
 fn ends(chunks: &[AggrChunk]) -> Vec<i64> {

@@ -53,6 +53,8 @@ struct Member {
     id: BlockId,
     /// Its newest source that no finer block has.
     newest_coarse: Option<BlockId>,
+    /// Whether it is downsampled, and a raw block of its time has not been. Windows cannot be combined exactly with such late samples.
+    lacks_late_samples: bool,
 }
 
 /// The blocks with the same external labels.
@@ -67,6 +69,9 @@ impl Stream {
             let all = sources(meta).iter().copied().chain(former_sources(meta));
             all.for_each(|source| by_source.entry(source).or_default().push(position));
         }
+        let is_only_raw = |source: &BlockId| by_source[source].iter().all(|at| blocks[*at].resolution() == 0);
+        let only_raw = blocks.iter().filter(|meta| sources(meta).iter().any(is_only_raw));
+        let only_raw: TimeSet = only_raw.map(|meta| meta.range()).collect();
         let member = |meta: &&BlockMeta| {
             let holders: BTreeSet<&Vec<usize>> = sources(meta).iter().map(|source| &by_source[source]).collect();
             let holders = holders.into_iter().cloned().collect();
@@ -81,6 +86,7 @@ impl Stream {
                 holders,
                 id: meta.ulid,
                 newest_coarse,
+                lacks_late_samples: resolution > 0 && only_raw.overlaps(meta.range()),
             }
         };
         Self(blocks.iter().map(member).collect())
@@ -100,8 +106,12 @@ impl Stream {
             let resolution = self.0[*other].resolution;
             let is_substitute =
                 own_condition == Condition::Unreadable && resolution <= resolutions.max.max(own.resolution);
-            (is_substitute || resolutions.rank(resolution) < resolutions.rank(own.resolution))
-                && condition(*other) == Condition::Readable
+            let is_preferred = match (own.resolution, resolution) {
+                (_, 0) if own.lacks_late_samples => true,
+                (0, _) if self.0[*other].lacks_late_samples => false,
+                _ => resolutions.rank(resolution) < resolutions.rank(own.resolution),
+            };
+            (is_substitute || is_preferred) && condition(*other) == Condition::Readable
         };
         let has_series = |other: &Member| !other.filters.remove_more(&own.filters, question.matchers);
         let mut covered = TimeSet::default();
@@ -170,6 +180,13 @@ mod tests {
         let with_import = changed(coarse(10, &[1, 2, 9], 5), |meta| meta.max_time = 30);
         let needs = needs(&[block(2, &[2]), with_import], "job=shop", TimeRange::new(20, 29), RAW);
         assert_eq!(needs[1].times, TimeRange::new(20, 29));
+    }
+
+    #[test]
+    fn raw_data_are_read_until_a_late_block_is_downsampled() {
+        let late = changed(block(9, &[9]), |meta| (meta.min_time, meta.max_time) = (12, 15));
+        let blocks = [block(1, &[1]), block(2, &[2]), coarse(3, &[1], 5), coarse(4, &[2], 5), late];
+        assert_eq!(positions(&blocks, Resolutions::ANY), [0, 3, 4]);
     }
 
     #[test]

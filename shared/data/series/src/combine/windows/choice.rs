@@ -73,6 +73,8 @@ impl Choice {
                 piece.span.maxt == end && own < full.max(count(&best) - 1.0) && !best.contains(piece)
             };
             self.outdated.extend(coarse.iter().filter(is_outdated).map(|piece| (piece.track, end)));
+            let may_lack_deltas = sources.has_deltas && has_repeated_replica(sources, finer, coarse);
+            best.iter_mut().for_each(|piece| piece.is_uncertain |= may_lack_deltas);
         } else if count(&best) < full || full == 0.0 || has_repeated_replica(sources, finer, coarse) {
             add_late(sources, finer, coarse, full, &mut best);
         }

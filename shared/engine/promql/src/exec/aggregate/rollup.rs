@@ -28,7 +28,7 @@ use crate::tally::Scope;
 use farview_model::rollup::{WINDOW, expired_series};
 use farview_model::time::rfc3339_seconds;
 use farview_model::{TimeRange, TimeSet};
-use form::Form;
+use form::{Form, Function};
 use found::Found;
 use reading::{Reading, by_labels, combine};
 use std::ops::Range;
@@ -61,7 +61,12 @@ impl<'a> Plan<'a> {
         let Terms { summands, divisor, assumption } = Terms::of(aggregate);
         let forms = summands.into_iter().chain(divisor).map(|term| Form::of(run, aggregate, term, grid));
         let forms: Result<Vec<_>, _> = forms.collect::<Option<_>>()?;
-        Some(forms.map(|forms| Self { forms, has_divisor: divisor.is_some(), assumption }))
+        let has_long_lookback = |form: &Form<'_>| form.function == Function::Selector && run.lookback > WINDOW;
+        Some(forms.map(|forms| {
+            let frequent =
+                forms.iter().any(has_long_lookback).then_some("that each series has a sample every 5 minutes");
+            Self { forms, has_divisor: divisor.is_some(), assumption: assumption.or(frequent) }
+        }))
     }
 
     fn usage(&self, run: &Run<'_>) -> Option<Usage> {
