@@ -231,6 +231,8 @@ async fn golden_signals_of_a_mesh_are_visible_across_clusters() {
     let mean = FAILURE_INTERVALS.iter().map(|(_, every)| 0.5 / *every as f64).sum::<f64>();
     // The global rules are a minute behind, because of their `query_offset`. That is longer than one wait may take.
     let recorded = "slo:sli_error:ratio_rate5m{ruler='global'}";
+    let earlier = "service:mesh_latency_p99_seconds:rate5m offset 45s";
+    until(global, earlier, "data for the global rules", |answer| !answer.vector().is_empty()).await;
     until(global, recorded, "the first global error ratios", |answer| !answer.vector().is_empty()).await;
     until(global, recorded, "the global error ratios", |answer| {
         let ratios = numbers(answer, ["cluster", "mesh"]);

@@ -2,7 +2,9 @@
 
 use super::{addresses, arrival, assert_each_second, now, rule_arguments, start};
 use farview_integration::alerts::{Inbox, Received};
+use farview_model::{Labels, Series};
 use farview_testkit::s3::{Fault, S3Server};
+use farview_workload::remote_write::Request;
 
 /// `Tick` has a new alert every 4 s, which ends the previous one. The others need the past to fire. Answers about `unknown`
 /// are incomplete while the bucket is away.
@@ -73,6 +75,72 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
     arrival(&inbox, "FarviewRuleResultsNotStored", restarted, |alert| !alert.is_firing()).await;
     next_tick(&inbox).await;
     assert!(inbox.named("Old").iter().chain(&inbox.named("OldRecorded")).all(Received::is_firing));
+}
+
+/// Starts receivers and a query service over them. The cluster `west` sent its last samples ten minutes ago. Returns them with the URL for remote write.
+async fn silent_cluster(dir: &std::path::Path) -> (farview_integration::Farview, String) {
+    let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let timestamps = Vec::from_iter((10..40).rev().map(|minutes| now() - minutes * 60_000));
+    let labels = Labels::from_pairs([("__name__", "up"), ("cluster", "west")]);
+    let series = Series { labels, values: vec![0.0; timestamps.len()], timestamps, ..Series::default() };
+    let request = farview_integration::process::http().post(format!("{url}/api/v1/receive"));
+    let request = request.header("Content-Encoding", "snappy").header("Content-Type", "application/x-protobuf");
+    request.body(Request::new(&[series]).body).send().await.unwrap().error_for_status().unwrap();
+    all.until("up", &[], "a warning about the sender", |answer| !answer.warnings().is_empty()).await.unwrap();
+    (all, url)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_without_its_bucket_finds_the_alerts_of_a_silent_cluster() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, _) = silent_cluster(dir).await;
+    let server = S3Server::start(dir).await.unwrap();
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "groups: [{name: a, interval: 5s, rules: [{alert: Down, expr: up == 0, for: 2m},
+        {record: 'cluster:up', expr: sum by (cluster) (up)}, {alert: Recorded, expr: 'cluster:up == 0'}]}]";
+    let mut args = rule_arguments(dir, rules, &inbox);
+    args.extend([
+        format!("--query={}", all.url()),
+        format!("--data-dir={}/data", dir.display()),
+        format!("--objstore.config={}", server.yaml("away")),
+        "--label=ruler=\"global\"".to_owned(),
+    ]);
+    let _ruler = start(dir, "rule", addresses(), &args).await;
+    for name in ["Down", "Recorded"] {
+        assert_eq!(arrival(&inbox, name, 0, Received::is_firing).await.labels["cluster"], "west");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_with_remote_write_keeps_the_tenant_of_an_alert_whose_data_are_missing() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let arguments = |expr: &str| {
+        let mut args =
+            rule_arguments(dir, &format!("groups: [{{name: a, rules: [{{alert: Down, expr: '{expr}'}}]}}]"), &inbox);
+        args.extend([
+            format!("--query={}", all.url()),
+            format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"),
+            "--restore-ignored-label=tenant_id".to_owned(),
+            "--label=ruler=\"global\"".to_owned(),
+        ]);
+        args
+    };
+    let mut ruler = start(dir, "rule", addresses(), &arguments("last_over_time(up[1h]) == 0")).await;
+    let labels = arrival(&inbox, "Down", 0, Received::is_firing).await.labels;
+    assert_eq!(labels["tenant_id"], "default-tenant");
+    for stored in ["ALERTS_FOR_STATE", "farview_rule_evaluated_timestamp_seconds"] {
+        all.until(stored, &[], "the state of the alert", |answer| !answer.vector().is_empty()).await.unwrap();
+    }
+    ruler.kill().await.unwrap();
+    let restarted = now();
+    let _ruler = start(dir, "rule", addresses(), &arguments("up == 0")).await;
+    let alert = arrival(&inbox, "Down", restarted, |_| true).await;
+    assert_eq!((alert.is_firing(), alert.labels), (true, labels));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -362,9 +362,9 @@ pub mod farview_notice {
         /// A receiver refuses new series at a limit.
         #[prost(bool, tag = "8")]
         Refused(bool),
-        /// A member of a journal cannot read or write its bucket.
-        #[prost(bool, tag = "9")]
-        JournalBehind(bool),
+        /// A member of a journal cannot read or write its bucket. It has been so since this time in Unix ms, or 0 if that is unknown.
+        #[prost(int64, tag = "9")]
+        JournalBehind(i64),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

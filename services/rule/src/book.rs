@@ -15,7 +15,7 @@ use std::sync::Arc;
 use xxhash_rust::xxh64::xxh64;
 
 /// Maximum time for which results are kept or computed again for their readers, in ms.
-const MAX_NEEDED_PAST: i64 = 7 * 3_600_000;
+pub(crate) const MAX_NEEDED_PAST: i64 = 7 * 3_600_000;
 
 /// The settings that apply to all rule files.
 #[derive(Debug, Clone)]

@@ -128,7 +128,8 @@ impl GroupRun {
                 Unreadable::Loading(_) => MAX_LOAD_WAIT,
                 Unreadable::NoJournal(_) => {
                     tracing::warn!(group = self.scope.group().id, %error, "rebuilding the alerts from the data");
-                    self.rules.iter_mut().for_each(|rule| rule.begin_rebuild(&self.scope));
+                    let outages = rebuild::outages(&self.scope).await;
+                    self.rules.iter_mut().for_each(|rule| rule.begin_rebuild(&self.scope, &outages));
                     break;
                 }
                 Unreadable::Incomplete(_) => interval.max(MIN_MAKE_UP),

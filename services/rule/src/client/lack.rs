@@ -22,6 +22,8 @@ pub(crate) struct Lack {
     pub(crate) text: String,
     /// The endpoint that is missing, if the description names one.
     pub(crate) endpoint: Option<Box<MissingData>>,
+    /// The time up to which the source has delivered its samples, if those can still be read. In ms.
+    pub(crate) complete_until: Option<i64>,
 }
 
 impl Lack {
@@ -31,6 +33,7 @@ impl Lack {
             pattern: Pattern { labels: Labels::empty(), is_exact: true, source: source.into() },
             text: text.into(),
             endpoint: None,
+            complete_until: None,
         }
     }
 
@@ -49,7 +52,12 @@ impl Lack {
             (Some(data), _) => format!("{} {labels}", data.component),
         };
         let pattern = Pattern { labels, is_exact: replica_labels.is_some(), source: source.into() };
-        Self { pattern, text: notice.text, endpoint }
+        let complete_until = match &notice.cause {
+            Cause::JournalBehind(since) => *since,
+            Cause::Missing(data) if data.component == SenderInfo::COMPONENT => Some(data.since),
+            _ => None,
+        };
+        Self { pattern, text: notice.text, endpoint, complete_until }
     }
 
     /// Returns whether it is about the stored results of the ruler with the labels `own`.

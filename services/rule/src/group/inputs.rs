@@ -194,6 +194,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
             text: format!("the rule {name} has results that wait for: {}", pattern.source),
             pattern: pattern.clone(),
             endpoint: None,
+            complete_until: None,
         }));
     }
     found

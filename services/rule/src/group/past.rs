@@ -120,7 +120,7 @@ impl RuleRun {
         self.publish(scope);
     }
 
-    pub(super) fn doubt_of_inputs(&self, scope: &Scope, t: i64) -> Doubt {
+    fn doubt_of_inputs(&self, scope: &Scope, t: i64) -> Doubt {
         inputs::doubt(self.entry(scope), &inputs::lacks(scope, self.number, t, false))
     }
 

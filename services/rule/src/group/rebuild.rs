@@ -3,27 +3,65 @@
 //! An alert with `for: 1h` fires if its expression has been true for the last hour, so the ruler evaluates that hour. The recording rules
 //! that it reads are evaluated before it. During an outage of the bucket most answers are incomplete, so their results are only
 //! [provisional](crate::status::kept). The times stay a gap, which is filled when complete data are back.
+//!
+//! An alert does not end while its data are missing. So if pushed samples ended at 12:00, the evaluation begins an hour before that.
 
 use super::inputs;
 use super::past::MAX_STEPS;
 use super::rule::{Rebuild, RuleRun};
 use super::scope::Scope;
-use crate::client::lack::MISSED;
+use crate::book::MAX_NEEDED_PAST;
+use crate::client::Query;
+use crate::client::lack::{Lack, MISSED};
 use crate::clock::now;
 use crate::status::gaps::Gap;
 use farview_rules::{Doubt, RuleState, Unknown};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+/// Returns the sources whose samples end at some time. The selector has no series, and any source could have some.
+pub(super) async fn outages(scope: &Scope) -> Vec<Lack> {
+    let answer = scope.shared.client.query(Query::instant("probe", "up{job='farview-rule-probe'}", now())).await;
+    let mut lacks = answer.map(|answer| answer.missing).unwrap_or_default();
+    lacks.retain(|lack| lack.complete_until >= Some(now() - MAX_NEEDED_PAST));
+    lacks
+}
+
+/// Removes the labels from the outages that the rules which a rule reads, directly or not, do not keep.
+fn through_producers(scope: &Scope, reader: usize, outages: &[Lack]) -> Vec<Lack> {
+    let rules = &scope.board.book.rules;
+    let mut outages = outages.to_vec();
+    let mut left = rules[reader].producers.to_vec();
+    let mut seen = BTreeSet::new();
+    while let Some(number) = left.pop() {
+        if seen.insert(number) {
+            let producer = &rules[number as usize];
+            for Lack { pattern, .. } in &mut outages {
+                pattern.labels = pattern.labels.only(|name| producer.kept.keeps(name));
+            }
+            left.extend(producer.producers.iter());
+        }
+    }
+    outages
+}
+
 impl RuleRun {
-    pub(super) fn begin_rebuild(&mut self, scope: &Scope) {
+    pub(super) fn begin_rebuild(&mut self, scope: &Scope, outages: &[Lack]) {
         let schedule = scope.group().schedule;
         let last = schedule.latest(self.new_since.unwrap_or_else(now));
-        let first = schedule.latest(last - self.entry(scope).needed_past.min(scope.shared.catch_up));
+        let entry = self.entry(scope);
+        let complete = outages.iter().filter_map(|lack| lack.complete_until).fold(last, i64::min);
+        let first = schedule.latest((complete - entry.needed_past).max(last - scope.shared.catch_up));
         self.is_rebuilt = true;
-        if first < last {
+        if first < last && (entry.is_read || entry.rule.alerting.is_some()) {
             self.add_gap(scope, Gap::new(first, last, Doubt::total(MISSED)));
             let state = RuleState::new(Arc::clone(self.state.rule()));
-            self.rebuild = Some(Box::new(Rebuild { next: first, last, state }));
+            self.rebuild = Some(Box::new(Rebuild {
+                next: first,
+                last,
+                state,
+                outages: through_producers(scope, self.number, outages),
+            }));
             self.status.lock().is_rebuilding = true;
         }
     }
@@ -47,11 +85,9 @@ impl RuleRun {
         for (time, answer) in times.into_iter().zip(answers) {
             rebuild.next = schedule.next(time);
             let Ok(answer) = answer else { continue };
-            // The results of a recording rule are all provisional here, and need their stale markers.
-            let doubt = match is_alerting {
-                true => self.doubt_of_inputs(scope, time).union(&self.doubt_of(scope, &answer.missing)),
-                false => Doubt::default(),
-            };
+            // Other warnings apply to all times. With them, no alert that has ever begun would end.
+            let has_begun = |lack: &&Lack| is_alerting && lack.complete_until < Some(time - scope.group().query_offset);
+            let doubt = self.doubt_of(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
             let context = scope.context(time);
             let output = rebuild.state.evaluate_partly(&context, answer.samples, &doubt, &mut |_| Ok(Vec::new()));
             if let Some(output) = output.ok().filter(|_| !is_alerting) {

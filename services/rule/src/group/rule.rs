@@ -44,6 +44,8 @@ pub(super) struct Rebuild {
     pub(super) next: i64,
     pub(super) last: i64,
     pub(super) state: RuleState,
+    /// The sources whose samples end at some time.
+    pub(super) outages: Vec<Lack>,
 }
 
 pub(crate) struct RuleRun {
@@ -392,11 +394,17 @@ impl RuleRun {
     }
 
     /// Queues the samples of the time `t`. Other rules get to know of them when queries have them.
-    pub(super) fn store(&mut self, scope: &Scope, t: i64, samples: Vec<Sample>, is_past: bool) {
+    pub(super) fn store(&mut self, scope: &Scope, t: i64, mut samples: Vec<Sample>, is_past: bool) {
         let entry = self.entry(scope);
+        if entry.rule.alerting.is_some() {
+            samples.iter_mut().for_each(|sample| scope.shared.history.save_ignored_labels(sample));
+        }
         if entry.is_read {
+            let is_rebuilding = |status: &Arc<Mutex<RuleStatus>>| status.lock().is_rebuilding;
+            let is_wanted =
+                self.is_rebuilt && self.new_since.is_some() && scope.board.rules.iter().flatten().any(is_rebuilding);
             let mut status = self.status.lock();
-            let oldest = status.cursor.unwrap_or(t) - entry.needed_past - LOOKBACK;
+            let oldest = if is_wanted { 0 } else { status.cursor.unwrap_or(t) - entry.needed_past - LOOKBACK };
             status.kept.add(t, samples.clone(), false);
             status.kept.trim(oldest, scope.shared.output.is_behind());
             drop(status);

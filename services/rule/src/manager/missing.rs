@@ -79,6 +79,10 @@ fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<
     if SHARED.contains(&own) {
         return cause.filter(|cause| *cause == BUCKET).unwrap_or(own);
     }
+    // A store that starts without its bucket has never answered, so its component is unknown.
+    if own == "endpoint" && cause == Some(BUCKET) && known.get(source).is_none_or(|own| own.sent_at.is_none()) {
+        return BUCKET;
+    }
     // Without the bucket or the receivers, no sender can deliver and no result is stored.
     let follows = own == SenderInfo::COMPONENT && !known.contains_key(source) || [RESULTS, MISSED].contains(&source);
     cause.filter(|_| follows).unwrap_or(source)

@@ -15,6 +15,8 @@ use std::sync::{Arc, OnceLock};
 pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
+/// The beginning of the name under which the state of an alert has a label of `--restore-ignored-label`.
+const SAVED_PREFIX: &str = "farview_alert_";
 
 /// Returns the names of all metrics that the rules write.
 pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
@@ -232,7 +234,19 @@ impl History {
     fn without_own_labels(&self, sample: Sample) -> Sample {
         let labels =
             sample.labels.without(|name| self.is_ignored(name) || self.external.get(name) == sample.labels.get(name));
-        Sample { labels, ..sample }
+        let is_saved = |name: &str| name.strip_prefix(SAVED_PREFIX).is_some_and(|name| self.is_ignored(name));
+        let saved = labels.iter().filter(|(name, _)| is_saved(name));
+        let saved = Labels::from_pairs(saved.map(|(name, value)| (&name[SAVED_PREFIX.len()..], value)));
+        Sample { labels: labels.without(is_saved).with(&saved), ..sample }
+    }
+
+    /// Copies the labels of an alert that the destination may replace, such as `tenant_id`. Without them, the restored alert would be another one.
+    pub(crate) fn save_ignored_labels(&self, sample: &mut Sample) {
+        if !self.ignored.is_empty() && sample.labels.metric_name() != ALERTS {
+            let ignored = sample.labels.iter().filter(|(name, _)| self.is_ignored(name));
+            let saved = Labels::from_pairs(ignored.map(|(name, value)| (format!("{SAVED_PREFIX}{name}"), value)));
+            sample.labels = sample.labels.with(&saved);
+        }
     }
 
     /// Returns the last sample of each series in the range, unless it is a stale marker. Without a journal, a query service is asked.

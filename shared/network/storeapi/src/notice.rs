@@ -63,8 +63,8 @@ pub enum Cause {
     NothingMatched,
     /// A receiver refuses new series at a limit. Their samples will not arrive later.
     Refused,
-    /// A member of a journal cannot read or write its bucket.
-    JournalBehind,
+    /// A member of a journal cannot read or write its bucket. It has been so since this time, in Unix ms.
+    JournalBehind(Option<i64>),
     /// Anything else.
     Other,
 }
@@ -116,7 +116,7 @@ impl Notice {
             Some(WireCause::Evicted(uploaded)) => Cause::Evicted(uploaded),
             Some(WireCause::NothingMatched(_)) => Cause::NothingMatched,
             Some(WireCause::Refused(_)) => Cause::Refused,
-            Some(WireCause::JournalBehind(_)) => Cause::JournalBehind,
+            Some(WireCause::JournalBehind(since)) => Cause::JournalBehind(Some(since).filter(|since| *since != 0)),
             None => Cause::Other,
         };
         self.labels = meaning.labels.as_ref().map(labels_from_proto).unwrap_or_default();
@@ -132,7 +132,7 @@ impl Notice {
             Cause::Evicted(uploaded) => Some(WireCause::Evicted(*uploaded)),
             Cause::NothingMatched => Some(WireCause::NothingMatched(true)),
             Cause::Refused => Some(WireCause::Refused(true)),
-            Cause::JournalBehind => Some(WireCause::JournalBehind(true)),
+            Cause::JournalBehind(since) => Some(WireCause::JournalBehind(since.unwrap_or(0))),
             Cause::Other => None,
         };
         let labels = (!self.labels.is_empty()).then(|| labels_to_proto(&self.labels));
@@ -214,8 +214,8 @@ pub fn refused(label: &str, effect: &str) -> Notice {
 }
 
 /// Returns the notice of a member that cannot use its bucket. `rest` begins with the times of the samples, such as "after …".
-pub fn journal_behind(rest: &str) -> Notice {
-    Notice { cause: Cause::JournalBehind, ..Notice::warning(format!("{JOURNAL_BEHIND}{rest}")) }
+pub fn journal_behind(since: Option<i64>, rest: &str) -> Notice {
+    Notice { cause: Cause::JournalBehind(since), ..Notice::warning(format!("{JOURNAL_BEHIND}{rest}")) }
 }
 
 /// Returns whether a message or an error quotes one of [`journal_behind`].
@@ -231,7 +231,7 @@ fn parse_cause(text: &str, now: i64) -> Cause {
     } else if let Some(uploaded) = parse_evicted(text) {
         Cause::Evicted(uploaded)
     } else if text.starts_with(JOURNAL_BEHIND) {
-        Cause::JournalBehind
+        Cause::JournalBehind(None)
     } else if text.starts_with("the label ") && text.contains(REFUSED) {
         Cause::Refused
     } else if text.contains("has not scraped all targets yet") {

@@ -54,7 +54,7 @@ impl Journal {
     pub(crate) fn opening_notice(&self) -> Option<Notice> {
         let error = self.opening_error()?;
         let since = rfc3339_seconds(self.opening.since);
-        Some(notice::journal_behind(&format!("before {since}, or to other members, may be missing: {error}")))
+        Some(notice::journal_behind(None, &format!("before {since}, or to other members, may be missing: {error}")))
     }
 
     /// Serves records that are not stored, for two to four hours. That is about the time for which stored ones stay in memory.

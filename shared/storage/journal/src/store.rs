@@ -139,14 +139,16 @@ impl Journal {
             let reason =
                 error.as_ref().map_or_else(|| "the bucket or this member is slow".to_owned(), ToString::to_string);
             let since = rfc3339_seconds(until.bucket);
-            missing.push(notice::journal_behind(&format!("after {since} may be missing: {reason}")));
+            missing
+                .push(notice::journal_behind(Some(until.bucket), &format!("after {since} may be missing: {reason}")));
         } else if let Some(failure) =
             self.refusal().filter(|failure| elapsed(range.maxt, failure.since) <= SENDER_DELAY)
         {
             let (since, reason) = (rfc3339_seconds(failure.since), failure.reason);
-            missing.push(notice::journal_behind(&format!(
-                "after {since} may be missing, because the bucket refuses writes: {reason}"
-            )));
+            missing.push(notice::journal_behind(
+                Some(failure.since),
+                &format!("after {since} may be missing, because the bucket refuses writes: {reason}"),
+            ));
         }
         for cut in self.catalog.state().cuts.values().filter(|cut| cut.range().overlaps(range)) {
             if let Some((log, number)) = reader.damaged(cut).first() {
