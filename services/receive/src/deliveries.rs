@@ -81,7 +81,8 @@ pub(crate) struct Deliveries {
     sender_labels: Option<Vec<String>>,
     replica_labels: Vec<String>,
     backlogs: Mutex<BTreeMap<Labels, Backlog>>,
-    announced: Mutex<Vec<SenderInfo>>,
+    /// The result of the last round, and the slots that it has read.
+    announced: Mutex<(Vec<SenderInfo>, Slots)>,
 }
 
 impl Deliveries {
@@ -90,9 +91,10 @@ impl Deliveries {
         Self { sender_labels, replica_labels: flags.replica_labels.clone(), ..Self::default() }
     }
 
-    /// Returns the result of the last round.
-    pub(crate) fn announced(&self) -> Vec<SenderInfo> {
-        self.announced.lock().clone()
+    /// Returns the result of the last round, unless it lacks some of these slots.
+    pub(crate) fn announced(&self, slots: Slots) -> Option<Vec<SenderInfo>> {
+        let (senders, read) = &*self.announced.lock();
+        (self.sender_labels.is_none() || read.contains_all(slots)).then(|| senders.clone())
     }
 
     fn is_sender_label(&self, name: &str) -> bool {
@@ -152,7 +154,7 @@ impl Deliveries {
         }
         drop(backlogs);
         let named = senders.into_iter().map(|(labels, info)| SenderInfo { name: self.name(&labels), labels, ..info });
-        *self.announced.lock() = named.collect();
+        *self.announced.lock() = (named.collect(), slots);
     }
 
     /// Returns the name of a sender. It does not show the tenant, because other tenants may see it.
@@ -168,8 +170,10 @@ impl Deliveries {
 fn scrapes(all: &[(&Stream, SeriesRef<'_>)], now: i64) -> SenderInfo {
     let (ended, mut going): (Vec<_>, Vec<_>) = all.iter().copied().partition(|(_, series)| series.has_ended());
     // A stray sample from the future must not hide that the scrapes have stopped.
+    let is_single = |series: &SeriesRef<'_>| series.range().mint == series.range().maxt;
+    let singles = going.iter().filter(|(_, series)| is_single(series)).count();
     let is_regular = |(_, series): &(&Stream, SeriesRef<'_>)| {
-        series.range().mint < series.range().maxt && series.range().maxt <= now + MAX_SKEW
+        (singles > 1 || !is_single(series)) && series.range().maxt <= now + MAX_SKEW
     };
     if going.iter().any(is_regular) {
         going.retain(is_regular);
@@ -182,8 +186,14 @@ fn scrapes(all: &[(&Stream, SeriesRef<'_>)], now: i64) -> SenderInfo {
     going.sort_by_key(|(_, series)| series.range().mint);
     let mut jobs = BTreeSet::new();
     going.retain(|(_, series)| jobs.len() < MAX_JOBS && jobs.insert(series.get("job")));
+    // The targets may be the successors of steady ones, for example after the agent has got another replica label.
+    let began = going.first().map_or(last_scrape, |(_, series)| series.range().mint);
+    let earlier =
+        all.iter().filter(|(_, series)| series.range().mint < began && series.range().maxt >= began - MIN_PAUSE);
+    let predecessor = earlier.min_by_key(|(_, series)| series.range().mint);
+    let predecessor = predecessor.and_then(|(stream, series)| Rhythm::of(stream, *series));
     let all = Vec::from_iter(going.iter().filter_map(|(stream, series)| Rhythm::of(stream, *series)));
-    info.is_steady = all.iter().any(|one| one.is_steady);
+    info.is_steady = all.iter().chain(&predecessor).any(|one| one.is_steady);
     info.interval = all.iter().filter_map(|one| one.interval).min().unwrap_or(0);
     // After an outage, the newest scrape may overtake the backlog.
     let open_pause = |one: &Rhythm| one.pause.filter(|pause| now - pause.maxt < BACKLOG_WITHIN);
@@ -261,7 +271,7 @@ mod tests {
 
     fn announced(deliveries: &Deliveries, head: &Head, now: i64) -> Option<SenderInfo> {
         deliveries.round(head, Slots::ALL, now);
-        deliveries.announced().pop()
+        deliveries.announced(Slots::ALL).unwrap().pop()
     }
 
     #[test]
@@ -289,6 +299,16 @@ mod tests {
         add_of_job(&head, ["up", "stray"], [75 * MINUTE], 1.0);
         let info = announced(&deliveries(), &head, 52 * MINUTE).unwrap();
         assert_eq!((info.is_steady, info.interval, info.last_scrape), (true, MINUTE / 4, Some(50 * MINUTE)));
+    }
+
+    #[test]
+    fn a_sender_stays_steady_when_its_targets_are_replaced() {
+        let head = Head::new(0);
+        add_of_job(&head, ["up", "old"], (0..=27).map(|minute| minute * MINUTE), 1.0);
+        add_of_job(&head, ["up", "new"], (26..=35).map(|minute| minute * MINUTE), 1.0);
+        assert_eq!(deliveries().announced(Slots::ALL), None, "a receiver that has just loaded its slots needs a round");
+        let info = announced(&deliveries(), &head, 40 * MINUTE).unwrap();
+        assert_eq!((info.is_steady, info.last_scrape), (true, Some(35 * MINUTE)));
     }
 
     #[test]

@@ -5,7 +5,7 @@
 
 use farview_head::SeriesRef;
 use farview_journal::Growth;
-use farview_model::METRIC_NAME;
+use farview_model::{METRIC_NAME, TimeRange};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -56,15 +56,22 @@ fn start_of_newest(series: &[SeriesRef<'_>]) -> Option<i64> {
 }
 
 /// Returns the number of series whose targets still send samples. Those that a rollout has left without stale markers do not count.
+///
+/// It takes some time to see that a target has ended. New targets may therefore be the successors of the others, and only the larger part counts.
 pub(crate) fn count_live(series: &[SeriesRef<'_>]) -> usize {
-    let mut targets: HashMap<Target<'_>, (usize, i64)> = HashMap::new();
+    let mut targets: HashMap<Target<'_>, (usize, TimeRange)> = HashMap::new();
     for one in series {
-        let (count, last) = targets.entry(target(*one)).or_insert((0, i64::MIN));
+        let (count, times) = targets.entry(target(*one)).or_insert((0, one.range()));
         *count += 1;
-        *last = one.range().maxt.max(*last);
+        *times = times.union(one.range());
     }
-    let newest = targets.values().map(|(_, last)| *last).max().unwrap_or(0);
-    targets.values().filter(|(_, last)| newest.saturating_sub(*last) <= LIVE_FOR).map(|(count, _)| count).sum()
+    let newest = targets.values().map(|(_, times)| times.maxt).max().unwrap_or(0);
+    let is_recent = |time: i64| newest.saturating_sub(time) <= LIVE_FOR;
+    let count = |is_new: bool| -> usize {
+        let own = targets.values().filter(|(_, times)| is_recent(times.maxt) && is_recent(times.mint) == is_new);
+        own.map(|(count, _)| count).sum()
+    };
+    count(true).max(count(false))
 }
 
 /// Returns the targets that have grown most, if they have added at least `min_growth` series together.
@@ -189,6 +196,16 @@ mod tests {
         let all = select(&[pods(0..100, 0..10, 0, requests), pods(100..200, 0..10, LATER, requests)]);
         let all = Vec::from_iter(all.iter());
         assert_eq!((grown_targets(&all, 1).len(), count_live(&all)), (0, 1_000));
+    }
+
+    #[test]
+    fn new_targets_are_added_to_the_others_only_when_those_go_on() {
+        let count = |times: &[i64]| {
+            let old = [0].iter().chain(times).map(|time| pods(0..7, 0..10, *time, requests));
+            let new = times.iter().map(|time| pods(7..11, 0..10, *time, requests));
+            count_live(&Vec::from_iter(select(&Vec::from_iter(old.chain(new))).iter()))
+        };
+        assert_eq!([count(&[LATER]), count(&[LATER, LATER + 2 * LIVE_FOR])], [70, 110]);
     }
 
     #[test]

@@ -25,6 +25,15 @@ impl Info for ReceiverInfo {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let Receiver { journal, rules, deliveries, .. } = &*self.receiver;
         let mut shards = self.shards.info();
+        // Slots that are announced without their senders would hide that one of them is silent.
+        if deliveries.announced(shards.slots).is_none() {
+            let receiver = Arc::clone(&self.receiver);
+            let round = move || {
+                let Receiver { journal, deliveries, .. } = &*receiver;
+                deliveries.round(journal.head(), journal.slots(), journal.now());
+            };
+            tokio::task::spawn_blocking(round).await.map_err(|error| Status::internal(error.to_string()))?;
+        }
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
         (shards.common_labels, shards.in_blocks) = (Some(self.labels.own.clone()), journal.dropped());
@@ -49,7 +58,7 @@ impl Info for ReceiverInfo {
             notices: journal.problems().into_iter().chain(self.labels.problem()).collect(),
             data_version: if journal.is_open() { JournalTimeline::version(shards.slots) } else { 0 },
             shards: journal.is_open().then_some(shards),
-            senders: deliveries.announced(),
+            senders: deliveries.announced(farview_model::Slots::default()).unwrap_or_default(),
             ..EndpointInfo::default()
         };
         Ok(Response::new(info.to_proto()))

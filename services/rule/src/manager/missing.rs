@@ -1,6 +1,6 @@
 //! The built-in alerts: one for each outage that rules lack data from, and one for results that are not stored.
 
-use crate::client::lack::{BUCKET, Lack, MISSED, RESULTS};
+use crate::client::lack::{BUCKET, Lack, MISSED, QUERY_SERVICE, RESULTS};
 use crate::clock::now;
 use crate::group::Shared;
 use crate::status::{Board, Health, INCOMPLETE};
@@ -88,6 +88,11 @@ fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<
     cause.filter(|_| follows).unwrap_or(source)
 }
 
+/// Returns whether one of the `current` outages hides whether a source has returned.
+fn is_hidden(source: &str, current: &BTreeMap<Arc<str>, Outage>) -> bool {
+    current.contains_key(QUERY_SERVICE) || source.starts_with(SenderInfo::COMPONENT) && current.contains_key(SHARED[0])
+}
+
 impl Outage {
     /// Adds the rules of other members that lack the same source. Returns whether there are any.
     fn add_others(&mut self, others: &[Lacking]) -> bool {
@@ -151,6 +156,8 @@ impl MissingSources {
                     known.remove(source).map_or((now, None), |before| (before.since, before.sent_at));
             }
             known.retain(|_, ended| ended.sent_at.is_some());
+            let hidden = Vec::from_iter(known.extract_if(.., |source, _| is_hidden(source, &current)));
+            current.extend(hidden);
             let is_due = |outage: &Outage| {
                 outage.sent_at.map_or(now - outage.since >= self.missing_for, |sent| now - sent >= period)
             };
@@ -238,5 +245,15 @@ mod tests {
         assert_eq!(outages(&[&receivers[..], &[BUCKET, "store a:2"]].concat()), [BUCKET].into());
         let others = [BUCKET, "sender {cluster=\"old\"}", "sidecar {cluster=\"east\"}"];
         assert_eq!(outages(&others), others.into());
+        assert_eq!(outages(&[BUCKET, "endpoint a:3"]), [BUCKET].into());
+    }
+
+    #[test]
+    fn an_outage_goes_on_while_another_one_hides_its_source() {
+        let hidden = |cause: &str| {
+            let current = BTreeMap::from([(cause.into(), Outage::default())]);
+            ["sender {cluster=\"west\"}", "sidecar {cluster=\"east\"}"].map(|source| is_hidden(source, &current))
+        };
+        assert_eq!([QUERY_SERVICE, "receive", BUCKET].map(hidden), [[true, true], [true, false], [false, false]]);
     }
 }
