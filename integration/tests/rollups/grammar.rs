@@ -1,7 +1,7 @@
 //! Asks random queries from the whole language, with the automatic resolution and with raw data.
 //!
 //! All steps, ranges and offsets are whole hours. The bounds in the manual then allow two differences only: a selector may give the average of
-//! five minutes, and `rate` is extrapolated in another way. Where one of these applies, the query reads series for which it has no effect.
+//! five minutes, and `rate` is extrapolated in another way. Queries with these forms read only series for which both ways give the same value.
 
 use super::*;
 use farview_integration::differential::Questions;

@@ -116,7 +116,7 @@ pub struct FarviewInfo {
     #[prost(fixed64, tag = "1107")]
     pub bucket_id: u64,
 }
-/// How far a sender has delivered the samples of the series that a receiver holds. Times are in Unix ms.
+/// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewSender {
     /// A name without spaces that is equal in all receivers.

@@ -13,7 +13,7 @@ use farview_tsdb::ChunkError;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Returns the columns that answer a request. Where both have a value that is no growth, the second one counts.
+/// Returns the columns that answer a request. Growth is added up. For other values of the same time, the second column wins.
 fn columns(request: &SelectRequest) -> [Column; 2] {
     let has = |aggregate| request.aggregates.contains(&aggregate);
     if has(Aggregate::Counter) {

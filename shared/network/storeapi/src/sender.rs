@@ -4,7 +4,7 @@ use crate::labels::{labels_from_proto, labels_to_proto};
 use farview_model::Labels;
 use farview_proto::thanos::info::FarviewSender;
 
-/// How far a sender has delivered the samples of the series that one receiver holds. Times are in Unix ms.
+/// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct SenderInfo {
     /// A name without spaces that is equal in all receivers.
