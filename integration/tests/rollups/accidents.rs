@@ -286,3 +286,59 @@ async fn a_restored_pod_is_not_hidden_by_totals_that_cannot_be_made_again() {
     assert!(warnings.iter().any(|text| text.contains("lack samples that were uploaded later")), "{warnings:?}");
     assert!(!points(&ask(&query, "cost{pod='b'}", DAYS.maxt, "auto").await).is_empty());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn inputs_are_kept_and_served_if_their_result_has_a_wrong_checksum() {
+    for by_tool in [false, true] {
+        let site = Site::new();
+        let inputs = site.upload(&MESH, 0, TimeRange::new(DAYS.mint, DAYS.maxt + HOUR));
+        let flags = ["--downsampling.disable", "--rollups.disable", "--delete-delay=0s"];
+        site.compact(&flags[..2]).await;
+        let memory = async || ask(&site.serve(&[]).await[1], MEMORY, DAYS.maxt, "0s").await;
+        let before = memory().await;
+        flip_a_bit(blocks(&site.bucket).iter().find(|block| !inputs.contains(block)).unwrap());
+        let (is_done, said) = match by_tool {
+            true => tools(&site.bucket, &["bucket", "cleanup", flags[2]]).await,
+            false => site.try_compact(&flags).await,
+        };
+        assert!(!is_done && inputs.iter().all(|block| block.join("index").exists()), "{said}");
+        assert_eq!(points(&memory().await), points(&before));
+        tools(&site.bucket, &["bucket", "verify", "--repair"]).await;
+        site.compact(&flags).await;
+        let after = memory().await;
+        assert!(after.is_complete() && points(&after) == points(&before), "{after:?}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_expired_block_stays_if_its_roll_up_has_a_wrong_checksum() {
+    let site = Site::new();
+    let block = upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);
+    site.compact(&EXPIRE[..3]).await;
+    flip_a_bit(&site.rollups()[0]);
+    let (_, said) = site.try_compact(&EXPIRE).await;
+    assert!(block.join("index").exists(), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn backup_and_restore_find_wrong_checksums_on_both_sides() {
+    let site = Site::new();
+    let block = upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);
+    let folder = site.dir.path().join("backup");
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&folder));
+    let run = async |command, succeeds: bool| {
+        let (is_done, said) = tools(&site.bucket, &["bucket", command, &backup]).await;
+        assert_eq!(is_done, succeeds, "{said}");
+    };
+    for is_intact in [false, true] {
+        flip_a_bit(&block);
+        run("backup", is_intact).await;
+    }
+    flip_a_bit(&block);
+    run("restore", true).await;
+    assert_constant(&cost(&site, "0s").await, 1.0);
+
+    std::fs::remove_dir_all(&block).unwrap();
+    flip_a_bit(&folder.join(name(&block)));
+    run("restore", false).await;
+}

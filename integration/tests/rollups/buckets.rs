@@ -41,3 +41,16 @@ async fn a_cluster_with_only_roll_ups_counts_beside_one_with_raw_data() {
     let answer = ask(&query, TEXT, DAYS.maxt, "0s").await;
     assert!(!answer.is_complete(), "{answer:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_spares_another_bucket_with_the_same_external_labels() {
+    let (first, second) = tokio::join!(site("east", "a", 3.0), site("east", "b", 4.0));
+    deletion::delete_series(&first, &["--match=memory"]).await;
+    let [store, _query] = first.serve(&[]).await;
+    let [_store, query] = second.serve(&[&store]).await;
+    for resolution in ["0s", "5m"] {
+        assert_eq!(values(&ask(&query, TEXT, DAYS.maxt, resolution).await), [4.0; 92]);
+    }
+    let pods = query.get("/api/v1/label/pod/values", &[]).await.unwrap();
+    assert_eq!(pods.json["data"], serde_json::json!(["b"]));
+}

@@ -112,7 +112,7 @@ pub struct FarviewInfo {
     /// Set by receivers.
     #[prost(message, repeated, tag = "1106")]
     pub senders: ::prost::alloc::vec::Vec<FarviewSender>,
-    /// Set by stores: a hash of the name of their bucket.
+    /// A hash of the location of the bucket that the endpoint serves or uploads to.
     #[prost(fixed64, tag = "1107")]
     pub bucket_id: u64,
 }

@@ -501,7 +501,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         let found = Cleanup::plan(view, inventory, kind, &self.rules, self.pace.delete_delay);
         self.metrics.incomplete_results.set(found.incomplete.len() as i64);
         for id in &found.incomplete {
-            tracing::error!(block = %id, "files of the block are missing, so the blocks that it was made of are kept");
+            tracing::error!(block = %id, "the block is damaged, so the blocks that it was made of are kept");
         }
         let (slots, _) = self.members.own_slots();
         let helps = everything || self.state.rounds.fetch_add(1, Ordering::Relaxed) % HELP_EVERY == HELP_EVERY - 1;

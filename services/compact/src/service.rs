@@ -44,6 +44,8 @@ pub(crate) struct Service {
     /// The time of the last failure for the inputs of a roll-up, ms.
     failures: Mutex<BTreeMap<Vec<BlockId>, i64>>,
     requests: Mutex<Vec<Request>>,
+    /// The blocks whose checksums the cleanup has read, while it deletes the blocks that they replace.
+    checked: tokio::sync::Mutex<BTreeSet<BlockId>>,
 }
 
 /// The listings of a round, and the work on roll-ups that follows from them.
@@ -75,7 +77,14 @@ impl Listings {
 
 impl Service {
     pub(crate) fn new(blocks: BucketCompactor, rollups: BucketCompactor, settings: Option<Settings>) -> Self {
-        Self { blocks: Arc::new(blocks), rollups, settings, failures: Mutex::default(), requests: Mutex::default() }
+        Self {
+            blocks: Arc::new(blocks),
+            rollups,
+            settings,
+            failures: Mutex::default(),
+            requests: Mutex::default(),
+            checked: Default::default(),
+        }
     }
 
     pub(crate) fn makes_rollups(&self) -> bool {
@@ -92,7 +101,7 @@ impl Service {
         self.blocks.metrics.open_deletions.set(open.requests.len() as i64);
         self.requests.lock().clone_from(&open.requests);
         let inventory = Inventory::new(Arc::clone(&rollups.fetched), Arc::clone(&blocks.fetched), open);
-        let inventory = if blocks.corrupt.is_empty() { inventory } else { inventory.with_faults(&blocks.corrupt) };
+        let inventory = inventory.with_faults(&blocks.corrupt);
         let plan = |settings| {
             Roller { blocks: &blocks, rollups: &rollups, inventory: &inventory, settings, rules, source }.plan()
         };

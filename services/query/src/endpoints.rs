@@ -291,7 +291,7 @@ impl Endpoints {
     /// Reports whether two buckets have matching data for the same times, with external labels that differ at most in replica labels.
     pub(crate) fn is_in_several_buckets(&self, criteria: &EndpointCriteria<'_>) -> bool {
         let mut streams: HashMap<Labels, Vec<(u64, TimeRange)>> = HashMap::new();
-        for info in self.announcements().iter().filter(|info| info.bucket_id != 0) {
+        for info in self.announcements().iter().filter(|info| info.role() == Role::Store && info.bucket_id != 0) {
             for tsdb in info.store.iter().flat_map(|store| &store.tsdbs).filter(|tsdb| criteria.may_match(&tsdb.labels))
             {
                 let range = tsdb.range.intersect(criteria.range);

@@ -21,7 +21,7 @@ use crate::call::batches::Batches;
 use crate::call::replicas::{self, Group, REPLICA_QUERIED};
 use crate::config::Config;
 use crate::endpoints::selector::take_matchers;
-use crate::endpoints::{Api, Endpoint, EndpointCriteria, Endpoints, Matching};
+use crate::endpoints::{Api, Endpoint, EndpointCriteria, Endpoints, Hidden, Matching};
 use crate::request::QueryRun;
 use anyhow::Context;
 use farview_model::labels::parse_pair;
@@ -202,19 +202,19 @@ impl Fanout {
     ) -> Result<BatchReceiver, StoreError> {
         let deletions = self.endpoints.deletions(&request.matchers, request.range);
         if deletions.is_empty() {
-            return self.select_all(run, request, false);
+            return self.select_all(run, request, &[]);
         }
         // The limit applies to the series that remain.
         request.limit = 0;
         self.select_remaining(run, request, deletions)
     }
 
-    /// Like [`Fanout::select`], including the series that are being deleted. `keeps_exemptions` is set if the caller removes these.
+    /// Like [`Fanout::select`], with only these deletions. A request without chunks loses all series that they select.
     fn select_all(
         self: &Arc<Self>,
         run: &Arc<QueryRun>,
         mut request: SelectRequest,
-        keeps_exemptions: bool,
+        deletions: &[Hidden],
     ) -> Result<BatchReceiver, StoreError> {
         request.matchers.extend(run.tenant.enforced.clone());
         request.began.get_or_insert(run.began);
@@ -243,8 +243,7 @@ impl Fanout {
             }
         }
         let request = Arc::new(request);
-        let mut merger = Merger::new(self, run, &request);
-        merger.keeps_exemptions = keeps_exemptions;
+        let mut merger = Merger::new(self, run, &request, deletions);
         for Group { replicas, slots } in replicas::group_with_spares(endpoints, &spares) {
             let spared: Vec<_> =
                 replicas[1..].iter().map(|replica| (replica.address.clone(), REPLICA_QUERIED)).collect();

@@ -214,7 +214,13 @@ impl farview_bootstrap::App for App {
             WriteService { receiver: Arc::clone(&receiver), max_message: service.http.max_body_size.as_usize() };
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET);
         let grpc = farview_member::serve(grpc, Arc::new(store), shards.clone())
-            .add_service(InfoServer::new(ReceiverInfo { receiver: Arc::clone(&receiver), shards, labels, instance_id }))
+            .add_service(InfoServer::new(ReceiverInfo {
+                receiver: Arc::clone(&receiver),
+                shards,
+                labels,
+                instance_id,
+                bucket_id: membership.bucket_id,
+            }))
             .add_service(ExemplarsServer::new(metadata.clone()))
             .add_service(MetadataServer::new(metadata.clone()))
             .add_service(StatusServer::new(metadata))

@@ -18,6 +18,7 @@ pub(crate) struct ReceiverInfo {
     pub(crate) shards: Shards,
     pub(crate) labels: CommonLabels,
     pub(crate) instance_id: String,
+    pub(crate) bucket_id: u64,
 }
 
 #[async_trait]
@@ -54,6 +55,7 @@ impl Info for ReceiverInfo {
             status: true,
             exemplars: rules.keeps_exemplars.then_some(range),
             instance_id: self.instance_id.clone(),
+            bucket_id: self.bucket_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             notices: journal.problems().into_iter().chain(self.labels.problem()).collect(),
             data_version: if journal.is_open() { JournalTimeline::version(shards.slots) } else { 0 },

@@ -268,6 +268,7 @@ impl farview_bootstrap::App for App {
             needs
         });
         let (files, shards) = (RuleFiles { patterns: rules.files.clone(), defaults }, membership.shards.clone());
+        let bucket_id = membership.bucket_id;
         let manager = Manager::new(Arc::clone(&shared), files, membership).await?;
 
         let (board, files, name) = (manager.board(), manager.files_status(), shards.info().member);
@@ -295,6 +296,7 @@ impl farview_bootstrap::App for App {
                 shards: shards.clone(),
                 external,
                 instance_id,
+                bucket_id,
                 catch_up,
                 board: manager.board(),
                 stored_names: Default::default(),

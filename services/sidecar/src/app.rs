@@ -144,8 +144,15 @@ impl farview_bootstrap::App for App {
         });
         let instance_id = ulid::Ulid::generate().to_string();
         let is_leaf = config.store.leaf_concurrency > 0;
-        let info =
-            SidecarInfo { state: Arc::clone(&state), timeline, instance_id: instance_id.clone(), min_time, is_leaf };
+        let bucket_id = BucketConfig::read(&config.upload.objstore)?.map_or(0, |bucket| bucket.id());
+        let info = SidecarInfo {
+            state: Arc::clone(&state),
+            timeline,
+            instance_id: instance_id.clone(),
+            bucket_id,
+            min_time,
+            is_leaf,
+        };
         let proxy = Proxy { prometheus: prometheus.clone(), state: Arc::clone(&state), timeout };
         let proxy = FederatedServer::new(Arc::new(proxy));
         let service = config.as_ref();

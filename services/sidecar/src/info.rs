@@ -23,6 +23,7 @@ pub(crate) struct SidecarInfo {
     pub(crate) state: Arc<CurrentSnapshot>,
     pub(crate) timeline: Arc<Timeline>,
     pub(crate) instance_id: String,
+    pub(crate) bucket_id: u64,
     /// Start of the time range to serve (`--min-time`).
     pub(crate) min_time: TimeOrDuration,
     /// Whether the sidecar evaluates aggregations.
@@ -95,6 +96,7 @@ impl Info for SidecarInfo {
             exemplars: Some(range),
             status: true,
             instance_id: self.instance_id.clone(),
+            bucket_id: self.bucket_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             notices: {
                 let notices = snapshot.upload_blocker.iter().chain(&snapshot.duplicate_notice).cloned();

@@ -55,7 +55,7 @@ impl farview_bootstrap::App for App {
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
         let service = config.as_ref();
         let bucket = BucketConfig::read_required(&config.bucket.objstore)?;
-        let bucket_id = xxhash_rust::xxh64::xxh64(bucket.location().as_bytes(), 0);
+        let bucket_id = bucket.id();
         let bucket = bucket.open(process.registry.register(BucketMetrics::register))?;
         let folder = &config.cache.data_dir;
         std::fs::create_dir_all(folder).with_context(|| format!("--data-dir={}", folder.display()))?;

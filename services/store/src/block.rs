@@ -78,8 +78,9 @@ pub(crate) struct Block {
     pub(crate) resolution: i64,
     /// The IDs of the deletions that do not apply to it, because it was imported after their request.
     pub(crate) exempt: Vec<String>,
-    /// The message about files that the listing lacks.
+    /// The message about damage that the listing shows.
     damage: Option<String>,
+    has_all_files: bool,
     /// The slot by which stores divide blocks.
     pub(crate) slot: u8,
     /// Estimated maximum size of a series in the index, in bytes.
@@ -119,9 +120,12 @@ impl Block {
         let (stats, estimates) = (meta.index_stats(), access.estimates);
         let exempt = Provenance::of(&meta).exempt;
         let noun = if farview_block::inventory::provenance::is_rollup(&meta) { "roll-up" } else { "block" };
+        let has_all_files = block.missing_file().is_none();
+        let effect = if has_all_files { "" } else { " and is not read" };
         Self {
             exempt: exempt.iter().map(BlockId::to_string).collect(),
-            damage: block.damage().map(|damage| format!("{noun} {} is damaged and is not read: {damage}", meta.ulid)),
+            damage: block.damage().map(|damage| format!("{noun} {} is damaged{effect}: {damage}", meta.ulid)),
+            has_all_files,
             series_len: known([stats.series_max_size, estimates.series, SERIES_LEN], MAX_SERIES_LEN),
             chunk_len: known([stats.chunk_max_size, estimates.chunk, CHUNK_LEN], MAX_CHUNK_LEN),
             id: meta.ulid,
@@ -302,13 +306,18 @@ impl Block {
         }
     }
 
-    /// Returns the reason if the block is currently not read.
+    /// Returns the reason if other blocks are read in place of this one.
     pub(crate) fn quarantined(&self) -> Option<String> {
+        self.unreadable().or_else(|| self.damage.clone())
+    }
+
+    /// Returns the reason if the block is not read even without a substitute. One with a wrong checksum still has most of its series.
+    pub(crate) fn unreadable(&self) -> Option<String> {
         let health = self.health.lock();
         if let Some(why) = &health.vanished {
             return Some(why.to_string());
         }
-        if self.damage.is_some() {
+        if !self.has_all_files {
             return self.damage.clone();
         }
         health.until.filter(|until| Instant::now() < *until)?;

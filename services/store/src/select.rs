@@ -202,7 +202,7 @@ impl BucketStore {
             if block.resolution > resolutions.max {
                 let times = from_rollups.outside(needed.times).hull();
                 plan.too_coarse.extend((!times.is_empty()).then_some(Needed { times, ..needed }));
-            } else if let Some(why) = block.quarantined() {
+            } else if let Some(why) = block.unreadable() {
                 skipped.entry(why).or_default().push(block.range);
             } else {
                 plan.blocks.push((needed.block, needed.matchers));

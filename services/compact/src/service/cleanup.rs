@@ -7,7 +7,9 @@ use crate::group::DAY;
 use crate::schedule::Round;
 use crate::storage::Storage;
 use farview_block::deletions::Outcome;
-use farview_block::{BlockId, BlockKind};
+use farview_block::inventory::garbage::Policy;
+use farview_block::{BlockId, BlockKind, checksums};
+use std::collections::BTreeMap;
 
 /// Time for which an outcome is kept, ms. A job that has begun before a cancellation must end within this time.
 const KEEP_OUTCOMES: i64 = 7 * DAY;
@@ -27,6 +29,16 @@ impl Service {
         }
         round.done += restored;
         self.make_final(&mut listings).await?;
+        let was_fresh = !self.blocks.is_stale(&listings.blocks);
+        let Some(faults) = self.blocks.stop.run_until_cancelled(self.check_successors(&listings)).await else {
+            return Ok(round);
+        };
+        if was_fresh && self.blocks.is_stale(&listings.blocks) {
+            // Reading has taken long. The next round has a new listing, and does not read these blocks again.
+            return Ok(Round { again: 1, ..round });
+        }
+        round.failed += faults.len();
+        listings.inventory = listings.inventory.with_faults(&faults);
         let Listings { rollups, blocks, inventory, .. } = &listings;
         let open = &inventory.deletions;
         open.problems.iter().for_each(|problem| tracing::error!("{problem}"));
@@ -37,6 +49,27 @@ impl Service {
             round.done += self.finish_deletions().await?;
         }
         Ok(round)
+    }
+
+    /// Reads the blocks that keep the samples of the garbage. Returns the faults.
+    async fn check_successors(&self, listings: &Listings) -> BTreeMap<BlockId, String> {
+        let policy = Policy {
+            now: listings.blocks.time,
+            delete_delay: self.blocks.pace.delete_delay,
+            consistency_delay: 0,
+            is_expired: &|_| false,
+        };
+        let inventory = &listings.inventory;
+        let mut garbage = BlockKind::ALL.map(|kind| inventory.garbage(kind, policy).garbage).concat();
+        garbage.retain(|one| !listings.blocks.excluded.contains_key(&one.id));
+        let mut checked = self.checked.lock().await;
+        let faults = checksums::check_successors(&self.blocks.worker.bucket, inventory, &garbage, &mut checked).await;
+        for (id, fault) in &faults {
+            tracing::error!(block = %id, fault, "the blocks that this block was made of are kept");
+            self.blocks.has_changed();
+            self.rollups.has_changed();
+        }
+        faults
     }
 
     /// Does the next step of each cancellation.

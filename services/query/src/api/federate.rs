@@ -182,21 +182,23 @@ impl Federate {
         // Endpoints are selected by the matchers that all selectors have in common.
         let common = first.iter().filter(|matcher| others.iter().all(|matchers| matchers.contains(matcher)));
         let common: Vec<Matcher> = common.cloned().collect();
+        let deletions = self.fanout.endpoints.deletions(&common, range);
         let answers = self.ask(run, Api::Exemplars, &common, |endpoint, client| {
             let query = exemplar_query(endpoint, &selectors);
+            let deletions = Vec::from_iter(deletions.iter().filter(|hidden| hidden.applies_to(endpoint)));
             async move {
-                match query {
-                    Some(query) => client.exemplars(query, range).await,
-                    None => Ok((Vec::new(), Vec::new())),
+                let Some(query) = query else { return Ok((Vec::new(), Vec::new())) };
+                let (mut found, warnings) = client.exemplars(query, range).await?;
+                for series in &mut found {
+                    for hidden in deletions.iter().filter(|hidden| hidden.matches(&series.series_labels)) {
+                        series.exemplars.retain(|exemplar| !hidden.open.deletion.range.contains(exemplar.timestamp));
+                    }
                 }
+                Ok((found, warnings))
             }
         });
         let mut all: BTreeMap<Labels, ExemplarSeries> = BTreeMap::new();
-        let deletions = self.fanout.endpoints.deletions(&common, range);
         for mut series in answers.await?.into_iter().flatten() {
-            for hidden in deletions.iter().filter(|hidden| hidden.matches(&series.series_labels)) {
-                series.exemplars.retain(|exemplar| !hidden.open.deletion.range.contains(exemplar.timestamp));
-            }
             if series.exemplars.is_empty() || !owns(&run.tenant, &series.series_labels) {
                 continue;
             }

@@ -1,9 +1,10 @@
 //! The deletions that stores announce, and the series to which each applies.
 //!
-//! A deletion belongs to one bucket. It applies to the streams of that bucket at all endpoints, because sidecars and receivers upload their
-//! samples there. The series of other buckets stay, although they may match the selector.
+//! A deletion belongs to one bucket. It applies to the streams of that bucket, also at the sidecars and receivers that upload there. The endpoints
+//! of other buckets keep their series, even if they have the same external labels. Endpoints that do not name a known bucket, such as those of
+//! Thanos, are judged by their labels alone.
 
-use super::Endpoints;
+use super::{Endpoint, Endpoints};
 use farview_channels::Peer;
 use farview_model::{Labels, Matcher, OpenDeletion, TimeRange};
 use farview_storeapi::{EndpointInfo, Role};
@@ -17,6 +18,8 @@ pub(crate) struct Hidden {
     own: BTreeSet<Labels>,
     /// The external labels of other streams. Their series may have the labels of an own stream too, as the results of a global ruler do.
     foreign: BTreeSet<Labels>,
+    /// The IDs of the buckets whose stores do not announce the deletion.
+    other_buckets: BTreeSet<u64>,
 }
 
 fn includes(labels: &Labels, stream: &Labels) -> bool {
@@ -35,8 +38,20 @@ impl Hidden {
         let own = all.iter().filter(is_own).flat_map(|info| info.bucket_streams.iter().chain(&info.label_sets));
         let mut exact: BTreeSet<&Labels> = own.collect();
         let stores = all.iter().filter(|info| info.role() == Role::Store);
-        let in_buckets: BTreeSet<&Labels> = stores.flat_map(|info| &info.label_sets).collect();
-        // A pushed stream is in no bucket until its first block is uploaded. The other streams of its receiver show which one it will be.
+        let in_buckets: BTreeSet<&Labels> = stores.clone().flat_map(|info| &info.label_sets).collect();
+        // One bucket can have several IDs, because a server can have several names.
+        let own_buckets =
+            BTreeSet::from_iter(all.iter().filter(is_own).map(|info| info.bucket_id).filter(|id| *id != 0));
+        let other_buckets = stores.map(|info| info.bucket_id).filter(|id| *id != 0 && !own_buckets.contains(id));
+        let other_buckets = BTreeSet::from_iter(other_buckets);
+        // Two buckets can also have one ID, if each cluster has a server of that name. Then a store with this ID lacks the deletion.
+        let is_ambiguous =
+            |id| all.iter().any(|info| info.role() == Role::Store && info.bucket_id == id && !is_own(&info));
+        let uploaders = all.iter().filter(|info| info.role().has_own_data() && own_buckets.contains(&info.bucket_id));
+        for store in uploaders.filter(|info| !is_ambiguous(info.bucket_id)).flat_map(|info| &info.store) {
+            exact.extend(store.tsdbs.iter().map(|tsdb| &tsdb.labels));
+        }
+        // A receiver may know the bucket by another name. Its other streams then show where the first block of a new one will go.
         let is_only_bucket = all.iter().all(|info| info.role() != Role::Store || is_own(&info));
         let mut pushed = Vec::new();
         for store in all.iter().filter(|info| info.is_journal_member()).flat_map(|info| &info.store) {
@@ -53,7 +68,25 @@ impl Hidden {
                 && !exact.iter().any(|stream| includes(stream, set))
         };
         let foreign = all.iter().flat_map(|info| &info.label_sets).filter(is_foreign).cloned().collect();
-        Self { open: open.clone(), own, foreign }
+        Self { open: open.clone(), own, foreign, other_buckets }
+    }
+
+    /// Returns whether samples of an endpoint may be hidden.
+    pub(crate) fn applies_to(&self, endpoint: &Endpoint) -> bool {
+        endpoint.info.as_ref().is_none_or(|info| !self.other_buckets.contains(&info.bucket_id))
+    }
+
+    /// Returns a remark about an endpoint that has blocks of the same streams, which may be those of another bucket.
+    pub(crate) fn remark_about(&self, endpoint: &Endpoint) -> Option<String> {
+        let info = endpoint.info.as_ref()?;
+        let is_unknown = !info.role().has_own_data() && info.bucket_id == 0 && !info.deletions.contains(&self.open);
+        let has_stream = || info.label_sets.iter().any(|set| self.own.iter().any(|stream| includes(set, stream)));
+        (is_unknown && has_stream()).then(|| {
+            format!(
+                "deletion {} also hides the matching samples of {}, which has the same external labels and does not name its bucket",
+                self.open.id, endpoint.address
+            )
+        })
     }
 
     /// Returns the deletion for series from which these labels have been removed.
@@ -71,7 +104,7 @@ impl Hidden {
 
     /// Returns whether some endpoint has streams to which the deletion does not apply.
     pub(crate) fn spares_streams(&self) -> bool {
-        !self.foreign.is_empty() || self.own.is_empty()
+        !self.foreign.is_empty() || self.own.is_empty() || !self.other_buckets.is_empty()
     }
 
     fn may_affect(&self, matchers: &[Matcher]) -> bool {
@@ -86,6 +119,7 @@ impl Hidden {
 fn is_later_view(one: &EndpointInfo, other: &EndpointInfo) -> bool {
     let is_same_group = one.shards.as_ref().zip(other.shards.as_ref()).is_some_and(|(a, b)| a.group == b.group);
     one.role() == Role::Store
+        && (one.bucket_id == other.bucket_id || one.bucket_id == 0 || other.bucket_id == 0)
         && one.listed_until >= other.listed_until
         && (is_same_group || one.label_sets.iter().any(|labels| other.label_sets.contains(labels)))
 }
@@ -184,5 +218,27 @@ mod tests {
             assert_eq!(hidden.matches(&labels(&format!("job=shop,{stream}"))), is_hidden, "{stream}");
         }
         assert!(!hidden.may_affect(&[Matcher::equal("cluster", "prod")]));
+    }
+
+    #[test]
+    fn a_server_without_blocks_belongs_to_the_bucket_that_it_names() {
+        let deletion = Deletion { matchers: vec![Matcher::equal("job", "shop")], range: TimeRange::ALL };
+        let open = OpenDeletion { id: "1".to_owned(), deletion };
+        let sidecar = |stream: &str, bucket_id| {
+            let range = TimeRange::ALL;
+            let tsdbs = vec![TsdbInfo { labels: labels(stream), range }];
+            let store = StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs };
+            EndpointInfo { store: Some(store), bucket_id, ..endpoint("sidecar", stream) }
+        };
+        let all = [
+            &EndpointInfo { deletions: vec![open.clone()], bucket_id: 1, ..endpoint("store", "site=old") },
+            &sidecar("site=new", 1),
+            &sidecar("site=other", 2),
+        ];
+        let hidden = Hidden::new(&open, &all, &[]);
+        assert_eq!(
+            ["new", "other"].map(|site| hidden.matches(&labels(&format!("job=shop,site={site}")))),
+            [true, false]
+        );
     }
 }

@@ -11,8 +11,23 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
+/// Removes the deleted samples from the series of one endpoint, and the series that have no others.
+pub(super) fn hide(
+    series: &mut Vec<ChunkSeries>,
+    deletions: &[&Hidden],
+    request: &SelectRequest,
+) -> Result<(), StoreError> {
+    if request.skip_chunks {
+        series.retain(|one| !deletions.iter().any(|deletion| deletion.matches(&one.labels)));
+    } else if !deletions.is_empty() {
+        series.iter_mut().try_for_each(|one| cut_series(one, deletions, &request.without_replica_labels))?;
+        series.retain(|one| !one.chunks.is_empty());
+    }
+    Ok(())
+}
+
 /// Removes the deleted samples of a series. A selector may name a replica label, which only the source of a chunk has.
-fn cut_series(series: &mut ChunkSeries, deletions: &[Hidden], replica_labels: &[String]) -> Result<(), StoreError> {
+fn cut_series(series: &mut ChunkSeries, deletions: &[&Hidden], replica_labels: &[String]) -> Result<(), StoreError> {
     let deleted_times = |source: Option<&Source>| -> TimeSet {
         let labels = source.map_or_else(|| series.labels.clone(), |source| series.labels.with(&source.replica));
         // Samples without replica labels may be those of all replicas together.
@@ -22,7 +37,7 @@ fn cut_series(series: &mut ChunkSeries, deletions: &[Hidden], replica_labels: &[
                 && !source.is_some_and(|source| hidden.open.exempts(&source.endpoint))
                 && !(is_combined && is_of_one_replica(hidden, replica_labels))
         };
-        deletions.iter().filter(applies).map(|hidden| hidden.open.deletion.range_in(&labels)).collect()
+        deletions.iter().copied().filter(applies).map(|hidden| hidden.open.deletion.range_in(&labels)).collect()
     };
     let mut known: Option<(Option<Arc<Source>>, TimeSet)> = None;
     for chunk in std::mem::take(&mut series.chunks) {
@@ -34,7 +49,6 @@ fn cut_series(series: &mut ChunkSeries, deletions: &[Hidden], replica_labels: &[
         );
     }
     series.chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
-    farview_leaf::series::end_exemptions(series);
     Ok(())
 }
 
@@ -53,29 +67,24 @@ impl Fanout {
     ) -> Result<BatchReceiver, StoreError> {
         let mut deletions =
             Vec::from_iter(deletions.into_iter().map(|one| one.without(&request.without_replica_labels)));
-        deletions
-            .retain(|deletion| !request.skip_chunks || !is_of_one_replica(deletion, &request.without_replica_labels));
-        let mut all = self.select_all(run, request.clone(), true)?;
+        if !request.skip_chunks {
+            return self.select_all(run, request, &deletions);
+        }
+        deletions.retain(|deletion| !is_of_one_replica(deletion, &request.without_replica_labels));
+        let mut all = self.select_all(run, request.clone(), &[])?;
         let (fanout, run, (out, batches)) = (Arc::clone(self), Arc::clone(run), mpsc::channel(BATCHES_AHEAD));
         tokio::spawn(async move {
             let forward = async {
                 let (mut spared, mut held) = (Vec::new(), run.budget.reserve(0)?);
-                for deletion in if request.skip_chunks { &deletions[..] } else { &[] } {
+                for deletion in &deletions {
                     spared.push(fanout.spared(&run, &request, deletion, &mut held).await?);
                 }
                 while let Some(mut batch) = all.recv().await.transpose()? {
-                    if !request.skip_chunks {
-                        batch
-                            .series
-                            .iter_mut()
-                            .try_for_each(|series| cut_series(series, &deletions, &request.without_replica_labels))?;
-                    }
-                    batch.series.retain(|ChunkSeries { labels, chunks }| match request.skip_chunks {
-                        true => deletions
+                    batch.series.retain(|ChunkSeries { labels, .. }| {
+                        deletions
                             .iter()
                             .zip(&spared)
-                            .all(|(deletion, spared)| !deletion.matches(labels) || spared.contains(labels)),
-                        false => !chunks.is_empty(),
+                            .all(|(deletion, spared)| !deletion.matches(labels) || spared.contains(labels))
                     });
                     if !batch.series.is_empty() && out.send(Ok(batch)).await.is_err() {
                         break;
@@ -109,12 +118,12 @@ impl Fanout {
         ranges.extend(hidden.spares_streams().then_some(within));
         for range in ranges {
             let matchers = [&request.matchers[..], &deletion.matchers].concat();
+            let applied = if range == within { std::slice::from_ref(hidden) } else { &[] };
             let mut batches =
-                self.select_all(run, SelectRequest { range, matchers, skip_chunks: true, ..request.clone() }, false)?;
+                self.select_all(run, SelectRequest { range, matchers, skip_chunks: true, ..request.clone() }, applied)?;
             while let Some(batch) = batches.recv().await.transpose()? {
                 held.absorb(batch.held);
-                let found = batch.series.into_iter().map(|series| series.labels);
-                all.extend(found.filter(|labels| range != within || !hidden.matches(labels)));
+                all.extend(batch.series.into_iter().map(|series| series.labels));
             }
         }
         Ok(all)

@@ -5,7 +5,7 @@ use super::stream::EndpointTask;
 use super::{Batch, FRAMES_AHEAD, Fanout, Message, StreamError, cancelled, criteria, size_bytes};
 use crate::call::Timing;
 use crate::call::stragglers::StragglerWatch;
-use crate::endpoints::Endpoint;
+use crate::endpoints::{Endpoint, Hidden};
 use crate::request::QueryRun;
 use farview_leaf::series::end_exemptions;
 use farview_model::{ErrorKind, Labels, Reservation, Slots};
@@ -54,12 +54,17 @@ pub(super) struct Merger {
     began: Instant,
     watch: StragglerWatch,
     inputs: Vec<MergeInput>,
-    /// Whether deletions are applied to the merged series, which must then tell their exempt chunks.
-    pub(super) keeps_exemptions: bool,
+    /// The deletions whose samples are left out.
+    deletions: Arc<[Hidden]>,
 }
 
 impl Merger {
-    pub(super) fn new(fanout: &Arc<Fanout>, run: &Arc<QueryRun>, request: &Arc<SelectRequest>) -> Self {
+    pub(super) fn new(
+        fanout: &Arc<Fanout>,
+        run: &Arc<QueryRun>,
+        request: &Arc<SelectRequest>,
+        deletions: &[Hidden],
+    ) -> Self {
         Self {
             fanout: Arc::clone(fanout),
             run: Arc::clone(run),
@@ -68,7 +73,7 @@ impl Merger {
             began: Instant::now(),
             watch: StragglerWatch::default(),
             inputs: Vec::new(),
-            keeps_exemptions: false,
+            deletions: deletions.into(),
         }
     }
 
@@ -77,7 +82,10 @@ impl Merger {
         let (endpoint, (sender, receiver)) = (replicas[0].clone(), mpsc::channel(FRAMES_AHEAD));
         self.inputs.push(MergeInput { endpoint, receiver, has_answered: false, last: None, held: None });
         let (fanout, run, request) = (Arc::clone(&self.fanout), Arc::clone(&self.run), Arc::clone(&self.request));
-        tokio::spawn(EndpointTask { fanout, run, request, replicas, slots, part, sender }.run().in_current_span());
+        let deletions = Arc::clone(&self.deletions);
+        tokio::spawn(
+            EndpointTask { fanout, run, request, replicas, slots, part, deletions, sender }.run().in_current_span(),
+        );
     }
 
     /// Returns the next series. The batch is empty at the end.
@@ -89,9 +97,7 @@ impl Merger {
                 self.feed(&mut merge, input).await?;
             } else if let Some(mut series) = merge.pop() {
                 join_copies(&mut series);
-                if !self.keeps_exemptions {
-                    end_exemptions(&mut series);
-                }
+                end_exemptions(&mut series);
                 batch.push(series);
             }
         }

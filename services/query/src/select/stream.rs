@@ -3,7 +3,7 @@
 use super::sources::{Part, SourceTagger};
 use super::{Fanout, Message, StreamError, cancelled, size_bytes};
 use crate::call::{Attempt, Kind, Target};
-use crate::endpoints::{Endpoint, unserved};
+use crate::endpoints::{Endpoint, Hidden, unserved};
 use crate::request::QueryRun;
 use farview_model::{ErrorKind, Labels, Slots};
 use farview_series::ChunkSeries;
@@ -28,6 +28,7 @@ pub(super) struct EndpointTask {
     pub(super) slots: Option<Slots>,
     /// Part of the series to request.
     pub(super) part: Part,
+    pub(super) deletions: Arc<[Hidden]>,
     pub(super) sender: mpsc::Sender<Message>,
 }
 
@@ -110,6 +111,11 @@ impl EndpointTask {
         let mut tagger = SourceTagger::new(&name, &self.part, remaining_labels);
         let mut stripped = Vec::new();
         let mut stripped_held = self.run.budget.reserve(0)?;
+        let deletions = Vec::from_iter(self.deletions.iter().filter(|one| one.applies_to(call.endpoint)));
+        deletions
+            .iter()
+            .filter_map(|one| one.remark_about(call.endpoint))
+            .for_each(|text| self.run.add_hint(Notice::info(text)));
         let mut next = first;
         while let Some(frame) = next {
             self.record_frame(call, &frame)?;
@@ -120,6 +126,7 @@ impl EndpointTask {
                         series.retain(|series| series.labels > *resume);
                     }
                     tagger.tag(&mut series);
+                    super::deleted::hide(&mut series, &deletions, &self.request)?;
                     let held = self.run.budget.reserve(size_bytes(&series))?;
                     if strip_locally {
                         stripped_held.absorb(held);

@@ -26,6 +26,7 @@ pub(crate) struct RulerInfo {
     pub(crate) shards: Shards,
     pub(crate) external: Labels,
     pub(crate) instance_id: String,
+    pub(crate) bucket_id: u64,
     /// `--farview.rule-catch-up`, in ms.
     pub(crate) catch_up: i64,
     pub(crate) board: watch::Receiver<Arc<Board>>,
@@ -62,6 +63,7 @@ impl Info for RulerInfo {
             component: "rule".to_owned(),
             rules: true,
             instance_id: self.instance_id.clone(),
+            bucket_id: self.bucket_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),
             shards: Some(shards),
             ..EndpointInfo::default()

@@ -3,12 +3,12 @@
 pub(super) mod journals;
 pub(super) mod states;
 
-use super::{BucketFlags, create, metrics, verify};
+use super::{BucketFlags, create, metrics};
 use anyhow::{Context, ensure};
 use clap::Args;
 use farview_block::deletions::{Changes, Outcome, Request};
 use farview_block::inventory::Entry;
-use farview_block::{BlockId, BlockKind, BlockState, FetchedBlock, Holders, Inventory, Mirror, change};
+use farview_block::{BlockId, BlockKind, BlockState, FetchedBlock, Holders, Inventory, Mirror, change, checksums};
 use farview_bootstrap::{Tool, progress};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration};
 use farview_model::time::rfc3339;
@@ -17,7 +17,7 @@ use farview_telemetry::logs::LogFlags;
 use futures::StreamExt as _;
 use journals::{Direction, JournalCopy};
 use states::{State, States};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
 
 /// Receivers count as running for this long after they have uploaded a block, in ms.
@@ -140,6 +140,10 @@ impl Tool for Backup {
             states.add(State::of_all(&before)).await?;
         }
 
+        let mut new = needed(&source);
+        new.retain(|(_, block)| !before.block(block.meta.ulid).is_some_and(FetchedBlock::is_intact));
+        let faults = find_faults(&bucket, new).await;
+        let source = source.with_faults(&faults);
         let mut copied = copy_blocks(Mirror { from: &bucket, to: &backup }, needed(&source), &before, out).await?;
         for entry in source.entries() {
             if let BlockState::Damaged(damage) = &entry.state {
@@ -209,6 +213,19 @@ fn count_gone(state: &State, backup: &Inventory, bucket: &Inventory) -> usize {
     let saved = state.blocks.iter().filter_map(|id| backup.blocks.blocks.get(id));
     let is_in_use = |id: BlockId| bucket.get(id).is_some_and(|entry| entry.state.is_in_use());
     saved.filter(|block| !is_in_use(block.meta.ulid) && !holders.have_all(&block.meta, |_| true)).count()
+}
+
+/// Reads the checksums of those blocks that seem to be intact. Returns the reason for each one that is damaged or cannot be read.
+pub(super) async fn find_faults(bucket: &Bucket, blocks: Vec<(BlockKind, &FetchedBlock)>) -> BTreeMap<BlockId, String> {
+    let bar = progress::bar(blocks.len(), "reading checksums");
+    let mut faults = BTreeMap::new();
+    for (kind, block) in blocks.into_iter().filter(|(_, block)| block.is_intact()) {
+        let fault = checksums::find_fault(&kind.folder(bucket), block).await;
+        faults.extend(fault.unwrap_or_else(|error| Some(error.to_string())).map(|fault| (block.meta.ulid, fault)));
+        bar.inc(1);
+    }
+    bar.finish_and_clear();
+    faults
 }
 
 /// The result of copying blocks.
@@ -314,9 +331,8 @@ async fn delete_old(
     let replacements: BTreeSet<(BlockKind, BlockId)> =
         leaving.filter_map(|(kind, block)| Some((kind, holders.replacement(&block.meta)?.ulid))).collect();
     for (kind, id) in replacements {
-        let folder = tempfile::tempdir().context("cannot create a temporary folder for the block")?;
         let block = inventory.block(id).context("the block is listed")?;
-        if let Some(fault) = verify::read(folder.path(), &kind.folder(backup), block).await? {
+        if let Some(fault) = checksums::find_fault(&kind.folder(backup), block).await? {
             return Ok(Some(format!(
                 "{id}: nothing is deleted, because this {} is damaged in the backup: {fault}",
                 kind.noun()

@@ -3,7 +3,7 @@
 use super::BucketFlags;
 use clap::Args;
 use farview_block::inventory::garbage::{MAX_UPLOAD_DURATION, Policy, Reason};
-use farview_block::{BlockId, BlockKind, Inventory, change};
+use farview_block::{BlockId, BlockKind, Inventory, change, checksums};
 use farview_bootstrap::Tool;
 use farview_bootstrap::progress;
 use farview_config::{Error, Flags, PromDuration};
@@ -55,6 +55,11 @@ impl Tool for Cleanup {
             consistency_delay: self.consistency_delay.as_millis(),
             is_expired: &|_| false,
         };
+        let due = BlockKind::ALL.map(|kind| inventory.garbage(kind, policy).garbage).concat();
+        let due = if self.dry_run { &[][..] } else { &due };
+        let faults = checksums::check_successors(&bucket, &inventory, due, &mut Default::default()).await;
+        faults.iter().try_for_each(|(id, fault)| writeln!(out, "{id}: {fault}"))?;
+        let inventory = inventory.with_faults(&faults);
         let mut garbage = Vec::new();
         for plan in BlockKind::ALL.map(|kind| inventory.garbage(kind, policy)) {
             plan.kept.iter().try_for_each(|(id, why)| writeln!(out, "{id}: {why}"))?;
@@ -84,6 +89,6 @@ impl Tool for Cleanup {
             }
         }
         writeln!(out, "{count} of {} blocks {dry}deleted", inventory.entries().count())?;
-        Ok(true)
+        Ok(faults.is_empty())
     }
 }

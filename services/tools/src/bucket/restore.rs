@@ -4,12 +4,12 @@ mod plan;
 
 use super::backup::journals::{Direction, JournalCopy};
 use super::backup::states::{State, States};
-use super::backup::{Buckets, copy_blocks, finish_journals};
-use super::{metrics, verify};
+use super::backup::{Buckets, copy_blocks, find_faults, finish_journals};
+use super::metrics;
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use farview_block::deletions::{self, FINISHED, Request};
-use farview_block::{BlockId, BlockKind, DeletionMark, FetchedBlock, Inventory, JOURNALS, MarkReason, Mirror, change};
+use farview_block::{BlockId, BlockKind, DeletionMark, Inventory, JOURNALS, MarkReason, Mirror, change, checksums};
 use farview_bootstrap::Tool;
 use farview_config::{Error, Flags, TimeOrDuration};
 use farview_model::TimeRange;
@@ -17,6 +17,7 @@ use farview_model::time::{rfc3339, rfc3339_seconds};
 use farview_objstore::{Bucket, BucketConfig, Purpose};
 use farview_telemetry::logs::LogFlags;
 use plan::Plan;
+use std::collections::BTreeMap;
 use std::io::Write;
 
 /// Time in which a restored deletion can be cancelled, in ms.
@@ -73,22 +74,26 @@ impl Tool for Restore {
         ensure!(is_any || has_other_journals, "{} has no blocks and no journal", backup.name());
         let states = States::list(&backup).await?;
         let state = self.choose(&states, &saved, bucket.now()).await?;
-        let mut target = Inventory::read(&bucket).await?;
-        if !self.ids.is_empty() {
-            // The operator may know of damage that a listing does not show.
-            target = target.with_faults(&self.ids.iter().map(|id| (*id, "it is restored".to_owned())).collect());
-        }
+        let target = Inventory::read(&bucket).await?;
         let range = self.range(bucket.now());
-        let plan = Plan::new(&state.blocks, range, &saved, &target);
+        let damaged = self.damaged(&bucket, &target, range).await?;
+        let target = target.with_faults(&damaged);
+        let mut plan = Plan::new(&state.blocks, range, &saved, &target);
         ensure!(
             plan.wanted > 0 || !plan.problems.is_empty() || range == TimeRange::ALL,
             "this state has no block between --min-time and --max-time"
         );
-        // These files replace others that may be good.
-        for (kind, block) in plan.blocks.iter().filter(|_| !self.ids.is_empty()) {
-            if let Some(problem) = check(&backup, *kind, block).await? {
-                bail!(problem);
+        let added = plan.added().filter_map(|block| Some((saved.get(block.meta.ulid)?.kind, block))).collect();
+        for (id, fault) in find_faults(&backup, added).await {
+            if !self.ids.is_empty() {
+                // These files would replace others that may be good.
+                bail!("{id}: damaged in the backup, so nothing is restored: {fault}");
             }
+            plan.problems.push(format!("{id}: damaged in the backup, so it is restored with this fault: {fault}"));
+            plan.discarded.clear();
+        }
+        for (id, fault) in damaged.iter().filter(|_| self.ids.is_empty()) {
+            writeln!(out, "{id}: damaged in the bucket: {fault}")?;
         }
         let mut problems = plan.problems.clone();
         if self.dry_run {
@@ -146,6 +151,35 @@ impl Restore {
     fn range(&self, now: i64) -> TimeRange {
         let time = |time: Option<TimeOrDuration>, default| time.map_or(default, |time| time.millis(now));
         TimeRange::new(time(self.min_time, i64::MIN), time(self.max_time, i64::MAX))
+    }
+
+    /// Returns the blocks of the bucket that are damaged although they have all their files.
+    async fn damaged(
+        &self,
+        bucket: &Bucket,
+        target: &Inventory,
+        range: TimeRange,
+    ) -> anyhow::Result<BTreeMap<BlockId, String>> {
+        if !self.ids.is_empty() {
+            // The operator may know of damage that checksums do not show.
+            return Ok(self.ids.iter().map(|id| (*id, "it is restored".to_owned())).collect());
+        }
+        let mut faults = BTreeMap::new();
+        for (entry, block) in
+            target.described().filter(|(_, block)| block.is_intact() && block.meta.range().overlaps(range))
+        {
+            let folder = entry.kind.folder(bucket);
+            let fault = match checksums::find_fault(&folder, block).await {
+                Ok(None) => continue,
+                Ok(Some(fault)) if !self.dry_run => {
+                    checksums::mark_damaged(&folder, entry.id, &fault).await.map(|()| fault)?
+                }
+                Ok(Some(fault)) => fault,
+                Err(error) => error.to_string(),
+            };
+            faults.insert(entry.id, fault);
+        }
+        Ok(faults)
     }
 
     /// Returns the state to restore.
@@ -223,11 +257,4 @@ fn missing_deletions(
     let is_missing = |request: &Request| !is_known(request.id) && adds_samples(request.deletion.range);
     let postponed = |request: Request| Request { due: request.due.max(now + GRACE), ..request };
     state.deletions().filter(is_missing).map(postponed).collect()
-}
-
-/// Reads the checksums of a block in the backup. Returns the problem if it is damaged.
-async fn check(backup: &Bucket, kind: BlockKind, block: &FetchedBlock) -> anyhow::Result<Option<String>> {
-    let folder = tempfile::tempdir().context("cannot create a temporary folder for the block")?;
-    let fault = verify::read(folder.path(), &kind.folder(backup), block).await?;
-    Ok(fault.map(|fault| format!("{}: damaged in the backup, so nothing is restored: {fault}", block.meta.ulid)))
 }

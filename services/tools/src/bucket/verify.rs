@@ -8,7 +8,7 @@ use farview_block::inventory::garbage::Policy;
 use farview_block::rewrite::Rewrite;
 use farview_block::{
     BlockContent, BlockError, BlockId, BlockKind, BlockObjects, BlockState, DeletionMark, FetchedBlock, Holders,
-    Inventory, MarkReason, Mirror, change, download, upload,
+    Inventory, MarkReason, Mirror, change, checksums, download, upload,
 };
 use farview_bootstrap::Tool;
 use farview_bootstrap::progress;
@@ -147,7 +147,7 @@ fn is_copy(entry: &Entry, replacement: BlockId, inventory: &Inventory) -> bool {
 }
 
 /// Downloads a block into `folder`, and reads every series and every chunk. Returns the fault, if it has one.
-pub(super) async fn read(folder: &Path, bucket: &Bucket, block: &FetchedBlock) -> anyhow::Result<Option<String>> {
+async fn read(folder: &Path, bucket: &Bucket, block: &FetchedBlock) -> anyhow::Result<Option<String>> {
     let path = folder.to_owned();
     let content = match download(bucket, block, folder).await {
         Ok(()) => tokio::task::spawn_blocking(move || BlockContent::read(&path)).await?,
@@ -155,7 +155,11 @@ pub(super) async fn read(folder: &Path, bucket: &Bucket, block: &FetchedBlock) -
         // A request that fails or a full disk says nothing about the block.
         Err(error) => return Err(error).with_context(|| format!("cannot download block {}", block.meta.ulid)),
     };
-    Ok(content.and_then(|content| content.compare(&block.meta)).err().map(|error| error.to_string()))
+    match content.and_then(|content| content.compare(&block.meta)) {
+        // Reading all series needs only one of the posting lists.
+        Ok(()) => Ok(checksums::find_fault(bucket, block).await?),
+        Err(error) => Ok(Some(error.to_string())),
+    }
 }
 
 fn temporary_folder() -> anyhow::Result<tempfile::TempDir> {

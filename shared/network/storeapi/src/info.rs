@@ -116,7 +116,7 @@ pub struct EndpointInfo {
     pub bucket_streams: Vec<Labels>,
     /// A store has found all blocks that receivers uploaded before this time, in Unix ms; 0 if it is unknown.
     pub listed_until: i64,
-    /// Set by a store: a hash of the location of its bucket; 0 if it is unknown.
+    /// A hash of the location of the bucket that the endpoint serves or uploads to; 0 if it is unknown.
     pub bucket_id: u64,
     /// Set by a receiver: how far its senders have delivered.
     pub senders: Vec<SenderInfo>,

@@ -53,7 +53,7 @@ impl FetchedBlock {
     }
 
     /// Returns the path of the index or of a segment that is not in the bucket, or does not have the size that `meta.json` lists.
-    fn missing_file(&self) -> Option<&str> {
+    pub fn missing_file(&self) -> Option<&str> {
         let files = self.meta.thanos.as_ref().map(|thanos| thanos.files.as_slice()).unwrap_or_default();
         let is_there =
             |path: &str, size: u64| self.objects.files.get(path).is_some_and(|found| size == 0 || *found == size);

@@ -104,10 +104,11 @@ impl Inventory {
     /// outlived its blocks, and the old blocks of a new deletion would seem to be garbage.
     pub fn new(rollups: Arc<Fetched>, blocks: Arc<Fetched>, deletions: Listed) -> Self {
         let mut inventory = Self { blocks, rollups, deletions, entries: BTreeMap::new() };
+        let unrolled = state::in_damaged_rollups(&inventory.rollups);
         for kind in BlockKind::ALL {
             let listing = Arc::clone(inventory.listing(kind));
             let entry = |(id, state)| (id, Entry { id, kind, state, block: listing.blocks.get(&id).cloned() });
-            inventory.entries.extend(state::of_all(&listing).into_iter().map(entry));
+            inventory.entries.extend(state::of_all(&listing, &unrolled).into_iter().map(entry));
         }
         inventory
     }
@@ -123,6 +124,9 @@ impl Inventory {
     /// Returns the inventory with faults that only reading the blocks reveals.
     #[must_use]
     pub fn with_faults(self, faults: &BTreeMap<BlockId, String>) -> Self {
+        if faults.is_empty() {
+            return self;
+        }
         let add = |mut listing: Arc<Fetched>| {
             for (id, block) in Arc::make_mut(&mut listing).blocks.iter_mut().filter(|(id, _)| faults.contains_key(id)) {
                 Arc::make_mut(&mut block.objects).fault = faults.get(id).cloned();

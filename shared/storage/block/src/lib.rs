@@ -7,10 +7,11 @@
 //! - The [`inventory`] decides which block has which samples, and which may go. Begin there. [`filter`] selects by time, labels and age.
 //! - [`upload`] adds a block. A [`Shipper`] uploads those of a Prometheus server, and a [`Backfiller`] those with past samples.
 //! - [`change`] marks and deletes blocks, and a [`Mirror`] copies them to another bucket.
-//! - [`BlockContent`] finds faults in a block after its [`download`], and [`rewrite`] changes it.
+//! - [`checksums`] finds flipped bits. [`BlockContent`] finds all faults in a block after its [`download`], and [`rewrite`] changes it.
 
 mod backfiller;
 pub mod change;
+pub mod checksums;
 mod content;
 pub mod deletions;
 mod download;

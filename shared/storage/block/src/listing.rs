@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The folder of the journals of receivers and rulers.
 pub const JOURNALS: &str = "farview/journal";
 
+/// The object in the folder of a block that says that one of its checksums is wrong.
+pub(crate) const DAMAGE_MARK: &str = "farview-damage-mark.json";
+
 /// The objects of one block.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct BlockObjects {
@@ -87,6 +90,8 @@ async fn list_objects(bucket: &Bucket) -> Result<Vec<Object>, BucketError> {
 pub async fn list(bucket: &Bucket) -> Result<Listing, BucketError> {
     let objects = list_objects(bucket).await?;
     let mut listing = Listing::default();
+    let mut damage_marks = Vec::new();
+    let mut written = BTreeMap::new();
     for object in objects {
         let Some((id, path)) = object.key.split_once('/') else { continue };
         let Ok(id) = id.parse::<BlockId>() else { continue };
@@ -101,9 +106,19 @@ pub async fn list(bucket: &Bucket) -> Result<Listing, BucketError> {
             DeletionMark::NAME => block.deletion_mark = Some(object),
             NoCompactMark::NAME => block.no_compact_mark = Some(object),
             NoDownsampleMark::NAME => block.no_downsample_mark = Some(object),
+            DAMAGE_MARK => damage_marks.push((id, object)),
             path => {
+                if path == "index" || path.starts_with("chunks/") {
+                    let last = written.entry(id).or_insert(i64::MIN);
+                    *last = object.modified.max(*last);
+                }
                 block.files.insert(path.to_owned(), object.size);
             }
+        }
+    }
+    for (id, mark) in damage_marks {
+        if written.get(&id).is_some_and(|time| *time <= mark.modified) {
+            listing.blocks.entry(id).or_default().fault = Some(format!("a checksum is wrong, as {} records", mark.key));
         }
     }
     Ok(listing)

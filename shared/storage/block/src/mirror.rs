@@ -1,6 +1,7 @@
 //! Copies blocks between buckets, for backups, restores and replication. It copies no damaged block, and mends damaged copies.
 
 use crate::download::PART;
+use crate::listing::DAMAGE_MARK;
 use crate::{BlockError, BlockKind, BlockMeta, FetchedBlock, Inventory};
 use farview_objstore::Bucket;
 use futures::stream::{self, BoxStream};
@@ -39,12 +40,28 @@ impl<'a> Mirror<'a> {
         let mut copies = Vec::new();
         for (kind, block) in blocks {
             copies.push(async move {
-                let is_there = target.block(block.meta.ulid).is_some_and(FetchedBlock::is_intact);
-                let result = if is_there { Ok(false) } else { self.copy(kind, block, None).await.map(|()| true) };
+                let result = self.copy_unless_intact(kind, block, target.block(block.meta.ulid)).await;
                 Mirrored { kind, block, result }
             });
         }
         stream::iter(copies).buffered(BLOCKS_AT_ONCE).boxed()
+    }
+
+    async fn copy_unless_intact(
+        self,
+        kind: BlockKind,
+        block: &'a FetchedBlock,
+        copy: Option<&FetchedBlock>,
+    ) -> Result<bool, BlockError> {
+        if copy.is_some_and(FetchedBlock::is_intact) {
+            return Ok(false);
+        }
+        self.copy(kind, block, None).await?;
+        // The times in a listing may be too coarse to show that the files are newer than the mark.
+        if copy.is_some_and(|copy| copy.objects.fault.is_some()) {
+            kind.folder(self.to).delete(&format!("{}/{DAMAGE_MARK}", block.meta.ulid)).await?;
+        }
+        Ok(true)
     }
 
     /// Copies a block, or makes it the block `renamed`. `meta.json` is copied last, because it marks the block as complete.

@@ -89,6 +89,8 @@ pub struct Membership {
     pub members: Arc<Members>,
     /// Its needs, and whether it has stepped aside. The caller adds [`StepAside::service`] to its gRPC server.
     pub step_aside: StepAside,
+    /// The [ID](BucketConfig::id) of the bucket of its blocks; 0 without a journal.
+    pub bucket_id: u64,
 }
 
 impl Membership {
@@ -113,7 +115,7 @@ impl Membership {
             StepAside::start(Peers { peers, instance_id: &settings.instance_id, group: &group, shards }, process)
         });
         let members = Members::new(peers, shards.clone(), settings.instance_id, settings.name_flag);
-        Ok(Self { shards, members: Arc::new(members), step_aside })
+        Ok(Self { shards, members: Arc::new(members), step_aside, bucket_id: 0 })
     }
 
     /// Tells the other members to take over, and returns when queries no longer need this one, at the earliest after `drain`. During that
@@ -172,8 +174,9 @@ pub async fn join(
     let catalog = Catalog::new(Arc::<BucketStorage>::clone(&storage));
     let id = catalog.shared_id();
     let instance_id = member.instance_id.clone();
-    let membership = Membership::new(String::new(), member, grpc, process)?;
-    let Membership { shards, members, step_aside } = membership.clone();
+    let membership =
+        Membership { bucket_id: settings.blocks.id(), ..Membership::new(String::new(), member, grpc, process)? };
+    let Membership { shards, members, step_aside, .. } = membership.clone();
     let name = shards.info().member;
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: Arc::clone(&id) });
     let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));

@@ -176,14 +176,15 @@ impl BucketConfig {
         }
     }
 
-    /// Returns a text that differs between two buckets with the same name, and between two prefixes.
-    pub fn location(&self) -> String {
+    /// Returns a number that differs between two buckets with the same name, and between two prefixes.
+    pub fn id(&self) -> u64 {
         let server = match &self.backend {
             Backend::S3(s3) => s3.endpoint.as_str(),
             Backend::Azure(azure) => &azure.storage_account,
             Backend::Filesystem(_) | Backend::Gcs(_) => "",
         };
-        format!("{server}/{}/{}", self.name(), self.prefix.trim_matches('/'))
+        let location = format!("{server}/{}/{}", self.name(), self.prefix.trim_matches('/'));
+        xxhash_rust::xxh64::xxh64(location.as_bytes(), 0)
     }
 
     /// Reads the YAML from a pair of flags. Returns `None` if neither is set.

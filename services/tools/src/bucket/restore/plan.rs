@@ -211,7 +211,7 @@ impl<'a> Plan<'a> {
     }
 
     /// Returns the blocks that the bucket gets, and does not serve yet.
-    fn added(&self) -> impl Iterator<Item = &'a FetchedBlock> {
+    pub(super) fn added(&self) -> impl Iterator<Item = &'a FetchedBlock> {
         let is_new =
             |block: &&FetchedBlock| !self.present.contains(&block.meta.ulid) || self.marked.contains(&block.meta.ulid);
         let blocks = self.blocks.iter().map(|(_, block)| *block).filter(is_new);

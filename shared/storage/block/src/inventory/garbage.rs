@@ -2,8 +2,9 @@
 //!
 //! [`change::delete`](crate::change::delete) takes a [`Garbage`], and only this module can make one.
 
-use super::{BlockKind, BlockState, Entry, Inventory};
+use super::{BlockKind, BlockState, Entry, Holders, Inventory};
 use crate::deletions::Changes;
+use crate::lineage::{is_live, sources};
 use crate::{BlockId, BlockMeta, BlockObjects, MarkReason};
 use farview_model::time::rfc3339;
 use std::collections::BTreeSet;
@@ -112,6 +113,41 @@ impl Inventory {
             }
         }
         plan
+    }
+
+    /// Returns the blocks and roll-ups that have the last copy of samples when `garbage` is gone.
+    pub fn successors(&self, garbage: &[Garbage]) -> BTreeSet<BlockId> {
+        let mut found = BTreeSet::new();
+        let leaving = BTreeSet::from_iter(garbage.iter().map(|one| one.id));
+        if leaving.is_empty() {
+            return found;
+        }
+        let staying = self.described().map(|(_, block)| block);
+        let staying = staying.filter(|block| block.is_intact() && !leaving.contains(&block.meta.ulid));
+        let live: Holders<'_> = staying.clone().filter(|block| is_live(block)).map(|block| &*block.meta).collect();
+        // These were read when they were merged. The result is read when they go.
+        let merged = staying.filter(|block| matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(_))));
+        let merged: Holders<'_> = merged.map(|block| &*block.meta).collect();
+        let mut only_in_rollups = BTreeSet::new();
+        for block in leaving.iter().filter_map(|id| self.block(*id)) {
+            let is_kept = matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(_) | MarkReason::Expired));
+            if !is_kept || merged.have_copy_of(&block.meta) {
+                continue;
+            }
+            for source in sources(&block.meta) {
+                let holders = live.of(*source).iter().filter(|other| other.resolution() >= block.meta.resolution());
+                match holders.min_by_key(|other| other.resolution()) {
+                    Some(finest) => found.insert(finest.ulid),
+                    None => only_in_rollups.insert(*source),
+                };
+            }
+        }
+        if !only_in_rollups.is_empty() {
+            let rollups = self.assess_rollups().into_iter().filter(|rollup| rollup.block.is_intact());
+            let needed = rollups.filter(|rollup| !rollup.description.sources.is_disjoint(&only_in_rollups));
+            found.extend(needed.map(|rollup| rollup.block.meta.ulid));
+        }
+        found
     }
 
     fn judge(&self, entry: &Entry, policy: Policy<'_>) -> Option<Result<Reason, Kept>> {

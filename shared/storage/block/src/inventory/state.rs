@@ -1,11 +1,11 @@
 //! The state of each block, and the one rule by which a block replaces others. No I/O.
 
-use super::provenance::is_tombstone;
+use super::provenance::{Provenance, is_tombstone};
 use crate::lineage::{LabelMap, is_live, labels, sources, without};
 use crate::{BlockId, BlockMeta, Fetched, FetchedBlock, MarkReason};
 use farview_model::TimeSet;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 /// The state of a listed block or roll-up.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -24,8 +24,8 @@ pub enum BlockState {
         /// The time of the mark, in ms.
         since: i64,
     },
-    /// It is marked as replaced, but its replacement is damaged or gone. Or it has expired, and its downsampled data are damaged. It is
-    /// served and kept.
+    /// It is marked as replaced, but its replacement is damaged or gone. Or it has expired, and its downsampled data or its roll-up
+    /// are damaged. It is served and kept.
     LastCopy,
     /// It has no `meta.json`: an upload or a deletion is in progress, or was interrupted.
     Uploading,
@@ -113,8 +113,15 @@ pub fn replacements<'a>(
     replaced
 }
 
-/// Returns the states of the blocks in one folder.
-pub(super) fn of_all(listing: &Fetched) -> BTreeMap<BlockId, BlockState> {
+/// Returns the sources that a damaged roll-up has, unless it has been made again.
+pub(super) fn in_damaged_rollups(rollups: &Fetched) -> BTreeSet<BlockId> {
+    let damaged = rollups.blocks.values().filter(|block| !block.is_intact() && is_live(block));
+    let lost = damaged.filter(|block| !is_rolled_up_again(&block.meta, rollups));
+    lost.filter_map(|block| Provenance::of(&block.meta).rollup).flat_map(|rollup| rollup.sources).collect()
+}
+
+/// Returns the states of the blocks in one folder. `unrolled` are the sources [in damaged roll-ups](in_damaged_rollups).
+pub(super) fn of_all(listing: &Fetched, unrolled: &BTreeSet<BlockId>) -> BTreeMap<BlockId, BlockState> {
     let blocks = || listing.blocks.values();
     let replaced = replacements(blocks().filter(|block| is_live(block)), &[]);
     // The inputs of an expired or outdated block follow it.
@@ -135,7 +142,9 @@ pub(super) fn of_all(listing: &Fetched) -> BTreeMap<BlockId, BlockState> {
         Some(MarkReason::Expired) => {
             let is_coarser = |other: &BlockMeta| other.resolution() > block.meta.resolution();
             let is_kept = |other: &BlockMeta| is_coarser(other) && is_live(&listing.blocks[&other.ulid]);
-            block.is_intact() && lost.have_all(&block.meta, is_coarser) && !dependable.have_all(&block.meta, is_kept)
+            let has_lost_successor = lost.have_all(&block.meta, is_coarser)
+                || sources(&block.meta).iter().any(|source| unrolled.contains(source));
+            block.is_intact() && has_lost_successor && !dependable.have_all(&block.meta, is_kept)
         }
         _ => false,
     };
@@ -166,7 +175,7 @@ mod tests {
     use super::*;
 
     fn states(blocks: impl IntoIterator<Item = FetchedBlock>) -> Vec<BlockState> {
-        of_all(&listing(blocks)).into_values().collect()
+        of_all(&listing(blocks), &BTreeSet::new()).into_values().collect()
     }
 
     #[test]
