@@ -41,7 +41,10 @@ async fn rare_deltas_and_those_of_several_workers_add_up_in_all_resolutions() {
     flush(&receiver.url()).await;
     // A block is downsampled to 1h only if it covers ten days.
     let up = series("up", &[], |_| Some(1.0));
-    write_series(&site.bucket, &[("tenant_id", "default-tenant")], WEEKS, [up]).unwrap();
+    let mut meta = write_series(&site.bucket, &[("tenant_id", "default-tenant")], WEEKS, [up]).unwrap();
+    // The receiver may have written a regular block before the flush.
+    farview_block::allow_overlap(&mut meta);
+    std::fs::write(site.bucket.join(format!("{}/meta.json", meta.ulid)), meta.to_json()).unwrap();
 
     let time = ((START + 6 * DAY + 12 * HOUR) / 1_000).to_string();
     // In the first round, the receiver has raw copies of the downsampled deltas.
@@ -64,4 +67,25 @@ async fn rare_deltas_and_those_of_several_workers_add_up_in_all_resolutions() {
             }
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_deltas_in_a_downsampled_window_count_or_cause_a_warning() {
+    let site = Site::new();
+    let upload = |range: TimeRange, delay: i64| {
+        let times = (1..60).map(|minute| START + DAY + minute * MINUTE + delay);
+        let (timestamps, values) = times.flat_map(|time| [(time - 1, -0.0), (time, 10.0)]).unzip();
+        let labels = Labels::from_pairs([("__name__", "events_total")]);
+        let events = Series { labels, timestamps, values, ..Series::default() };
+        write_series(&site.bucket, &[("cluster", "east")], range, [events]).unwrap();
+    };
+    upload(DAYS, 1_000);
+    site.compact(&[EXPIRE[0], EXPIRE[3]]).await;
+    upload(TimeRange::new(START + DAY, START + DAY + 2 * HOUR - 1), 9_000);
+    let [_store, query] = site.serve(&[]).await;
+    let time = (DAYS.maxt / 1_000).to_string();
+    let params = [("time", time.as_str()), ("max_source_resolution", "5m")];
+    let answer = query.query("increase(events_total[2d])", &params).await.unwrap();
+    let has_warning = answer.warnings().iter().any(|text| text.contains("late deltas"));
+    assert!(values(&answer) == [1_180.0] || has_warning, "{answer:?}");
 }

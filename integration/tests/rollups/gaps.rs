@@ -156,3 +156,20 @@ async fn a_range_that_begins_at_the_end_of_a_gap_lacks_the_growth_across_it() {
         assert!(values(&answer).iter().all(|rate| *rate < 1.1) && !values(&answer).is_empty(), "{answer:?}");
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rarely_scraped_counter_has_a_steady_rate_at_the_borders_of_roll_ups() {
+    let counter = |interval: i64| {
+        let timestamps = Vec::from_iter((START + 7 * MINUTE..END).step_by((interval * MINUTE) as usize));
+        let values = timestamps.iter().map(|time| (time - START) as f64 / 1_000.0).collect();
+        let labels = Labels::from_pairs([("__name__", "slow_total"), ("pod", "p"), ("job", &interval.to_string())]);
+        Series { labels, timestamps, values, ..Series::default() }
+    };
+    let site = site_with(&[6, 10, 15, 30].map(counter)).await;
+    let [_store, query] = site.serve(&[]).await;
+    for end in [END, START + 3 * DAY] {
+        let answer = ask(&query, "sum by (job) (rate(slow_total[1h]))", end, "auto").await;
+        assert!(uses_rollups(&answer) && points(&answer).len() == 4, "{answer:?}");
+        assert!(values(&answer).iter().all(|rate| (rate - 1.0).abs() < 1e-6), "{:?}", points(&answer));
+    }
+}

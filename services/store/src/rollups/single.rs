@@ -3,7 +3,7 @@
 //! A series without detail labels, such as the result of a recording rule, is alone in its group. Its columns are then data with a resolution
 //! of 5 minutes, from which any expression can be evaluated. They do not have the number of samples.
 
-use farview_model::rollup::{COLUMN_LABEL, Column, WINDOW, gap_at};
+use farview_model::rollup::{COLUMN_LABEL, Column, WINDOW, carried_at, gap_at};
 use farview_model::{Aggregate, CounterResetHint, METRIC_NAME, MatchOp, Matcher};
 use farview_model::{Samples, TimeRange, counter::CounterValue, deltas};
 use farview_series::downsample::downsample_raw;
@@ -86,7 +86,7 @@ fn add<V: CounterValue>(
     samples: impl Iterator<Item = (i64, V)>,
 ) {
     for (t, value) in samples {
-        let (from, end) = gap_at(t);
+        let (from, end) = gap_at(carried_at(t).unwrap_or(t));
         match windows.get(&end).filter(|_| matches!(column, Column::Growth | Column::Gap)) {
             _ if end - from > range => {}
             Some(known) => _ = windows.insert(end, known.plus(&value)),

@@ -2,6 +2,12 @@
 
 use crate::{Labels, Matcher};
 
+/// Returns the shard in the value of a replica label. The Prometheus Operator names its pods `NAME-shard-N-REPLICA`, and those of the first shard
+/// `NAME-REPLICA`.
+pub fn operator_shard(replica: &str) -> Option<u32> {
+    replica.rsplit_once("shard-")?.1.split_once('-')?.0.parse().ok()
+}
+
 /// Labels that are added to all series of one source. They replace labels of a series with the same name.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Default)]
 pub struct ExternalLabels(Labels);

@@ -40,7 +40,7 @@ pub mod warnings;
 pub use budget::{Budget, BudgetExceeded, Reservation};
 pub use deletion::{Deletion, OpenDeletion};
 pub use error::ErrorKind;
-pub use external::ExternalLabels;
+pub use external::{ExternalLabels, operator_shard};
 pub use histogram::{CounterResetHint, FloatHistogram, HistogramError, HistogramMean, HistogramSum, Span};
 pub use labels::{Labels, LabelsBuilder, LabelsPacker};
 pub use matcher::{MatchOp, Matcher, MatcherError, metric_of};
@@ -60,4 +60,4 @@ pub const METRIC_NAME: &str = "__name__";
 
 /// The version of the rules by which queries are evaluated. Increase it when a query gets another result for the same samples. Results of
 /// leaves and cached parts are used only if they have the same version.
-pub const ENGINE_VERSION: u32 = 2;
+pub const ENGINE_VERSION: u32 = 3;

@@ -46,7 +46,7 @@ pub fn window_of(t: i64) -> i64 {
 /// Returns the timestamp for a gap from `from` to `to`: the end of the window of `to`, plus a millisecond for each window since that of `from`.
 pub fn time_of_gap(from: i64, to: i64) -> i64 {
     let end = window_of(to);
-    end.saturating_add((end.saturating_sub(window_of(from)) / WINDOW).clamp(0, WINDOW - 1))
+    end.saturating_add((end.saturating_sub(window_of(from)) / WINDOW).clamp(0, WINDOW / 2))
 }
 
 /// Returns the ends of the two windows in a [`time_of_gap`].
@@ -54,6 +54,25 @@ pub fn gap_at(t: i64) -> (i64, i64) {
     let windows = t.rem_euclid(WINDOW);
     let end = t.saturating_sub(windows);
     (end.saturating_sub(windows * WINDOW), end)
+}
+
+/// Returns the first border of roll-ups after the window of `t`.
+pub fn border_after(t: i64) -> i64 {
+    let end = window_of(t);
+    end.saturating_add(ALIGNMENT - end.rem_euclid(ALIGNMENT))
+}
+
+/// Returns the timestamp for [carried](windows::Growths::carried) growth in the window of `t`: five minutes after the next border, minus a
+/// millisecond for each window up to that border. No [`time_of_gap`] is that late in its window.
+pub fn time_of_carried(t: i64) -> i64 {
+    let border = border_after(t);
+    border.saturating_add(WINDOW - (border - window_of(t)) / WINDOW)
+}
+
+/// Returns the end of the window in a [`time_of_carried`], or `None` for another timestamp.
+pub fn carried_at(t: i64) -> Option<i64> {
+    let rest = t.rem_euclid(WINDOW);
+    (rest > WINDOW / 2).then(|| t.saturating_sub(rest + (WINDOW - rest) * WINDOW))
 }
 
 /// Returns the value of [`BUCKETS_LABEL`] for a histogram.
@@ -75,6 +94,7 @@ pub enum Column {
     /// The largest sample in the window.
     Max,
     /// The growth across a gap, at its [`time_of_gap`]. As in PromQL, it counts only for a range that contains both ends of the gap.
+    /// The column also has the growth with a [`time_of_carried`].
     Gap,
     /// The first values of counters that seem to be older than their first sample. They may have had a gap that began before the time that
     /// was read, so up to this growth is missing. The timestamp is the [`time_of_gap`] from the start of that time.

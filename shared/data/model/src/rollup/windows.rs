@@ -27,6 +27,10 @@ pub struct Growth<V> {
 pub struct Growths<V> {
     /// For [`Column::Growth`](super::Column::Growth).
     pub windows: Vec<Growth<V>>,
+    /// The growth in the last windows before a border of roll-ups, if only a sample after that border shows it. The later roll-up stores it.
+    pub carried: Vec<Growth<V>>,
+    /// The expected growth until the next scrape of a rarely scraped series, if that is after the time that was read. No roll-up stores it.
+    pub expected: Option<Growth<V>>,
     /// For [`Column::Gap`](super::Column::Gap).
     pub gaps: Vec<Growth<V>>,
     /// For [`Column::Start`](super::Column::Start).
@@ -74,7 +78,13 @@ impl<V: CounterValue> Points<'_, V> {
             let (times, values): (Vec<i64>, Vec<V>) = numbers.unzip();
             return Points { times: &times, values: &values, windows: self.windows }.growths(read);
         }
-        let mut all = Growths { windows: Vec::with_capacity(count / 4), gaps: Vec::new(), start: None };
+        let mut all = Growths {
+            windows: Vec::with_capacity(count / 4),
+            carried: Vec::new(),
+            expected: None,
+            gaps: Vec::new(),
+            start: None,
+        };
         if deltas::are_deltas(times, values) {
             let delta =
                 |at| Some(Growth { from: times[at] - 1, to: times[at], amount: deltas::growth(times, values, at)? });
@@ -86,7 +96,7 @@ impl<V: CounterValue> Points<'_, V> {
         for run in times.chunk_by(|a, b| b.saturating_sub(*a) <= longest) {
             let end = begin + run.len();
             let points = Points { times: run, values: &values[begin..end], windows: self.windows };
-            points.run([begin == 0, end == count], read.maxt, &mut all.windows);
+            points.run([begin == 0, end == count], read.maxt, &mut all);
             if begin > 0 {
                 all.gaps.push(Growth { from: times[begin - 1], to: run[0], amount: self.change(begin - 1, begin) });
             } else if !points.is_new(&all.windows, longest) {
@@ -123,7 +133,7 @@ impl<V: CounterValue> Points<'_, V> {
     }
 
     /// Appends the growth of numbers without a gap. The flags say whether the series begins and ends with them.
-    fn run(&self, [is_first, is_last]: [bool; 2], until: i64, out: &mut Vec<Growth<V>>) {
+    fn run(&self, [is_first, is_last]: [bool; 2], until: i64, out: &mut Growths<V>) {
         let times = self.times;
         let certain_step = self.resolution().max(MIN_GAP);
         let mut at = 0;
@@ -143,7 +153,7 @@ impl<V: CounterValue> Points<'_, V> {
             if let Some(interval) = ends.filter(|_| begins) {
                 let to_zero = if amount.count() > 0.0 { self.values[0].count().max(0.0) / amount.count() } else { 1.0 };
                 let amount = amount.about((interval / 2.0 / length.max(interval)).min(to_zero));
-                out.push(Growth { from: from.saturating_sub((interval as i64 / 2).max(1)), to: from, amount });
+                out.windows.push(Growth { from: from.saturating_sub((interval as i64 / 2).max(1)), to: from, amount });
             }
             let after = ends.filter(|_| finishes).map(|interval| {
                 let goes_on = (until.saturating_sub(to) as f64) < interval * 1.1;
@@ -152,11 +162,14 @@ impl<V: CounterValue> Points<'_, V> {
                 let amount = amount.about(time / length.max(interval));
                 Growth { from: to, to: to.saturating_add((time as i64).max(1)), amount }
             });
+            if finishes && ends.is_none() && until.saturating_sub(to) <= to - from {
+                out.expected = Some(Growth { from: to, to: to.saturating_add(to - from), amount: amount.clone() });
+            }
             match is_distant {
                 true => spread(Growth { from, to, amount }, to - from > certain_step, out),
-                false => out.push(Growth { from, to, amount }),
+                false => out.windows.push(Growth { from, to, amount }),
             }
-            out.extend(after);
+            out.windows.extend(after);
             at = last;
         }
     }
@@ -227,15 +240,16 @@ fn ends(first: i64, last: i64) -> impl Iterator<Item = i64> {
     std::iter::successors(Some(first), |end| end.checked_add(WINDOW)).take_while(move |end| *end <= last)
 }
 
-/// Divides the growth between two distant samples among the windows. An earlier roll-up does not know the second sample, so its windows get
-/// nothing. If another roll-up may take the distance for a gap, all windows must be in the roll-up that would have this gap.
-fn spread<V: CounterValue>(Growth { from, to, amount }: Growth<V>, may_be_gap: bool, out: &mut Vec<Growth<V>>) {
+/// Divides the growth between two distant samples among the windows. An earlier roll-up does not know the second sample, so the growth in its
+/// windows is carried. If another roll-up may take the distance for a gap, all growth must be stored in the roll-up that would have this gap.
+fn spread<V: CounterValue>(Growth { mut from, to, amount }: Growth<V>, may_be_gap: bool, out: &mut Growths<V>) {
     let last = if may_be_gap { window_of(to) } else { to };
-    let mut from = from.max(last.saturating_sub(last.rem_euclid(ALIGNMENT) + WINDOW));
+    let border = last.saturating_sub(last.rem_euclid(ALIGNMENT));
     let length = (to - from) as f64;
     while from < to {
         let end = window_of(from + 1).min(to);
-        out.push(Growth { from, to: end, amount: amount.times((end - from) as f64 / length) });
+        let list = if window_of(end) < border { &mut out.carried } else { &mut out.windows };
+        list.push(Growth { from, to: end, amount: amount.times((end - from) as f64 / length) });
         from = end;
     }
 }
@@ -248,7 +262,8 @@ mod tests {
 
     fn growths(times: &[i64], values: &[f64], until: i64) -> Vec<Growth<f64>> {
         let all = Points { times, values, windows: &[] }.growths(TimeRange::new(0, until));
-        [all.windows, all.gaps].concat()
+        let stored = all.carried.into_iter().map(|one| Growth { to: super::super::border_after(one.to), ..one });
+        [all.windows, all.gaps, stored.collect()].concat()
     }
 
     fn by_window(all: Vec<Growth<f64>>) -> BTreeMap<i64, f64> {

@@ -32,6 +32,12 @@ impl ResolutionCheck {
         if adds_samples && samples.windows.iter().any(|window| window.is_uncertain) {
             to.info(*span, format!("{func} is an estimate where late samples overlap a window of downsampled data"));
         }
+        // A counter has uncertain windows only if it consists of deltas.
+        if matches!(func.as_str(), "rate" | "irate" | "increase")
+            && samples.windows.iter().any(|window| window.is_uncertain)
+        {
+            to.warn(*span, format!("{func} may be too low where late deltas overlap a window of downsampled data"));
+        }
         // These functions treat NaN in the same way in all resolutions.
         let is_exact = adds_samples || matches!(func.as_str(), "min" | "max" | "min_over_time" | "max_over_time");
         let is_window = |t: &i64| samples.windows.binary_search_by_key(t, |window| window.t).is_ok();

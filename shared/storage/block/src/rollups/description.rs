@@ -121,7 +121,8 @@ fn is_zero(number: &u32) -> bool {
 
 impl Description {
     /// The current format. Since format 1, gaps have their own columns, and replicas are also deduplicated by labels of the series.
-    pub const FORMAT: u32 = 1;
+    /// Since format 2, the growth of rarely scraped counters is carried across the borders.
+    pub const FORMAT: u32 = 2;
 
     /// Creates the description of a roll-up in the current format, without blocks.
     pub fn new(details: Details, replica_labels: Vec<String>, resolution: i64) -> Self {

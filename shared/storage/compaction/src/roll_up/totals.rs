@@ -6,7 +6,7 @@ use crate::twins::Twins;
 use farview_block::rollups::with_margin;
 use farview_model::counter::CounterValue;
 use farview_model::rollup::windows::{Growth, Growths, Points};
-use farview_model::rollup::{Column, WINDOW, buckets_of, time_of_gap, window_of};
+use farview_model::rollup::{Column, WINDOW, buckets_of, time_of_carried, time_of_gap, window_of};
 use farview_model::{CounterResetHint, FloatHistogram, Samples, TimeRange, is_stale_nan};
 use farview_series::{AggrChunk, DedupFunc, SeriesReader};
 use farview_tsdb::ChunkError;
@@ -196,6 +196,9 @@ impl Totals {
     fn add_growths<V: Clone>(&mut self, growths: &Growths<V>, add: impl Fn(&mut Self, Column, i64, V)) {
         for one in &growths.windows {
             add(self, Column::Growth, window_of(one.to), one.amount.clone());
+        }
+        for one in &growths.carried {
+            add(self, Column::Gap, time_of_carried(one.to), one.amount.clone());
         }
         for gap in &growths.gaps {
             add(self, Column::Gap, time_of_gap(gap.from, gap.to), gap.amount.clone());

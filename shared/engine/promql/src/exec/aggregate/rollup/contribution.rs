@@ -10,7 +10,7 @@ use crate::run::Run;
 use crate::source::SourceSeries;
 use farview_model::counter::CounterValue;
 use farview_model::rollup::windows::{Growth, Growths, Points};
-use farview_model::rollup::{self, WINDOW, gap_at, window_of};
+use farview_model::rollup::{self, WINDOW, border_after, carried_at, gap_at, window_of};
 use farview_model::{Labels, Samples, TimeRange, TimeSet};
 use std::sync::Arc;
 
@@ -97,6 +97,8 @@ pub(super) fn of_rollup(
         }
         slots::across_gaps(form.windows, floats.into_iter(), &mut one.gaps.floats);
         slots::across_gaps(form.windows, histograms.into_iter(), &mut one.gaps.histograms);
+        slots.spread(carried(&samples.timestamps, &samples.values, ignored), &mut one.values.floats);
+        slots.spread(carried(&samples.histogram_timestamps, &samples.histograms, ignored), &mut one.values.histograms);
         return one;
     }
     let is_divisor = form.op == AggregateOp::Avg && column == Some(rollup::Column::Count);
@@ -119,9 +121,17 @@ pub(super) fn of_rollup(
 fn gaps<V: Clone>(times: &[i64], values: &[V], ignored: &TimeSet) -> Vec<Growth<V>> {
     let gap = |(t, amount): (&i64, &V)| {
         let (from, to) = gap_at(*t);
-        (!ignored.contains(to)).then(|| Growth { from, to, amount: amount.clone() })
+        (!ignored.contains(to) && carried_at(*t).is_none()).then(|| Growth { from, to, amount: amount.clone() })
     };
     times.iter().zip(values).filter_map(gap).collect()
+}
+
+/// Decodes the [carried](Growths::carried) growth in a column for gaps, unless the window that stores it is `ignored`.
+fn carried<V: Clone>(times: &[i64], values: &[V], ignored: &TimeSet) -> impl Iterator<Item = Growth<V>> {
+    times.iter().zip(values).filter_map(|(t, amount)| {
+        let to = carried_at(*t).filter(|to| !ignored.contains(border_after(*to)))?;
+        Some(Growth { from: to.saturating_sub(WINDOW), to, amount: amount.clone() })
+    })
 }
 
 /// The times at which the series of a group are in roll-ups.
@@ -139,7 +149,7 @@ impl Rolled<'_> {
         self,
         form: &Form<'_>,
         slots: &Slots,
-        Growths { windows, gaps, start }: Growths<V>,
+        Growths { windows, carried, expected, gaps, start }: Growths<V>,
         starts: &mut Vec<Growth<f64>>,
     ) -> [Vec<(usize, V)>; 2] {
         let hull = self.hidden.hull();
@@ -154,7 +164,8 @@ impl Rolled<'_> {
         let uncertain = uncertain.into_iter().chain(seeming).filter(|_| form.may_lack_growth());
         starts.extend(uncertain.map(|(to, amount)| Growth { from: to, to, amount }));
         let [mut by_slot, mut by_step] = [Vec::new(), Vec::new()];
-        slots.spread(windows.into_iter().filter(|growth| is_shown(growth.to)), &mut by_slot);
+        slots.spread(windows.into_iter().chain(expected).filter(|growth| is_shown(growth.to)), &mut by_slot);
+        slots.spread(carried.into_iter().filter(|growth| is_shown(border_after(growth.to))), &mut by_slot);
         slots::across_gaps(form.windows, gaps.into_iter(), &mut by_step);
         [by_slot, by_step]
     }
