@@ -77,15 +77,22 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
     assert!(inbox.named("Old").iter().chain(&inbox.named("OldRecorded")).all(Received::is_firing));
 }
 
+/// Sends a series for each pair of a metric and a cluster.
+async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Vec<i64>) {
+    let series = names.iter().map(|(metric, cluster)| {
+        let labels = Labels::from_pairs([("__name__", metric), ("cluster", cluster)]);
+        Series { labels, values: vec![0.0; timestamps.len()], timestamps: timestamps.clone(), ..Series::default() }
+    });
+    let request = farview_integration::process::http().post(format!("{url}/api/v1/receive"));
+    let request = request.header("Content-Encoding", "snappy").header("Content-Type", "application/x-protobuf");
+    request.body(Request::new(&Vec::from_iter(series)).body).send().await.unwrap().error_for_status().unwrap();
+}
+
 /// Starts receivers and a query service over them. The cluster `west` sent its last samples ten minutes ago. Returns them with the URL for remote write.
 async fn silent_cluster(dir: &std::path::Path) -> (farview_integration::Farview, String) {
     let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
     let timestamps = Vec::from_iter((10..40).rev().map(|minutes| now() - minutes * 60_000));
-    let labels = Labels::from_pairs([("__name__", "up"), ("cluster", "west")]);
-    let series = Series { labels, values: vec![0.0; timestamps.len()], timestamps, ..Series::default() };
-    let request = farview_integration::process::http().post(format!("{url}/api/v1/receive"));
-    let request = request.header("Content-Encoding", "snappy").header("Content-Type", "application/x-protobuf");
-    request.body(Request::new(&[series]).body).send().await.unwrap().error_for_status().unwrap();
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], timestamps).await;
     all.until("up", &[], "a warning about the sender", |answer| !answer.warnings().is_empty()).await.unwrap();
     (all, url)
 }
@@ -161,4 +168,47 @@ async fn each_entry_of_an_alertmanager_with_several_users_gets_the_alerts() {
     ];
     let _all = start(dir.path(), "all", addresses(), &args).await;
     farview_testkit::until("both users have sent the alert", async || inbox.named("Always").len() == 2).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_on_pushed_samples_survives_a_restart_of_everything_without_the_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    std::fs::create_dir(dir.join("bucket")).unwrap();
+    let server = S3Server::start(dir).await.unwrap();
+    server.create_atomically();
+    let inbox = Inbox::start(None).await.unwrap();
+    let address = addresses().0;
+    let mut args =
+        rule_arguments(dir, "groups: [{name: a, rules: [{alert: Down, expr: 'last_over_time(up[1h]) == 0'}]}]", &inbox);
+    args.extend([
+        format!("--data-dir={}/data", dir.display()),
+        format!("--objstore.config={}", server.yaml("bucket")),
+        "--receive".to_owned(),
+        format!("--remote-write.address={address}"),
+    ]);
+    let mut all = start(dir, "all", addresses(), &args).await;
+    all.until("up", &[], "all services", farview_integration::process::Answer::is_complete).await.unwrap();
+    push_zeros(&format!("http://{address}"), &[("up", "west")], vec![now()]).await;
+    let before = arrival(&inbox, "Down", 0, Received::is_firing).await;
+    let is_saved =
+        async || ["data", "data/rule"].iter().any(|folder| dir.join(folder).join("farview-alerts.json").exists());
+    farview_testkit::until("the alert is saved", is_saved).await;
+
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    all.kill().await.unwrap();
+    let restarted = now();
+    all.restart().unwrap();
+    let after = arrival(&inbox, "Down", restarted, |alert| alert.annotations.get("missing_data").is_some()).await;
+    assert_eq!((after.labels, after.starts_at), (before.labels, before.starts_at));
+    assert!(inbox.named("Down").iter().all(Received::is_firing));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn series_with_their_own_cluster_are_missing_with_their_sender() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, _) = silent_cluster(dir.path()).await;
+    let answer = all.query("search_health", &[]).await.unwrap();
+    assert!(answer.warnings().iter().any(|text| text.contains("logs")), "{answer:?}");
+    all.until("search_health{cluster='other'}", &[], "no warning", |answer| answer.is_complete()).await.unwrap();
 }

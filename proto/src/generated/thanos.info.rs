@@ -136,9 +136,12 @@ pub struct FarviewSender {
     pub interval: i64,
     #[prost(bool, tag = "6")]
     pub is_steady: bool,
-    /// Set while samples that the receiver has refused are outstanding: the time up to which they have arrived.
+    /// Set while it delivers a backlog: the time up to which that has arrived.
     #[prost(int64, optional, tag = "7")]
     pub backlog_after: ::core::option::Option<i64>,
+    /// Set while it is late: the labels of those of its series that have their own value for one of its labels.
+    #[prost(message, repeated, tag = "8")]
+    pub other_labels: ::prost::alloc::vec::Vec<super::LabelSet>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewDeletion {

@@ -5,24 +5,25 @@
 //! request have reached the present.
 //!
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
-//! show, and the query services put that together.
+//! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
+
+mod outage;
+mod times;
 
 use crate::config::TenantFlags;
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
+use outage::{Interrupted, Outage};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
 
 /// Time for which a steady sender has sent `up`, in ms.
 const STEADY_AFTER: i64 = 15 * 60_000;
-/// Maximum time between two scrapes of a steady sender, in ms.
-const MAX_INTERVAL: i64 = 5 * 60_000;
 /// Maximum time by which the clock of a sender is ahead, in ms.
 const MAX_SKEW: i64 = 60_000;
-/// A delay of a scrape by more than this time is a pause, in ms.
-const MIN_PAUSE: i64 = 60_000;
 /// Time after a pause in which its samples may still arrive, in ms.
 const BACKLOG_WITHIN: i64 = 60_000;
 /// Maximum number of jobs of a sender whose intervals are compared.
@@ -31,8 +32,10 @@ const MAX_JOBS: usize = 16;
 const CAUGHT_UP_WITHIN: i64 = 5_000;
 /// Time without progress after which a backlog is over if the refused samples have arrived, in ms.
 const IDLE_FOR: i64 = 20_000;
-/// Time after which a sender that does not repeat a refused request has dropped it, in ms.
-const DROPPED_AFTER: i64 = 120_000;
+/// Time between two searches for interrupted series, in ms.
+const SEARCH_INTERVAL: i64 = 5_000;
+/// The labels of `up` that tell servers with different targets apart.
+const SHARD_LABELS: [&str; 3] = ["prometheus", "prometheus_shard", "shard"];
 /// Maximum number of series by which a backlog is followed.
 const MAX_FOLLOWED: usize = 64;
 /// Maximum number of senders with a backlog, and of those that are announced.
@@ -74,6 +77,12 @@ impl Backlog {
     }
 }
 
+/// The labels of a sender, and the name of its shard or an empty string.
+type Key = (Labels, String);
+
+/// The series `up` of each sender.
+type Targets<'a> = BTreeMap<Key, Vec<(&'a Stream, SeriesRef<'a>)>>;
+
 /// The progress of all senders.
 #[derive(Default)]
 pub(crate) struct Deliveries {
@@ -81,6 +90,8 @@ pub(crate) struct Deliveries {
     sender_labels: Option<Vec<String>>,
     replica_labels: Vec<String>,
     backlogs: Mutex<BTreeMap<Labels, Backlog>>,
+    /// The outages, and the time of the last search for their series in ms.
+    outages: Mutex<(BTreeMap<Key, Outage>, i64)>,
     /// The result of the last round, and the slots that it has read.
     announced: Mutex<(Vec<SenderInfo>, Slots)>,
 }
@@ -105,6 +116,14 @@ impl Deliveries {
     fn sender<'a>(&self, external: &Labels, own: impl Iterator<Item = (&'a str, &'a str)>) -> Labels {
         let all = Labels::from_pairs(own.filter(|(name, _)| self.is_sender_label(name))).with(external);
         all.without(|name| self.replica_labels.iter().any(|label| label == name))
+    }
+
+    /// Returns the name of the shard that has scraped a series `up`.
+    fn shard(&self, external: &Labels, up: SeriesRef<'_>) -> String {
+        let mut replicas = self.replica_labels.iter().filter_map(|name| external.get(name).or_else(|| up.get(name)));
+        let number = replicas.find_map(farview_model::operator_shard).map(|number| format!("shard-{number}"));
+        let names = SHARD_LABELS.into_iter().filter(|name| !self.is_sender_label(name));
+        Vec::from_iter(names.filter_map(|name| up.get(name)).chain(number.as_deref())).join("-")
     }
 
     /// Records a request that arrived at a time and was refused or held up. This member holds the series of `slots`.
@@ -139,27 +158,89 @@ impl Deliveries {
         let streams = head.streams();
         let up = [Matcher::equal(METRIC_NAME, "up")];
         let found = Vec::from_iter(streams.iter().map(|stream| stream.select(&up, TimeRange::ALL, slots)));
-        let mut targets: BTreeMap<Labels, Vec<(&Stream, SeriesRef<'_>)>> = BTreeMap::new();
+        let mut targets = Targets::new();
         for (stream, all) in streams.iter().zip(&found) {
             for series in all.iter() {
-                targets.entry(self.sender(stream.external(), series.pairs())).or_default().push((stream, series));
+                let key = (self.sender(stream.external(), series.pairs()), self.shard(stream.external(), series));
+                targets.entry(key).or_default().push((stream, series));
             }
         }
-        let mut senders: BTreeMap<Labels, SenderInfo> =
-            targets.into_iter().take(MAX_SENDERS).map(|(labels, all)| (labels, scrapes(&all, now))).collect();
+        let named = |key: &Key, info| SenderInfo { name: self.name(key), labels: key.0.clone(), ..info };
+        let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, scrapes(all, now))));
+        let mut senders = BTreeMap::from_iter(senders);
+        self.follow_outages(&targets, &mut senders, slots, now);
         let mut backlogs = self.backlogs.lock();
         backlogs.retain(|_, backlog| backlog.update(head, now));
         for (labels, backlog) in backlogs.iter() {
-            senders.entry(labels.clone()).or_default().backlog_after = Some(backlog.arrived_until);
+            let info = senders
+                .entry((labels.clone(), String::new()))
+                .or_insert_with_key(|key| named(key, SenderInfo::default()));
+            info.backlog_after = Some(backlog.arrived_until.min(info.backlog_after.unwrap_or(i64::MAX)));
         }
         drop(backlogs);
-        let named = senders.into_iter().map(|(labels, info)| SenderInfo { name: self.name(&labels), labels, ..info });
-        *self.announced.lock() = (named.collect(), slots);
+        *self.announced.lock() = (senders.into_values().collect(), slots);
+    }
+
+    fn follow_outages(&self, targets: &Targets<'_>, senders: &mut BTreeMap<Key, SenderInfo>, slots: Slots, now: i64) {
+        let (outages, searched) = &mut *self.outages.lock();
+        let is_due = !(0..SEARCH_INTERVAL).contains(&(now - *searched));
+        let mut due = Vec::new();
+        for (key, info) in senders.iter() {
+            if let Some(outage) = outages.get(key) {
+                due.extend(outage.needs_search(info, is_due, now).then_some(key));
+            } else if let Some(outage) = Outage::of(info, now) {
+                outages.insert(key.clone(), outage);
+                due.push(key);
+            }
+        }
+        if let Some(times) = due.iter().map(|key| outages[*key].times()).reduce(TimeRange::union) {
+            *searched = now;
+            let streams = due.iter().flat_map(|key| &targets[*key]).map(|(stream, _)| (stream.external(), *stream));
+            let found = self.interrupted(BTreeMap::from_iter(streams).into_values(), times, slots);
+            let mut jobs: BTreeMap<&Labels, BTreeSet<&str>> = BTreeMap::new();
+            for ((labels, _), all) in targets {
+                jobs.entry(labels).or_default().extend(all.iter().filter_map(|(_, up)| up.get("job")));
+            }
+            for key @ (own, _) in due {
+                let tenant = own.without(|name| self.is_sender_label(name));
+                // Series with the labels of another sender are its own, unless only this one has their job.
+                let is_other = |labels: &Labels, job: &str| {
+                    jobs.get(labels)
+                        .is_none_or(|theirs| slots == Slots::ALL && !theirs.contains(job) && jobs[own].contains(job))
+                        && labels.len() == own.len()
+                        && labels.with(&tenant) == *labels
+                };
+                outages
+                    .entry(key.clone())
+                    .and_modify(|outage| outage.update(&senders[key], &found, &tenant, is_other, now));
+            }
+        }
+        outages.retain(|key, outage| senders.get_mut(key).is_some_and(|info| outage.announce(info, now)));
+    }
+
+    /// Finds the series that have stopped at these times without a stale marker.
+    fn interrupted<'a>(
+        &self,
+        streams: impl Iterator<Item = &'a Stream>,
+        times: TimeRange,
+        slots: Slots,
+    ) -> Interrupted {
+        let mut found = Interrupted::new();
+        for stream in streams {
+            stream.each_interrupted(times, slots, |series| {
+                let jobs = found.entry(self.sender(stream.external(), series.pairs())).or_default();
+                let counts = jobs.entry(series.get("job").unwrap_or_default().to_owned()).or_default();
+                *counts.entry(series.range().maxt / 1_000 * 1_000).or_default() += 1;
+            });
+        }
+        found
     }
 
     /// Returns the name of a sender. It does not show the tenant, because other tenants may see it.
-    fn name(&self, labels: &Labels) -> String {
+    fn name(&self, (labels, shard): &Key) -> String {
         let values = labels.iter().filter(|(name, _)| self.is_sender_label(name)).map(|(_, value)| value);
+        let values = values.chain(Some(shard.as_str()).filter(|shard| !shard.is_empty()));
+        let labels = labels.with(&Labels::from_pairs([("__shard__", shard)]));
         let plain = |letter: char| if letter.is_alphanumeric() || "-.".contains(letter) { letter } else { '_' };
         let values: String = Vec::from_iter(values).join("-").chars().take(100).map(plain).collect();
         format!("{}@{:08x}", if values.is_empty() { "tenant" } else { &values }, labels.hash64() as u32)
@@ -259,8 +340,17 @@ mod tests {
     }
 
     fn add_of_job(head: &Head, [metric, job]: [&str; 2], times: impl IntoIterator<Item = i64>, value: f64) -> Sampled {
-        let external = Labels::from_pairs([("prometheus_replica", "a"), ("tenant_id", "t")]);
-        let key = record::key(&Labels::from_pairs([(METRIC_NAME, metric), ("cluster", "far west"), ("job", job)]));
+        add_series(head, ["a", "far west", metric, job], times, value)
+    }
+
+    fn add_series(
+        head: &Head,
+        [replica, cluster, metric, job]: [&str; 4],
+        times: impl IntoIterator<Item = i64>,
+        value: f64,
+    ) -> Sampled {
+        let external = Labels::from_pairs([("prometheus_replica", replica), ("tenant_id", "t")]);
+        let key = record::key(&Labels::from_pairs([(METRIC_NAME, metric), ("cluster", cluster), ("job", job)]));
         let mut points = Vec::new();
         times.into_iter().for_each(|time| point::put_sample(&mut points, time, 0, value));
         let mut out = RecordWriter::new(&external);
@@ -338,5 +428,53 @@ mod tests {
         assert_eq!(backlog(12 * MINUTE + 2_000), None);
         refuse(13 * MINUTE, 14 * MINUTE);
         assert_eq!([backlog(15 * MINUTE).is_some(), backlog(16 * MINUTE).is_some()], [true, false]);
+    }
+
+    fn minutes(range: std::ops::RangeInclusive<i64>) -> impl Iterator<Item = i64> {
+        range.map(|minute| minute * MINUTE)
+    }
+
+    #[test]
+    fn each_shard_is_a_sender_and_its_replicas_are_one() {
+        let head = Head::new(0);
+        for (pod, last) in [("k8s-0", 20), ("k8s-1", 40), ("k8s-shard-1-0", 30), ("k8s-shard-1-1", 25)] {
+            add_series(&head, [pod, "west", "up", "node"], minutes(0..=last), 1.0);
+        }
+        let deliveries = deliveries();
+        deliveries.round(&head, Slots::ALL, 40 * MINUTE);
+        let [first, second] = &deliveries.announced(Slots::ALL).unwrap()[..] else {
+            panic!("two senders are expected")
+        };
+        assert_eq!([first.last_scrape, second.last_scrape], [Some(40 * MINUTE), Some(30 * MINUTE)]);
+        assert!(first.labels == second.labels && second.name.starts_with("west-shard-1@"), "{second:?}");
+    }
+
+    #[test]
+    fn series_with_their_own_cluster_belong_to_the_sender_with_which_they_stop() {
+        let head = Head::new(0);
+        add(&head, "up", minutes(0..=30), 1.0);
+        for (cluster, last) in [("ended", 10), ("logs", 30), ("of another sender", 40)] {
+            add_series(&head, ["a", cluster, "health", "search"], minutes(0..=last), 1.0);
+        }
+        let expected = Labels::from_pairs([("cluster", "logs"), ("job", "search"), ("tenant_id", "t")]);
+        assert_eq!(announced(&deliveries(), &head, 40 * MINUTE).unwrap().other_labels, [expected]);
+    }
+
+    #[test]
+    fn an_outage_lasts_until_the_other_series_have_arrived_or_make_no_progress() {
+        for is_delivered in [true, false] {
+            let head = Head::new(0);
+            let deliveries = deliveries();
+            let backlog = |up: i64, errors: i64, minute: i64| {
+                add(&head, "up", minutes(0..=up), 1.0);
+                add(&head, "errors", minutes(0..=errors), 1.0);
+                announced(&deliveries, &head, minute * MINUTE).unwrap().backlog_after.map(|time| time / MINUTE)
+            };
+            assert_eq!([backlog(30, 30, 50), backlog(51, 30, 51), backlog(52, 40, 52)], [None, Some(30), Some(40)]);
+            match is_delivered {
+                true => assert_eq!(backlog(53, 53, 53), None),
+                false => assert_eq!([backlog(53, 40, 53), backlog(54, 40, 54)], [Some(40), None]),
+            }
+        }
     }
 }

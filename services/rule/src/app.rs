@@ -13,6 +13,7 @@ use crate::manager::missing::MissingSources;
 use crate::manager::{Manager, Reload, RuleFiles};
 use crate::metrics::Metrics;
 use crate::notifier::Notifier;
+use crate::results::checkpoint::Checkpoint;
 use crate::results::history::{History, progress_labels};
 use crate::results::output::{Destination, Output, RemoteWrite, RemoteWriteFile};
 use crate::results::recent::Recent;
@@ -242,6 +243,7 @@ impl farview_bootstrap::App for App {
             client,
             engine: Arc::new(Engine::new(options).context("start the engine")?),
             history,
+            checkpoint: Checkpoint::open(&results.data_dir),
             output: Output::start(destinations, buffer, &metrics, &process),
             notifier: Notifier::start(
                 &config.alerts,

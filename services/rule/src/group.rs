@@ -127,23 +127,38 @@ impl GroupRun {
                 Unreadable::Unavailable(_) => i64::MAX,
                 Unreadable::Loading(_) => MAX_LOAD_WAIT,
                 Unreadable::NoJournal(_) => {
-                    tracing::warn!(group = self.scope.group().id, %error, "rebuilding the alerts from the data");
-                    let outages = rebuild::outages(&self.scope).await;
-                    self.rules.iter_mut().for_each(|rule| rule.begin_rebuild(&self.scope, &outages));
-                    break;
+                    self.resume_checkpoint();
+                    if let Some(outages) = rebuild::outages(&self.scope).await {
+                        tracing::warn!(group = self.scope.group().id, %error, "rebuilding the alerts from the data");
+                        self.rules.iter_mut().for_each(|rule| rule.begin_rebuild(&self.scope, &outages));
+                        break;
+                    }
+                    i64::MAX
                 }
                 Unreadable::Incomplete(_) => interval.max(MIN_MAKE_UP),
             };
             let text = format!("the earlier state of the group cannot be read: {error}");
             if now() - began > patience {
                 tracing::warn!(group = self.scope.group().id, "{text}; evaluating it meanwhile");
+                self.resume_checkpoint();
                 break;
             }
             self.rules.iter_mut().for_each(|rule| rule.set_incomplete(vec![Lack::of(RESULTS, &text)], began, false));
             sleep(duration(delay)).await;
             delay = (2 * delay).min((interval / 3).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1));
         }
+        // The stored results are newer than the file if another member has had the group.
+        self.scope.shared.checkpoint.take(self.scope.group());
         self.rules.iter_mut().for_each(|rule| rule.begin(&self.scope));
+    }
+
+    /// Continues the alerts that were firing in the previous process on this machine.
+    fn resume_checkpoint(&mut self) {
+        let group = self.scope.group();
+        let saved = self.scope.shared.checkpoint.take(group);
+        for rule in self.rules.iter_mut().filter(|_| !saved.states.is_empty()) {
+            rule.resume_alerts(&self.scope, &saved, group.schedule.next(now()));
+        }
     }
 
     /// Continues the rules that are new to this member where any member has left them.

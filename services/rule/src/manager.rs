@@ -115,6 +115,7 @@ impl Manager {
                     next_check = Instant::now() + self.check_delay();
                 }
                 _ = polls.tick() => {
+                    self.save_alerts().await;
                     let files = Arc::clone(&self.files);
                     let current = blocking(move || files.fingerprint()).await;
                     if std::mem::replace(&mut seen, current) == current && current != self.loaded {
@@ -124,11 +125,18 @@ impl Manager {
             }
         }
         self.end_tasks().await?.iter_mut().for_each(GroupRun::shut_down);
+        self.save_alerts().await;
         let drained = async { tokio::join!(self.shared.output.drain(), self.shared.notifier.drain()) };
         if timeout(DRAIN_TIMEOUT, drained).await.is_err() {
             tracing::warn!("some results or alerts were not sent before the shutdown");
         }
         Ok(())
+    }
+
+    async fn save_alerts(&self) {
+        let shared = Arc::clone(&self.shared);
+        let board = Arc::clone(&self.board.borrow());
+        blocking(move || shared.checkpoint.write(&board)).await;
     }
 
     fn check_delay(&self) -> Duration {

@@ -3,6 +3,7 @@
 //! [`output`] stores them. [`recent`] reads them from the journal, and a [`probe`] looks for them in a query service. [`history`] derives from
 //! them where a group has stopped.
 
+pub(crate) mod checkpoint;
 pub(crate) mod history;
 pub(crate) mod output;
 pub(crate) mod probe;

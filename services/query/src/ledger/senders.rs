@@ -8,7 +8,7 @@ use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::SenderInfo;
 use serde::{Deserialize, Serialize};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
 
 /// Delay beyond the scrape interval that is normal, in ms.
@@ -24,6 +24,8 @@ const EXPECTED_FOR: i64 = 36 * 3_600_000;
 pub(super) struct Sender {
     #[serde(serialize_with = "as_map")]
     labels: Labels,
+    /// See [`SenderInfo::other_labels`].
+    other_labels: BTreeSet<BTreeMap<String, String>>,
     /// The time of its last `up`, if it is expected to send more.
     last_scrape: Option<i64>,
     interval: i64,
@@ -56,6 +58,13 @@ impl Sender {
         if self.delay(now) > NORMAL_DELAY {
             self.behind_at = Some(now);
         }
+        // The series of a silent sender leave the receivers after some hours.
+        let others = Vec::from_iter(announced.iter().flat_map(|info| &info.other_labels));
+        if self.behind(now).is_none() {
+            self.other_labels.clear();
+        }
+        let owned = |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        self.other_labels.extend(others.into_iter().map(owned));
     }
 
     fn delay(&self, now: i64) -> i64 {
@@ -66,10 +75,7 @@ impl Sender {
     fn behind(&self, now: i64) -> Option<(i64, String)> {
         if let Some(time) = self.backlog_after {
             let time_text = rfc3339_seconds(time);
-            return Some((
-                time,
-                format!("the receivers have refused its requests, and it has delivered up to {time_text}"),
-            ));
+            return Some((time, format!("it has a backlog, which it has delivered up to {time_text}")));
         }
         let was_behind = self.behind_at.is_some_and(|time| now - time < NORMAL_DELAY);
         let limit = if was_behind { CAUGHT_UP_AT } else { NORMAL_DELAY };
@@ -120,7 +126,7 @@ impl Ledger {
             let complete = arrived.saturating_sub(margin).max(0);
             let gap = criteria.range.intersect(TimeRange::new(complete + 1, i64::MAX));
             let is_gone = self.declared_gone(name).is_some_and(|time| unix_millis(time) >= arrived);
-            (!gap.is_empty() && !is_gone && criteria.may_match(&sender.labels)).then(|| Missing {
+            (!gap.is_empty() && !is_gone).then(|| Missing {
                 address: name.clone(),
                 component: SenderInfo::COMPONENT.to_owned(),
                 labels: sender.labels.clone(),
@@ -131,7 +137,14 @@ impl Ledger {
                 gaps: vec![gap],
             })
         };
-        self.senders.iter().filter_map(missing).collect()
+        let mut all = Vec::new();
+        for (own, sender) in self.senders.iter().filter_map(|entry| Some((missing(entry)?, entry.1))) {
+            let sets = [sender.labels.clone()].into_iter().chain(sender.other_labels.iter().map(Labels::from_pairs));
+            all.extend(
+                sets.filter(|labels| criteria.may_match(labels)).map(|labels| Missing { labels, ..own.clone() }),
+            );
+        }
+        all
     }
 }
 
@@ -158,7 +171,7 @@ mod tests {
             last_end: last_end.map(|minute| minute * MINUTE),
             interval: 30_000,
             is_steady: last_scrape.is_some(),
-            backlog_after: None,
+            ..SenderInfo::default()
         };
         let senders = times.map(sender).into_iter().collect();
         let info = EndpointInfo { component: "receive".to_owned(), senders, ..EndpointInfo::default() };

@@ -11,20 +11,25 @@ use super::past::MAX_STEPS;
 use super::rule::{Rebuild, RuleRun};
 use super::scope::Scope;
 use crate::book::MAX_NEEDED_PAST;
-use crate::client::Query;
 use crate::client::lack::{Lack, MISSED};
+use crate::client::{Failure, Query};
 use crate::clock::now;
 use crate::status::gaps::Gap;
 use farview_rules::{Doubt, RuleState, Unknown};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-/// Returns the sources whose samples end at some time. The selector has no series, and any source could have some.
-pub(super) async fn outages(scope: &Scope) -> Vec<Lack> {
-    let answer = scope.shared.client.query(Query::instant("probe", "up{job='farview-rule-probe'}", now())).await;
-    let mut lacks = answer.map(|answer| answer.missing).unwrap_or_default();
+/// Returns the sources whose samples end at some time. The selector has no series, and any source could have some. Returns `None` if no query
+/// service answers.
+pub(super) async fn outages(scope: &Scope) -> Option<Vec<Lack>> {
+    let mut lacks =
+        match scope.shared.client.query(Query::instant("probe", "up{job='farview-rule-probe'}", now())).await {
+            Ok(answer) => answer.missing,
+            Err(Failure::Unavailable(_)) => return None,
+            Err(Failure::Rejected(_)) => Vec::new(),
+        };
     lacks.retain(|lack| lack.complete_until >= Some(now() - MAX_NEEDED_PAST));
-    lacks
+    Some(lacks)
 }
 
 /// Removes the labels from the outages that the rules which a rule reads, directly or not, do not keep.

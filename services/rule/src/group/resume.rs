@@ -9,7 +9,7 @@ use crate::results::history::{Past, gap_labels, progress_labels};
 use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::Labels;
-use farview_rules::{Doubt, Rule, RuleState, Unknown};
+use farview_rules::{Doubt, Rule, RuleState, Saved, Unknown};
 use std::sync::Arc;
 
 /// Maximum number of past times at which a rule is evaluated again for the annotations of its restored alerts.
@@ -36,7 +36,8 @@ impl RuleRun {
 
     /// Takes over the cursor, the gaps and the alerts. If the rule has been evaluated meanwhile, the times in between become a gap.
     pub(super) fn resume(&mut self, scope: &Scope, past: &Past) {
-        let (schedule, rule) = (scope.group().schedule, Arc::clone(self.state.rule()));
+        let schedule = scope.group().schedule;
+        let rule = Arc::clone(self.state.rule());
         let began = self.new_since.take().unwrap_or_else(now);
         let evaluated = past.cursor(&rule.name);
         let cursor = evaluated.unwrap_or(schedule.latest(began));
@@ -52,7 +53,14 @@ impl RuleRun {
                 (evaluated.is_some() && !has_skipped, doubt.clone(), doubt);
             schedule.next(self.cursor().unwrap_or(cursor))
         };
-        let saved = &past.alerts;
+        self.marks.extend(past.marks.iter().filter(|labels| labels.get("rule") == Some(&rule.name)).cloned());
+        self.resume_alerts(scope, &past.alerts, next);
+    }
+
+    /// Takes over the alerts of another process. `next` is the first evaluation time of this one.
+    pub(super) fn resume_alerts(&mut self, scope: &Scope, saved: &Saved, next: i64) {
+        let schedule = scope.group().schedule;
+        let rule = Arc::clone(self.state.rule());
         if saved.states.iter().chain(&saved.foreign_states).any(|one| one.labels.get("alertname") == Some(&rule.name)) {
             let others = scope.board.book.rules.iter().enumerate().filter(|(number, _)| *number != self.number);
             let namesakes: Vec<&Rule> = others.map(|(_, other)| &*other.rule).filter(|o| o.name == rule.name).collect();
@@ -66,7 +74,6 @@ impl RuleRun {
                 restore(&mut self.state);
             }
         }
-        self.marks.extend(past.marks.iter().filter(|labels| labels.get("rule") == Some(&rule.name)).cloned());
         self.publish(scope);
         let mut status = self.status.lock();
         status.alerts = self.state.alerts().cloned().collect();

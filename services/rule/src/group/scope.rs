@@ -5,6 +5,7 @@ use crate::book::GroupEntry;
 use crate::client::Client;
 use crate::metrics::{GroupMetrics, Metrics};
 use crate::notifier::Notifier;
+use crate::results::checkpoint::Checkpoint;
 use crate::results::history::{History, Past};
 use crate::results::output::{Output, Ticket};
 use crate::status::Board;
@@ -20,6 +21,7 @@ pub(crate) struct Shared {
     pub(crate) client: Arc<Client>,
     pub(crate) engine: Arc<Engine>,
     pub(crate) history: History,
+    pub(crate) checkpoint: Checkpoint,
     pub(crate) output: Output,
     pub(crate) notifier: Notifier,
     pub(crate) metrics: Metrics,

@@ -88,6 +88,14 @@ fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<
     cause.filter(|_| follows).unwrap_or(source)
 }
 
+/// Gives the sources of one sender one name. It has a further source for each job whose series have their own label `cluster`.
+fn sender_names<'a>(lacks: impl Iterator<Item = &'a Lack>) -> BTreeMap<&'a str, &'a str> {
+    let mut lacks = Vec::from_iter(lacks.filter(|lack| lack.delivered_until().is_some()));
+    lacks.sort_by_key(|lack| (lack.mark(), lack.pattern.labels.get("job").is_some(), &lack.pattern.source));
+    let by_sender = lacks.chunk_by(|a, b| a.mark() == b.mark());
+    by_sender.flat_map(|all| all.iter().map(|lack| (&*lack.pattern.source, &*all[0].pattern.source))).collect()
+}
+
 /// Returns whether one of the `current` outages hides whether a source has returned.
 fn is_hidden(source: &str, current: &BTreeMap<Arc<str>, Outage>) -> bool {
     current.contains_key(QUERY_SERVICE) || source.starts_with(SenderInfo::COMPONENT) && current.contains_key(SHARED[0])
@@ -192,10 +200,12 @@ impl MissingSources {
         });
         let lacking = Vec::from_iter(lacking);
         let sources = lacking.iter().flat_map(|(_, cause)| &cause.lacks).map(|lack| &*lack.pattern.source).collect();
+        let senders = sender_names(lacking.iter().flat_map(|(_, cause)| &cause.lacks));
         let mut outages = BTreeMap::<_, Outage>::new();
         for (entry, cause) in &lacking {
             for lack @ Lack { pattern, text, .. } in &cause.lacks {
-                let outage = outages.entry(outage_of(&pattern.source, &sources, known).into()).or_default();
+                let source = senders.get(&*pattern.source).copied().unwrap_or(&pattern.source);
+                let outage = outages.entry(outage_of(source, &sources, known).into()).or_default();
                 outage.groups.insert(board.book.groups[entry.group].group.name.clone());
                 outage.rules.insert(entry.rule.name.clone());
                 outage.texts.entry(lack.mark().to_owned()).or_insert_with(|| text.clone());

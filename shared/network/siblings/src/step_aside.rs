@@ -165,7 +165,7 @@ impl StepAside {
 
 /// Tries needs at the same time, and returns those that fail.
 async fn faults_of(needs: Vec<Need>) -> BTreeMap<String, (Kind, Fault)> {
-    let attempt = async |Need { kind, name, attempt, .. }: Need| {
+    let attempt = |Need { kind, name, attempt, .. }: Need| async move {
         let result = timeout(ATTEMPT_TIMEOUT, attempt).await;
         let error =
             result.unwrap_or_else(|_| Err(format!("no successful response within {ATTEMPT_TIMEOUT:?}"))).err()?;

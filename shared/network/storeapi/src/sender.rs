@@ -19,8 +19,10 @@ pub struct SenderInfo {
     pub interval: i64,
     /// Whether it has sent `up` for long enough to be expected.
     pub is_steady: bool,
-    /// Set while samples that the receiver has refused are outstanding: the time up to which they have arrived.
+    /// Set while it delivers a backlog: the time up to which that has arrived.
     pub backlog_after: Option<i64>,
+    /// Set while it is late: the labels of those of its series that have their own value for one of its labels.
+    pub other_labels: Vec<Labels>,
 }
 
 impl SenderInfo {
@@ -28,14 +30,18 @@ impl SenderInfo {
     pub const COMPONENT: &'static str = "sender";
 
     pub(crate) fn from_proto(sender: FarviewSender) -> Self {
-        let FarviewSender { name, labels, last_scrape, last_end, interval, is_steady, backlog_after } = sender;
+        let FarviewSender { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, other_labels } =
+            sender;
         let labels = labels.as_ref().map(labels_from_proto).unwrap_or_default();
-        Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after }
+        let other_labels = other_labels.iter().map(labels_from_proto).collect();
+        Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, other_labels }
     }
 
     pub(crate) fn to_proto(&self) -> FarviewSender {
-        let Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after } = self.clone();
+        let Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, other_labels } =
+            self.clone();
         let labels = Some(labels_to_proto(&labels));
-        FarviewSender { name, labels, last_scrape, last_end, interval, is_steady, backlog_after }
+        let other_labels = other_labels.iter().map(labels_to_proto).collect();
+        FarviewSender { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, other_labels }
     }
 }

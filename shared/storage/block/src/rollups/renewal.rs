@@ -33,10 +33,9 @@ pub struct Renewal {
     pub description: Description,
 }
 
-/// Returns the shard of a Prometheus. The Operator names its pods `NAME-shard-N-REPLICA`, and those of the first shard `NAME-REPLICA`.
+/// Returns the shard of a Prometheus.
 fn shard(stream: &LabelMap, replica_labels: &[String]) -> u32 {
-    let number = |pod: &String| pod.rsplit_once("shard-")?.1.split_once('-')?.0.parse().ok();
-    replica_labels.iter().filter_map(|name| stream.get(name)).find_map(number).unwrap_or_default()
+    replica_labels.iter().find_map(|name| farview_model::operator_shard(stream.get(name)?)).unwrap_or_default()
 }
 
 impl Renewal {

@@ -1,0 +1,117 @@
+//! Follows the other series of a sender whose `up` is late.
+//!
+//! `up` does not tell two things. A series can have its own label `cluster`, as those of Elasticsearch do, so that its labels do not name its
+//! sender. And after an outage, one queue of a sender can deliver `up` long before another queue delivers the rest. Both show in the series that
+//! have stopped together with `up`, without a stale marker. They are searched only during an outage.
+
+use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
+use farview_model::{Labels, TimeRange};
+use farview_storeapi::SenderInfo;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Delay beyond the scrape interval from which a sender is followed, in ms. Query services report it only after [`MIN_PAUSE`].
+const LATE_AFTER: i64 = 45_000;
+/// Maximum number of other label sets of a sender.
+const MAX_OTHERS: usize = 16;
+
+/// The numbers of series without a stale marker, by the second of their last sample in ms.
+pub(super) type LastSamples = BTreeMap<i64, u64>;
+
+/// The interrupted series of all senders, by the labels of the sender that they name, and then by their job.
+pub(super) type Interrupted = BTreeMap<Labels, BTreeMap<String, LastSamples>>;
+
+/// The outage of a sender. Times are in ms.
+pub(super) struct Outage {
+    /// Its last scrape before the outage.
+    began: i64,
+    /// The last time at which `up` was late.
+    late_at: i64,
+    other_labels: BTreeSet<Labels>,
+    /// The series that have not reached the end of the outage.
+    outstanding: LastSamples,
+    /// The last time at which these have made progress.
+    active: i64,
+}
+
+fn is_late(info: &SenderInfo, now: i64) -> bool {
+    info.last_scrape.is_some_and(|last| now - last > info.interval + LATE_AFTER)
+}
+
+impl Outage {
+    /// Returns the outage of a steady sender that is late.
+    pub(super) fn of(info: &SenderInfo, now: i64) -> Option<Self> {
+        let began = info.last_scrape.filter(|_| info.is_steady && is_late(info, now))?;
+        Some(Self { began, late_at: now, other_labels: BTreeSet::new(), outstanding: LastSamples::new(), active: now })
+    }
+
+    /// Returns whether a search is needed. `is_due` tells that the last one is some seconds ago.
+    pub(super) fn needs_search(&self, info: &SenderInfo, is_due: bool, now: i64) -> bool {
+        let is_changing = info.last_scrape != Some(self.began) || now - self.began < 2 * MAX_INTERVAL;
+        is_due && is_changing || !is_late(info, now)
+    }
+
+    /// Returns the times of the last samples that a search has to find.
+    pub(super) fn times(&self) -> TimeRange {
+        TimeRange::new(self.began - MAX_INTERVAL, self.late_at - LATE_AFTER)
+    }
+
+    /// Takes the result of a search. `is_other` tells whether series with some labels and a job may be its own. `tenant` has the labels
+    /// that all of them share.
+    pub(super) fn update(
+        &mut self,
+        info: &SenderInfo,
+        found: &Interrupted,
+        tenant: &Labels,
+        is_other: impl Fn(&Labels, &str) -> bool,
+        now: i64,
+    ) {
+        if info.last_scrape == Some(self.began) {
+            self.other_labels.clear();
+        }
+        let stopped_with_it = self.times().mint..=self.began + info.interval + MIN_PAUSE;
+        let behind = TimeRange::new(self.began - info.interval - MIN_PAUSE, self.late_at - info.interval - LATE_AFTER);
+        let mut outstanding = LastSamples::new();
+        for (labels, jobs) in found {
+            for (job, times) in jobs.iter().filter(|(job, _)| *labels == info.labels || is_other(labels, job)) {
+                if *labels != info.labels {
+                    let job = Labels::from_pairs([("job", job)]);
+                    let own = labels.with(&job);
+                    if !self.other_labels.contains(&own) {
+                        if times.range(stopped_with_it.clone()).next().is_none() {
+                            continue;
+                        }
+                        self.other_labels.insert(match self.other_labels.len() / MAX_OTHERS {
+                            0 => own,
+                            1 => tenant.with(&job),
+                            _ => tenant.clone(),
+                        });
+                    }
+                }
+                for (time, count) in times.iter().filter(|(time, _)| behind.contains(**time)) {
+                    *outstanding.entry(*time).or_default() += count;
+                }
+            }
+        }
+        if outstanding != self.outstanding {
+            self.outstanding = outstanding;
+            self.active = now;
+        }
+    }
+
+    /// Adds the findings to the announcement of the sender. Returns whether the outage goes on.
+    pub(super) fn announce(&mut self, info: &mut SenderInfo, now: i64) -> bool {
+        let is_late = is_late(info, now);
+        if is_late {
+            self.late_at = now;
+        }
+        // Some series never go on, because their pods have ended while the sender was down.
+        let is_delivering = info.last_scrape > Some(self.began) && now - self.active < DROPPED_AFTER;
+        let was_reported = self.late_at - self.began > info.interval + MIN_PAUSE;
+        info.backlog_after = self.outstanding.keys().next().copied().filter(|_| is_delivering && was_reported);
+        info.other_labels = self.other_labels.iter().cloned().collect();
+        if info.last_scrape == Some(self.began) {
+            self.active = now;
+        }
+        is_late || info.backlog_after.is_some()
+    }
+}
