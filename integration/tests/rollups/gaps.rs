@@ -158,6 +158,25 @@ async fn a_range_that_begins_at_the_end_of_a_gap_lacks_the_growth_across_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn growth_that_downsampled_data_have_in_a_later_window_counts_once() {
+    let labels = |job| Labels::from_pairs([("__name__", "events_total"), ("pod", "p"), ("job", job)]);
+    let times = || (START + 30 * MINUTE..END).step_by(30 * MINUTE as usize);
+    let (timestamps, values) = times().flat_map(|time| [(time - 1, -0.0), (time, 1.0)]).unzip();
+    let deltas = Series { labels: labels("deltas"), timestamps, values, ..Series::default() };
+    let (timestamps, values) = times().zip((0..).map(f64::from)).unzip();
+    let all = [Series { labels: labels("counter"), timestamps, values, ..Series::default() }, deltas];
+    let site = Site::new();
+    upload(&site, DAYS, &all);
+    site.compact(&[]).await;
+    upload(&site, TimeRange::new(DAYS.maxt + 1, END), &all);
+    let [_store, query] = site.serve(&[]).await;
+    let time = ((DAYS.maxt + 70 * MINUTE) / 1_000).to_string();
+    let answer = query.query("sum by (job) (increase(events_total[40h]))", &[("time", &time)]).await.unwrap();
+    let is_right = super::values(&answer).iter().filter(|total| (*total - 80.0).abs() < 0.2).count() == 2;
+    assert!(uses_rollups(&answer) && is_right, "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_rarely_scraped_counter_has_a_steady_rate_at_the_borders_of_roll_ups() {
     let counter = |interval: i64| {
         let timestamps = Vec::from_iter((START + 7 * MINUTE..END).step_by((interval * MINUTE) as usize));

@@ -8,6 +8,8 @@ use std::sync::Arc;
 
 /// A longer time between two samples is a gap, unless the series is scraped that rarely. In ms.
 const MIN_GAP: i64 = 2 * WINDOW;
+/// A longer time between two samples is always a gap, in ms.
+const MAX_STEP: i64 = 48 * MAX_GAP;
 /// A counter that begins with at most this number is new. Many counters appear with their first events.
 const FIRST_EVENTS: f64 = 10.0;
 
@@ -102,6 +104,7 @@ impl<V: CounterValue> Points<'_, V> {
             } else if !points.is_new(&all.windows, longest) {
                 all.start = Some(Growth { from: read.mint, to: run[0], amount: values[0].count() });
             }
+            points.extrapolate_rare([begin == 0, end == count], read, &mut all);
             begin = end;
         }
         all
@@ -116,7 +119,8 @@ impl<V: CounterValue> Points<'_, V> {
         let mut steps = Vec::from_iter(steps);
         let middle = (steps.len() - 1) / 2;
         let usual = *steps.select_nth_unstable(middle).1;
-        usual.saturating_mul(2).max(self.resolution()).clamp(MIN_GAP, MAX_GAP)
+        let is_regular = steps.len() > 2 && usual > self.resolution();
+        usual.saturating_mul(2).max(self.resolution()).clamp(MIN_GAP, if is_regular { MAX_STEP } else { MAX_GAP })
     }
 
     /// Returns the resolution of the downsampled data in ms, or 0.
@@ -166,11 +170,42 @@ impl<V: CounterValue> Points<'_, V> {
                 out.expected = Some(Growth { from: to, to: to.saturating_add(to - from), amount: amount.clone() });
             }
             match is_distant {
-                true => spread(Growth { from, to, amount }, to - from > certain_step, out),
+                // Another roll-up may take a long distance for a gap. All its growth is stored where that gap would be.
+                true => {
+                    spread(Growth { from, to, amount }, if to - from > certain_step { window_of(to) } else { to }, out)
+                }
                 false => out.windows.push(Growth { from, to, amount }),
             }
             out.windows.extend(after);
             at = last;
+        }
+    }
+
+    /// Appends half a scrape at the ends of a rarely scraped series, if the time that was read shows that a scrape is missing there.
+    fn extrapolate_rare(&self, [is_first, is_last]: [bool; 2], read: TimeRange, out: &mut Growths<V>) {
+        let times = self.times;
+        let Some(last) = times.len().checked_sub(2) else { return };
+        let rare_interval = |at: usize| {
+            let length = times[at + 1] - times[at];
+            let interval = self.scrape_interval().map_or(length, |interval| interval as i64);
+            (interval > WINDOW)
+                .then(|| (interval, self.change(at, at + 1), interval as f64 / 2.0 / length.max(interval) as f64))
+        };
+        if is_first
+            && let Some((interval, amount, share)) = rare_interval(0)
+            && times[0].saturating_sub(interval + interval / 10) >= read.mint
+        {
+            let to_zero = if amount.count() > 0.0 { self.values[0].count().max(0.0) / amount.count() } else { 1.0 };
+            let share_of_time = (to_zero / share).min(1.0);
+            let from = times[0] - (interval as f64 / 2.0 * share_of_time) as i64;
+            spread(Growth { from, to: times[0], amount: amount.about(share.min(to_zero)) }, times[1], out);
+        }
+        if is_last && let Some((interval, amount, share)) = rare_interval(last) {
+            let from = times[last + 1];
+            let missed = from.saturating_add(interval + interval / 10);
+            if missed < read.maxt {
+                spread(Growth { from, to: from + interval / 2, amount: amount.about(share) }, missed, out);
+            }
         }
     }
 
@@ -240,11 +275,10 @@ fn ends(first: i64, last: i64) -> impl Iterator<Item = i64> {
     std::iter::successors(Some(first), |end| end.checked_add(WINDOW)).take_while(move |end| *end <= last)
 }
 
-/// Divides the growth between two distant samples among the windows. An earlier roll-up does not know the second sample, so the growth in its
-/// windows is carried. If another roll-up may take the distance for a gap, all growth must be stored in the roll-up that would have this gap.
-fn spread<V: CounterValue>(Growth { mut from, to, amount }: Growth<V>, may_be_gap: bool, out: &mut Growths<V>) {
-    let last = if may_be_gap { window_of(to) } else { to };
-    let border = last.saturating_sub(last.rem_euclid(ALIGNMENT));
+/// Divides the growth between two distant samples among the windows. It is `known` only at a later time, so the part in the windows of an earlier
+/// roll-up is carried.
+fn spread<V: CounterValue>(Growth { mut from, to, amount }: Growth<V>, known: i64, out: &mut Growths<V>) {
+    let border = known.saturating_sub(known.rem_euclid(ALIGNMENT));
     let length = (to - from) as f64;
     while from < to {
         let end = window_of(from + 1).min(to);
@@ -261,7 +295,8 @@ mod tests {
     use std::collections::BTreeMap;
 
     fn growths(times: &[i64], values: &[f64], until: i64) -> Vec<Growth<f64>> {
-        let all = Points { times, values, windows: &[] }.growths(TimeRange::new(0, until));
+        let all =
+            Points { times, values, windows: &[] }.growths(TimeRange::new(times.first().copied().unwrap_or(0), until));
         let stored = all.carried.into_iter().map(|one| Growth { to: super::super::border_after(one.to), ..one });
         [all.windows, all.gaps, stored.collect()].concat()
     }
@@ -293,6 +328,16 @@ mod tests {
         let windows = [window(0, WINDOW - 1, 10.0), window(WINDOW, WINDOW + 9, 1.0)];
         let points = Points { times: &[9, WINDOW - 1, WINDOW + 9], values: &[0.0, 90.0, 100.0], windows: &windows };
         assert_eq!(by_window(points.growths(TimeRange::ALL).windows)[&(2 * WINDOW)], 10.0 + 5.0);
+    }
+
+    #[test]
+    fn a_rarely_scraped_series_gets_half_a_scrape_at_both_ends() {
+        for minutes in [10, 60, 120] {
+            let times = [3, 4, 5, 6].map(|scrape| scrape * minutes * 60_000 + scrape);
+            let all = Points { times: &times, values: &[8.0, 16.0, 24.0, 32.0], windows: &[] }.growths(TimeRange::ALL);
+            let total: f64 = all.windows.iter().chain(&all.carried).map(|growth| growth.amount).sum();
+            assert!(all.gaps.is_empty() && (total - 32.0).abs() < 1e-3, "{minutes}: {total}");
+        }
     }
 
     #[test]
@@ -335,8 +380,8 @@ mod tests {
                 (t, total)
             }).unzip();
             let [end, start] = [ALIGNMENT, ALIGNMENT - super::super::MARGIN].map(|border| times.partition_point(|t| *t < border));
-            let first = by_window(growths(&times[..end], &values[..end], ALIGNMENT));
-            let second = by_window(growths(&times[start..], &values[start..], i64::MAX));
+            let first = by_window(growths(&times[..end], &values[..end], times[end - 1]));
+            let second = by_window(growths(&times[start..], &values[start..], t));
             let sum: f64 = first.range(..ALIGNMENT).chain(second.range(ALIGNMENT..)).map(|(_, amount)| amount).sum();
             prop_assert!((sum - (total - values[0])).abs() < 1e-6, "{sum}");
         }

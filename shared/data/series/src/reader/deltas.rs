@@ -23,6 +23,15 @@ pub(super) fn begins_with_one(chunk: &AggrChunk) -> bool {
     })
 }
 
+/// Returns whether a downsampled chunk ends between a reset and its delta, as it does if that has the first millisecond of a block.
+fn ends_with_reset(chunk: &AggrChunk) -> bool {
+    let ChunkData::Aggregated(parts) = &chunk.data else { return false };
+    let mut samples = Samples::default();
+    parts.counter.as_ref().is_some_and(|counter| counter.decode_counter(TimeRange::ALL, &mut samples).is_ok())
+        && (samples.values.last().is_some_and(CounterValue::precedes_delta)
+            || samples.histograms.last().is_some_and(CounterValue::precedes_delta))
+}
+
 /// Gives raw deltas the form in which they are downsampled, so that both can be read as one counter.
 pub(super) fn join(raw: &mut Samples) {
     if let Some(floats) = deltas::joined(&raw.timestamps, &raw.values) {
@@ -39,7 +48,11 @@ pub(super) fn join(raw: &mut Samples) {
 /// series if it has only the growth for the earlier time.
 fn ends(chunks: &[AggrChunk]) -> Vec<i64> {
     let is_end = |[one, next]: &&[AggrChunk; 2]| {
-        one.is_downsampled() && one.maxt < next.mint && begins_with_one(one) && !begins_with_one(next)
+        one.is_downsampled()
+            && one.maxt < next.mint
+            && begins_with_one(one)
+            && !begins_with_one(next)
+            && !ends_with_reset(one)
     };
     chunks.array_windows().filter(is_end).map(|[one, _]| one.maxt).collect()
 }

@@ -345,6 +345,8 @@ pub(crate) fn evaluate(task: &Task, samples: &Samples, buffers: &mut Buffers, ou
         extended::evaluate(task, samples, out, &mut findings);
     } else if deltas::applies(task.function, samples) {
         deltas::evaluate(task, samples, out, &mut findings);
+    } else if let Some(scrapes) = downsampled::rare_scrapes(task.function, samples) {
+        float::evaluate(task, &scrapes, buffers, out, &mut findings);
     } else if !samples.windows.is_empty() && downsampled::is_weighted(task.function) {
         downsampled::evaluate(task, samples, out, &mut findings);
     } else if samples.histograms.is_empty() {

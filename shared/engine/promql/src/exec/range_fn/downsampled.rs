@@ -63,6 +63,29 @@ fn weights(times: &[i64], windows: &[Window], is_counter: bool) -> Vec<Weight> {
     times.iter().map(weight).collect()
 }
 
+/// Returns the samples of a counter that is scraped less often than every second window. A window then is one scrape, and says nothing about the
+/// scrape interval.
+pub(super) fn rare_scrapes(function: RangeFn, samples: &Samples) -> Option<Samples> {
+    let is_rare = |[a, b]: &[Window; 2]| a.count <= 1.0 && b.count <= 1.0 && b.t - a.t > a.resolution;
+    if samples.windows.len() < 2
+        || !matches!(function, RangeFn::Rate | RangeFn::Increase)
+        || !samples.histograms.is_empty()
+        || !samples.windows.array_windows().all(is_rare)
+    {
+        return None;
+    }
+    let mut scrapes = Samples::default();
+    for (at, weight) in weights(&samples.timestamps, &samples.windows, true).into_iter().enumerate() {
+        // The first scrape of a chunk has two samples. The one at the end of its window has the usual distance to the next.
+        if weight.count == 0.0 {
+            scrapes.timestamps.pop();
+            scrapes.values.pop();
+        }
+        scrapes.push(samples.timestamps[at], samples.values[at]);
+    }
+    Some(scrapes)
+}
+
 /// Returns the number of raw samples.
 fn count(weights: &[Weight]) -> f64 {
     weights.first().zip(weights.last()).map_or(0.0, |(first, last)| last.total - first.total + first.count)

@@ -18,8 +18,8 @@ use crate::plan::{self, Enclosing};
 use crate::run::Run;
 use crate::source::SeriesStream;
 use crate::tally::Scope;
-use farview_model::rollup::{self, WINDOW};
-use farview_model::{Labels, Samples, TimeSet};
+use farview_model::rollup::{self, Covered, MARGIN, WINDOW};
+use farview_model::{Labels, Samples, TimeRange, TimeSet};
 use hashbrown::HashMap;
 use std::sync::Arc;
 
@@ -70,6 +70,23 @@ impl Masks {
         };
         self.all_of(labels).iter().filter(|range| range.maxt >= first).collect()
     }
+}
+
+/// Adds the windows next to those of a group in which its roll-ups are complete and have no growth. Downsampled data can have the same growth
+/// in a later window than the roll-up, and it would count twice.
+fn close_holes(mask: &mut TimeSet, labels: &Labels, covered: &Covered) {
+    // The group lacks the replica labels.
+    let mut streams = HashMap::<Labels, TimeSet>::new();
+    for (external, times) in &covered.0 {
+        if external.iter().all(|(name, value)| labels.get(name).is_none_or(|own| own == value)) {
+            let whole = times.iter().map(|range| TimeRange::new(range.mint, range.maxt.saturating_add(MARGIN)));
+            streams.entry(external.only(|name| labels.get(name).is_some())).or_default().extend(whole);
+        }
+    }
+    let Some((_, complete)) = streams.iter().max_by_key(|(external, _)| (external.len(), *external)) else { return };
+    let near: TimeSet =
+        mask.iter().map(|range| TimeRange::new(range.mint, range.maxt.saturating_add(MARGIN))).collect();
+    mask.extend(near.without(&complete.outside(TimeRange::ALL)).iter());
 }
 
 impl<'a> Reading<'a> {
@@ -131,6 +148,9 @@ impl<'a> Reading<'a> {
         }
         for (labels, starts) in starts {
             totals.add_starts(run, form, &labels, &starts, &by_labels[&labels])?;
+        }
+        for (labels, mask) in by_labels.iter_mut().filter(|_| form.is_growth()) {
+            close_holes(mask, labels, &self.found.covered);
         }
         let end = by_labels.values().map(|mask| mask.hull().maxt).max().unwrap_or(i64::MIN);
         Ok(Masks { by_labels, detail_labels: self.found.detail_labels.iter().cloned().collect(), end })
