@@ -106,7 +106,8 @@ async fn a_ruler_without_its_bucket_finds_the_alerts_of_a_silent_cluster() {
     server.inject(|_, _| Some(Fault::Refuse(503, None)));
     let inbox = Inbox::start(None).await.unwrap();
     let rules = "groups: [{name: a, interval: 5s, rules: [{alert: Down, expr: up == 0, for: 2m},
-        {record: 'cluster:up', expr: sum by (cluster) (up)}, {alert: Recorded, expr: 'cluster:up == 0'}]}]";
+        {record: 'cluster:up', expr: sum by (cluster) (up)}, {alert: Recorded, expr: 'cluster:up == 0'}]},
+        {name: b, interval: 5s, partial_response_strategy: abort, rules: [{alert: Strict, expr: up == 0}]}]";
     let mut args = rule_arguments(dir, rules, &inbox);
     args.extend([
         format!("--query={}", all.url()),
@@ -115,7 +116,7 @@ async fn a_ruler_without_its_bucket_finds_the_alerts_of_a_silent_cluster() {
         "--label=ruler=\"global\"".to_owned(),
     ]);
     let _ruler = start(dir, "rule", addresses(), &args).await;
-    for name in ["Down", "Recorded"] {
+    for name in ["Down", "Recorded", "Strict"] {
         assert_eq!(arrival(&inbox, name, 0, Received::is_firing).await.labels["cluster"], "west");
     }
 }

@@ -118,12 +118,11 @@ impl Deliveries {
         all.without(|name| self.replica_labels.iter().any(|label| label == name))
     }
 
-    /// Returns the name of the shard that has scraped a series `up`.
-    fn shard(&self, external: &Labels, up: SeriesRef<'_>) -> String {
+    /// Returns the name of the shard that has scraped a series `up`. `names` are the labels that tell it.
+    fn shard(&self, external: &Labels, up: SeriesRef<'_>, names: &[&str]) -> String {
         let mut replicas = self.replica_labels.iter().filter_map(|name| external.get(name).or_else(|| up.get(name)));
         let number = replicas.find_map(farview_model::operator_shard).map(|number| format!("shard-{number}"));
-        let names = SHARD_LABELS.into_iter().filter(|name| !self.is_sender_label(name));
-        Vec::from_iter(names.filter_map(|name| up.get(name)).chain(number.as_deref())).join("-")
+        Vec::from_iter(names.iter().filter_map(|name| up.get(name)).chain(number.as_deref())).join("-")
     }
 
     /// Records a request that arrived at a time and was refused or held up. This member holds the series of `slots`.
@@ -160,9 +159,19 @@ impl Deliveries {
         let found = Vec::from_iter(streams.iter().map(|stream| stream.select(&up, TimeRange::ALL, slots)));
         let mut targets = Targets::new();
         for (stream, all) in streams.iter().zip(&found) {
+            let mut by_sender: BTreeMap<Labels, Vec<SeriesRef<'_>>> = BTreeMap::new();
             for series in all.iter() {
-                let key = (self.sender(stream.external(), series.pairs()), self.shard(stream.external(), series));
-                targets.entry(key).or_default().push((stream, series));
+                by_sender.entry(self.sender(stream.external(), series.pairs())).or_default().push(series);
+            }
+            for (sender, all) in by_sender {
+                // An external label is on all series. The targets of a database may have a label `shard` too.
+                let is_external =
+                    |name: &&str| !self.is_sender_label(name) && all.iter().all(|up| up.get(name).is_some());
+                let names = Vec::from_iter(SHARD_LABELS.into_iter().filter(is_external));
+                for series in all {
+                    let shard = self.shard(stream.external(), series, &names);
+                    targets.entry((sender.clone(), shard)).or_default().push((stream, series));
+                }
             }
         }
         let named = |key: &Key, info| SenderInfo { name: self.name(key), labels: key.0.clone(), ..info };
@@ -184,11 +193,12 @@ impl Deliveries {
     fn follow_outages(&self, targets: &Targets<'_>, senders: &mut BTreeMap<Key, SenderInfo>, slots: Slots, now: i64) {
         let (outages, searched) = &mut *self.outages.lock();
         let is_due = !(0..SEARCH_INTERVAL).contains(&(now - *searched));
+        let has_started = self.announced.lock().1.is_empty();
         let mut due = Vec::new();
         for (key, info) in senders.iter() {
             if let Some(outage) = outages.get(key) {
                 due.extend(outage.needs_search(info, is_due, now).then_some(key));
-            } else if let Some(outage) = Outage::of(info, now) {
+            } else if let Some(outage) = Outage::of(info, has_started, now) {
                 outages.insert(key.clone(), outage);
                 due.push(key);
             }
@@ -201,12 +211,24 @@ impl Deliveries {
             for ((labels, _), all) in targets {
                 jobs.entry(labels).or_default().extend(all.iter().filter_map(|(_, up)| up.get("job")));
             }
+            let late = BTreeSet::from_iter(outages.keys().cloned());
             for key @ (own, _) in due {
+                let stopped = outages[key].times();
                 let tenant = own.without(|name| self.is_sender_label(name));
-                // Series with the labels of another sender are its own, unless only this one has their job.
+                // Series with the labels of another sender count if only this one has their job, or if their target has stopped with it.
+                let has_stopped = |labels: &Labels, job: &str| {
+                    let theirs =
+                        targets.range((labels.clone(), String::new())..).take_while(|(key, _)| key.0 == *labels);
+                    let mut ups = theirs.filter(|(key, _)| !late.contains(*key)).flat_map(|(_, all)| all);
+                    ups.any(|(_, up)| {
+                        up.get("job") == Some(job) && !up.has_ended() && stopped.contains(up.range().maxt)
+                    })
+                };
                 let is_other = |labels: &Labels, job: &str| {
-                    jobs.get(labels)
+                    (jobs
+                        .get(labels)
                         .is_none_or(|theirs| slots == Slots::ALL && !theirs.contains(job) && jobs[own].contains(job))
+                        || has_stopped(labels, job))
                         && labels.len() == own.len()
                         && labels.with(&tenant) == *labels
                 };
@@ -228,6 +250,10 @@ impl Deliveries {
         let mut found = Interrupted::new();
         for stream in streams {
             stream.each_interrupted(times, slots, |series| {
+                // A ruler that writes to the receivers waits for the sender, so its results stop too.
+                if series.get(METRIC_NAME).is_some_and(is_rule_result) {
+                    return;
+                }
                 let jobs = found.entry(self.sender(stream.external(), series.pairs())).or_default();
                 let counts = jobs.entry(series.get("job").unwrap_or_default().to_owned()).or_default();
                 *counts.entry(series.range().maxt / 1_000 * 1_000).or_default() += 1;
@@ -247,6 +273,30 @@ impl Deliveries {
     }
 }
 
+fn is_rule_result(name: &str) -> bool {
+    name.contains(':')
+        || ["ALERTS", "farview_rule_alert_", "farview_alert_"].iter().any(|prefix| name.starts_with(prefix))
+}
+
+/// Returns the time at which more than three quarters of the jobs have stopped, if the rest goes on. The rest then comes from another
+/// agent, for example one that probes this cluster from outside.
+fn end_of_most_jobs(going: &[(&Stream, SeriesRef<'_>)]) -> Option<i64> {
+    let mut newest = going.to_vec();
+    newest.sort_by_key(|(_, up)| std::cmp::Reverse(up.range().maxt));
+    let mut jobs = BTreeSet::new();
+    newest.retain(|(_, up)| jobs.insert(up.get("job")));
+    let last = newest.first()?.1.range().maxt;
+    let (running, rest) = newest.split_at(newest.partition_point(|(_, up)| last - up.range().maxt <= MIN_PAUSE));
+    let end = rest.first()?.1.range().maxt;
+    let is_overdue = |(stream, up): &&(&Stream, SeriesRef<'_>)| {
+        Rhythm::of(stream, *up)
+            .and_then(|rhythm| rhythm.interval)
+            .is_some_and(|interval| last - up.range().maxt > 2 * interval)
+    };
+    let mut stopped = rest.iter().take_while(|(_, up)| end - up.range().maxt <= MIN_PAUSE).filter(is_overdue);
+    stopped.nth(3 * running.len()).map(|_| end)
+}
+
 /// Describes a sender by its series `up`.
 fn scrapes(all: &[(&Stream, SeriesRef<'_>)], now: i64) -> SenderInfo {
     let (ended, mut going): (Vec<_>, Vec<_>) = all.iter().copied().partition(|(_, series)| series.has_ended());
@@ -258,6 +308,9 @@ fn scrapes(all: &[(&Stream, SeriesRef<'_>)], now: i64) -> SenderInfo {
     };
     if going.iter().any(is_regular) {
         going.retain(is_regular);
+    }
+    if let Some(end) = end_of_most_jobs(&going) {
+        going.retain(|(_, series)| series.range().maxt <= end);
     }
     let last = |all: &[(&Stream, SeriesRef<'_>)]| all.iter().map(|(_, series)| series.range().maxt).max();
     let mut info = SenderInfo { last_scrape: last(&going), last_end: last(&ended), ..SenderInfo::default() };
@@ -476,5 +529,41 @@ mod tests {
                 false => assert_eq!([backlog(53, 40, 53), backlog(54, 40, 54)], [Some(40), None]),
             }
         }
+    }
+
+    #[test]
+    fn a_probe_from_outside_does_not_hide_a_silence_and_a_removed_job_is_none() {
+        for (stopped, expected) in [(4, 30), (1, 40)] {
+            let head = Head::new(0);
+            for job in 0..5 {
+                add_of_job(&head, ["up", &job.to_string()], minutes(0..=if job < stopped { 30 } else { 40 }), 1.0);
+            }
+            assert_eq!(announced(&deliveries(), &head, 40 * MINUTE).unwrap().last_scrape, Some(expected * MINUTE));
+        }
+    }
+
+    #[test]
+    fn a_target_that_stops_with_a_sender_is_its_own_even_if_another_one_has_its_labels() {
+        let head = Head::new(0);
+        add(&head, "up", minutes(0..=30), 1.0);
+        add_series(&head, ["a", "ceph", "up", "rook"], minutes(0..=30), 1.0);
+        add_series(&head, ["east", "ceph", "up", "rook"], minutes(0..=40), 1.0);
+        let expected = Labels::from_pairs([("cluster", "ceph"), ("job", "rook"), ("tenant_id", "t")]);
+        assert_eq!(announced(&deliveries(), &head, 40 * MINUTE).unwrap().other_labels, [expected]);
+    }
+
+    #[test]
+    fn a_receiver_that_was_down_for_seconds_waits_for_the_backlog_but_not_for_recorded_series() {
+        let head = Head::new(0);
+        let deliveries = deliveries();
+        let deliver = |metric, second: i64| add(&head, metric, (0..=second * 1_000).step_by(5_000), 1.0);
+        deliver("job:errors:sum", 1_000);
+        let has_backlog = |[up, errors, second]: [i64; 3]| {
+            deliver("up", up);
+            deliver("errors", errors);
+            announced(&deliveries, &head, second * 1_000).unwrap().backlog_after.is_some()
+        };
+        let rounds = [[1_000, 1_000, 1_025], [1_025, 1_000, 1_026], [1_030, 1_030, 1_031]];
+        assert_eq!(rounds.map(has_backlog), [true, true, false]);
     }
 }

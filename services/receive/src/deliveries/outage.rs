@@ -11,6 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Delay beyond the scrape interval from which a sender is followed, in ms. Query services report it only after [`MIN_PAUSE`].
 const LATE_AFTER: i64 = 45_000;
+/// The same for a receiver that has just started, and so may have been the cause. Prometheus sends a batch after 5 seconds.
+const LATE_AFTER_START: i64 = 7_000;
 /// Maximum number of other label sets of a sender.
 const MAX_OTHERS: usize = 16;
 
@@ -24,6 +26,8 @@ pub(super) type Interrupted = BTreeMap<Labels, BTreeMap<String, LastSamples>>;
 pub(super) struct Outage {
     /// Its last scrape before the outage.
     began: i64,
+    /// [`LATE_AFTER`] or [`LATE_AFTER_START`].
+    late_after: i64,
     /// The last time at which `up` was late.
     late_at: i64,
     other_labels: BTreeSet<Labels>,
@@ -33,26 +37,38 @@ pub(super) struct Outage {
     active: i64,
 }
 
-fn is_late(info: &SenderInfo, now: i64) -> bool {
-    info.last_scrape.is_some_and(|last| now - last > info.interval + LATE_AFTER)
-}
-
 impl Outage {
     /// Returns the outage of a steady sender that is late.
-    pub(super) fn of(info: &SenderInfo, now: i64) -> Option<Self> {
-        let began = info.last_scrape.filter(|_| info.is_steady && is_late(info, now))?;
-        Some(Self { began, late_at: now, other_labels: BTreeSet::new(), outstanding: LastSamples::new(), active: now })
+    pub(super) fn of(info: &SenderInfo, has_started: bool, now: i64) -> Option<Self> {
+        let began = info.last_scrape.filter(|_| info.is_steady)?;
+        let is_short = now - began <= info.interval + MIN_PAUSE;
+        let late_after = if has_started && is_short { LATE_AFTER_START } else { LATE_AFTER };
+        let outage = Self {
+            began,
+            late_after,
+            late_at: now,
+            other_labels: BTreeSet::new(),
+            outstanding: LastSamples::new(),
+            active: now,
+        };
+        outage.is_late(info, now).then_some(outage)
+    }
+
+    fn is_late(&self, info: &SenderInfo, now: i64) -> bool {
+        // The usual delay of a sender may be longer than `LATE_AFTER_START`.
+        let limit = if info.last_scrape == Some(self.began) { self.late_after } else { LATE_AFTER };
+        info.last_scrape.is_some_and(|last| now - last > info.interval + limit)
     }
 
     /// Returns whether a search is needed. `is_due` tells that the last one is some seconds ago.
     pub(super) fn needs_search(&self, info: &SenderInfo, is_due: bool, now: i64) -> bool {
         let is_changing = info.last_scrape != Some(self.began) || now - self.began < 2 * MAX_INTERVAL;
-        is_due && is_changing || !is_late(info, now)
+        is_due && is_changing || !self.is_late(info, now)
     }
 
     /// Returns the times of the last samples that a search has to find.
     pub(super) fn times(&self) -> TimeRange {
-        TimeRange::new(self.began - MAX_INTERVAL, self.late_at - LATE_AFTER)
+        TimeRange::new(self.began - MAX_INTERVAL, self.late_at - self.late_after)
     }
 
     /// Takes the result of a search. `is_other` tells whether series with some labels and a job may be its own. `tenant` has the labels
@@ -69,7 +85,8 @@ impl Outage {
             self.other_labels.clear();
         }
         let stopped_with_it = self.times().mint..=self.began + info.interval + MIN_PAUSE;
-        let behind = TimeRange::new(self.began - info.interval - MIN_PAUSE, self.late_at - info.interval - LATE_AFTER);
+        let behind =
+            TimeRange::new(self.began - info.interval - MIN_PAUSE, self.late_at - info.interval - self.late_after);
         let mut outstanding = LastSamples::new();
         for (labels, jobs) in found {
             for (job, times) in jobs.iter().filter(|(job, _)| *labels == info.labels || is_other(labels, job)) {
@@ -100,14 +117,18 @@ impl Outage {
 
     /// Adds the findings to the announcement of the sender. Returns whether the outage goes on.
     pub(super) fn announce(&mut self, info: &mut SenderInfo, now: i64) -> bool {
-        let is_late = is_late(info, now);
+        let is_late = self.is_late(info, now);
         if is_late {
             self.late_at = now;
         }
         // Some series never go on, because their pods have ended while the sender was down.
         let is_delivering = info.last_scrape > Some(self.began) && now - self.active < DROPPED_AFTER;
         let was_reported = self.late_at - self.began > info.interval + MIN_PAUSE;
-        info.backlog_after = self.outstanding.keys().next().copied().filter(|_| is_delivering && was_reported);
+        let has_backlog = match was_reported {
+            true => is_delivering,
+            false => self.late_after == LATE_AFTER_START && now - self.active < LATE_AFTER,
+        };
+        info.backlog_after = self.outstanding.keys().next().copied().filter(|_| has_backlog);
         info.other_labels = self.other_labels.iter().cloned().collect();
         if info.last_scrape == Some(self.began) {
             self.active = now;

@@ -105,6 +105,7 @@ impl RuleRun {
         }
         if is_alerting {
             self.state.continue_from(rebuild.state, schedule.next(last), Unknown::Keep);
+            self.publish_restored(scope);
         }
         self.end_rebuild();
         true

@@ -59,7 +59,6 @@ impl RuleRun {
 
     /// Takes over the alerts of another process. `next` is the first evaluation time of this one.
     pub(super) fn resume_alerts(&mut self, scope: &Scope, saved: &Saved, next: i64) {
-        let schedule = scope.group().schedule;
         let rule = Arc::clone(self.state.rule());
         if saved.states.iter().chain(&saved.foreign_states).any(|one| one.labels.get("alertname") == Some(&rule.name)) {
             let others = scope.board.book.rules.iter().enumerate().filter(|(number, _)| *number != self.number);
@@ -74,6 +73,12 @@ impl RuleRun {
                 restore(&mut self.state);
             }
         }
+        self.publish_restored(scope);
+    }
+
+    /// Shows and sends the alerts, even if the rule cannot be evaluated yet.
+    pub(super) fn publish_restored(&mut self, scope: &Scope) {
+        let schedule = scope.group().schedule;
         self.publish(scope);
         let mut status = self.status.lock();
         status.alerts = self.state.alerts().cloned().collect();

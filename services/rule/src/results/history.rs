@@ -121,13 +121,27 @@ impl History {
         if let Some(error) = self.journal_error() {
             return Err(Unreadable::NoJournal(error));
         }
-        let (interval, offset) = (group.schedule.interval, group.query_offset);
+        let past = self.read_from(group, until, true).await;
+        // A renamed group has no progress in the journal, but its alerts are there. They must not wait for a cluster that is away.
+        if matches!(past, Err(Unreadable::Incomplete(_)))
+            && self.recent.is_some()
+            && let Ok(recent) = self.read_from(group, until, false).await
+            && !recent.alerts.states.is_empty()
+        {
+            return Ok(recent);
+        }
+        past
+    }
+
+    async fn read_from(&self, group: &GroupEntry, until: i64, may_query: bool) -> Result<Past, Unreadable> {
+        let interval = group.schedule.interval;
+        let offset = group.query_offset;
         let progress = progress_matchers(group);
         let range = TimeRange::new(until.saturating_sub(self.max_age).saturating_sub(interval), until);
         // The journal does not depend on what a query service has discovered. Queries add what is older, or was written by Thanos.
         let mut journal = self.recent.as_ref();
         let mut marks = self.latest(journal, self.own(&progress), range).await?;
-        if marks.is_empty() && journal.take().is_some() {
+        if may_query && marks.is_empty() && journal.take().is_some() {
             marks = self.latest(None, self.own(&progress), range).await?;
         }
         let mut past = self.past_of(marks, until);
