@@ -19,6 +19,7 @@ use farview_model::{Labels, Samples};
 use hashbrown::HashMap;
 use hashbrown::hash_map::Entry;
 use names::Names;
+use packed::Packed;
 use range_fn::{RangeFn, Task};
 use scan::{Instant, RangeWork};
 use std::sync::atomic::Ordering;
@@ -33,6 +34,7 @@ mod instant_fn;
 mod labels;
 mod measured;
 mod names;
+mod packed;
 mod range_fn;
 mod scalar;
 mod scan;
@@ -74,6 +76,19 @@ pub(crate) fn collect(op: &mut Op<'_>, run: &Run<'_>) -> Result<Collected, Error
     Ok(Collected { columns, hold })
 }
 
+/// Like [`collect`], for columns that are needed one at a time.
+fn collect_packed(op: &mut Op<'_>, run: &Run<'_>) -> Result<(Vec<Packed>, Hold), Error> {
+    let mut columns = Vec::new();
+    let mut hold = run.hold(0, 0)?;
+    while let Some(batch) = op.next(run)? {
+        run.check()?;
+        for column in batch.into_iter().filter(|column| !column.present.is_empty()) {
+            columns.push(Packed::new(column, run, &mut hold)?);
+        }
+    }
+    Ok((columns, hold))
+}
+
 /// An operator that returns existing columns.
 pub(crate) struct Ready(pub(crate) Option<Vec<Column>>);
 
@@ -111,11 +126,18 @@ pub(crate) fn evaluate(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, 
         ValueType::Vector | ValueType::None => {
             let mut op = build(run, expr, grid, &Enclosing::default())?;
             run.clock.ended(|timings| &mut timings.preparation);
-            let Collected { mut columns, hold: _hold } = collect(&mut op, run)?;
+            let (columns, _hold) = collect_packed(&mut op, run)?;
             run.clock.ended(|timings| &mut timings.evaluation);
-            columns.retain(|column| !column.present.is_empty());
-            let columns = finish_names(columns)?;
-            let mut series: Vec<Series> = columns.into_iter().map(|column| to_series(column, grid)).collect();
+            let is_final = !columns.iter().any(Packed::drops_name)
+                && (columns.is_sorted_by(|a, b| a.labels() < b.labels())
+                    || hashbrown::HashSet::<&Labels>::from_iter(columns.iter().map(Packed::labels)).len()
+                        == columns.len());
+            let _unpacked = run.hold(if is_final { 0 } else { columns.iter().map(Packed::saved_bytes).sum() }, 0)?;
+            let columns = columns.into_iter().map(Packed::into_column);
+            let mut series = match is_final {
+                true => Vec::from_iter(columns.map(|column| to_series(column, grid))),
+                false => finish_names(columns.collect())?.into_iter().map(|column| to_series(column, grid)).collect(),
+            };
             if run.instant {
                 return Ok(Value::Vector(series));
             }
@@ -127,8 +149,8 @@ pub(crate) fn evaluate(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, 
 
 /// Evaluates a vector that is a part of another query. The series keep their order, because operators above may depend on it.
 pub(crate) fn evaluate_fragment(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, Error> {
-    let Collected { columns, hold: _hold } = collect(&mut build(run, expr, grid, &Enclosing::default())?, run)?;
-    Ok(Value::Matrix(columns.into_iter().map(|column| to_series(column, grid)).collect()))
+    let (columns, _hold) = collect_packed(&mut build(run, expr, grid, &Enclosing::default())?, run)?;
+    Ok(Value::Matrix(columns.into_iter().map(|column| to_series(column.into_column(), grid)).collect()))
 }
 
 /// Builds the operators of an expression without evaluating them.

@@ -134,6 +134,16 @@ impl Hold {
         self.samples += samples;
         run.count_held(samples)
     }
+
+    /// Releases the share of `passed` out of `all` columns, which the next operator has taken over.
+    pub(crate) fn release_share(&mut self, passed: usize, all: usize) {
+        let share = |amount: u64| (u128::from(amount) * passed as u128 / all.max(1) as u128) as u64;
+        let samples = share(self.samples);
+        self.samples -= samples;
+        self.counters.held.fetch_sub(samples, Ordering::Relaxed);
+        // A smaller size is never refused.
+        let _ = self.bytes.resize(self.bytes.bytes() - share(self.bytes.bytes()));
+    }
 }
 
 impl Drop for Hold {

@@ -129,8 +129,3 @@ impl WithNumber<'_> {
         }
     }
 }
-
-/// Adds the steps of all columns to `bits`.
-fn add_steps<'c>(bits: &mut Bits, columns: impl IntoIterator<Item = &'c Column>) {
-    columns.into_iter().for_each(|column| bits.add(&column.present));
-}

@@ -81,10 +81,17 @@ impl Bits {
 
     /// Returns the steps, if there are some and they follow each other.
     pub(crate) fn as_range(&self) -> Option<Range<usize>> {
-        let (first, last) = (self.0.iter().position(|word| *word != 0)?, self.0.iter().rposition(|word| *word != 0)?);
-        let range = first * 64 + self.0[first].trailing_zeros() as usize
-            ..(last + 1) * 64 - self.0[last].leading_zeros() as usize;
-        (range.len() == self.count()).then_some(range)
+        self.hull().filter(|range| range.len() == self.count())
+    }
+
+    /// Returns the range from the first to the last step.
+    pub(crate) fn hull(&self) -> Option<Range<usize>> {
+        let first = self.0.iter().position(|word| *word != 0)?;
+        let last = self.0.iter().rposition(|word| *word != 0)?;
+        Some(
+            first * 64 + self.0[first].trailing_zeros() as usize
+                ..(last + 1) * 64 - self.0[last].leading_zeros() as usize,
+        )
     }
 
     /// Iterates over the steps in the set.

@@ -13,9 +13,10 @@ use crate::ast::*;
 use crate::distribute::PartAnswer;
 use crate::divide::{Division, Placement, Segment};
 use crate::error::Error;
-use crate::exec::{Column, Grid, Op, Operator, Ready, collect};
+use crate::exec::packed::batch_len;
+use crate::exec::{Column, Grid, Op, Operator, Ready};
 use crate::plan;
-use crate::run::Run;
+use crate::run::{Hold, Run};
 use crate::tally::Scope;
 use farview_model::time::rfc3339;
 use std::sync::atomic::Ordering;
@@ -105,7 +106,7 @@ impl Operator for DistributedAggregate<'_> {
     fn next(&mut self, run: &Run<'_>) -> Result<Option<Vec<Column>>, Error> {
         if let Some(division) = self.division.take() {
             self.op = Some(match self.evaluate(run, division)? {
-                Some(columns) => Box::new(Ready(Some(columns))),
+                Some(result) => Box::new(result),
                 None => self.local(run, self.grid)?,
             });
         }
@@ -132,10 +133,10 @@ impl<'a> DistributedAggregate<'a> {
     }
 
     /// Returns the result for all steps, or `None` if they must be evaluated locally.
-    fn evaluate(&self, run: &Run<'_>, division: Division) -> Result<Option<Vec<Column>>, Error> {
+    fn evaluate(&self, run: &Run<'_>, division: Division) -> Result<Option<Assembly>, Error> {
         let series_before = run.counters.series.load(Ordering::Relaxed);
         let mut remarks = Remarks::default();
-        let mut result = Assembly::new(run)?;
+        let mut result = Assembly::new(run, self.grid.count)?;
         // No series are requested before all leaves have answered. A refusal thus leaves no warnings about parts of the time range,
         // and no unread stream occupies a store while its leaf waits.
         let (mut local, grid_of) = (Vec::new(), |steps: &_| self.grid.part(steps, division.margin));
@@ -146,38 +147,52 @@ impl<'a> DistributedAggregate<'a> {
             };
             let plan = &self.plans[leaves.variant()];
             let Some(parts) = leaves.answers()?.filter(|parts| remarks.add(plan, parts)) else { return Ok(None) };
-            let Some(columns) = self.joined(run, plan.merge, grid_of(&steps), parts)? else { return Ok(None) };
-            result.add(run, columns, steps.start, self.grid.count)?;
+            let Some(mut op) = self.joined(run, plan.merge, grid_of(&steps), parts)? else { return Ok(None) };
+            result.add(run, &mut *op, steps.start)?;
         }
         let opened = local.iter().map(|steps| self.local(run, grid_of(steps)));
         for (mut op, steps) in opened.collect::<Result<Vec<_>, _>>()?.into_iter().zip(&local) {
-            let columns = collect(&mut op, run)?.columns;
-            result.add(run, columns, steps.start, self.grid.count)?;
+            result.add(run, &mut *op, steps.start)?;
         }
         let series = remarks.series.saturating_add(run.counters.series.load(Ordering::Relaxed) - series_before);
         if division.max_series > 0 && series > division.max_series {
             return Ok(None);
         }
         remarks.apply(run, self.scope);
-        Ok(Some(result.columns))
+        Ok(Some(result))
     }
 
     /// Combines the results of the parts of a segment.
-    fn joined(
-        &self,
-        run: &Run<'_>,
-        merge: Merge,
-        grid: Grid,
-        parts: Vec<PartAnswer>,
-    ) -> Result<Option<Vec<Column>>, Error> {
-        let series: Vec<Series> = parts.into_iter().flat_map(|part| part.series).collect();
-        let _hold = run.hold(series.len() as u64 * Column::bytes_for(grid.count), 0)?;
-        let mut columns: Vec<Column> = series.into_iter().map(|series| to_column(series, grid)).collect();
+    fn joined(&self, run: &Run<'_>, merge: Merge, grid: Grid, parts: Vec<PartAnswer>) -> Result<Option<Op<'a>>, Error> {
+        let mut series: Vec<Series> = parts.into_iter().flat_map(|part| part.series).collect();
+        let points: usize = series.iter().map(|one| one.values.len() + one.histograms.len()).sum();
+        let hold =
+            run.hold(series.len() as u64 * Column::bytes_for(0) + (points * size_of::<(i64, f64)>()) as u64, 0)?;
         if merge != Merge::None {
-            columns.sort_by(|a, b| a.labels.cmp(&b.labels));
+            series.sort_by(|a, b| a.labels.cmp(&b.labels));
         }
-        let op = parts::join(run, (self.expr, self.aggregate), grid, merge, columns)?;
-        op.map(|mut op| Ok(collect(&mut op, run)?.columns)).transpose()
+        parts::join(
+            run,
+            (self.expr, self.aggregate),
+            grid,
+            merge,
+            Box::new(Answers { series: series.into_iter(), grid, hold }),
+        )
+    }
+}
+
+/// Returns the series of leaves as columns, a few at a time.
+struct Answers {
+    series: std::vec::IntoIter<Series>,
+    grid: Grid,
+    hold: Hold,
+}
+
+impl Operator for Answers {
+    fn next(&mut self, _: &Run<'_>) -> Result<Option<Vec<Column>>, Error> {
+        let length = batch_len(self.grid.count).min(self.series.len());
+        self.hold.release_share(length, self.series.len());
+        Ok((length > 0).then(|| self.series.by_ref().take(length).map(|series| to_column(series, self.grid)).collect()))
     }
 }
 

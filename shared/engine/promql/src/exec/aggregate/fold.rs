@@ -4,15 +4,17 @@ use super::Groups;
 use crate::annotations::{Note, Operation};
 use crate::ast::{AggregateOp, Span};
 use crate::error::Error;
+use crate::exec::packed::{batch_len, widen};
 use crate::exec::{Bits, Column, Op, Operator};
 use crate::run::{Hold, Run};
 use farview_model::histogram::{HistogramMean, HistogramSum};
 use farview_model::sum::{Mean, kahan_add};
 use farview_model::{FloatHistogram, HistogramError, Labels, vectorized};
+use std::ops::Range;
 use std::sync::Arc;
 
 pub(super) fn build<'a>(input: Op<'a>, function: AggregateOp, groups: Groups, count: usize, span: Span) -> Op<'a> {
-    Box::new(Fold { input: Some(input), function, groups, count, span })
+    Box::new(Fold { input: Some(input), function, groups, count, span, folded: None })
 }
 
 struct Fold<'a> {
@@ -22,21 +24,45 @@ struct Fold<'a> {
     count: usize,
     /// The aggregated expression.
     span: Span,
+    /// The groups that have not been returned, and their memory.
+    folded: Option<(std::vec::IntoIter<Group>, Hold)>,
 }
 
 impl Operator for Fold<'_> {
     fn next(&mut self, run: &Run<'_>) -> Result<Option<Vec<Column>>, Error> {
-        let Some(mut input) = self.input.take() else { return Ok(None) };
+        if let Some(input) = self.input.take() {
+            self.folded = Some(self.fold(run, input)?);
+        }
+        let Some((groups, _)) = &mut self.folded else { return Ok(None) };
+        let columns =
+            groups.take(batch_len(self.count)).map(|group| group.finish(run, self.function, self.count, self.span));
+        let columns = columns.filter(|column| !column.present.is_empty()).collect();
+        self.folded.take_if(|(groups, _)| groups.len() == 0);
+        Ok(Some(columns))
+    }
+}
+
+impl Fold<'_> {
+    fn fold(&mut self, run: &Run<'_>, mut input: Op<'_>) -> Result<(std::vec::IntoIter<Group>, Hold), Error> {
+        // The consumer of the result counts its samples again.
+        let mut samples = run.hold(0, 0)?;
         let mut hold = run.hold(0, 0)?;
         let mut groups: Vec<Group> = Vec::new();
         let mut add = |column: &Column| {
             let (at, new) = self.groups.of(column);
             if let Some(labels) = new {
-                hold.grow(run, Group::bytes_for(self.function, self.count), self.count as u64)?;
-                groups.push(Group::new(labels, self.function, self.count));
+                hold.grow(run, (self.count / 8 + 300) as u64, 0)?;
+                groups.push(Group::new(labels, self.count));
             }
             let group = &mut groups[at];
             group.drop_name |= column.drop_name;
+            if group.steps.len() < self.count
+                && let Some(steps) = column.present.hull()
+            {
+                let added = group.cover(self.function, steps);
+                hold.grow(run, Group::bytes_for(self.function, added), 0)?;
+                samples.grow(run, 0, added as u64)?;
+            }
             group.add(self.function, column);
             if column.has_histograms() {
                 group.add_histograms(run, self, column, &mut hold)?;
@@ -46,8 +72,7 @@ impl Operator for Fold<'_> {
         while input.visit(run, &mut add)? {
             run.check()?;
         }
-        let columns = groups.into_iter().map(|group| group.finish(run, self.function, self.span));
-        Ok(Some(columns.filter(|column| !column.present.is_empty()).collect()))
+        Ok((groups.into_iter(), hold))
     }
 }
 
@@ -57,6 +82,8 @@ struct Group {
     drop_name: bool,
     /// Steps with at least one float.
     present: Bits,
+    /// The steps that the following columns have. Others take no memory.
+    steps: Range<usize>,
     values: Vec<f64>,
     /// The compensation of sums, or the running mean of variances.
     extra: Vec<f64>,
@@ -110,22 +137,41 @@ impl Group {
             Avg => 1 + size_of::<Mean>() / 8,
             _ => 1,
         };
-        (count * 8 * columns + count / 8 + 300) as u64
+        (count * 8 * columns) as u64
     }
 
-    fn new(labels: Labels, function: AggregateOp, count: usize) -> Self {
-        use AggregateOp::{Avg, Stddev, Stdvar, Sum};
-        let sized = |needed: bool| if needed { vec![0.0; count] } else { Vec::new() };
+    fn new(labels: Labels, count: usize) -> Self {
         Self {
             labels,
             drop_name: false,
             present: Bits::none(count),
-            values: vec![0.0; count],
-            extra: sized(matches!(function, Sum | Stddev | Stdvar)),
-            counts: sized(matches!(function, Stddev | Stdvar)),
-            means: if function == Avg { vec![Mean::new(0.0); count] } else { Vec::new() },
+            steps: 0..0,
+            values: Vec::new(),
+            extra: Vec::new(),
+            counts: Vec::new(),
+            means: Vec::new(),
             histograms: None,
         }
+    }
+
+    /// Makes room for these steps. Returns the number of new ones.
+    fn cover(&mut self, function: AggregateOp, wanted: Range<usize>) -> usize {
+        use AggregateOp::{Avg, Stddev, Stdvar, Sum};
+        let from = if self.steps.is_empty() { wanted.start..wanted.start } else { self.steps.clone() };
+        self.steps = from.start.min(wanted.start)..from.end.max(wanted.end);
+        if self.steps == from {
+            return 0;
+        }
+        widen(&mut self.values, &from, &self.steps, 0.0);
+        if matches!(function, Sum | Stddev | Stdvar) {
+            widen(&mut self.extra, &from, &self.steps, 0.0);
+        }
+        match function {
+            Stddev | Stdvar => widen(&mut self.counts, &from, &self.steps, 0.0),
+            Avg => widen(&mut self.means, &from, &self.steps, Mean::new(0.0)),
+            _ => {}
+        }
+        self.steps.len() - from.len()
     }
 
     /// Adds the floats of a series.
@@ -137,7 +183,8 @@ impl Group {
                     && let Some(steps) = column.present.as_range()
                 {
                     self.present.add(&column.present);
-                    let sums = self.values[steps.clone()].iter_mut().zip(&mut self.extra[steps.clone()]);
+                    let first = steps.start - self.steps.start;
+                    let sums = self.values[first..].iter_mut().zip(&mut self.extra[first..]);
                     let pairs = sums.zip(&column.values[steps]);
                     return vectorized(
                         #[inline(always)]
@@ -175,11 +222,11 @@ impl Group {
                 }
             }),
             AggregateOp::Count => {
-                column.present.iter().for_each(|k| self.values[k] += 1.0);
+                column.present.iter().for_each(|k| self.values[k - self.steps.start] += 1.0);
                 self.present.add(&column.present);
             }
             AggregateOp::Group => {
-                column.present.iter().for_each(|k| self.values[k] = 1.0);
+                column.present.iter().for_each(|k| self.values[k - self.steps.start] = 1.0);
                 self.present.add(&column.present);
             }
             _ => self.each(column, |group, k, value, first| {
@@ -198,7 +245,7 @@ impl Group {
 
     /// Returns whether both the group and the column have a float at every step. Loops over them can be vectorized.
     fn is_dense(&self, column: &Column) -> bool {
-        column.histograms.is_none() && column.present.is_full(column.len()) && self.present.is_full(self.values.len())
+        column.histograms.is_none() && column.present.is_full(column.len()) && self.present.is_full(column.len())
     }
 
     /// Updates the minimum or maximum with a dense column.
@@ -208,7 +255,7 @@ impl Group {
         }
     }
 
-    /// Calls `fold` for every float of the column. Its last argument is true for the first float of the group at that
+    /// Calls `fold` with the position and value of every float. Its last argument is true for the first float of the group at that
     /// step.
     #[inline(always)]
     fn each(&mut self, column: &Column, fold: impl Fn(&mut Self, usize, f64, bool)) {
@@ -218,7 +265,7 @@ impl Group {
             }
             let first = !self.present.get(k);
             self.present.set(k);
-            fold(self, k, column.values[k], first);
+            fold(self, k - self.steps.start, column.values[k], first);
         }
     }
 
@@ -260,7 +307,7 @@ impl Group {
         Ok(())
     }
 
-    fn finish(mut self, run: &Run<'_>, function: AggregateOp, span: Span) -> Column {
+    fn finish(mut self, run: &Run<'_>, function: AggregateOp, count: usize, span: Span) -> Column {
         match function {
             AggregateOp::Sum => self.values.iter_mut().zip(&self.extra).for_each(|(sum, c)| *sum += c),
             AggregateOp::Avg => {
@@ -276,6 +323,7 @@ impl Group {
             }
             _ => {}
         }
+        widen(&mut self.values, &self.steps, &(0..count), 0.0);
         let mut column = Column {
             labels: self.labels,
             drop_name: self.drop_name,

@@ -209,34 +209,38 @@ pub(super) fn join<'a>(
     (expr, aggregate): (&'a Expr, &'a Aggregate),
     grid: Grid,
     merge: Merge,
-    columns: Vec<Column>,
+    mut input: Op<'a>,
 ) -> Result<Option<Op<'a>>, Error> {
-    let ready = |columns| Box::new(Ready(Some(columns)));
-    let sum = |columns| {
+    let ready = |columns| -> Op<'a> { Box::new(Ready(Some(columns))) };
+    let sum = |input| {
         let mut grouping = Grouping::of(aggregate);
         if !aggregate.without {
             // The results of count_values have an additional label.
             grouping.labels.extend(aggregate.param.as_deref().and_then(text));
         }
-        fold::build(ready(columns), AggregateOp::Sum, Groups::new(grouping), grid.count, aggregate.expr.span)
+        fold::build(input, AggregateOp::Sum, Groups::new(grouping), grid.count, aggregate.expr.span)
     };
     Ok(match merge {
-        Merge::None => Some(ready(columns)),
-        Merge::Sum => Some(sum(columns)),
-        Merge::Reapply => Some(over(run, expr, aggregate, grid, ready(columns))?),
-        Merge::Best if is_unambiguous(run, aggregate, grid, &columns)? => {
-            Some(over(run, expr, aggregate, grid, ready(columns))?)
+        Merge::None => Some(input),
+        Merge::Sum => Some(sum(input)),
+        Merge::Reapply => Some(over(run, expr, aggregate, grid, input)?),
+        Merge::Best => {
+            let columns = collect(&mut input, run)?.columns;
+            is_unambiguous(run, aggregate, grid, &columns)?
+                .then(|| over(run, expr, aggregate, grid, ready(columns)))
+                .transpose()?
         }
-        Merge::Best => None,
         Merge::Mean => {
+            let columns = collect(&mut input, run)?.columns;
             let (counts, sums): (Vec<Column>, Vec<Column>) =
                 columns.into_iter().partition(|column| column.labels.get(PART_LABEL).is_some());
             // With `without`, a series may bring the label of the counts itself. Its sum then has no count.
             if sums.iter().any(has_infinite) || sums.len() != counts.len() {
                 return Ok(None);
             }
-            let (sums, counts) = (collect(&mut sum(sums), run)?, collect(&mut sum(counts), run)?);
-            means(sums.columns, &counts.columns).map(|columns| ready(columns) as Op<'a>)
+            let sums = collect(&mut sum(ready(sums)), run)?;
+            let counts = collect(&mut sum(ready(counts)), run)?;
+            means(sums.columns, &counts.columns).map(ready)
         }
     })
 }

@@ -20,7 +20,7 @@ mod totals;
 use super::assembly::Assembly;
 use crate::ast::*;
 use crate::error::Error;
-use crate::exec::{Column, Grid, Op, Operator, collect, explain};
+use crate::exec::{Column, Grid, Op, Operator, Ready, explain};
 use crate::grid::Windows;
 use crate::plan;
 use crate::run::Run;
@@ -178,6 +178,7 @@ pub(super) fn build<'a>(
     }
     let scope = run.tally.scope();
     Ok(Some(Box::new(RolledUp {
+        result: Assembly::new(run, grid.count)?,
         expr,
         aggregate,
         grid,
@@ -221,6 +222,7 @@ fn annotate(run: &Run<'_>, form: &Form<'_>, found: &Found, assumption: Option<&s
 }
 
 struct RolledUp<'a> {
+    result: Assembly,
     expr: &'a Expr,
     aggregate: &'a Aggregate,
     grid: Grid,
@@ -236,7 +238,7 @@ struct RolledUp<'a> {
 
 impl Operator for RolledUp<'_> {
     fn next(&mut self, run: &Run<'_>) -> Result<Option<Vec<Column>>, Error> {
-        let Some(form) = self.readings.first().map(|reading| reading.form) else { return Ok(None) };
+        let Some(form) = self.readings.first().map(|reading| reading.form) else { return self.result.next(run) };
         let mut terms = Vec::new();
         let mut uncertain = Vec::new();
         for mut reading in std::mem::take(&mut self.readings) {
@@ -262,12 +264,11 @@ impl Operator for RolledUp<'_> {
             self.others.push((steps.start, op));
         }
         columns.retain(|column| !column.present.is_empty());
-        let mut result = Assembly::new(run)?;
-        result.add(run, columns, self.steps.start, self.grid.count)?;
+        self.result.add(run, &mut Ready(Some(columns)), self.steps.start)?;
         for (first, mut op) in std::mem::take(&mut self.others) {
-            result.add(run, collect(&mut op, run)?.columns, first, self.grid.count)?;
+            self.result.add(run, &mut *op, first)?;
         }
-        Ok(Some(result.columns))
+        self.result.next(run)
     }
 }
 

@@ -6,10 +6,11 @@
 //! consists of several series with these labels.
 
 use super::point::{self, Operand, Side};
-use super::{add_steps, keeps_name, signature};
+use super::{keeps_name, signature};
 use crate::ast::*;
 use crate::error::Error;
-use crate::exec::{Bits, Collected, Column, Op, Operator, collect, same_labels, without_name};
+use crate::exec::packed::Packed;
+use crate::exec::{Bits, Column, Op, Operator, collect_packed, same_labels, without_name};
 use crate::run::{Hold, Run};
 use farview_model::Labels;
 use hashbrown::HashMap;
@@ -66,7 +67,7 @@ struct Join<'a> {
 
 /// The series of the "one" side.
 struct Held {
-    columns: Vec<Column>,
+    columns: Vec<Packed>,
     hold: Hold,
     groups: HashMap<Labels, Group>,
     /// Pairs of series with the same signature, and the steps at which both have a sample.
@@ -111,16 +112,16 @@ impl Operator for Join<'_> {
 
 impl Join<'_> {
     fn hold(&self, run: &Run<'_>, one: &mut Op<'_>) -> Result<Held, Error> {
-        let Collected { columns, hold } = collect(one, run)?;
+        let (columns, hold) = collect_packed(one, run)?;
         let mut groups: HashMap<Labels, Group> = HashMap::with_capacity(columns.len());
         let mut duplicates = Vec::new();
         for (i, column) in columns.iter().enumerate() {
-            let group = groups.entry(signature(self.matching, &column.labels)).or_default();
+            let group = groups.entry(signature(self.matching, column.labels())).or_default();
             for j in &group.members {
-                let other: &Column = &columns[*j];
-                if other.present.overlaps(&column.present) {
-                    let mut both = column.present.clone();
-                    both.keep(&other.present);
+                let other = columns[*j].present();
+                if other.overlaps(column.present()) {
+                    let mut both = column.present().clone();
+                    both.keep(other);
                     duplicates.push((*j, i, both));
                     break;
                 }
@@ -131,7 +132,7 @@ impl Join<'_> {
         if self.fill_many.is_some() || self.fill_one.is_some() {
             // With fill values every step is relevant, including those at which the "many" side has no samples.
             let mut all = Bits::none(self.count);
-            add_steps(&mut all, &held.columns);
+            held.columns.iter().for_each(|column| all.add(column.present()));
             self.check_one_side(&held, &all)?;
         }
         Ok(held)
@@ -142,8 +143,8 @@ impl Join<'_> {
     fn check_one_side(&self, held: &Held, steps: &Bits) -> Result<(), Error> {
         let common = held.duplicates.iter().filter_map(|(i, j, both)| Some((both.first_common(steps)?, *i, *j)));
         let Some((_, i, j)) = common.min() else { return Ok(()) };
-        let key = signature(self.matching, &held.columns[i].labels);
-        let mut names = [held.columns[i].labels.to_string(), held.columns[j].labels.to_string()];
+        let key = signature(self.matching, held.columns[i].labels());
+        let mut names = [held.columns[i].labels().to_string(), held.columns[j].labels().to_string()];
         names.sort();
         let [a, b] = names;
         let side = if self.swapped { "left" } else { "right" };
@@ -174,7 +175,7 @@ impl Join<'_> {
         for (n, i) in group.members.iter().enumerate() {
             let partner = &columns[*i];
             let mut steps = rest.clone();
-            steps.keep(&partner.present);
+            steps.keep(partner.present());
             if steps.is_empty() {
                 continue;
             }
@@ -182,8 +183,8 @@ impl Join<'_> {
             let last = n + 1 == group.members.len() && self.fill_one.is_none();
             // The last partner can use the column without a copy.
             let Some(many) = (if last { column.take() } else { column.clone() }) else { break };
-            let labels = self.result_labels(&many.labels, &partner.labels);
-            let (matched, result) = self.combine(run, many, Partner::Column(partner), steps);
+            let labels = self.result_labels(&many.labels, partner.labels());
+            let (matched, result) = self.combine(run, many, Partner::Column(&partner.column()), steps);
             self.check_matched(run, hold, results, &mut group.matched, &key, &labels, matched)?;
             self.emit(result, labels, out);
         }
@@ -207,7 +208,7 @@ impl Join<'_> {
         let mut rest: Vec<(usize, Labels, Bits)> = Vec::new();
         for (key, group) in groups.iter() {
             for i in &group.members {
-                let mut steps = columns[*i].present.clone();
+                let mut steps = columns[*i].present().clone();
                 if let Some(many) = &group.many {
                     steps.subtract(many);
                 }
@@ -220,8 +221,8 @@ impl Join<'_> {
         let mut out = Vec::with_capacity(rest.len());
         for (i, key, steps) in rest {
             let many = Column::full(key.clone(), vec![fill; self.count]);
-            let labels = self.result_labels(&key, &columns[i].labels);
-            let (matched, result) = self.combine(run, many, Partner::Column(&columns[i]), steps);
+            let labels = self.result_labels(&key, columns[i].labels());
+            let (matched, result) = self.combine(run, many, Partner::Column(&columns[i].column()), steps);
             self.check_matched(run, hold, results, &mut None, &key, &labels, matched)?;
             self.emit(result, labels, &mut out);
         }
