@@ -342,3 +342,46 @@ async fn backup_and_restore_find_wrong_checksums_on_both_sides() {
     flip_a_bit(&folder.join(name(&block)));
     run("restore", false).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_retention_by_metric_keeps_the_old_block_beside_a_damaged_roll_up() {
+    let site = Site::new();
+    let block = upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0), ("other", "a", 1.0)]);
+    site.compact(&[]).await;
+    flip_a_bit(&site.rollups()[0]);
+    let flags = ["--retention.config=[{series: cost, raw: 30d, 5m: 30d, 1h: 30d}]", "--delete-delay=0s"];
+    let (_, said) = site.try_compact(&flags).await;
+    assert!(block.join("index").exists(), "{said}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn totals_say_that_they_keep_a_deleted_pod_beside_expired_ones() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &[("cost", "bad", 9.0), ("cost", "good", 1.0), ("cost", "job-1", 1.0)]);
+    let flags = [r#"--retention.config=[{series: '{pod=~"job-.*"}', raw: 30d, 5m: 30d, 1h: 30d}]"#, EXPIRE[3]];
+    site.compact(&flags).await;
+    let said = delete_series(&site, &["--match={pod='bad'}", "--grace=0s", "--max-time=-1d"]).await;
+    assert!(said.contains("stay as they are"), "{said}");
+    site.compact(&flags).await;
+    let answer = cost(&site, "5m").await;
+    assert!(answer.infos().iter().any(|text| text.contains("were deleted")), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_only_block_of_a_cluster_is_named_if_its_description_is_invalid() {
+    let site = Site::new();
+    let [east, _] = ["east", "west"].map(|cluster| upload(&site, &[("cluster", cluster)], &[("cost", "a", 1.0)]));
+    std::fs::write(east.join("meta.json"), "{").unwrap();
+    let [_store, query] = site.serve(&[]).await;
+    let answer = ask(&query, "sum(cost{cluster='east'})", DAYS.maxt, "0s").await;
+    assert!(answer.warnings().iter().any(|text| text.contains(name(&east))), "{answer:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replication_names_a_block_with_a_wrong_checksum() {
+    let site = Site::new();
+    let block = upload(&site, &[("cluster", "east")], &[("cost", "a", 1.0)]);
+    flip_a_bit(&block);
+    let (is_done, said) = site.replicate().await;
+    assert!(!is_done && said.contains(name(&block)), "{said}");
+}

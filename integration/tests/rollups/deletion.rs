@@ -223,3 +223,20 @@ async fn exemplars_and_statistics_do_not_show_the_labels_of_deleted_series() {
     delete_series(&site, &[&format!("--match={{user='{SECRET}'}}")]).await;
     poll("the series is hidden", async || shows_secret(false).await).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_deletion_behind_another_query_service_hides_the_series_of_a_new_receiver() {
+    let site = with_logins();
+    let address = farview_testkit::ports::free().unwrap();
+    let flags = [site.bucket_flag(), format!("--remote-write.address={address}")];
+    let receiver = start(site.dir.path(), "receive", &flags).await;
+    let metric = json!({"name": "logins", "gauge": {"dataPoints": [{"timeUnixNano": now() * 1_000_000, "asInt": 1}]}});
+    let body = json!({"resourceMetrics": [{"scopeMetrics": [{"metrics": [metric]}]}]});
+    http().post(format!("http://{address}/api/v1/otlp")).json(&body).send().await.unwrap().error_for_status().unwrap();
+    let [_store, lower] = site.serve(&[]).await;
+    let query = query_over(site.dir.path(), &[&lower, &receiver]).await;
+    let text = "last_over_time(logins[1h])";
+    query.until(text, &[], "the series", |answer| answer.vector().len() == 1).await.unwrap();
+    delete_series(&site, &["--match=logins"]).await;
+    query.until(text, &[], "no series", |answer| answer.is_complete() && answer.vector().is_empty()).await.unwrap();
+}

@@ -115,6 +115,9 @@ pub struct FarviewInfo {
     /// A hash of the location of the bucket that the endpoint serves or uploads to.
     #[prost(fixed64, tag = "1107")]
     pub bucket_id: u64,
+    /// Set by query services: those of their stores that announce deletions.
+    #[prost(message, repeated, tag = "1108")]
+    pub deleting_stores: ::prost::alloc::vec::Vec<InfoResponse>,
 }
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -316,7 +316,7 @@ impl Metrics {
             None if block.is_fresh(view.time, consistency_delay) => Excluded::TooFresh.word(),
             None => "loaded",
         };
-        let Fetched { blocks, partial, corrupt, failed } = &*view.fetched;
+        let Fetched { blocks, partial, corrupt, failed, .. } = &*view.fetched;
         let states: Vec<&str> = blocks.values().map(state).collect();
         let excluded = [Excluded::Time, Excluded::Label, Excluded::TooFresh, Excluded::MarkedForDeletion];
         for name in excluded.map(Excluded::word).into_iter().chain([Excluded::Duplicate.word(), "loaded"]) {

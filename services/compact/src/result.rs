@@ -44,14 +44,17 @@ pub(crate) fn describe(plan: &Plan, id: BlockId, written: Written, now: i64) -> 
     if let Some(previous) = previous {
         provenance.filtered = Provenance::of(previous).filtered;
     }
-    meta.thanos.get_or_insert_default().rest.insert("extensions".to_owned(), common_extensions(&plan.inputs).into());
+    meta.thanos.get_or_insert_default().extensions =
+        Some(serde_json::Value::Object(common_extensions(&plan.inputs)).into());
     provenance.store(&mut meta);
     meta
 }
 
 /// Returns the extensions in `meta.json` that have the same value in all blocks.
 fn common_extensions(blocks: &[FetchedBlock]) -> serde_json::Map<String, serde_json::Value> {
-    let mut all = blocks.iter().map(|block| block.meta.thanos.as_ref()?.rest.get("extensions")?.as_object());
+    let parsed =
+        Vec::from_iter(blocks.iter().map(|block| Some(block.meta.thanos.as_ref()?.extensions.as_ref()?.value())));
+    let mut all = parsed.iter().map(|value| value.as_ref()?.as_object());
     let mut common = all.next().flatten().cloned().unwrap_or_default();
     for other in all {
         common.retain(|key, value| other.and_then(|other| other.get(key)) == Some(value));

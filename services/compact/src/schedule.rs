@@ -63,6 +63,8 @@ struct State {
     changed: AtomicI64,
     /// Time at which this compactor listed the bucket for the first time, ms.
     started: AtomicI64,
+    /// Time at which the last listing ended, ms. That of a large bucket can take longer than [`SHARED`].
+    listed: AtomicI64,
     rounds: AtomicU64,
 }
 
@@ -150,16 +152,18 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         if let Some(view) = last.as_ref()
             && view.time > self.state.changed.load(Ordering::Relaxed)
             && view.time >= time
-            && (0..SHARED).contains(&(now - view.time))
+            && (0..SHARED).contains(&(now - self.state.listed.load(Ordering::Relaxed)))
+            && !self.is_stale(view)
         {
             return Ok(Arc::clone(view));
         }
         let start = Instant::now();
+        let is_idle = last.as_ref().is_some_and(|view| view.time > self.state.changed.load(Ordering::Relaxed));
         self.metrics.syncs.inc();
         let read = tokio::select! {
             biased;
             () = self.stop.cancelled() => bail!("shutting down"),
-            read = View::read(&self.storage, &self.state.claims, &self.selection, &self.rules) => read,
+            read = View::read(&self.storage, &self.state.claims, &self.selection, &self.rules, is_idle) => read,
         };
         let view = read.inspect_err(|error| {
             self.metrics.sync_failures.inc();
@@ -168,6 +172,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
         self.metrics.sync_duration.observe(start.elapsed().as_secs_f64());
         self.metrics.listed(&view, self.rules.consistency_delay);
         let _ = self.state.started.compare_exchange(0, view.time, Ordering::Relaxed, Ordering::Relaxed);
+        self.state.listed.store(self.storage.now(), Ordering::Relaxed);
         let view = Arc::new(view);
         *last = Some(Arc::clone(&view));
         self.status.publish(Arc::clone(&view));

@@ -57,6 +57,10 @@ pub(crate) struct Listings {
 }
 
 impl Listings {
+    fn may_be_outdated(&self) -> bool {
+        self.blocks.fetched.may_be_outdated || self.rollups.fetched.may_be_outdated
+    }
+
     /// See [`Due::remade`]. A final roll-up may have taken totals over from an earlier one.
     fn remade(&self) -> BTreeSet<(BlockId, BlockId)> {
         let current = self.inventory.assess_rollups().into_iter().filter(|rollup| rollup.state == State::Current);
@@ -98,6 +102,12 @@ impl Service {
         let (rules, source) = (&self.rollups.rules, &self.blocks.worker.bucket);
         let known = self.requests.lock().clone();
         let open = deletions::read(source, deletions::OPEN, &known).await?;
+        if !open.requests.is_empty() && (blocks.fetched.may_be_outdated || rollups.fetched.may_be_outdated) {
+            // Deletions and their cancellations depend on marks.
+            self.blocks.has_changed();
+            self.rollups.has_changed();
+            return Box::pin(self.list()).await;
+        }
         self.blocks.metrics.open_deletions.set(open.requests.len() as i64);
         self.requests.lock().clone_from(&open.requests);
         let inventory = Inventory::new(Arc::clone(&rollups.fetched), Arc::clone(&blocks.fetched), open);

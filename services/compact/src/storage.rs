@@ -24,6 +24,10 @@ pub(crate) trait Storage: Objects + 'static {
     fn sleep(&self, duration: Duration) -> impl Future<Output = ()> + Send;
     /// Lists all blocks and reads the `meta.json` of the new ones.
     fn blocks(&self) -> impl Future<Output = Result<Fetched, BlockError>> + Send;
+    /// Like [`Storage::blocks`], but the marks in a large bucket at rest may be outdated. No deletion may be based on the result.
+    fn blocks_at_rest(&self) -> impl Future<Output = Result<Fetched, BlockError>> + Send {
+        self.blocks()
+    }
     /// Creates an object unless it exists. Returns whether it has this content afterwards.
     fn create(&self, key: &str, bytes: Bytes) -> impl Future<Output = Result<bool, BucketError>> + Send;
     fn put(&self, key: &str, bytes: Bytes) -> impl Future<Output = Result<(), BucketError>> + Send;
@@ -104,6 +108,13 @@ impl Storage for BucketStorage {
     async fn blocks(&self) -> Result<Fetched, BlockError> {
         let mut fetcher = self.fetcher.lock().await;
         let fetched = fetcher.fetch().await?;
+        fetcher.clean_cache(&fetched);
+        Ok(fetched)
+    }
+
+    async fn blocks_at_rest(&self) -> Result<Fetched, BlockError> {
+        let mut fetcher = self.fetcher.lock().await;
+        let fetched = fetcher.refresh().await?;
         fetcher.clean_cache(&fetched);
         Ok(fetched)
     }

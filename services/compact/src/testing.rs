@@ -70,5 +70,5 @@ pub(crate) fn result(plan: &Plan, number: u32) -> FetchedBlock {
 }
 
 pub(crate) fn extended(block: FetchedBlock, extensions: serde_json::Value) -> FetchedBlock {
-    change(block, |meta| drop(meta.thanos.as_mut().unwrap().rest.insert("extensions".to_owned(), extensions)))
+    change(block, |meta| meta.thanos.as_mut().unwrap().extensions = Some(extensions.into()))
 }

@@ -52,10 +52,11 @@ impl View {
         cache: &Cache,
         selection: &Selection,
         rules: &Rules,
+        is_idle: bool,
     ) -> Result<Self, BlockError> {
         let time = storage.now();
         let claims = claim::read_all(storage, cache).await?;
-        let fetched = Arc::new(storage.blocks().await?);
+        let fetched = Arc::new(if is_idle { storage.blocks_at_rest().await? } else { storage.blocks().await? });
         let excluded = selection.excluded(&fetched, &rules.replica_labels, time);
         let own = fetched.blocks.values().filter(|block| !excluded.contains_key(&block.meta.ulid));
         let groups = groups(own, &rules.replica_labels);

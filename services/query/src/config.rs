@@ -278,7 +278,7 @@ pub(crate) struct LimitFlags {
     #[arg(long = "query.max-samples", default_value_t = 50_000_000)]
     pub(crate) max_samples: usize,
     /// Maximum number of series per selector. 0 means no limit.
-    #[arg(long = "query.max-series", default_value_t = 5_000_000)]
+    #[arg(long = "query.max-series", default_value_t = 0)]
     pub(crate) max_series: u64,
     /// Maximum memory of a query.
     #[arg(long = "query.max-query-bytes", default_value = "1GiB")]

@@ -520,10 +520,11 @@ pub(crate) struct Matching {
 
 impl Matching {
     /// Returns the selected endpoints that have data without external labels. Such data cannot be distinguished from
-    /// those of other endpoints.
+    /// those of other endpoints. Rulers have series of their own, and stores have copies.
     pub(crate) fn without_labels(&self) -> Vec<&str> {
         let is_bare = |info: &EndpointInfo| {
-            info.store.as_ref().is_some_and(|store| store.tsdbs.iter().any(|tsdb| tsdb.labels.is_empty()))
+            !matches!(info.role(), Role::Rule | Role::Store)
+                && info.store.as_ref().is_some_and(|store| store.tsdbs.iter().any(|tsdb| tsdb.labels.is_empty()))
         };
         let bare =
             self.chosen.iter().filter(|endpoint| endpoint.live.as_ref().is_some_and(|live| is_bare(&live.identity)));

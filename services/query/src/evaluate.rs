@@ -174,7 +174,10 @@ impl QueryEngine {
             distribution: (query.mode == Mode::Distributed).then_some(Distribution { partition_labels }),
             uses_leaves: query.leaves,
             gate: Gate::new(query.max_concurrent, limits.max_queued, limits.max_queue_time.into()),
-            process_budget: Budget::root("--query.max-total-bytes", limits.max_total_bytes.as_usize() as u64),
+            process_budget: Budget::root(
+                "--query.max-total-bytes",
+                farview_bootstrap::fit_memory("--query.max-total-bytes", limits.max_total_bytes.get(), 75),
+            ),
             query_bytes: limits.max_query_bytes.as_usize() as u64,
             metrics,
             active: active_queries(query)?,

@@ -204,6 +204,7 @@ impl farview_bootstrap::App for App {
         let store = JournalStore::new(
             Arc::clone(&journal),
             AnswerLimits { series: limits.request_series, samples: limits.request_samples },
+            farview_bootstrap::memory_share(20),
         );
         let (admission, common) = (Arc::clone(&receiver.admission), labels.clone());
         let store = store.with_labels(labels.own.clone()).with_remarks(Arc::new(move |request: &SelectRequest| {

@@ -195,8 +195,11 @@ impl farview_bootstrap::App for App {
         destinations
             .extend(journal.clone().map(|one| ("journal".to_owned(), Destination::Journal(one, external.clone()))));
         let limits = AnswerLimits { series: results.request_series, samples: results.request_samples };
-        let store =
-            journal.clone().map(|journal| Arc::new(JournalStore::new(journal, limits).with_labels(external.clone())));
+        let store = journal.clone().map(|journal| {
+            Arc::new(
+                JournalStore::new(journal, limits, farview_bootstrap::memory_share(20)).with_labels(external.clone()),
+            )
+        });
 
         let dns = HickoryConfig { name_servers: config.members.dns_servers.clone(), ..HickoryConfig::default() };
         let lookup: Arc<dyn Lookup> = Arc::new(HickoryLookup::new(dns).context("DNS")?);

@@ -32,7 +32,6 @@ impl PrometheusStore {
             && reduced.range == range
             && self.limits.answer == AnswerLimits::default()
             && request.own.contains(&group)
-            && !snapshot.label_names.iter().any(|name| is_replaced(name))
             && snapshot.renamed_in(range).next().is_none()
             && snapshot.unscraped_in(range).is_none();
         let view = self.timeline.recent();
@@ -41,12 +40,14 @@ impl PrometheusStore {
             || self.reads_blocks && range.maxt < view.border()
             || view.lacks(&reduced.matchers)
             || self.head.has(&reduced.matchers)
+            || !self.clashing_names(&snapshot, &reduced.matchers, range, replica_labels).await.ok()?.is_empty()
         {
             return None;
         }
         let mut held = self.budget.child("--store.limits.request-bytes", self.limits.request_bytes).reserve(0).ok()?;
         let query = simple.query(&selector(&reduced.matchers));
-        let answer = self.prometheus.query(&query, (simple.time, simple.window), self.limits.timeout, &mut held).await;
+        let answer = self.prometheus.query(&query, (simple.time, simple.window), self.limits.timeout, &mut held);
+        let answer = self.in_turn(answer).await;
         let answer = answer.inspect_err(|error| tracing::debug!(%error, query, "Prometheus did not aggregate")).ok()?;
         // The label names of the snapshot may be outdated.
         let has_clash = answer.values.iter().any(|(labels, _)| labels.iter().any(|(name, _)| is_replaced(name)));

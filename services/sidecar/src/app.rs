@@ -136,7 +136,11 @@ impl farview_bootstrap::App for App {
                 request_bytes: config.store.request_bytes.as_usize() as u64,
                 timeout,
             },
-            budget: Budget::root("--store.limits.total-bytes", config.store.total_bytes.as_usize() as u64),
+            budget: Budget::root(
+                "--store.limits.total-bytes",
+                fit_memory("--store.limits.total-bytes", config.store.total_bytes.get(), 70),
+            ),
+            gate: Arc::new(tokio::sync::Semaphore::new(crate::store::MAX_CONCURRENT_REQUESTS)),
             metrics: metrics.clone(),
             timeline: Arc::clone(&timeline),
             reads_blocks: config.store.read_blocks,

@@ -22,8 +22,15 @@ use futures::future::BoxFuture;
 use relay::{OpenResponse, Part, Relay, Source};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
+use tokio::sync::Semaphore;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::Instrument;
+
+/// Maximum number of requests on which Prometheus works for clients at a time. A remote read counts until its first byte, because its client may wait
+/// for another one.
+pub(crate) const MAX_CONCURRENT_REQUESTS: usize = 8;
+/// Maximum number of series from the HTTP API, for which Prometheus holds the whole list in memory. More are streamed by remote read.
+const MAX_LISTED: usize = 2_000;
 
 /// Limits for each request.
 #[derive(Debug, Clone)]
@@ -44,6 +51,8 @@ pub(crate) struct PrometheusStore {
     pub(crate) state: Arc<CurrentSnapshot>,
     pub(crate) limits: Limits,
     pub(crate) budget: Arc<Budget>,
+    /// One permit for each of the [`MAX_CONCURRENT_REQUESTS`].
+    pub(crate) gate: Arc<Semaphore>,
     pub(crate) metrics: Metrics,
     pub(crate) timeline: Arc<Timeline>,
     pub(crate) head: Arc<HeadCache>,
@@ -99,20 +108,62 @@ impl PrometheusStore {
         Some(ReducedRequest { matchers: rest, range })
     }
 
+    /// Sends a request to Prometheus when it works on few others.
+    pub(crate) async fn in_turn<T>(&self, request: impl Future<Output = T>) -> T {
+        // The semaphore is never closed.
+        let _permit = self.gate.acquire().await;
+        request.await
+    }
+
+    async fn has_series(&self, matchers: &[Matcher], range: TimeRange) -> Result<bool, StoreError> {
+        let (series, _) = self.in_turn(self.prometheus.series(matchers, range, 1, self.limits.timeout)).await?;
+        Ok(!series.is_empty())
+    }
+
+    /// Returns the external labels and replica labels that matching series have themselves. Only such series have to be sorted again.
+    pub(crate) async fn clashing_names<'a>(
+        &self,
+        snapshot: &'a Snapshot,
+        matchers: &[Matcher],
+        range: TimeRange,
+        replica_labels: &'a [String],
+    ) -> Result<Vec<&'a str>, StoreError> {
+        let mut names = std::collections::BTreeSet::from_iter(replica_labels.iter().map(String::as_str));
+        names.extend(snapshot.external.iter().map(|(name, _)| name));
+        let mut found = Vec::new();
+        for name in names {
+            if snapshot.label_names.contains(name)
+                && self.has_series(&[matchers, &[Matcher::equal(name, "").negated()]].concat(), range).await?
+            {
+                found.push(name);
+            }
+        }
+        Ok(found)
+    }
+
     /// Starts to read the series. Returns `None` if no series can match.
     async fn open(&self, request: &SelectRequest, reads_disk: bool) -> Result<Option<OpenResponse>, StoreError> {
         let snapshot = self.ready()?;
         let Some(reduced) = self.reduce(&snapshot, &request.matchers, request.range) else { return Ok(None) };
         let budget = self.budget.child("--store.limits.request-bytes", self.limits.request_bytes);
-        let has_label = |name: &str| snapshot.label_names.contains(name);
-        let relabel = || LabelRewriter::new(&snapshot.external, &request.without_replica_labels, has_label, &budget);
         let generation = snapshot.generation;
         let (matchers, mut range, mut parts) = (with_selective_matcher(&reduced.matchers), reduced.range, Vec::new());
         if self.timeline.lacks(&matchers).await {
             return Ok(Some(OpenResponse { parts, warnings: Vec::new(), generation }));
         }
-        if request.skip_chunks {
-            let (mut sets, warnings) = self.prometheus.series(&matchers, range, 0, self.limits.timeout).await?;
+        let clashing = self.clashing_names(&snapshot, &matchers, range, &request.without_replica_labels).await?;
+        let has_label = |name: &str| clashing.contains(&name);
+        let relabel = || LabelRewriter::new(&snapshot.external, &request.without_replica_labels, has_label, &budget);
+        // Any series will do for a limit, unless some are dropped or merged afterwards.
+        let may_be_cut = (1..=MAX_LISTED).contains(&request.limit) && request.shard.is_none() && clashing.is_empty();
+        let listed = match request.skip_chunks {
+            true => {
+                Some(self.in_turn(self.prometheus.series(&matchers, range, MAX_LISTED, self.limits.timeout)).await?)
+            }
+            false => None,
+        };
+        if let Some((mut sets, mut warnings)) = listed.filter(|(sets, _)| may_be_cut || sets.len() != MAX_LISTED) {
+            warnings.retain(|warning| !warning.contains("results truncated due to limit"));
             sets.sort();
             let series = Vec::from_iter(sets.into_iter().map(|labels| ChunkSeries { labels, chunks: Vec::new() }));
             parts.push(Part::new(Source::Listed { series: series.into_iter(), _held: None }, relabel()?));
@@ -138,7 +189,7 @@ impl PrometheusStore {
         } else {
             let (hints, external) = (request.hints.clone(), snapshot.external.clone());
             let read = ReadRequest { matchers, range, hints, external, budget: Arc::clone(&budget) };
-            parts.push(Part::new(self.read(read).await?, relabel()?.expect_merged()));
+            parts.push(Part::new(self.in_turn(self.read(read)).await?, relabel()?.expect_merged()));
         }
         Ok(Some(OpenResponse { parts, warnings: Vec::new(), generation }))
     }
@@ -185,7 +236,7 @@ impl Store for PrometheusStore {
         };
         let matchers = reduced.label_api_matchers();
         let asked = self.prometheus.label_names(&matchers, reduced.range, self.limits.timeout);
-        let (mut names, warnings) = asked.await?;
+        let (mut names, warnings) = self.in_turn(asked).await?;
         if !names.is_empty() {
             names.extend(snapshot.external.iter().map(|(name, _)| name.to_owned()));
         }
@@ -205,18 +256,16 @@ impl Store for PrometheusStore {
         let timeout = self.limits.timeout;
         if let Some(value) = snapshot.external.get(&request.label) {
             // External labels have a value only if at least one series matches.
-            if !reduced.matchers.is_empty() {
-                let matchers = with_selective_matcher(&reduced.matchers);
-                let (series, _) = self.prometheus.series(&matchers, reduced.range, 1, timeout).await?;
-                if series.is_empty() {
-                    return Ok(LabelsAnswer::default());
-                }
+            if !reduced.matchers.is_empty()
+                && !self.has_series(&with_selective_matcher(&reduced.matchers), reduced.range).await?
+            {
+                return Ok(LabelsAnswer::default());
             }
             return Ok(answer(vec![value.to_owned()], Vec::new(), request.limit));
         }
         let matchers = reduced.label_api_matchers();
         let asked = self.prometheus.label_values(&request.label, &matchers, reduced.range, timeout);
-        let (values, warnings) = asked.await?;
+        let (values, warnings) = self.in_turn(asked).await?;
         Ok(answer(values, warnings, request.limit))
     }
 }

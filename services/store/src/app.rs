@@ -5,6 +5,7 @@ use crate::cache::config::Caches;
 use crate::config::Config;
 use crate::header::Headers;
 use crate::info::BucketInfo;
+use crate::memory::Memory;
 use crate::metrics::{HeaderMetrics, ReadMetrics};
 use crate::select::BucketStore;
 use crate::siblings::Membership;
@@ -41,6 +42,7 @@ pub(crate) fn access(config: &Config, process: &Process, bucket: &Bucket) -> any
         metrics: process.registry.register(ReadMetrics::register),
         reads: Arc::new(Semaphore::new(MAX_CONCURRENT_READS)),
         estimates: SizeEstimates { series: limits.series_size.get(), chunk: limits.chunk_size.get() },
+        memory: Memory::new(fit_memory("--chunk-pool-size", limits.total_bytes.get(), 40), limits.series_concurrency),
     })
 }
 
@@ -64,7 +66,8 @@ impl farview_bootstrap::App for App {
         let Membership { division, step_aside } = siblings::watch(&config, &process, bucket.name(), &instance_id)?;
         let (shards, siblings) = division.unzip();
         let (blocks, status) = (Arc::new(ArcSwap::default()), Arc::new(ArcSwap::default()));
-        let store = BucketStore::new(&config, &process, Arc::clone(&blocks), Arc::clone(&status));
+        let store =
+            BucketStore::new(&config, &process, Arc::clone(&blocks), Arc::clone(&status), Arc::clone(&access.memory));
         let info = BucketInfo {
             blocks: Arc::clone(&blocks),
             status: Arc::clone(&status),
@@ -81,7 +84,7 @@ impl farview_bootstrap::App for App {
         let (deletions, interval) = (store.deletions.clone(), config.bucket.deletions_interval.get());
         let limits = LeafLimits {
             concurrency: config.limits.leaf_concurrency,
-            budget: Arc::clone(&store.budget),
+            budget: Arc::clone(&store.memory.budget),
             request_bytes: store.limits.bytes,
             timeout: store.limits.timeout,
         };

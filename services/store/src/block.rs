@@ -5,6 +5,7 @@ use crate::downloads;
 use crate::error::ReadError;
 use crate::header::{Headers, Loaded};
 use crate::index_cache::IndexCache;
+use crate::memory::Memory;
 use crate::metrics::ReadMetrics;
 use crate::pieces::{Pieces, Source};
 use bytes::Bytes;
@@ -65,6 +66,7 @@ pub(crate) struct Access {
     /// Limits concurrent reads from the bucket.
     pub(crate) reads: Arc<Semaphore>,
     pub(crate) estimates: SizeEstimates,
+    pub(crate) memory: Arc<Memory>,
 }
 
 /// A block that is served. Only its `meta.json` and list of files are in memory.
@@ -95,7 +97,7 @@ pub(crate) struct Block {
     misplaced: AtomicBool,
     /// The last time at which it was requested although another store owns it.
     borrowed: Mutex<Option<Instant>>,
-    access: Access,
+    access: Arc<Access>,
     health: Mutex<Health>,
 }
 
@@ -110,7 +112,7 @@ struct Health {
 }
 
 impl Block {
-    pub(crate) fn new(block: &FetchedBlock, slot: u8, access: Access) -> Self {
+    pub(crate) fn new(block: &FetchedBlock, slot: u8, access: Arc<Access>) -> Self {
         let meta = Arc::clone(&block.meta);
         let mut files = Xxh64::new(0);
         for (path, size) in &block.objects.files {
@@ -146,6 +148,15 @@ impl Block {
 
     pub(crate) fn metrics(&self) -> &ReadMetrics {
         &self.access.metrics
+    }
+
+    pub(crate) fn memory(&self) -> &Memory {
+        &self.access.memory
+    }
+
+    /// Returns the approximate size of a series in the index, in bytes. Posting lists take the other half of an index.
+    pub(crate) fn usual_series_len(&self) -> u64 {
+        (self.size(File::Index) / 2 / self.meta.stats.num_series.max(1)).min(self.series_len).max(16)
     }
 
     pub(crate) fn cache(&self) -> &IndexCache {

@@ -1,29 +1,28 @@
 //! Index headers: created from a few ranged reads of an index, stored on disk, and loaded when a query needs them, within a memory limit.
 
+mod sections;
+mod volume;
+
 use crate::error::ReadError;
 use crate::metrics::HeaderMetrics;
-use bytes::Bytes;
 use farview_block::{BlockId, BlockObjects};
 use farview_mapped::Mapped;
 use farview_objstore::{Bucket, Purpose};
-use farview_tsdb::index::{INDEX_HEAD_LEN, IndexHeader, IndexVersion, TOC_LEN, Toc};
+use farview_tsdb::index::IndexHeader;
 use moka::future::Cache;
 use parking_lot::Mutex;
+use sections::Sections;
 use std::collections::BTreeSet;
-use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
-/// Minimum and maximum size of the first reads at both ends of an index. They usually contain the symbols and the postings table. Reading
-/// up to a megabyte too much takes no longer than waiting for another request.
-const FIRST_READ: Range<u64> = 128 << 10..1 << 20;
 /// Interval for retrying to store headers after the disk has failed.
 const DISK_RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// Memory for creating headers, in KiB. An index that needs more is processed alone.
-const BUILD_MEMORY_KIB: u32 = 16 << 10;
+/// Memory for creating headers, in KiB.
+const BUILD_MEMORY_KIB: u32 = 24 << 10;
 
 /// The index headers of all blocks.
 #[derive(Debug, Clone)]
@@ -86,7 +85,9 @@ impl Headers {
             Some(_) if self.last_disk_failure.lock().is_some_and(|since| since.elapsed() < DISK_RETRY_INTERVAL) => {
                 Ok(())
             }
-            Some(_) => self.make(id, objects).await.map(drop),
+            // A header that a query needs takes the place of others.
+            Some(path) if volume::room(&path) <= 0 => Ok(()),
+            Some(_) => self.make(id, objects, false).await.map(drop),
             None => Ok(()),
         }
     }
@@ -119,15 +120,14 @@ impl Headers {
     }
 
     fn path(&self, id: BlockId) -> Option<PathBuf> {
-        Some(self.folder.as_ref()?.join(id.to_string()).join("index-header"))
+        Some(self.folder.as_ref()?.join(id.to_string()).join(volume::FILE))
     }
 
     async fn load(&self, id: BlockId, objects: &Arc<BlockObjects>) -> Result<Arc<Loaded>, ReadError> {
         if let Some(kept) = self.kept(id).await {
             return Ok(kept);
         }
-        let made = self.make(id, objects).await?;
-        Ok(self.kept(id).await.unwrap_or(made))
+        self.make(id, objects, true).await
     }
 
     /// Memory-maps the header on disk, if there is a valid one.
@@ -136,25 +136,39 @@ impl Headers {
         tokio::task::spawn_blocking(move || read(&path)).await.ok().flatten().map(Arc::new)
     }
 
-    /// Creates a header from the bucket and stores it on disk.
-    async fn make(&self, id: BlockId, objects: &Arc<BlockObjects>) -> Result<Arc<Loaded>, ReadError> {
-        // The data read and the header together are usually no larger than the index. The semaphore is never closed.
-        let index = objects.files.get("index").copied().unwrap_or_default();
-        let needed = u32::try_from(index >> 10).unwrap_or(BUILD_MEMORY_KIB).clamp(1, BUILD_MEMORY_KIB);
-        let _room = self.room.acquire_many(needed).await.ok();
-        let bytes: Bytes = self.build(id, objects).await?.into();
-        let decode = |bytes: Bytes| {
-            let object = format!("{id}/index");
-            let len = bytes.len();
-            let header =
-                IndexHeader::decode(bytes).map_err(|error| ReadError::Corrupt { object, reason: error.to_string() })?;
-            Ok::<_, ReadError>(Arc::new(Loaded { header, bytes: u32::try_from(len).unwrap_or(u32::MAX) }))
-        };
-        let loaded = decode(bytes.clone())?;
-        if let Some(path) = self.path(id) {
-            self.record_disk_write(farview_mapped::replace(&path, &bytes));
+    /// Creates a header from the bucket and stores it on disk. Without a disk, it is held in memory.
+    async fn make(&self, id: BlockId, objects: &Arc<BlockObjects>, may_evict: bool) -> Result<Arc<Loaded>, ReadError> {
+        let needed = objects.files.get("index").copied().unwrap_or_default().min(sections::MEMORY);
+        // The semaphore is never closed.
+        let _room = self.room.acquire_many((needed >> 10) as u32 + 1).await.ok();
+        let sections = Sections::find(&self.bucket, id, objects).await?;
+        if let Some(folder) = &self.folder {
+            let lacking = (sections.size() as i64).saturating_sub(volume::room(folder));
+            if may_evict && lacking > 0 {
+                volume::evict(folder, lacking);
+            }
+            let own = folder.join(id.to_string());
+            let written = match std::fs::create_dir_all(&own).and_then(|()| tempfile::NamedTempFile::new_in(&own)) {
+                Ok(mut file) => sections
+                    .write(&mut file)
+                    .await?
+                    .and_then(|()| Ok(file.into_temp_path().persist(own.join(volume::FILE))?)),
+                Err(error) => Err(error),
+            };
+            self.record_disk_write(written);
+            if let Some(kept) = self.kept(id).await {
+                return Ok(kept);
+            }
+            let _ = std::fs::remove_file(own.join(volume::FILE));
         }
-        Ok(loaded)
+        let mut bytes = Vec::new();
+        // Writing to memory cannot fail.
+        let _ = sections.write(&mut bytes).await?;
+        let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
+        let header = IndexHeader::decode(bytes.into());
+        let header =
+            header.map_err(|error| ReadError::Corrupt { object: format!("{id}/index"), reason: error.to_string() })?;
+        Ok(Arc::new(Loaded { header, bytes: len }))
     }
 
     /// Logs once when headers can no longer be stored, and once when it works again. In between, they are created on demand.
@@ -173,59 +187,13 @@ impl Headers {
             }
         }
     }
-
-    /// Creates a header from the index in the bucket. This usually takes two reads, or one for a small index.
-    async fn build(&self, id: BlockId, objects: &BlockObjects) -> Result<Vec<u8>, ReadError> {
-        let object = format!("{id}/index");
-        let corrupt = |error| ReadError::format(object.clone(), error);
-        let len = match objects.files.get("index") {
-            Some(len) => *len,
-            None => self.bucket.size(&object).await?,
-        };
-        let guess = (len / 3).clamp(FIRST_READ.start, FIRST_READ.end).max(len / 8);
-        let (start, end) = if len <= 2 * guess { (0..len, len..len) } else { (0..guess, len - guess..len) };
-        let reads = async {
-            let first = self.bucket.get_range(&object, start.clone());
-            let last = self.bucket.get_range(&object, end.clone());
-            tokio::try_join!(first, last)
-        };
-        let (first, last) = reads.await?;
-        let pieces = [(start, first), (end, last)];
-        let version = IndexVersion::decode(&self.piece(&object, &pieces, 0..INDEX_HEAD_LEN as u64).await?);
-        let version = version.map_err(corrupt)?;
-        let toc = self.piece(&object, &pieces, len.saturating_sub(TOC_LEN as u64)..len).await?;
-        let toc = Toc::decode(&toc).map_err(corrupt)?;
-        let (symbols, table) = tokio::try_join!(
-            self.piece(&object, &pieces, clip(toc.symbols_range(), len)),
-            self.piece(&object, &pieces, clip(toc.postings_table_range(len), len)),
-        )?;
-        Ok(IndexHeader::encode(version, toc.postings_table, &symbols, &table))
-    }
-
-    /// Returns a range of the index, from the data already read if possible.
-    async fn piece(
-        &self,
-        object: &str,
-        pieces: &[(Range<u64>, Bytes)],
-        wanted: Range<u64>,
-    ) -> Result<Bytes, ReadError> {
-        for (range, bytes) in pieces {
-            if range.start <= wanted.start && wanted.end <= range.end {
-                return Ok(bytes.slice((wanted.start - range.start) as usize..(wanted.end - range.start) as usize));
-            }
-        }
-        Ok(self.bucket.get_range(object, wanted).await?)
-    }
-}
-
-/// Limits a range to the size of the index. The offsets in a corrupt table of contents are arbitrary.
-fn clip(range: Range<u64>, len: u64) -> Range<u64> {
-    range.start.min(len)..range.end.min(len).max(range.start.min(len))
 }
 
 /// Memory-maps and validates a header on disk. Returns `None` if there is no valid one.
 fn read(path: &Path) -> Option<Loaded> {
     let file = Mapped::open(path).ok()?;
+    // The time of the file decides which headers leave a full volume.
+    let _ = std::fs::File::open(path).and_then(|file| file.set_modified(farview_host::now()));
     let bytes = file.bytes();
     let len = u32::try_from(bytes.len()).unwrap_or(u32::MAX);
     let header = IndexHeader::decode(bytes);

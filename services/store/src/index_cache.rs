@@ -3,8 +3,8 @@
 use crate::cache::{Cache, Content, Key, Part};
 use crate::metrics::CacheMetrics;
 use crate::pieces::Pieces;
+use crate::refs::Refs;
 use bytes::Bytes;
-use farview_tsdb::index::SeriesRef;
 use std::sync::Arc;
 
 /// The kinds of items to cache (`enabled_items`).
@@ -47,20 +47,20 @@ impl IndexCache {
     }
 
     /// Returns the cached series that matchers select. The key is the text of the matchers.
-    pub(crate) async fn expanded(&self, content: Content, matchers: &Arc<str>) -> Option<Arc<[SeriesRef]>> {
+    pub(crate) async fn expanded(&self, content: Content, matchers: &Arc<str>) -> Option<Refs> {
         if !self.items.expanded {
             return None;
         }
         let key = Key { content, part: Part::Expanded(Arc::clone(matchers)) };
-        let found = self.cache.get(&[key]).await.pop().flatten().and_then(|bytes| decode(&bytes));
+        let found = self.cache.get(&[key]).await.pop().flatten().and_then(Refs::of);
         self.metrics.count_lookups("ExpandedPostings", 1, usize::from(found.is_some()));
         found
     }
 
     /// Caches the series that matchers select.
-    pub(crate) fn put_expanded(&self, content: Content, matchers: &Arc<str>, refs: &[SeriesRef]) {
+    pub(crate) fn put_expanded(&self, content: Content, matchers: &Arc<str>, refs: &Refs) {
         if self.items.expanded {
-            self.keep(Key { content, part: Part::Expanded(Arc::clone(matchers)) }, encode(refs));
+            self.keep(Key { content, part: Part::Expanded(Arc::clone(matchers)) }, refs.bytes().clone());
         }
     }
 
@@ -74,58 +74,5 @@ impl IndexCache {
     /// Returns the cache for pieces of the index, if series are cached.
     pub(crate) fn series(&self) -> Option<&Pieces> {
         self.items.series.as_ref()
-    }
-}
-
-/// Encodes ascending references as LEB128 numbers, each as the difference to the previous one.
-fn encode(refs: &[SeriesRef]) -> Bytes {
-    let mut out = Vec::with_capacity(refs.len() * 2);
-    let mut before = 0;
-    for SeriesRef(reference) in refs {
-        let mut rest = reference.wrapping_sub(before);
-        while rest >= 0x80 {
-            out.push(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        out.push(rest as u8);
-        before = *reference;
-    }
-    out.shrink_to_fit();
-    out.into()
-}
-
-fn decode(bytes: &[u8]) -> Option<Arc<[SeriesRef]>> {
-    let mut refs = Vec::with_capacity(bytes.len());
-    let (mut before, mut value, mut shift) = (0u32, 0u32, 0);
-    for byte in bytes {
-        value |= u32::from(byte & 0x7f).checked_shl(shift)?;
-        shift += 7;
-        if *byte < 0x80 {
-            before = before.checked_add(value)?;
-            refs.push(SeriesRef(before));
-            (value, shift) = (0, 0);
-        }
-    }
-    (shift == 0).then(|| refs.into())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use proptest::prelude::*;
-
-    proptest! {
-        #[test]
-        fn series_references_survive_a_round_trip(refs in proptest::collection::btree_set(any::<u32>(), 0..50)) {
-            let refs: Vec<SeriesRef> = refs.into_iter().map(SeriesRef).collect();
-            prop_assert_eq!(&decode(&encode(&refs)).unwrap()[..], &refs[..]);
-        }
-
-        #[test]
-        fn arbitrary_bytes_decode_to_sorted_references_or_fail(bytes in proptest::collection::vec(any::<u8>(), 0..50)) {
-            if let Some(refs) = decode(&bytes) {
-                prop_assert!(refs.is_sorted());
-            }
-        }
     }
 }

@@ -3,6 +3,7 @@
 //! - [`sync`] keeps the set of served blocks ([`block_set`]) up to date. Of each [`block`], only `meta.json` is always in memory; its
 //!   [index header](header) is loaded when a request needs it.
 //! - [`select`] answers requests. [`read`] resolves matchers to posting lists, series and chunks; chunk bytes are sent without decoding.
+//! - [`memory`] divides the memory for requests.
 //! - [`cache`] holds data read from the bucket, used by [`index_cache`] for index entries and by [`pieces`] for ranges of files.
 //! - [`info`] announces what the store serves, and [`pages`] shows it in a browser.
 //! - [`rollups`] selects the roll-ups for a request, and [`deletions`] follows the requests to delete series.
@@ -22,12 +23,14 @@ mod header;
 mod index_cache;
 mod info;
 mod leaf;
+mod memory;
 mod metrics;
 mod needs;
 mod pages;
 mod pieces;
 mod ranges;
 mod read;
+mod refs;
 mod rollups;
 mod select;
 mod siblings;

@@ -1,7 +1,7 @@
 //! Caches aligned pieces of files of blocks: series sections of indices, and chunk segments (`--store.caching-bucket.config`).
 //!
-//! Because of the alignment, queries for other times or other series in the same part of a file hit the same pieces. Missing pieces next to
-//! each other are read with one request.
+//! Because of the alignment, queries for other times or other series in the same part of a file hit the same pieces. All pieces from the first
+//! to the last missing one are read with one request, so that the cache never adds a request.
 
 use crate::cache::{Cache, Content, File, Key, Part};
 use crate::downloads;
@@ -68,25 +68,21 @@ impl Pieces {
         // A query over a year would otherwise fill the cache with series that other queries do not need.
         let is_scan = matches!((self.read, source), (Read::Series, Source::CacheFirst))
             && self.cache.capacity().is_some_and(|all| downloads::count_series(range.end - range.start) > all / 2);
-        let mut at = 0;
-        while at < pieces.len() {
-            let missing = pieces[at..].iter().take_while(|piece| piece.is_none()).count();
-            if missing == 0 {
-                at += 1;
-                continue;
-            }
+        let missing = pieces.iter().position(Option::is_none).zip(pieces.iter().rposition(Option::is_none));
+        if let Some((at, last)) = missing {
             let start = (first + at as u64) * self.len;
-            let bytes = fetch(start..(start + missing as u64 * self.len).min(size)).await?;
-            for i in 0..missing {
-                let from = (i * self.len as usize).min(bytes.len());
-                let piece = bytes.slice(from..(from + self.len as usize).min(bytes.len()));
+            let bytes = fetch(start..((first + last as u64 + 1) * self.len).min(size)).await?;
+            let offset = |position: u64| ((position - start) as usize).min(bytes.len());
+            for (number, found) in (first..).zip(&mut pieces).filter(|(_, found)| found.is_none()) {
+                let piece = found.insert(bytes.slice(offset(number * self.len)..offset((number + 1) * self.len)));
                 if !is_scan {
                     // Copy the piece, because a slice would keep the whole response in memory.
-                    self.cache.put(key(first + (at + i) as u64), Bytes::copy_from_slice(&piece));
+                    self.cache.put(key(number), Bytes::copy_from_slice(piece));
                 }
-                pieces[at + i] = Some(piece);
             }
-            at += missing;
+            if at == 0 && last + 1 == pieces.len() {
+                return Ok(bytes.slice(offset(range.start)..offset(range.end)));
+            }
         }
         let within = |piece: usize| {
             let start = (first + piece as u64) * self.len;
@@ -171,6 +167,8 @@ mod tests {
         assert_eq!(read(10..60, Source::CacheFirst)[..], object[10..60]);
         assert_eq!(read(95..100, Source::CacheFirst)[..], object[95..100]);
         assert_eq!(std::mem::take(&mut *fetched.lock()), vec![90..100; 1]);
+        assert_eq!(read(5..85, Source::CacheFirst)[..], object[5..85]);
+        assert_eq!(std::mem::take(&mut *fetched.lock()), vec![0..90; 1], "two holes need one request");
         assert_eq!(read(11..25, Source::Bucket)[..], object[11..25]);
         assert_eq!(*fetched.lock(), vec![10..30; 1], "cached data are ignored");
     }

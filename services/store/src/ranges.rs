@@ -6,8 +6,14 @@ use std::ops::Range;
 /// 40 ms per request and 25 MB/s per connection, the costs are equal at 1 MiB.
 const MAX_GAP: u64 = 512 << 10;
 /// Maximum size of a read, in bytes. Longer ones are split, so that several connections share the work.
-const MAX_READ: u64 = 8 << 20;
-/// While no request has to wait, at most one part in this many of the data may be gaps.
+const MAX_READ: u64 = 6 << 20;
+/// A gap up to this size is always read, because a request costs as much CPU time. In bytes.
+const FREE_GAP: u64 = 32 << 10;
+/// Larger gaps are read until this number of reads is left. Providers charge for each request.
+const FEW_READS: usize = 4;
+/// Maximum number of reads of one batch that run at the same time.
+pub(crate) const AT_ONCE: usize = 128;
+/// With few reads, at most one part in this many of the data may be gaps.
 const OVERHEAD_DIVISOR: u64 = 10;
 
 /// A read that covers several of the requested ranges.
@@ -24,13 +30,17 @@ pub(crate) fn read_over(gap: u64) -> u64 {
     if gap > MAX_GAP { 0 } else { gap }
 }
 
-/// Combines ranges, which must be sorted by start, into reads, of which `at_once` run concurrently. No range is split.
-pub(crate) fn join(wanted: &[Range<u64>], at_once: usize) -> Vec<Part> {
-    join_within(wanted, widest_gap(wanted, at_once), MAX_READ)
+/// Combines ranges, which must be sorted by start, into reads. No range is split.
+pub(crate) fn join(wanted: &[Range<u64>]) -> Vec<Part> {
+    join_until(wanted, FEW_READS)
+}
+
+fn join_until(wanted: &[Range<u64>], reads: usize) -> Vec<Part> {
+    join_within(wanted, widest_gap(wanted, reads).clamp(FREE_GAP, MAX_GAP), MAX_READ)
 }
 
 /// Returns the maximum gap to read over. Starting with the smallest, gaps are included as long as the overhead is small or there are more
-/// reads than can run concurrently.
+/// reads than `at_once`.
 fn widest_gap(wanted: &[Range<u64>], at_once: usize) -> u64 {
     let (mut gaps, mut needed, mut end) = (Vec::new(), 0, None);
     for range in wanted {
@@ -86,7 +96,7 @@ mod tests {
         let parts = join_within(&[0..10, 10..20, 20..30, 30..90], 5, 25);
         let ranges: Vec<_> = parts.into_iter().map(|part| part.range).collect();
         assert_eq!(ranges, [0..20, 20..30, 30..90]);
-        assert_eq!(join(&[], 1), []);
+        assert_eq!(join_until(&[], 1), []);
     }
 
     #[test]
@@ -94,15 +104,15 @@ mod tests {
         let runs = |count: u64, len: u64, gap: u64| -> Vec<Range<u64>> {
             (0..count).map(|i| i * (len + gap)..i * (len + gap) + len).collect()
         };
-        assert_eq!(join(&runs(8, 1_000, 50_000), 8).len(), 8, "each read has its own connection");
-        assert_eq!(join(&runs(8, 1_000, 10), 8).len(), 1, "the overhead is negligible");
-        assert_eq!(join(&runs(500, 1_000, 9_000), 8).len(), 1, "one long read is faster than 500 short ones");
-        assert_eq!(join(&runs(20, 1_000, 2 * MAX_GAP), 8).len(), 20, "20 short reads are faster than a long one");
+        assert_eq!(join_until(&runs(8, 1_000, 50_000), 8).len(), 8, "each read has its own connection");
+        assert_eq!(join_until(&runs(8, 1_000, 10), 8).len(), 1, "the overhead is negligible");
+        assert_eq!(join_until(&runs(500, 1_000, 9_000), 8).len(), 1, "one long read is faster than 500 short ones");
+        assert_eq!(join_until(&runs(20, 1_000, 2 * MAX_GAP), 8).len(), 20, "20 short reads are faster than a long one");
         let uneven: Vec<Range<u64>> = (0..500u64).map(|i| i * 10_000 + i % 7 * 500).map(|at| at..at + 1_000).collect();
-        assert_eq!(join(&uneven, 8).len(), 1, "a small additional gap avoids the last requests");
+        assert_eq!(join_until(&uneven, 8).len(), 1, "a small additional gap avoids the last requests");
         // Of gaps with different sizes, the small ones are read over.
         let mixed: Vec<Range<u64>> =
             runs(10, 1_000, 500).into_iter().chain([400_000..401_000, 800_000..801_000]).collect();
-        assert_eq!(join(&mixed, 8).len(), 3);
+        assert_eq!(join_until(&mixed, 8).len(), 3);
     }
 }

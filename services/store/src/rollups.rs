@@ -194,6 +194,11 @@ impl<'a> Matching<'a> {
                 "they have an older format, which lacks the growth across gaps of more than an hour"
                     .clone_into(&mut marker.reason);
             }
+            let is_being_deleted = deletions.iter().any(|open| open.deletion.may_affect(&self.selector, block.range));
+            if candidate.is_expired && (rollup.description.may_have_deleted || rollup.is_edited || is_being_deleted) {
+                "they still include any series that were deleted by a detail label such as pod"
+                    .clone_into(&mut marker.reason);
+            }
             let details = &rollup.description.details;
             // The series of pods lose more labels than the others.
             for is_of_pod in [true, false] {

@@ -1,6 +1,6 @@
 //! StoreAPI over the blocks of a bucket.
 //!
-//! Each block of a request is read by its own task ([`read_block`]), which prefetches a few batches. One task merges the series of all
+//! Each block of a request is read by its own task ([`read_block`]), which [reads ahead](read_ahead). One task merges the series of all
 //! blocks ([`Relay`]) and sends the frames. All memory is charged to the request's budget before data are fetched.
 
 mod read_ahead;
@@ -14,6 +14,7 @@ use crate::config::Config;
 use crate::deletions::Deletions;
 use crate::downloads::Downloads;
 use crate::error::ReadError;
+use crate::memory::Memory;
 use crate::metrics::RequestMetrics;
 use crate::read::labels::{self, Question};
 use crate::read::postings::LazyConfig;
@@ -23,12 +24,12 @@ use crate::successors::Successors;
 use arc_swap::ArcSwap;
 use async_trait::async_trait;
 use farview_block::inventory::needed;
-use farview_bootstrap::{Process, fit_memory};
+use farview_bootstrap::Process;
 use farview_config::TimeOrDuration;
 use farview_model::downsampled::Resolutions;
 use farview_model::rollup::{Covered, Role, is_internal};
 use farview_model::time::unix_millis;
-use farview_model::{Budget, BudgetExceeded, ErrorKind, Matcher, Slots, TimeRange, TimeSet};
+use farview_model::{BudgetExceeded, ErrorKind, Matcher, Slots, TimeRange, TimeSet};
 use farview_proto::hintspb;
 use farview_series::ChunkSeries;
 use farview_storeapi::request::matchers_from_proto;
@@ -39,7 +40,7 @@ use farview_storeapi::{
 use futures::{StreamExt, stream};
 use prost::Message;
 use prost_types::Any;
-use read_ahead::ReadAhead;
+use read_ahead::Window;
 use reading::{Request, read_block, read_substitutes};
 use relay::{Input, Relay};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,11 +51,12 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-/// Maximum number of series read from an index at once.
-const SERIES_AT_ONCE: usize = 4_096;
-/// Number of series in the first read. It is small, so that the first series are sent early.
-const FIRST_SERIES: usize = 256;
-/// Maximum number of blocks of a request whose first series are read concurrently. More would not be faster, because all requests
+/// Minimum and maximum number of series that are decoded at once.
+const MIN_SERIES: usize = 256;
+const SERIES_AT_ONCE: usize = 16_384;
+/// Memory for reading ahead for each series of a request with a limit, in bytes. Most series of a long block are outside of the time range.
+const LIMITED_SERIES_COST: u64 = 64 << 10;
+/// Maximum number of blocks of a request whose posting lists are read concurrently. More would not be faster, because all requests
 /// together have this number of connections to the bucket.
 const OPENING_AT_ONCE: usize = MAX_CONCURRENT_READS;
 /// Approximate memory that a block takes in a request in addition to its series, in bytes.
@@ -62,7 +64,7 @@ const BLOCK_COST: u64 = 8 << 10;
 /// Approximate memory of a label value in a response in addition to its text, in bytes.
 const VALUE_COST: usize = 48;
 /// Maximum number of blocks whose labels are read concurrently.
-const LABELS_AT_ONCE: usize = 16;
+const LABELS_AT_ONCE: usize = 64;
 
 /// Limits for each request.
 #[derive(Debug, Clone)]
@@ -72,10 +74,6 @@ pub(crate) struct Limits {
     pub(crate) downloaded: u64,
     /// Maximum memory of a request, in bytes.
     pub(crate) bytes: u64,
-    /// Share of a request in the total memory at maximum concurrency, in bytes.
-    pub(crate) share: u64,
-    /// Number of cores. It limits the speed at which a request consumes data.
-    pub(crate) cores: usize,
     pub(crate) timeout: Duration,
     pub(crate) min_time: TimeOrDuration,
     pub(crate) max_time: TimeOrDuration,
@@ -90,8 +88,8 @@ fn min_limit(a: u64, b: u64) -> u64 {
 }
 
 impl Limits {
-    /// Returns the limits that the flags set. All requests together may use `total_bytes` of memory.
-    fn new(config: &Config, total_bytes: u64) -> Self {
+    /// Returns the limits that the flags set.
+    fn new(config: &Config) -> Self {
         let flags = &config.limits;
         Self {
             answer: AnswerLimits {
@@ -100,13 +98,11 @@ impl Limits {
             },
             downloaded: flags.downloaded_bytes.as_usize() as u64,
             bytes: flags.request_bytes.as_usize() as u64,
-            share: total_bytes / flags.series_concurrency.max(1) as u64,
-            cores: std::thread::available_parallelism().map_or(1, usize::from),
             timeout: flags.request_timeout.into(),
             min_time: config.bucket.min_time,
             max_time: config.bucket.max_time,
             lazy_config: LazyConfig { enabled: flags.lazy_postings, ratio: flags.max_key_series_ratio },
-            series_batch: flags.series_batch.clamp(FIRST_SERIES, SERIES_AT_ONCE),
+            series_batch: flags.series_batch.clamp(MIN_SERIES, SERIES_AT_ONCE),
         }
     }
 
@@ -132,7 +128,7 @@ pub(crate) struct BucketStore {
     pub(crate) successors: Successors,
     pub(crate) deletions: Deletions,
     pub(crate) limits: Limits,
-    pub(crate) budget: Arc<Budget>,
+    pub(crate) memory: Arc<Memory>,
     pub(crate) gate: Arc<Semaphore>,
     pub(crate) metrics: RequestMetrics,
 }
@@ -144,9 +140,9 @@ impl BucketStore {
         process: &Process,
         blocks: Arc<ArcSwap<BlockSet>>,
         status: Arc<ArcSwap<Status>>,
+        memory: Arc<Memory>,
     ) -> Self {
         let flags = &config.limits;
-        let total_bytes = fit_memory("--chunk-pool-size", flags.total_bytes.get(), 40);
         let metrics = process.registry.register(RequestMetrics::register);
         metrics.gate_max.set(flags.series_concurrency as i64);
         let successors = Successors::new(Arc::clone(&blocks));
@@ -156,8 +152,8 @@ impl BucketStore {
             all_blocks: Arc::default(),
             blocks,
             status,
-            limits: Limits::new(config, total_bytes),
-            budget: Budget::root("--chunk-pool-size", total_bytes),
+            limits: Limits::new(config),
+            memory,
             gate: Arc::new(Semaphore::new(flags.series_concurrency.max(1))),
             metrics,
         }
@@ -288,7 +284,7 @@ impl BucketStore {
         });
         let mut reads = stream::iter(reads).buffer_unordered(LABELS_AT_ONCE);
         let mut values = BTreeSet::new();
-        let budget = self.budget.child("--store.limits.request-bytes", self.limits.bytes);
+        let budget = self.memory.budget.child("--store.limits.request-bytes", self.limits.bytes);
         let mut held = budget.reserve(0).map_err(budget_error)?;
         while let Some(read) = reads.next().await {
             match read {
@@ -315,6 +311,14 @@ impl BucketStore {
         }
         Ok(answer)
     }
+}
+
+/// Returns the position of each block in the order of the external labels of the answer. The merge reads blocks with the same ones together.
+fn ranks(blocks: &[(Arc<Block>, Arc<[Matcher]>)], request: &SelectRequest) -> Vec<usize> {
+    let is_replica = |name: &str| request.without_replica_labels.iter().any(|label| label == name);
+    let all = Vec::from_iter(blocks.iter().map(|(block, _)| block.external.labels().without(is_replica)));
+    let sorted = Vec::from_iter(BTreeSet::from_iter(&all));
+    all.iter().map(|labels| sorted.partition_point(|other| *other < labels)).collect()
 }
 
 fn check_slots(set: &BlockSet, slots: Option<Slots>) -> Result<(), StoreError> {
@@ -388,19 +392,24 @@ impl Store for BucketStore {
         let coarser = self.within_limits(resolutions::coarser_times(plan.too_coarse, self.limits.lazy_config)).await?;
         let coarser = coarser.into_iter().chain(expired.coarser).reduce(either);
         self.metrics.series_blocks_queried.observe(plan.blocks.len() as f64);
-        // Half of the memory is for lists of series, half for chunks.
-        let useful = read_ahead::useful_bytes(self.limits.cores, plan.blocks.len());
-        let read_ahead = ReadAhead::new((self.limits.bytes / 2).min(self.limits.share).min(useful), plan.blocks.len());
-        let budget = self.budget.child("--store.limits.request-bytes", self.limits.bytes);
+        let budget = self.memory.budget.child("--store.limits.request-bytes", self.limits.bytes);
         let held = budget.reserve(BLOCK_COST * plan.blocks.len() as u64).map_err(budget_error)?;
+        let limit = if request.limit == 0 {
+            u64::MAX
+        } else {
+            LIMITED_SERIES_COST.saturating_mul(request.limit.max(100) as u64)
+        };
+        let windows = Window::for_blocks(ranks(&plan.blocks, &request), &self.memory, &budget, limit);
+        let sorted_batch =
+            (budget.left() / 8 / (plan.blocks.len() + expired.substitutes.len() + 1) as u64).min(4 << 20);
         let (answer, frames) = AnswerWriter::new(&request, self.limits.answer);
         let task = Arc::new(Request {
             range: request.range,
             select: request,
             started: Instant::now(),
             budget,
-            read_ahead,
-            opening: Arc::new(Semaphore::new(OPENING_AT_ONCE)),
+            sorted_batch,
+            opening: Semaphore::new(OPENING_AT_ONCE),
             chunk_bytes: AtomicU64::new(0),
             successors: self.successors.clone(),
             limits: self.limits.clone(),
@@ -408,16 +417,16 @@ impl Store for BucketStore {
         });
         let downloads = Downloads::new(self.limits.downloaded);
         let mut tasks = JoinSet::new();
-        let inputs = plan.blocks.into_iter().map(|(block, matchers)| {
+        let inputs = plan.blocks.into_iter().zip(windows).map(|((block, matchers), window)| {
             let (sender, batches) = mpsc::channel(1);
-            let reading = read_block(Arc::clone(&block), matchers, Arc::clone(&task), sender);
+            let reading = read_block(Arc::clone(&block), matchers, Arc::clone(&task), window, sender);
             tasks.spawn(Arc::clone(&downloads).of(reading));
-            Input { block, batches, held: [None, None] }
+            Input { block, batches, held: None, leases: None }
         });
         let mut inputs = Vec::from_iter(inputs);
         for (served, matchers) in expired.substitutes {
             let (sender, batches) = mpsc::channel(1);
-            inputs.push(Input { block: Arc::clone(&served.block), batches, held: [None, None] });
+            inputs.push(Input { block: Arc::clone(&served.block), batches, held: None, leases: None });
             tasks.spawn(Arc::clone(&downloads).of(read_substitutes(served, matchers, Arc::clone(&task), sender)));
         }
         let relay = Relay {

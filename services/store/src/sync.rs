@@ -27,6 +27,7 @@ use farview_model::time::unix_millis;
 use farview_model::{Labels, RelabelConfig, Slots, only_choose, relabel};
 use farview_objstore::Purpose;
 use farview_shards::Shards;
+use farview_storeapi::notice::not_served;
 use farview_telemetry::{Latch, Readiness};
 use futures::{StreamExt, stream};
 use rollups::Rollups;
@@ -64,7 +65,7 @@ pub(crate) struct Syncer {
     deletions: Deletions,
     /// Whether each sync reads the deletions, because they have no interval of their own.
     reads_deletions: bool,
-    access: Access,
+    access: Arc<Access>,
     blocks: Arc<ArcSwap<BlockSet>>,
     all_blocks: Arc<ArcSwap<BlockSet>>,
     status: Arc<ArcSwap<Status>>,
@@ -108,7 +109,7 @@ impl Syncer {
             rollups: Rollups::new(config, &access, RELIST_DELAY),
             deletions: store.deletions.clone(),
             reads_deletions: flags.deletions_interval.get().is_zero(),
-            access,
+            access: Arc::new(access),
             blocks: Arc::clone(&store.blocks),
             all_blocks: Arc::clone(&store.all_blocks),
             status: Arc::clone(&store.status),
@@ -150,7 +151,10 @@ impl Syncer {
                 if Instant::now() >= next {
                     let worked = self.sync().await;
                     self.successors.syncs.send_modify(|syncs| *syncs += 1);
-                    let well = worked && self.vanished.is_empty();
+                    let well = worked
+                        && self.vanished.is_empty()
+                        && self.fetched.failed.is_empty()
+                        && self.rollups.listed.failed.is_empty();
                     next = Instant::now() + if well { self.interval } else { self.interval.min(RETRY_INTERVAL) };
                 } else if self.status.load().synced > 0 {
                     self.publish(Status::clone(&self.status.load()));
@@ -229,7 +233,11 @@ impl Syncer {
     /// Lists the blocks of the bucket. A listing in which most blocks are missing is repeated.
     async fn fetch(&mut self) -> Result<Fetched, BlockError> {
         self.rollups.fetch().await?;
-        let fetched = self.fetcher.fetch().await?;
+        // A cancellation changes only marks.
+        let fetched = match self.deletions.all().is_empty() {
+            true => self.fetcher.refresh().await?,
+            false => self.fetcher.fetch().await?,
+        };
         if self.reads_deletions || self.status.load().synced == 0 {
             self.deletions.read(&self.access.bucket.purpose(Purpose::Sync)).await;
         }
@@ -249,7 +257,8 @@ impl Syncer {
         // An empty bucket is equally suspicious if the cache on disk has blocks from an earlier process.
         let remembered = (is_empty && self.status.load().synced == 0).then(|| self.fetcher.remembered());
         let before = remembered.as_ref().unwrap_or(&self.fetched.blocks);
-        let holders: Holders<'_> = now.blocks.values().map(|block| &*block.meta).collect();
+        let suspects = before.values().filter(|_| now.blocks.len() * 2 < before.len()).chain(self.vanished.values());
+        let holders = Holders::for_sources_of(suspects, now.blocks.values());
         // During a long time without a listing, a compactor can mark and delete blocks. A lost volume has none of the earlier data.
         let has_missed_marks = self.access.bucket.now() - self.status.load().synced
             > self.selection.deletion_mark_delay
@@ -319,10 +328,11 @@ impl Syncer {
         let rollups = all_rollups.iter().filter(|one| slots.contains(one.block.slot)).cloned().collect();
         let (mut all, mut served) = (BTreeMap::new(), BTreeMap::new());
         for (id, block) in &of_all_slots {
-            let known = all_before
-                .blocks
-                .get(id)
-                .filter(|known| known.meta == block.meta && known.objects.files == block.objects.files);
+            let known = all_before.blocks.get(id).filter(|known| {
+                known.meta == block.meta
+                    && known.objects.files == block.objects.files
+                    && known.objects.fault == block.objects.fault
+            });
             let block =
                 known.cloned().unwrap_or_else(|| Arc::new(Block::new(block, slots_of(block).0, self.access.clone())));
             block.set_vanished(self.vanished.contains_key(id).then_some(&vanished));
@@ -343,11 +353,10 @@ impl Syncer {
         );
         let rollup_metas = &inventory.rollups;
         let corrupt = fetched.corrupt.iter().chain(&rollup_metas.corrupt);
-        let corrupt = corrupt.map(|(id, why)| (*id, format!("block {id} is not served: {why}")));
+        let corrupt = corrupt.map(|(id, why)| (*id, not_served(id, &format!(": {why}"))));
         let failed = fetched.failed.iter().filter(|(id, _)| !served.contains_key(id));
         let failed = failed.chain(rollup_metas.failed.iter().filter(|(id, _)| inventory.block(**id).is_none()));
-        let failed =
-            failed.map(|(id, why)| (*id, format!("block {id} is not served yet: cannot read its meta.json: {why}")));
+        let failed = failed.map(|(id, why)| (*id, not_served(id, &format!(" yet: cannot read its meta.json: {why}"))));
         let status = Status {
             unreadable: corrupt.chain(failed).collect(),
             fetched: Arc::clone(fetched),
@@ -444,8 +453,8 @@ mod tests {
         let bucket =
             BucketConfig::folder(dir.join("bucket")).create(process.registry.register(BucketMetrics::register));
         let bucket = bucket.unwrap().with_time(move || now + started.elapsed().as_millis() as i64);
-        let store = BucketStore::new(&config, &process, Arc::default(), Arc::default());
         let access = crate::app::access(&config, &process, &bucket).unwrap();
+        let store = BucketStore::new(&config, &process, Arc::default(), Arc::default(), Arc::clone(&access.memory));
         let syncer = Syncer::new(&config, &process, access, &store, None).unwrap();
         (store, syncer)
     }

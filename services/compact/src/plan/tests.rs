@@ -219,7 +219,7 @@ fn a_block_from_the_future_waits_for_its_time() {
 #[test]
 fn extensions_that_all_inputs_have_are_kept() {
     let input = |n: u32| extended(block(n, 0, HOUR, &[n]), serde_json::json!({"tenant": "a", "part": n}));
-    let extensions = |inputs| merged(inputs, 9).meta.thanos.as_ref().unwrap().rest["extensions"].clone();
+    let extensions = |inputs| merged(inputs, 9).meta.thanos.as_ref().unwrap().extensions.as_ref().unwrap().value();
     let both = extensions(vec![input(1), input(2)]);
     assert!(both["tenant"] == "a" && both["part"].is_null(), "{both}");
     assert!(extensions(vec![input(1), block(2, 0, HOUR, &[2])])["tenant"].is_null());

@@ -7,7 +7,7 @@ use crate::group::DAY;
 use crate::schedule::Round;
 use crate::storage::Storage;
 use farview_block::deletions::Outcome;
-use farview_block::inventory::garbage::Policy;
+use farview_block::inventory::garbage::{Garbage, Policy};
 use farview_block::{BlockId, BlockKind, checksums};
 use std::collections::BTreeMap;
 
@@ -18,6 +18,11 @@ impl Service {
     /// Does one round of cleanup. With `everything`, this includes the cleanup of other compactors. An invalid request counts as a failure.
     pub(super) async fn clean(&self, everything: bool) -> anyhow::Result<Round> {
         let mut listings = self.list().await?;
+        if listings.may_be_outdated() && !self.garbage(&listings).is_empty() {
+            self.blocks.has_changed();
+            self.rollups.has_changed();
+            listings = self.list().await?;
+        }
         if self.blocks.is_paused(&listings.blocks) {
             return Ok(Round::default());
         }
@@ -51,8 +56,7 @@ impl Service {
         Ok(round)
     }
 
-    /// Reads the blocks that keep the samples of the garbage. Returns the faults.
-    async fn check_successors(&self, listings: &Listings) -> BTreeMap<BlockId, String> {
+    fn garbage(&self, listings: &Listings) -> Vec<Garbage> {
         let policy = Policy {
             now: listings.blocks.time,
             delete_delay: self.blocks.pace.delete_delay,
@@ -62,6 +66,13 @@ impl Service {
         let inventory = &listings.inventory;
         let mut garbage = BlockKind::ALL.map(|kind| inventory.garbage(kind, policy).garbage).concat();
         garbage.retain(|one| !listings.blocks.excluded.contains_key(&one.id));
+        garbage
+    }
+
+    /// Reads the blocks that keep the samples of the garbage. Returns the faults.
+    async fn check_successors(&self, listings: &Listings) -> BTreeMap<BlockId, String> {
+        let inventory = &listings.inventory;
+        let garbage = self.garbage(listings);
         let mut checked = self.checked.lock().await;
         let faults = checksums::check_successors(&self.blocks.worker.bucket, inventory, &garbage, &mut checked).await;
         for (id, fault) in &faults {

@@ -103,7 +103,7 @@ impl SimulatedBucket {
             let mut meta = (*meta).clone();
             meta.compaction.sources.clear();
             let extensions = json!({"farview": {"aborted": "finished after the listing"}});
-            meta.thanos.get_or_insert_default().rest.insert("extensions".to_owned(), extensions);
+            meta.thanos.get_or_insert_default().extensions = Some(extensions.into());
             let mark = Object { key: String::new(), size: 0, modified: 0, tag: None };
             let objects = BlockObjects { deletion_mark: Some(mark), ..BlockObjects::default() };
             let block = FetchedBlock { meta: Arc::new(meta), objects: Arc::new(objects), deletion: Some(0) };

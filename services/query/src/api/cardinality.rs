@@ -27,7 +27,7 @@ const ENTRY_BYTES: usize = 160;
 /// A number at the requested time and at the earlier one.
 type Both = [u64; 2];
 
-pub(super) struct Counts {
+struct Counts {
     series: Both,
     /// Series by label and value.
     pairs: HashMap<String, HashMap<String, Both>>,
@@ -60,11 +60,6 @@ impl Counts {
         Ok(())
     }
 
-    /// Returns the numbers of series of a metric.
-    pub(super) fn of_metric(&self, name: &str) -> Both {
-        self.pairs.get(METRIC_NAME).and_then(|metrics| metrics.get(name)).copied().unwrap_or_default()
-    }
-
     fn json(&self, is_compared: bool, limit: usize) -> Json {
         let entry =
             |name, value, [count, before]: Both| Entry { name, value, count, before: is_compared.then_some(before) };
@@ -88,8 +83,20 @@ impl Counts {
     }
 }
 
+/// Returns the request for the series that count at the time `t`.
+pub(super) fn request(run: &QueryRun, matchers: &[Matcher], t: i64, max_resolution: i64) -> SelectRequest {
+    SelectRequest {
+        skip_chunks: true,
+        max_resolution,
+        partial_response: run.partial_response,
+        without_replica_labels: run.replica_labels.clone(),
+        tenant: run.tenant.id.clone(),
+        ..SelectRequest::new(TimeRange::new(t.saturating_sub(WINDOW.max(max_resolution)), t), matchers.to_vec())
+    }
+}
+
 /// Counts the series at one or two times. They are streamed: only the distinct label values stay in memory.
-pub(super) async fn count(
+async fn count(
     api: &Api,
     run: &Arc<QueryRun>,
     matchers: &[Matcher],
@@ -99,15 +106,7 @@ pub(super) async fn count(
     let _cancel = run.cancelled.clone().drop_guard();
     let mut counts = Counts { series: [0; 2], pairs: HashMap::new(), held: run.budget.reserve(0)? };
     for (time, t) in times.iter().enumerate() {
-        let request = SelectRequest {
-            skip_chunks: true,
-            max_resolution,
-            partial_response: run.partial_response,
-            without_replica_labels: run.replica_labels.clone(),
-            tenant: run.tenant.id.clone(),
-            ..SelectRequest::new(TimeRange::new(t.saturating_sub(WINDOW.max(max_resolution)), *t), matchers.to_vec())
-        };
-        let mut batches = api.engine.fanout.select(run, request)?;
+        let mut batches = api.engine.fanout.select(run, request(run, matchers, *t, max_resolution))?;
         while let Some(batch) = batches.recv().await {
             batch?.series.iter().try_for_each(|series| counts.add(&series.labels, time))?;
         }

@@ -21,7 +21,7 @@ use tokio::time::Instant;
 
 /// Default of the parameter `max_age`, in ms.
 const MAX_AGE: i64 = 15_000;
-/// Time for which the largest metrics are reported again. Counting their series is a large query.
+/// Time for which the largest metrics are reported again.
 const METRICS_MAX_AGE: Duration = Duration::from_secs(3_600);
 
 /// Maximum number of rulers in [`Doctor::unseen_rulers`].
@@ -86,7 +86,7 @@ async fn report(api: Arc<Api>, params: &Params, max_age: Duration, complete: boo
         let metrics = async {
             match known {
                 Some(known) => known,
-                None => (begun, metrics::largest(&api).await),
+                None => (begun, metrics::largest(&api, complete).await),
             }
         };
         let (mut report, metrics) = tokio::join!(api.doctor.reporter.report(request), metrics);

@@ -180,6 +180,7 @@ impl Grpc {
             ..EndpointInfo::default()
         };
         info.missing = self.endpoints.missing_data(&self.replica_labels);
+        info.deleting_stores = self.endpoints.deleting_stores();
         info.rollups = self.endpoints.rollups();
         let mut range = TimeRange::EMPTY;
         let mut tsdbs = Vec::new();

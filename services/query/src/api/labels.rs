@@ -63,20 +63,31 @@ async fn answer(api: &Api, params: &Params, op: &'static str, label: Option<&str
         notes.warnings.push("results truncated due to limit".to_owned());
     }
     let count = if limit > 0 { limit } else { usize::MAX };
-    let data = if label.is_some() {
-        json!(values.into_iter().take(count).collect::<Vec<_>>()).to_string()
-    } else {
-        let mut data = String::from("[");
-        for (i, labels) in series.into_iter().take(count).enumerate() {
-            if i > 0 {
-                data.push(',');
-            }
-            answer_json::push_labels(&mut data, &labels);
+    let sizes = series.iter().map(|labels| labels.size_bytes()).chain(values.iter().map(String::len));
+    memory.resize(sizes.map(|size| size as u64 + 32).sum()).map_err(farview_storeapi::StoreError::from)?;
+    let series = series.into_iter().map(|labels| {
+        let mut text = String::new();
+        answer_json::push_labels(&mut text, &labels);
+        text
+    });
+    let items = series.chain(values.into_iter().map(|value| json!(value).to_string())).take(count);
+    Ok(api.cache.report(op, status, response::success(with_reservation(array(items), memory), &notes)))
+}
+
+/// Returns the pieces of a JSON array. Each is made when the client has taken the one before.
+fn array(items: impl Iterator<Item = String>) -> impl Iterator<Item = String> {
+    const PIECE: usize = 64 << 10;
+    let mut items = items.enumerate();
+    let pieces = std::iter::from_fn(move || {
+        let mut text = String::new();
+        while text.len() < PIECE
+            && let Some((at, item)) = items.next()
+        {
+            text.extend([if at > 0 { "," } else { "" }, &item]);
         }
-        data + "]"
-    };
-    memory.resize(data.len() as u64).map_err(farview_storeapi::StoreError::from)?;
-    Ok(api.cache.report(op, status, response::success(with_reservation(std::iter::once(data), memory), &notes)))
+        Some(text).filter(|text| !text.is_empty())
+    });
+    std::iter::once("[".to_owned()).chain(pieces).chain(["]".to_owned()])
 }
 
 /// `/series`

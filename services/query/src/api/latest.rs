@@ -60,7 +60,7 @@ pub(crate) async fn federate(
     metrics
         .iter()
         .for_each(|(metric, family)| write(&format.escaping.apply(metric), family, format.escaping, &mut body));
-    Ok(([(header::CONTENT_TYPE, format.content_type())], body).into_response())
+    Ok(([(header::CONTENT_TYPE, format.content_type())], super::response::reserved(body, memory)?).into_response())
 }
 
 /// Returns the last sample, unless it is a stale marker.

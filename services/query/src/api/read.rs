@@ -134,8 +134,9 @@ fn frames(query_index: i64, labels: &Labels, samples: &Samples) -> Result<Vec<u8
 }
 
 /// Returns a compressed `ReadResponse`. It is built in memory, within `--query.max-query-bytes`.
-async fn whole(raw: &Raw, queries: Vec<Query>) -> Result<Vec<u8>, StoreError> {
-    let (mut response, mut held) = (Vec::new(), Vec::new());
+async fn whole(raw: &Raw, queries: Vec<Query>) -> Result<Body, StoreError> {
+    let mut response = Vec::new();
+    let mut held = raw.run.budget.reserve(0)?;
     for (matchers, range) in queries {
         let (mut selected, mut result) = (raw.select(matchers, range, 0)?, Vec::new());
         loop {
@@ -148,14 +149,16 @@ async fn whole(raw: &Raw, queries: Vec<Query>) -> Result<Vec<u8>, StoreError> {
             let Some(batch) = selected.next(encode).await? else { break };
             for (memory, message) in batch {
                 result.extend(message);
-                held.push(memory);
+                held.absorb(memory);
             }
         }
         prost::encoding::bytes::encode(1, &result, &mut response);
     }
-    snap::raw::Encoder::new()
-        .compress_vec(&response)
-        .map_err(|error| StoreError::new(ErrorKind::LimitExceeded, error.to_string()))
+    let compressed = snap::raw::Encoder::new().compress_vec(&response);
+    super::response::reserved(
+        compressed.map_err(|error| StoreError::new(ErrorKind::LimitExceeded, error.to_string()))?,
+        held,
+    )
 }
 
 fn time_series(labels: &Labels, samples: &Samples) -> TimeSeries {

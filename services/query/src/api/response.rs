@@ -4,9 +4,11 @@ use crate::request::{EndpointStats, MissingSource, Notes, QueryRun};
 use axum::body::Body;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
+use farview_model::Reservation;
 use farview_model::{Labels, TimeRange};
 use farview_promql::engine::OperatorNode;
 use farview_storeapi::MissingData;
+use farview_storeapi::StoreError;
 use serde_json::{Value as Json, json};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -63,6 +65,21 @@ pub(crate) fn success(data: impl Iterator<Item = String> + Send + 'static, notes
         }
     };
     (StatusCode::OK, headers(notes), body).into_response()
+}
+
+/// Returns a body whose memory stays reserved until the client has received it.
+pub(crate) fn reserved(mut bytes: Vec<u8>, mut memory: Reservation) -> Result<Body, StoreError> {
+    struct Reserved(Vec<u8>, #[expect(dead_code, reason = "it is only held")] Reservation);
+
+    impl AsRef<[u8]> for Reserved {
+        fn as_ref(&self) -> &[u8] {
+            &self.0
+        }
+    }
+
+    bytes.shrink_to_fit();
+    memory.resize(bytes.len() as u64)?;
+    Ok(axum::body::Bytes::from_owner(Reserved(bytes, memory)).into())
 }
 
 /// Returns a response with `data`.

@@ -9,6 +9,7 @@ use farview_channels::Peer;
 use farview_model::{Labels, Matcher, OpenDeletion, TimeRange};
 use farview_storeapi::{EndpointInfo, Role};
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 /// A deletion, and the streams in which its samples are hidden.
 #[derive(Debug, Clone)]
@@ -20,6 +21,8 @@ pub(crate) struct Hidden {
     foreign: BTreeSet<Labels>,
     /// The IDs of the buckets whose stores do not announce the deletion.
     other_buckets: BTreeSet<u64>,
+    /// Whether its stores are behind another query service, which hides their samples itself.
+    is_indirect: bool,
 }
 
 fn includes(labels: &Labels, stream: &Labels) -> bool {
@@ -52,7 +55,7 @@ impl Hidden {
             exact.extend(store.tsdbs.iter().map(|tsdb| &tsdb.labels));
         }
         // A receiver may know the bucket by another name. Its other streams then show where the first block of a new one will go.
-        let is_only_bucket = all.iter().all(|info| info.role() != Role::Store || is_own(&info));
+        let is_only_bucket = all.iter().all(|info| info.role().has_own_data() || is_own(&info));
         let mut pushed = Vec::new();
         for store in all.iter().filter(|info| info.is_journal_member()).flat_map(|info| &info.store) {
             let streams = store.tsdbs.iter().map(|tsdb| &tsdb.labels);
@@ -68,12 +71,17 @@ impl Hidden {
                 && !exact.iter().any(|stream| includes(stream, set))
         };
         let foreign = all.iter().flat_map(|info| &info.label_sets).filter(is_foreign).cloned().collect();
-        Self { open: open.clone(), own, foreign, other_buckets }
+        Self { open: open.clone(), own, foreign, other_buckets, is_indirect: false }
     }
 
     /// Returns whether samples of an endpoint may be hidden.
     pub(crate) fn applies_to(&self, endpoint: &Endpoint) -> bool {
-        endpoint.info.as_ref().is_none_or(|info| !self.other_buckets.contains(&info.bucket_id))
+        endpoint.info.as_ref().is_none_or(|info| {
+            let hides_itself = info.deleting_stores.iter().any(|store| store.deletions.contains(&self.open));
+            !self.other_buckets.contains(&info.bucket_id)
+                && !hides_itself
+                && (!self.is_indirect || info.role().has_own_data())
+        })
     }
 
     /// Returns a remark about an endpoint that has blocks of the same streams, which may be those of another bucket.
@@ -104,7 +112,7 @@ impl Hidden {
 
     /// Returns whether some endpoint has streams to which the deletion does not apply.
     pub(crate) fn spares_streams(&self) -> bool {
-        !self.foreign.is_empty() || self.own.is_empty() || !self.other_buckets.is_empty()
+        !self.foreign.is_empty() || self.own.is_empty() || !self.other_buckets.is_empty() || self.is_indirect
     }
 
     fn may_affect(&self, matchers: &[Matcher]) -> bool {
@@ -125,8 +133,8 @@ fn is_later_view(one: &EndpointInfo, other: &EndpointInfo) -> bool {
 }
 
 impl Endpoints {
-    /// Returns the deletions that may concern a selector.
-    pub(crate) fn deletions(&self, matchers: &[Matcher], range: TimeRange) -> Vec<Hidden> {
+    /// Returns the announcements of the stores that have deletions.
+    fn with_deletions(&self) -> Vec<Arc<EndpointInfo>> {
         let peers = self.peers.peers();
         // An unavailable store cannot announce that a deletion was cancelled.
         let is_superseded = |info: &EndpointInfo| {
@@ -136,10 +144,28 @@ impl Endpoints {
         let is_valid = |peer: &Peer<_>, info: &EndpointInfo| {
             !info.deletions.is_empty() && (peer.live().is_some() && !info.has_handed_over() || !is_superseded(info))
         };
-        let valid = peers.peers().iter().filter_map(|peer| peer.identity().filter(|info| is_valid(peer, info)));
-        let valid = Vec::from_iter(valid);
+        peers.peers().iter().filter_map(|peer| peer.identity().filter(|info| is_valid(peer, info))).collect()
+    }
+
+    /// Describes these stores to the query services above, whose sidecars and receivers may upload to the same buckets.
+    pub(crate) fn deleting_stores(&self) -> Vec<EndpointInfo> {
+        let brief = |info: Arc<EndpointInfo>| EndpointInfo {
+            store: None,
+            leaf: None,
+            shards: None,
+            ..EndpointInfo::clone(&info)
+        };
+        self.with_deletions().into_iter().map(brief).collect()
+    }
+
+    /// Returns the deletions that may concern a selector.
+    pub(crate) fn deletions(&self, matchers: &[Matcher], range: TimeRange) -> Vec<Hidden> {
+        let direct = self.with_deletions();
+        let known = self.announcements();
+        let has_uploaders = known.iter().any(|info| info.role().has_own_data());
+        let indirect = known.iter().filter(|_| has_uploaders).flat_map(|info| &info.deleting_stores);
         let mut open: Vec<&OpenDeletion> = Vec::new();
-        for one in valid.iter().flat_map(|info| &info.deletions) {
+        for one in direct.iter().map(Arc::as_ref).chain(indirect.clone()).flat_map(|info| &info.deletions) {
             if one.deletion.may_affect(matchers, range) && !open.contains(&one) {
                 open.push(one);
             }
@@ -147,10 +173,12 @@ impl Endpoints {
         if open.is_empty() {
             return Vec::new();
         }
-        let known = Vec::from_iter(peers.peers().iter().filter_map(Peer::identity));
-        let all: Vec<&EndpointInfo> = known.iter().map(|info| &**info).collect();
+        let all = Vec::from_iter(known.iter().map(Arc::as_ref).chain(indirect));
         let replica_labels = self.ledger.read().replica_labels().to_vec();
-        let hidden = open.into_iter().map(|one| Hidden::new(one, &all, &replica_labels));
+        let hidden = open.into_iter().map(|one| Hidden {
+            is_indirect: !direct.iter().any(|info| info.deletions.contains(one)),
+            ..Hidden::new(one, &all, &replica_labels)
+        });
         hidden.filter(|hidden| hidden.may_affect(matchers)).collect()
     }
 }

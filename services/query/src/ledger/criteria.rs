@@ -78,6 +78,9 @@ impl EndpointCriteria<'_> {
 
     /// Returns the reason why an endpoint has no matching data, or `None` if it may have some.
     pub fn lacks_data(&self, info: &EndpointInfo) -> Option<&'static str> {
+        if self.api == Api::Store && info.notices.iter().any(|text| farview_storeapi::notice::quotes_not_served(text)) {
+            return None;
+        }
         if self.api == Api::Store && info.store.as_ref().is_some_and(|store| !store.range.overlaps(self.range)) {
             return Some("has no data in this time range");
         }

@@ -205,6 +205,9 @@ impl Relay {
         if let Some(shard) = &self.request.shard {
             series.retain(|series| shard.matches(&series.labels));
         }
+        if self.request.skip_chunks {
+            series.iter_mut().for_each(|one| one.chunks.clear());
+        }
         if let Some(last) = series.last() {
             self.last = Some(last.labels.clone());
         }

@@ -22,8 +22,6 @@ use std::sync::Arc;
 const CHUNK_COST: u64 = 128;
 /// Maximum size of consecutive chunks that are planned as one range, in bytes.
 const MAX_RUN: u64 = 256 << 10;
-/// Maximum number of concurrent reads of chunks for one block.
-const MAX_CONCURRENT_READS: usize = 8;
 
 /// Series with their chunks, and the memory reserved for them.
 #[derive(Debug)]
@@ -103,7 +101,7 @@ fn plan(block: &Block, chunks: &[ChunkLocation]) -> Vec<Span> {
         let number = run[0].0;
         let size = block.size(File::Segment(number));
         let ranges: Vec<Range<u64>> = run.iter().map(|(_, range)| range.start.min(size)..range.end.min(size)).collect();
-        reads.extend(ranges::join(&ranges, MAX_CONCURRENT_READS).into_iter().map(|part| (number, part.range)));
+        reads.extend(ranges::join(&ranges).into_iter().map(|part| (number, part.range)));
     }
     reads
 }
@@ -155,7 +153,7 @@ async fn read_from(
         let start = (number, range.start);
         Ok::<_, ReadError>((start, block.read(Purpose::Chunks, File::Segment(number), range, source).await?))
     });
-    let mut buffers: Vec<_> = stream::iter(fetches).buffer_unordered(MAX_CONCURRENT_READS).try_collect().await?;
+    let mut buffers: Vec<_> = stream::iter(fetches).buffer_unordered(ranges::AT_ONCE).try_collect().await?;
     buffers.sort_by_key(|(start, _)| *start);
     let (mut series, mut sizes) = (part.without_chunks(), Vec::with_capacity(count));
     series.chunks.reserve_exact(count);

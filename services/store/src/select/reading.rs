@@ -1,38 +1,34 @@
 //! Reads the data of a block for a request.
 
 mod misplaced;
+mod pipeline;
 mod substitutes;
 
 pub(super) use substitutes::read_substitutes;
 
-use super::read_ahead::ReadAhead;
-use super::{FIRST_SERIES, Limits};
+use super::Limits;
+use super::read_ahead::{Lease, Window};
 use crate::block::Block;
-use crate::downloads;
+use crate::cache::File;
 use crate::error::ReadError;
 use crate::header::Loaded;
 use crate::read::chunks::{self, Batch, Part};
+use crate::read::labels::has_series;
 use crate::read::postings::{self, Chosen};
-use crate::read::series::{self, ChunkLocation, List, Wanted};
+use crate::read::series::{self, ChunkLocation, LABELS_COST, List, Wanted};
 use crate::successors::Successors;
-use farview_model::{Budget, Labels, Matcher, OpenDeletion, TimeRange};
-use farview_series::{LabelRewriteError, LabelRewriter, Source, numbered};
+use farview_model::{Budget, Labels, Matcher, OpenDeletion, Reservation, TimeRange};
+use farview_series::{LabelRewriteError, LabelRewriter, numbered};
 use farview_storeapi::SelectRequest;
-use futures::{StreamExt, stream};
-use std::collections::BTreeSet;
+use pipeline::Pipeline;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::Instant;
-use tokio_util::task::AbortOnDropHandle;
 
-/// Expected memory of the labels of a series read from an index, in bytes.
-const LABELS_COST: u64 = 384;
 /// Expected memory of the texts of the labels of a series, in bytes.
 const TEXTS_COST: u64 = 1_024;
-/// Minimum number of series to read from an index at once.
-const MIN_SERIES: usize = 4;
 
 /// The state of a request, which the tasks of all blocks share.
 pub(super) struct Request {
@@ -40,9 +36,10 @@ pub(super) struct Request {
     pub(super) started: Instant,
     pub(super) range: TimeRange,
     pub(super) budget: Arc<Budget>,
-    pub(super) read_ahead: ReadAhead,
-    /// Limits the number of blocks whose first batch is being read, because that takes much more memory than waiting for the merge.
-    pub(super) opening: Arc<Semaphore>,
+    /// The size of a batch for the blocks whose series are sorted again, in bytes. These do not read ahead.
+    pub(super) sorted_batch: u64,
+    /// Limits the number of blocks whose posting lists are being read.
+    pub(super) opening: Semaphore,
     /// Number of bytes fetched for chunks.
     pub(super) chunk_bytes: AtomicU64,
     pub(super) successors: Successors,
@@ -64,26 +61,104 @@ impl Request {
     }
 }
 
+/// A batch for the merge.
+pub(super) struct Sent {
+    pub(super) batch: Batch,
+    /// The parts of the window for its chunks and for its list. The merge keeps them until it asks for the next batch.
+    pub(super) leases: Option<(Lease, Arc<Lease>)>,
+}
+
+impl From<Batch> for Sent {
+    fn from(batch: Batch) -> Self {
+        Self { batch, leases: None }
+    }
+}
+
+/// The series that a request reads from a block.
+struct Selected {
+    block: Arc<Block>,
+    loaded: Arc<Loaded>,
+    chosen: Chosen,
+    _held: Reservation,
+}
+
+impl Selected {
+    async fn new(block: &Arc<Block>, matchers: &[Matcher], request: &Request) -> Result<Self, ReadError> {
+        // The semaphore is never closed.
+        let _permit = request.opening.acquire().await.ok();
+        let loaded = Box::pin(block.header()).await?;
+        let chosen = Box::pin(postings::choose(block, &loaded, matchers, request.limits.lazy_config)).await?;
+        let held = request.budget.reserve(chosen.refs.bytes().len() as u64)?;
+        Ok(Self { block: Arc::clone(block), loaded, chosen, _held: held })
+    }
+
+    /// Returns the expected memory of the entries and chunks in a time range, in bytes.
+    fn expected_bytes(&self, range: TimeRange) -> u64 {
+        let block = &self.block;
+        let chunks = block.objects.size().saturating_sub(block.size(File::Index)) / block.meta.stats.num_series.max(1);
+        let each = block.usual_series_len() + ((LABELS_COST + 2 * chunks) as f64 * share_of(block, range)) as u64;
+        each.saturating_mul(self.chosen.refs.len() as u64)
+    }
+
+    /// Reads all series from the index, and reserves the memory for sorting them. Series of other shards are left out.
+    async fn list_all(&self, request: &Request, range: TimeRange) -> Result<(List, Reservation), ReadError> {
+        let Self { block, loaded, chosen, .. } = self;
+        let held = request.budget.reserve((series_cost(block, range) + TEXTS_COST) * chosen.refs.len() as u64)?;
+        let Some(batch) = series::Batch::take(block, loaded, &mut chosen.refs.iter().peekable(), u64::MAX) else {
+            return Ok((List::default(), held));
+        };
+        let _room = block.memory().room(batch.size_bytes()).await;
+        let filter = shard_filter(block, request);
+        let wanted =
+            Wanted { is_in_shard: filter.as_ref().map(|filter| filter as _), ..Wanted::new(range, &chosen.untested) };
+        Ok((batch.fetch(block).await?.decode(block, loaded, wanted, u64::MAX).await?, held))
+    }
+
+    /// Returns the external labels and replica labels that these series have themselves. Only such series have to be sorted again.
+    async fn clashing_names<'a>(
+        &'a self,
+        matchers: &[Matcher],
+        request: &Request,
+        range: TimeRange,
+    ) -> Result<Vec<&'a str>, ReadError> {
+        let mut names = Vec::from_iter(self.loaded.header.postings.names());
+        names.retain(|name| {
+            self.block.external.labels().get(name).is_some()
+                || request.select.without_replica_labels.iter().any(|label| label == name)
+        });
+        let mut found = Vec::new();
+        for name in names {
+            let with_label = [matchers, &[Matcher::equal(name, "").negated()]].concat();
+            // Sorting a few series costs less than another round trip.
+            if self.expected_bytes(range) < request.sorted_batch / 4
+                || Box::pin(has_series(&self.block, &with_label, range, request.limits.lazy_config)).await?
+            {
+                found.push(name);
+            }
+        }
+        Ok(found)
+    }
+}
+
 /// Reads the data of a block for a request and sends them in order. If the block is deleted in the meantime, reading continues with its
 /// successor.
 pub(super) async fn read_block(
     block: Arc<Block>,
     matchers: Arc<[Matcher]>,
     request: Arc<Request>,
-    batches: mpsc::Sender<Result<Batch, ReadError>>,
+    window: Window,
+    batches: mpsc::Sender<Result<Sent, ReadError>>,
 ) {
-    // The semaphore is never closed.
-    let opening = Arc::clone(&request.opening).acquire_owned().await.ok();
-    let mut output = Output { batches, added: Labels::empty(), last: None, after: None, opening };
+    let mut output = Output { batches, added: Labels::empty(), last: None, after: None };
     let range = match request.select.covered.is_empty() {
         true => request.range,
         false => request.select.covered.needed(block.external.labels(), request.range.intersect(block.range)),
     };
     // The state of a read takes much memory, so it is allocated only while the block is read.
-    let mut result = Box::pin(read_batches(&block, &matchers, &request, range, &mut output)).await;
+    let mut result = Box::pin(read_batches(&block, &matchers, &request, range, &window, &mut output)).await;
     if matches!(result, Err(ReadError::Misplaced)) {
         output.restart();
-        result = Box::pin(read_batches(&block, &matchers, &request, range, &mut output)).await;
+        result = Box::pin(read_batches(&block, &matchers, &request, range, &window, &mut output)).await;
     }
     if result.as_ref().is_err_and(ReadError::is_deleted)
         && let Some(next) = request.successors.of(&block).await
@@ -91,13 +166,14 @@ pub(super) async fn read_block(
         tracing::info!(block = %block.id, successor = %next.id, "the block was deleted while it was read, continuing with its successor");
         output.restart();
         let range = range.intersect(block.range);
-        result = Box::pin(read_batches(&next, &matchers, &request, range, &mut output)).await;
+        result = Box::pin(read_batches(&next, &matchers, &request, range, &window, &mut output)).await;
     }
+    drop(window);
     match result {
         Ok(last) => {
             block.succeeded();
             if let Some(last) = last {
-                output.send(last).await;
+                output.send(last.into()).await;
             }
         }
         Err(error) => {
@@ -110,15 +186,13 @@ pub(super) async fn read_block(
 
 /// Sends the series of a block.
 pub(super) struct Output {
-    pub(super) batches: mpsc::Sender<Result<Batch, ReadError>>,
+    pub(super) batches: mpsc::Sender<Result<Sent, ReadError>>,
     /// The labels that have no effect on the order in which this attempt sends the series.
     added: Labels,
     /// Labels of the last series that this attempt has sent.
     last: Option<Labels>,
     /// `last` and `added` of an earlier attempt. Series up to there are skipped.
     after: Option<(Labels, Labels)>,
-    /// Held until the first batch is sent, see [`Request::opening`].
-    opening: Option<OwnedSemaphorePermit>,
 }
 
 impl Output {
@@ -137,16 +211,14 @@ impl Output {
     }
 
     /// Sends the series that have not been sent yet. Returns whether the receiver still exists.
-    pub(super) async fn send(&mut self, mut batch: Batch) -> bool {
+    pub(super) async fn send(&mut self, Sent { mut batch, leases }: Sent) -> bool {
         if self.after.is_some() {
             let mut series = batch.series.into_series();
             series.retain(|series| !self.has_passed(&series.labels));
             batch.series = numbered::Batch::of(series);
         }
         self.last = batch.series.last().or(self.last.take());
-        let is_sent = self.batches.send(Ok(batch)).await.is_ok();
-        self.opening = None;
-        is_sent
+        self.batches.send(Ok(Sent { batch, leases })).await.is_ok()
     }
 }
 
@@ -156,22 +228,24 @@ async fn read_batches(
     matchers: &[Matcher],
     request: &Arc<Request>,
     range: TimeRange,
+    window: &Window,
     output: &mut Output,
 ) -> Result<Option<Batch>, ReadError> {
-    let loaded = block.header().await?;
-    let chosen = postings::choose(block, &loaded, matchers, request.limits.lazy_config).await?;
-    if chosen.refs.is_empty() {
+    let selected = Selected::new(block, matchers, request).await?;
+    if selected.chosen.refs.is_empty() {
         return Ok(None);
     }
     if block.has_misplaced() {
-        return misplaced::read(block, &loaded, &chosen, request, range, output).await.map(|()| None);
+        window.finish();
+        return Box::pin(misplaced::read(&selected, request, range, output)).await.map(|()| None);
     }
+    window.expect(selected.expected_bytes(range));
     let select = &request.select;
-    let names: BTreeSet<&str> = loaded.header.postings.names().collect();
+    let names = selected.clashing_names(matchers, request, range).await?;
     let relabel = LabelRewriter::new(
         block.external.labels(),
         &select.without_replica_labels,
-        |name| names.contains(name),
+        |name| names.contains(&name),
         &request.budget,
     );
     let source_name = request.source_name(block);
@@ -182,59 +256,31 @@ async fn read_batches(
     }
     let (added, origin) = relabel.only_adds().unzip();
     output.added = added.clone().unwrap_or_default();
-    let count = chosen.refs.len();
-    let ReadAhead { batches, batch_bytes, block_bytes } = request.read_ahead;
-    let series_cost = series_cost(block, range);
-    let at_once = ((batch_bytes / series_cost) as usize).clamp(MIN_SERIES, request.limits.series_batch);
-    let is_small = count as u64 * series_cost <= block_bytes;
-    let first = if is_small { count } else { count.min(at_once) }.min(FIRST_SERIES);
-    let rest = (first..count).step_by(at_once).map(|from| from..(from + at_once).min(count));
-    let reads: Vec<Range<usize>> = std::iter::once(0..first).chain(rest).collect();
-    let chosen = Arc::new(chosen);
-    let listed = stream::iter(reads).map(|these| {
-        let (block, request) = (Arc::clone(block), Arc::clone(request));
-        let (loaded, chosen) = (Arc::clone(&loaded), Arc::clone(&chosen));
-        let (added, origin) = (added.clone(), origin.clone().flatten());
-        spawn_read(async move {
-            let mut held = request.budget.reserve(series_cost * these.len() as u64)?;
-            let list = list((&block, &loaded), (&chosen, these), &request, range, added.as_ref()).await?;
-            if !list.misplaced.is_empty() {
-                block.found_misplaced();
-                return Err(ReadError::Misplaced);
+    let filter = shard_filter(block, request);
+    let is_in_shard = filter.as_ref().map(|filter| filter as _);
+    let wanted = Wanted { added: added.as_ref(), is_in_shard, ..Wanted::new(range, &selected.chosen.untested) };
+    let pipeline = Pipeline { selected: &selected, request, window, wanted, origin: origin.flatten() };
+    let (sender, mut started) = mpsc::unbounded_channel();
+    let reading = Box::pin(pipeline.run(sender));
+    // The error is `None` if the merge wants no further series.
+    let sending = async {
+        while let Some(next) = started.recv().await {
+            let mut sent = next.await?;
+            if added.is_none() {
+                let mut ordered = Vec::with_capacity(sent.batch.series.counts.len());
+                for series in sent.batch.series.into_series() {
+                    relabel.push(series, &mut ordered).map_err(relabel_error)?;
+                }
+                sent.batch.series = numbered::Batch::of(ordered);
             }
-            held.resize(list.size_bytes())?;
-            let (held, parts) = (Arc::new(held), parts(&block, &request, list, origin, first == count));
-            Ok(parts.into_iter().map(|part| (part, Arc::clone(&held))).collect::<Vec<_>>())
-        })
-    });
-    let parts = listed.buffered(batches).flat_map(|parts| {
-        let parts: Vec<_> = match parts {
-            Ok(parts) => parts.into_iter().map(Ok).collect(),
-            Err(error) => vec![Err(error)],
-        };
-        stream::iter(parts)
-    });
-    let fetched = parts.map(|part| {
-        let (block, request) = (Arc::clone(block), Arc::clone(request));
-        spawn_read(async move {
-            let (part, listed) = part?;
-            let batch = fetch(&block, &request, part).await?;
-            Ok(Batch { listed: Some(listed), ..batch })
-        })
-    });
-    let mut fetched = std::pin::pin!(fetched.buffered(batches));
-    while let Some(batch) = fetched.next().await {
-        let mut batch = batch?;
-        if added.is_none() {
-            let mut ordered = Vec::with_capacity(batch.series.counts.len());
-            for series in batch.series.into_series() {
-                relabel.push(series, &mut ordered).map_err(relabel_error)?;
+            if !output.send(sent).await {
+                return Err(None);
             }
-            batch.series = numbered::Batch::of(ordered);
         }
-        if !output.send(batch).await {
-            return Ok(None);
-        }
+        Ok(())
+    };
+    if let Err(error) = tokio::try_join!(async { reading.await.map_err(Some) }, sending) {
+        return error.map_or(Ok(None), Err);
     }
     let mut rest = Vec::new();
     relabel.finish(&mut rest);
@@ -248,47 +294,24 @@ async fn read_batches(
 
 /// Returns the expected memory of a series in a list, in bytes: its labels, and the locations of its chunks in a time range.
 fn series_cost(block: &Block, range: TimeRange) -> u64 {
-    let duration = |range: TimeRange| (range.maxt - range.mint).max(1) as f64;
     let stats = &block.meta.stats;
-    let all = stats.num_chunks as f64 / stats.num_series.max(1) as f64;
-    let chunks = all * duration(range.intersect(block.range)) / duration(block.range);
-    LABELS_COST + (chunks.clamp(0.0, all) as u64 + 1) * size_of::<ChunkLocation>() as u64
+    let chunks = stats.num_chunks as f64 / stats.num_series.max(1) as f64 * share_of(block, range);
+    LABELS_COST + (chunks as u64 + 1) * size_of::<ChunkLocation>() as u64
 }
 
-/// Starts a read immediately in its own task. Streams do not start new work while they have items to return, but the response must be
-/// received even when no task waits for it yet. Dropping the result aborts the task.
-fn spawn_read<T: Send + 'static>(
-    read: impl Future<Output = Result<T, ReadError>> + Send + 'static,
-) -> impl Future<Output = Result<T, ReadError>> {
-    let task = AbortOnDropHandle::new(tokio::spawn(downloads::follow(read)));
-    async {
-        match task.await {
-            Ok(read) => read,
-            Err(error) => match error.try_into_panic() {
-                Ok(panic) => std::panic::resume_unwind(panic),
-                // The runtime is shutting down.
-                Err(_) => std::future::pending().await,
-            },
-        }
-    }
+/// Returns the part of the time of a block that is in `range`, from 0 to 1.
+fn share_of(block: &Block, range: TimeRange) -> f64 {
+    let duration = |range: TimeRange| range.maxt.saturating_sub(range.mint).max(1) as f64;
+    duration(range.intersect(block.range)) / duration(block.range)
 }
 
 fn relabel_error(error: LabelRewriteError) -> ReadError {
     ReadError::Limit(error.to_string())
 }
 
-/// Reads some of the chosen series from the index. Series of other shards are left out.
-async fn list(
-    (block, loaded): (&Block, &Loaded),
-    (chosen, these): (&Chosen, Range<usize>),
-    request: &Request,
-    range: TimeRange,
-    added: Option<&Labels>,
-) -> Result<List, ReadError> {
-    let shard = request.select.shard.as_ref();
-    let matches = |own: &Labels| shard.is_none_or(|shard| shard.matches(&in_answer(block, request, own)));
-    let wanted = Wanted { added, is_in_shard: shard.map(|_| &matches as _), ..Wanted::new(range, &chosen.untested) };
-    series::read(block, loaded, &chosen.refs[these], wanted).await
+/// Returns the test for the series of the requested shard, if there is one.
+fn shard_filter(block: &Block, request: &Request) -> Option<impl Fn(&Labels) -> bool + Sync> {
+    request.select.shard.as_ref().map(move |shard| move |own: &Labels| shard.matches(&in_answer(block, request, own)))
 }
 
 /// Returns the labels that a series of a block has in the answer.
@@ -296,23 +319,40 @@ fn in_answer(block: &Block, request: &Request, own: &Labels) -> Labels {
     block.external.merge(own).without(|name| request.select.without_replica_labels.iter().any(|label| label == name))
 }
 
-/// Splits series into parts whose chunks take at most the size of a batch. If these are `all` series of the block, and small enough, they
-/// are not split.
-fn parts(block: &Block, request: &Request, list: List, origin: Option<Arc<Source>>, all: bool) -> Vec<Part> {
-    let ReadAhead { batch_bytes, block_bytes, .. } = request.read_ahead;
-    let is_small = all && chunks::cost(list.chunks(list.all()), block, &mut None) <= block_bytes;
-    let limit = if is_small { block_bytes } else { batch_bytes };
-    let list = Arc::new(list);
-    let (mut parts, mut bytes, mut end): (Vec<Part>, _, _) = (Vec::new(), 0, None);
-    for at in list.all() {
-        bytes += chunks::cost(list.chunks(at..at + 1), block, &mut end);
-        if let Some(part) = parts.last_mut().filter(|_| bytes <= limit) {
-            part.series.end += 1;
-            continue;
+/// Removes the first series from `left` whose chunks take at most `limit` bytes, and at least one. Returns them with their memory.
+fn next_part(
+    block: &Block,
+    request: &Request,
+    list: &List,
+    left: &mut Range<usize>,
+    limit: u64,
+) -> (Range<usize>, u64) {
+    let first = left.start;
+    let mut bytes = 1;
+    let mut end = None;
+    while left.start < left.end {
+        let cost = if request.select.skip_chunks {
+            0
+        } else {
+            chunks::cost(list.chunks(left.start..left.start + 1), block, &mut end)
+        };
+        if left.start > first && bytes + cost > limit {
+            break;
         }
-        end = None;
-        bytes = chunks::cost(list.chunks(at..at + 1), block, &mut end);
-        parts.push(Part { list: Arc::clone(&list), series: at..at + 1, origin: origin.clone() });
+        bytes += cost;
+        left.start += 1;
+    }
+    (first..left.start, bytes)
+}
+
+/// Splits a sorted list into batches.
+fn parts(block: &Block, request: &Request, list: List) -> Vec<Part> {
+    let list = Arc::new(list);
+    let mut left = list.all();
+    let mut parts = Vec::new();
+    while !left.is_empty() {
+        let (series, _) = next_part(block, request, &list, &mut left, request.sorted_batch);
+        parts.push(Part { list: Arc::clone(&list), series, origin: None });
     }
     parts
 }

@@ -1,11 +1,11 @@
 //! Merges the series of all blocks of a request and sends them to the client.
 
-use super::reading::Request;
+use super::read_ahead::Lease;
+use super::reading::{Request, Sent};
 use super::{RequestPermit, timeout_error};
 use crate::block::Block;
 use crate::error::{ReadError, unknown_encoding};
 use crate::metrics::RequestMetrics;
-use crate::read::chunks::Batch;
 use farview_model::{ErrorKind, Reservation};
 use farview_proto::hintspb;
 use farview_series::ChunkSeries;
@@ -25,9 +25,10 @@ const FRAME_BYTES: usize = 1 << 20;
 /// The series of a block.
 pub(super) struct Input {
     pub(super) block: Arc<Block>,
-    pub(super) batches: mpsc::Receiver<Result<Batch, ReadError>>,
-    /// Memory of the current and the previous batch. Frames that are still being sent refer to the previous one.
-    pub(super) held: [Option<(Reservation, Option<Arc<Reservation>>)>; 2],
+    pub(super) batches: mpsc::Receiver<Result<Sent, ReadError>>,
+    /// Memory of the current batch.
+    pub(super) held: Option<(Reservation, Option<Arc<Reservation>>)>,
+    pub(super) leases: Option<(Lease, Arc<Lease>)>,
 }
 
 /// Merges the series of all blocks and sends the frames.
@@ -122,20 +123,22 @@ impl Relay {
 
     /// Returns the next batch of a block, or `None` at its end. Stops waiting when the client disconnects.
     async fn next_batch(&mut self, input: usize) -> Result<Option<numbered::Batch>, Stop> {
-        let Some(Input { block, batches, held }) = self.inputs.get_mut(input) else {
+        let Some(Input { block, batches, held, leases }) = self.inputs.get_mut(input) else {
             return Ok((!self.markers.is_empty()).then(|| numbered::Batch::of(std::mem::take(&mut self.markers))));
         };
+        *held = None;
+        *leases = None;
         let batch = tokio::select! {
             biased;
             () = self.answer.closed() => return Err(Stop::ClientDone),
             batch = batches.recv() => batch,
         };
-        held.swap(0, 1);
-        held[1] = None;
         let block = Arc::clone(block);
         match batch {
-            Some(Ok(batch)) => {
-                held[1] = Some((batch.held, batch.listed));
+            Some(Ok(sent)) => {
+                let batch = sent.batch;
+                *leases = sent.leases;
+                *held = Some((batch.held, batch.listed));
                 self.chunk_bytes += batch.needed;
                 for frame in
                     batch.messages.into_iter().filter_map(|text| self.request.select.remark(Notice::info(text)))

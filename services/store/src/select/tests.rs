@@ -35,10 +35,14 @@ async fn far(folder: &Path, budget: u64) -> (BucketStore, Arc<Line>) {
         metrics: ReadMetrics::register(&mut registry),
         reads: Arc::new(Semaphore::new(256)),
         estimates: SizeEstimates::default(),
+        memory: Memory::new(budget, 1),
     };
     let fetched = MetaFetcher::new(bucket, None, 32).fetch().await.unwrap();
-    let served: BTreeMap<BlockId, Arc<Block>> =
-        fetched.blocks.iter().map(|(id, block)| (*id, Arc::new(Block::new(block, 0, access.clone())))).collect();
+    let served: BTreeMap<BlockId, Arc<Block>> = fetched
+        .blocks
+        .iter()
+        .map(|(id, block)| (*id, Arc::new(Block::new(block, 0, Arc::new(access.clone())))))
+        .collect();
     let blocks = Arc::new(ArcSwap::from_pointee(BlockSet::new(served, Slots::ALL)));
     let store = BucketStore {
         all_blocks: Arc::default(),
@@ -50,15 +54,13 @@ async fn far(folder: &Path, budget: u64) -> (BucketStore, Arc<Line>) {
             answer: AnswerLimits::default(),
             downloaded: 0,
             bytes: budget,
-            share: budget,
-            cores: 2,
             timeout: Duration::from_secs(300),
             min_time: "0000-01-01T00:00:00Z".parse().unwrap(),
             max_time: "9999-12-31T23:59:59Z".parse().unwrap(),
             lazy_config: LazyConfig { enabled: true, ratio: 100.0 },
             series_batch: SERIES_AT_ONCE,
         },
-        budget: Budget::root("--chunk-pool-size", budget),
+        memory: access.memory,
         gate: Arc::new(Semaphore::new(1)),
         metrics: RequestMetrics::register(&mut registry),
     };
@@ -190,4 +192,23 @@ async fn hints_select_blocks() {
         let request = LabelsRequest { any_hints: hints, ..LabelsRequest::values("cluster", TimeRange::ALL, all) };
         assert_eq!(store.label_values(request).await.unwrap().values.len(), usize::from(wanted > 0), "{name}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn clusters_that_the_merge_takes_in_turn_are_read_at_once() {
+    let root = tempfile::tempdir().unwrap();
+    let clusters = 24;
+    let series = 1_000;
+    for number in 0..clusters {
+        blocks::write(root.path(), 0, series, &[("a_cluster", &format!("{number:02}"))]);
+    }
+    let (store, line) = far(root.path(), 256 << 20).await;
+    store.label_names(LabelsRequest::values("", TimeRange::ALL, Vec::new())).await.unwrap();
+    let _ = line.waits();
+    let all = SelectRequest::new(TimeRange::ALL, vec![Matcher::equal("__name__", "requests_total")]);
+    let frames = store.select(all).await.unwrap();
+    let counts = frames.map(|frame| if let Frame::Series(some) = frame.unwrap() { some.len() } else { 0 });
+    assert_eq!(counts.collect::<Vec<_>>().await.iter().sum::<usize>(), clusters * series);
+    let (requests, waits) = line.waits();
+    assert!(requests == 3 * clusters as u64 && waits < 3.5, "{requests} requests, {waits:.2} waits");
 }

@@ -16,7 +16,7 @@ use std::time::Duration;
 /// The roll-ups in the bucket.
 pub(super) struct Rollups {
     fetcher: MetaFetcher,
-    access: Access,
+    access: Arc<Access>,
     pub(super) listed: Arc<Fetched>,
     /// Time to wait before repeating a listing from which all roll-ups are missing.
     relist_delay: Duration,
@@ -37,7 +37,12 @@ impl Rollups {
             HeaderMetrics::register(&mut Registry::default()),
         );
         let headers = Headers::new(&bucket, cache.keep_headers.then_some(folder), memory, metrics);
-        Self { fetcher, access: Access { bucket, headers, ..access.clone() }, listed: Arc::default(), relist_delay }
+        Self {
+            fetcher,
+            access: Arc::new(Access { bucket, headers, ..access.clone() }),
+            listed: Arc::default(),
+            relist_delay,
+        }
     }
 
     /// Lists the roll-ups. This must precede the listing of the blocks.
@@ -63,8 +68,9 @@ impl Rollups {
         let known: BTreeMap<_, _> = before.iter().map(|one| (one.block.id, &one.block)).collect();
         let serve = |rollup: Rollup| {
             let slot = slot(&rollup)?;
-            let same =
-                known.get(&rollup.block.meta.ulid).filter(|block| block.objects.files == rollup.block.objects.files);
+            let same = known.get(&rollup.block.meta.ulid).filter(|block| {
+                block.objects.files == rollup.block.objects.files && block.objects.fault == rollup.block.objects.fault
+            });
             let new = || Arc::new(Block::new(&rollup.block, slot, self.access.clone()));
             let block = same.map_or_else(new, |block| Arc::clone(block));
             Some(Served { block, rollup: Arc::new(rollup) })

@@ -4,7 +4,7 @@ pub(super) mod journals;
 pub(super) mod states;
 
 use super::{BucketFlags, create, metrics};
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use clap::Args;
 use farview_block::deletions::{Changes, Outcome, Request};
 use farview_block::inventory::Entry;
@@ -326,18 +326,10 @@ async fn delete_old(
         return Ok(None);
     }
     // A listing does not show a flipped bit. So the blocks that take the place of others are read once, before those go.
-    let holders: Holders<'_> = named.iter().filter_map(|id| inventory.block(*id)).map(|block| &*block.meta).collect();
-    let leaving = garbage.iter().filter_map(|one| Some((one.kind, inventory.block(one.id)?)));
-    let replacements: BTreeSet<(BlockKind, BlockId)> =
-        leaving.filter_map(|(kind, block)| Some((kind, holders.replacement(&block.meta)?.ulid))).collect();
-    for (kind, id) in replacements {
-        let block = inventory.block(id).context("the block is listed")?;
-        if let Some(fault) = checksums::find_fault(&kind.folder(backup), block).await? {
-            return Ok(Some(format!(
-                "{id}: nothing is deleted, because this {} is damaged in the backup: {fault}",
-                kind.noun()
-            )));
-        }
+    if let Some((id, fault)) =
+        checksums::check_successors(backup, &inventory, &garbage, &mut BTreeSet::new()).await.pop_first()
+    {
+        return Ok(Some(format!("{id}: nothing is deleted, because this block is damaged in the backup: {fault}")));
     }
     for time in old {
         states.delete(*time).await?;

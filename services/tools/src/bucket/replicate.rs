@@ -231,6 +231,13 @@ impl Job {
                 failed += 1;
             }
         }
+        let new =
+            blocks.iter().filter(|(_, block)| !target.block(block.meta.ulid).is_some_and(FetchedBlock::is_intact));
+        for (id, fault) in super::backup::find_faults(&self.from, new.copied().collect()).await {
+            tracing::error!(block = %id, fault, "cannot copy a block");
+            blocks.retain(|(_, block)| block.meta.ulid != id);
+            failed += 1;
+        }
         let mut copies = Mirror { from: &self.from, to: &self.to }.copy_missing(blocks, &target);
         while let Some(copy) = copies.next().await {
             let FetchedBlock { meta, objects, .. } = copy.block;

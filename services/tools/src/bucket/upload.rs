@@ -62,7 +62,7 @@ impl Tool for UploadBlocks {
     async fn run(self, out: &mut dyn Write) -> anyhow::Result<bool> {
         let bucket = self.bucket.create()?;
         let config = ShipperConfig {
-            folder: self.path,
+            folder: self.path.clone(),
             // A state file in the folder belongs to a sidecar and refers to its bucket.
             state_file: None,
             upload_compacted: self.upload_compacted,
@@ -109,7 +109,18 @@ impl Tool for UploadBlocks {
                 "the open deletion {id} also removes its series from these blocks; 'farview tools import --from-folder' writes them again"
             )?;
         }
-        Ok(shipped.compacted == 0 && deletions.is_empty())
+        let has_tombstones = |id: &&BlockId| {
+            let file = std::fs::read(self.path.join(format!("{id}/tombstones"))).unwrap_or_default();
+            farview_tsdb::Tombstones::decode(&file).is_ok_and(|tombstones| !tombstones.is_empty())
+        };
+        let revived = Vec::from_iter(shipped.uploaded.iter().filter(has_tombstones));
+        for id in &revived {
+            writeln!(
+                out,
+                "{id}: the uploaded block still has series that were deleted in Prometheus; delete them with 'farview tools bucket delete-series'"
+            )?;
+        }
+        Ok(shipped.compacted == 0 && revived.is_empty() && deletions.is_empty())
     }
 }
 

@@ -96,7 +96,8 @@ impl Tool for Verify {
         let backup = if self.backup.is_set() { Some(create(&self.backup)?) } else { None };
         let repairs = Repairs { bucket: &bucket, backup, at_once: self.deletes_immediately() };
         let mut inventory = Inventory::read(&bucket).await?;
-        let mut found = 0;
+        inventory.deletions.problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
+        let mut found = inventory.deletions.problems.len();
         for id in
             self.ids.iter().filter(|id| inventory.get(**id).is_none_or(|entry| entry.state == BlockState::Uploading))
         {
@@ -216,6 +217,13 @@ impl Verify {
                 false => match repairs.rewrite(kind, block).await {
                     Ok(new) => format!("rewritten as {new}"),
                     Err(error) => {
+                        // With the mark, the next backup or restore copies the block again.
+                        let folder = kind.folder(repairs.bucket);
+                        if block.missing_file().is_none()
+                            && let Some(fault) = checksums::find_fault(&folder, block).await?
+                        {
+                            checksums::mark_damaged(&folder, block.meta.ulid, &fault).await?;
+                        }
                         format!("not repaired: {error:#}; 'farview tools bucket restore --id' takes it from a backup")
                     }
                 },

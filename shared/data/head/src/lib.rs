@@ -25,7 +25,7 @@ mod wire;
 
 pub use head::Head;
 pub use isolation::{View, Write};
-pub use order::{Ordered, in_order};
+pub use order::{Ordered, Texts, in_order};
 pub use run::{chunks, count_samples};
 pub use selection::{Points, Selection, SeriesRef};
 pub use statistics::statistics;

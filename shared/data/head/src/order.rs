@@ -4,6 +4,7 @@ use crate::pairs::numbers;
 use crate::{Selection, SeriesRef};
 use farview_model::Labels;
 use hashbrown::HashMap;
+use std::ops::Range;
 
 /// The labels that an expression reads without naming them.
 const METADATA: [&str; 2] = ["__type__", "__unit__"];
@@ -15,12 +16,35 @@ pub struct Ordered<'a> {
     pub stream: usize,
     /// The series.
     pub series: SeriesRef<'a>,
-    /// The labels that are kept, without the replica labels.
-    pub labels: Labels,
-    /// Its replica labels.
-    pub replica: Labels,
+    /// The place of its labels in [`Texts`], without the replica labels.
+    pub labels: Range<usize>,
+    /// The same for its replica labels.
+    pub replica: Range<usize>,
     /// Series have the same number if they differ only in their replica labels.
     pub number: usize,
+}
+
+/// The labels of sorted series. Each pair is stored once.
+#[derive(Debug)]
+pub struct Texts {
+    text: String,
+    /// By rank: the start of the name, the start of the value, and its end. `None` for a label that is not kept.
+    pairs: Vec<Option<[usize; 3]>>,
+    ranks: Vec<u32>,
+}
+
+impl Texts {
+    /// Returns the labels at a place.
+    pub fn labels(&self, place: &Range<usize>) -> Labels {
+        let kept = self.ranks[place.clone()].iter().filter_map(|rank| self.pairs[*rank as usize]);
+        let pairs = kept.map(|[name, value, end]| (&self.text[name..value], &self.text[value..end]));
+        Labels::from_sorted(pairs).expect("the ranks have the order of the names")
+    }
+
+    /// Returns its memory in bytes.
+    pub fn size_bytes(&self) -> usize {
+        self.text.len() + size_of_val(&self.pairs[..]) + size_of_val(&self.ranks[..])
+    }
 }
 
 /// Sorts series by all their labels, and then by their replica labels. Each selection is given with its external labels.
@@ -31,7 +55,7 @@ pub fn in_order<'a>(
     streams: &[(&'a Labels, &'a Selection)],
     replica_labels: &[String],
     kept: Option<&[String]>,
-) -> Vec<Ordered<'a>> {
+) -> (Vec<Ordered<'a>>, Texts) {
     // `all` has the labels of all series, as positions in `pairs`.
     let (mut pairs, mut all, mut found) = (Vec::<(&str, &str)>::new(), Vec::<u32>::new(), Vec::new());
     for (stream, (external, selection)) in streams.iter().enumerate() {
@@ -65,30 +89,27 @@ pub fn in_order<'a>(
     let first_replica = sorted.partition_point(|(is_replica, _)| !is_replica) as u32;
     all.iter_mut().for_each(|label| *label = ranks[*label as usize]);
     found.iter().for_each(|(.., labels)| all[labels.clone()].sort());
-    let split = |labels: &'_ std::ops::Range<usize>| {
-        let labels = &all[labels.clone()];
-        labels.split_at(labels.partition_point(|rank| *rank < first_replica))
+    let ordered = |(stream, series, place): (_, _, Range<usize>)| {
+        let middle = place.start + all[place.clone()].partition_point(|rank| *rank < first_replica);
+        Ordered { stream, series, labels: place.start..middle, replica: middle..place.end, number: 0 }
     };
-    let mut found: Vec<_> =
-        found.into_iter().map(|(stream, series, labels)| (split(&labels), stream, series)).collect();
-    found.sort_unstable_by_key(|(labels, stream, _)| (*labels, *stream));
+    let mut found = Vec::from_iter(found.into_iter().map(ordered));
+    found.sort_unstable_by_key(|one| (&all[one.labels.clone()], &all[one.replica.clone()], one.stream));
+    for (number, replicas) in found.chunk_by_mut(|a, b| all[a.labels.clone()] == all[b.labels.clone()]).enumerate() {
+        replicas.iter_mut().for_each(|one| one.number = number);
+    }
 
     let kept = kept.filter(|_| !sorted.iter().any(|(_, (name, _))| METADATA.contains(name)));
     let is_kept =
         |(is_replica, (name, _)): &(bool, (&str, &str))| *is_replica || kept.is_none_or(|kept| is_in(kept, name));
-    let is_kept: Vec<bool> = sorted.iter().map(is_kept).collect();
-    let text = |labels: &[u32]| {
-        let pairs = labels.iter().filter(|rank| is_kept[**rank as usize]).map(|rank| sorted[*rank as usize].1);
-        Labels::from_sorted(pairs).expect("the ranks have the order of the names")
+    let mut text = String::new();
+    let mut store = |(name, value): (&str, &str)| {
+        let start = text.len();
+        text.extend([name, value]);
+        [start, start + name.len(), text.len()]
     };
-    let mut out = Vec::with_capacity(found.len());
-    for (number, replicas) in found.chunk_by(|a, b| a.0.0 == b.0.0).enumerate() {
-        let labels = text(replicas[0].0.0);
-        for &((_, replica), stream, series) in replicas {
-            out.push(Ordered { stream, series, labels: labels.clone(), replica: text(replica), number });
-        }
-    }
-    out
+    let pairs = sorted.iter().map(|key| is_kept(key).then(|| store(key.1))).collect();
+    (found, Texts { text, pairs, ranks: all })
 }
 
 #[cfg(test)]
@@ -126,14 +147,14 @@ mod tests {
                 let all = series.labels().with(external);
                 (all.without(is_replica), all.only(is_replica))
             };
-            let found = in_order(&input, &replica, kept.as_deref());
+            let (found, texts) = in_order(&input, &replica, kept.as_deref());
             let full: Vec<_> = found.iter().map(|one| split(input[one.stream].0, one.series)).collect();
             let mut expected: Vec<_> = input.iter().flat_map(|(external, all)| all.iter().map(|one| split(external, one))).collect();
             expected.sort();
             prop_assert_eq!(&full, &expected);
             for (at, (one, (labels, replica))) in found.iter().zip(&full).enumerate() {
                 let reduced = labels.only(|name| kept.as_ref().is_none_or(|kept| kept.iter().any(|other| other == name)));
-                prop_assert_eq!((&one.labels, &one.replica), (&reduced, replica));
+                prop_assert_eq!((&texts.labels(&one.labels), &texts.labels(&one.replica)), (&reduced, replica));
                 prop_assert!(at == 0 || (found[at - 1].number == one.number) == (full[at - 1].0 == *labels));
             }
         }

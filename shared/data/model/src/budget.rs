@@ -51,6 +51,12 @@ impl Budget {
         self.used.load(Ordering::Relaxed)
     }
 
+    /// Returns the number of bytes that can still be reserved.
+    pub fn left(&self) -> u64 {
+        let own = self.limit.saturating_sub(self.used());
+        self.parent.as_ref().map_or(own, |parent| own.min(parent.left()))
+    }
+
     /// Returns the maximum number of bytes that have been reserved at the same time.
     pub fn peak(&self) -> u64 {
         self.peak.load(Ordering::Relaxed)

@@ -9,8 +9,7 @@ use std::borrow::Cow;
 use std::time::Duration;
 
 impl Prometheus {
-    /// Returns the label sets of the matching series from `/api/v1/series`, and the warnings. Prometheus 2.42 ignores `limit`. The memory
-    /// of the response is added to `held`.
+    /// Returns the label sets of the matching series from `/api/v1/series`, and the warnings. Prometheus 2.42 ignores `limit`.
     pub async fn series(
         &self,
         matchers: &[Matcher],

@@ -118,6 +118,8 @@ pub struct EndpointInfo {
     pub listed_until: i64,
     /// A hash of the location of the bucket that the endpoint serves or uploads to; 0 if it is unknown.
     pub bucket_id: u64,
+    /// Set by a query service: those of its stores that announce deletions.
+    pub deleting_stores: Vec<Self>,
     /// Set by a receiver: how far its senders have delivered.
     pub senders: Vec<SenderInfo>,
 }
@@ -207,6 +209,7 @@ impl EndpointInfo {
             bucket_streams: farview.bucket_streams.iter().map(labels_from_proto).collect(),
             listed_until: farview.listed_until,
             bucket_id: farview.bucket_id,
+            deleting_stores: farview.deleting_stores.into_iter().map(Self::from_proto).collect(),
             senders: farview.senders.into_iter().map(SenderInfo::from_proto).collect(),
             label_sets,
             component: response.component_type,
@@ -323,6 +326,7 @@ impl EndpointInfo {
                 bucket_streams: self.bucket_streams.iter().map(labels_to_proto).collect(),
                 listed_until: self.listed_until,
                 bucket_id: self.bucket_id,
+                deleting_stores: self.deleting_stores.iter().map(Self::to_proto).collect(),
                 senders: self.senders.iter().map(SenderInfo::to_proto).collect(),
                 shards: self.shards.as_ref().map(|shards| info::FarviewShards {
                     group: shards.group.clone(),

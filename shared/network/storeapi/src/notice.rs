@@ -182,6 +182,18 @@ pub fn second_address(address: &str) -> Notice {
     Notice::info(format!("the address {address} {SECOND_ADDRESS}"))
 }
 
+const NOT_SERVED: &str = " is not served";
+
+/// Returns the text about a block whose metadata a store cannot read. `rest` continues the sentence.
+pub fn not_served(block: impl std::fmt::Display, rest: &str) -> String {
+    format!("block {block}{NOT_SERVED}{rest}")
+}
+
+/// Returns whether a text has one of [`not_served`]. Such a block may have any labels and times.
+pub fn quotes_not_served(text: &str) -> bool {
+    text.contains(NOT_SERVED)
+}
+
 /// Returns the notice about times that have only data of a coarser resolution, in ms.
 pub fn coarser(range: TimeRange, resolution: i64) -> Notice {
     let (unit, length) = UNITS.into_iter().find(|(_, length)| resolution % length == 0).unwrap_or(UNITS[3]);

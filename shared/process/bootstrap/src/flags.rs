@@ -226,6 +226,9 @@ pub struct ShutdownFlags {
 /// The flags of every service.
 #[derive(Debug, Clone, Args)]
 pub struct ServiceFlags {
+    /// Memory that the process may use. Caches and requests each get a share of it. 0 means the limit of its container, if it has one.
+    #[arg(long = "farview.memory-limit", default_value = "0", help_heading = "General")]
+    pub memory_limit: ByteSize,
     /// Logging.
     #[command(flatten)]
     pub log: LogFlags,

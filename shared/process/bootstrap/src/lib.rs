@@ -46,7 +46,7 @@ pub use http::{
     Access, ClientCertificate, Grant, HttpServer, Right, WholeQuery, check_access_file, check_web_config, unknown_path,
 };
 pub use json_call::{JsonMethod, JsonServer};
-pub use memory::fit_memory;
+pub use memory::{fit_memory, memory_share};
 pub use parts::{Part, Parts};
 pub use process::{Process, SharedRoutes};
 pub use run::{App, Tool, ToolCall, ToolCommand, print, refuse, run, run_tool, version};

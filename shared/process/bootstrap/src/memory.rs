@@ -1,12 +1,30 @@
-//! Determines the memory limit of the process from its cgroups (versions 1 and 2).
+//! Divides the memory of the process. Its limit is `--farview.memory-limit`, or that of its cgroups (versions 1 and 2).
 
 use std::path::Path;
+use std::sync::OnceLock;
+
+static CONFIGURED: OnceLock<u64> = OnceLock::new();
 
 /// Values above this mean that there is no limit.
 const NO_LIMIT: u64 = 1 << 60;
 
-/// Returns the lowest memory limit of the cgroups of this process in bytes, or `None` if there is no limit.
+/// Sets the limit in bytes, unless it is 0.
+pub(crate) fn set_limit(bytes: u64) {
+    if bytes > 0 {
+        CONFIGURED.get_or_init(|| bytes);
+    }
+}
+
+/// Returns `percent` of the memory limit in bytes, or 0 without a limit. It is for a use that has no flag of its own.
+pub fn memory_share(percent: u64) -> u64 {
+    memory_limit().map_or(0, |limit| limit / 100 * percent)
+}
+
+/// Returns the memory limit of this process in bytes, or `None` if there is no limit.
 pub(crate) fn memory_limit() -> Option<u64> {
+    if let Some(bytes) = CONFIGURED.get() {
+        return Some(*bytes);
+    }
     let groups = std::fs::read_to_string("/proc/self/cgroup").ok()?;
     limit_of(&groups, Path::new("/sys/fs/cgroup"))
 }

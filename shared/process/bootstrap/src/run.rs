@@ -160,6 +160,7 @@ async fn run_app<A: App>(loaded: Loaded<A::Config>, build: BuildInfo) -> anyhow:
     let Loaded { config, effective, ignored } = loaded;
     let component = A::Config::SERVICE;
     let flags = config.as_ref();
+    crate::memory::set_limit(flags.memory_limit.get());
     let tracer = flags.tracing.tracer(component);
     logs::init(&flags.log, tracer.as_ref().ok().and_then(Option::as_ref));
     let tracer = match tracer {

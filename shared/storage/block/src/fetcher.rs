@@ -9,6 +9,11 @@ use std::collections::{BTreeMap, HashMap};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// Number of objects from which a bucket is large. A listing takes one request for each thousand.
+const LARGE: usize = 20_000;
+/// Maximum age of the last complete listing of a large bucket in which no block comes or goes, in ms.
+const MAX_REST: i64 = 30 * 60_000;
+
 /// A block in a bucket.
 #[derive(Debug, Clone)]
 pub struct FetchedBlock {
@@ -75,6 +80,8 @@ pub struct Fetched {
     pub corrupt: BTreeMap<BlockId, String>,
     /// Blocks whose metadata could not be read this time, with the reason. If it was read before, the block is also in `blocks`.
     pub failed: BTreeMap<BlockId, String>,
+    /// Whether only the folders were listed: see [`MetaFetcher::refresh`].
+    pub may_be_outdated: bool,
 }
 
 /// Finds the blocks of a bucket with one listing. Reads only metadata that is new or has changed.
@@ -86,6 +93,9 @@ pub struct MetaFetcher {
     concurrency: usize,
     metas: HashMap<BlockId, (Version, Result<Arc<BlockMeta>, String>)>,
     marks: HashMap<BlockId, (Option<Version>, i64, MarkReason)>,
+    last: Fetched,
+    /// The time of the last listing in ms, if the bucket is large and that listing has found no change.
+    resting_since: Option<i64>,
 }
 
 /// Size, modification time and ETag of an object. They change whenever the object changes.
@@ -99,7 +109,15 @@ impl MetaFetcher {
     /// Creates a fetcher that reads the metadata of up to `concurrency` blocks at a time and caches it in `folder`, if given.
     pub fn new(bucket: Bucket, folder: Option<PathBuf>, concurrency: usize) -> Self {
         let (metas, marks) = (HashMap::new(), HashMap::new());
-        Self { bucket, folder, concurrency: concurrency.max(1), metas, marks }
+        Self {
+            bucket,
+            folder,
+            concurrency: concurrency.max(1),
+            metas,
+            marks,
+            last: Fetched::default(),
+            resting_since: None,
+        }
     }
 
     /// Lists the bucket and reads new metadata.
@@ -107,8 +125,35 @@ impl MetaFetcher {
     /// # Errors
     /// [`BlockError`] if the bucket cannot be listed. Unreadable metadata is not an error: it is reported in [`Fetched`].
     pub async fn fetch(&mut self) -> Result<Fetched, BlockError> {
+        self.resting_since = None;
+        let began = self.bucket.now();
         let listing = list(&self.bucket).await?;
-        Ok(self.read(listing).await)
+        let fetched = self.read(listing).await;
+        let is_same = |(new, old): (&FetchedBlock, &FetchedBlock)| Arc::ptr_eq(&new.objects, &old.objects);
+        let is_resting = fetched.blocks.values().map(|block| block.objects.files.len() + 1).sum::<usize>() >= LARGE
+            && fetched.blocks.len() == self.last.blocks.len()
+            && fetched.blocks.values().zip(self.last.blocks.values()).all(is_same)
+            && fetched.partial.len() + fetched.corrupt.len() + fetched.failed.len() == 0;
+        self.resting_since = is_resting.then_some(began);
+        self.last = fetched.clone();
+        Ok(fetched)
+    }
+
+    /// Like [`MetaFetcher::fetch`], but lists only the folders of a large bucket at rest. A block that comes or goes is found at once. Another
+    /// change, such as a mark of an operator, can take [`MAX_REST`].
+    ///
+    /// # Errors
+    /// Those of [`MetaFetcher::fetch`].
+    pub async fn refresh(&mut self) -> Result<Fetched, BlockError> {
+        if self.resting_since.is_some_and(|since| (0..MAX_REST).contains(&(self.bucket.now() - since))) {
+            let mut ids: Vec<BlockId> =
+                self.bucket.folders().await?.iter().filter_map(|name| name.parse().ok()).collect();
+            ids.sort_unstable();
+            if ids.iter().eq(self.last.blocks.keys()) {
+                return Ok(Fetched { may_be_outdated: true, ..self.last.clone() });
+            }
+        }
+        self.fetch().await
     }
 
     /// Returns the blocks whose metadata is in the cache folder. Their objects are not known.
@@ -151,7 +196,10 @@ impl MetaFetcher {
                     let mark = self.marks.get(&id).filter(|_| objects.deletion_mark.is_some());
                     let deletion = mark.map(|(_, time, _)| *time);
                     objects.mark_reason = mark.map(|(.., reason)| reason.clone());
-                    let block = FetchedBlock { meta: Arc::clone(meta), objects: Arc::new(objects), deletion };
+                    let known =
+                        self.last.blocks.get(&id).map(|block| &block.objects).filter(|known| ***known == objects);
+                    let objects = known.map_or_else(|| Arc::new(objects), Arc::clone);
+                    let block = FetchedBlock { meta: Arc::clone(meta), objects, deletion };
                     fetched.blocks.insert(id, block);
                 }
                 Some((_, Err(_))) if objects.deletion_mark.is_some() => {

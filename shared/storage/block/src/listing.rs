@@ -77,10 +77,13 @@ async fn list_objects(bucket: &Bucket) -> Result<Vec<Object>, BucketError> {
     let mut folders = bucket.folders().await?;
     let listed: BTreeSet<&str> = objects.iter().map(|object| folder_of(&object.key)).collect();
     folders.retain(|name| name.parse::<BlockId>().is_ok() && !listed.contains(name.as_str()));
-    let lists = stream::iter(folders).map(|folder| async move { bucket.list(&folder).await });
-    let lists: Vec<Vec<Object>> = lists.buffered(FOLDERS_AT_ONCE).try_collect().await?;
-    objects.extend(lists.into_iter().flatten());
+    objects.extend(list_folders(bucket, folders).await?);
     Ok(objects)
+}
+
+async fn list_folders(bucket: &Bucket, folders: Vec<String>) -> Result<Vec<Object>, BucketError> {
+    let lists = stream::iter(folders).map(|folder| async move { bucket.list(&folder).await });
+    lists.buffered(FOLDERS_AT_ONCE).try_concat().await
 }
 
 /// Lists the blocks of a bucket. Other objects are ignored.
@@ -88,7 +91,15 @@ async fn list_objects(bucket: &Bucket) -> Result<Vec<Object>, BucketError> {
 /// # Errors
 /// [`BucketError`] if the bucket cannot be listed completely.
 pub async fn list(bucket: &Bucket) -> Result<Listing, BucketError> {
-    let objects = list_objects(bucket).await?;
+    Ok(by_block(list_objects(bucket).await?))
+}
+
+/// Like [`list`], for some blocks, with one request for each.
+pub(crate) async fn list_some(bucket: &Bucket, ids: &BTreeSet<BlockId>) -> Result<Listing, BucketError> {
+    Ok(by_block(list_folders(bucket, ids.iter().map(BlockId::to_string).collect()).await?))
+}
+
+fn by_block(objects: Vec<Object>) -> Listing {
     let mut listing = Listing::default();
     let mut damage_marks = Vec::new();
     let mut written = BTreeMap::new();
@@ -121,5 +132,5 @@ pub async fn list(bucket: &Bucket) -> Result<Listing, BucketError> {
             listing.blocks.entry(id).or_default().fault = Some(format!("a checksum is wrong, as {} records", mark.key));
         }
     }
-    Ok(listing)
+    listing
 }

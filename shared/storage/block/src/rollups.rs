@@ -231,7 +231,7 @@ mod tests {
 
     fn extended(block: &FetchedBlock, extension: serde_json::Value) -> FetchedBlock {
         let mut meta = BlockMeta::clone(&block.meta);
-        meta.thanos.get_or_insert_default().rest.insert("extensions".to_owned(), json!({"farview": extension}));
+        meta.thanos.get_or_insert_default().extensions = Some(json!({"farview": extension}).into());
         FetchedBlock { meta: meta.into(), ..block.clone() }
     }
 

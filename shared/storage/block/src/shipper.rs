@@ -355,8 +355,11 @@ impl Shipper {
         if wanted.is_empty() {
             return Ok(Fetched::default());
         }
-        let mut listing = crate::list(&self.bucket).await?;
         let ids: BTreeSet<BlockId> = wanted.iter().map(|block| block.meta.ulid).collect();
+        let mut listing = match self.is_reconciled && wanted.iter().all(|block| block.meta.compaction.level <= 1) {
+            true => crate::listing::list_some(&self.bucket, &ids).await?,
+            false => crate::list(&self.bucket).await?,
+        };
         // A block that Prometheus has just cut is in no other block. Any other one can only be in blocks that were written after it began.
         let since = wanted
             .iter()

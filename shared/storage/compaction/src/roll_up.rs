@@ -6,6 +6,7 @@
 mod groups;
 mod replicas;
 mod runs;
+mod texts;
 mod totals;
 
 use crate::input::Piece;

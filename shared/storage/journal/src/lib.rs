@@ -48,7 +48,7 @@ pub use grpc::{GrpcPeers, JournalService};
 pub use journal::{Journal, Parts};
 pub use metrics::JournalMetrics;
 pub use peers::{Export, Peers, Recent};
-pub use segment::read_any;
+pub use segment::{is_damaged, read_any};
 pub use storage::{BucketStorage, Storage};
 pub use store::{JournalStore, Remarks};
 pub use tails::Form;

@@ -86,6 +86,11 @@ pub(crate) fn decode_snapshot(object: &[u8]) -> Result<Export, &'static str> {
     Ok(Export { next: next.ok_or(INCOMPLETE)?, records: records(rest)?.into() })
 }
 
+/// Returns whether an object of a journal is a segment or a snapshot with a wrong checksum.
+pub fn is_damaged(object: &[u8]) -> bool {
+    object.starts_with(MAGIC) && checked(object).is_err()
+}
+
 /// Returns the bytes after the checksum.
 fn checked(object: &[u8]) -> Result<&[u8], &'static str> {
     let mut rest = object.strip_prefix(MAGIC).ok_or("it does not start with FVJ1")?;

@@ -6,17 +6,18 @@ use crate::timing::{MAX_LAG, elapsed, local_now};
 use crate::{Cut, Journal, JournalError, compute, window_of};
 use async_trait::async_trait;
 use farview_head::record::SeriesId;
-use farview_head::{Ordered, Points, Selection, SeriesRef, Stream, View};
-use farview_model::TimeSet;
+use farview_head::{Ordered, Points, Selection, SeriesRef, Stream, Texts, View};
 use farview_model::rollup::{COLUMN_LABEL, MARGIN, Marker, Role};
 use farview_model::time::rfc3339_seconds;
-use farview_model::{ExternalLabels, Labels, Matcher, Slots, TimeRange, Warnings};
+use farview_model::{Budget, BudgetExceeded, ExternalLabels, Labels, Matcher, Reservation, Slots, TimeRange, Warnings};
+use farview_model::{ErrorKind, TimeSet};
 use farview_series::{ChunkSeries, Source};
 use farview_storeapi::{
     AnswerLimits, AnswerWriter, Frame, LabelsAnswer, LabelsRequest, Notice, PartialResponse, SelectRequest,
     SelectStream, Stop, Store, StoreError, notice,
 };
 use std::collections::{BTreeSet, HashSet};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Semaphore;
@@ -30,6 +31,8 @@ const SENDER_DELAY: Duration = Duration::from_mins(5);
 const CONCURRENT_SEARCHES: usize = 4;
 /// A search among more series runs in another thread. For fewer ones, waking the thread costs more than the search.
 const MAX_SERIES_IN_TASK: usize = 200;
+/// Memory for the selection and the sorting of a series with about 30 labels, in bytes.
+const SORTING_BYTES: usize = 500;
 const SERIES_PER_FRAME: usize = 512;
 /// Maximum size of the points that a request copies during its search, in bytes. Larger answers can have late samples of later writes.
 const MAX_COPIED_BYTES: usize = 1 << 20;
@@ -39,6 +42,7 @@ pub struct JournalStore {
     journal: Arc<Journal>,
     limits: AnswerLimits,
     searches: Arc<Semaphore>,
+    memory: Arc<Budget>,
     remarks: Option<Remarks>,
     /// The external labels that the service gives to all of its series.
     labels: Labels,
@@ -57,14 +61,21 @@ struct Scope {
 /// A series of an answer.
 struct Found {
     /// With the external labels and without the replica labels.
-    labels: Labels,
-    replica: Labels,
+    labels: Range<usize>,
+    replica: Range<usize>,
     /// See [`Ordered::number`].
     number: usize,
     stream: Arc<Stream>,
     series: SeriesId,
     until: i64,
     points: Option<Arc<Points>>,
+}
+
+/// The series of an answer, in their order.
+struct Sorted {
+    found: Vec<Found>,
+    texts: Texts,
+    _held: Reservation,
 }
 
 fn unavailable(text: String) -> StoreError {
@@ -163,11 +174,12 @@ impl Journal {
 }
 
 impl JournalStore {
-    /// Creates the StoreAPI of a member.
-    pub fn new(journal: Arc<Journal>, limits: AnswerLimits) -> Self {
+    /// Creates the StoreAPI of a member. The selected series of all requests share `memory` bytes; 0 means no limit.
+    pub fn new(journal: Arc<Journal>, limits: AnswerLimits, memory: u64) -> Self {
         Self {
             journal,
             limits,
+            memory: Budget::root("for queries (a share of --farview.memory-limit)", memory),
             searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)),
             remarks: None,
             labels: Labels::empty(),
@@ -368,7 +380,11 @@ impl Store for JournalStore {
         }
         let (selection, copy) = ((request.matchers.clone(), request.range, scope.slots), request.clone());
         let budget = if request.skip_chunks { 0 } else { MAX_COPIED_BYTES };
-        let found = self.search(selection, view, budget, move |streams| in_order(streams, &copy)).await;
+        let memory = Arc::clone(&self.memory);
+        let found = self.search(selection, view, budget, move |streams| in_order(streams, &copy, &memory)).await;
+        let found = found.map_err(|error| {
+            StoreError::new(ErrorKind::LimitExceeded, format!("{error}; use more specific matchers"))
+        })?;
         let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
         let task = async move {
             if let Err(Stop::Failed(error)) = send(&journal, &request, (scope, infos), found, &mut answer).await {
@@ -388,23 +404,31 @@ impl Store for JournalStore {
     }
 }
 
-fn in_order(streams: Vec<(Arc<Stream>, Selection)>, request: &SelectRequest) -> Vec<Found> {
+fn in_order(
+    streams: Vec<(Arc<Stream>, Selection)>,
+    request: &SelectRequest,
+    memory: &Arc<Budget>,
+) -> Result<Sorted, BudgetExceeded> {
+    let count: usize = streams.iter().map(|(_, series)| series.iter().len()).sum();
+    let mut held = memory.reserve((count * SORTING_BYTES) as u64)?;
     let selections: Vec<_> = streams.iter().map(|(stream, series)| (stream.external(), series)).collect();
     let kept = request.kept_labels.as_deref().filter(|_| request.shard.is_none());
-    let mut all = farview_head::in_order(&selections, &request.without_replica_labels, kept);
-    all.retain(|one| request.shard.as_ref().is_none_or(|shard| shard.matches(&one.labels)));
+    let (mut all, texts) = farview_head::in_order(&selections, &request.without_replica_labels, kept);
+    all.retain(|one| request.shard.as_ref().is_none_or(|shard| shard.matches(&texts.labels(&one.labels))));
     let found = |Ordered { stream, series, labels, replica, number }: Ordered<'_>| {
         let stream = Arc::clone(&streams[stream].0);
         Found { labels, replica, number, stream, series: series.id(), until: series.until(), points: series.points() }
     };
-    all.into_iter().map(found).collect()
+    let found = Vec::from_iter(all.into_iter().map(found));
+    held.resize((size_of_val(&found[..]) + texts.size_bytes()) as u64)?;
+    Ok(Sorted { found, texts, _held: held })
 }
 
 async fn send(
     journal: &Journal,
     request: &SelectRequest,
     (scope, infos): (Scope, Vec<Frame>),
-    found: Vec<Found>,
+    Sorted { found, texts, _held }: Sorted,
     answer: &mut AnswerWriter,
 ) -> Result<(), Stop> {
     for notice in scope.missing {
@@ -417,18 +441,24 @@ async fn send(
         answer.frame(info).await?;
     }
     // In different streams, it is one series whose replica label has become an external label.
-    let is_clash =
-        |[a, b]: &&[Found; 2]| Arc::ptr_eq(&a.stream, &b.stream) && a.number == b.number && a.replica == b.replica;
+    let is_clash = |[a, b]: &&[Found; 2]| {
+        Arc::ptr_eq(&a.stream, &b.stream)
+            && a.number == b.number
+            && texts.labels(&a.replica) == texts.labels(&b.replica)
+    };
     let clash = found.array_windows().find(is_clash);
     let text = |pair: &[Found; 2]| {
-        format!("several series became {}, because external labels replace their own labels", pair[0].labels)
+        format!(
+            "several series became {}, because external labels replace their own labels",
+            texts.labels(&pair[0].labels)
+        )
     };
     if let Some(remark) = clash.and_then(|pair| request.remark(Notice::info(text(pair)))) {
         answer.frame(remark).await?;
     }
     let mut groups = found.chunk_by(|a, b| a.number == b.number).peekable();
     loop {
-        let frame = groups.by_ref().take(SERIES_PER_FRAME).map(|group| join(group, request));
+        let frame = groups.by_ref().take(SERIES_PER_FRAME).map(|group| join(group, &texts, request));
         let mut frame = frame.collect::<Result<Vec<_>, _>>().map_err(StoreError::from)?;
         frame.retain(|series| request.skip_chunks || !series.chunks.is_empty());
         journal.check_held(&scope.progress, scope.slots).map_err(StoreError::from)?;
@@ -441,10 +471,10 @@ async fn send(
 }
 
 /// Reads series that differ only in their replica labels.
-fn join(group: &[Found], request: &SelectRequest) -> Result<ChunkSeries, JournalError> {
+fn join(group: &[Found], texts: &Texts, request: &SelectRequest) -> Result<ChunkSeries, JournalError> {
     let mut chunks = Vec::new();
     for one in group.iter().filter(|_| !request.skip_chunks) {
-        let source = Arc::new(Source { replica: one.replica.clone(), resolution: 0, endpoint: String::new() });
+        let source = Arc::new(Source { replica: texts.labels(&one.replica), resolution: 0, endpoint: String::new() });
         let own = match &one.points {
             Some(points) => points.chunks(),
             None => one.stream.chunks_until(&one.series, request.range, one.until),
@@ -455,5 +485,5 @@ fn join(group: &[Found], request: &SelectRequest) -> Result<ChunkSeries, Journal
         }
     }
     chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
-    Ok(ChunkSeries { labels: group[0].labels.clone(), chunks })
+    Ok(ChunkSeries { labels: texts.labels(&group[0].labels), chunks })
 }

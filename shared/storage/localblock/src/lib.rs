@@ -5,6 +5,7 @@
 
 mod block;
 mod error;
+mod extensions;
 mod id;
 mod meta;
 mod postings;
@@ -12,6 +13,7 @@ mod writer;
 
 pub use block::{LocalBlock, LocalSeries, ReadAhead};
 pub use error::LocalBlockError;
+pub use extensions::Extensions;
 pub use id::BlockId;
 pub use meta::{
     BlockFile, BlockMeta, Compaction, Downsample, IndexStats, MAX_META_BYTES, Parent, Source, Stats, ThanosMeta,

@@ -112,6 +112,9 @@ pub struct ThanosMeta {
     /// Time of the upload, in the format of RFC 3339.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub upload_time: Option<String>,
+    /// The data of programs that build on Thanos.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub extensions: Option<crate::Extensions>,
     /// Unknown fields.
     #[serde(flatten)]
     pub rest: Map<String, Value>,
@@ -230,7 +233,10 @@ impl BlockMeta {
         if bytes.len() as u64 > MAX_META_BYTES {
             return Err(wrong(format!("its size of {} bytes exceeds the limit of {MAX_META_BYTES}", bytes.len())));
         }
-        let meta: Self = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
+        let mut meta: Self = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
+        // A copy has no spare capacity. Shrinking would keep the allocation.
+        meta.compaction.sources = meta.compaction.sources.to_vec();
+        meta.thanos.iter_mut().for_each(|thanos| thanos.files = thanos.files.to_vec());
         if meta.version != 1 {
             return Err(wrong(format!("unsupported version {}", meta.version)));
         }

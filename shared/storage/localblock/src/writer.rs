@@ -7,17 +7,20 @@ use farview_tsdb::index::{ChunkMeta, IndexWriter};
 use farview_tsdb::segment::{self, MAX_SEGMENT_LEN, SegmentChunk, SegmentSink, SegmentWriter};
 use farview_tsdb::{Tombstones, index::IndexWriteError};
 use std::fs::File;
-use std::io::{self, BufWriter, Write};
+use std::io::{self, BufReader, BufWriter, Seek, Write};
 use std::path::{Path, PathBuf};
 
 /// Size of the write buffer of a file, in bytes.
 const BUFFER: usize = 256 << 10;
+/// Posting lists beyond this size are moved to a temporary file, in bytes.
+const MAX_POSTINGS: u64 = 32 << 20;
 
 /// Writes a block to a folder, series by series.
 #[derive(Debug)]
 pub struct LocalBlockWriter {
     folder: PathBuf,
     index: IndexWriter<BufWriter<File>>,
+    spilled: Vec<BufReader<File>>,
     segments: SegmentWriter<Files>,
     summary: BlockSummary,
 }
@@ -50,6 +53,7 @@ impl LocalBlockWriter {
         Ok(Self {
             folder: folder.to_owned(),
             index: index.map_err(|source| LocalBlockError::Write { path, source })?,
+            spilled: Vec::new(),
             segments: SegmentWriter::new(Files { folder: chunks, current: None }, MAX_SEGMENT_LEN),
             summary: BlockSummary { series: 0, chunks: 0, samples: 0, range: TimeRange::EMPTY },
         })
@@ -68,6 +72,9 @@ impl LocalBlockWriter {
             .map(|(chunk, reference)| ChunkMeta { mint: chunk.mint, maxt: chunk.maxt, reference })
             .collect();
         self.index.add_series(labels, &metas).map_err(|source| write_error(&self.folder, source))?;
+        if self.index.postings_size() > MAX_POSTINGS {
+            self.spill().map_err(LocalBlockError::io(&self.folder))?;
+        }
         self.summary.series += 1;
         for chunk in chunks {
             self.summary.chunks += 1;
@@ -80,6 +87,15 @@ impl LocalBlockWriter {
         Ok(())
     }
 
+    fn spill(&mut self) -> io::Result<()> {
+        let mut out = BufWriter::with_capacity(BUFFER, tempfile::tempfile_in(&self.folder)?);
+        self.index.spill(&mut out)?;
+        let mut file = out.into_inner()?;
+        file.rewind()?;
+        self.spilled.push(BufReader::with_capacity(BUFFER, file));
+        Ok(())
+    }
+
     /// Writes the remaining data. Index and segments have been synced to disk when this returns.
     ///
     /// # Errors
@@ -87,7 +103,7 @@ impl LocalBlockWriter {
     pub fn finish(self) -> Result<BlockSummary, LocalBlockError> {
         let chunks = self.folder.join("chunks");
         self.segments.finish().complete().map_err(LocalBlockError::io(&chunks))?;
-        let (out, _) = self.index.finish().map_err(|source| write_error(&self.folder, source))?;
+        let (out, _) = self.index.finish_with(self.spilled).map_err(|source| write_error(&self.folder, source))?;
         let synced = out.into_inner().map_err(io::IntoInnerError::into_error).and_then(|file| file.sync_all());
         synced.map_err(LocalBlockError::io(&self.folder.join("index")))?;
         let path = self.folder.join("tombstones");

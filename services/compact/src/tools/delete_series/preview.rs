@@ -109,7 +109,10 @@ pub(super) async fn print(
         )?;
     }
     let is_total = |rollup: &&farview_block::rollups::Rollup| {
-        rollup.has_outlived(&deletion.matchers)
+        // A total cannot be made again if any of its pods has expired.
+        let mut of_totals = deletion.matchers.clone();
+        of_totals.retain(|matcher| !rollup.description.details.detail_labels.contains(matcher.name()));
+        rollup.has_outlived(&of_totals)
             && rollup.block.meta.range().overlaps(deletion.range)
             && rollup.block.meta.external_labels().strip(&deletion.matchers).is_some()
     };

@@ -1,11 +1,8 @@
 //! Reads blocks whose index has series that are out of order, because their labels were written unsorted. Prometheus up to 2.8 and some
 //! remote writers produce such blocks. All series of a request are read and sorted before the first one is sent.
 
-use super::{Output, Request, TEXTS_COST, fetch, in_answer, list, parts, series_cost};
-use crate::block::Block;
+use super::{Output, Request, Selected, fetch, in_answer, parts};
 use crate::error::ReadError;
-use crate::header::Loaded;
-use crate::read::postings::Chosen;
 use crate::read::series::List;
 use farview_model::TimeRange;
 use farview_series::{Source, numbered};
@@ -13,17 +10,15 @@ use std::sync::Arc;
 
 /// Reads the selected series of a block and sends them sorted by their final labels.
 pub(super) async fn read(
-    block: &Block,
-    loaded: &Loaded,
-    chosen: &Chosen,
+    selected: &Selected,
     request: &Request,
     range: TimeRange,
     output: &mut Output,
 ) -> Result<(), ReadError> {
     let without = &request.select.without_replica_labels;
-    let count = chosen.refs.len();
-    let held = Arc::new(request.budget.reserve((series_cost(block, range) + TEXTS_COST) * count as u64)?);
-    let all = list((block, loaded), (chosen, 0..count), request, range, None).await?;
+    let block = &selected.block;
+    let (all, held) = selected.list_all(request, range).await?;
+    let held = Arc::new(held);
     let labels = |at: &usize| in_answer(block, request, &all.sets.labels(*at));
     // This response cannot be completed if a series belongs before those already sent.
     if all.misplaced.iter().any(|at| output.has_passed(&labels(at))) {
@@ -32,7 +27,7 @@ pub(super) async fn read(
     let mut order: Vec<usize> = all.all().collect();
     order.sort_by_cached_key(labels);
     let sorted = List::of(order.into_iter().map(|at| (all.sets.labels(at), all.chunks(at..at + 1))));
-    for part in parts(block, request, sorted, None, true) {
+    for part in parts(block, request, sorted) {
         let mut batch = fetch(block, request, part).await?;
         let mut series = batch.series.into_series();
         for one in &mut series {
@@ -46,7 +41,7 @@ pub(super) async fn read(
         }
         batch.series = numbered::Batch::of(series);
         batch.listed = Some(Arc::clone(&held));
-        if !output.send(batch).await {
+        if !output.send(batch.into()).await {
             return Ok(());
         }
     }

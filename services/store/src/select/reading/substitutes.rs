@@ -1,10 +1,8 @@
 //! Reads the totals of a roll-up in the place of expired series. The columns of a series are apart in the index, so all labels are read and
 //! sorted first.
 
-use super::{Request, TEXTS_COST, fetch, in_answer, list, parts, series_cost};
+use super::{Request, Selected, Sent, fetch, in_answer, parts};
 use crate::error::ReadError;
-use crate::read::chunks::Batch;
-use crate::read::postings;
 use crate::read::series::List;
 use crate::rollups::{Served, single};
 use farview_model::rollup::{WINDOW, is_internal};
@@ -13,7 +11,7 @@ use farview_series::{ChunkSeries, Source, numbered};
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-type Batches = mpsc::Sender<Result<Batch, ReadError>>;
+type Batches = mpsc::Sender<Result<Sent, ReadError>>;
 
 /// Sends the substitutes in order.
 pub(in crate::select) async fn read_substitutes(
@@ -31,11 +29,8 @@ pub(in crate::select) async fn read_substitutes(
 
 async fn read(served: &Served, matchers: &[Matcher], request: &Request, batches: &Batches) -> Result<(), ReadError> {
     let block = &served.block;
-    let loaded = block.header().await?;
-    let chosen = postings::choose(block, &loaded, matchers, request.limits.lazy_config).await?;
-    let count = chosen.refs.len();
-    let held = Arc::new(request.budget.reserve((series_cost(block, request.range) + TEXTS_COST) * count as u64)?);
-    let all = list((block, &loaded), (&chosen, 0..count), request, request.range, None).await?;
+    let (all, held) = Selected::new(block, matchers, request).await?.list_all(request, request.range).await?;
+    let held = Arc::new(held);
     let identity = |own: &Labels| {
         let own = own.without(is_internal);
         (in_answer(block, request, &own), own)
@@ -43,7 +38,7 @@ async fn read(served: &Served, matchers: &[Matcher], request: &Request, batches:
     let mut order: Vec<usize> = all.all().collect();
     order.sort_by_cached_key(|at| identity(&all.sets.labels(*at)));
     let sorted = List::of(order.into_iter().map(|at| (all.sets.labels(at), all.chunks(at..at + 1))));
-    let mut left = parts(block, request, sorted, None, true).into_iter().peekable();
+    let mut left = parts(block, request, sorted).into_iter().peekable();
     let mut columns: Vec<ChunkSeries> = Vec::new();
     while let Some(part) = left.next() {
         let mut batch = fetch(block, request, part).await?;
@@ -66,7 +61,7 @@ async fn read(served: &Served, matchers: &[Matcher], request: &Request, batches:
         batch.held.grow(series.iter().map(|one| one.size_bytes() as u64).sum())?;
         batch.series = numbered::Batch::of(series);
         batch.listed = Some(Arc::clone(&held));
-        if batches.send(Ok(batch)).await.is_err() {
+        if batches.send(Ok(batch.into())).await.is_err() {
             break;
         }
     }

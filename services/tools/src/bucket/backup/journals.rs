@@ -47,12 +47,14 @@ async fn journals(bucket: &Bucket) -> anyhow::Result<BTreeMap<String, Journal>> 
     Ok(all)
 }
 
-/// Copies an object. Returns `false` if it has been deleted meanwhile.
-async fn copy_object(from: &Bucket, to: &Bucket, key: &str) -> anyhow::Result<bool> {
-    match from.get(key, MAX_OBJECT_BYTES).await {
-        Err(error) if error.is_not_found() => Ok(false),
-        content => Ok(to.put(key, content?).await.map(|()| true)?),
-    }
+/// Copies an object. Returns whether it is damaged, or `None` if it no longer exists.
+async fn copy_object(from: &Bucket, to: &Bucket, key: &str) -> anyhow::Result<Option<bool>> {
+    let content = match from.get(key, MAX_OBJECT_BYTES).await {
+        Err(error) if error.is_not_found() => return Ok(None),
+        content => content?,
+    };
+    to.put(key, content.clone()).await?;
+    Ok(Some(farview_journal::is_damaged(&content)))
 }
 
 /// The relation of the journal in the target to that in the source. Entries of two histories must never be mixed.
@@ -87,14 +89,17 @@ impl JournalCopy {
     pub(in crate::bucket) async fn begin(from: &Bucket, to: &Bucket, direction: Direction) -> anyhow::Result<Self> {
         let mut complete = None;
         for _ in 0..MAX_LISTINGS {
-            let copy = Self::plan(from, to, direction).await?;
+            let mut copy = Self::plan(from, to, direction).await?;
             let bar = progress::bar(copy.segments.len(), "journals");
             let copies =
                 stream::iter(&copy.segments).map(|key| copy_object(from, to, key)).buffered(CONCURRENT_OBJECTS);
-            let copied: Vec<bool> = copies.inspect(|_| bar.inc(1)).try_collect().await?;
+            let copied: Vec<Option<bool>> = copies.inspect(|_| bar.inc(1)).try_collect().await?;
             bar.finish_and_clear();
             // Without one of its segments, the listed catalog is out of date.
-            if !copied.contains(&false) {
+            if !copied.contains(&None) {
+                for (key, _) in copy.segments.iter().zip(copied).filter(|(_, is_damaged)| *is_damaged == Some(true)) {
+                    copy.problems.push(format!("{key}: its checksum is wrong, so its samples cannot be read"));
+                }
                 complete = Some(copy);
                 break;
             }

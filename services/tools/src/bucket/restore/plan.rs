@@ -261,6 +261,7 @@ fn renamed(item: &Item<'_>, rival: &Item<'_>) -> BlockMeta {
     if let Some(thanos) = &mut meta.thanos {
         thanos.source = farview_block::Source("import".to_owned());
         thanos.rest.clear();
+        thanos.extensions = None;
     }
     meta
 }

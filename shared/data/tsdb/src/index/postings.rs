@@ -40,6 +40,58 @@ pub fn encoded_len(head: &[u8]) -> Result<u64, FormatError> {
     Ok(8 + u64::from(Cursor::new(Section::Postings, head, 0).u32()?))
 }
 
+/// Decodes a list that arrives in pieces, so that it need not be in memory as a whole.
+#[derive(Debug)]
+pub struct PostingsReader {
+    digest: crc_fast::Digest,
+    /// Number of bytes of references that are still to come.
+    left: usize,
+    last: Option<SeriesRef>,
+    is_done: bool,
+}
+
+impl PostingsReader {
+    /// Begins to decode a list, and removes its length and count from `head`.
+    ///
+    /// # Errors
+    /// [`FormatError`] if they are truncated or do not match.
+    pub fn new(head: &mut &[u8]) -> Result<Self, FormatError> {
+        let mut cursor = Cursor::new(Section::Postings, head, 0);
+        let len = cursor.u32()? as usize;
+        let left = 4 * cursor.u32()? as usize;
+        if len != left + 4 {
+            return Err(FormatError::malformed(Section::Postings, 4, "count and length do not match"));
+        }
+        let mut digest = crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc32Iscsi);
+        digest.update(&head[4..8]);
+        *head = &head[8..];
+        Ok(Self { digest, left, last: None, is_done: false })
+    }
+
+    /// Returns the references in the next piece. Each piece but the last has a multiple of four bytes. The references are valid only if
+    /// the last piece is.
+    ///
+    /// # Errors
+    /// Those of [`decode`].
+    pub fn read<'a>(&mut self, piece: &'a [u8], is_last: bool) -> Result<Postings<'a>, FormatError> {
+        let fault = |reason| Err(FormatError::malformed(Section::Postings, 0, reason));
+        let (refs, rest) = piece.split_at(self.left.min(piece.len()));
+        self.left -= refs.len();
+        self.digest.update(refs);
+        if let Some(checksum) = rest.first_chunk().filter(|_| !self.is_done) {
+            if u64::from(u32::from_be_bytes(*checksum)) != self.digest.finalize() {
+                return fault("the checksum is wrong");
+            }
+            self.is_done = true;
+        }
+        let postings = Postings { refs };
+        if !postings.iter().all(|next| self.last.replace(next) < Some(next)) {
+            return fault("the references are not in ascending order");
+        }
+        if is_last && !self.is_done { fault("the list is truncated") } else { Ok(postings) }
+    }
+}
+
 impl<'a> Postings<'a> {
     /// Returns the number of references.
     pub fn len(&self) -> usize {
@@ -128,5 +180,25 @@ mod tests {
         }
         assert_eq!(intersect(&[], &refs([1])), []);
         assert_eq!(without(&refs([1]), &[]), refs([1]));
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn a_list_in_pieces_is_decoded_like_a_whole_one(count in 0..20u32, words in 1..9usize, flipped in 0..200usize) {
+            let content = Vec::from_iter([count].into_iter().chain(0..count).flat_map(u32::to_be_bytes));
+            let checksum = crate::format::crc32c(&content).to_be_bytes();
+            let mut bytes = [&(content.len() as u32).to_be_bytes()[..], &content, &checksum, &[7; 5]].concat();
+            bytes.iter_mut().skip(flipped).take(1).for_each(|byte| *byte ^= 1);
+            let in_pieces = || {
+                let mut rest = &bytes[..];
+                let mut reader = PostingsReader::new(&mut rest)?;
+                let mut all = Vec::new();
+                for piece in rest.chunks(4 * words) {
+                    all.extend(reader.read(piece, false)?.iter());
+                }
+                reader.read(&[], true).map(|_| all)
+            };
+            proptest::prop_assert_eq!(in_pieces().ok(), decode(&bytes).ok().map(|list| list.to_vec()));
+        }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! [`change::delete`](crate::change::delete) takes a [`Garbage`], and only this module can make one.
 
+use super::state::has_lost_series;
 use super::{BlockKind, BlockState, Entry, Holders, Inventory};
 use crate::deletions::Changes;
 use crate::lineage::{is_live, sources};
@@ -124,22 +125,30 @@ impl Inventory {
         }
         let staying = self.described().map(|(_, block)| block);
         let staying = staying.filter(|block| block.is_intact() && !leaving.contains(&block.meta.ulid));
-        let live: Holders<'_> = staying.clone().filter(|block| is_live(block)).map(|block| &*block.meta).collect();
+        let live = Holders::for_sources_of(
+            leaving.iter().filter_map(|id| self.block(*id)),
+            staying.clone().filter(|block| is_live(block)),
+        );
         // These were read when they were merged. The result is read when they go.
         let merged = staying.filter(|block| matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(_))));
         let merged: Holders<'_> = merged.map(|block| &*block.meta).collect();
         let mut only_in_rollups = BTreeSet::new();
-        for block in leaving.iter().filter_map(|id| self.block(*id)) {
+        for (one, block) in garbage.iter().filter_map(|one| Some((one, self.block(one.id)?))) {
             let is_kept = matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(_) | MarkReason::Expired));
-            if !is_kept || merged.have_copy_of(&block.meta) {
+            if !is_kept && one.reason != Reason::InNoState || merged.have_copy_of(&block.meta) {
                 continue;
             }
             for source in sources(&block.meta) {
                 let holders = live.of(*source).iter().filter(|other| other.resolution() >= block.meta.resolution());
-                match holders.min_by_key(|other| other.resolution()) {
-                    Some(finest) => found.insert(finest.ulid),
-                    None => only_in_rollups.insert(*source),
-                };
+                // A block from which a retention has removed series does not keep all samples.
+                let whole = holders.clone().filter(|other| !has_lost_series(other, &block.meta));
+                let finest = whole.map(|other| other.resolution()).min();
+                found.extend(
+                    holders
+                        .filter(|other| finest.is_none_or(|finest| other.resolution() <= finest))
+                        .map(|other| other.ulid),
+                );
+                only_in_rollups.extend(finest.is_none().then_some(*source));
             }
         }
         if !only_in_rollups.is_empty() {

@@ -66,8 +66,21 @@ fn present<'de, D: Deserializer<'de>, T: DeserializeOwned + Default>(from: D) ->
     lenient(from).map(Some)
 }
 
-fn stored(meta: &BlockMeta) -> Option<&Value> {
-    meta.thanos.as_ref()?.rest.get("extensions")?.get("farview")
+/// Parses our extension as `T`.
+fn stored<T: DeserializeOwned>(meta: &BlockMeta) -> Option<T> {
+    #[derive(Deserialize)]
+    struct All<T> {
+        farview: T,
+    }
+    serde_json::from_str(meta.thanos.as_ref()?.extensions.as_ref()?.text()).ok().map(|all: All<T>| all.farview)
+}
+
+/// Returns whether our extension has a field.
+fn has_field(meta: &BlockMeta, name: &str) -> bool {
+    let extensions = meta.thanos.as_ref().and_then(|thanos| thanos.extensions.as_ref());
+    extensions.is_some_and(|all| all.text().contains(name))
+        && stored::<std::collections::BTreeMap<String, serde::de::IgnoredAny>>(meta)
+            .is_some_and(|own| own.contains_key(name))
 }
 
 /// The way in which a compactor makes a block from others.
@@ -99,7 +112,7 @@ pub struct Removed {
 impl Provenance {
     /// Reads the provenance of a block. It is empty if another system has written the block.
     pub fn of(meta: &BlockMeta) -> Self {
-        stored(meta).and_then(|value| Self::deserialize(value).ok()).unwrap_or_default()
+        stored(meta).unwrap_or_default()
     }
 
     /// Returns the provenance of the block `id`, which a compactor has made from `inputs`.
@@ -138,11 +151,11 @@ impl Provenance {
 
     /// Writes the provenance into `meta`, beside the extensions of others.
     pub fn store(&self, meta: &mut BlockMeta) {
-        let extensions = meta.thanos.get_or_insert_default().rest.entry("extensions").or_insert(Value::Null);
-        if !extensions.is_object() {
-            *extensions = json!({});
-        }
+        let stored = &mut meta.thanos.get_or_insert_default().extensions;
+        let mut extensions =
+            stored.as_ref().map(|all| all.value()).filter(Value::is_object).unwrap_or_else(|| json!({}));
         extensions["farview"] = json!(self);
+        *stored = Some(extensions.into());
     }
 }
 
@@ -154,12 +167,12 @@ pub fn is_tombstone(meta: &BlockMeta) -> bool {
 
 /// Returns whether the block lacks series whose retention has ended.
 pub fn is_filtered(meta: &BlockMeta) -> bool {
-    stored(meta).is_some_and(|value| value.get("filtered").is_some())
+    has_field(meta, "filtered")
 }
 
 /// Returns whether the block is a roll-up.
 pub fn is_rollup(meta: &BlockMeta) -> bool {
-    stored(meta).is_some_and(|value| value.get("rollup").is_some())
+    has_field(meta, "rollup")
 }
 
 /// Returns an ID for a block with the same sources as `old` that takes its place. Of such blocks, readers use the one with the lowest ID.

@@ -1,6 +1,7 @@
 //! The state of each block, and the one rule by which a block replaces others. No I/O.
 
-use super::provenance::{Provenance, is_tombstone};
+use super::expired::Filters;
+use super::provenance::{Provenance, is_filtered, is_tombstone};
 use crate::lineage::{LabelMap, is_live, labels, sources, without};
 use crate::{BlockId, BlockMeta, Fetched, FetchedBlock, MarkReason};
 use farview_model::TimeSet;
@@ -53,6 +54,22 @@ impl<'a> FromIterator<&'a BlockMeta> for Holders<'a> {
 }
 
 impl<'a> Holders<'a> {
+    /// Indexes `blocks` only by the sources of `asked`. The index of a whole bucket would take hundreds of megabytes.
+    pub fn for_sources_of<'b>(
+        asked: impl Iterator<Item = &'b FetchedBlock>,
+        blocks: impl Iterator<Item = &'a FetchedBlock>,
+    ) -> Self {
+        let mut all: HashMap<_, Vec<_>> =
+            asked.flat_map(|block| sources(&block.meta)).map(|source| (*source, Vec::new())).collect();
+        let Some((first, last)) = all.keys().min().copied().zip(all.keys().max().copied()) else { return Self(all) };
+        for block in blocks {
+            for source in sources(&block.meta).iter().filter(|source| (first..=last).contains(source)) {
+                all.entry(*source).and_modify(|holders| holders.push(&*block.meta));
+            }
+        }
+        Self(all)
+    }
+
     fn add(&mut self, meta: &'a BlockMeta) {
         sources(meta).iter().for_each(|source| self.0.entry(*source).or_default().push(meta));
     }
@@ -113,6 +130,11 @@ pub fn replacements<'a>(
     replaced
 }
 
+/// Returns whether a retention by metric has removed series from a block that `original` has.
+pub(super) fn has_lost_series(meta: &BlockMeta, original: &BlockMeta) -> bool {
+    is_filtered(meta) && Filters::of(meta).remove_more(&Filters::of(original), &[])
+}
+
 /// Returns the sources that a damaged roll-up has, unless it has been made again.
 pub(super) fn in_damaged_rollups(rollups: &Fetched) -> BTreeSet<BlockId> {
     let damaged = rollups.blocks.values().filter(|block| !block.is_intact() && is_live(block));
@@ -129,23 +151,37 @@ pub(super) fn of_all(listing: &Fetched, unrolled: &BTreeSet<BlockId>) -> BTreeMa
         let has_ended = matches!(block.objects.mark_reason, Some(MarkReason::Expired | MarkReason::Outdated));
         block.is_intact() && (is_live(block) || has_ended)
     };
-    let dependable: Holders<'_> = blocks().filter(is_dependable).map(|block| &*block.meta).collect();
+    let dependable = Holders::for_sources_of(
+        blocks().filter(|block| block.objects.mark_reason.is_some()),
+        blocks().filter(is_dependable),
+    );
     let is_lost = |block: &&FetchedBlock| {
         !block.is_intact() && (is_live(block) || matches!(block.objects.mark_reason, Some(MarkReason::Order(_))))
     };
     let lost: Holders<'_> = blocks().filter(is_lost).map(|block| &*block.meta).collect();
+    // Series expire only if their samples stay in a coarser resolution or a roll-up, as far as those are to be kept.
+    let has_lost_successor = |block: &FetchedBlock| {
+        let meta = &*block.meta;
+        let is_damaged = lost.have_all(meta, |other| other.resolution() > meta.resolution())
+            || sources(meta).iter().any(|source| unrolled.contains(source));
+        let keeps_it = |other: &BlockMeta| {
+            other.resolution() >= meta.resolution()
+                && is_live(&listing.blocks[&other.ulid])
+                && !has_lost_series(other, meta)
+        };
+        is_damaged && block.is_intact() && !dependable.have_all(meta, keeps_it)
+    };
     let is_last_copy = |block: &FetchedBlock| match block.objects.mark_reason {
-        Some(MarkReason::ReplacedBy(_)) => {
-            !dependable.have_copy_of(&block.meta) && !is_rolled_up_again(&block.meta, listing)
-        }
-        // A block expires only if its samples stay in a coarser resolution, as far as that is to be kept.
-        Some(MarkReason::Expired) => {
-            let is_coarser = |other: &BlockMeta| other.resolution() > block.meta.resolution();
-            let is_kept = |other: &BlockMeta| is_coarser(other) && is_live(&listing.blocks[&other.ulid]);
-            let has_lost_successor = lost.have_all(&block.meta, is_coarser)
-                || sources(&block.meta).iter().any(|source| unrolled.contains(source));
-            block.is_intact() && has_lost_successor && !dependable.have_all(&block.meta, is_kept)
-        }
+        Some(MarkReason::ReplacedBy(_)) => match dependable.have_copy_of(&block.meta) {
+            true => {
+                let is_whole = |other: &BlockMeta| {
+                    other.resolution() == block.meta.resolution() && !has_lost_series(other, &block.meta)
+                };
+                has_lost_successor(block) && !dependable.have_all(&block.meta, is_whole)
+            }
+            false => !is_rolled_up_again(&block.meta, listing),
+        },
+        Some(MarkReason::Expired) => has_lost_successor(block),
         _ => false,
     };
     let state = |block: &FetchedBlock| match (block.marked_at(), block.damage()) {

@@ -34,7 +34,7 @@ pub(crate) fn coarse(number: u32, sources: &[u32], resolution: i64) -> FetchedBl
 
 pub(crate) fn extended(block: FetchedBlock, extension: &serde_json::Value) -> FetchedBlock {
     let extensions = serde_json::json!({ "farview": extension });
-    changed(block, |meta| drop(meta.thanos.get_or_insert_default().rest.insert("extensions".to_owned(), extensions)))
+    changed(block, |meta| meta.thanos.get_or_insert_default().extensions = Some(extensions.into()))
 }
 
 pub(crate) fn damaged(mut block: FetchedBlock) -> FetchedBlock {

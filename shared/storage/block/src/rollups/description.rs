@@ -111,6 +111,9 @@ pub struct Description {
     pub margin: BTreeSet<BlockId>,
     /// The [`edits`] of these blocks.
     pub edits: BTreeSet<BlockId>,
+    /// Whether totals with expired series were taken over after a deletion, so that they may include deleted series too.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub may_have_deleted: bool,
     /// Their external labels and times.
     pub streams: Vec<Stream>,
 }
@@ -155,6 +158,7 @@ impl Description {
         self.margin.extend(&other.margin);
         self.margin.retain(|id| !self.sources.contains(id));
         self.edits.extend(&other.edits);
+        self.may_have_deleted |= other.may_have_deleted;
         other.streams.iter().for_each(|stream| self.add_times(&stream.labels, stream.ranges()));
     }
 

@@ -66,6 +66,7 @@ impl Renewal {
         if description.edits == previous.edits || !previous.is_within(all()) {
             return None;
         }
+        description.may_have_deleted = true;
         let holders: Holders<'_> = all().collect();
         let coarsest = own().filter(|meta| !holders.have_all(meta, |other| other.resolution() > meta.resolution()));
         let take_over = TakeOver::Expired(coarsest.map(Filters::of).collect());

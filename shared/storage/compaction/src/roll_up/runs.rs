@@ -1,5 +1,6 @@
 //! Sorted runs of the series of a roll-up, and their merge into a block.
 
+use super::texts::{Positions, Texts};
 use super::totals::Totals;
 use crate::estimate::Budget;
 use crate::input::Piece;
@@ -14,15 +15,13 @@ use farview_tsdb::Chunk;
 use farview_tsdb::index::{Scratch, SymbolTable};
 use farview_tsdb::segment::SegmentChunk;
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BinaryHeap};
+use std::collections::BinaryHeap;
 use std::fmt::Display;
 use std::ops::Range;
 use std::path::Path;
 
 /// Maximum number of floats in a chunk: two days. Roll-ups are read for long times.
 const CHUNK_WINDOWS: usize = 576;
-/// Estimated memory of a symbol in addition to its text, in bytes.
-const SYMBOL_BYTES: usize = 64;
 
 /// The series of a roll-up. Several runs can have a part of the same series.
 #[derive(Debug)]
@@ -30,11 +29,7 @@ pub(super) struct Runs {
     /// Each series has its length, its labels and its chunks.
     spool: Spool,
     runs: Vec<Range<usize>>,
-    /// The symbols, and later their positions.
-    symbols: BTreeMap<String, u32>,
-    /// Memory of the symbols and its limit, in bytes.
-    size: usize,
-    limit: usize,
+    symbols: Texts,
 }
 
 /// The next series of a run: its labels, the number of the run, and its encoded chunks.
@@ -92,13 +87,7 @@ pub(super) fn take_pieces(mut from: Bytes, out: &mut Vec<Piece>) -> Result<(), C
 impl Runs {
     /// Creates runs that keep `buffer` bytes of series and `limit` bytes of symbols in memory.
     pub(super) fn new(folder: &Path, buffer: usize, limit: usize) -> Self {
-        Self {
-            spool: Spool::new(folder, buffer),
-            runs: Vec::new(),
-            symbols: [(String::new(), 0)].into(),
-            size: 0,
-            limit,
-        }
+        Self { spool: Spool::new(folder, buffer), runs: Vec::new(), symbols: Texts::new(folder, buffer, limit) }
     }
 
     /// Adds a run with the columns of some groups.
@@ -124,10 +113,7 @@ impl Runs {
         record.put_u32(labels.len() as u32);
         for text in labels.iter().flat_map(|(name, value)| [name, value]) {
             put_bytes(&mut record, text.as_bytes());
-            if !self.symbols.contains_key(text) {
-                self.symbols.insert(text.to_owned(), 0);
-                self.size += text.len() + SYMBOL_BYTES;
-            }
+            self.symbols.add(text)?;
         }
         put_pieces(&mut record, pieces);
         self.spool.add(&(record.len() as u32).to_be_bytes())?;
@@ -139,9 +125,6 @@ impl Runs {
     pub(super) fn end_run(&mut self) -> Result<(), CompactionError> {
         let start = self.runs.last().map_or(0, |run| run.end);
         self.runs.push(start..self.spool.size());
-        if self.size > self.limit {
-            return Err(CompactionError::Memory { needed: 4 * self.size as u64, limit: 4 * self.limit as u64 });
-        }
         Ok(())
     }
 
@@ -164,10 +147,11 @@ impl Runs {
         folder: &Path,
         budget: Budget,
     ) -> Result<Written, CompactionError> {
-        let mut table = SymbolTable::new(|| Spool::new(folder, budget.spool));
-        for (text, position) in &mut self.symbols {
-            *position = table.push(text)?;
-        }
+        // The writer takes one table, and the other one gives the positions.
+        let mut tables = [(); 2].map(|()| SymbolTable::new(|| Spool::new(folder, budget.spool)));
+        self.symbols.write(&mut tables)?;
+        let [table, copy] = tables;
+        let mut positions = Positions::new(copy);
         let (mut writer, mut heads) = (writer.start(table, folder, budget)?, BinaryHeap::new());
         for run in 0..self.runs.len() {
             heads.extend(self.next(run)?);
@@ -183,9 +167,8 @@ impl Runs {
             if parts > 1 {
                 pieces = combine(&labels, &pieces)?;
             }
-            let numbers: Vec<(u32, u32)> =
-                labels.iter().map(|(name, value)| (self.symbols[name], self.symbols[value])).collect();
-            writer.add(&numbers, &pieces)?;
+            let numbers = labels.iter().map(|(name, value)| Ok((positions.of(name)?, positions.of(value)?)));
+            writer.add(&numbers.collect::<Result<Vec<_>, CompactionError>>()?, &pieces)?;
             (pieces, parts) = (Vec::new(), 0);
         }
         writer.finish()

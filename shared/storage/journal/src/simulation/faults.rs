@@ -26,7 +26,7 @@ async fn group() -> (Arc<World>, Vec<Process>) {
 
 /// Returns the times of the samples in the answer of member 0, and whether it has a warning.
 async fn ask(world: &World, range: TimeRange) -> (Vec<i64>, bool) {
-    let store = JournalStore::new(world.member(0).unwrap(), AnswerLimits::default());
+    let store = JournalStore::new(world.member(0).unwrap(), AnswerLimits::default(), 0);
     let request = SelectRequest::new(range, vec![Matcher::equal("tenant_id", "a")]);
     let frames: Vec<Frame> = store.select(request).await.unwrap().try_collect().await.unwrap();
     let (mut samples, mut has_warning) = (Samples::default(), false);
