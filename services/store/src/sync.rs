@@ -234,10 +234,20 @@ impl Syncer {
     async fn fetch(&mut self) -> Result<Fetched, BlockError> {
         self.rollups.fetch().await?;
         // A cancellation changes only marks.
-        let fetched = match self.deletions.all().is_empty() {
+        let mut fetched = match self.deletions.all().is_empty() {
             true => self.fetcher.refresh().await?,
             false => self.fetcher.fetch().await?,
         };
+        // A bucket that limits the rate of requests delays the start, as long as it makes progress.
+        let is_throttled =
+            |reason: &String| ["SlowDown", "Too Many Requests", "ServerBusy"].iter().any(|word| reason.contains(word));
+        let mut idle_rounds = 0;
+        while self.status.load().synced == 0 && idle_rounds < 3 && fetched.failed.values().any(is_throttled) {
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            let left = fetched.failed.len();
+            fetched = self.fetcher.fetch().await?;
+            idle_rounds = if fetched.failed.len() < left { 0 } else { idle_rounds + 1 };
+        }
         if self.reads_deletions || self.status.load().synced == 0 {
             self.deletions.read(&self.access.bucket.purpose(Purpose::Sync)).await;
         }

@@ -7,6 +7,7 @@ mod answers;
 mod builds;
 mod data;
 mod grafana;
+mod limit;
 mod machine;
 mod manual;
 mod questions;
@@ -63,6 +64,9 @@ struct Args {
     /// Use 43 days of a larger mesh instead of two weeks, and send receivers 30 minutes of samples.
     #[arg(long)]
     long: bool,
+    /// Number of active series in the table `size`.
+    #[arg(long, value_name = "N", default_value_t = 1_000_000)]
+    series: usize,
     /// Replace the pods this many times a day in the tables `compactor` and `weeks`.
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100), conflicts_with = "write")]
     releases: u16,

@@ -40,11 +40,7 @@ pub(crate) async fn store(build: &Build, dir: &Path, bucket: &Path) -> anyhow::R
 }
 
 pub(crate) async fn sidecar(build: &Build, dir: &Path, prometheus: &Prometheus) -> anyhow::Result<Farview> {
-    let flags = [
-        format!("--prometheus.url={}", prometheus.process.url()),
-        format!("--tsdb.path={}", prometheus.data.display()),
-    ];
-    service(build, dir, "sidecar", &flags).await
+    service(build, dir, "sidecar", &prometheus.sidecar_flags()).await
 }
 
 /// Starts a query service. It has no cache unless `flags` set its size.
@@ -113,6 +109,10 @@ pub(crate) struct Prometheus {
 }
 
 impl Prometheus {
+    pub(crate) fn sidecar_flags(&self) -> Vec<String> {
+        vec![format!("--prometheus.url={}", self.process.url()), format!("--tsdb.path={}", self.data.display())]
+    }
+
     /// Starts a server with links to `blocks`. `config` is an object with further top-level keys of its configuration.
     pub(crate) async fn start(
         run: &Run,

@@ -3,11 +3,17 @@
 use crate::Args;
 use farview_workload::{DAY, HOUR, MINUTE, Mesh};
 
+/// Mean number of active series of a workload of [`Mesh::DAY`].
+const SERIES_OF_WORKLOAD: usize = 470;
+
 /// A mesh, and the time in ms for which it has samples.
 pub(crate) type Data = (Mesh, i64);
 
 /// The data of each benchmark.
 pub(crate) struct Size {
+    /// The mesh of the table `size`.
+    pub(crate) large: Mesh,
+    pub(crate) distance: Data,
     pub(crate) store: Data,
     pub(crate) sidecar: Data,
     /// The time is the longer range of the dashboards.
@@ -27,6 +33,8 @@ impl Size {
     pub(crate) fn of(args: &Args) -> Self {
         let third = Mesh { workloads: 20, ..Mesh::DAY };
         let usual = Self {
+            large: Mesh { workloads: (args.series / SERIES_OF_WORKLOAD).max(2), interval: MINUTE, ..Mesh::DAY },
+            distance: (Mesh { interval: MINUTE, ..Mesh::FORTNIGHT }, 2 * DAY),
             store: (Mesh { native: true, ..Mesh::DAY }, 6 * HOUR),
             sidecar: (third, 6 * HOUR),
             dashboards: (Mesh::FORTNIGHT, DAY),
@@ -39,6 +47,8 @@ impl Size {
         let tiny = Mesh { workloads: 2, pods: 2, callers: 1, ..Mesh::DAY };
         let mut size = if args.small {
             Self {
+                large: Mesh { workloads: 2, ..usual.large },
+                distance: (tiny, 2 * HOUR),
                 store: (Mesh { native: true, ..tiny }, 2 * HOUR),
                 sidecar: (tiny, 3 * HOUR),
                 dashboards: (tiny, 3 * HOUR),

@@ -4,9 +4,11 @@
 
 mod compactor;
 mod dashboards;
+mod distance;
 mod receiver;
 mod rules;
 mod sidecar;
+mod size;
 mod store;
 mod weeks;
 
@@ -19,6 +21,10 @@ use std::path::Path;
 /// A table of the manual.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Name {
+    /// All services at a million series, within their memory limits.
+    Size,
+    /// Queries over ten clusters in a distant bucket.
+    Distance,
     /// Queries over hours of data in a store.
     Store,
     /// Queries over one sidecar, and over a pair.
@@ -44,6 +50,8 @@ impl Name {
     /// Runs the benchmark. `dir` is an empty folder for its data.
     pub(crate) async fn measure(self, run: &Run, dir: &Path) -> anyhow::Result<Table> {
         match self {
+            Self::Size => size::measure(run, dir).await,
+            Self::Distance => distance::measure(run, dir).await,
             Self::Store => store::measure(run, dir).await,
             Self::Sidecar => sidecar::measure(run, dir).await,
             Self::Dashboards => dashboards::measure(run, dir).await,

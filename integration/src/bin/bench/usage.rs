@@ -73,6 +73,11 @@ pub(crate) fn memory(pids: &[u32]) -> f64 {
     pids.iter().filter_map(|pid| status(*pid, "VmRSS:")).sum()
 }
 
+/// Returns the memory of a running process without mapped files, in MiB.
+pub(crate) fn anonymous_memory(pid: u32) -> Option<f64> {
+    status(pid, "RssAnon:")
+}
+
 /// Returns the sum of the peaks of the resident memory of processes, in MiB.
 pub(crate) fn peak_memory(pids: &[u32]) -> f64 {
     pids.iter().filter_map(|pid| status(*pid, "VmHWM:")).sum()

@@ -76,7 +76,7 @@ impl Pipeline<'_> {
                     let limit = if is_last && entries.is_empty() {
                         self.window.last_batch_bytes()
                     } else {
-                        self.window.batch_bytes()
+                        self.window.chunk_batch_bytes()
                     };
                     let (series, bytes) = next_part(block, self.request, &list, &mut left, limit);
                     let leases = Some((self.window.lease(Stage::Chunks, bytes).await, Arc::clone(&listed)));
