@@ -1,5 +1,6 @@
 //! The objstore YAML in the format of Thanos: `type`, `config`, `prefix`.
 
+mod aws_profile;
 mod azure;
 mod gcs;
 mod s3;

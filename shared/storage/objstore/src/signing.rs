@@ -103,6 +103,10 @@ impl HttpService for Signer {
         };
         if makes_object {
             request.headers_mut().extend(signing.object_headers.clone());
+            // The objects of a journal are small and short-lived. Other classes charge for a minimum size and duration.
+            if request.uri().path().contains("/farview/journal/") {
+                request.headers_mut().remove("x-amz-storage-class");
+            }
         }
         crate::folder_objects::restore_slash(&mut request);
         self.sign(&mut request, region).await?;

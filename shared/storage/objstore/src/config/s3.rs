@@ -6,14 +6,14 @@ use crate::settings::Settings;
 use crate::signing::{Signing, SigningConnector, metadata_header};
 use crate::uploads::{Client, NO_PARTS};
 use base64::Engine;
-use farview_config::{Error, Secret, read_text};
+use farview_config::{Error, Secret};
 use http::{HeaderMap, HeaderValue};
 use object_store::ClientOptions;
 use object_store::aws::{AmazonS3Builder, AmazonS3ConfigKey, AwsCredentialProvider};
 use object_store::client::HttpConnector;
 use serde::Deserialize;
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
 
@@ -190,12 +190,10 @@ impl S3 {
                 builder = builder.with_token(self.session_token.expose());
             }
         } else if !env.contains_key("aws_access_key_id")
-            && let Some(profile) = shared_credentials(env)
+            && let Some(profile) =
+                super::aws_profile::Profile::find(env).map_err(|text| inconsistent("AWS_PROFILE", text))?
         {
-            builder = builder.with_access_key_id(&profile.key).with_secret_access_key(profile.secret.expose());
-            if let Some(token) = &profile.token {
-                builder = builder.with_token(token.expose());
-            }
+            builder = builder.with_credentials(Arc::new(profile));
         }
         self.sse_config.apply(builder)
     }
@@ -333,39 +331,6 @@ pub(crate) fn aws_credentials(profile: Option<&str>, region: &str) -> Result<Aws
     Ok(store.map_err(|error| inconsistent("AWS", error))?.credentials().clone())
 }
 
-/// Credentials of a profile in the shared credentials file.
-struct Profile {
-    key: String,
-    secret: Secret,
-    token: Option<Secret>,
-}
-
-/// Reads the shared credentials file of the AWS tools, which `object_store` does not support.
-fn shared_credentials(env: &BTreeMap<String, String>) -> Option<Profile> {
-    let path = env
-        .get("aws_shared_credentials_file")
-        .map(PathBuf::from)
-        .or_else(|| Some(Path::new(&std::env::var_os("HOME")?).join(".aws/credentials")))?;
-    profile(&read_text(&path).ok()?, env.get("aws_profile").map_or("default", String::as_str))
-}
-
-fn profile(text: &str, wanted: &str) -> Option<Profile> {
-    let mut inside = false;
-    let mut found = BTreeMap::new();
-    for line in text.lines().map(str::trim).filter(|line| !line.starts_with(['#', ';'])) {
-        if let Some(name) = line.strip_prefix('[').and_then(|line| line.strip_suffix(']')) {
-            inside = name.trim() == wanted;
-        } else if let Some((key, value)) = line.split_once('=').filter(|_| inside) {
-            found.insert(key.trim().to_owned(), value.trim().to_owned());
-        }
-    }
-    Some(Profile {
-        key: found.remove("aws_access_key_id")?,
-        secret: Secret::new(found.remove("aws_secret_access_key")?),
-        token: found.remove("aws_session_token").map(Secret::new),
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -486,14 +451,5 @@ mod tests {
         let dotted = S3 { bucket: "a.b".to_owned(), region: "eu-west-1".to_owned(), ..S3::default() };
         assert!(!dotted.address(&none).unwrap().virtual_hosted, "no certificate covers a.b.s3.eu-west-1.amazonaws.com");
         assert!(s3("endpoint: 'minio:9000/b'").address(&none).is_err());
-    }
-
-    #[test]
-    fn profiles_are_found_in_the_shared_credentials_file() {
-        let text =
-            "[other]\naws_access_key_id=no\n[default]\n# mine\naws_access_key_id = a\naws_secret_access_key = b=c\n";
-        let found = profile(text, "default").unwrap();
-        assert_eq!((found.key.as_str(), found.secret.expose()), ("a", "b=c"));
-        assert!(profile(text, "other").is_none() && profile("", "default").is_none());
     }
 }
