@@ -207,3 +207,37 @@ async fn the_steps_of_a_small_query_are_not_divided() {
         assert_eq!(twins.counts().await, (answers, 0));
     }
 }
+
+#[tokio::test]
+async fn clusters_evaluate_during_an_outage_and_report_it() {
+    let stage = Stage::new();
+    let east = stage.store(&[&stage.block(1, EAST_A, 0..120)], &[]).await;
+    let mut west = stage.store(&[&stage.block(3, WEST, 0..120)], &[]).await;
+    let region = stage.twins(&[&east, &west], &[]).await;
+    let global = stage.twins_over(&[&region.with], &[&region.without], &[]).await;
+    let expected = stage.twins(&[&east], &[]).await.same(&instant("count(level)", 30), &[]).await.vector();
+    west.kill().await.unwrap();
+    let time = ((super::stage::START + 30 * super::stage::MINUTE) / 1_000).to_string();
+    for twins in [region, global].iter() {
+        let is_reported =
+            |answer: &farview_integration::process::Answer| answer.warnings().concat().contains("is missing for");
+        twins.with.until("count(level)", &[("time", &time)], "the store is missing", is_reported).await.unwrap();
+        let before = twins.counts().await;
+        let answer = twins.with.query("count(level)", &[("time", &time)]).await.unwrap();
+        assert!(is_reported(&answer) && answer.vector() == expected, "{answer:?}");
+        assert_eq!(twins.counts().await, (before.0 + 1, before.1));
+        let strict = twins.with.query("count(level)", &[("time", &time), ("partial_response", "false")]).await.unwrap();
+        assert!(strict.status >= 500, "{strict:?}");
+    }
+}
+
+#[tokio::test]
+async fn one_of_two_equal_query_services_sends_the_series() {
+    let stage = Stage::new();
+    let store = stage.store(&[&stage.block(1, EAST_A, 0..120)], &[]).await;
+    let equal = [stage.twins(&[&store], &[]).await, stage.twins(&[&store], &[]).await];
+    let global = stage.twins(&[&equal[0].with, &equal[1].with], &[]).await;
+    let answer = super::stage::ask(&global.with, "", &instant("level", 30), &[("analyze", "true")]).await;
+    let calls = answer.json["data"]["analysis"]["fanout"].as_array().unwrap();
+    assert_eq!(calls.iter().filter(|call| call["series"].as_u64() > Some(0)).count(), 1, "{answer:?}");
+}

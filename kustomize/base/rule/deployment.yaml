@@ -44,6 +44,7 @@ spec:
             # The headless Service has the address of each pod, so a failed query can go to another one.
             - --query=dns+query-grpc.$(NAMESPACE).svc.$(CLUSTER_DOMAIN).:10902
             - --alertmanagers.url=dns+http://alertmanager.$(NAMESPACE).svc.$(CLUSTER_DOMAIN).:9093
+            - --rule-concurrent-evaluation=4
             - --data-dir=/data
             - --objstore.config-file=/etc/farview/objstore/objstore.yaml
             # Distinguishes these blocks from those of other rulers. The label cluster is left to the results.

@@ -92,7 +92,7 @@ pub struct Column {
     #[prost(double, repeated, tag = "3")]
     pub values: ::prost::alloc::vec::Vec<f64>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EvaluateSummary {
     /// Warnings and infos of PromQL.
     #[prost(string, repeated, tag = "1")]
@@ -107,6 +107,12 @@ pub struct EvaluateSummary {
     pub series: u64,
     #[prost(uint64, tag = "6")]
     pub chunks: u64,
+    /// The notices about missing endpoints. A key is the text of a warning of StoreAPI, and a value is its thanos.FarviewNotice in base64.
+    #[prost(map = "string, string", tag = "7")]
+    pub missing: ::std::collections::HashMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
     /// Set if the request has `first_replica`.
     #[prost(message, optional, tag = "30")]
     pub remainder: ::core::option::Option<Remainder>,

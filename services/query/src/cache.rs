@@ -8,7 +8,6 @@ mod entry;
 mod labels;
 mod parts;
 mod range;
-mod reach;
 pub(crate) mod storage;
 
 use crate::config::Config;

@@ -11,7 +11,7 @@ pub(crate) mod running;
 use crate::config::{Config, Dedup, Mode, QueryFlags};
 use crate::metrics::Metrics;
 use crate::pushdown::distribute::Distribution;
-use crate::pushdown::leaves::Leaves;
+use crate::pushdown::leaves::{Leaves, WholeQuery};
 use crate::request::QueryRun;
 use crate::select::Fanout;
 use active::{ActiveQueries, ActiveQuery};
@@ -227,6 +227,7 @@ impl QueryEngine {
             obstacle: (!self.uses_leaves).then_some("--query.leaves is off"),
             expected: None,
             has_failed: AtomicBool::new(false),
+            whole: WholeQuery::default(),
         }
     }
 
@@ -337,6 +338,7 @@ impl QueryEngine {
         let span = tracing::info_span!(target: spans::TARGET, "evaluate", query = query.text, when = ?query.when);
         let mut source = self.source(run, query.resolutions, query.shard, span);
         source.margins[1] = query.margin_after;
+        source.leaves.whole.text.get_or_init(|| query.text.clone());
         let engine = Arc::clone(&self.engine);
         let evaluated = farview_host::spawn_blocking(move || match query.when {
             When::Instant(t) => engine.instant(&context, &source, &query.text, t),

@@ -10,6 +10,7 @@ mod deleted;
 mod gaps;
 mod labels;
 mod merge;
+pub(crate) mod reach;
 pub(crate) mod sizes;
 mod sources;
 mod stream;

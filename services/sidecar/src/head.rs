@@ -8,7 +8,7 @@ mod table;
 
 use crate::metrics::Metrics;
 use crate::timeline::{HeadState, Timeline, View};
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 use farview_bootstrap::CancellationToken;
 use farview_host::blocking;
 use farview_model::time::unix_millis;
@@ -183,21 +183,31 @@ impl HeadCache {
     async fn load(self: &Arc<Self>, state: HeadState, demand: Demand, stop: CancellationToken) -> anyhow::Result<()> {
         let range = TimeRange::new(state.blocks_end, unix_millis(SystemTime::now()) - SETTLED);
         let this = Arc::clone(self);
-        let (loaded, name, own) = blocking(move || {
+        let (mut loaded, digests) = blocking(move || {
             let mut table = Table::new(state.blocks_end, state.oldest, this.max_bytes, demand);
             let check = || if stop.is_cancelled() { Err(io::ErrorKind::Interrupted.into()) } else { Ok(()) };
             let tail = WalTail::replay(&this.folder, &mut |entry| table.apply(entry), &check)?;
             ensure!(!table.is_overfull(), "Prometheus has too many series for --store.head-cache-size");
             // Prometheus has accepted all later samples after it reported its oldest one.
             table.oldest = i64::MIN;
-            let name = table.any_metric().context("the log has no metric with all of its samples")?.to_owned();
-            let own = digest(&table.select(&name, &[], range).unwrap_or_default(), range, (0, 0))?;
-            Ok((Loaded { state: Some(state), tail, table }, name, own))
+            let own = |name: &str| {
+                Ok((name.to_owned(), digest(&table.select(name, &[], range).unwrap_or_default(), range, (0, 0))?))
+            };
+            let digests = table.metric_names().map(own).collect::<anyhow::Result<Vec<_>>>()?;
+            ensure!(!digests.is_empty(), "the log has no metric with all of its samples");
+            Ok((Loaded { state: Some(state), tail, table }, digests))
         })
         .await?;
         // After a repair of its log, or a start from a snapshot, Prometheus can have samples that the log lacks.
-        let theirs = self.digest_of_prometheus(&name, range).await?;
-        ensure!(own == theirs, "the log and Prometheus differ in {name}, with {} and {} samples", own.0, theirs.0);
+        for (name, own) in digests {
+            let theirs = self.digest_of_prometheus(&name, range).await?;
+            if own != theirs {
+                ensure!(name != "up", "the log and Prometheus differ in up, with {} and {} samples", own.0, theirs.0);
+                tracing::debug!(name, "the log and Prometheus differ in a metric, which is not cached");
+                loaded.table.remove(&name);
+            }
+        }
+        ensure!(loaded.table.metric_names().next().is_some(), "the log and Prometheus differ in all metrics");
         *self.loaded.lock() = Some(loaded);
         Ok(())
     }

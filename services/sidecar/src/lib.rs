@@ -19,6 +19,7 @@ mod facts;
 mod head;
 mod heartbeat;
 mod info;
+mod inventory;
 mod metrics;
 mod proxy;
 mod reloader;

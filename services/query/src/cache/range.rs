@@ -2,7 +2,6 @@
 
 use super::entry::{Entry, cut};
 use super::parts::{Part, Steps, outside};
-use super::reach::Reach;
 use super::storage::Storage;
 use super::{Cache, Status};
 use crate::endpoints::timeline::Timeline;
@@ -11,6 +10,7 @@ use crate::evaluate::evaluated::Evaluated;
 use crate::evaluate::query::{Query, When};
 use crate::request::Notes;
 use crate::request::QueryRun;
+use crate::select::reach::Reach;
 use crate::select::sizes::Size;
 use farview_host::blocking;
 use farview_leaf::series::memory_size;

@@ -7,7 +7,8 @@
 use crate::endpoints::{Endpoint, data_identity};
 use farview_channels::less_busy_first;
 use farview_model::Slots;
-use farview_storeapi::ShardsInfo;
+use farview_storeapi::fingerprints::hash;
+use farview_storeapi::{EndpointInfo, Role, ShardsInfo};
 use std::collections::BTreeMap;
 
 /// Reason for not querying a replica.
@@ -28,12 +29,12 @@ pub(crate) fn group(endpoints: Vec<Endpoint>) -> Vec<Group> {
     let mut groups = group_by_slots(&divided);
     let mut by_data: BTreeMap<String, usize> = BTreeMap::new();
     for endpoint in whole {
-        let data = endpoint.live.as_ref().map(|live| data_identity(&live.identity)).unwrap_or_default();
+        let data = endpoint.live.as_ref().map(|live| identity(&live.identity)).unwrap_or_default();
         if data.is_empty() {
             groups.push(Group { replicas: vec![endpoint], slots: None });
             continue;
         }
-        let at = *by_data.entry(data.to_owned()).or_insert_with(|| {
+        let at = *by_data.entry(data).or_insert_with(|| {
             groups.push(Group { replicas: Vec::new(), slots: None });
             groups.len() - 1
         });
@@ -43,6 +44,18 @@ pub(crate) fn group(endpoints: Vec<Endpoint>) -> Vec<Group> {
         less_busy_first(&mut group.replicas, |endpoint| endpoint.peer.load());
     }
     groups
+}
+
+/// Returns a text that is equal for endpoints with the same data, or an empty one. The version of a query service covers its endpoints. One
+/// that is no leaf may hide or change series.
+fn identity(info: &EndpointInfo) -> String {
+    match data_identity(info) {
+        "" if info.role() == Role::Query && info.leaf.is_some() => {
+            let missing = Vec::from_iter(info.missing.iter().map(|one| (&one.endpoint, one.replica_answers)));
+            format!("query-{:x}", hash((info.data_version, &info.label_sets, missing)))
+        }
+        own => own.to_owned(),
+    }
 }
 
 /// Like [`group`]. The `spares` are tried last, and never on their own.

@@ -30,7 +30,7 @@ pub(crate) fn version(endpoints: &[Endpoint]) -> u64 {
 }
 
 /// Returns the fingerprints of an endpoint that has given none: all times that it has announced are open.
-fn open(info: &EndpointInfo, request: &FingerprintsRequest) -> Fingerprints {
+pub(crate) fn open(info: &EndpointInfo, request: &FingerprintsRequest) -> Fingerprints {
     let mut all = Fingerprints { data_version: info.data_version, ..Fingerprints::default() };
     let resolution = if info.role().has_own_data() { 0 } else { Resolution::FiveMinutes.millis() };
     let fingerprint = Fingerprint { range: announced_times(info), resolution, hash: UNSETTLED };

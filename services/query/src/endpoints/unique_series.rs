@@ -9,9 +9,9 @@
 use super::changes::Changes;
 use farview_channels::{Channel, FanOut, Peer};
 use farview_model::time::unix_millis;
-use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
-use farview_storeapi::{CallOptions, EndpointInfo, Frame, LabelsRequest, SelectRequest, StoreClient};
-use farview_storeapi::{PartialResponse, StoreError};
+use farview_model::{Labels, METRIC_NAME, Matcher};
+use farview_storeapi::inventory::{self, Item};
+use farview_storeapi::{CallOptions, EndpointInfo, StoreClient, StoreError};
 use farview_telemetry::GrpcMetrics;
 use futures::{StreamExt, TryStreamExt, stream};
 use parking_lot::Mutex;
@@ -34,26 +34,14 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// Number of replica groups that are compared at the same time.
 const CONCURRENCY: usize = 8;
 
-/// Maximum age of a target's last sample, ms. Older targets are ignored.
-const TARGET_MAX_AGE: i64 = 300_000;
-
 /// Maximum number of targets whose metric names are fetched. With more targets, every metric may belong to them.
 const MAX_TARGETS: usize = 100;
 
-/// A metric name, or the labels of a target.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Item {
-    Metric(String),
-    Target { job: String, instance: String },
-}
-
-impl Item {
-    /// Returns the age at which an item that only one replica has counts as unique.
-    fn min_age(&self) -> Duration {
-        match self {
-            Self::Metric(_) => Duration::ZERO,
-            Self::Target { .. } => MIN_TARGET_AGE,
-        }
+/// Returns the age at which an item that only one replica has counts as unique.
+fn min_age(item: &Item) -> Duration {
+    match item {
+        Item::Metric(_) => Duration::ZERO,
+        Item::Target { .. } => MIN_TARGET_AGE,
     }
 }
 
@@ -66,6 +54,8 @@ struct Difference {
     items: BTreeMap<Item, Instant>,
     /// Names of the metrics of these targets. `None` if they are unknown, for example because there are too many targets.
     target_metrics: Option<BTreeSet<String>>,
+    /// The digests of all available replicas at the last comparison.
+    digests: Option<Vec<u64>>,
 }
 
 impl Difference {
@@ -78,7 +68,7 @@ impl Difference {
             Some(names) => names.iter().any(|name| matches(METRIC_NAME, name)),
             None => true,
         });
-        let mut old_enough = self.items.iter().filter(|(item, since)| now.duration_since(**since) >= item.min_age());
+        let mut old_enough = self.items.iter().filter(|(item, since)| now.duration_since(**since) >= min_age(item));
         old_enough.any(|(item, _)| match item {
             Item::Metric(name) => matches(METRIC_NAME, name),
             Item::Target { job, instance } => {
@@ -111,9 +101,12 @@ impl UniqueSeries {
 
     /// Reports whether the members of a group have to be compared with each other or with an unavailable replica.
     fn is_comparable(&self, group: &Labels, members: &[Member]) -> bool {
+        members.len() > 1 || self.has_absent(group, members)
+    }
+
+    fn has_absent(&self, group: &Labels, members: &[Member]) -> bool {
         let is_other = |address: &String| members.iter().all(|member| member.address != *address);
-        members.len() > 1
-            || self.0.lock().iter().any(|(address, difference)| difference.group == *group && is_other(address))
+        self.0.lock().iter().any(|(address, difference)| difference.group == *group && is_other(address))
     }
 
     /// Compares the inventories of the available replicas of a group, which were taken at `now`. Returns the instances
@@ -152,7 +145,10 @@ impl UniqueSeries {
                 Item::Target { instance, .. } => Some(instance.clone()),
             });
             instances.push((address.clone(), targets.collect()));
-            differences.insert(address.clone(), Difference { group: group.clone(), items, target_metrics: None });
+            differences.insert(
+                address.clone(),
+                Difference { group: group.clone(), items, target_metrics: None, digests: None },
+            );
         }
         instances
     }
@@ -202,8 +198,18 @@ impl UniqueSeries {
 
     async fn compare_members(&self, group: &Labels, members: &[Member], calls: &GrpcMetrics) -> Result<(), StoreError> {
         let now = Instant::now();
+        let digests: Option<Vec<u64>> =
+            futures::future::join_all(members.iter().map(Member::digest)).await.into_iter().collect();
+        let is_unchanged =
+            |member: &Member| self.0.lock().get(&member.address).is_some_and(|known| known.digests == digests);
+        if digests.is_some() && members.iter().all(is_unchanged) {
+            return Ok(());
+        }
+        let are_equal = digests.as_ref().is_some_and(|all| all.iter().all(|one| *one == all[0]))
+            && !self.has_absent(group, members);
         let inventories = members.iter().map(|member| async move {
-            Ok::<_, StoreError>((member.address.clone(), inventory(&member.client(calls)).await?))
+            let items = if are_equal { BTreeSet::new() } else { items_of(&member.client(calls)).await? };
+            Ok::<_, StoreError>((member.address.clone(), items))
         });
         let inventories = futures::future::try_join_all(inventories).await?;
         for (address, instances) in self.compare(group, &inventories, now) {
@@ -215,11 +221,19 @@ impl UniqueSeries {
                 }
             }
         }
+        for member in members {
+            self.0.lock().entry(member.address.clone()).and_modify(|known| known.digests.clone_from(&digests));
+        }
         Ok(())
     }
 }
 
 impl Member {
+    /// Returns the digest of its inventory, which only sidecars of Farview have.
+    async fn digest(&self) -> Option<u64> {
+        farview_bootstrap::call_json(self.channel.clone(), inventory::DIGEST_PATH, now()).await.ok()
+    }
+
     fn client(&self, calls: &GrpcMetrics) -> StoreClient<farview_telemetry::GrpcMetricsService<Channel>> {
         StoreClient::new(calls.measure(self.channel.clone(), &self.address))
     }
@@ -231,9 +245,8 @@ fn options() -> CallOptions {
     CallOptions { timeout: Some(TIMEOUT), max_message_bytes: None }
 }
 
-fn recently() -> TimeRange {
-    let now = unix_millis(farview_host::now());
-    TimeRange::new(now - TARGET_MAX_AGE, now)
+fn now() -> i64 {
+    unix_millis(farview_host::now())
 }
 
 /// Returns the endpoints that may have replicas, grouped by their external labels without the replica labels.
@@ -254,31 +267,17 @@ fn groups(peers: &[Peer<EndpointInfo>], replica_labels: &[String]) -> BTreeMap<L
     groups
 }
 
-async fn inventory(client: &Client) -> Result<BTreeSet<Item>, StoreError> {
-    let options = options();
-    let request = LabelsRequest::values(METRIC_NAME, recently(), Vec::new());
-    let names = client.label_values(&request, &options).await?.values;
-    let request = SelectRequest {
-        skip_chunks: true,
-        partial_response: PartialResponse::Abort,
-        ..SelectRequest::new(recently(), vec![Matcher::equal(METRIC_NAME, "up")])
-    };
-    let frames: Vec<_> = client.select(&request, &options).await?.try_collect().await?;
-    let series = frames.into_iter().flat_map(|frame| match frame.frame {
-        Frame::Series(series) => series,
-        Frame::Warning(_) | Frame::Hints(_) => Vec::new(),
-    });
-    let label = |labels: &Labels, name: &str| labels.get(name).unwrap_or_default().to_owned();
-    let targets = series
-        .map(|series| Item::Target { job: label(&series.labels, "job"), instance: label(&series.labels, "instance") });
-    Ok(names.into_iter().map(Item::Metric).chain(targets).collect())
+async fn items_of(client: &Client) -> Result<BTreeSet<Item>, StoreError> {
+    let names = client.label_values(&inventory::metrics(now(), Vec::new()), &options()).await?.values;
+    let frames = client.select(&inventory::targets(now()), &options()).await?;
+    Ok(inventory::items(names, frames.map_ok(|frame| frame.frame).try_collect().await?))
 }
 
 /// Returns the names of the metrics of these instances.
 async fn metrics_of(instances: &BTreeSet<String>, client: &Client) -> Result<BTreeSet<String>, StoreError> {
     let any: Vec<String> = instances.iter().map(|instance| regex::escape(instance)).collect();
     let matcher = Matcher::new(farview_model::MatchOp::Regex, "instance", any.join("|"));
-    let request = LabelsRequest::values(METRIC_NAME, recently(), matcher.into_iter().collect());
+    let request = inventory::metrics(now(), matcher.into_iter().collect());
     Ok(client.label_values(&request, &options()).await?.values.into_iter().collect())
 }
 

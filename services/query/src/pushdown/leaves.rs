@@ -18,20 +18,22 @@ use crate::endpoints::{Api, Endpoint};
 use crate::metrics::Metrics;
 use crate::request::QueryRun;
 use crate::select::Fanout;
+use crate::select::reach::Reach;
 use crate::select::sizes::Size;
 use evaluation::Task;
 use farview_leaf::{LeafRequest, Settings};
 use farview_model::{Labels, Slots, TimeRange, rollup};
 use farview_promql::distribute::Distributed;
 use farview_promql::divide::{Divisible, Division, Fragment, Grid, Segment};
+use farview_promql::parse;
 use farview_storeapi::fingerprints::FingerprintsRequest;
-use farview_storeapi::{EndpointInfo, Role, StoreError};
+use farview_storeapi::{EndpointInfo, StoreError};
 use pieces::{Holder, Known};
 use plan::{Assignment, Part, Stretch};
 use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 const SMALL: &str = "the query reads few chunks (--query.small-query-chunks)";
 
@@ -47,6 +49,14 @@ pub(crate) struct Leaves {
     pub(crate) expected: Option<Vec<Labels>>,
     /// Whether a leaf has failed. The query then sends no further requests to leaves, so that it waits for a stuck one only once.
     pub(crate) has_failed: AtomicBool,
+    pub(crate) whole: WholeQuery,
+}
+
+/// Lets the aggregations of a query share one timeline, so that they need one round trip for it.
+#[derive(Default)]
+pub(crate) struct WholeQuery {
+    pub(crate) text: OnceLock<String>,
+    timeline: OnceLock<Option<Timeline>>,
 }
 
 /// Endpoints by their addresses.
@@ -77,9 +87,11 @@ impl Leaves {
             let spared: Vec<_> = endpoints.keys().map(|address| (address.clone(), replicas::REPLICA_QUERIED)).collect();
             self.run.add_skipped(&spared);
         }
+        let replaced = divisible.aggregation.selects.iter().map(farview_leaf::series::select_request).collect();
         Ok(self.division(stretches, |steps, assignment| {
             let task = |part: &Part| Task {
                 helper: self.helper(part, &endpoints),
+                replaced: Arc::clone(&replaced),
                 request: self.request(&divisible, steps, assignment, part),
                 endpoints: part.leaves.iter().filter_map(|address| endpoints.get(address)).cloned().collect(),
             };
@@ -143,7 +155,7 @@ impl Leaves {
     }
 
     fn plan_for(&self, divisible: &Divisible, endpoints: &ByAddress) -> Result<Vec<Stretch>, &'static str> {
-        let groups = with_siblings(replicas::group(endpoints.values().cloned().collect()));
+        let groups = replicas::group(endpoints.values().cloned().collect());
         let plan = |timeline: Option<&Timeline>, include: &dyn Fn(&Holder<'_>) -> bool| {
             let holders: Vec<_> = groups.iter().filter_map(|group| holder(group, timeline)).filter(include).collect();
             let pieces =
@@ -177,20 +189,46 @@ impl Leaves {
         if size == Size::Small {
             return Err(SMALL);
         }
-        match confirmed {
-            Some(_) => Ok(stretches),
-            None => Ok(plan(Some(&self.timeline(divisible, endpoints)?), &|_| true).0),
+        if confirmed.is_some() {
+            return Ok(stretches);
         }
-    }
-
-    /// Asks the endpoints at which times they have series for an aggregation.
-    fn timeline(&self, divisible: &Divisible, endpoints: &ByAddress) -> Result<Timeline, &'static str> {
-        let selects = &divisible.aggregation.selects;
-        let request = FingerprintsRequest {
+        let own = FingerprintsRequest {
             range: selects.iter().fold(TimeRange::EMPTY, |range, select| range.union(select.range)),
             selectors: selects.iter().map(|select| select.matchers.clone()).collect(),
             labels_only: false,
         };
+        let shared =
+            self.whole.timeline.get_or_init(|| self.timeline(self.for_whole_query(divisible, &own)?, endpoints).ok());
+        // The series of another selector can make a plan worse, but never wrong.
+        match shared.as_ref().filter(is_complete).map(|shared| plan(Some(shared), &|_| true).0) {
+            Some(stretches) if has_leaves(&stretches) => Ok(stretches),
+            _ => Ok(plan(Some(&self.timeline(own, endpoints)?), &|_| true).0),
+        }
+    }
+
+    /// Extends the request of one aggregation to all selectors of the query. Returns `None` if there are no others.
+    fn for_whole_query(&self, divisible: &Divisible, own: &FingerprintsRequest) -> Option<FingerprintsRequest> {
+        let expr = parse::parse(self.whole.text.get()?, &parse::Options::all()).ok()?;
+        if expr.selectors().len() <= own.selectors.len() {
+            return None;
+        }
+        let steps = TimeRange::new(divisible.aggregation.start, divisible.aggregation.end);
+        let max_resolution = self.settings.resolutions.max;
+        let reach = Reach::of(&expr, steps, divisible.aggregation.lookback, max_resolution).ok()?;
+        let margin = if steps.mint == steps.maxt { 0 } else { Grid::margin(max_resolution) };
+        Some(FingerprintsRequest {
+            range: own.range.union(reach.read_by(steps, margin)),
+            selectors: reach
+                .selectors
+                .iter()
+                .map(|matchers| [&matchers[..], &self.settings.matchers].concat())
+                .collect(),
+            labels_only: false,
+        })
+    }
+
+    /// Asks the endpoints at which times they have series for some selectors.
+    fn timeline(&self, request: FingerprintsRequest, endpoints: &ByAddress) -> Result<Timeline, &'static str> {
         let (fanout, run, endpoints) =
             (Arc::clone(&self.fanout), Arc::clone(&self.run), endpoints.values().cloned().collect());
         let task = tokio::spawn(async move { fanout.timeline_of(&run, endpoints, request).await });
@@ -218,9 +256,6 @@ impl Leaves {
             }
             let matching =
                 self.fanout.endpoints.matching(&self.run.criteria(select.range, &select.matchers, Api::Store));
-            if !matching.missing.is_empty() {
-                return Err("an expected endpoint is missing");
-            }
             if matching.chosen.iter().flat_map(|one| &one.info).any(|info| has_only_rollups(info, select.range)) {
                 return Err("only roll-ups remain for some times");
             }
@@ -292,22 +327,6 @@ fn leaves_nobody_out(stretches: &[Stretch], groups: &[Group]) -> bool {
 
 fn announcements(group: &Group) -> impl Iterator<Item = (&str, &EndpointInfo)> + Clone {
     group.replicas.iter().filter_map(|endpoint| Some((endpoint.address.as_str(), &*endpoint.live.as_ref()?.identity)))
-}
-
-/// Joins the groups of query services that have the same endpoints.
-fn with_siblings(groups: Vec<Group>) -> Vec<Group> {
-    fn identity(group: &Group) -> Option<(u64, &[Labels])> {
-        let (_, info) = announcements(group).next().filter(|(_, info)| info.role() == Role::Query && is_leaf(info))?;
-        Some((info.data_version, &info.label_sets))
-    }
-    let mut joined: Vec<Group> = Vec::new();
-    for group in groups {
-        match identity(&group).and_then(|own| joined.iter().position(|other| identity(other) == Some(own))) {
-            Some(at) => joined[at].replicas.extend(group.replicas),
-            None => joined.push(group),
-        }
-    }
-    joined
 }
 
 /// Endpoints of another version are not leaves, because their engine may give other results.

@@ -35,7 +35,7 @@ impl Fanout {
     }
 
     /// Records the gaps of an endpoint that sends a warning, which may be about a sidecar below it.
-    pub(super) fn add_warning_gaps(
+    pub(crate) fn add_warning_gaps(
         &self,
         run: &QueryRun,
         endpoint: &Endpoint,

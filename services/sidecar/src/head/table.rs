@@ -163,10 +163,17 @@ impl Table {
         metric.series.as_ref().filter(|_| self.unnamed.is_empty() && !self.is_overfull())
     }
 
-    /// Returns the name of a metric that the table has, preferably `up`.
-    pub(super) fn any_metric(&self) -> Option<&str> {
-        let names = self.names.keys().filter_map(|name| str::from_utf8(name).ok()).filter(|name| !name.is_empty());
-        ["up"].into_iter().chain(names).find(|name| self.series_of(name).is_some())
+    /// Returns the names of the metrics that the table has.
+    pub(super) fn metric_names(&self) -> impl Iterator<Item = &str> {
+        let names = self.names.keys().filter_map(|name| str::from_utf8(name).ok());
+        names.filter(|name| !name.is_empty() && self.series_of(name).is_some())
+    }
+
+    /// Leaves a metric to Prometheus.
+    pub(super) fn remove(&mut self, name: &str) {
+        if let Some(metric) = self.names.get(name.as_bytes()) {
+            self.give_up(*metric);
+        }
     }
 
     /// Counts a request for a metric. Returns the number of its series if the table has them.

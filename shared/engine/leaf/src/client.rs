@@ -10,7 +10,7 @@ use farview_promql::engine::Stats;
 use farview_proto::farview::leaf_client::LeafClient;
 use farview_proto::farview::{EvaluateResponse, EvaluateSummary};
 use farview_storeapi::query::series_from_proto;
-use farview_storeapi::{CallOptions, StoreError};
+use farview_storeapi::{CallOptions, Notice, StoreError};
 use prost::Message;
 use std::sync::Arc;
 use std::time::Duration;
@@ -32,6 +32,8 @@ pub struct LeafCall {
 pub struct LeafAnswer {
     /// The result.
     pub part: PartAnswer,
+    /// The notices about endpoints whose data it lacks.
+    pub missing: Vec<Notice>,
     /// Number of chunks that the leaf has read.
     pub chunks: u64,
     /// Number of received messages.
@@ -96,9 +98,15 @@ impl LeafCall {
             summary = message.summary;
             next = within(self.patience, self.rest.message()).await?;
         }
-        let EvaluateSummary { notes, total_samples, samples_read, peak_samples, series, chunks, .. } =
+        let EvaluateSummary { notes, total_samples, samples_read, peak_samples, series, chunks, missing, .. } =
             summary.ok_or_else(|| StoreError::new(ErrorKind::Unavailable, "the answer of the leaf ended early"))?;
         let stats = Stats { total_samples, samples_read, peak_samples, series, ..Stats::default() };
-        Ok(LeafAnswer { part: PartAnswer { series: result, notes, stats }, chunks, messages, bytes, held })
+        let notice = |(text, meaning): (String, String)| {
+            let mut notice = Notice::parse(&text, 0);
+            notice.decode_meaning(&meaning);
+            notice
+        };
+        let missing = missing.into_iter().map(notice).collect();
+        Ok(LeafAnswer { missing, part: PartAnswer { series: result, notes, stats }, chunks, messages, bytes, held })
     }
 }

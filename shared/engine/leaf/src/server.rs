@@ -127,7 +127,7 @@ impl LeafService {
             && let Some(answer) = store.aggregate(&request, &simple).await
             && let Some(answer) = simple.answer(&request, answer)
         {
-            return send(answer, &request.fragment.query, 0, &budget, out).await;
+            return send(answer, &request.fragment.query, &Progress::default(), &budget, out).await;
         }
         let (cancellation, progress) = (Cancellation::default(), Arc::new(Progress::default()));
         let cancelled = Arc::clone(&cancellation.engine);
@@ -154,11 +154,17 @@ impl LeafService {
             }
         };
         let answer = answer.map_err(|error| StoreError::new(error.kind(), error.to_string()))?;
-        send(answer, &request.fragment.query, progress.chunks(), &budget, out).await
+        send(answer, &request.fragment.query, &progress, &budget, out).await
     }
 }
 
-async fn send(answer: Answer, query: &str, chunks: u64, budget: &Arc<Budget>, out: &Caller) -> Result<(), StoreError> {
+async fn send(
+    answer: Answer,
+    query: &str,
+    progress: &Progress,
+    budget: &Arc<Budget>,
+    out: &Caller,
+) -> Result<(), StoreError> {
     let Value::Matrix(result) = answer.value else { return Err(internal("the result has no series")) };
     let _held = budget.reserve(result.iter().map(memory_size).sum())?;
     let (mut message, mut bytes) = (EvaluateResponse::default(), 0);
@@ -175,8 +181,18 @@ async fn send(answer: Answer, query: &str, chunks: u64, budget: &Arc<Budget>, ou
     }
     let notes = [Severity::Warning, Severity::Info].map(|severity| answer.annotations.texts(severity, query)).concat();
     let Stats { total_samples, samples_read, peak_samples, series, .. } = answer.stats;
-    message.summary =
-        Some(EvaluateSummary { notes, total_samples, samples_read, peak_samples, series, chunks, remainder: None });
+    let chunks = progress.chunks();
+    let missing = progress.missing.lock().iter().map(|notice| (notice.to_string(), notice.encode_meaning())).collect();
+    message.summary = Some(EvaluateSummary {
+        notes,
+        total_samples,
+        samples_read,
+        peak_samples,
+        series,
+        chunks,
+        missing,
+        remainder: None,
+    });
     out.messages.send(Ok(message)).await.map_err(internal)
 }
 

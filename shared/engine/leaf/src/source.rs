@@ -8,8 +8,9 @@ use farview_promql::divide::{Divisible, Division};
 use farview_promql::resolution::Policy;
 use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
 use farview_series::{AggrChunk, ChunkSeries, DedupFunc, Merge, SeriesReader};
-use farview_storeapi::{Frame, SelectRequest, StoreError};
+use farview_storeapi::{Cause, Frame, Notice, SelectRequest, StoreError};
 use futures::StreamExt;
+use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -34,6 +35,8 @@ pub(crate) struct Progress {
     is_waiting: AtomicBool,
     has_received: AtomicBool,
     chunks: AtomicU64,
+    /// The notices of a query service about its endpoints.
+    pub(crate) missing: Mutex<Vec<Notice>>,
 }
 
 impl Progress {
@@ -129,6 +132,10 @@ impl LeafSource {
         while !is_done {
             let mut received = match frames.next().await.transpose()? {
                 Some(Frame::Series(series)) => series,
+                Some(Frame::Warning(notice)) if matches!(notice.cause, Cause::Missing(_)) => {
+                    self.progress.missing.lock().push(notice);
+                    continue;
+                }
                 // The query service reports the warning when it reads the series.
                 Some(Frame::Warning(notice)) => return Err(StoreError::new(ErrorKind::Unavailable, notice.text)),
                 Some(Frame::Hints(_)) => continue,

@@ -27,6 +27,7 @@ pub mod frame;
 pub mod histogram;
 mod holding;
 pub mod info;
+pub mod inventory;
 mod labels;
 mod missing;
 pub mod notice;

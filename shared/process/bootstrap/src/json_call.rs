@@ -18,6 +18,8 @@ pub trait JsonMethod: Clone + Send + Sync + 'static {
     const SERVICE: &'static str;
     /// The path of the method.
     const PATH: &'static str;
+    /// Maximum size of a request, in bytes.
+    const MAX_REQUEST_BYTES: usize = 4 << 20;
     /// The request.
     type Request: Message + Default + 'static;
     /// The response.
@@ -50,9 +52,30 @@ impl<M: JsonMethod> tower::Service<http::Request<Body>> for JsonServer<M> {
             if request.uri().path() != M::PATH {
                 return Ok(Status::unimplemented(format!("the only method is {}", M::PATH)).into_http());
             }
-            Ok(tonic::server::Grpc::new(ProstCodec::<String, M::Request>::default()).unary(method, request).await)
+            Ok(tonic::server::Grpc::new(ProstCodec::<String, M::Request>::default())
+                .max_decoding_message_size(M::MAX_REQUEST_BYTES)
+                .unary(method, request)
+                .await)
         })
     }
+}
+
+/// Calls the [`JsonMethod`] at `path`, over a channel that is always ready.
+///
+/// # Errors
+/// If the call fails, or its response is invalid.
+pub async fn call_json<C, R>(channel: C, path: &'static str, request: impl Message + 'static) -> Result<R, Status>
+where
+    C: tonic::client::GrpcService<Body>,
+    C::ResponseBody: Send + 'static,
+    <C::ResponseBody as tonic::codegen::Body>::Error: Into<tonic::codegen::StdError>,
+    R: serde::de::DeserializeOwned,
+{
+    let path = http::uri::PathAndQuery::from_static(path);
+    let answer = tonic::client::Grpc::new(channel)
+        .unary(Request::new(request), path, ProstCodec::<_, String>::default())
+        .await?;
+    serde_json::from_str(answer.get_ref()).map_err(|error| Status::internal(error.to_string()))
 }
 
 struct Unary<M>(M);

@@ -45,7 +45,7 @@ pub use host::host_name;
 pub use http::{
     Access, ClientCertificate, Grant, HttpServer, Right, WholeQuery, check_access_file, check_web_config, unknown_path,
 };
-pub use json_call::{JsonMethod, JsonServer};
+pub use json_call::{JsonMethod, JsonServer, call_json};
 pub use memory::{fit_memory, memory_share};
 pub use parts::{Part, Parts};
 pub use process::{Process, SharedRoutes};

@@ -1,11 +1,11 @@
 //! Makes this service a leaf of the query services above it. It has the timelines of its endpoints, and evaluates aggregations over them.
 
 use super::Grpc;
-use crate::endpoints::timeline::version;
+use crate::endpoints::timeline::{open, version};
 use crate::pushdown::leaves::Leaves;
 use crate::request::QueryRun;
 use farview_leaf::{LeafLimits, LeafRequest, LeafService, LeafStore};
-use farview_model::{Budget, ErrorKind, Resolution, TimeRange};
+use farview_model::{Budget, Resolution, TimeRange};
 use farview_promql::divide::{Divisible, Division};
 use farview_proto::farview::leaf_server::LeafServer;
 use farview_storeapi::fingerprints::{
@@ -25,13 +25,13 @@ pub(super) fn server(grpc: &Arc<Grpc>) -> LeafServer<LeafService> {
 }
 
 impl Grpc {
-    /// Returns the data to announce as a leaf. Only a request for series returns messages about missing data, and the stored series do not
+    /// Returns the data to announce as a leaf. An endpoint that has never answered may have any labels, and the stored series do not
     /// have the labels of `--selector-label`.
     pub(super) fn holdings(&self, info: &EndpointInfo, range: TimeRange) -> Option<Vec<Holding>> {
         let is_leaf = self.engine.uses_leaves
             && self.engine.fanout.selector_labels.is_empty()
             && self.tenancy.enforced_label.is_none()
-            && info.missing.is_empty()
+            && info.missing.iter().all(|missing| !missing.labels.is_empty())
             && !info.label_sets.is_empty();
         // The timeline has the details.
         let extent = Extent { resolution: Resolution::FiveMinutes.millis(), ..Extent::raw(range) };
@@ -67,8 +67,10 @@ impl FingerprintSource for Grpc {
         let (timeout, replica_labels) = (2 * fanout.timeline_timeout, self.replica_labels.clone());
         let run =
             QueryRun::new(PartialResponse::Warn, replica_labels, Vec::new(), tenant, timeout, self.engine.budget());
-        let timeline = fanout.timeline(&run, request).await;
-        let timeline = timeline.map_err(|reason| StoreError::new(ErrorKind::Unavailable, reason))?;
+        // During an outage, nothing of this service is cached, but it still evaluates aggregations.
+        let Ok(timeline) = fanout.timeline(&run, request.clone()).await else {
+            return Ok(open(&self.info(), &request));
+        };
         let is_current = timeline.is_current && before == version(&fanout.endpoints.all());
         let mut answer = Fingerprints { data_version: if is_current { before } else { 0 }, ..Fingerprints::default() };
         for (labels, all) in timeline.sets {

@@ -8,7 +8,7 @@ use farview_leaf::{LeafAnswer, LeafCall, LeafRequest};
 use farview_model::ErrorKind;
 use farview_promql::distribute::{Distributed, PartAnswer};
 use farview_promql::{Select, SourceError};
-use farview_storeapi::StoreError;
+use farview_storeapi::{SelectRequest, StoreError};
 use futures::future::try_join_all;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,6 +19,8 @@ use tracing::Instrument;
 pub(super) struct Task {
     pub(super) request: LeafRequest,
     pub(super) endpoints: Vec<Endpoint>,
+    /// The requests for series that it replaces.
+    pub(super) replaced: Arc<[SelectRequest]>,
     /// A store that is asked first, with its [`LeafRequest::slot_identities`].
     pub(super) helper: Option<(Endpoint, Vec<u64>)>,
 }
@@ -63,7 +65,7 @@ impl Task {
     async fn ask(&self, leaves: &Leaves) -> Result<LeafAnswer, StoreError> {
         if let Some((helper, slot_identities)) = self.helper.clone() {
             let request = LeafRequest { slot_identities, ..self.request.clone() };
-            let task = Self { request, endpoints: vec![helper], helper: None };
+            let task = Self { request, endpoints: vec![helper], helper: None, replaced: Arc::clone(&self.replaced) };
             match task.ask_one_of(&task.endpoints, leaves).await {
                 Ok(answer) => return Ok(answer),
                 Err(error) => tracing::debug!(%error, "a store cannot help, asking an owner of the blocks"),
@@ -90,6 +92,12 @@ impl Task {
         let (call, attempt) = fanout.calls.to(endpoints, run, kind).send(|to| self.open(to, patience)).await?;
         let address = &attempt.endpoint.address;
         let answer = call.finish(&run.budget).await.map_err(|error| error.within(address))?;
+        for notice in &answer.missing {
+            for request in self.replaced.iter().filter(|_| !notice.is_info) {
+                fanout.add_warning_gaps(run, attempt.endpoint, notice, request);
+            }
+            run.add_notice(address, notice.clone())?;
+        }
         run.stats(address).update(|stats| {
             stats.duration = attempt.started.elapsed();
             stats.bytes += answer.bytes;

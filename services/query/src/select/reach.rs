@@ -9,13 +9,13 @@ const X_LOOKBACK: i64 = 3_600_000;
 
 /// The data that a query reads.
 #[derive(Debug)]
-pub(super) struct Reach {
+pub(crate) struct Reach {
     /// The different selectors.
-    pub(super) selectors: Vec<Vec<Matcher>>,
+    pub(crate) selectors: Vec<Vec<Matcher>>,
     /// Whether the value of a step may depend on the start or the end of the query.
-    pub(super) depends_on_range: bool,
+    pub(crate) depends_on_range: bool,
     /// Whether a part of the expression is evaluated at other times than the steps.
-    pub(super) has_subquery: bool,
+    pub(crate) has_subquery: bool,
     /// The times that are read relative to a step, and those that are read for every step.
     relative: TimeRange,
     fixed: TimeRange,
@@ -30,7 +30,7 @@ struct Times {
 }
 
 /// Returns a range that is longer on both sides.
-pub(super) fn widened(range: TimeRange, before: i64, after: i64) -> TimeRange {
+pub(crate) fn widened(range: TimeRange, before: i64, after: i64) -> TimeRange {
     TimeRange::new(range.mint.saturating_sub(before), range.maxt.saturating_add(after))
 }
 
@@ -46,7 +46,7 @@ impl Reach {
     ///
     /// # Errors
     /// The reason why its answers are not cached.
-    pub(super) fn of(expr: &Expr, query: TimeRange, lookback: i64, max_resolution: i64) -> Result<Self, &'static str> {
+    pub(crate) fn of(expr: &Expr, query: TimeRange, lookback: i64, max_resolution: i64) -> Result<Self, &'static str> {
         let (relative, fixed) = (TimeRange::EMPTY, TimeRange::EMPTY);
         let mut this = Self {
             selectors: Vec::new(),
@@ -137,7 +137,7 @@ impl Reach {
     }
 
     /// Returns a time range with all samples that the steps within `steps` read, and `margin` more on both sides.
-    pub(super) fn read_by(&self, steps: TimeRange, margin: i64) -> TimeRange {
+    pub(crate) fn read_by(&self, steps: TimeRange, margin: i64) -> TimeRange {
         let TimeRange { mint, maxt } = self.relative;
         let relative =
             if self.relative.is_empty() { self.relative } else { widened(steps, mint.saturating_neg(), maxt) };
