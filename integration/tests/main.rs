@@ -42,6 +42,7 @@ mod self_monitoring;
 mod senders;
 mod shards;
 mod store_contract;
+mod takeover;
 mod tenants;
 mod tracing;
 mod tutorial;

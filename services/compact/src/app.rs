@@ -178,8 +178,10 @@ impl farview_bootstrap::App for App {
         let compactor = &service.blocks;
         let publisher =
             Publisher::new(&process.facts, &compactor.owner, bucket.purpose(Purpose::Tools), compactor.status.clone());
-        let mut routes = web::routes(&config.web, Arc::clone(compactor))?
-            .merge(admin::routes(&config.web, bucket.purpose(Purpose::Tools)));
+        let admin = admin::routes(&config.web, bucket.purpose(Purpose::Tools));
+        // `farview all` also has these routes at the paths of Prometheus.
+        process.change_other_routes(|others| others.merge(admin.clone()));
+        let mut routes = web::routes(&config.web, Arc::clone(compactor))?.merge(admin);
         if !config.web.disable {
             routes = routes.merge(publisher.routes());
         }

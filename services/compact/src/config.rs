@@ -262,6 +262,28 @@ impl RetentionFlags {
     }
 }
 
+/// Checks the content of a file for `--retention.config` or `--rollups.config`.
+///
+/// # Errors
+/// The first key or entry that is not valid.
+pub fn check_config_file(text: &str, origin: &str) -> anyhow::Result<()> {
+    use farview_config::yaml::from_str;
+    match from_str(text, origin)? {
+        serde_json::Value::Array(_) => {
+            Retention::new(Periods::default(), from_str(text, origin)?, false).context(origin.to_owned()).map(drop)
+        }
+        _ => check_details(&from_str(text, origin)?, origin),
+    }
+}
+
+fn check_details(details: &Details, origin: &str) -> anyhow::Result<()> {
+    match details.names().find(|name| name.is_empty() || name.starts_with("__") || name.contains(',') || *name == "le")
+    {
+        Some(name) => bail!("{origin}: {name:?} cannot be a detail label: remove it from the list"),
+        None => Ok(()),
+    }
+}
+
 /// `--rollups.config`
 #[derive(Debug)]
 pub(crate) struct RollupConfig;
@@ -290,12 +312,7 @@ impl RollupFlags {
     /// Returns the settings, or `None` if no roll-ups are made. `merged` has the replica labels of compaction.
     pub(crate) fn read(&self, merged: &[String]) -> anyhow::Result<Option<Settings>> {
         let details: Details = self.details.parse()?.unwrap_or_default();
-        if let Some(name) = details
-            .names()
-            .find(|name| name.is_empty() || name.starts_with("__") || name.contains(',') || *name == "le")
-        {
-            bail!("{}: {name:?} cannot be a detail label: remove it from the list", self.details.origin());
-        }
+        check_details(&details, &self.details.origin())?;
         let replica_labels: BTreeSet<String> =
             self.replica_labels.iter().chain(merged).map(|name| name.trim().to_owned()).collect();
         // Many exporters have an ordinary label with this name.

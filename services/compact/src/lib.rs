@@ -53,6 +53,6 @@ mod worker;
 
 pub use app::App;
 pub use cancel::cancel_deletion;
-pub use config::Config;
+pub use config::{Config, check_config_file};
 pub use stepped::SteppedCompactor;
 pub use tools::bucket_tools;

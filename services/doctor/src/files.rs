@@ -19,6 +19,8 @@ use serde_json::Value;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 
+/// The reason for a file that is not examined.
+pub(crate) const UNKNOWN_FORMAT: &str = "it is not in a format that the doctor knows";
 /// Maximum size of a file, in bytes.
 const MAX_FILE_BYTES: u64 = 64 << 20;
 /// Maximum depth of subfolders.
@@ -45,7 +47,7 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
                 Ok(object) if object["apiVersion"].is_string() => manifests.add(object),
                 Ok(content) => match Format::of(&content) {
                     Some(format) => format.examine::<S>(&text, &name, &mut file),
-                    None => file.unknown.push(format!("{name}: it is not in a format that the doctor knows")),
+                    None => file.unknown.push(format!("{name}: {UNKNOWN_FORMAT}")),
                 },
                 Err(error) => file.invalid.push(error.to_string()),
             }

@@ -40,6 +40,12 @@ pub trait Services: Send + 'static {
     /// The first key that is not valid.
     fn query_cache(text: &str, origin: &str) -> anyhow::Result<()>;
 
+    /// Checks the retention or the roll-ups of a compactor.
+    ///
+    /// # Errors
+    /// The first key or entry that is not valid.
+    fn compactor(text: &str, origin: &str) -> anyhow::Result<()>;
+
     /// Checks the hashrings or limits of a receiver.
     ///
     /// # Errors

@@ -32,6 +32,15 @@ pub(crate) fn text(diagnosis: &Diagnosis, now: i64, verbose: bool) -> String {
     } else if !diagnosis.unexamined.is_empty() {
         rest = format!(" {} could not be examined: see --verbose.", counted(diagnosis.unexamined.len(), "thing"));
     }
+    let not_understood =
+        diagnosis.unexamined.iter().filter(|text| text.ends_with(crate::files::UNKNOWN_FORMAT)).count();
+    if diagnosis.findings.is_empty() && not_understood > 0 {
+        return out
+            + &format!(
+                "The check is incomplete: the doctor does not know the format of {}.{rest}\n",
+                counted(not_understood, "file")
+            );
+    }
     let found = if diagnosis.findings.is_empty() {
         "No problems".to_owned()
     } else {

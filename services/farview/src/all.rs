@@ -263,7 +263,8 @@ impl FromArgMatches for Config {
             let public = services.len() - 1;
             // Flags for listeners and pages apply only to the public service.
             let outer = names(ProcessFlags::augment_args);
-            let is_outer = |name: &String| name.starts_with("web.") || outer.contains(name);
+            let is_outer =
+                |name: &String| name.starts_with("web.") && name != "web.enable-admin-api" || outer.contains(name);
             let parts = services.iter().enumerate().map(|(at, service)| {
                 let (mut names, own) = (names(service.flags), (service.arguments)(&setup));
                 names.retain(|name| {

@@ -27,6 +27,10 @@ impl farview_doctor::Services for Services {
         farview_store::check_cache_config(text, origin)
     }
 
+    fn compactor(text: &str, origin: &str) -> anyhow::Result<()> {
+        farview_compact::check_config_file(text, origin)
+    }
+
     fn tenants(text: &str, origin: &str) -> Result<(), Error> {
         farview_receive::check_tenant_config(text, origin)
     }

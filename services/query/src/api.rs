@@ -7,6 +7,7 @@ use crate::evaluate::QueryEngine;
 use crate::request::Tenancy;
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
+use farview_bootstrap::Right;
 use farview_config::Effective;
 use farview_telemetry::{BuildInfo, HttpMetrics, Readiness, RootRegistry};
 use federate::Federate;
@@ -124,6 +125,11 @@ impl Settings {
             origin_headers: users.chain(frontend.org_headers.iter().map(|header| (header.clone(), "org"))).collect(),
         }
     }
+}
+
+/// Returns the right that a request needs. The handlers limit their answers to its tenant.
+pub(crate) fn right_for(request: &axum::extract::Request) -> Right {
+    if request.uri().path().ends_with("/endpoints/gone") { Right::Administer } else { Right::Query }
 }
 
 /// Returns the routes below `/api/v1`. Each one has its own name in the metrics.

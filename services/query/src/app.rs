@@ -50,8 +50,11 @@ fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<R
         .layer(CompressionLayer::new().gzip(true).quality(CompressionLevel::Fastest));
     if let Some(path) = &config.web.access_file {
         let access = Access::open(path, &config.web.tenant_header)?;
-        routes = access.protect(routes, Right::Query);
-        process.change_other_routes(|others| access.protect(others, Right::QueryAll));
+        routes = access.protect(routes, api::right_for);
+        process.change_other_routes(|others| {
+            access
+                .protect(others, |request| if request.method().is_safe() { Right::QueryAll } else { Right::Administer })
+        });
     }
     if !config.web.disable_cors {
         routes = routes.layer(CorsLayer::permissive());

@@ -10,6 +10,7 @@ use crate::metadata::Metadata;
 use crate::metrics::Metrics;
 use crate::receiver::Receiver;
 use crate::refusal::Refusal;
+use crate::router::{ForwardMethod, Forwarder, forward};
 use crate::tenants::Tenants;
 use axum::Router;
 use axum::routing::{get, post};
@@ -61,6 +62,7 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
         blocks,
         journal,
         folder: (flags.path.clone(), "--tsdb.path"),
+        tsdbs: Vec::new(),
         source: COMPONENT,
         start_timestamps: flags.start_timestamps,
         hash: !flags.hash_func.is_empty(),
@@ -70,10 +72,9 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
     })
 }
 
-/// Joins the journal, and starts the tasks of a member.
-async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::Result<(Arc<Journal>, Membership)> {
+fn siblings(config: &Config) -> anyhow::Result<Siblings> {
     let flags = &config.members;
-    let siblings = Siblings {
+    Ok(Siblings {
         services: farview_siblings::parse_services(&crate::members::services(config)?, "--farview.receive-service")?,
         dns_servers: flags.dns_servers.clone(),
         dns_metrics: "farview_receive_members",
@@ -86,7 +87,18 @@ async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::
             insecure_skip_verify: flags.skip_verify,
             ..ClientTlsConfig::default()
         }),
-    };
+    })
+}
+
+/// Joins the journal, and starts the tasks of a member.
+async fn join(
+    config: &Config,
+    tenants: &Tenants,
+    process: &Process,
+    instance_id: &str,
+) -> anyhow::Result<(Arc<Journal>, Membership)> {
+    let flags = &config.members;
+    let siblings = siblings(config)?;
     let (name, instance_id, zone) =
         (flags.name.clone(), instance_id.to_owned(), flags.zone.clone().unwrap_or_default());
     let member = MemberSettings {
@@ -99,7 +111,9 @@ async fn join(config: &Config, process: &Process, instance_id: &str) -> anyhow::
     };
     let settings = journal_settings(&config.journal, config.limits.max_exemplars)?;
     // The other services of `farview all` work without the bucket.
-    let settings = JournalSettings { may_join_later: process.shared_routes().is_some(), ..settings };
+    let is_shared = process.shared_routes().is_some();
+    let tsdbs = if is_shared { Vec::new() } else { tenants.tsdbs(&config.journal.path) };
+    let settings = JournalSettings { may_join_later: is_shared, tsdbs, ..settings };
     farview_member::join(settings, member, &config.as_ref().grpc, process).await
 }
 
@@ -160,6 +174,48 @@ async fn bind_for_senders(
     HttpServer::bind_additional("remote-write", http, tls, max_age, routes, process).await
 }
 
+/// Builds a router instead of a receiver.
+async fn router(config: Config, rules: Arc<Rules>, access: Option<Access>, process: Process) -> anyhow::Result<App> {
+    for (is_set, flags) in [
+        (!rules.relabel.is_empty(), "--receive.relabel-config"),
+        (config.tenants.limits.is_set(), "--receive.limits-config"),
+        (
+            config.tenants.split_label.as_ref().is_some_and(|label| !label.is_empty()),
+            "--receive.split-tenant-label-name",
+        ),
+        (process.flags.set().any(|one| one.flag.starts_with("receive.otlp-")), "--receive.otlp-*"),
+    ] {
+        anyhow::ensure!(
+            !is_set,
+            "a router does not read the requests that it passes on: move {flags} to the receivers"
+        );
+    }
+    let service = config.as_ref().clone();
+    let follower = siblings(&config)?.follower(&service.grpc, &process)?;
+    let follow = move |endpoint: &String| {
+        let targets = farview_siblings::parse_services(std::slice::from_ref(endpoint), "--receive.hashrings");
+        targets.inspect_err(|error| tracing::error!("{error:#}")).ok().map(&follower)
+    };
+    let forwarder = Arc::new(Forwarder { rules: Arc::clone(&rules), receivers: parking_lot::Mutex::default() });
+    let handler = post(forward).with_state(Arc::clone(&forwarder));
+    let ready = process.readiness.latch("receivers");
+    process.tasks.spawn("receivers", move |stop| async move {
+        stop.run_until_cancelled(futures::future::join(
+            forwarder.rules.tenants.watch(),
+            forwarder.watch(follow, ready),
+        ))
+        .await;
+        Ok(())
+    });
+    let routes = crate::http::routes([handler.clone(), handler], rules, access, &process.http_metrics);
+    let http = HttpServer::bind(&service.http, Router::new(), &process).await?;
+    let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET).bind(&service.grpc, &process).await?;
+    let senders = bind_for_senders(config.write, &service.http, routes, &process).await?;
+    let write_address = senders.address();
+    tracing::info!(remote_write = %write_address, "running as a router, which passes requests on to the endpoints of the hashrings");
+    Ok(App { servers: Servers::new(process, &service, http, Some(grpc)).with(senders), write_address })
+}
+
 /// Returns the routes for operators.
 fn admin_routes(receiver: Arc<Receiver>) -> Router {
     let journal = Arc::clone(&receiver.journal);
@@ -185,11 +241,15 @@ impl farview_bootstrap::App for App {
         let (service, instance_id) = (config.as_ref().clone(), ulid::Ulid::generate().to_string());
         let open = |path| Access::open(path, &config.tenants.header);
         let access = config.write.access_file.as_deref().map(open).transpose()?;
-        let (journal, membership) = join(&config, &process, &instance_id).await?;
+        let metrics = process.registry.register(Metrics::register);
+        let rules = rules(config.tenants.clone(), &config.write, &config.limits, &metrics)?;
+        if process.shared_routes().is_none() && crate::members::is_router(&config).await? {
+            return router(config, Arc::new(rules), access, process).await;
+        }
+        let (journal, membership) = join(&config, &rules.tenants, &process, &instance_id).await?;
         let labels = CommonLabels { own: config.tenants.common_labels(), members: Arc::clone(&membership.members) };
         let shards = membership.shards.clone();
-        let (metrics, limits) = (process.registry.register(Metrics::register), &config.limits);
-        let rules = rules(config.tenants, &config.write, limits, &metrics)?;
+        let limits = &config.limits;
         let series_memory = fit_memory("--farview.journal-memory", limits.series_memory.get(), 50);
         let mut receiver = Receiver::new(Arc::clone(&journal), rules, metrics.clone(), series_memory, &process.facts);
         receiver.step_aside = membership.step_aside.clone();
@@ -213,6 +273,9 @@ impl farview_bootstrap::App for App {
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes =
             WriteService { receiver: Arc::clone(&receiver), max_message: service.http.max_body_size.as_usize() };
+        let handlers = crate::http::handlers(&receiver, config.otlp);
+        let routes =
+            |access| crate::http::routes(handlers.clone(), Arc::clone(&receiver.rules), access, &process.http_metrics);
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET);
         let grpc = farview_member::serve(grpc, Arc::new(store), shards.clone())
             .add_service(InfoServer::new(ReceiverInfo {
@@ -221,16 +284,18 @@ impl farview_bootstrap::App for App {
                 labels,
                 instance_id,
                 bucket_id: membership.bucket_id,
+                inherited: membership.inherited,
             }))
             .add_service(ExemplarsServer::new(metadata.clone()))
             .add_service(MetadataServer::new(metadata.clone()))
             .add_service(StatusServer::new(metadata))
             .add_service(writes)
+            .add_service(farview_bootstrap::JsonServer(ForwardMethod(routes(None))))
             .add_service(membership.step_aside.service())
             .bind(&service.grpc, &process)
             .await?;
         let http = HttpServer::bind(&service.http, admin_routes(Arc::clone(&receiver)), &process).await?;
-        let routes = crate::http::routes(receiver, config.otlp, access, &process.http_metrics);
+        let routes = routes(access);
         let senders = bind_for_senders(config.write, &service.http, routes, &process).await?;
         let write_address = senders.address();
         tracing::info!(remote_write = %write_address, "accepting remote write at /api/v1/receive and OTLP at /api/v1/otlp");

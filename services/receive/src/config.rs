@@ -147,12 +147,12 @@ pub(crate) enum Strategy {
 }
 
 /// Flags for tenants and their external labels.
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 #[command(next_help_heading = "Tenants of senders")]
 pub(crate) struct TenantFlags {
     /// External label of all received series. Repeatable. It must be the same for all members, unless it is in --farview.member-labels.
     #[arg(long = "label", value_name = "NAME=\"VALUE\"", value_parser = |text: &str| parse_pair(text).ok_or("expected name=\"value\""))]
-    labels: Vec<(String, String)>,
+    pub(crate) labels: Vec<(String, String)>,
     /// Names in --label whose values differ between the members. They are left out, because all members write the same series.
     #[arg(long = "farview.member-labels", value_delimiter = ',', value_name = "LABEL", default_values = ["receive_replica", "replica"])]
     member_labels: Vec<String>,
@@ -340,7 +340,7 @@ pub(crate) struct HashringsFlag;
 impl PairSpec for HashringsFlag {
     const NAME: &'static str = "receive.hashrings";
     const ABOUT: &'static str =
-        "JSON with the hashrings of Thanos, of which the tenants and their external labels are used";
+        "JSON with the hashrings of Thanos, of which the tenants, their external labels and the endpoints are used";
     const GROUP: &'static str = "Tenants of senders";
     const EXPAND_ENV: bool = false;
 }

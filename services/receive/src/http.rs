@@ -2,7 +2,7 @@
 
 use crate::compression::{BUFFER_COPIES, decompress};
 use crate::config::{CertificateField, OtlpFlags};
-use crate::intake::{Intake, Outcome};
+use crate::intake::{Intake, Outcome, Rules};
 use crate::otlp;
 use crate::receiver::{Receiver, check_limit};
 use crate::refusal::Refusal;
@@ -13,7 +13,7 @@ use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn, map_request_with_state};
 use axum::response::{IntoResponse, Response};
-use axum::routing::post;
+use axum::routing::{MethodRouter, post};
 use bytes::Bytes;
 use farview_bootstrap::{Access, ClientCertificate, Right};
 use farview_telemetry::HttpMetrics;
@@ -26,14 +26,24 @@ const JSON: &str = "application/json";
 /// The paths of Mimir and Cortex, whose senders name their tenant in the header `X-Scope-OrgID`.
 const MIMIR_PATHS: [&str; 3] = ["/api/v1/push", "/api/prom/push", "/otlp/v1/metrics"];
 
+/// The tenant of a request that a router has admitted. It is an extension of the request.
+#[derive(Clone)]
+pub(crate) struct Admitted(pub(crate) String);
+
+/// Returns the handlers of a receiver for remote write and for OTLP.
+pub(crate) fn handlers(receiver: &Arc<Receiver>, flags: OtlpFlags) -> [MethodRouter; 2] {
+    [post(write), post(move |receiver, request| export(receiver, flags, request))]
+        .map(|handler| handler.with_state(Arc::clone(receiver)))
+}
+
 pub(crate) fn routes(
-    receiver: Arc<Receiver>,
-    flags: OtlpFlags,
+    [write, export]: [MethodRouter; 2],
+    rules: Arc<Rules>,
     access: Option<Access>,
     metrics: &HttpMetrics,
 ) -> Router {
-    let write = metrics.instrument("receive", post(write));
-    let export = metrics.instrument("otlp", post(move |receiver, request| export(receiver, flags, request)));
+    let write = metrics.instrument("receive", write);
+    let export = metrics.instrument("otlp", export);
     let unknown = "unknown path: send remote write to /api/v1/receive and OTLP metrics to /api/v1/otlp; queries go to a query service, by default at port 10902\n";
     let routes = Router::new()
         .route("/api/v1/receive", write.clone())
@@ -45,16 +55,15 @@ pub(crate) fn routes(
         .route(MIMIR_PATHS[0], write.clone())
         .route(MIMIR_PATHS[1], write)
         .route(MIMIR_PATHS[2], export)
-        .fallback((StatusCode::NOT_FOUND, unknown))
-        .with_state(Arc::clone(&receiver));
-    let routes = access.iter().fold(routes, |routes, access| access.protect(routes, Right::Write));
-    routes.layer(map_request_with_state(receiver, tenant_of_mimir)).layer(from_fn(close_after_failure))
+        .fallback((StatusCode::NOT_FOUND, unknown));
+    let routes = access.iter().fold(routes, |routes, access| access.protect(routes, |_| Right::Write));
+    routes.layer(map_request_with_state(rules, tenant_of_mimir)).layer(from_fn(close_after_failure))
 }
 
-async fn tenant_of_mimir(State(receiver): State<Arc<Receiver>>, mut request: Request) -> Request {
+async fn tenant_of_mimir(State(rules): State<Arc<Rules>>, mut request: Request) -> Request {
     if MIMIR_PATHS.contains(&request.uri().path())
         && let Some(tenant) = request.headers().get("x-scope-orgid").cloned()
-        && let Ok(header) = receiver.rules.tenants.flags.header.parse::<HeaderName>()
+        && let Ok(header) = rules.tenants.flags.header.parse::<HeaderName>()
     {
         request.headers_mut().entry(header).or_insert(tenant);
     }
@@ -131,10 +140,7 @@ async fn accept(
     decode: impl FnOnce(&Bytes, &mut Intake) -> Result<(), Refusal> + Send + 'static,
 ) -> Result<Outcome, Refusal> {
     let tenants = &receiver.rules.tenants;
-    let tenant = match tenants.flags.certificate_field {
-        Some(field) => tenants.or_default(&certified_tenant(&request, field)?)?,
-        None => tenants.of_request(request.headers())?,
-    };
+    let tenant = tenant_of(&receiver.rules, &request)?;
     let forwarded = request
         .headers()
         .get("x-forwarded-for")
@@ -143,8 +149,28 @@ async fn accept(
     let address = forwarded.or(peer).map(|address| address.to_string()).unwrap_or_default();
     let sender = Sender { tenant: tenant.clone(), address, grant: request.extensions().get().cloned() };
     let encoding = normalised(&request, header::CONTENT_ENCODING).unwrap_or_else(|| default_encoding.to_owned());
-    let (mut memory, mut body, mut pieces) =
-        (receiver.rules.memory.request()?, Vec::new(), request.into_body().into_data_stream());
+    let (body, memory) = read_body(&receiver.rules, request).await?;
+    let limit = tenants.limits(&tenant).bytes;
+    let decode = move |intake: &mut Intake| {
+        let body = decompress(&encoding, body, &mut intake.memory)?;
+        check_limit(&tenant, "size_bytes_limit", limit, body.len() as u64)?;
+        decode(&body.into(), intake)
+    };
+    receiver.store(sender, memory, decode).await
+}
+
+pub(crate) fn tenant_of(Rules { tenants, .. }: &Rules, request: &Request) -> Result<String, Refusal> {
+    match (request.extensions().get(), tenants.flags.certificate_field) {
+        (Some(Admitted(tenant)), _) => tenants.or_default(tenant),
+        (None, Some(field)) => tenants.or_default(&certified_tenant(request, field)?),
+        (None, None) => tenants.of_request(request.headers()),
+    }
+}
+
+pub(crate) async fn read_body(rules: &Rules, request: Request) -> Result<(Vec<u8>, crate::memory::Memory), Refusal> {
+    let mut memory = rules.memory.request()?;
+    let mut body = Vec::new();
+    let mut pieces = request.into_body().into_data_stream();
     while let Some(piece) = pieces.next().await {
         let piece = piece.map_err(|error| match error.to_string() {
             text if text.contains("--http.max-body-size") => Refusal::too_large(text),
@@ -154,13 +180,7 @@ async fn accept(
         memory.add(piece.len() * BUFFER_COPIES)?;
         body.extend_from_slice(&piece);
     }
-    let limit = tenants.limits(&tenant).bytes;
-    let decode = move |intake: &mut Intake| {
-        let body = decompress(&encoding, body, &mut intake.memory)?;
-        check_limit(&tenant, "size_bytes_limit", limit, body.len() as u64)?;
-        decode(&body.into(), intake)
-    };
-    receiver.store(sender, memory, decode).await
+    Ok((body, memory))
 }
 
 fn certified_tenant(request: &Request, field: CertificateField) -> Result<String, Refusal> {

@@ -1,6 +1,7 @@
 //! The receiver: stores samples that arrive by remote write or OTLP in a journal, and serves them until stores have their blocks.
 //!
 //! - [`http`] and [`grpc`] accept requests. [`compression`], [`remote_write`] and [`otlp`] decode them.
+//! - A [`router`] only passes them on to other receivers.
 //! - [`intake`] checks their series and converts them to records, and [`receiver`] writes these to the journal.
 //! - [`tenants`] has the external labels and limits of each tenant. At a limit, [`admission`] refuses new series of the targets that
 //!   [`growth`] has found. [`memory`] limits the requests themselves.
@@ -27,6 +28,7 @@ mod otlp;
 mod receiver;
 mod refusal;
 mod remote_write;
+mod router;
 mod sample;
 mod senders;
 mod status;

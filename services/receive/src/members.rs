@@ -2,23 +2,20 @@
 
 use crate::config::Config;
 use crate::tenants;
+use farview_bootstrap::{ListenAddress, host_name};
 use farview_model::Labels;
 use farview_shards::Members;
 use farview_storeapi::{Notice, SelectRequest};
+use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
 
 /// Returns the names and addresses of all members.
 ///
 /// # Errors
-/// If the flags are those of a router of Thanos, whose samples would stay in a folder that nobody reads.
+/// If the hashrings are invalid.
 pub(crate) fn services(config: &Config) -> anyhow::Result<Vec<String>> {
     let (flags, endpoints) = (&config.members, tenants::endpoints(&config.tenants)?);
     if !config.journal.objstore.is_set() {
-        anyhow::ensure!(
-            endpoints.is_empty() || flags.local_endpoint.is_some(),
-            "these are the flags of a router, but receivers forward nothing: set --objstore.config-file to the bucket of the other \
-             receivers, or send the samples to them directly"
-        );
         return Ok(Vec::new());
     }
     if !flags.services.is_empty() {
@@ -29,6 +26,35 @@ pub(crate) fn services(config: &Config) -> anyhow::Result<Vec<String>> {
         .as_deref()
         .and_then(stateful_set)
         .map_or_else(|| endpoints.into_iter().collect(), |name| vec![name]))
+}
+
+/// Returns whether the flags are those of a router of Thanos: it has the endpoints of a hashring, and is not among them.
+pub(crate) async fn is_router(config: &Config) -> anyhow::Result<bool> {
+    let endpoints = tenants::endpoints(&config.tenants)?;
+    if endpoints.is_empty() || config.members.local_endpoint.is_some() || !config.members.services.is_empty() {
+        return Ok(false);
+    }
+    for endpoint in endpoints.iter().filter(|_| config.journal.objstore.is_set()) {
+        if may_be_own(endpoint, &config.as_ref().grpc.address).await {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+async fn may_be_own(endpoint: &str, listen: &ListenAddress) -> bool {
+    let first_label = |name: &str| name.split(['.', ':']).next().map(str::to_owned);
+    // Thanos has no prefixes such as `dns+` here. The name of a pod may not resolve before it is ready.
+    let has_name = host_name().is_ok_and(|own| first_label(&own) == first_label(endpoint));
+    if endpoint.contains('+') || has_name && endpoint.ends_with(&format!(":{}", listen.port())) {
+        return true;
+    }
+    let bound = listen.to_string().parse::<SocketAddr>().ok().filter(|own| !own.ip().is_unspecified());
+    let is_own = |address: SocketAddr| match bound {
+        Some(own) => own == address,
+        None => address.port() == listen.port() && UdpSocket::bind((address.ip(), 0)).is_ok(),
+    };
+    tokio::net::lookup_host(endpoint).await.is_ok_and(|mut addresses| addresses.any(is_own))
 }
 
 /// Returns the headless service in the address of a pod of a StatefulSet, such as `receive-0.receive.monitoring.svc.cluster.local:10901`.
@@ -85,6 +111,18 @@ mod tests {
         let (bucket, pod) = ("--objstore.config=x", "--receive.local-endpoint=r-0.r.ns.svc.cluster.local:1");
         assert_eq!(services(&[bucket, pod]).unwrap(), ["dns+r.ns.svc.cluster.local:1"]);
         assert_eq!(services(&[bucket, "--receive.local-endpoint=host-1.example.org:1"]).unwrap(), ["a:1", "b:1"]);
-        assert!(services(&[]).unwrap_err().contains("flags of a router"));
+    }
+
+    #[tokio::test]
+    async fn a_router_is_not_among_its_endpoints() {
+        for (flag, expected) in [
+            ("--grpc-address=0.0.0.0:1", false),
+            ("--grpc-address=0.0.0.0:2", true),
+            ("--grpc-address=127.0.0.2:1", true),
+            ("--receive.local-endpoint=a:1", false),
+        ] {
+            let flags = [r#"--receive.hashrings=[{"endpoints": ["127.0.0.1:1"]}]"#, "--objstore.config=x", flag];
+            assert_eq!(super::is_router(&farview_config::parse(flags).unwrap()).await.unwrap(), expected, "{flag}");
+        }
     }
 }

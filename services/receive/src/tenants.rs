@@ -42,6 +42,12 @@ struct Hashring {
     endpoints: Vec<String>,
 }
 
+impl Hashring {
+    fn has(&self, tenant: &str) -> bool {
+        self.tenants.is_empty() || self.tenants.is_match(tenant)
+    }
+}
+
 impl TryFrom<HashringFields> for Hashring {
     type Error = String;
 
@@ -240,9 +246,36 @@ impl Tenants {
         self.or_default(std::str::from_utf8(name).map_err(|_| Refusal::invalid("the tenant is not valid UTF-8"))?)
     }
 
+    /// Returns the folders in which a receiver of Thanos keeps its tenants, with the labels that it gives to their blocks.
+    pub(crate) fn tsdbs(&self, path: &std::path::Path) -> Vec<(std::path::PathBuf, Labels)> {
+        let tsdb = |entry: std::fs::DirEntry| {
+            let tenant = entry
+                .file_name()
+                .into_string()
+                .ok()
+                .filter(|name| name != "bucket" || entry.path().join("wal").exists())?;
+            let labels = self
+                .external_labels(&tenant)
+                .unwrap_or_else(|_| Labels::from_pairs([(&self.flags.label_name, &tenant)]));
+            Some((entry.path(), labels.with(&Labels::from_pairs(self.flags.labels.iter().cloned()))))
+        };
+        std::fs::read_dir(path).into_iter().flatten().flatten().filter_map(tsdb).collect()
+    }
+
+    /// Returns the endpoints of the hashring of a tenant.
+    pub(crate) fn endpoints_of(&self, tenant: &str) -> Vec<String> {
+        let hashrings = self.hashrings.content.load();
+        hashrings.iter().find(|ring| ring.has(tenant)).map(|ring| ring.endpoints.clone()).unwrap_or_default()
+    }
+
+    /// Returns the endpoints of all hashrings.
+    pub(crate) fn endpoints(&self) -> BTreeSet<String> {
+        self.hashrings.content.load().iter().flat_map(|ring| &ring.endpoints).cloned().collect()
+    }
+
     pub(crate) fn external_labels(&self, tenant: &str) -> Result<Labels, Refusal> {
         let hashrings = self.hashrings.content.load();
-        let own = match hashrings.iter().find(|ring| ring.tenants.is_empty() || ring.tenants.is_match(tenant)) {
+        let own = match hashrings.iter().find(|ring| ring.has(tenant)) {
             Some(ring) => ring.labels.clone(),
             None if hashrings.is_empty() => Labels::empty(),
             // The sender keeps its samples until the tenant has been added.

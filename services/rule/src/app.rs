@@ -102,6 +102,7 @@ async fn join(
         blocks,
         journal: None,
         folder: (results.data_dir.clone(), "--data-dir"),
+        tsdbs: vec![(results.data_dir.clone(), config.external_labels())],
         source: "ruler",
         start_timestamps: false,
         hash: !results.hash_func.is_empty(),
@@ -274,6 +275,7 @@ impl farview_bootstrap::App for App {
         });
         let (files, shards) = (RuleFiles { patterns: rules.files.clone(), defaults }, membership.shards.clone());
         let bucket_id = membership.bucket_id;
+        let inherited = membership.inherited;
         let manager = Manager::new(Arc::clone(&shared), files, membership).await?;
 
         let (board, files, name) = (manager.board(), manager.files_status(), shards.info().member);
@@ -297,6 +299,7 @@ impl farview_bootstrap::App for App {
             Api { board: manager.board(), reloads: requests, external: external.clone(), member: shards.info().member };
         let mut grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(InfoServer::new(RulerInfo {
+                inherited,
                 journal: journal.clone(),
                 shards: shards.clone(),
                 external,

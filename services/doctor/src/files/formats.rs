@@ -26,6 +26,8 @@ pub(super) enum Format {
     Tracing,
     /// The hashrings or limits of receivers.
     Tenants,
+    /// The retention or the roll-ups.
+    Compactor,
     /// A file of Alertmanager or a unit test of rules, which no service reads.
     Foreign,
     Rules,
@@ -59,6 +61,8 @@ impl Format {
             (Self::Rules, has(content, &["groups"])),
             (Self::Endpoints, has(content, &["endpoints"])),
             (Self::Web, has(content, &WEB_KEYS)),
+            (Self::Compactor, has(content, &["detail_labels"]) || has(&content[0], &["series", "matchers", "raw"])),
+            (Self::Compactor, content["metrics"].as_object().is_some_and(|all| all.values().all(Value::is_array))),
             (Self::Targets, has(&content[0], &["targets"])),
             (Self::Relabelling, has(&content[0], &RELABEL_KEYS)),
         ];
@@ -74,6 +78,7 @@ impl Format {
             "endpoint.sd-config" => Self::Endpoints,
             "store.sd-files" | "query.sd-files" => Self::Targets,
             "selector.relabel-config" | "receive.relabel-config" | "alert.relabel-config" => Self::Relabelling,
+            "retention.config" | "rollups.config" => Self::Compactor,
             "http.config" => Self::Web,
             "farview.access" => Self::Access,
             "tracing.config" => Self::Tracing,
@@ -111,6 +116,7 @@ impl Format {
                 }
             }
             Self::Access => farview_bootstrap::check_access_file(text, Path::new(origin))?,
+            Self::Compactor => S::compactor(text, origin)?,
             Self::Tenants => S::tenants(text, origin)?,
             Self::Tracing if text.contains("_file") => {}
             Self::Tracing => match (TracingFlags { config: PathOrContent::inline(text) }).tracer("doctor") {

@@ -68,7 +68,7 @@ impl Doctor {
 /// Returns a report that was begun at most `max_age` before the request. For a complete one, buckets are tried again and logs are included.
 async fn report(api: Arc<Api>, params: &Params, max_age: Duration, complete: bool) -> Result<Arc<Report>, ApiError> {
     if params.tenant(&api.settings)?.enforced.is_some() {
-        let text = "the doctor reports on the data of all tenants: ask a query service without --query.enforce-tenancy";
+        let text = "the doctor reports on the data of all tenants: ask a query service without --query.enforce-tenancy, or as a user with 'query_all: true'";
         return Err(ApiError::new(ErrorKind::Invalid, text));
     }
     let asked = Instant::now();
@@ -89,7 +89,7 @@ async fn report(api: Arc<Api>, params: &Params, max_age: Duration, complete: boo
                 None => (begun, metrics::largest(&api, complete).await),
             }
         };
-        let (mut report, metrics) = tokio::join!(api.doctor.reporter.report(request), metrics);
+        let (mut report, metrics) = tokio::join!(api.doctor.reporter.full_report(request), metrics);
         let own = &mut report.services[0];
         own.query.get_or_insert_default().unseen_rulers = api.doctor.recent_rulers().keys().cloned().collect();
         match metrics.1.clone() {

@@ -4,7 +4,7 @@ use super::{Settings, error::ApiError};
 use crate::request::{QueryRun, Tenant};
 use axum::extract::{ConnectInfo, FromRequest, Request};
 use axum::http::{HeaderMap, header};
-use farview_bootstrap::WholeQuery;
+use farview_bootstrap::{Grant, WholeQuery};
 use farview_facts::ruler::METRICS_HEADER;
 use farview_model::{Budget, ErrorKind, Matcher};
 use farview_promql::{duration, parse};
@@ -30,6 +30,8 @@ pub(crate) struct Params {
     pub(crate) headers: HeaderMap,
     /// Address of the client.
     peer: Option<IpAddr>,
+    /// `None` without an access file.
+    pub(crate) grant: Option<Grant>,
 }
 
 impl<S: Send + Sync> FromRequest<S> for Params {
@@ -38,6 +40,7 @@ impl<S: Send + Sync> FromRequest<S> for Params {
     async fn from_request(request: Request, _: &S) -> Result<Self, ApiError> {
         let headers = request.headers().clone();
         let peer = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|peer| peer.ip().to_canonical());
+        let grant = request.extensions().get().cloned();
         let mut pairs = Vec::new();
         let query = match request.extensions().get::<WholeQuery>() {
             Some(WholeQuery(query)) => query.clone(),
@@ -55,7 +58,7 @@ impl<S: Send + Sync> FromRequest<S> for Params {
             pairs.extend(decode(&body));
         }
         pairs.extend(decode(query.as_bytes()));
-        Ok(Self { pairs, headers, peer })
+        Ok(Self { pairs, headers, peer, grant })
     }
 }
 
@@ -64,6 +67,23 @@ fn decode(text: &[u8]) -> impl Iterator<Item = (String, String)> + '_ {
 }
 
 impl Params {
+    /// Returns the parameters for a request of the service itself.
+    pub(crate) fn internal() -> Self {
+        Self { grant: Some(Grant::internal()), ..Self::default() }
+    }
+
+    /// Returns an info for a user of any tenant who has named none, and may expect all series.
+    pub(crate) fn tenant_info(&self, settings: &Settings) -> Option<String> {
+        let header = &settings.tenant_header;
+        let is_named = self.headers.get(header).is_some_and(|value| !value.is_empty());
+        self.grant.as_ref().filter(|grant| !grant.sees_everything && !is_named)?;
+        Some(format!(
+            "this answer has only the series of the tenant {:?}; name another one in the header {header}, or give the user 'query_all: true' in \
+             --farview.access-file to read all series",
+            settings.tenancy.default_tenant
+        ))
+    }
+
     /// Returns a parameter. An empty one counts as missing.
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
         self.pairs.iter().find(|(n, value)| n == name && !value.is_empty()).map(|(_, value)| value.as_str())
@@ -156,6 +176,10 @@ impl Params {
     /// If the tenant ID is invalid. It must not be treated as missing, because the request would be assigned to the
     /// default tenant.
     pub(crate) fn tenant(&self, settings: &Settings) -> Result<Tenant, ApiError> {
+        if self.grant.as_ref().is_some_and(|grant| grant.sees_everything) {
+            // No tenant has this ID, so none shares cached answers or the list of queries with this request.
+            return Ok(Tenant { id: String::new(), enforced: None });
+        }
         let named = self.headers.get(&settings.tenant_header).map(|value| String::from_utf8_lossy(value.as_bytes()));
         Ok(settings.tenancy.tenant(&named.unwrap_or_default())?)
     }

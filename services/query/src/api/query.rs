@@ -210,6 +210,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
         let least = duration(2 * coarser);
         notes.infos.push(format!("functions such as rate need a range of at least {least} for these data"));
     }
+    notes.infos.extend(params.tenant_info(&api.settings));
     if truncate(&mut value, limit) {
         notes.warnings.push("results truncated due to limit".to_owned());
     }

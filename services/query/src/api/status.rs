@@ -130,6 +130,12 @@ pub(super) async fn finished_queries(State(api): State<Arc<Api>>, params: Params
 
 /// `/status/cancel_query`
 pub(super) async fn cancel_query(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
+    if params.grant.as_ref().is_some_and(|grant| grant.sees_everything && !grant.is_admin) {
+        return Err(ApiError::parameter(
+            "id",
+            "cancelling the queries of all users needs 'admin: true' in --farview.access-file",
+        ));
+    }
     let id = params.get("id").ok_or_else(|| ApiError::parameter("id", "it is missing"))?;
     if !api.engine.running.cancel(id, visible(&api, &params)?.as_deref()) {
         return Err(ApiError::new(ErrorKind::NotFound, "the query is no longer running"));

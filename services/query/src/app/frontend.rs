@@ -4,14 +4,16 @@
 //! flags of a frontend do not have.
 
 use crate::config::frontend::FrontendFlags;
+use anyhow::Context;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request, State};
-use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
 use clap::Args;
 use farview_bootstrap::{CancellationToken, HttpServer, Process, Servers, ServiceFlags, WholeQuery};
+use farview_config::tls::TlsClientSection;
 use farview_config::{Error, Flags, redact_url};
 use farview_httpclient::{HttpClient, HttpClientConfig};
 use std::net::SocketAddr;
@@ -21,6 +23,17 @@ use url::Url;
 /// The headers that belong to a connection.
 const HOP_HEADERS: [&str; 7] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade", "host"];
 const IDLE_CONNECTIONS: usize = 100;
+/// The header in which a query service gets the tenant.
+const TENANT: &str = "thanos-tenant";
+/// The flags of the frontend that have an effect here, without `query-frontend.`.
+const USED_FLAGS: [&str; 3] = ["downstream-", "tenant-header", "default-tenant-id"];
+
+/// The part of `--query-frontend.downstream-tripper-config` that has an effect. The other keys tune the connections of Go.
+#[derive(Default, serde::Deserialize)]
+#[serde(default)]
+struct Tripper {
+    tls_config: TlsClientSection,
+}
 
 /// The flags of Thanos' query frontend.
 #[derive(Debug, Args)]
@@ -60,6 +73,10 @@ impl Flags for FrontendConfig {
         &["query-frontend.downstream-url", "http-address", "http.config", "log.level"];
 
     fn validate(&self) -> Result<(), Error> {
+        if self.frontend.frontend_certificate_field.as_ref().is_some_and(|field| !field.is_empty()) {
+            let text = "--query-frontend.tenant-certificate-field is not supported: use --query-frontend.tenant-header";
+            return Err(Error::Usage(text.to_owned()));
+        }
         self.downstream().map(drop)
     }
 }
@@ -70,6 +87,8 @@ pub struct Frontend(Servers);
 struct Downstream {
     base: Url,
     client: HttpClient,
+    tenant_header: HeaderName,
+    default_tenant: Option<HeaderValue>,
 }
 
 fn without_hops(mut headers: HeaderMap) -> HeaderMap {
@@ -89,6 +108,12 @@ async fn forward(State(downstream): State<Arc<Downstream>>, request: Request) ->
     for (name, value) in [("x-forwarded-host", head.headers.get(header::HOST).cloned()), ("x-forwarded-for", peer)] {
         value.into_iter().for_each(|value| _ = head.headers.entry(name).or_insert(value));
     }
+    // Only the configured header counts. Any client can send the usual one.
+    let tenant = head.headers.get(&downstream.tenant_header).filter(|value| !value.is_empty());
+    match tenant.or(downstream.default_tenant.as_ref()).cloned() {
+        Some(tenant) => head.headers.insert(TENANT, tenant),
+        None => head.headers.remove(TENANT),
+    };
     // The client would decompress the answer. This service compresses it instead.
     head.headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     // The HTTP server limits the size of the body (--http.max-body-size).
@@ -117,18 +142,26 @@ impl farview_bootstrap::App for Frontend {
     async fn build(config: FrontendConfig, process: Process) -> anyhow::Result<Self> {
         let is_of_frontend = |flag: &&str| ["query", "labels.", "cache-"].iter().any(|start| flag.starts_with(start));
         let flags = process.flags.set().map(|one| one.flag.as_str()).filter(is_of_frontend);
-        for flag in flags.filter(|flag| *flag != "query-frontend.downstream-url") {
+        for flag in flags.filter(|flag| !USED_FLAGS.iter().any(|used| flag.contains(used))) {
             tracing::warn!(
                 "--{flag} has no effect here; give it to the query service, which accepts the flags of the frontend"
             );
         }
         let mut base = config.downstream()?;
         let settings = HttpClientConfig::default()
+            .with_tls(config.frontend.tripper.parse::<Tripper>()?.unwrap_or_default().tls_config)
             .with_idle_connections(IDLE_CONNECTIONS)
             .with_user_of(&mut base)
             .without_redirects();
         let forward = process.http_metrics.instrument("query-frontend", any(forward));
-        let downstream = Arc::new(Downstream { base, client: HttpClient::new(settings)? });
+        let tenant_header = config.frontend.frontend_tenant_header.as_deref().unwrap_or(TENANT);
+        let default_tenant = config.frontend.frontend_default_tenant.as_deref().map(str::parse).transpose();
+        let downstream = Arc::new(Downstream {
+            base,
+            client: HttpClient::new(settings)?,
+            tenant_header: tenant_header.parse().context("--query-frontend.tenant-header")?,
+            default_tenant: default_tenant.context("--query-frontend.default-tenant-id")?,
+        });
         let routes = Router::new().route("/", forward.clone()).route("/{*path}", forward).with_state(downstream);
         let compression =
             tower_http::compression::CompressionLayer::new().quality(tower_http::CompressionLevel::Fastest);

@@ -107,25 +107,25 @@ pub(crate) struct FrontendFlags {
     #[arg(long = "query-frontend.downstream-url", value_name = "URL")]
     pub(crate) downstream_url: Option<String>,
     #[command(flatten)]
+    pub(crate) tripper: PathOrContent<Tripper>,
+    #[command(flatten)]
     accepted: AcceptedFrontendFlags,
 }
 
 /// `--query-frontend.downstream-tripper-config`
 #[derive(Debug)]
-struct Tripper;
+pub(crate) struct Tripper;
 
 impl PairSpec for Tripper {
     const NAME: &'static str = "query-frontend.downstream-tripper-config";
-    const ABOUT: &'static str = "YAML that is accepted for compatibility with Thanos and has no effect";
+    const ABOUT: &'static str = "YAML whose tls_config applies to --query-frontend.downstream-url";
     const GROUP: &'static str = "Cache and frontend";
 }
 
 /// Flags of Thanos' query frontend that have no effect in Farview.
 #[derive(Debug, Args)]
 struct AcceptedFrontendFlags {
-    #[command(flatten)]
-    tripper: PathOrContent<Tripper>,
-    /// Accepted for compatibility with Thanos: there is no other HTTP server that could get the header.
+    /// Accepted for compatibility with Thanos: the frontend passes all headers on.
     #[arg(long = "query-frontend.forward-header", hide = true)]
     forward_headers: Vec<String>,
     /// Accepted for compatibility with Thanos: responses are compressed if the client accepts it.

@@ -109,7 +109,9 @@ impl Ledger {
                 }
                 let common = without(labels, criteria.replica_labels);
                 let others = || replicas.get(&common).into_iter().flatten();
+                // A receiver of Thanos has a share of the series. Nothing tells whether another one has a copy of each.
                 let replica_answers = common.len() < labels.len()
+                    && record.role() != Role::Receive
                     && others().any(|holder| has_late(&holder))
                     && self.gaps_of((record, range), others(), criteria, now).is_empty();
                 // The endpoint that had these labels last stands for all that had them.

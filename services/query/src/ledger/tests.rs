@@ -501,3 +501,12 @@ fn a_server_that_answers_at_one_ip_version_is_not_missing() {
     assert_eq!(named(vec![a("10.0.0.1:1"), a("[fd00::1]:1"), down("[fd00::2]:1")]), ["[fd00::2]:1"]);
     assert_eq!(named(vec![a("10.0.0.1:1"), down("10.0.0.2:1")]), ["10.0.0.2:1"]);
 }
+
+#[test]
+fn a_receiver_of_thanos_never_answers_for_another_one() {
+    let receiver = |address, set| up(address, info("receive", &[set], START - DAY, i64::MAX));
+    let mut service = Service::new();
+    service.set("ring", [receiver("a", "west/a"), receiver("b", "west/b")]);
+    service.set("ring", [receiver("a", "west/a"), down("b")]);
+    assert_eq!(service.between(START - HOUR, START), ["b"]);
+}

@@ -5,7 +5,7 @@ use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches};
 /// The reason, the flags with a value, and the flags without one.
 const FLAGS: &[(&str, &[&str], &[&str])] = &[
     (
-        "each member writes its requests to the bucket, and forwards none",
+        "each receiver writes whole requests to the bucket",
         &[
             "receive.hashrings-algorithm",
             "receive.replica-header",

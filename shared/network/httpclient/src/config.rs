@@ -95,6 +95,12 @@ pub(crate) struct TransportConfig {
 }
 
 impl HttpClientConfig {
+    /// Replaces the TLS settings.
+    #[must_use]
+    pub fn with_tls(self, tls_config: TlsClientSection) -> Self {
+        Self { tls_config, ..self }
+    }
+
     /// Moves user and password from a URL to the settings, because the URL appears in logs and errors.
     #[must_use]
     pub fn with_user_of(mut self, url: &mut Url) -> Self {

@@ -59,12 +59,28 @@ impl Siblings {
     /// # Errors
     /// If the TLS files or the DNS settings are invalid.
     pub fn follow(self, server: &GrpcFlags, process: &Process) -> anyhow::Result<ServicePeers> {
+        let services = self.services.clone();
+        Ok(self.follower(server, process)?(services))
+    }
+
+    /// Returns a function that follows any services with these settings.
+    ///
+    /// # Errors
+    /// Those of [`Self::follow`].
+    pub fn follower(
+        self,
+        server: &GrpcFlags,
+        process: &Process,
+    ) -> anyhow::Result<impl Fn(Vec<Target>) -> ServicePeers + use<>> {
         let is_secure = (self.secure || server.tls_cert.is_some()) && !server.defers_tls();
         let tls = is_secure.then(|| ClientTls::new(tls_config(self.tls, server)));
         let tls = tls.transpose().context("TLS for calls to other members")?.map(Arc::new);
         let lookup = HickoryLookup::new(HickoryConfig { name_servers: self.dns_servers, ..HickoryConfig::default() });
         let dns = process.registry.register(|registry| DnsMetrics::register(registry, &[self.dns_metrics]));
-        Ok(ServicePeers::follow(self.services, Arc::new(lookup.context("DNS")?), tls, dns))
+        let lookup = Arc::new(lookup.context("DNS")?);
+        Ok(move |services| {
+            ServicePeers::follow(services, Arc::<HickoryLookup>::clone(&lookup), tls.clone(), dns.clone())
+        })
     }
 }
 

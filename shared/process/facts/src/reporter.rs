@@ -94,6 +94,11 @@ impl Reporter {
             let services = vec![Service { id, process, version, unknown, ..Service::default() }];
             return Report { received: crate::now(), sent: crate::now(), services };
         }
+        self.full_report(request).await
+    }
+
+    /// Like [`Self::report`], for a caller who may see the facts that are withheld from others.
+    pub async fn full_report(&self, request: Request) -> Report {
         let (received, limit) = (crate::now(), Duration::from_millis(request.timeout).min(MAX_TIMEOUT));
         let own = Service { limits: self.limits.recent(received), ..Service::clone(&self.identity) };
         let inquiry =

@@ -1,5 +1,7 @@
 //! Makes a service a member of a journal: opens the buckets, finds the other members, and starts the tasks. Receivers and rulers use it.
 
+mod volume;
+
 use anyhow::Context;
 use farview_bootstrap::{GrpcFlags, GrpcServerBuilder, Process, host_name};
 use farview_head::Head;
@@ -8,7 +10,7 @@ use farview_journal::{
     JournalTimeline, Parts, Timing,
 };
 use farview_leaf::{LeafLimits, LeafService};
-use farview_model::{Budget, Slots};
+use farview_model::{Budget, Slots, TimeRange};
 use farview_objstore::{BucketConfig, BucketMetrics, Rights};
 use farview_proto::farview::journal_server::JournalServer;
 use farview_shards::{Division, Member, Members, Shards};
@@ -66,6 +68,8 @@ pub struct JournalSettings {
     pub journal: Option<BucketConfig>,
     /// The folder below which blocks are built, and the flag that sets it.
     pub folder: (PathBuf, &'static str),
+    /// The folders in which Thanos may have left blocks, with their external labels.
+    pub tsdbs: Vec<volume::Tsdb>,
     /// The `thanos.source` of the blocks.
     pub source: &'static str,
     /// Whether blocks keep start timestamps.
@@ -91,6 +95,8 @@ pub struct Membership {
     pub step_aside: StepAside,
     /// The [ID](BucketConfig::id) of the bucket of its blocks; 0 without a journal.
     pub bucket_id: u64,
+    /// The times of the blocks that Thanos has left on the volume.
+    pub inherited: Option<TimeRange>,
 }
 
 impl Membership {
@@ -115,7 +121,7 @@ impl Membership {
             StepAside::start(Peers { peers, instance_id: &settings.instance_id, group: &group, shards }, process)
         });
         let members = Members::new(peers, shards.clone(), settings.instance_id, settings.name_flag);
-        Ok(Self { shards, members: Arc::new(members), step_aside, bucket_id: 0 })
+        Ok(Self { shards, members: Arc::new(members), step_aside, bucket_id: 0, inherited: None })
     }
 
     /// Tells the other members to take over, and returns when queries no longer need this one, at the earliest after `drain`. During that
@@ -138,12 +144,12 @@ impl Membership {
     }
 }
 
-/// Creates the clients for the buckets of the journal and of the blocks.
+/// Creates the clients for the buckets of the journal and of the blocks. Also returns [`Membership::inherited`].
 fn open(
     settings: &JournalSettings,
     process: &Process,
     metrics: &JournalMetrics,
-) -> anyhow::Result<(Arc<BucketStorage>, BucketBlocks)> {
+) -> anyhow::Result<(Arc<BucketStorage>, BucketBlocks, Option<TimeRange>)> {
     let bucket_metrics = process.registry.register(BucketMetrics::register);
     let bucket = settings.blocks.create(bucket_metrics.clone())?;
     let own = settings.journal.as_ref().map(|config| config.create(bucket_metrics)).transpose()?;
@@ -156,7 +162,7 @@ fn open(
     let blocks = BucketBlocks::new(&bucket, folder.join("farview-cuts"), settings.source, metrics.clone());
     let mut blocks = blocks.with_context(|| format!("{flag}={}", folder.display()))?;
     (blocks.start_timestamps, blocks.hash) = (settings.start_timestamps, settings.hash);
-    Ok((Arc::new(storage), blocks))
+    Ok((Arc::new(storage), blocks, volume::take_over(&settings.tsdbs, &bucket, settings.source, process)))
 }
 
 /// Joins a journal, and starts the tasks of a member.
@@ -170,12 +176,15 @@ pub async fn join(
     process: &Process,
 ) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let metrics = process.registry.register(JournalMetrics::register);
-    let (storage, blocks) = open(&settings, process, &metrics)?;
+    let (storage, blocks, inherited) = open(&settings, process, &metrics)?;
     let catalog = Catalog::new(Arc::<BucketStorage>::clone(&storage));
     let id = catalog.shared_id();
     let instance_id = member.instance_id.clone();
-    let membership =
-        Membership { bucket_id: settings.blocks.id(), ..Membership::new(String::new(), member, grpc, process)? };
+    let membership = Membership {
+        bucket_id: settings.blocks.id(),
+        inherited,
+        ..Membership::new(String::new(), member, grpc, process)?
+    };
     let Membership { shards, members, step_aside, .. } = membership.clone();
     let name = shards.info().member;
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: Arc::clone(&id) });

@@ -30,7 +30,7 @@ pub(super) async fn largest(api: &Api, is_complete: bool) -> Result<Metrics, Str
 
 /// Counts the series of a metric at a time, up to `limit`. Returns `None` if data are missing.
 async fn count(api: &Api, metric: &str, time: i64, limit: usize) -> Result<Option<u64>, ApiError> {
-    let run = Params::default().run_with(&api.settings, true, api.engine.budget())?;
+    let run = Params::internal().run_with(&api.settings, true, api.engine.budget())?;
     let _cancel = run.cancelled.clone().drop_guard();
     let matchers = Vec::from_iter([Matcher::equal(METRIC_NAME, metric)].into_iter().chain(usage::survey()));
     let mut batches =
@@ -59,7 +59,7 @@ async fn day_before(api: &Api, metric: &Metric, now: i64, limit: usize) -> Resul
 }
 
 async fn find(api: &Api, limit: usize) -> Result<Metrics, ApiError> {
-    let (params, now) = (Params::default(), farview_facts::now());
+    let (params, now) = (Params::internal(), farview_facts::now());
     let start = || params.run_with(&api.settings, true, api.engine.budget());
     let status = api.federate.tsdb_status(&start()?, METRICS, &[]).await?;
     let large = status.series_count_by_metric_name.iter().filter(|metric| metric.value >= MIN_SERIES);

@@ -35,6 +35,8 @@ struct User {
     token: Option<Secret>,
     write: Vec<String>,
     query: Vec<String>,
+    query_all: bool,
+    admin: bool,
 }
 
 /// The permission that a request needs.
@@ -46,16 +48,30 @@ pub enum Right {
     Query,
     /// To see pages with the data of all tenants.
     QueryAll,
+    /// To change the installation or its data.
+    Administer,
 }
 
-/// The tenants for which the user of a request has the needed right. It is an extension of the request.
+/// The rights of a request. It is an extension of the request.
 #[derive(Debug, Clone)]
-pub struct Grant(Vec<String>);
+pub struct Grant {
+    /// The tenants for which the user has the needed right.
+    tenants: Vec<String>,
+    /// Whether the request reads all series, also those without a tenant.
+    pub sees_everything: bool,
+    /// Whether the user has [`Right::Administer`].
+    pub is_admin: bool,
+}
 
 impl Grant {
+    /// Returns the rights of the operator's own rules and checks.
+    pub fn internal() -> Self {
+        Self { tenants: vec![ALL_TENANTS.to_owned()], sees_everything: true, is_admin: false }
+    }
+
     /// Returns whether the user has the right for this tenant.
     pub fn allows(&self, tenant: &str) -> bool {
-        self.0.iter().any(|own| own == tenant || own == ALL_TENANTS)
+        self.tenants.iter().any(|own| own == tenant || own == ALL_TENANTS)
     }
 }
 
@@ -154,11 +170,12 @@ impl Access {
         Arc::clone(&loaded.parsed)
     }
 
-    /// Lets only users with `right` use the routes. A request that names no tenant gets the first one of its user.
-    pub fn protect(&self, routes: Router, right: Right) -> Router {
+    /// Admits only users with the right that a request needs. A request that names no tenant gets the first one of its user.
+    pub fn protect(&self, routes: Router, right_for: fn(&Request) -> Right) -> Router {
         let access = self.clone();
         routes.layer(from_fn(move |mut request: Request, next: Next| {
             let access = access.clone();
+            let right = right_for(&request);
             async move {
                 match access.admit(&mut request, right).await {
                     None => next.run(request).await,
@@ -171,7 +188,10 @@ impl Access {
     /// Adds tenant and [`Grant`] to a request, or returns the response that refuses it.
     async fn admit(&self, request: &mut Request, right: Right) -> Option<Response> {
         // A request without a connection comes from a ruler in this process.
-        request.extensions().get::<ConnectInfo<SocketAddr>>()?;
+        if request.extensions().get::<ConnectInfo<SocketAddr>>().is_none() {
+            request.extensions_mut().insert(Grant::internal());
+            return None;
+        }
         let (parsed, headers) = (self.current(), request.headers_mut());
         let authorization =
             headers.get(header::AUTHORIZATION).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -179,11 +199,25 @@ impl Access {
             let text = "this request needs the password or token of a user in --farview.access-file\n";
             return Some((StatusCode::UNAUTHORIZED, [(header::WWW_AUTHENTICATE, "Basic")], text).into_response());
         };
-        let (verb, tenants) = if right == Right::Write { ("write", &user.write) } else { ("query", &user.query) };
+        let all = [ALL_TENANTS.to_owned()];
+        let (verb, tenants) = match right {
+            Right::Write => ("write", &user.write[..]),
+            Right::Administer if user.admin => ("administer", &all[..]),
+            Right::Administer => {
+                let text = format!("user {:?} needs 'admin: true' in --farview.access-file\n", user.name);
+                return Some((StatusCode::FORBIDDEN, text).into_response());
+            }
+            Right::Query | Right::QueryAll => ("query", if user.query_all { &all[..] } else { &user.query[..] }),
+        };
         let named = headers.get(&self.tenant_header).filter(|value| !value.is_empty());
         let named = named.map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned());
+        let grant = Grant {
+            tenants: tenants.to_vec(),
+            sees_everything: user.query_all && named.is_none(),
+            is_admin: user.admin,
+        };
         let tenant = named.or(tenants.first().cloned()).filter(|_| right != Right::QueryAll);
-        let (tenant, grant) = (tenant.unwrap_or(ALL_TENANTS.to_owned()), Grant(tenants.clone()));
+        let tenant = tenant.unwrap_or(ALL_TENANTS.to_owned());
         let Some(value) = HeaderValue::from_bytes(tenant.as_bytes()).ok().filter(|_| grant.allows(&tenant)) else {
             let text = format!("user {:?} may not {verb} the tenant {tenant:?} (--farview.access-file)\n", user.name);
             return Some((StatusCode::FORBIDDEN, text).into_response());

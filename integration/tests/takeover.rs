@@ -1,0 +1,126 @@
+//! Tests Farview in the roles and on the volumes of Thanos, and the rights of users.
+
+use crate::receive::{COUNT, blocks, now, push, start, start_all, wait_for_pushes};
+use farview_integration::blocks::folder_bucket;
+use farview_integration::process::http;
+use farview_model::TimeRange;
+use farview_testkit::ports::free;
+use farview_testkit::until;
+use farview_workload::{HOUR, Mesh, REQUESTS};
+use serde_json::json;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_router_passes_requests_on_and_acknowledges_nothing_itself() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags =
+        [format!("--tsdb.path={}/data", dir.path().display()), format!("--remote-write.address={}", free().unwrap())];
+    let mut receiver = start(dir.path(), "receive", &flags).await;
+    let address = free().unwrap();
+    let flags = [
+        format!("--receive.hashrings={}", json!([{"endpoints": [receiver.grpc, free().unwrap()]}])),
+        format!("--remote-write.address={address}"),
+        "--receive.hashrings-algorithm=ketama".to_owned(),
+        "--receive.replication-factor=2".to_owned(),
+        "--label=receive_router_replica=\"router-0\"".to_owned(),
+    ];
+    let _router = start(dir.path(), "receive", &flags).await;
+    push(&format!("http://{address}"), now()).await;
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", receiver.grpc)]).await;
+    wait_for_pushes(&query, 1).await;
+    assert!(query.query("{receive_router_replica!=''}", &[]).await.unwrap().vector().is_empty());
+    let send_invalid =
+        async || http().post(format!("http://{address}/api/v1/receive")).body("text").send().await.unwrap().status();
+    assert_eq!(send_invalid().await, 400);
+    receiver.kill().await.unwrap();
+    assert_eq!(send_invalid().await, 503);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blocks_on_the_volume_of_a_receiver_are_uploaded_and_missed_without_a_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let volume = dir.path().join("volume");
+    let bucket = format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket")));
+    let end = (now() / HOUR - 8) * HOUR;
+    Mesh::SMALL.write_blocks(&volume.join("shop"), &[], 0, TimeRange::new(end - HOUR, end - 1), HOUR).unwrap();
+    let flags = [
+        bucket.clone(),
+        format!("--tsdb.path={}", volume.display()),
+        format!("--remote-write.address={}", free().unwrap()),
+        "--label=replica=\"receive-0\"".to_owned(),
+    ];
+    let receiver = start(dir.path(), "receive", &flags).await;
+    let store = start(dir.path(), "store", &[bucket, format!("--data-dir={}/store", dir.path().display())]).await;
+    let endpoints = [&receiver, &store].map(|one| format!("--endpoint={}", one.grpc));
+    for count in [1, 2] {
+        let query = start(dir.path(), "query", &endpoints[..count]).await;
+        let text = format!("{REQUESTS}{{tenant_id='shop'}} @ {}", end / 1_000);
+        let answer = query.query(&text, &[]).await.unwrap();
+        assert_eq!([answer.warnings().is_empty(), !answer.vector().is_empty()], [count == 2; 2], "{answer:?}");
+    }
+    assert_eq!(blocks(&volume.join("shop")).len(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_the_configured_header_of_a_frontend_names_the_tenant() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, url) = start_all(dir.path(), &["--query.enforce-tenancy", "--receive.default-tenant-id=bank"]).await;
+    push(&url, now()).await;
+    let flags =
+        [format!("--query-frontend.downstream-url={}", all.url()), "--query-frontend.tenant-header=X-Org".to_owned()];
+    let frontend = start(dir.path(), "query-frontend", &flags).await;
+    let sees_bank = async |own: &str, forged: &str| {
+        let request = http().get(format!("{}/api/v1/query?query=pushed", frontend.url()));
+        request
+            .header("X-Org", own)
+            .header("THANOS-TENANT", forged)
+            .send()
+            .await
+            .unwrap()
+            .text()
+            .await
+            .unwrap()
+            .contains("bank")
+    };
+    until("the tenant sees its series", async || sees_bank("bank", "shop").await).await;
+    assert!(!sees_bank("shop", "bank").await && !sees_bank("", "bank").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reading_everything_and_administering_are_separate_rights() {
+    let dir = tempfile::tempdir().unwrap();
+    let users = "users: [{name: tenant, token: tenant, query: [default-tenant]}, {name: any, token: any, query: ['*']},
+        {name: reader, token: reader, query_all: true}, {name: admin, token: admin, admin: true},
+        {name: two, password_hash: '$2b$04$QXb9xZYdy2U3Ha1PdMq0xuGsg6gxfJGTflAOhUjhnA0aTwAshV.rm', write: [b]}]";
+    std::fs::write(dir.path().join("access.yml"), users).unwrap();
+    let rules = json!({"groups": [{"name": "a", "interval": "1s", "rules": [{"record": "total", "expr": COUNT}]}]});
+    std::fs::write(dir.path().join("rules.yml"), rules.to_string()).unwrap();
+    let [access, rules] = [("farview.access", "access"), ("rule", "rules")]
+        .map(|(flag, name)| format!("--{flag}-file={}/{name}.yml", dir.path().display()));
+    let (all, url) = start_all(dir.path(), &[&access, &rules, "--web.enable-admin-api"]).await;
+    push(&url.replace("://", "://two:2@"), now()).await;
+    let send = async |user: &str, route: &str| {
+        let (method, path) = route.split_once(' ').unwrap();
+        http().request(method.parse().unwrap(), format!("{}{path}", all.url())).bearer_auth(user).send().await.unwrap()
+    };
+    let total = async |user| send(user, "GET /api/v1/query?query=total").await.text().await.unwrap();
+    until("the ruler has read the series of a tenant", async || total("reader").await.contains("__name__")).await;
+    assert!(!total("tenant").await.contains("__name__") && !total("any").await.contains("__name__"));
+    assert!(total("any").await.contains("query_all"));
+    for (route, expected) in [
+        ("GET /api/v1/labels", [200, 200, 200, 403]),
+        ("GET /api/v1/doctor", [400, 400, 200, 403]),
+        ("GET /rule/api/v1/rules", [403, 200, 200, 403]),
+        ("POST /api/v1/endpoints/gone?address=unknown:1", [403, 403, 403, 404]),
+        ("POST /compact/api/v1/blocks/mark", [403, 403, 403, 400]),
+        ("POST /rule/-/reload", [403, 403, 403, 200]),
+        ("POST /rule/-/flush", [403, 403, 403, 200]),
+        ("POST /receive/-/flush", [403, 403, 403, 200]),
+        ("POST /api/v1/admin/tsdb/delete_series?match[]=other", [403, 403, 403, 204]),
+        ("PUT /compact/api/v1/admin/tsdb/delete_series?match[]=other", [403, 403, 403, 204]),
+    ] {
+        for (user, status) in ["tenant", "any", "reader", "admin"].into_iter().zip(expected).chain([("stranger", 401)])
+        {
+            assert_eq!(send(user, route).await.status(), status, "{user}: {route}");
+        }
+    }
+}
