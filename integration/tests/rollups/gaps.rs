@@ -192,3 +192,21 @@ async fn a_rarely_scraped_counter_has_a_steady_rate_at_the_borders_of_roll_ups()
         assert!(values(&answer).iter().all(|rate| (rate - 1.0).abs() < 1e-6), "{:?}", points(&answer));
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn both_sides_of_a_difference_describe_the_same_time() {
+    let site = Site::new();
+    let offset = |name, lag: f64| series(name, &[("pod", "p")], move |minute| Some(minute as f64 * 1_000.0 - lag));
+    upload(&site, WEEKS, &[offset("produced", 0.0), offset("consumed", 50.0)]);
+    site.compact(&[]).await;
+    let [_store, query] = site.serve(&[]).await;
+    for (side, reads_rollups) in [("sum(produced)", true), ("sum(produced{pod='p'})", false), ("max(produced)", false)]
+    {
+        let answer = graph(&query, &format!("{side} - sum(consumed)"), "2419s", "auto").await;
+        let lags = values(&answer);
+        assert!(
+            !lags.is_empty() && lags.iter().all(|lag| *lag == 50.0) && uses_rollups(&answer) == reads_rollups,
+            "{side}: {answer:?}"
+        );
+    }
+}

@@ -100,6 +100,7 @@ impl Operator for Ready {
 
 /// Evaluates an expression over a grid.
 pub(crate) fn evaluate(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<Value, Error> {
+    aggregate::rollup::sides::align(run, expr, grid)?;
     match expr.value_type() {
         ValueType::String => {
             let Node::String(text) = &expr.unwrapped().node else {
@@ -155,6 +156,7 @@ pub(crate) fn evaluate_fragment(run: &Run<'_>, expr: &Expr, grid: Grid) -> Resul
 
 /// Builds the operators of an expression without evaluating them.
 pub(crate) fn build_only(run: &Run<'_>, expr: &Expr, grid: Grid) -> Result<(), Error> {
+    aggregate::rollup::sides::align(run, expr, grid)?;
     match (expr.value_type(), &expr.unwrapped().node) {
         (ValueType::Scalar, _) => {
             let entered = run.profile.enter(|| measured::name(expr));

@@ -1,8 +1,8 @@
 //! Chooses for each selector which data can answer it: roll-ups, downsampled data or raw samples.
 //!
 //! A user who has not chosen a resolution expects the answer of raw data. Whether a summary gives it depends on the whole path from the
-//! selector to the result. In `sum(status)` the average of a window is close to its samples. In `status == 200` it is not: a single 503
-//! makes the whole window fail.
+//! selector to the result. In `sum(rate(x[1h]))` a small error stays small. In `rate(x[1h]) > 5` it does not. The average of a window never
+//! stands for a sample: a series that exists for one minute of it would count for five.
 //!
 //! The planner therefore walks down the expression with a [`Need`], which each operator can only make stricter. The invariant: it has a
 //! list of the forms that are known to be right, and any other form reads the finest data. `docs/reference/promql.md` has their bounds.
@@ -20,7 +20,7 @@ const WINDOWS_IN_STEP: i64 = 5;
 const WINDOWS_IN_RANGE: i64 = 12;
 /// The same for an instant query, or for a step that has too few windows.
 const WINDOWS_IN_LONG_RANGE: i64 = 72;
-/// The same below a subtraction, which magnifies the error, as in `1 - availability`.
+/// The same for any step below a subtraction, which magnifies the error, as in `1 - availability`.
 const WINDOWS_IN_DIFFERENCE: i64 = 720;
 
 /// Functions of a range that the aggregates of its windows give.
@@ -35,24 +35,10 @@ const OF_WINDOWS: [&str; 8] = [
     "sum_over_time",
 ];
 
-/// Functions whose result for averages is the average of their results.
-const LINEAR: [&str; 11] = [
-    "avg_over_time",
-    "histogram_count",
-    "histogram_sum",
-    "label_join",
-    "label_replace",
-    "sort",
-    "sort_by_label",
-    "sort_by_label_desc",
-    "sort_desc",
-    "sum_over_time",
-    "vector",
-];
-
 /// Functions whose result changes little if their argument does.
-const CONTINUOUS: [&str; 23] = [
+const CONTINUOUS: [&str; 34] = [
     "abs",
+    "avg_over_time",
     "ceil",
     "clamp",
     "clamp_max",
@@ -60,11 +46,15 @@ const CONTINUOUS: [&str; 23] = [
     "exp",
     "floor",
     "histogram_avg",
+    "histogram_count",
     "histogram_fraction",
     "histogram_quantile",
     "histogram_quantiles",
     "histogram_stddev",
     "histogram_stdvar",
+    "histogram_sum",
+    "label_join",
+    "label_replace",
     "last_over_time",
     "ln",
     "log10",
@@ -74,7 +64,13 @@ const CONTINUOUS: [&str; 23] = [
     "quantile_over_time",
     "round",
     "scalar",
+    "sort",
+    "sort_by_label",
+    "sort_by_label_desc",
+    "sort_desc",
     "sqrt",
+    "sum_over_time",
+    "vector",
 ];
 
 /// The resolutions that a query may read. All are in ms, and 0 stands for raw data.
@@ -120,59 +116,36 @@ pub struct Times {
     pub lookback: i64,
 }
 
-/// The accuracy that the enclosing operators require of an expression. The stricter variants name the operator that requires it.
+/// The accuracy that the enclosing operators require of an expression.
 #[derive(Debug, Clone, Copy)]
 enum Need {
-    /// They only add up and scale values, so the average of a window can stand for its samples.
-    Averages,
     /// Values that are close to the true ones, such as a rate or a total of a roll-up.
-    CloseValues(&'static str),
-    /// The true values.
+    CloseValues,
+    /// The true values, for this operator.
     ExactValues(&'static str),
 }
 
 impl Need {
     /// Returns the stricter of two needs.
     fn and(self, other: Self) -> Self {
-        match (self, other) {
-            (Self::Averages, _) | (Self::CloseValues(_), Self::ExactValues(_)) => other,
-            _ => self,
-        }
+        if matches!(self, Self::CloseValues) { other } else { self }
     }
 
-    /// Returns the needs of an operator for its two sides.
-    fn of_binary(binary: &Binary) -> [Self; 2] {
+    fn of_binary(op: BinaryOp) -> Self {
         use BinaryOp::{Add, And, Div, Mul, Or, Pow, Sub, Unless};
-        let has_scalar = [&binary.lhs, &binary.rhs].iter().any(|side| side.value_type() == ValueType::Scalar);
-        let is_join = binary.matching.as_ref().is_some_and(|matching| matching.on || !matching.labels.is_empty());
-        match binary.op {
-            Or => [Self::Averages; 2],
-            And | Unless => [Self::Averages, Self::CloseValues("a join")],
-            Add | Sub | Mul | Div if is_join => [Self::CloseValues("a join"); 2],
-            Add | Sub | Div => [Self::Averages; 2],
-            Mul if has_scalar => [Self::Averages; 2],
-            Mul | Pow => [Self::CloseValues("a product"); 2],
-            op if op.is_comparison() => [Self::ExactValues("a comparison"); 2],
-            op => [Self::ExactValues(op.text()); 2],
+        match op {
+            Or | And | Unless | Add | Sub | Mul | Div | Pow => Self::CloseValues,
+            op if op.is_comparison() => Self::ExactValues("a comparison"),
+            op => Self::ExactValues(op.text()),
         }
     }
 
     fn of_aggregation(op: AggregateOp) -> Self {
-        match op {
-            AggregateOp::Sum | AggregateOp::Avg => Self::Averages,
-            AggregateOp::CountValues => Self::ExactValues(op.text()),
-            _ => Self::CloseValues(op.text()),
-        }
+        if op == AggregateOp::CountValues { Self::ExactValues(op.text()) } else { Self::CloseValues }
     }
 
     fn of_function(name: &'static str) -> Self {
-        if LINEAR.contains(&name) {
-            Self::Averages
-        } else if CONTINUOUS.contains(&name) {
-            Self::CloseValues(name)
-        } else {
-            Self::ExactValues(name)
-        }
+        if CONTINUOUS.contains(&name) { Self::CloseValues } else { Self::ExactValues(name) }
     }
 }
 
@@ -218,10 +191,7 @@ impl Choice {
         let may_use_rollups = step >= WINDOW;
         match need {
             Need::ExactValues(operator) => Self::raw(Limit::Operator(operator)),
-            Need::CloseValues(operator) => Self { may_use_rollups, ..Self::raw(Limit::Operator(operator)) },
-            Need::Averages if step < WINDOWS_IN_STEP * WINDOW => Self { may_use_rollups, ..Self::raw(Limit::Step) },
-            // A sample may be as old as the lookback delta anyway. A value can change much more within an hour.
-            Need::Averages => Self { resolution: WINDOW, limit: Limit::Averages, may_use_rollups },
+            Need::CloseValues => Self { may_use_rollups, ..Self::raw(Limit::Averages) },
         }
     }
 
@@ -232,7 +202,7 @@ impl Choice {
         if !OF_WINDOWS.contains(&function) {
             return Self::raw(Limit::Operator(function));
         }
-        let by_range = range / WINDOWS_IN_RANGE;
+        let by_range = range / if is_subtracted { WINDOWS_IN_DIFFERENCE } else { WINDOWS_IN_RANGE };
         let by_long_range = range / if is_subtracted { WINDOWS_IN_DIFFERENCE } else { WINDOWS_IN_LONG_RANGE };
         let longest = by_range.min(step / WINDOWS_IN_STEP).max(by_long_range);
         let stored = [Resolution::OneHour, Resolution::FiveMinutes].map(Resolution::millis);
@@ -257,6 +227,8 @@ impl Choice {
 pub(crate) struct Choices {
     policy: Policy,
     by_position: HashMap<Span, Choice>,
+    /// The selectors that are compared with one which roll-ups cannot answer. Only the data tell that.
+    pub(crate) without_rollups: std::sync::OnceLock<Vec<Span>>,
 }
 
 /// An expression that the planner has yet to visit.
@@ -281,8 +253,14 @@ impl Choices {
             // The evaluation reports an invalid duration.
             Duration::Expr(expr) => durations::fold(expr, times.step, times.range).unwrap_or(0),
         };
-        let root =
-            Visit { expr, need: Need::Averages, step: times.step, is_subtracted: false, parent: "", aggregation: None };
+        let root = Visit {
+            expr,
+            need: Need::CloseValues,
+            step: times.step,
+            is_subtracted: false,
+            parent: "",
+            aggregation: None,
+        };
         let mut left = Vec::from_iter(policy.is_automatic.then_some(root));
         let mut found = Vec::new();
         let mut offsets = Vec::new();
@@ -313,15 +291,16 @@ impl Choices {
                 }
                 Node::Subquery(subquery) => {
                     let step = subquery.step.as_ref().map_or(times.default_subquery_step, millis);
-                    let need = if visit.parent.is_empty() { Need::Averages } else { Need::of_function(visit.parent) };
+                    let need =
+                        if visit.parent.is_empty() { Need::CloseValues } else { Need::of_function(visit.parent) };
                     left.push(Visit { step, ..below(&subquery.expr, need, "") });
                 }
                 Node::Paren(inner) => left.push(Visit { expr: inner, ..visit }),
-                Node::Unary(unary) => left.push(below(&unary.expr, Need::Averages, "")),
+                Node::Unary(unary) => left.push(below(&unary.expr, Need::CloseValues, "")),
                 Node::Binary(binary) => {
-                    let [lhs, rhs] = Need::of_binary(binary);
+                    let need = Need::of_binary(binary.op);
                     let is_subtracted = visit.is_subtracted || binary.op == BinaryOp::Sub;
-                    let sides = [below(&binary.lhs, lhs, ""), below(&binary.rhs, rhs, "")];
+                    let sides = [below(&binary.lhs, need, ""), below(&binary.rhs, need, "")];
                     left.extend(sides.map(|side| Visit { is_subtracted, ..side }));
                 }
                 Node::Aggregate(aggregate) => {
@@ -336,7 +315,7 @@ impl Choices {
                     let is_range = arg.value_type() == ValueType::Matrix;
                     below(
                         arg,
-                        if is_range { Need::Averages } else { Need::of_function(call.func.name) },
+                        if is_range { Need::CloseValues } else { Need::of_function(call.func.name) },
                         call.func.name,
                     )
                 })),
@@ -346,7 +325,7 @@ impl Choices {
             // In `time() - last_success`, a tiny error of the timestamp is a large error of the age.
             *choice = if reads_clock { Choice::raw(Limit::Operator("time")) } else { choice.for_offsets(&offsets) };
         }
-        Self { policy, by_position: with_one_resolution_in_each_aggregation(&found) }
+        Self { policy, by_position: with_one_resolution_in_each_aggregation(&found), ..Self::default() }
     }
 
     fn get(&self, selector: Span) -> Choice {
@@ -368,7 +347,7 @@ impl Choices {
 
     /// Returns whether the aggregation of a selector may read roll-ups although its series exist.
     pub(crate) fn may_use_rollups(&self, selector: Span) -> bool {
-        self.get(selector).may_use_rollups
+        self.get(selector).may_use_rollups && self.without_rollups.get().is_none_or(|all| !all.contains(&selector))
     }
 
     /// Describes the choice for a selector, if the planner has made it.
@@ -378,7 +357,7 @@ impl Choices {
             Limit::Operator(name) => format!(", because of {name}"),
             Limit::Step => ", because of the step".to_owned(),
             Limit::Range => ", because of the range".to_owned(),
-            Limit::Averages => ", because averages of an hour are too coarse".to_owned(),
+            Limit::Averages => ", because downsampled data have only averages".to_owned(),
             Limit::Aggregation => ", because of another selector of the aggregation".to_owned(),
             Limit::Coarsest => String::new(),
         };
@@ -444,26 +423,26 @@ mod tests {
     }
 
     #[test]
-    fn averages_enter_only_sums_and_ratios() {
+    fn averages_never_stand_for_samples() {
         for (query, expected) in [
-            ("m", "5+"),
-            ("100 * (1 - sum(a) / sum(b)) or vector(0)", "5+ 5+"),
+            ("m", "0+"),
+            ("100 * (1 - sum(a) / sum(b)) or vector(0)", "0+ 0+"),
             ("m == bool 200", "0"),
             ("sum(m) > 1", "0"),
             ("count(m)", "0+"),
             ("max(m)", "0"),
             ("a * b", "0+ 0+"),
             ("a / on (pod) b", "0+ 0+"),
-            ("a and b > 1", "5+ 0"),
+            ("a and b > 1", "0+ 0"),
             ("m - m offset 2m", "0 0"),
-            ("m - m offset 1w", "5+ 5+"),
-            ("rate(m[1d]) - rate(m[1d] offset 30m)", "5+ 5+"),
+            ("m - m offset 1w", "0+ 0+"),
+            ("rate(m[1d]) / rate(m[1d] offset 30m)", "5+ 5+"),
             ("timestamp(m)", "0"),
             ("time() - m", "0"),
             ("timestamp(a) - sum(b)", "0 0"),
             ("last_over_time(m[1d])", "0"),
             ("avg_over_time(m[1d:1m])", "0"),
-            ("avg_over_time(m[1d:1h])", "5+"),
+            ("avg_over_time(m[1d:1h])", "0+"),
             ("max_over_time(m[1d:1h])", "0+"),
             ("count_over_time(m[1d:1h])", "0"),
         ] {
@@ -498,6 +477,7 @@ mod tests {
             ("increase(m[3d]) * on (job) objective", 0, "60+ 0"),
             ("sum(increase(m[3d]) * on (job) objective)", 0, "0+ 0"),
             ("increase(m[30d]) > 1", 0, "0"),
+            ("1 - rate(m[1h])", 720, "0+"),
             ("1 - rate(m[1d])", 0, "0"),
             ("1 - rate(m[28d])", 0, "5+"),
         ] {

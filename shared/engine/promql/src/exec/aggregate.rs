@@ -20,7 +20,7 @@ mod distributed;
 mod fold;
 mod offer;
 mod parts;
-mod rollup;
+pub(super) mod rollup;
 mod values;
 
 /// The groups of an aggregation, numbered in order of first appearance. The key of every series is written to a reused

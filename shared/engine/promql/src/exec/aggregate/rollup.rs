@@ -13,6 +13,7 @@ mod contribution;
 mod form;
 mod found;
 mod reading;
+pub(crate) mod sides;
 mod slots;
 mod terms;
 mod totals;
