@@ -87,6 +87,24 @@ impl Twins {
     }
 }
 
+/// Returns [`farview_facts::Service::pushed_targets`].
+pub(crate) fn targets(head: &Head) -> Vec<(u32, farview_facts::Labels)> {
+    let recent = TimeRange::new(farview_facts::now() - 300_000, i64::MAX);
+    let mut found = Vec::new();
+    for stream in head.streams() {
+        for series in stream.select(&[Matcher::equal(METRIC_NAME, "up")], recent, Slots::ALL).iter() {
+            let labels = series.labels().with(stream.external());
+            found.push((labels.only(|name| ["job", "instance"].contains(&name)).hash64() as u32, labels));
+        }
+    }
+    found.sort_unstable();
+    found.truncate(4 * farview_facts::prometheus::MAX_TARGETS);
+    found
+        .iter()
+        .map(|(hash, labels)| (*hash, farview_facts::labels(&labels.without(|name| name == "instance"))))
+        .collect()
+}
+
 /// Returns the labels in which replicas differ, and whether each one is an external label. Replicas have the same series `up`.
 pub(crate) fn replica_labels(head: &Head) -> BTreeMap<String, bool> {
     let (mut seen, mut found) = (HashSet::new(), BTreeMap::new());

@@ -3,7 +3,7 @@
 use crate::state::CurrentSnapshot;
 use farview_facts::prometheus::{self as facts, MAX_TARGETS};
 use farview_facts::{Range, Reporter};
-use farview_model::{Budget, Labels};
+use farview_model::{Budget, Labels, RelabelConfig, relabel};
 use farview_prometheus::{OwnMetrics, Prometheus};
 use farview_storeapi::StoreError;
 use serde::Deserialize;
@@ -45,6 +45,36 @@ struct Scalar {
     result: (f64, String),
 }
 
+/// The parts of `prometheus.yml` that the doctor needs.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Configuration {
+    alerting: Alerting,
+    rule_files: Vec<String>,
+    scrape_configs: Vec<Job>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct Alerting {
+    alert_relabel_configs: Vec<RelabelConfig>,
+    /// Each of them can have rules of its own.
+    alertmanagers: Vec<Self>,
+}
+
+#[derive(Deserialize)]
+struct Job {
+    job_name: String,
+    scrape_interval: farview_config::PromDuration,
+}
+
+impl Configuration {
+    fn alert_labels(&self, external: &Labels) -> Option<Labels> {
+        let first = self.alerting.alertmanagers.first().filter(|_| !self.rule_files.is_empty())?;
+        relabel(&relabel(external, &self.alerting.alert_relabel_configs)?, &first.alert_relabel_configs)
+    }
+}
+
 impl PrometheusFacts {
     pub(crate) fn report_to(self, reporter: &Reporter) {
         let this = Arc::new(self);
@@ -81,7 +111,14 @@ impl PrometheusFacts {
         let renamed = self.state.get().renamed.clone().into_iter();
         let folder = self.folder.clone();
         let wrong_folder = tokio::task::spawn_blocking(move || wrong_folder(&folder, &metrics, started)).await;
+        let configuration: Configuration = prometheus.configuration(TIMEOUT).await.unwrap_or_default();
         Ok(facts::Prometheus {
+            alert_labels: configuration.alert_labels(&labels).as_ref().map(farview_facts::labels),
+            slowest_job: configuration
+                .scrape_configs
+                .into_iter()
+                .map(|job| (job.scrape_interval.as_millis(), job.job_name))
+                .max(),
             id: runtime.start_time,
             version,
             started,

@@ -220,7 +220,8 @@ impl Prometheus {
     }
 
     /// Reads the loaded configuration file.
-    async fn configuration<T: serde::de::DeserializeOwned>(&self, timeout: Duration) -> Result<T, StoreError> {
+    /// `T` has the keys that the caller needs.
+    pub async fn configuration<T: serde::de::DeserializeOwned>(&self, timeout: Duration) -> Result<T, StoreError> {
         #[derive(Deserialize)]
         struct Config {
             yaml: String,

@@ -43,6 +43,11 @@ pub(crate) fn reporter(identity: &Service, component: &str, readiness: &Readines
             reload_failed: !state.is_current(),
         });
         own.certificates = certificates.collect();
+        for flag in ["data-dir", "tsdb.path"] {
+            let volume = nix::sys::statvfs::statvfs(own.flag(flag)).ok().filter(|volume| volume.blocks() > 0);
+            own.free_space
+                .extend(volume.map(|it| (flag.to_owned(), it.blocks_available().saturating_mul(it.fragment_size()))));
+        }
         let memory = memory::anonymous().zip(own.memory_limit);
         own.memory.extend(memory.map(|(used, limit)| Memory { flag: None, used, limit }));
     });

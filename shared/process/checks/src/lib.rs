@@ -12,6 +12,7 @@ mod bucket {
     pub(crate) mod blocked;
     pub(crate) mod conditional_writes;
     pub(crate) mod downsampling;
+    pub(crate) mod ended;
     pub(crate) mod gaps;
     pub(crate) mod lifecycle_aborts;
     pub(crate) mod lifecycle_deletes;
@@ -25,6 +26,7 @@ mod delays {
     pub(crate) mod retention;
 }
 mod discovery {
+    pub(crate) mod cycle;
     pub(crate) mod load_balancer;
     pub(crate) mod no_addresses;
     pub(crate) mod no_tcp;
@@ -40,6 +42,7 @@ mod labels {
     pub(crate) mod pushed_replicas;
     pub(crate) mod shared_name;
     pub(crate) mod twin_senders;
+    pub(crate) mod two_ways;
     pub(crate) mod unknown_replica;
 }
 mod load {
@@ -52,6 +55,7 @@ mod load {
 mod machines {
     pub(crate) mod certificates;
     pub(crate) mod clocks;
+    pub(crate) mod disks;
     pub(crate) mod tls;
     pub(crate) mod versions;
 }
@@ -61,6 +65,7 @@ mod prometheus {
     pub(crate) mod data_folder;
     pub(crate) mod no_samples;
     pub(crate) mod overlapping_compaction;
+    pub(crate) mod rare_scrapes;
     pub(crate) mod reload;
     pub(crate) mod retention;
     pub(crate) mod unreachable;
@@ -125,6 +130,11 @@ pub const CHECKS: &[Check] = &[
     labels::unknown_replica::CHECK,
     labels::pushed_replicas::CHECK,
     labels::twin_senders::CHECK,
+    labels::two_ways::CHECK,
+    discovery::cycle::CHECK,
+    prometheus::rare_scrapes::CHECK,
+    bucket::ended::CHECK,
+    machines::disks::CHECK,
     labels::changed::CHECK,
     bucket::other_compactor::CHECK,
     discovery::no_addresses::CHECK,

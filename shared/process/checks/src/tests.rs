@@ -121,3 +121,58 @@ fn a_member_that_has_stepped_aside_is_named_once() {
     let own = Service { stepped_aside: vec![aside("store")], ..service("store") };
     assert_eq!(findings("stepped-aside", &own, &Endpoint::default())[0].places[0].name, "store store");
 }
+
+fn sidecar(id: &str, prometheus: Prometheus) -> Service {
+    let labels = [("cluster", "west"), ("replica", id)].map(|(name, value)| (name.to_owned(), value.to_owned())).into();
+    Service {
+        id: id.to_owned(),
+        prometheus: Some(Ok(Prometheus { id: id.to_owned(), labels, ..prometheus })),
+        ..service("sidecar")
+    }
+}
+
+/// Returns whether a check has a finding about services and a query service over them.
+fn is_found(check: &str, mut services: Vec<Service>) -> bool {
+    let endpoints =
+        services.iter().map(|one| Endpoint { service: Some(one.id.clone()), ..Endpoint::default() }).collect();
+    let flags = [("query.replica-label".to_owned(), "replica".to_owned())].into();
+    services.push(Service { flags, query: Some(Query { endpoints, ..Query::default() }), ..service("query") });
+    diagnose(&Report { received: NOW, sent: NOW, services }).findings.iter().any(|finding| finding.check == check)
+}
+
+#[test]
+fn doubled_and_missing_data_are_reported() {
+    let label = |name: &str, value: &str| farview_facts::Labels::from([(name.to_owned(), value.to_owned())]);
+    for is_wrong in [true, false] {
+        let pushed_targets = vec![(7, label("cluster", if is_wrong { "west" } else { "east" }))];
+        let scraping = sidecar("a", Prometheus { targets: vec![7], started: Some(0), ..Prometheus::default() });
+        let alerting = |id| {
+            sidecar(
+                id,
+                Prometheus {
+                    alert_labels: Some(label("replica", if is_wrong { id } else { "" })),
+                    ..Prometheus::default()
+                },
+            )
+        };
+        let slowest_job = Some((if is_wrong { HOUR } else { MINUTE }, "cloud".to_owned()));
+        let free_space = [("data-dir".to_owned(), if is_wrong { 0 } else { 1 << 30 })].into();
+        let stored = vec![farview_facts::Range(0, NOW - if is_wrong { 36 * DAY } else { HOUR })];
+        let mut store = service("store");
+        store.inventory.get_or_insert_default().streams.push(farview_facts::bucket::Stream {
+            labels: label("cluster", "west"),
+            stored,
+            ..Default::default()
+        });
+        for (check, services) in [
+            ("targets-arrive-twice", vec![scraping.clone(), Service { pushed_targets, ..service("receive") }]),
+            ("alerts-sent-twice", vec![alerting("a"), alerting("b")]),
+            ("query-loop", vec![service(if is_wrong { "query" } else { "store" })]),
+            ("scrapes-too-rare", vec![sidecar("a", Prometheus { slowest_job, ..Prometheus::default() })]),
+            ("disk-full", vec![Service { free_space, ..service("store") }]),
+            ("uploads-ended", vec![scraping, store]),
+        ] {
+            assert_eq!(is_found(check, services), is_wrong, "{check}");
+        }
+    }
+}

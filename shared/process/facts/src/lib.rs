@@ -144,6 +144,10 @@ pub struct Service {
     pub twin_senders: Option<Problem>,
     /// For a receiver, the labels in which pushed replicas differ, and whether each one becomes an external label.
     pub pushed_replica_labels: BTreeMap<String, bool>,
+    /// For a receiver, the targets with the smallest [hashes](prometheus::Prometheus::targets), and their labels without `instance`.
+    pub pushed_targets: Vec<(u32, Labels)>,
+    /// The free bytes on the volumes of its data, by the flags that name them.
+    pub free_space: BTreeMap<String, u64>,
     /// Descriptions of the facts that it could not determine.
     pub unknown: Vec<String>,
     /// Its recent warnings and errors, if they were requested.

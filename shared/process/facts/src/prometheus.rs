@@ -24,6 +24,10 @@ pub struct Prometheus {
     pub flags: BTreeMap<String, String>,
     /// Maximum age of the late samples that it accepts.
     pub out_of_order_window: i64,
+    /// The external labels that its alerts have after relabelling, if it has rules and Alertmanagers.
+    pub alert_labels: Option<Labels>,
+    /// The longest scrape interval, and its job.
+    pub slowest_job: Option<(i64, String)>,
     /// Whether its last reload has failed.
     pub reload_failed: bool,
     /// Difference between its clock and that of the sidecar.

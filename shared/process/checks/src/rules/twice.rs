@@ -1,4 +1,4 @@
-//! Rulers that send the same alerts with different labels.
+//! Rulers or Prometheus servers that send the same alerts with different labels.
 
 use crate::Severity::Warning;
 use crate::{Check, Finding, Installation};
@@ -27,6 +27,17 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
                 findings.push(finding.in_flags_of(first).at(*second));
             }
         }
+    }
+    let pairs =
+        installation.namesakes(|(_, a), (_, b)| a.alert_labels.iter().zip(&b.alert_labels).any(|(a, b)| a != b));
+    for ((first, _), (second, _)) in pairs {
+        let finding = Finding::new(
+            Warning,
+            "Two replicas of Prometheus send their alerts with their replica label.",
+            "Alertmanager takes them for different alerts, and notifies twice.",
+            "Remove the replica label with the action `labeldrop` in `alerting.alert_relabel_configs`.",
+        );
+        findings.push(finding.at(first).at(second));
     }
     findings
 }
