@@ -90,6 +90,8 @@ pub(crate) struct Deliveries {
     sender_labels: Option<Vec<String>>,
     replica_labels: Vec<String>,
     backlogs: Mutex<BTreeMap<Labels, Backlog>>,
+    /// For each sender, the time of the oldest sample that has arrived before this member had loaded any series, in ms.
+    early: Mutex<BTreeMap<Labels, i64>>,
     /// The outages, and the time of the last search for their series in ms.
     outages: Mutex<(BTreeMap<Key, Outage>, i64)>,
     /// The result of the last round, and the slots that it has read.
@@ -149,6 +151,19 @@ impl Deliveries {
         }
     }
 
+    /// Records a request if this member is starting. Afterwards its series would no longer show that they were late.
+    pub(crate) fn note_early(&self, series: &[Sampled]) {
+        if self.sender_labels.is_none() || !self.announced.lock().1.is_empty() {
+            return;
+        }
+        let mut early = self.early.lock();
+        for Sampled { external, key, times } in series.iter().take(MAX_SENDERS.saturating_sub(early.len())) {
+            let oldest =
+                early.entry(self.sender(external, record::labels(key).unwrap_or_default().iter())).or_insert(i64::MAX);
+            *oldest = times.mint.min(*oldest);
+        }
+    }
+
     /// Reads the progress from the series in memory. It is called every second, and may block.
     pub(crate) fn round(&self, head: &Head, slots: Slots, now: i64) {
         if self.sender_labels.is_none() {
@@ -194,11 +209,12 @@ impl Deliveries {
         let (outages, searched) = &mut *self.outages.lock();
         let is_due = !(0..SEARCH_INTERVAL).contains(&(now - *searched));
         let has_started = self.announced.lock().1.is_empty();
+        let early = if slots.is_empty() { BTreeMap::new() } else { std::mem::take(&mut *self.early.lock()) };
         let mut due = Vec::new();
         for (key, info) in senders.iter() {
             if let Some(outage) = outages.get(key) {
                 due.extend(outage.needs_search(info, is_due, now).then_some(key));
-            } else if let Some(outage) = Outage::of(info, has_started, now) {
+            } else if let Some(outage) = Outage::of(info, has_started, early.get(&key.0).copied(), now) {
                 outages.insert(key.clone(), outage);
                 due.push(key);
             }
@@ -565,5 +581,9 @@ mod tests {
         };
         let rounds = [[1_000, 1_000, 1_025], [1_025, 1_000, 1_026], [1_030, 1_030, 1_031]];
         assert_eq!(rounds.map(has_backlog), [true, true, false]);
+
+        let restarted = self::deliveries();
+        restarted.note_early(&[Sampled { times: TimeRange::new(1_035_000, 1_060_000), ..deliver("up", 1_060) }]);
+        assert_eq!(announced(&restarted, &head, 1_061_000).unwrap().backlog_after, Some(1_030_000));
     }
 }

@@ -120,6 +120,7 @@ impl Receiver {
             let restricted =
                 admission.verdict.load().refusing().map(|one| Problem { since: one.since, error: one.notice().text });
             (own.refused_samples, own.twin_senders) = (restricted.or(refusals.recent()), twins.recent());
+            own.pushed_targets = senders::targets(journal.head());
             own.pushed_replica_labels = senders::replica_labels(journal.head());
             let flag = Some("--farview.journal-memory".to_owned());
             own.memory.push(farview_facts::Memory { flag, used: journal.memory(), limit: max_series_memory });
@@ -165,6 +166,7 @@ impl Receiver {
             self.twins.log("two senders have equal labels", &text);
             self.twins.record(text);
         }
+        self.deliveries.note_early(&intake.sampled);
         let arrived = self.journal.now();
         let written = self.write(&sender.tenant, &mut intake).await;
         let now = self.journal.now();

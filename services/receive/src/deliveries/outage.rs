@@ -38,9 +38,9 @@ pub(super) struct Outage {
 }
 
 impl Outage {
-    /// Returns the outage of a steady sender that is late.
-    pub(super) fn of(info: &SenderInfo, has_started: bool, now: i64) -> Option<Self> {
-        let began = info.last_scrape.filter(|_| info.is_steady)?;
+    /// Returns the outage of a steady sender that is late. `early` is its oldest sample that has arrived while this member started.
+    pub(super) fn of(info: &SenderInfo, has_started: bool, early: Option<i64>, now: i64) -> Option<Self> {
+        let began = info.last_scrape.filter(|_| info.is_steady)?.min(early.unwrap_or(i64::MAX));
         let is_short = now - began <= info.interval + MIN_PAUSE;
         let late_after = if has_started && is_short { LATE_AFTER_START } else { LATE_AFTER };
         let outage = Self {
@@ -51,7 +51,7 @@ impl Outage {
             outstanding: LastSamples::new(),
             active: now,
         };
-        outage.is_late(info, now).then_some(outage)
+        (now - began > info.interval + late_after).then_some(outage)
     }
 
     fn is_late(&self, info: &SenderInfo, now: i64) -> bool {

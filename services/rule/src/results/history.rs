@@ -123,9 +123,10 @@ impl History {
         }
         let past = self.read_from(group, until, true).await;
         // A renamed group has no progress in the journal, but its alerts are there. They must not wait for a cluster that is away.
-        if matches!(past, Err(Unreadable::Incomplete(_)))
+        if past.as_ref().ok().is_none_or(|past| past.evaluated.is_none() && past.alerts.states.is_empty())
             && self.recent.is_some()
             && let Ok(recent) = self.read_from(group, until, false).await
+            && recent.evaluated.is_none()
             && !recent.alerts.states.is_empty()
         {
             return Ok(recent);
