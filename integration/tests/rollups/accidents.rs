@@ -385,3 +385,73 @@ async fn replication_names_a_block_with_a_wrong_checksum() {
     let (is_done, said) = site.replicate().await;
     assert!(!is_done && said.contains(name(&block)), "{said}");
 }
+
+const TWO_PODS: [(&str, &str, f64); 2] = [("cost", "a", 1.0), ("cost", "b", 10.0)];
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restore_after_a_rewrite_brings_the_totals_back() {
+    let site = Site::new();
+    let block = upload(&site, &[("cluster", "east")], &TWO_PODS);
+    let backup = format!("--objstore-backup.config={}", folder_bucket(&site.dir.path().join("backup")));
+    assert!(tools(&site.bucket, &["bucket", "backup", &backup]).await.0);
+    let change = r#"--rewrite.to-delete-config=[{matchers: '{pod="b"}'}]"#;
+    assert!(
+        tools(&site.bucket, &["bucket", "rewrite", "--id", name(&block), "--no-dry-run", "--delete-blocks", change])
+            .await
+            .0
+    );
+    let unmark = ["bucket", "mark", "--remove", "--marker=deletion-mark.json", "--id", name(&block)];
+    assert!(tools(&site.bucket, &unmark).await.1.contains("replaces it"));
+    site.compact(&[]).await;
+    assert!(tools(&site.bucket, &["bucket", "restore", &backup]).await.0);
+    assert_constant(&cost(&site, "5m").await, 11.0);
+    site.compact(&EXPIRE).await;
+    assert_constant(&cost(&site, "5m").await, 11.0);
+
+    let other = Site::new();
+    upload(&other, &[("cluster", "west")], &TWO_PODS);
+    assert!(!tools(&other.bucket, &["bucket", "backup", &backup]).await.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pod_that_outlives_the_roll_ups_counts_in_sums() {
+    let site = Site::new();
+    upload(&site, &[("cluster", "east")], &TWO_PODS);
+    let exception = r#"--retention.config=[{series: 'cost{pod="b"}', raw: 0d, 5m: 0d, 1h: 0d, rollups: 0d}]"#;
+    site.compact(&[&EXPIRE[..], &["--retention.rollups=30d", exception]].concat()).await;
+    assert_constant(&cost(&site, "auto").await, 10.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_upper_query_service_counts_both_buckets_of_a_cluster() {
+    let sites = [Site::new(), Site::new()];
+    let mut lower = Vec::new();
+    for (site, pod) in sites.iter().zip(TWO_PODS) {
+        upload(site, &[("cluster", "east")], &[pod]);
+        site.compact(&[]).await;
+        lower.push(site.serve(&[]).await);
+    }
+    let endpoints = Vec::from_iter(lower.iter().map(|[_, query]| format!("--endpoint={}", query.grpc)));
+    let upper = crate::receive::start(sites[0].dir.path(), "query", &endpoints).await;
+    assert_constant(&ask(&upper, "sum(cost)", DAYS.maxt, "auto").await, 11.0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_upload_says_what_the_bucket_lacks() {
+    let [local, site] = [Site::new(), Site::new()];
+    let block = upload(&local, &[], &TWO_PODS);
+    let send = async |label| {
+        tools(&site.bucket, &["bucket", "upload-blocks", "--path", local.bucket.to_str().unwrap(), "--label", label])
+            .await
+    };
+    assert!(send("cluster=\"typo\"").await.0 && send("cluster=\"typo\"").await.0);
+    let (is_done, said) = send("cluster=\"east\"").await;
+    assert!(!is_done && said.contains("other labels"), "{said}");
+    assert!(
+        tools(&site.bucket, &["bucket", "mark", "--marker=deletion-mark.json", "--details=typo", "--id", name(&block)])
+            .await
+            .0
+    );
+    let (is_done, said) = send("cluster=\"east\"").await;
+    assert!(!is_done && said.contains("marked for deletion"), "{said}");
+}

@@ -118,6 +118,9 @@ pub struct FarviewInfo {
     /// Set by query services: those of their stores that announce deletions.
     #[prost(message, repeated, tag = "1108")]
     pub deleting_stores: ::prost::alloc::vec::Vec<InfoResponse>,
+    /// Set by query services: the bucket_id and the tsdb_infos of each bucket below them.
+    #[prost(message, repeated, tag = "1109")]
+    pub buckets: ::prost::alloc::vec::Vec<InfoResponse>,
 }
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -125,7 +125,10 @@ impl Step {
 
 async fn delete<S: Storage>(storage: &S, view: &View, garbage: &Garbage) -> Result<Effect, BucketError> {
     let effect = match garbage.reason {
-        Reason::AbandonedUpload(_) => Effect::DeletedUpload,
+        Reason::AbandonedUpload(_) => {
+            tracing::warn!(block = %garbage.id, reason = %garbage.reason, "deleting a folder without meta.json");
+            Effect::DeletedUpload
+        }
         Reason::OldTombstone(_) | Reason::BesideTombstone => Effect::Other,
         _ => Effect::Deleted,
     };

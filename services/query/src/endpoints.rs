@@ -31,7 +31,7 @@ use farview_discovery::{
 };
 use farview_facts::Limits;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
-use farview_storeapi::{EndpointInfo, MissingData, Role};
+use farview_storeapi::{EndpointInfo, MissingData, Role, StoreInfo, TsdbInfo};
 use farview_telemetry::GrpcMetrics;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use selector::Selector;
@@ -288,10 +288,39 @@ impl Endpoints {
         self.announcements().iter().filter_map(|info| info.rollups).reduce(TimeRange::union)
     }
 
+    /// Returns the streams of each bucket, also of those behind other query services.
+    pub(crate) fn buckets(&self) -> Vec<EndpointInfo> {
+        let known = self.announcements();
+        let stores = known.iter().filter(|info| info.role() == Role::Store && info.bucket_id != 0).map(Arc::as_ref);
+        let mut all: BTreeMap<u64, BTreeMap<Labels, TimeRange>> = BTreeMap::new();
+        for info in stores.chain(known.iter().flat_map(|info| &info.buckets)) {
+            for tsdb in info.store.iter().flat_map(|store| &store.tsdbs).filter(|tsdb| self.keeps(&tsdb.labels)) {
+                let range = all.entry(info.bucket_id).or_default().entry(tsdb.labels.clone()).or_insert(tsdb.range);
+                *range = range.union(tsdb.range);
+            }
+        }
+        let describe = |(bucket_id, streams): (u64, BTreeMap<_, _>)| {
+            let tsdbs = streams.into_iter().map(|(labels, range)| TsdbInfo { labels, range }).collect();
+            let store = StoreInfo {
+                range: TimeRange::ALL,
+                supports_sharding: true,
+                supports_without_replica_labels: true,
+                tsdbs,
+            };
+            EndpointInfo {
+                bucket_id,
+                store: Some(store),
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                ..EndpointInfo::default()
+            }
+        };
+        all.into_iter().map(describe).collect()
+    }
+
     /// Reports whether two buckets have matching data for the same times, with external labels that differ at most in replica labels.
     pub(crate) fn is_in_several_buckets(&self, criteria: &EndpointCriteria<'_>) -> bool {
         let mut streams: HashMap<Labels, Vec<(u64, TimeRange)>> = HashMap::new();
-        for info in self.announcements().iter().filter(|info| info.role() == Role::Store && info.bucket_id != 0) {
+        for info in self.buckets() {
             for tsdb in info.store.iter().flat_map(|store| &store.tsdbs).filter(|tsdb| criteria.may_match(&tsdb.labels))
             {
                 let range = tsdb.range.intersect(criteria.range);

@@ -51,6 +51,14 @@ impl AsRef<LogFlags> for BucketFlags {
     }
 }
 
+/// Returns the blocks on which readers depend, without roll-ups.
+fn blocks_in_use(inventory: &farview_block::Inventory) -> impl Iterator<Item = &farview_block::BlockMeta> {
+    let all = inventory
+        .described()
+        .filter(|(entry, _)| entry.kind == farview_block::BlockKind::Series && entry.state.is_in_use());
+    all.map(|(_, block)| &*block.meta)
+}
+
 impl BucketFlags {
     pub(crate) fn validate(&self) -> Result<(), Error> {
         self.objstore.require("object store")

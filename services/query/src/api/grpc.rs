@@ -181,6 +181,7 @@ impl Grpc {
         };
         info.missing = self.endpoints.missing_data(&self.replica_labels);
         info.deleting_stores = self.endpoints.deleting_stores();
+        info.buckets = self.endpoints.buckets();
         info.rollups = self.endpoints.rollups();
         let mut range = TimeRange::EMPTY;
         let mut tsdbs = Vec::new();
@@ -235,6 +236,8 @@ impl Grpc {
             let sets = sets.chain(info.missing.iter_mut().map(|missing| &mut missing.labels));
             sets.for_each(|labels| *labels = labels.without(|name| name == label));
             info.notices.clear();
+            info.buckets.clear();
+            info.deleting_stores.clear();
         }
         info.label_sets.sort_unstable();
         info.label_sets.dedup();

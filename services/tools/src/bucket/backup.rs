@@ -135,6 +135,10 @@ impl Tool for Backup {
         let has_journal = journals.iter().any(|copy| !copy.names.is_empty());
         ensure!(source.entries().next().is_some() || has_journal, "{} has no blocks and no journal", bucket.name());
         let before = Inventory::read(&backup).await?;
+        ensure!(
+            !is_of_another_bucket(&before, &source),
+            "the backup has only blocks with other external labels; give each bucket its own backup"
+        );
         let mut states = States::list(&backup).await?;
         if states.times.is_empty() && before.described().next().is_some() {
             states.add(State::of_all(&before)).await?;
@@ -213,6 +217,18 @@ fn count_gone(state: &State, backup: &Inventory, bucket: &Inventory) -> usize {
     let saved = state.blocks.iter().filter_map(|id| backup.blocks.blocks.get(id));
     let is_in_use = |id: BlockId| bucket.get(id).is_some_and(|entry| entry.state.is_in_use());
     saved.filter(|block| !is_in_use(block.meta.ulid) && !holders.have_all(&block.meta, |_| true)).count()
+}
+
+/// Returns whether a backup and a bucket both have blocks, and share neither a stream nor an upload.
+fn is_of_another_bucket(backup: &Inventory, bucket: &Inventory) -> bool {
+    use farview_block::lineage::{labels, sources};
+    let holders: Holders<'_> = backup.described().map(|(_, block)| &*block.meta).collect();
+    let streams = std::collections::BTreeSet::from_iter(backup.described().map(|(_, block)| labels(&block.meta)));
+    let is_known = |block: &FetchedBlock| {
+        streams.iter().any(|stream| labels(&block.meta).iter().all(|(name, value)| stream.get(name) == Some(value)))
+            || sources(&block.meta).iter().any(|id| !holders.of(*id).is_empty())
+    };
+    !streams.is_empty() && bucket.described().next().is_some() && !bucket.described().any(|(_, block)| is_known(block))
 }
 
 /// Reads the checksums of those blocks that seem to be intact. Returns the reason for each one that is damaged or cannot be read.

@@ -126,11 +126,19 @@ impl Tool for Mark {
             writeln!(out, "{id}: {done}: {}{dry}", marker.name())?;
         }
         let is_new = |id: BlockId| before.get(id).is_some_and(|entry| entry.state != BlockState::LastCopy);
-        for entry in Inventory::read(&bucket)
-            .await?
-            .entries()
-            .filter(|entry| entry.state == BlockState::LastCopy && is_new(entry.id))
+        let after = Inventory::read(&bucket).await?;
+        for entry in
+            self.ids.iter().filter(|_| self.remove && marker == Marker::Deletion).filter_map(|id| after.get(*id))
         {
+            if let BlockState::Replaced { by } = entry.state {
+                writeln!(
+                    out,
+                    "{}: {by} replaces it, so a compactor deletes it nevertheless; mark that block to keep this one",
+                    entry.id
+                )?;
+            }
+        }
+        for entry in after.entries().filter(|entry| entry.state == BlockState::LastCopy && is_new(entry.id)) {
             writeln!(
                 out,
                 "{}: is served again, because a marked block had replaced it; mark it too if its data must go",

@@ -5,7 +5,8 @@ use anyhow::bail;
 use axum::Router;
 use clap::Args;
 use farview_block::{
-    BlockId, BlockKind, BlockMeta, BlockState, FetchedBlock, Inventory, JOURNALS, Lister, Mirror, deletions,
+    BlockId, BlockKind, BlockMeta, BlockState, FetchedBlock, Holders, Inventory, JOURNALS, Lister, Mirror, Provenance,
+    deletions,
 };
 use farview_bootstrap::{App, CancellationToken, HttpServer, Process, Servers, ServiceFlags};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
@@ -259,7 +260,11 @@ impl Job {
         if flags.blocks_only || !flags.ids.is_empty() {
             return Ok(());
         }
-        let left_out = self.find_left_out(&source, range, now).await?;
+        let mut left_out = self.find_left_out(&source, range, now).await?;
+        left_out.extend(
+            find_reduced(&source, &target)
+                .map(|id| format!("the series that a deletion has removed only from {id} in the copy")),
+        );
         self.metrics.left_out.set(left_out.len() as i64);
         if left_out != self.left_out && !left_out.is_empty() {
             let text = format!(
@@ -293,6 +298,19 @@ impl Job {
         ];
         Ok(parts.into_iter().flatten().collect())
     }
+}
+
+/// Returns the blocks of the copy with a deletion that the source has cancelled or undone. Readers prefer them to the complete blocks.
+fn find_reduced(source: &Inventory, target: &Inventory) -> impl Iterator<Item = BlockId> {
+    let holders: Holders<'_> = super::blocks_in_use(source).collect();
+    let is_reduced = move |copy: &&BlockMeta| {
+        let deletions = Provenance::of(copy).deletions;
+        let is_complete = |own: &&BlockMeta| {
+            own.resolution() == copy.resolution() && !deletions.is_subset(&Provenance::of(own).deletions)
+        };
+        !deletions.is_empty() && copy.compaction.sources.iter().any(|id| holders.of(*id).iter().any(is_complete))
+    };
+    super::blocks_in_use(target).filter(is_reduced).map(|copy| copy.ulid)
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]

@@ -2,7 +2,9 @@
 
 use super::{BucketFlags, label};
 use clap::Args;
-use farview_block::{BlockId, Inventory, Shipper, ShipperConfig, ShipperMetrics, Source, deletions};
+use farview_block::{
+    BlockId, BlockMeta, Holders, Inventory, Provenance, Shipper, ShipperConfig, ShipperMetrics, Source, deletions,
+};
 use farview_bootstrap::Tool;
 use farview_bootstrap::progress;
 use farview_config::{Error, Flags};
@@ -120,8 +122,44 @@ impl Tool for UploadBlocks {
                 "{id}: the uploaded block still has series that were deleted in Prometheus; delete them with 'farview tools bucket delete-series'"
             )?;
         }
-        Ok(shipped.compacted == 0 && revived.is_empty() && deletions.is_empty())
+        let differences = if shipped.present > 0 {
+            differences(&self.path, &labels, &Inventory::read(&bucket).await?)
+        } else {
+            Vec::new()
+        };
+        for (id, reason) in &differences {
+            writeln!(out, "{id}: not uploaded again, although {reason}; use 'farview tools import --from-folder'")?;
+        }
+        Ok(differences.is_empty() && shipped.compacted == 0 && revived.is_empty() && deletions.is_empty())
     }
+}
+
+/// Returns the blocks of a folder that the bucket knows, but does not serve as they are, each with the reason.
+fn differences(folder: &std::path::Path, labels: &Labels, inventory: &Inventory) -> Vec<(BlockId, &'static str)> {
+    let known: Holders<'_> = inventory.described().map(|(_, block)| &*block.meta).collect();
+    let in_use: Holders<'_> = super::blocks_in_use(inventory).collect();
+    // A compactor may have removed replica labels.
+    let has_labels = |copy: &BlockMeta| {
+        farview_block::lineage::labels(copy).iter().all(|(name, value)| labels.get(name) == Some(value))
+    };
+    let compare = |own: BlockMeta| {
+        let is_among = |holders: &Holders<'_>, fits: &dyn Fn(&BlockMeta) -> bool| {
+            farview_block::lineage::sources(&own).iter().all(|id| holders.of(*id).iter().any(|copy| fits(copy)))
+        };
+        let reason = if !is_among(&in_use, &|_| true) {
+            "its copy in the bucket is marked for deletion"
+        } else if !is_among(&in_use, &has_labels) {
+            "its copy in the bucket has other labels"
+        } else if !is_among(&in_use, &|copy| Provenance::of(copy).deletions.is_subset(&Provenance::of(&own).deletions))
+        {
+            "series were deleted from its copy in the bucket"
+        } else {
+            return None;
+        };
+        is_among(&known, &|_| true).then_some((own.ulid, reason))
+    };
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    entries.filter_map(|entry| BlockMeta::read(&entry.path()).ok()).filter_map(compare).collect()
 }
 
 /// Returns the IDs of the open deletions that apply to the labels and times of these blocks.

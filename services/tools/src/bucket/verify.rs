@@ -104,6 +104,17 @@ impl Tool for Verify {
             writeln!(out, "{id}: no such block")?;
             found += 1;
         }
+        for (id, _) in inventory
+            .blocks
+            .partial
+            .iter()
+            .filter(|(_, objects)| self.ids.is_empty() && objects.deletion_mark.is_none())
+        {
+            writeln!(
+                out,
+                "{id}: has no meta.json, and a compactor deletes it two days after its last write; restore it unless it is an unfinished upload"
+            )?;
+        }
         let checked = self.selected(&inventory).filter(|entry| entry.block.is_some()).count();
         // Repairs are planned when all damage is known. Otherwise, the good one of two copies could be marked.
         let mut faults = BTreeMap::new();

@@ -120,6 +120,8 @@ pub struct EndpointInfo {
     pub bucket_id: u64,
     /// Set by a query service: those of its stores that announce deletions.
     pub deleting_stores: Vec<Self>,
+    /// For a query service, the ID and the streams of each bucket below it.
+    pub buckets: Vec<Self>,
     /// Set by a receiver: how far its senders have delivered.
     pub senders: Vec<SenderInfo>,
 }
@@ -209,6 +211,7 @@ impl EndpointInfo {
             bucket_streams: farview.bucket_streams.iter().map(labels_from_proto).collect(),
             listed_until: farview.listed_until,
             bucket_id: farview.bucket_id,
+            buckets: farview.buckets.into_iter().map(Self::from_proto).collect(),
             deleting_stores: farview.deleting_stores.into_iter().map(Self::from_proto).collect(),
             senders: farview.senders.into_iter().map(SenderInfo::from_proto).collect(),
             label_sets,
@@ -326,6 +329,7 @@ impl EndpointInfo {
                 bucket_streams: self.bucket_streams.iter().map(labels_to_proto).collect(),
                 listed_until: self.listed_until,
                 bucket_id: self.bucket_id,
+                buckets: self.buckets.iter().map(Self::to_proto).collect(),
                 deleting_stores: self.deleting_stores.iter().map(Self::to_proto).collect(),
                 senders: self.senders.iter().map(SenderInfo::to_proto).collect(),
                 shards: self.shards.as_ref().map(|shards| info::FarviewShards {

@@ -103,7 +103,10 @@ impl Rollup {
 
     /// Returns whether series of a selector may have expired in it, although blocks still have them.
     pub fn has_lost(&self, selector: &[Matcher]) -> bool {
-        self.remains.iter().any(|(_, filters)| self.filters.remove_more(filters, selector))
+        // An exception for some pods keeps their series, but matches no total.
+        let own =
+            self.filters.without_exceptions_by(|name| self.description.details.names().any(|detail| detail == name));
+        self.remains.iter().any(|(_, filters)| own.remove_more(filters, selector))
     }
 }
 
@@ -188,7 +191,9 @@ fn state(description: &Description, range: TimeRange, group: &[&FetchedBlock]) -
         meta.range().overlaps(with_margin(range)) && !sources(meta).iter().any(|id| description.knows(id))
     };
     let lacks_samples = shortest.values().any(|meta| meta.range().overlaps(range));
-    let is_edited = is_edited(description, range, group);
+    // A restore can undo an edit.
+    let is_edited = is_edited(description, range, group)
+        || !description.edits.iter().all(|id| live().any(|meta| edits(meta).contains(id)));
     match (is_final, lacks_samples) {
         (true, true) => State::Partial,
         (true, false) => State::Final,

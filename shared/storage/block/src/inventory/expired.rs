@@ -24,6 +24,18 @@ impl Filters {
         Self(all.iter().map(parse).collect())
     }
 
+    /// Returns them without those that keep series by the value of some labels.
+    pub(crate) fn without_exceptions_by(&self, is_label: impl Fn(&str) -> bool) -> Self {
+        let needs_label = |matcher: &Matcher| is_label(matcher.name()) && !matcher.matches("");
+        Self(
+            self.0
+                .iter()
+                .filter(|(matchers, expired)| *expired || !matchers.iter().any(needs_label))
+                .cloned()
+                .collect(),
+        )
+    }
+
     /// Returns the filters of each retention that was applied.
     fn retentions(&self) -> impl Iterator<Item = &[Parsed]> {
         self.0.split_inclusive(|(matchers, _)| matchers.is_empty())
