@@ -17,6 +17,8 @@ use std::sync::Arc;
 
 /// Maximum length of a block that is rolled up, ms. Longer ones have wrong times.
 const LONGEST_BLOCK: i64 = 400 * DAY;
+/// A time with more series is rolled up in parts, because each one takes up to 330 bytes in the temporary files.
+const MAX_SERIES: f64 = 16e6;
 
 /// The settings of roll-ups.
 #[derive(Debug, Clone)]
@@ -68,6 +70,14 @@ fn divide(range: TimeRange, size: i64) -> impl Iterator<Item = TimeRange> {
 
 fn overlapping<'a>(blocks: &[&'a FetchedBlock], range: TimeRange) -> Vec<&'a FetchedBlock> {
     blocks.iter().copied().filter(|block| block.meta.range().overlaps(range)).collect()
+}
+
+/// Estimates the number of series that blocks have within a range. In a long block, most series are those of short-lived pods.
+fn series_within(blocks: &[&FetchedBlock], range: TimeRange) -> f64 {
+    let share = |meta: &BlockMeta| {
+        (meta.max_time.min(range.maxt) - meta.min_time.max(range.mint)).max(0) as f64 / meta.duration() as f64
+    };
+    blocks.iter().map(|block| block.meta.stats.num_series as f64 * share(&block.meta)).sum()
 }
 
 /// Returns the blocks with the finest data of each source.
@@ -222,7 +232,9 @@ impl Roller<'_> {
         while let Some(range) = ranges.pop() {
             let all = overlapping(blocks, with_margin(range));
             let inputs = finest(&all);
-            if inputs.len() > MAX_INPUTS && range.maxt - range.mint >= ALIGNMENT {
+            if (inputs.len() > MAX_INPUTS || series_within(&inputs, range) > MAX_SERIES)
+                && range.maxt - range.mint >= ALIGNMENT
+            {
                 ranges.extend(divide(range, if range.maxt - range.mint >= 2 * DAY { 2 * DAY } else { ALIGNMENT }));
                 continue;
             }

@@ -1,11 +1,11 @@
 //! Builds the store from its parts.
 
-use crate::block::{Access, MAX_CONCURRENT_READS, SizeEstimates};
+use crate::block::{Access, SizeEstimates};
 use crate::cache::config::Caches;
 use crate::config::Config;
 use crate::header::Headers;
 use crate::info::BucketInfo;
-use crate::memory::Memory;
+use crate::memory::{MAX_CONCURRENT_READS, Memory};
 use crate::metrics::{HeaderMetrics, ReadMetrics};
 use crate::select::BucketStore;
 use crate::siblings::Membership;

@@ -21,9 +21,6 @@ use tokio::sync::Semaphore;
 use tokio::time::Instant;
 use xxhash_rust::xxh64::Xxh64;
 
-/// Maximum number of concurrent reads from the bucket, for all requests together.
-pub(crate) const MAX_CONCURRENT_READS: usize = 256;
-
 /// Number of consecutive failures after which a block is quarantined.
 const MAX_FAILURES: u32 = 3;
 /// Duration of the first quarantine. It doubles with each further failure.

@@ -32,7 +32,11 @@ impl AsRef<ServiceFlags> for Config {
     }
 }
 
+const PARQUET: &str = "Farview reads only TSDB blocks; keep a store of Thanos for the bucket with Parquet files";
+
 impl Flags for Config {
+    const REMOVED: &'static [(&'static str, &'static str)] =
+        &[("objstore-parquet.config", PARQUET), ("objstore-parquet.config-file", PARQUET)];
     const COMMON: &'static [&'static str] = &[
         "objstore.config-file",
         "data-dir",

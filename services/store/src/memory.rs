@@ -11,6 +11,8 @@ use farview_model::{Budget, Reservation};
 use std::sync::Arc;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
+/// Maximum number of concurrent reads from the bucket, for all requests together.
+pub(crate) const MAX_CONCURRENT_READS: usize = 256;
 /// The size that the shares refer to if there is no limit, in bytes.
 const UNLIMITED: u64 = 1 << 38;
 /// Work with less memory does not wait behind large work, in bytes.
@@ -25,6 +27,9 @@ pub(crate) struct Memory {
     /// One permit for each KiB.
     work: Arc<Semaphore>,
     further: Arc<Budget>,
+    /// Limit the blocks whose posting lists are read, and the batches that are read. A read that waits for a connection takes tens of KiB.
+    pub(crate) opening: Semaphore,
+    pub(crate) reading: Semaphore,
 }
 
 /// Memory for work on posting lists or labels.
@@ -42,6 +47,8 @@ impl Memory {
             quarter,
             concurrency: concurrency.max(1) as u64,
             work: Arc::new(Semaphore::new((quarter >> 10) as usize)),
+            opening: Semaphore::new(MAX_CONCURRENT_READS),
+            reading: Semaphore::new(MAX_CONCURRENT_READS),
             further: Budget::root("reading ahead", quarter),
         })
     }
@@ -59,7 +66,8 @@ impl Memory {
     /// Returns how many of the `wanted` bytes a request may read ahead, for as long as it holds the reservation.
     pub(crate) fn read_ahead(&self, wanted: u64) -> (u64, Option<Reservation>) {
         let own = wanted.min(self.quarter / self.concurrency);
-        let further = self.further.reserve((wanted - own).min(self.further.left())).ok();
+        // The other side of a join needs some too.
+        let further = self.further.reserve((wanted - own).min(self.further.left() / 10 * 7)).ok();
         (own + further.as_ref().map_or(0, Reservation::bytes), further)
     }
 }

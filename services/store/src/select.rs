@@ -8,7 +8,7 @@ mod reading;
 mod relay;
 mod resolutions;
 
-use crate::block::{Block, MAX_CONCURRENT_READS};
+use crate::block::Block;
 use crate::block_set::{BlockSet, Needed};
 use crate::config::Config;
 use crate::deletions::Deletions;
@@ -56,11 +56,8 @@ const MIN_SERIES: usize = 256;
 const SERIES_AT_ONCE: usize = 16_384;
 /// Memory for reading ahead for each series of a request with a limit, in bytes. Most series of a long block are outside of the time range.
 const LIMITED_SERIES_COST: u64 = 64 << 10;
-/// Maximum number of blocks of a request whose posting lists are read concurrently. More would not be faster, because all requests
-/// together have this number of connections to the bucket.
-const OPENING_AT_ONCE: usize = MAX_CONCURRENT_READS;
 /// Approximate memory that a block takes in a request in addition to its series, in bytes.
-const BLOCK_COST: u64 = 8 << 10;
+const BLOCK_COST: u64 = 16 << 10;
 /// Approximate memory of a label value in a response in addition to its text, in bytes.
 const VALUE_COST: usize = 48;
 /// Maximum number of blocks whose labels are read concurrently.
@@ -409,7 +406,6 @@ impl Store for BucketStore {
             started: Instant::now(),
             budget,
             sorted_batch,
-            opening: Semaphore::new(OPENING_AT_ONCE),
             chunk_bytes: AtomicU64::new(0),
             successors: self.successors.clone(),
             limits: self.limits.clone(),

@@ -19,6 +19,8 @@ use std::time::SystemTime;
 pub(crate) const PAST: i64 = 1_440 * 14 * DAY;
 /// Number of samples after which a request is sent.
 const BATCH: usize = 200_000;
+/// The same for series. Prometheus refuses a request of more than 32 MiB.
+const MAX_SERIES: usize = 10_000;
 
 /// Returns the time in ms.
 pub(crate) fn now() -> i64 {
@@ -147,6 +149,7 @@ pub(crate) fn batches(mut series: impl Iterator<Item = Series>) -> impl Iterator
     std::iter::from_fn(move || {
         let (mut batch, mut samples) = (Vec::new(), 0);
         while samples < BATCH
+            && batch.len() < MAX_SERIES
             && let Some(one) = series.next()
         {
             samples += one.timestamps.len();

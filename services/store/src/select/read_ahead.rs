@@ -160,20 +160,15 @@ impl Window {
         self.wait_until(|state| state.unknown == 0).await;
     }
 
-    /// Returns the size of a batch that leaves room for the other stages, in bytes.
+    /// Returns the size of a batch that leaves room for the other stages, in bytes. Two batches of chunks must fit, or the merge waits for each.
     pub(super) fn batch_bytes(&self) -> u64 {
         (self.all.state.lock().shares[self.at].size / 4).clamp(MIN_BATCH, MAX_BATCH)
-    }
-
-    /// Returns the size of a batch of chunks, in bytes. One is read while the merge takes another.
-    pub(super) fn chunk_batch_bytes(&self) -> u64 {
-        (self.all.state.lock().shares[self.at].size / 5 * 2).clamp(MIN_BATCH, MAX_BATCH)
     }
 
     /// Returns the size of a batch that takes the rest of the window, in bytes.
     pub(super) fn last_batch_bytes(&self) -> u64 {
         let share = &self.all.state.lock().shares[self.at];
-        share.size.saturating_sub(share.used.iter().sum()).max(share.size / 5 * 2).clamp(MIN_BATCH, MAX_BATCH)
+        share.size.saturating_sub(share.used.iter().sum()).max(share.size / 4).clamp(MIN_BATCH, MAX_BATCH)
     }
 
     /// Waits until `bytes` fit into the window. Chunks go first, because the merge needs them first.

@@ -24,7 +24,7 @@ use pipeline::Pipeline;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::Instant;
 
 /// Expected memory of the texts of the labels of a series, in bytes.
@@ -38,8 +38,6 @@ pub(super) struct Request {
     pub(super) budget: Arc<Budget>,
     /// The size of a batch for the blocks whose series are sorted again, in bytes. These do not read ahead.
     pub(super) sorted_batch: u64,
-    /// Limits the number of blocks whose posting lists are being read.
-    pub(super) opening: Semaphore,
     /// Number of bytes fetched for chunks.
     pub(super) chunk_bytes: AtomicU64,
     pub(super) successors: Successors,
@@ -85,7 +83,7 @@ struct Selected {
 impl Selected {
     async fn new(block: &Arc<Block>, matchers: &[Matcher], request: &Request) -> Result<Self, ReadError> {
         // The semaphore is never closed.
-        let _permit = request.opening.acquire().await.ok();
+        let _permit = block.memory().opening.acquire().await.ok();
         let loaded = Box::pin(block.header()).await?;
         let chosen = Box::pin(postings::choose(block, &loaded, matchers, request.limits.lazy_config)).await?;
         let held = request.budget.reserve(chosen.refs.bytes().len() as u64)?;

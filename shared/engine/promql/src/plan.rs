@@ -88,6 +88,8 @@ pub(crate) fn subquery_grid(run: &Run<'_>, subquery: &Subquery, grid: Grid) -> R
     let count = if to < first { 0 } else { (to - first) / wide + 1 };
     match (i64::try_from(first), usize::try_from(count)) {
         (Ok(start), Ok(count)) if count <= run.options().max_samples => {
+            // Scalars get a value for each step without a reservation.
+            run.hold(count.saturating_mul(size_of::<f64>()) as u64, 0)?;
             Ok((windows, Grid { start, step, count, margins: windows.margins() }))
         }
         _ => Err(Error::TooManySamples),

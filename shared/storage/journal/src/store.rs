@@ -33,6 +33,9 @@ const CONCURRENT_SEARCHES: usize = 4;
 const MAX_SERIES_IN_TASK: usize = 200;
 /// Memory for the selection and the sorting of a series with about 30 labels, in bytes.
 const SORTING_BYTES: usize = 500;
+/// Maximum time that a request waits for memory. The other side of a join may have it, and wait for this one.
+const MEMORY_WAIT: Duration = Duration::from_secs(10);
+const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const SERIES_PER_FRAME: usize = 512;
 /// Maximum size of the points that a request copies during its search, in bytes. Larger answers can have late samples of later writes.
 const MAX_COPIED_BYTES: usize = 1 << 20;
@@ -306,6 +309,37 @@ impl JournalStore {
         if is_small { search() } else { compute(search).await }
     }
 
+    /// Finds and sorts the series of a request. While other requests have the memory for that, it waits.
+    async fn sorted(&self, request: &SelectRequest, slots: Slots, view: View) -> Result<Sorted, StoreError> {
+        let deadline = Instant::now() + MEMORY_WAIT;
+        loop {
+            let copy = request.clone();
+            let memory = Arc::clone(&self.memory);
+            let budget = if request.skip_chunks { 0 } else { MAX_COPIED_BYTES };
+            let sort = move |streams: Vec<(_, Selection)>| {
+                let needed = streams.iter().map(|(_, series)| (series.iter().len() * SORTING_BYTES) as u64).sum();
+                memory.reserve(needed).and_then(|held| in_order(streams, &copy, held)).map_err(|error| (error, needed))
+            };
+            let (error, needed) =
+                match self.search((request.matchers.clone(), request.range, slots), view, budget, sort).await {
+                    Ok(sorted) => return Ok(sorted),
+                    Err(refusal) => refusal,
+                };
+            loop {
+                if Instant::now() > deadline || self.memory.used() == 0 && needed > self.memory.left() {
+                    return Err(StoreError::new(
+                        ErrorKind::LimitExceeded,
+                        format!("{error}; use more specific matchers"),
+                    ));
+                }
+                tokio::time::sleep(MEMORY_CHECK_INTERVAL).await;
+                if needed <= self.memory.left() {
+                    break;
+                }
+            }
+        }
+    }
+
     /// Returns the values of `label`, or the label names.
     async fn labels(&self, request: LabelsRequest, label: Option<String>) -> Result<LabelsAnswer, StoreError> {
         let LabelsRequest { matchers, range, without_replica_labels: replica_labels, limit, .. } = request;
@@ -378,13 +412,7 @@ impl Store for JournalStore {
                 false => scope.missing.push(notice),
             }
         }
-        let (selection, copy) = ((request.matchers.clone(), request.range, scope.slots), request.clone());
-        let budget = if request.skip_chunks { 0 } else { MAX_COPIED_BYTES };
-        let memory = Arc::clone(&self.memory);
-        let found = self.search(selection, view, budget, move |streams| in_order(streams, &copy, &memory)).await;
-        let found = found.map_err(|error| {
-            StoreError::new(ErrorKind::LimitExceeded, format!("{error}; use more specific matchers"))
-        })?;
+        let found = self.sorted(&request, scope.slots, view).await?;
         let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
         let task = async move {
             if let Err(Stop::Failed(error)) = send(&journal, &request, (scope, infos), found, &mut answer).await {
@@ -407,10 +435,8 @@ impl Store for JournalStore {
 fn in_order(
     streams: Vec<(Arc<Stream>, Selection)>,
     request: &SelectRequest,
-    memory: &Arc<Budget>,
+    mut held: Reservation,
 ) -> Result<Sorted, BudgetExceeded> {
-    let count: usize = streams.iter().map(|(_, series)| series.iter().len()).sum();
-    let mut held = memory.reserve((count * SORTING_BYTES) as u64)?;
     let selections: Vec<_> = streams.iter().map(|(stream, series)| (stream.external(), series)).collect();
     let kept = request.kept_labels.as_deref().filter(|_| request.shard.is_none());
     let (mut all, texts) = farview_head::in_order(&selections, &request.without_replica_labels, kept);

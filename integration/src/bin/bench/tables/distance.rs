@@ -1,4 +1,4 @@
-//! First queries over ten clusters in a bucket that is 30 ms away.
+//! First queries over ten clusters in a bucket that is 30 ms away. Durations would measure the S3 server, which is not optimised.
 
 use crate::answers::{Points, ROUNDING};
 use crate::data::{self, PAST};
@@ -8,7 +8,7 @@ use crate::{Run, questions, servers, usage};
 use farview_testkit::s3::{Fault, S3Server};
 use farview_workload::MINUTE;
 use std::path::Path;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const CLUSTERS: usize = 10;
 const DELAY: Duration = Duration::from_millis(30);
@@ -40,17 +40,17 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
             let bytes = async || store.metric("thanos_objstore_bucket_operation_fetched_bytes_total", "").await;
             let bytes_before = bytes().await?;
             let requests_before = s3.requests();
-            let began = Instant::now();
+            let cpu_before = usage::cpu(&subject.pids)?;
             let points = subject.ask(&request).await?;
             figures.push([
-                began.elapsed().as_secs_f64(),
+                usage::cpu(&subject.pids)? - cpu_before,
                 (s3.requests() - requests_before) as f64,
                 (bytes().await? - bytes_before) / 1e6,
             ]);
             reference.as_ref().map(|reference| reference.compare(&points, ROUNDING)).transpose()?;
             reference.get_or_insert(points);
         }
-        for (at, unit) in ["duration, s", "requests", "MB"].into_iter().enumerate() {
+        for (at, unit) in ["CPU time", "requests", "MB"].into_iter().enumerate() {
             table.row(&format!("{label}: {unit}"), figures.iter().map(|all| all[at]));
         }
     }

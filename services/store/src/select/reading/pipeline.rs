@@ -47,7 +47,10 @@ impl Pipeline<'_> {
             let held = self.request.budget.reserve(batch.size_bytes())?;
             let block = Arc::clone(block);
             let is_last = refs.peek().is_none();
-            let _ = out.send(start(async move { Ok((batch.fetch(&block).await?, (lease, held), is_last)) }));
+            let _ = out.send(start(async move {
+                let _turn = block.memory().reading.acquire().await;
+                Ok((Box::pin(batch.fetch(&block)).await?, (lease, held), is_last))
+            }));
         }
         Ok(())
     }
@@ -63,7 +66,7 @@ impl Pipeline<'_> {
             let mut memory = Some(memory);
             while !entries.is_empty() {
                 let limit = self.window.batch_bytes().min(self.request.limits.series_batch as u64 * LABELS_COST);
-                let list = Arc::new(entries.decode(block, loaded, self.wanted, limit).await?);
+                let list = Arc::new(Box::pin(entries.decode(block, loaded, self.wanted, limit)).await?);
                 if !list.misplaced.is_empty() {
                     block.found_misplaced();
                     return Err(ReadError::Misplaced);
@@ -76,7 +79,7 @@ impl Pipeline<'_> {
                     let limit = if is_last && entries.is_empty() {
                         self.window.last_batch_bytes()
                     } else {
-                        self.window.chunk_batch_bytes()
+                        self.window.batch_bytes()
                     };
                     let (series, bytes) = next_part(block, self.request, &list, &mut left, limit);
                     let leases = Some((self.window.lease(Stage::Chunks, bytes).await, Arc::clone(&listed)));
@@ -85,7 +88,8 @@ impl Pipeline<'_> {
                     let request = Arc::clone(self.request);
                     let listed = Some(Arc::clone(&held));
                     let read = async move {
-                        Ok(Sent { batch: Batch { listed, ..fetch(&block, &request, part).await? }, leases })
+                        let _turn = block.memory().reading.acquire().await;
+                        Ok(Sent { batch: Batch { listed, ..Box::pin(fetch(&block, &request, part)).await? }, leases })
                     };
                     let _ = out.send(start(read));
                 }

@@ -39,6 +39,11 @@ impl Groups {
         Self { grouping, index: HashMap::new(), key: String::new(), last: None }
     }
 
+    /// Returns the memory for the labels of a group and for their copy in the index, in bytes.
+    fn bytes_for(labels: &Labels) -> u64 {
+        2 * labels.size_bytes() as u64 + 100
+    }
+
     /// Returns the index of the group of a series, and its labels if the group is new.
     fn of(&mut self, column: &Column) -> (usize, Option<Labels>) {
         if let Some((_, at)) = self.last.as_ref().filter(|(labels, _)| *labels == column.labels) {

@@ -9,10 +9,11 @@ use std::ops::Range;
 
 /// Size of the columns that are unpacked at a time, in bytes.
 const BATCH_BYTES: u64 = 4 << 20;
+const USUAL_LABELS_BYTES: u64 = 1 << 10;
 
 /// Returns the number of columns with `count` steps that are unpacked at a time.
 pub(crate) fn batch_len(count: usize) -> usize {
-    BATCH_BYTES.div_ceil(Column::bytes_for(count)) as usize
+    BATCH_BYTES.div_ceil(Column::bytes_for(count) + USUAL_LABELS_BYTES) as usize
 }
 
 /// Extends the values of the steps `from` to the steps `to`, which include them.

@@ -129,9 +129,9 @@ impl Operator for Top<'_> {
             let mut added = 0;
             for column in &batch {
                 let (group, new) = self.groups.of(column);
-                if new.is_some() {
+                if let Some(labels) = new {
                     heaps.push(vec![Vec::new(); self.steps]);
-                    hold.grow(run, (self.steps * size_of::<Vec<Candidate>>()) as u64, 0)?;
+                    hold.grow(run, (self.steps * size_of::<Vec<Candidate>>()) as u64 + Groups::bytes_for(&labels), 0)?;
                 }
                 if column.present.iter().any(|step| k[step] > 0 && column.histogram(step).is_some()) {
                     let operator = if self.greatest { "topk" } else { "bottomk" };

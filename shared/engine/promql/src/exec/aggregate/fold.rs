@@ -51,7 +51,7 @@ impl Fold<'_> {
         let mut add = |column: &Column| {
             let (at, new) = self.groups.of(column);
             if let Some(labels) = new {
-                hold.grow(run, (self.count / 8 + 300) as u64, 0)?;
+                hold.grow(run, (self.count / 8 + 2 * size_of::<Group>()) as u64 + Groups::bytes_for(&labels), 0)?;
                 groups.push(Group::new(labels, self.count));
             }
             let group = &mut groups[at];

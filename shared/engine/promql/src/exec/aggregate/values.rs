@@ -47,7 +47,11 @@ impl Operator for Quantile<'_> {
             for column in &batch {
                 let (at, new) = self.groups.of(column);
                 if let Some(labels) = new {
-                    hold.grow(run, self.steps as u64 * 24 + Column::bytes_for(self.steps), 0)?;
+                    hold.grow(
+                        run,
+                        self.steps as u64 * 24 + Column::bytes_for(self.steps) + Groups::bytes_for(&labels),
+                        0,
+                    )?;
                     columns.push(Column::new(labels, self.steps));
                     values.push(vec![Vec::new(); self.steps]);
                 }
