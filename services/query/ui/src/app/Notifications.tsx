@@ -27,10 +27,7 @@ export function Notifications() {
         label={`Notifications: ${text}`}
         content={
           <>
-            <Icon
-              name={state === "missing" || state === "none" ? "warn" : state === "unknown" ? "help" : "check"}
-              size={14}
-            />
+            <Icon name={state === "complete" ? "check" : state === "unknown" ? "help" : "warn"} size={14} />
             <span class={classes.summary}>{text}</span>
           </>
         }

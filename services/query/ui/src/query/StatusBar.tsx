@@ -25,7 +25,7 @@ interface Props {
 
 const ICONS: Record<string, "check" | "warn" | "close"> = {
   complete: "check",
-  replica: "check",
+  replica: "warn",
   missing: "warn",
   failed: "close",
 };
