@@ -48,14 +48,19 @@ async fn blocks_on_the_volume_of_a_receiver_are_uploaded_and_missed_without_a_st
         format!("--remote-write.address={}", free().unwrap()),
         "--label=replica=\"receive-0\"".to_owned(),
     ];
+    std::fs::create_dir(dir.path().join("bucket")).unwrap();
+    let store = async |name| {
+        start(dir.path(), "store", &[bucket.clone(), format!("--data-dir={}/{name}", dir.path().display())]).await
+    };
+    let before = store("before").await;
     let receiver = start(dir.path(), "receive", &flags).await;
-    let store = start(dir.path(), "store", &[bucket, format!("--data-dir={}/store", dir.path().display())]).await;
-    let endpoints = [&receiver, &store].map(|one| format!("--endpoint={}", one.grpc));
-    for count in [1, 2] {
+    let after = store("after").await;
+    let endpoints = [&receiver, &before, &after].map(|one| format!("--endpoint={}", one.grpc));
+    for count in [1, 2, 3] {
         let query = start(dir.path(), "query", &endpoints[..count]).await;
         let text = format!("{REQUESTS}{{tenant_id='shop'}} @ {}", end / 1_000);
         let answer = query.query(&text, &[]).await.unwrap();
-        assert_eq!([answer.warnings().is_empty(), !answer.vector().is_empty()], [count == 2; 2], "{answer:?}");
+        assert_eq!([answer.warnings().is_empty(), !answer.vector().is_empty()], [count == 3; 2], "{answer:?}");
     }
     assert_eq!(blocks(&volume.join("shop")).len(), 1);
 }
@@ -98,6 +103,10 @@ async fn reading_everything_and_administering_are_separate_rights() {
         .map(|(flag, name)| format!("--{flag}-file={}/{name}.yml", dir.path().display()));
     let (all, url) = start_all(dir.path(), &[&access, &rules, "--web.enable-admin-api"]).await;
     push(&url.replace("://", "://two:2@"), now()).await;
+    let upper = start(dir.path(), "query", &[access.clone(), format!("--endpoint={}", all.grpc)]).await;
+    let answer =
+        http().get(format!("{}/api/v1/query?query=pushed", upper.url())).bearer_auth("reader").send().await.unwrap();
+    assert!(answer.text().await.unwrap().contains("one tenant at a time"));
     let send = async |user: &str, route: &str| {
         let (method, path) = route.split_once(' ').unwrap();
         http().request(method.parse().unwrap(), format!("{}{path}", all.url())).bearer_auth(user).send().await.unwrap()
@@ -122,5 +131,31 @@ async fn reading_everything_and_administering_are_separate_rights() {
         {
             assert_eq!(send(user, route).await.status(), status, "{user}: {route}");
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_access_file_of_a_receiver_applies_behind_a_router() {
+    let dir = tempfile::tempdir().unwrap();
+    let users = dir.path().join("access.yml");
+    std::fs::write(&users, "users: [{name: agent, token: agent, write: [shop]}]").unwrap();
+    let [own, address] = [free().unwrap(), free().unwrap()];
+    let flags = [
+        format!("--tsdb.path={}/data", dir.path().display()),
+        format!("--remote-write.address={own}"),
+        format!("--farview.access-file={}", users.display()),
+    ];
+    let receiver = start(dir.path(), "receive", &flags).await;
+    let flags = [
+        format!("--receive.hashrings={}", json!([{"endpoints": [receiver.grpc]}])),
+        format!("--remote-write.address={address}"),
+    ];
+    let _router = start(dir.path(), "receive", &flags).await;
+    for (token, tenant, status) in
+        [("agent", "", 200), ("agent", "shop", 200), ("agent", "bank", 403), ("stranger", "shop", 401)]
+    {
+        let request =
+            http().post(format!("http://{address}/api/v1/otlp")).bearer_auth(token).header("THANOS-TENANT", tenant);
+        assert_eq!(request.json(&json!({})).send().await.unwrap().status(), status, "{token} {tenant}");
     }
 }

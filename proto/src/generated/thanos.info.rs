@@ -212,6 +212,9 @@ pub struct FarviewShards {
     /// Set by receivers: the first and the last time of the samples that only blocks have, in ms. A third time is the start of the newest of these blocks.
     #[prost(sint64, repeated, tag = "9")]
     pub in_blocks: ::prost::alloc::vec::Vec<i64>,
+    /// The first and the last time of the blocks that Thanos has left on the volume, and the end of their upload, in ms.
+    #[prost(sint64, repeated, tag = "20")]
+    pub inherited: ::prost::alloc::vec::Vec<i64>,
 }
 /// Generated client implementations.
 pub mod info_client {

@@ -162,6 +162,7 @@ pub(crate) fn router(api: Arc<Api>, metrics: &HttpMetrics) -> Router {
         .route("/rules", counted("rules", get(federated::rules)))
         .route("/alerts", counted("alerts", get(federated::alerts)))
         .route("/targets", counted("targets", get(federated::targets)))
+        .route("/scrape_pools", counted("scrape_pools", get(federated::scrape_pools)))
         .route("/metadata", counted("metadata", get(federated::metadata)))
         .route("/stores", counted("stores", get(stores::stores)))
         .route("/endpoints", counted("endpoints", get(stores::endpoints)))

@@ -134,6 +134,9 @@ pub(crate) struct EndpointFlags {
     /// Interval between DNS lookups of the same name, with a jitter of 20%.
     #[arg(long = "store.sd-dns-interval", default_value = "10s")]
     pub(crate) dns_interval: PromDuration,
+    /// Accepted for compatibility with Thanos: the timelines of the endpoints show where their data overlap.
+    #[arg(long = "query.distributed-with-overlapping-interval", hide = true)]
+    distributed_with_overlap: bool,
     /// Accepted for compatibility with Thanos: there is only one resolver.
     #[arg(long = "store.sd-dns-resolver", default_value = "miekgdns", hide = true)]
     dns_resolver: String,

@@ -84,6 +84,7 @@ fn siblings(config: &Config) -> anyhow::Result<Siblings> {
             key_file: flags.client_key.clone(),
             ca_file: flags.member_ca.clone(),
             server_name: flags.server_name.clone(),
+            min_version: flags.member_min_version.unwrap_or(ClientTlsConfig::default().min_version),
             insecure_skip_verify: flags.skip_verify,
             ..ClientTlsConfig::default()
         }),
@@ -166,6 +167,8 @@ async fn bind_for_senders(
     let (cert, key, ca) = (flags.server_cert.as_ref(), flags.server_key.as_ref(), flags.server_client_ca.as_ref());
     let tls = TlsServerFiles::from_pair("remote-write.server-tls", cert, key, ca)?.map(|files| TlsServerFiles {
         min_version: flags.server_min_version,
+        ciphers: flags.server_ciphers,
+        curves: flags.server_curves,
         alpn: vec![b"h2".to_vec(), b"http/1.1".to_vec()],
         ..files
     });
@@ -274,8 +277,7 @@ impl farview_bootstrap::App for App {
         let writes =
             WriteService { receiver: Arc::clone(&receiver), max_message: service.http.max_body_size.as_usize() };
         let handlers = crate::http::handlers(&receiver, config.otlp);
-        let routes =
-            |access| crate::http::routes(handlers.clone(), Arc::clone(&receiver.rules), access, &process.http_metrics);
+        let routes = crate::http::routes(handlers, Arc::clone(&receiver.rules), access, &process.http_metrics);
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET);
         let grpc = farview_member::serve(grpc, Arc::new(store), shards.clone())
             .add_service(InfoServer::new(ReceiverInfo {
@@ -284,18 +286,20 @@ impl farview_bootstrap::App for App {
                 labels,
                 instance_id,
                 bucket_id: membership.bucket_id,
-                inherited: membership.inherited,
+                inherited: membership.inherited.clone(),
             }))
             .add_service(ExemplarsServer::new(metadata.clone()))
             .add_service(MetadataServer::new(metadata.clone()))
             .add_service(StatusServer::new(metadata))
             .add_service(writes)
-            .add_service(farview_bootstrap::JsonServer(ForwardMethod(routes(None))))
+            .add_service(farview_bootstrap::JsonServer(ForwardMethod {
+                routes: routes.clone(),
+                tenant_header: config.tenants.header,
+            }))
             .add_service(membership.step_aside.service())
             .bind(&service.grpc, &process)
             .await?;
         let http = HttpServer::bind(&service.http, admin_routes(Arc::clone(&receiver)), &process).await?;
-        let routes = routes(access);
         let senders = bind_for_senders(config.write, &service.http, routes, &process).await?;
         let write_address = senders.address();
         tracing::info!(remote_write = %write_address, "accepting remote write at /api/v1/receive and OTLP at /api/v1/otlp");

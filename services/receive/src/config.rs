@@ -98,6 +98,12 @@ pub(crate) struct WriteFlags {
     /// Minimum TLS version for remote write. Versions below 1.2 are raised to 1.2.
     #[arg(long = "remote-write.server-tls-min-version", value_name = "VERSION", default_value = "1.3", value_parser = tls_version())]
     pub(crate) server_min_version: TlsVersion,
+    /// TLS cipher suites for remote write, comma-separated, by their IANA names. The default is that of the TLS library.
+    #[arg(long = "remote-write.server-tls-ciphers", value_delimiter = ',')]
+    pub(crate) server_ciphers: Vec<String>,
+    /// TLS curves for remote write, comma-separated, by their names in Go. The default is that of the TLS library.
+    #[arg(long = "remote-write.server-tls-curves", value_delimiter = ',')]
+    pub(crate) server_curves: Vec<String>,
     /// Maximum age of a sender's connection. The sender then opens a new one, which a load balancer can send to a new member.
     #[arg(long = "farview.sender-connection-age", default_value = "5m")]
     pub(crate) sender_connection_age: PromDuration,
@@ -274,6 +280,9 @@ pub(crate) struct MemberFlags {
     /// File with the CA certificates for verifying other members. Default: --grpc-server-tls-client-ca.
     #[arg(long = "remote-write.client-tls-ca")]
     pub(crate) member_ca: Option<PathBuf>,
+    /// Minimum TLS version for calls to other members. Versions below 1.2 are raised to 1.2.
+    #[arg(long = "remote-write.client-tls-min-version", value_name = "VERSION", value_parser = tls_version())]
+    pub(crate) member_min_version: Option<TlsVersion>,
     /// Host name that the certificates of other members must have.
     #[arg(long = "remote-write.client-server-name", value_name = "NAME")]
     pub(crate) server_name: Option<String>,

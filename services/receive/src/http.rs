@@ -26,9 +26,9 @@ const JSON: &str = "application/json";
 /// The paths of Mimir and Cortex, whose senders name their tenant in the header `X-Scope-OrgID`.
 const MIMIR_PATHS: [&str; 3] = ["/api/v1/push", "/api/prom/push", "/otlp/v1/metrics"];
 
-/// The tenant of a request that a router has admitted. It is an extension of the request.
+/// The default tenant of a request that comes from a router. It is an extension of the request.
 #[derive(Clone)]
-pub(crate) struct Admitted(pub(crate) String);
+pub(crate) struct Forwarded(pub(crate) String);
 
 /// Returns the handlers of a receiver for remote write and for OTLP.
 pub(crate) fn handlers(receiver: &Arc<Receiver>, flags: OtlpFlags) -> [MethodRouter; 2] {
@@ -161,9 +161,11 @@ async fn accept(
 
 pub(crate) fn tenant_of(Rules { tenants, .. }: &Rules, request: &Request) -> Result<String, Refusal> {
     match (request.extensions().get(), tenants.flags.certificate_field) {
-        (Some(Admitted(tenant)), _) => tenants.or_default(tenant),
+        (Some(Forwarded(tenant)), _) if !request.headers().contains_key(&tenants.flags.header) => {
+            tenants.or_default(tenant)
+        }
         (None, Some(field)) => tenants.or_default(&certified_tenant(request, field)?),
-        (None, None) => tenants.of_request(request.headers()),
+        _ => tenants.of_request(request.headers()),
     }
 }
 

@@ -20,7 +20,7 @@ pub(crate) struct ReceiverInfo {
     pub(crate) instance_id: String,
     pub(crate) bucket_id: u64,
     /// See [`farview_member::Membership::inherited`].
-    pub(crate) inherited: Option<TimeRange>,
+    pub(crate) inherited: farview_member::Inheritance,
 }
 
 #[async_trait]
@@ -40,8 +40,9 @@ impl Info for ReceiverInfo {
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
         shards.common_labels = Some(self.labels.own.clone());
-        shards.in_blocks = journal.dropped().into_iter().chain(self.inherited).reduce(TimeRange::union);
-        shards.newest_block = journal.newest_dropped().or(self.inherited.map(|times| times.maxt));
+        shards.in_blocks = journal.dropped();
+        shards.newest_block = journal.newest_dropped();
+        shards.inherited = self.inherited.as_ref().map(|state| *state.borrow());
         // Query services use this answer for some seconds. It must therefore cover the samples that may arrive meanwhile: late ones, and
         // those of new tenants, which match the common labels.
         let oldest = window_of(journal.now().saturating_sub(rules.max_age));

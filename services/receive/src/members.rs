@@ -31,8 +31,15 @@ pub(crate) fn services(config: &Config) -> anyhow::Result<Vec<String>> {
 /// Returns whether the flags are those of a router of Thanos: it has the endpoints of a hashring, and is not among them.
 pub(crate) async fn is_router(config: &Config) -> anyhow::Result<bool> {
     let endpoints = tenants::endpoints(&config.tenants)?;
-    if endpoints.is_empty() || config.members.local_endpoint.is_some() || !config.members.services.is_empty() {
+    if config.members.local_endpoint.is_some() || !config.members.services.is_empty() {
         return Ok(false);
+    }
+    if endpoints.is_empty() {
+        // A controller may not have filled in the endpoints yet. A receiver would have a place for its samples.
+        let path = &config.journal.path;
+        let has_storage =
+            config.journal.objstore.is_set() || path.as_os_str() != "./data" || path.join("bucket").exists();
+        return Ok(config.tenants.hashrings.is_set() && !has_storage);
     }
     for endpoint in endpoints.iter().filter(|_| config.journal.objstore.is_set()) {
         if may_be_own(endpoint, &config.as_ref().grpc.address).await {
@@ -115,6 +122,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_router_is_not_among_its_endpoints() {
+        assert!(super::is_router(&farview_config::parse(["--receive.hashrings=[]"]).unwrap()).await.unwrap());
         for (flag, expected) in [
             ("--grpc-address=0.0.0.0:1", false),
             ("--grpc-address=0.0.0.0:2", true),

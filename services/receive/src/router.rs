@@ -3,7 +3,7 @@
 //! A hashring has only gRPC addresses, so the HTTP request travels in a gRPC call. The sender gets the response of the receiver. A router
 //! stores nothing, and acknowledges nothing itself.
 
-use crate::http::{Admitted, read_body, tenant_of};
+use crate::http::{Forwarded, read_body, tenant_of};
 use crate::intake::Rules;
 use crate::refusal::Refusal;
 use axum::body::Body;
@@ -36,6 +36,9 @@ pub(crate) struct ForwardedRequest {
     path: String,
     #[prost(string, tag = 2)]
     tenant: String,
+    /// Whether the sender has named no tenant. The access file of the receiver may then choose one.
+    #[prost(bool, tag = 5)]
+    is_default: bool,
     #[prost(map = "string, string", tag = 3)]
     headers: HashMap<String, String>,
     #[prost(bytes = "bytes", tag = 4)]
@@ -49,16 +52,20 @@ pub(crate) struct ForwardedResponse {
     body: Vec<u8>,
 }
 
-/// Returns the headers that describe the content. Passwords stay with the router.
+/// Returns the headers that describe the content and the sender.
 fn passed_on(headers: &HeaderMap) -> HashMap<String, String> {
-    let wanted = ["content-type", "content-encoding", "retry-after", "x-prometheus-", "x-forwarded-for"];
+    let wanted =
+        ["authorization", "content-type", "content-encoding", "retry-after", "x-prometheus-", "x-forwarded-for"];
     let headers = headers.iter().filter(|(name, _)| wanted.iter().any(|start| name.as_str().starts_with(start)));
     headers.filter_map(|(name, value)| Some((name.to_string(), value.to_str().ok()?.to_owned()))).collect()
 }
 
 /// The method of a receiver that passes the requests of routers to its HTTP routes.
 #[derive(Clone)]
-pub(crate) struct ForwardMethod(pub(crate) axum::Router);
+pub(crate) struct ForwardMethod {
+    pub(crate) routes: axum::Router,
+    pub(crate) tenant_header: String,
+}
 
 #[async_trait::async_trait]
 impl JsonMethod for ForwardMethod {
@@ -70,13 +77,16 @@ impl JsonMethod for ForwardMethod {
 
     async fn call(
         &self,
-        ForwardedRequest { path, tenant, headers, body }: ForwardedRequest,
+        ForwardedRequest { path, tenant, is_default, mut headers, body }: ForwardedRequest,
     ) -> Result<ForwardedResponse, Status> {
+        headers.extend((!is_default).then(|| (self.tenant_header.clone(), tenant.clone())));
         let request =
             headers.into_iter().fold(Request::post(path), |request, (name, value)| request.header(name, value));
-        let request = request.extension(Admitted(tenant)).body(Body::from(body));
+        // A request without a connection would count as one of this process, and need no password.
+        let connection = ConnectInfo(SocketAddr::from(([0, 0, 0, 0], 0)));
+        let request = request.extension(connection).extension(Forwarded(tenant)).body(Body::from(body));
         let Ok(response) =
-            self.0.clone().call(request.map_err(|error| Status::invalid_argument(error.to_string()))?).await;
+            self.routes.clone().call(request.map_err(|error| Status::invalid_argument(error.to_string()))?).await;
         let (head, body) = response.into_parts();
         let body = axum::body::to_bytes(body, usize::MAX).await.map_err(|error| Status::internal(error.to_string()))?;
         Ok(ForwardedResponse { status: head.status.as_u16(), headers: passed_on(&head.headers), body: body.into() })
@@ -121,13 +131,16 @@ pub(crate) async fn forward(State(router): State<Arc<Forwarder>>, request: Reque
     router.rules.tenants.external_labels(&tenant)?;
     let mut receivers = router.available(&router.rules.tenants.endpoints_of(&tenant));
     less_busy_first(&mut receivers, |peer| peer.load());
+    let flags = &router.rules.tenants.flags;
+    let is_default =
+        flags.certificate_field.is_none() && request.headers().get(&flags.header).is_none_or(|value| value.is_empty());
     let path = request.uri().path().to_owned();
     let mut headers = passed_on(request.headers());
     if let Some(peer) = request.extensions().get::<ConnectInfo<SocketAddr>>() {
         headers.entry("x-forwarded-for".to_owned()).or_insert(peer.ip().to_canonical().to_string());
     }
     let (body, _memory) = read_body(&router.rules, request).await?;
-    let request = ForwardedRequest { path, tenant, headers, body: body.into() };
+    let request = ForwardedRequest { path, tenant, is_default, headers, body: body.into() };
     let mut problem = NO_RECEIVER.to_owned();
     for receiver in receivers.iter().take(ATTEMPTS) {
         let _busy = receiver.load().enter();

@@ -275,7 +275,7 @@ impl farview_bootstrap::App for App {
         });
         let (files, shards) = (RuleFiles { patterns: rules.files.clone(), defaults }, membership.shards.clone());
         let bucket_id = membership.bucket_id;
-        let inherited = membership.inherited;
+        let inherited = membership.inherited.clone();
         let manager = Manager::new(Arc::clone(&shared), files, membership).await?;
 
         let (board, files, name) = (manager.board(), manager.files_status(), shards.info().member);

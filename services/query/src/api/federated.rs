@@ -145,6 +145,14 @@ pub(super) async fn targets(State(api): State<Arc<Api>>, params: Params) -> Resu
     Ok(response::json(&data, &run.notes()))
 }
 
+/// `/scrape_pools`, as far as they have targets.
+pub(super) async fn scrape_pools(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
+    let run = params.run(&api.settings, api.engine.budget())?;
+    let targets = api.federate.targets(&run, TargetState::Active).await?.active_targets;
+    let pools = std::collections::BTreeSet::from_iter(targets.iter().map(|target| &target.scrape_pool));
+    Ok(response::json(&json!({ "scrapePools": pools }), &run.notes()))
+}
+
 /// `/metadata`
 pub(super) async fn metadata(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let limit = match params.get("limit") {

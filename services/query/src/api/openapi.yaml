@@ -288,6 +288,15 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/success"}
         default: {$ref: "#/components/responses/error"}
+  /scrape_pools:
+    parameters:
+      - $ref: "#/components/parameters/partial"
+      - $ref: "#/components/parameters/storeMatch"
+    get:
+      summary: Names of the scrape pools that have active targets
+      responses:
+        "200": {$ref: "#/components/responses/success"}
+        default: {$ref: "#/components/responses/error"}
   /metadata:
     parameters:
       - $ref: "#/components/parameters/metric"

@@ -177,8 +177,7 @@ impl Params {
     /// default tenant.
     pub(crate) fn tenant(&self, settings: &Settings) -> Result<Tenant, ApiError> {
         if self.grant.as_ref().is_some_and(|grant| grant.sees_everything) {
-            // No tenant has this ID, so none shares cached answers or the list of queries with this request.
-            return Ok(Tenant { id: String::new(), enforced: None });
+            return Ok(Tenant::everything());
         }
         let named = self.headers.get(&settings.tenant_header).map(|value| String::from_utf8_lossy(value.as_bytes()));
         Ok(settings.tenancy.tenant(&named.unwrap_or_default())?)

@@ -45,6 +45,9 @@ pub struct FrontendConfig {
     /// Accepted for compatibility with Thanos: the query service answers requests of other sites.
     #[arg(long = "web.disable-cors", hide = true)]
     disable_cors: bool,
+    /// Accepted for compatibility with Thanos: only the query service parses queries.
+    #[arg(long = "enable-feature", hide = true)]
+    features: Vec<String>,
 }
 
 impl FrontendConfig {
@@ -111,7 +114,10 @@ async fn forward(State(downstream): State<Arc<Downstream>>, request: Request) ->
     // Only the configured header counts. Any client can send the usual one.
     let tenant = head.headers.get(&downstream.tenant_header).filter(|value| !value.is_empty());
     match tenant.or(downstream.default_tenant.as_ref()).cloned() {
-        Some(tenant) => head.headers.insert(TENANT, tenant),
+        Some(tenant) => {
+            head.headers.insert(downstream.tenant_header.clone(), tenant.clone());
+            head.headers.insert(TENANT, tenant)
+        }
         None => head.headers.remove(TENANT),
     };
     // The client would decompress the answer. This service compresses it instead.

@@ -5,7 +5,7 @@
 use super::Endpoint;
 use crate::ledger::{Api, EndpointCriteria, Missing};
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{Component, EndpointInfo, Role};
+use farview_storeapi::{Component, EndpointInfo, Inherited, Role};
 
 /// Returns the time until which matching samples are not served, in ms.
 pub(super) fn until(all: &[Endpoint], missing: &[Missing], criteria: &EndpointCriteria<'_>) -> Option<i64> {
@@ -37,7 +37,19 @@ pub(super) fn until(all: &[Endpoint], missing: &[Missing], criteria: &EndpointCr
         let served = stores.map(|store| store.range().maxt).max().unwrap_or(i64::MIN);
         (served < newest).then(|| TimeRange::new(served + 1, in_blocks.maxt))
     });
-    unserved.filter(|range| range.overlaps(criteria.range)).map(|range| range.maxt).max()
+    let inherited = announced().filter_map(|member| {
+        let Inherited { times, uploaded } = member.shards.as_ref()?.inherited?;
+        member.label_sets.iter().find(|set| criteria.may_match(set))?;
+        let has_them = |store: &EndpointInfo| {
+            let is_own = |set: &Labels| member.label_sets.iter().any(|own| !own.is_empty() && set.with(own) == *set);
+            // A store of Thanos does not say when it has listed the bucket.
+            let listed_until = if store.version.is_empty() { i64::MAX - 1 } else { store.listed_until };
+            (store.bucket_id == member.bucket_id || store.label_sets.iter().any(is_own))
+                && listed_until >= uploaded.max(times.maxt)
+        };
+        (!announced().filter(|info| info.role() == Role::Store).any(has_them)).then_some(times)
+    });
+    unserved.chain(inherited).filter(|range| range.overlaps(criteria.range)).map(|range| range.maxt).max()
 }
 
 /// Reports whether stores have blocks of a receiver, and all of them have listed the bucket after a time, in Unix ms.

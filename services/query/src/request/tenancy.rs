@@ -4,6 +4,9 @@ use crate::config::WebFlags;
 use farview_model::{ErrorKind, Labels, Matcher};
 use farview_storeapi::StoreError;
 
+/// The ID with which a request for all series is passed on. No tenant has it, so none shares cached answers with such a request.
+const EVERYTHING: &str = "<all tenants>";
+
 /// Configuration of tenancy, for HTTP and gRPC.
 #[derive(Debug, Clone)]
 pub(crate) struct Tenancy {
@@ -23,6 +26,11 @@ pub(crate) struct Tenant {
 }
 
 impl Tenant {
+    /// Returns the tenant of a request that reads all series.
+    pub(crate) fn everything() -> Self {
+        Self { id: EVERYTHING.to_owned(), enforced: None }
+    }
+
     /// Returns the ID if tenants are kept apart, and otherwise an empty string.
     pub(crate) fn scope(&self) -> &str {
         if self.enforced.is_some() { &self.id } else { "" }
@@ -65,6 +73,10 @@ impl Tenancy {
         }
         if id.contains(['/', '\\']) || id == "." || id == ".." {
             return Err(StoreError::new(ErrorKind::Invalid, format!("the tenant {id:?} is not a single path element")));
+        }
+        if id == EVERYTHING && self.enforced_label.is_some() {
+            let text = "a query service that enforces tenancy answers others for one tenant at a time; name one, or enforce tenancy only at the top";
+            return Err(StoreError::new(ErrorKind::Invalid, text));
         }
         let enforced = self.enforced_label.as_deref().map(|label| Matcher::equal(label, id));
         Ok(Tenant { id: id.to_owned(), enforced })

@@ -8,6 +8,7 @@ const FLAGS: &[(&str, &[&str], &[&str])] = &[
         "each receiver writes whole requests to the bucket",
         &[
             "receive.hashrings-algorithm",
+            "receive.artificial-max-delay",
             "receive.replica-header",
             "receive.replication-factor",
             "receive.replication-protocol",

@@ -28,7 +28,7 @@ pub(crate) struct RulerInfo {
     pub(crate) instance_id: String,
     pub(crate) bucket_id: u64,
     /// See [`farview_member::Membership::inherited`].
-    pub(crate) inherited: Option<TimeRange>,
+    pub(crate) inherited: farview_member::Inheritance,
     /// `--farview.rule-catch-up`, in ms.
     pub(crate) catch_up: i64,
     pub(crate) board: watch::Receiver<Arc<Board>>,
@@ -59,7 +59,7 @@ impl Info for RulerInfo {
         let mut shards = self.shards.info();
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
-        shards.in_blocks = self.inherited;
+        shards.inherited = self.inherited.as_ref().map(|state| *state.borrow());
         let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {
             label_sets: vec![self.external.clone()],

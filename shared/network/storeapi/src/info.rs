@@ -149,6 +149,17 @@ pub struct ShardsInfo {
     pub in_blocks: Option<TimeRange>,
     /// A time within `in_blocks` at or after which these blocks certainly have a sample, in ms.
     pub newest_block: Option<i64>,
+    /// For a receiver or ruler, the blocks that Thanos has left on its volume.
+    pub inherited: Option<Inherited>,
+}
+
+/// The blocks that a member has taken over from its volume. Times are in ms.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Inherited {
+    /// The times of their samples.
+    pub times: TimeRange,
+    /// A listing of the bucket after this time has all of them. It is `i64::MAX` during their upload.
+    pub uploaded: i64,
 }
 
 /// The StoreAPI capabilities and data of an endpoint.
@@ -256,6 +267,10 @@ impl EndpointInfo {
                     is_leaving: shards.is_leaving,
                     common_labels: shards.common_labels.as_ref().map(labels_from_proto),
                     in_blocks: shards.in_blocks.first_chunk().map(|&[mint, maxt]| TimeRange::new(mint, maxt)),
+                    inherited: shards
+                        .inherited
+                        .first_chunk()
+                        .map(|&[mint, maxt, uploaded]| Inherited { times: TimeRange::new(mint, maxt), uploaded }),
                     newest_block: shards.in_blocks.get(2).copied(),
                 })
             }),
@@ -341,6 +356,11 @@ impl EndpointInfo {
                     zone: shards.zone.clone(),
                     is_leaving: shards.is_leaving,
                     common_labels: shards.common_labels.as_ref().map(labels_to_proto),
+                    inherited: shards
+                        .inherited
+                        .iter()
+                        .flat_map(|all| [all.times.mint, all.times.maxt, all.uploaded])
+                        .collect(),
                     in_blocks: shards
                         .in_blocks
                         .iter()

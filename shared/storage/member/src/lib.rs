@@ -10,7 +10,7 @@ use farview_journal::{
     JournalTimeline, Parts, Timing,
 };
 use farview_leaf::{LeafLimits, LeafService};
-use farview_model::{Budget, Slots, TimeRange};
+use farview_model::{Budget, Slots};
 use farview_objstore::{BucketConfig, BucketMetrics, Rights};
 use farview_proto::farview::journal_server::JournalServer;
 use farview_shards::{Division, Member, Members, Shards};
@@ -84,6 +84,9 @@ pub struct JournalSettings {
     pub may_join_later: bool,
 }
 
+/// The current state of the blocks that Thanos has left on a volume, if there are any.
+pub type Inheritance = Option<watch::Receiver<farview_storeapi::Inherited>>;
+
 /// A member and its view of the others.
 #[derive(Clone)]
 pub struct Membership {
@@ -95,8 +98,8 @@ pub struct Membership {
     pub step_aside: StepAside,
     /// The [ID](BucketConfig::id) of the bucket of its blocks; 0 without a journal.
     pub bucket_id: u64,
-    /// The times of the blocks that Thanos has left on the volume.
-    pub inherited: Option<TimeRange>,
+    /// The blocks that Thanos has left on the volume.
+    pub inherited: Inheritance,
 }
 
 impl Membership {
@@ -149,7 +152,7 @@ fn open(
     settings: &JournalSettings,
     process: &Process,
     metrics: &JournalMetrics,
-) -> anyhow::Result<(Arc<BucketStorage>, BucketBlocks, Option<TimeRange>)> {
+) -> anyhow::Result<(Arc<BucketStorage>, BucketBlocks, Inheritance)> {
     let bucket_metrics = process.registry.register(BucketMetrics::register);
     let bucket = settings.blocks.create(bucket_metrics.clone())?;
     let own = settings.journal.as_ref().map(|config| config.create(bucket_metrics)).transpose()?;

@@ -7,8 +7,10 @@ use farview_block::{BlockId, BlockMeta, Shipper, ShipperConfig, ShipperMetrics, 
 use farview_bootstrap::Process;
 use farview_model::{Labels, TimeRange};
 use farview_objstore::Bucket;
+use farview_storeapi::Inherited;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
+use tokio::sync::watch;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -43,8 +45,13 @@ fn survey(folder: &Path) -> Option<TimeRange> {
     blocks.iter().filter_map(read).map(|meta| meta.range()).reduce(TimeRange::union)
 }
 
-/// Starts the uploads. Returns the times of the blocks, if there are any. The service is not ready during the first attempt.
-pub(crate) fn take_over(tsdbs: &[Tsdb], bucket: &Bucket, source: &str, process: &Process) -> Option<TimeRange> {
+/// Starts the uploads. Returns their state, if there are any blocks. The service is not ready during the first attempt.
+pub(crate) fn take_over(
+    tsdbs: &[Tsdb],
+    bucket: &Bucket,
+    source: &str,
+    process: &Process,
+) -> Option<watch::Receiver<Inherited>> {
     let found = Vec::from_iter(tsdbs.iter().filter_map(|tsdb| Some((tsdb.clone(), survey(&tsdb.0)?))));
     let times = found.iter().map(|(_, times)| *times).reduce(TimeRange::union)?;
     let shipper = |((folder, labels), _)| {
@@ -63,10 +70,17 @@ pub(crate) fn take_over(tsdbs: &[Tsdb], bucket: &Bucket, source: &str, process: 
     };
     let mut left = Vec::from_iter(found.into_iter().map(shipper));
     let ready = process.readiness.latch("uploading the blocks that Thanos has left");
+    let (report, state) = watch::channel(Inherited { times, uploaded: i64::MAX });
+    let bucket = bucket.clone();
     let upload = async move {
+        let mut uploaded = 0;
         while !left.is_empty() {
             for (mut shipper, labels) in std::mem::take(&mut left) {
-                match shipper.pass(&labels).await {
+                let result = shipper.pass(&labels).await;
+                if !result.as_ref().is_ok_and(|shipped| shipped.uploaded.is_empty()) {
+                    uploaded = bucket.now();
+                }
+                match result {
                     Ok(shipped) => {
                         let left_out = shipper.left_out().count();
                         tracing::info!(%labels, uploaded = shipped.uploaded.len(), left_out, "took over the blocks of Thanos");
@@ -77,6 +91,7 @@ pub(crate) fn take_over(tsdbs: &[Tsdb], bucket: &Bucket, source: &str, process: 
                     }
                 }
             }
+            report.send_replace(Inherited { times, uploaded: if left.is_empty() { uploaded } else { i64::MAX } });
             ready.open();
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
@@ -86,5 +101,5 @@ pub(crate) fn take_over(tsdbs: &[Tsdb], bucket: &Bucket, source: &str, process: 
         stop.run_until_cancelled(upload).await;
         Ok(())
     });
-    Some(times)
+    Some(state)
 }

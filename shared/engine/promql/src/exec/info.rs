@@ -32,9 +32,10 @@ pub(super) fn build<'a>(run: &Run<'_>, call: &'a Call, grid: Grid) -> Result<Op<
         names.push(all.map_err(|error| Error::Execution(error.to_string()))?);
     }
     // Info series are read at the same times as the series to which their labels are added.
-    let first = first_selector(&call.args[0]);
-    let (at, offset) = first.map_or((None, None), |selector| (selector.at, selector.offset.as_ref()));
-    let offset = plan::offset(run, offset)?;
+    let (at, offsets) = first_modifiers(&call.args[0]).unwrap_or_default();
+    let offset = offsets
+        .into_iter()
+        .try_fold(0, |sum: i64, one| plan::offset(run, Some(one)).map(|own| sum.saturating_add(own)))?;
     let windows = Windows { grid, at: plan::fixed_time(run, at), offset, range: run.lookback };
     let range = windows.bounds();
     let matchers: Vec<Matcher> = names.iter().chain(&data).cloned().collect();
@@ -43,17 +44,22 @@ pub(super) fn build<'a>(run: &Run<'_>, call: &'a Call, grid: Grid) -> Result<Op<
     Ok(Box::new(Info { base, stream: Some(stream), range, windows, names, data, held: None }))
 }
 
-fn first_selector(expr: &Expr) -> Option<&VectorSelector> {
+/// Returns the `@` and the offsets of the first selector. Those of enclosing subqueries count up to the first `@`.
+fn first_modifiers(expr: &Expr) -> Option<(Option<At>, Vec<&Duration>)> {
     match &expr.node {
-        Node::Vector(selector) => Some(selector),
-        Node::Matrix(matrix) => Some(&matrix.selector),
+        Node::Vector(selector) => Some((selector.at, Vec::from_iter(&selector.offset))),
+        Node::Matrix(matrix) => Some((matrix.selector.at, Vec::from_iter(&matrix.selector.offset))),
         Node::Number(_) | Node::String(_) => None,
-        Node::Subquery(subquery) => first_selector(&subquery.expr),
-        Node::Unary(unary) => first_selector(&unary.expr),
-        Node::Paren(inner) => first_selector(inner),
-        Node::Aggregate(aggregate) => first_selector(&aggregate.expr),
-        Node::Binary(binary) => first_selector(&binary.lhs).or_else(|| first_selector(&binary.rhs)),
-        Node::Call(call) => call.args.iter().find_map(first_selector),
+        Node::Subquery(subquery) => {
+            let (at, mut offsets) = first_modifiers(&subquery.expr)?;
+            offsets.extend(subquery.offset.iter().filter(|_| at.is_none()));
+            Some((at.or(subquery.at), offsets))
+        }
+        Node::Unary(unary) => first_modifiers(&unary.expr),
+        Node::Paren(inner) => first_modifiers(inner),
+        Node::Aggregate(aggregate) => first_modifiers(&aggregate.expr),
+        Node::Binary(binary) => first_modifiers(&binary.lhs).or_else(|| first_modifiers(&binary.rhs)),
+        Node::Call(call) => call.args.iter().find_map(first_modifiers),
     }
 }
 
