@@ -210,3 +210,21 @@ async fn both_sides_of_a_difference_describe_the_same_time() {
         );
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_steady_counter_has_no_peak_at_the_end_of_the_roll_ups() {
+    let counter = |interval: i64| {
+        let timestamps = Vec::from_iter((START + 7_000..END).step_by((interval * MINUTE) as usize));
+        let values = timestamps.iter().map(|time| (time - START) as f64 / 1_000.0).collect();
+        let labels = Labels::from_pairs([("__name__", "steady_total"), ("pod", "p"), ("job", &interval.to_string())]);
+        Series { labels, timestamps, values, ..Series::default() }
+    };
+    let site = site_with(&[1, 5].map(counter)).await;
+    let [_store, query] = site.serve(&[]).await;
+    for range in ["10m", "1h", "90m"] {
+        let text = format!("sum by (job) (rate(steady_total[{range}]))");
+        let answer = ask(&query, &text, END, "auto").await;
+        assert!(uses_rollups(&answer) && points(&answer).len() == 2, "{answer:?}");
+        assert!(values(&answer).iter().all(|rate| (rate - 1.0).abs() <= 0.01), "{text}: {:?}", points(&answer));
+    }
+}

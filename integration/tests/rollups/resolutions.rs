@@ -55,7 +55,7 @@ async fn the_other_forms_are_within_their_bounds() {
         ["22h] offset 1h", "26h] offset -1h"].map(|range| format!("{function}({metric}[{range})"))
     };
     for (text, source, bounds) in [
-        ("load", "[resolution] 5m", around.clone()),
+        ("load", "[resolution] raw", ["load"; 2].map(str::to_owned)),
         ("sum(load)", "[rollup]", around),
         ("increase(sent_total[1d])", "[resolution] 1h", shifted("increase", "sent_total")),
         ("sum(increase(sent_total[1d]))", "[rollup]", shifted("increase", "sent_total")),

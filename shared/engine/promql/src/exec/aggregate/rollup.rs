@@ -7,7 +7,7 @@
 //! For example, `sum(irate(m[5m]))` over a year with 90 days of raw data takes the first 275 days from roll-ups, with a warning.
 //!
 //! The invariant: while raw data exist, the result is theirs within the bounds of `docs/reference/promql.md`. So a step whose roll-ups may lack
-//! the growth across a gap is evaluated from series, too.
+//! the growth across a gap is evaluated from series, too. The same applies to a short range across the end of the roll-ups.
 
 mod contribution;
 mod form;
@@ -242,11 +242,18 @@ impl Operator for RolledUp<'_> {
         let Some(form) = self.readings.first().map(|reading| reading.form) else { return self.result.next(run) };
         let mut terms = Vec::new();
         let mut uncertain = Vec::new();
+        let mut from_series = Vec::new();
+        let mut first_with_series = 0;
         for mut reading in std::mem::take(&mut self.readings) {
             let outcome = reading.evaluate(run)?;
             uncertain.extend(steps_for_series(run, &reading, &outcome.uncertain));
+            from_series.extend(steps_within(&reading.form, &outcome.borders));
+            first_with_series = first_with_series.max(first_step_with_series(&reading));
             terms.push(outcome.columns);
         }
+        from_series.retain(|k| *k >= first_with_series);
+        from_series.extend(hull(uncertain.into_iter()).unwrap_or_default());
+        from_series.sort_unstable();
         let divisor = terms.pop_if(|_| self.has_divisor);
         let mut columns = match terms.len() {
             1 => terms.remove(0),
@@ -255,7 +262,7 @@ impl Operator for RolledUp<'_> {
         if let Some(divisor) = divisor {
             divide(&mut columns, &divisor);
         }
-        if let Some(steps) = hull(uncertain.into_iter()) {
+        for steps in from_series.chunk_by(|a, b| b - a <= 1).filter_map(|steps| hull(steps.iter().copied())) {
             for column in &mut columns {
                 steps.clone().for_each(|k| column.remove(k));
             }
@@ -273,10 +280,15 @@ impl Operator for RolledUp<'_> {
     }
 }
 
+/// Returns the step after the last one whose series have expired.
+fn first_step_with_series(reading: &Reading<'_>) -> usize {
+    steps_within(&reading.form, &reading.found.expired).last().map_or(0, |last| last + 1)
+}
+
 /// Returns the `uncertain` steps that can be evaluated from series. The others get a warning.
 fn steps_for_series(run: &Run<'_>, reading: &Reading<'_>, uncertain: &[usize]) -> Vec<usize> {
-    let Reading { form, found, .. } = reading;
-    let first = steps_within(form, &found.expired).last().map_or(0, |last| last + 1);
+    let form = &reading.form;
+    let first = first_step_with_series(reading);
     let (expired, others) = uncertain.split_at(uncertain.partition_point(|k| *k < first));
     if let Some(steps) = hull(expired.iter().copied()) {
         let [from, until] = [steps.start, steps.end - 1].map(|k| rfc3339_seconds(form.windows.grid.at(k)));

@@ -10,12 +10,14 @@ use crate::run::Run;
 use crate::source::SourceSeries;
 use farview_model::counter::CounterValue;
 use farview_model::rollup::windows::{Growth, Growths, Points};
-use farview_model::rollup::{self, WINDOW, border_after, carried_at, gap_at, window_of};
+use farview_model::rollup::{self, ALIGNMENT, WINDOW, border_after, carried_at, gap_at, window_of};
 use farview_model::{Labels, Samples, TimeRange, TimeSet};
 use std::sync::Arc;
 
 /// Maximum number of series that are compared with each other.
 const MAX_ALIKE: usize = 32;
+/// The share of a result that may be wrong at most.
+pub(super) const TOLERANCE: f64 = 0.01;
 
 /// The contribution of one series.
 #[derive(Default)]
@@ -29,6 +31,8 @@ pub(super) struct Contribution {
     pub(super) starts: Vec<Growth<f64>>,
     /// The windows in which a roll-up has values.
     pub(super) windows: TimeSet,
+    /// See [`Rolled::borders`].
+    pub(super) borders: TimeSet,
     pub(super) samples: u64,
 }
 
@@ -144,6 +148,27 @@ pub(super) struct Rolled<'a> {
 }
 
 impl Rolled<'_> {
+    /// Returns the times around the ends of roll-ups at which a rate would have a false peak or dip.
+    ///
+    /// A window of a roll-up has the growth until its last scrape, so it lags behind the series. A range with only one end in roll-ups
+    /// is too long or too short by that lag.
+    fn borders<V>(self, form: &Form<'_>, growths: &Growths<V>) -> impl Iterator<Item = TimeRange> {
+        let harmless = (form.windows.range as f64 * TOLERANCE) as i64;
+        let is_possible = harmless < WINDOW && !self.hidden.is_empty() && !form.is_last_window;
+        growths.windows.iter().take_while(move |_| is_possible).filter_map(move |growth| {
+            let earlier = window_of(growth.from.saturating_add(1));
+            let later = window_of(growth.to);
+            let is_border = || match [earlier, later].map(|window| self.hidden.contains(window)) {
+                [true, false] => true,
+                // At other times, the series itself begins.
+                [false, true] => later.rem_euclid(ALIGNMENT) == 0,
+                _ => false,
+            };
+            (earlier.saturating_sub(growth.from) > harmless && is_border())
+                .then(|| TimeRange::new(growth.from, earlier))
+        })
+    }
+
     /// Returns the growth that roll-ups do not have, by slot and across gaps by step. Appends the uncertain growth to `starts`.
     fn remaining<V: CounterValue>(
         self,
@@ -181,8 +206,12 @@ pub(super) fn of_details(form: &Form<'_>, slots: &Slots, rolled: Rolled<'_>, sam
     match form.function {
         Function::Rate | Function::Increase => {
             let floats = Points::floats(samples).growths(range);
-            [one.values.floats, one.gaps.floats] = rolled.remaining(form, slots, floats, &mut one.starts);
             let histograms = Points::histograms(samples).growths(range);
+            // Only raw samples give a better result at a border.
+            if samples.windows.is_empty() {
+                one.borders = rolled.borders(form, &floats).chain(rolled.borders(form, &histograms)).collect();
+            }
+            [one.values.floats, one.gaps.floats] = rolled.remaining(form, slots, floats, &mut one.starts);
             [one.values.histograms, one.gaps.histograms] = rolled.remaining(form, slots, histograms, &mut one.starts);
         }
         // A sample that is also in a roll-up changes no minimum or maximum.

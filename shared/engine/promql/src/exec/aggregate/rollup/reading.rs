@@ -3,7 +3,7 @@
 //! The roll-ups are read first. The series with their detail labels are then requested for the remaining times, and contribute in the same
 //! way. A source may send more than that, so a window in which a group has a roll-up hides the series of this group.
 
-use super::contribution::{Contribution, Rolled, each, of_details, of_rollup};
+use super::contribution::{Contribution, Rolled, TOLERANCE, each, of_details, of_rollup};
 use super::form::Form;
 use super::found::Found;
 use super::slots::Slots;
@@ -25,8 +25,6 @@ use std::sync::Arc;
 
 /// Number of roll-ups that are decoded at a time.
 const BATCH: usize = 128;
-/// The share of a result that may be missing at most.
-const TOLERANCE: f64 = 0.01;
 
 /// The roll-ups of a term, and the series for the other times.
 pub(super) struct Reading<'a> {
@@ -41,6 +39,8 @@ pub(super) struct Outcome {
     pub(super) columns: Vec<Column>,
     /// The steps at which a group may lack the growth across a gap, in ascending order.
     pub(super) uncertain: Vec<usize>,
+    /// The times at which roll-ups and series do not fit together well enough for this range.
+    pub(super) borders: TimeSet,
 }
 
 /// The windows for which roll-ups exist.
@@ -111,7 +111,7 @@ impl<'a> Reading<'a> {
         let slots = Slots::new(form.windows, form.function);
         let mut totals = Totals::new(run, &form, &slots, self.scope)?;
         let masks = self.add_rollups(run, &slots, &mut totals)?;
-        self.add_details(run, &slots, &masks, &mut totals)?;
+        let borders = self.add_details(run, &slots, &masks, &mut totals)?;
         let Totals { values, counts, gaps, uncertain, hold: _hold, .. } = totals;
         let steps = Slots::of_steps(form.windows);
         let mut parts = values.into_columns(&slots);
@@ -123,7 +123,7 @@ impl<'a> Reading<'a> {
         let counts = counts.into_columns(&slots);
         let counts = by_labels(&counts);
         columns.iter_mut().for_each(|column| form.finish(column, counts.get(&column.labels).copied()));
-        Ok(Outcome { columns, uncertain })
+        Ok(Outcome { columns, uncertain, borders })
     }
 
     fn add_rollups(&mut self, run: &Run<'_>, slots: &Slots, totals: &mut Totals) -> Result<Masks, Error> {
@@ -156,7 +156,15 @@ impl<'a> Reading<'a> {
         Ok(Masks { by_labels, detail_labels: self.found.detail_labels.iter().cloned().collect(), end })
     }
 
-    fn add_details(&mut self, run: &Run<'_>, slots: &Slots, masks: &Masks, totals: &mut Totals) -> Result<(), Error> {
+    /// Returns the [`Outcome::borders`].
+    fn add_details(
+        &mut self,
+        run: &Run<'_>,
+        slots: &Slots,
+        masks: &Masks,
+        totals: &mut Totals,
+    ) -> Result<TimeSet, Error> {
+        let mut borders = TimeSet::default();
         let form = &self.form;
         let mut spare = Vec::new();
         let check = ResolutionCheck { func: form.func.to_owned(), range: form.details_window(), span: form.span };
@@ -173,12 +181,13 @@ impl<'a> Reading<'a> {
             let all = each(run, (&batch, form.details_range()), &mut spare, contribution)?;
             for (series, (_, one)) in batch.iter().zip(all.iter().map(Arc::as_ref)) {
                 totals.add(run, form, &series.labels, one)?;
+                borders.extend(one.borders.iter());
                 if !one.starts.is_empty() {
                     totals.add_starts(run, form, &series.labels, &one.starts, &masks.all_of(&series.labels))?;
                 }
             }
         }
-        Ok(())
+        Ok(borders)
     }
 }
 
