@@ -57,7 +57,7 @@ const SERIES_AT_ONCE: usize = 16_384;
 /// Memory for reading ahead for each series of a request with a limit, in bytes. Most series of a long block are outside of the time range.
 const LIMITED_SERIES_COST: u64 = 64 << 10;
 /// Approximate memory that a block takes in a request in addition to its series, in bytes.
-const BLOCK_COST: u64 = 16 << 10;
+const BLOCK_COST: u64 = 12 << 10;
 /// Approximate memory of a label value in a response in addition to its text, in bytes.
 const VALUE_COST: usize = 48;
 /// Maximum number of blocks whose labels are read concurrently.
