@@ -173,6 +173,8 @@ async fn an_invalid_request_is_reported_and_does_not_stop_the_others() {
     delete_series(&site, &[&format!("--match={{user='{SECRET}'}}"), "--grace=0s", "--max-time=-1d"]).await;
     let [_store, query] = site.serve(&[]).await;
     assert_eq!(sightings(&query).await, 0);
+    let answer = ask(&query, LOGINS, DAYS.maxt, "0s").await;
+    assert!(answer.json["warnings"].to_string().contains("may contain deleted series"), "{answer:?}");
 
     let (is_done, said) = site.replicate().await;
     assert!(!is_done && said.contains("the copy shows deleted series"), "{said}");

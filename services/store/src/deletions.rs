@@ -39,6 +39,11 @@ impl Deletions {
         state.open.iter().chain(&state.ended).map(announce).collect()
     }
 
+    /// Returns a warning for answers if a request is invalid.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.state.lock().problems.first().map(|problem| format!("the answer may contain deleted series. {problem}"))
+    }
+
     /// Returns the number of requests that have ended and still apply.
     pub(crate) fn ended(&self) -> usize {
         self.state.lock().ended.len()

@@ -430,7 +430,7 @@ impl Store for BucketStore {
             missing: plan.missing.into_iter().chain(expired.damaged).collect(),
             coarser: coarser.map(|(range, resolution)| farview_storeapi::notice::coarser(range, resolution)),
             markers: plan.markers,
-            expired: expired.warning,
+            remarks: expired.warning.into_iter().chain(self.deletions.problem()).collect(),
             request: task,
             metrics: self.metrics.clone(),
             answer,

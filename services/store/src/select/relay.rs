@@ -36,7 +36,8 @@ pub(super) struct Relay {
     pub(super) inputs: Vec<Input>,
     pub(super) missing: Vec<String>,
     pub(super) coarser: Option<Notice>,
-    pub(super) expired: Option<String>,
+    /// Warnings that do not fail a request without partial responses.
+    pub(super) remarks: Vec<String>,
     /// The series that describe roll-ups. They are the last input of the merge.
     pub(super) markers: Vec<ChunkSeries>,
     pub(super) request: Arc<Request>,
@@ -86,8 +87,10 @@ impl Relay {
         if let Some(notice) = self.coarser.take().filter(|_| self.request.select.takes_infos) {
             self.answer.frame(Frame::Warning(notice)).await?;
         }
-        if let Some(frame) = self.expired.take().and_then(|text| self.request.select.remark(Notice::info(text))) {
-            self.answer.frame(frame).await?;
+        for text in std::mem::take(&mut self.remarks) {
+            if let Some(frame) = self.request.select.remark(Notice::info(text)) {
+                self.answer.frame(frame).await?;
+            }
         }
         let batch = self.request.select.batch_size.max(1);
         let inputs = self.inputs.len() + usize::from(!self.markers.is_empty());
