@@ -24,6 +24,14 @@ const RULES: &str = r#"groups:
   - {alert: OldPartial, expr: "own:partial", for: 20m}
 "#;
 
+/// Starts an S3 server with an empty bucket and conditional writes.
+async fn empty_bucket(dir: &std::path::Path) -> S3Server {
+    std::fs::create_dir(dir.join("bucket")).unwrap();
+    let server = S3Server::start(dir).await.unwrap();
+    server.create_atomically();
+    server
+}
+
 /// Waits until an alert begins after now, and ends again.
 async fn next_tick(inbox: &Inbox) {
     let since = now();
@@ -35,9 +43,7 @@ async fn next_tick(inbox: &Inbox) {
 async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a_restart() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    std::fs::create_dir(dir.join("bucket")).unwrap();
-    let server = S3Server::start(dir).await.unwrap();
-    server.create_atomically();
+    let server = empty_bucket(dir).await;
     let inbox = Inbox::start(None).await.unwrap();
     let [of_query, of_ruler] = [addresses(), addresses()];
     let mut args = rule_arguments(dir, RULES, &inbox);
@@ -175,9 +181,7 @@ async fn each_entry_of_an_alertmanager_with_several_users_gets_the_alerts() {
 async fn an_alert_on_pushed_samples_survives_a_restart_of_everything_without_the_bucket() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    std::fs::create_dir(dir.join("bucket")).unwrap();
-    let server = S3Server::start(dir).await.unwrap();
-    server.create_atomically();
+    let server = empty_bucket(dir).await;
     let inbox = Inbox::start(None).await.unwrap();
     let address = addresses().0;
     let mut args =
