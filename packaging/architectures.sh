@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Functions for the scripts that build binaries, packages and images. Architectures have the names of Debian and OCI: amd64 and arm64.
 
 # Prints the name that compilers and QEMU use for an architecture.
@@ -32,6 +33,8 @@ inspect() {
     require "$emulator" qemu-user-static
   fi
   about=$($emulator "$1" --version)
+  # shellcheck disable=SC2034 # The caller reads it.
   version=$(echo "$about" | sed -n 's/^farview, version \([^ ]*\) .*/\1/p')
+  # shellcheck disable=SC2034 # The caller reads it.
   revision=$(echo "$about" | sed -n 's/.*revision: \([^)]*\)).*/\1/p')
 }

@@ -1,4 +1,4 @@
-// The rules for the web UI and its tests. integration/tools/lint downloads ESLint, and runs it in the root of the repository.
+// The rules for all TypeScript and JavaScript files. integration/tools/lint downloads ESLint, and runs it in the root of the repository.
 //
 // ESLint is not among the packages of the UI: it needs an older TypeScript, and each `cargo install` would download it.
 import { createRequire } from "node:module";
@@ -21,8 +21,12 @@ export default defineConfig(
     languageOptions: { parserOptions: { projectService: true } },
   },
   {
+    files: ["**/*.{js,cjs,mjs}"],
+    languageOptions: { globals: globals.node },
+  },
+  {
     // The browser tests run in Node.js, and pass functions to the page.
-    files: ["**/*.{js,mjs}"],
-    languageOptions: { globals: { ...globals.node, ...globals.browser } },
+    files: ["services/query/ui/**/*.{js,mjs}"],
+    languageOptions: { globals: globals.browser },
   },
 );

@@ -1,3 +1,4 @@
+# shellcheck shell=sh
 # Functions for the other scripts: download and unpack Debian packages. Nothing is installed on the machine, and no root is needed.
 #
 # Sets $root and $tools. `apt_open SUITE…` once, then `unpack DIRECTORY PACKAGE[/SUITE]…` for each tool. After `pip_open`,
@@ -25,7 +26,7 @@ apt_open() { # suites
     exit 1
   fi
   # Uses the Debian mirror of the machine with other suites.
-  uri=$(apt-get indextargets --format '$(SITE) $(REPO_URI) $(CODENAME) $(COMPONENT)' 2>/dev/null |
+  uri=$(apt-get indextargets --format "\$(SITE) \$(REPO_URI) \$(CODENAME) \$(COMPONENT)" 2>/dev/null |
     awk '$4 == "main" && $3 !~ /-/ && $1 ~ /debian/ { print $2; exit }')
   [ -n "$uri" ] || uri=$(sed -n 's/^URIs: *//p; s/^deb  *\(\[[^]]*\] *\)\{0,1\}\(http[^ ]*debian\/*\) .*/\2/p' \
     /etc/apt/sources.list /etc/apt/sources.list.d/* 2>/dev/null | grep -v security | head -n 1)
@@ -87,5 +88,5 @@ node_open() {
   fi
   mkdir -p "$tools/bin"
   # With .tools/bin in the PATH, the link would point to itself.
-  [ "$(command -v node)" -ef "$tools/bin/node" ] || ln -sf "$(command -v node)" "$tools/bin/node"
+  [ "$(readlink -f "$(command -v node)")" = "$(readlink -f "$tools/bin/node")" ] || ln -sf "$(command -v node)" "$tools/bin/node"
 }

@@ -17,6 +17,10 @@ export interface ApiResponse<T> {
   text: string;
 }
 
+type ResponseBody<T> =
+  | { status: "success"; data: T; warnings?: string[]; infos?: string[] }
+  | { status?: "error"; errorType?: string; error?: string };
+
 export class ApiError extends Error {
   constructor(
     /** `errorType` of the API, or `offline`, `connection` or `proxy` if there was no API response. */
@@ -72,7 +76,7 @@ export async function callApi<T>(path: string, params: Params = {}, options: Opt
   if (response.ok && previous?.text === text && previous.complete === complete) return previous;
   let json;
   try {
-    json = JSON.parse(text);
+    json = JSON.parse(text) as ResponseBody<T>;
   } catch {
     throw new ApiError("proxy", `HTTP ${response.status} with a body that is not from this API: ${text.slice(0, 200)}`);
   }

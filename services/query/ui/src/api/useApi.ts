@@ -81,7 +81,7 @@ export function useApi<T>(
   let poller = pollers.get(key) as Poller<T> | undefined;
   if (!poller) {
     poller = new Poller<T>(path ?? "", params);
-    pollers.set(key, poller as Poller<unknown>);
+    pollers.set(key, poller);
   }
   const state = useStore(poller);
   useEffect(() => (path ? poller.watch(interval) : undefined), [poller, interval]);

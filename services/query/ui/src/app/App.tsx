@@ -17,7 +17,7 @@ const focusInput = () => document.querySelector<HTMLElement>("[data-editor] [con
 export function App() {
   const page = pageAt(usePath());
   const [help, setHelp] = useState(false);
-  const pageKeys = PAGES.map(({ key, path }) => [`g ${key}`, () => navigate(path)]);
+  const pageKeys = PAGES.map(({ key, path }) => [`g ${key}`, () => navigate(path)] as const);
   useShortcuts({ "/": focusInput, "?": () => setHelp(true), ...Object.fromEntries(pageKeys) });
   useTheme();
   useEffect(() => {
@@ -37,7 +37,7 @@ export function App() {
 
 /** Shows an error instead of the page if rendering fails. The header stays usable. */
 function Content({ page }: { page: Page }) {
-  const [error] = useErrorBoundary();
+  const error = useErrorBoundary()[0] as Error | undefined;
   return error ? <Problem error={error} title="This page failed" /> : <page.Content />;
 }
 

@@ -26,7 +26,7 @@ export class Store<T> {
 
 /** Returns the value of a store and renders the component again when it changes. */
 export function useStore<T>(store: Store<T>): T {
-  const [, render] = useReducer((count: number, _: void) => count + 1, 0);
+  const [, render] = useReducer<number, void>((count) => count + 1, 0);
   const value = store.get();
   useLayoutEffect(() => {
     // The value may have changed after rendering and before subscribing.

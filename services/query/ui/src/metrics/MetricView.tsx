@@ -3,6 +3,7 @@ import type { Labels } from "../api/types";
 import { useApi } from "../api/useApi";
 import { labelValue } from "../common/BreakableText";
 import { Badge, Loading } from "../common/controls";
+import { withoutLabels } from "../common/labels";
 import { Link } from "../common/Link";
 import { Messages, Problem } from "../common/Messages";
 import { labelMatcher, metricSelector } from "../common/promql";
@@ -18,8 +19,8 @@ const EXAMPLES = 6;
 /** Returns the labels with their values and the number of series of each value. Labels with the most values come first. */
 function labelsOf(series: Labels[]): [string, [string, number][]][] {
   const labels = new Map<string, Map<string, number>>();
-  for (const { __name__: _, ...rest } of series) {
-    for (const [label, value] of Object.entries(rest)) {
+  for (const one of series) {
+    for (const [label, value] of Object.entries(withoutLabels(one, "__name__"))) {
       const values = labels.get(label) ?? new Map<string, number>();
       labels.set(label, values.set(value, (values.get(value) ?? 0) + 1));
     }

@@ -70,7 +70,10 @@ export function Legend({ lines, format, group, selected, drawn, colourOf, onSele
       return onSelect(isOnlySelection ? undefined : new Set(keys));
     const next = new Set(selected ?? lines.map((line) => line.key));
     const remove = keys.every((key) => next.has(key));
-    for (const key of keys) remove ? next.delete(key) : next.add(key);
+    for (const key of keys) {
+      if (remove) next.delete(key);
+      else next.add(key);
+    }
     onSelect(next.size && next.size < lines.length ? next : undefined);
   };
   const sort = (column: keyof LineStats) => {

@@ -171,7 +171,7 @@ export function PanelView({ panel: linked, isFirst, round, change, refresh, link
             onError={setDownloadError}
             link={() => linkAt(result?.time ?? Date.now())}
             curl={() => curl({ ...panel, exprs: texts }, { ...contextOf(), now: Date.now() })}
-            onFormat={format}
+            onFormat={() => void format()}
             onAdd={add}
             onDuplicate={onDuplicate}
             onRemove={onRemove}

@@ -134,7 +134,7 @@ export function createChart(container: HTMLElement, chartOptions: ChartOptions):
       right: { range: (_, min, max) => yRange([min, max], isStacked) },
     },
     axes: [
-      { ...axis, values: TIME_FORMATS as uPlot.Axis.Values, space: 70 },
+      { ...axis, values: TIME_FORMATS, space: 70 },
       ...sides.map(([first, ...rest], i): uPlot.Axis => ({
         ...axis,
         ...(i ? { scale: "right", side: 1, grid: { show: !sides[0]?.length, ...axis.grid } } : {}),

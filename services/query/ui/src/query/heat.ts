@@ -2,6 +2,7 @@
 
 import type { Labels } from "../api/types";
 import { groupBy } from "../common/groupBy";
+import { withoutLabels } from "../common/labels";
 import { type Grid, pointIndex, pointsOf } from "./grid";
 import type { PanelSeries } from "./result";
 
@@ -76,7 +77,7 @@ export const areClassicBuckets = (series: Pick<PanelSeries, "metric" | "values">
 
 /** Returns one heat map per classic histogram. Its buckets are series with cumulative counts up to the bound `le`. */
 export function classicHeatMaps(series: PanelSeries[], grid: Grid): HeatMapData[] {
-  const groups = groupBy(series, ({ metric: { le: _, ...rest } }) => JSON.stringify(rest));
+  const groups = groupBy(series, ({ metric }) => JSON.stringify(withoutLabels(metric, "le")));
   return [...groups.values()].map((group) => {
     const ordered = group.toSorted((a, b) => boundOf(a) - boundOf(b));
     const previous = new Map<number, { bound: number; count: number }>();
@@ -91,7 +92,7 @@ export function classicHeatMaps(series: PanelSeries[], grid: Grid): HeatMapData[
         previous.set(column, { bound: upper, count: Math.max(before.count, Number(text)) });
       }
     }
-    const { le: _, ...labels } = group[0]?.metric ?? {};
+    const labels = withoutLabels(group[0]?.metric ?? {}, "le");
     return heatMap(labels, buckets, grid);
   });
 }

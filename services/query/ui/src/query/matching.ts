@@ -35,7 +35,7 @@ export function matchGroups(expr: Expr, left: Labels[], right: Labels[]): MatchG
     const hasTooMany = one.length > 1 || (one.length > 0 && many.length > 1 && !expr.join);
     const isAmbiguous = hasTooMany && lefts.size > 0 && rights.size > 0 && !/^(and|or|unless)$/.test(expr.name);
     return {
-      labels: Object.fromEntries(JSON.parse(key)),
+      labels: Object.fromEntries(JSON.parse(key) as [string, string][]),
       left,
       right,
       state: isAmbiguous ? "ambiguous" : left.length && right.length ? "matched" : "unmatched",

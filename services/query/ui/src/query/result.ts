@@ -69,7 +69,7 @@ function combineCompleteness(all: Completeness[]): Completeness | undefined {
     lacks: distinct(
       all.flatMap((one) => one.lacks ?? []).sort((a, b) => Number(b.replicaAnswers) - Number(a.replicaAnswers)),
     ),
-    skipped: Object.assign({}, ...all.map((one) => one.skipped)),
+    skipped: all.reduce((skipped, one) => ({ ...skipped, ...one.skipped }), {}),
     gaps: all.flatMap((one) => one.gaps),
   };
 }

@@ -35,7 +35,7 @@ function unquoted(text: string): string {
   if (text.startsWith("`")) return text.slice(1, -1);
   return text
     .slice(1, -1)
-    .replace(/((?:\\x\w\w|\\[0-7]{3})+)|\\(u\w{4}|U\w{8}|.)/g, (all, bytes?: string, code = "") => {
+    .replace(/((?:\\x\w\w|\\[0-7]{3})+)|\\(u\w{4}|U\w{8}|.)/g, (all, bytes?: string, code: string = "") => {
       if (bytes) {
         const values = bytes
           .split("\\")

@@ -84,7 +84,9 @@ const parseLimit = (text: string): number | undefined =>
 function parseStores(text: string): string[] {
   try {
     const list: unknown = JSON.parse(text);
-    const names = (Array.isArray(list) ? list : []).map((one) => (typeof one === "string" ? one : one?.name));
+    const names = (Array.isArray(list) ? list : []).map((one: unknown) =>
+      one && typeof one === "object" && "name" in one ? one.name : one,
+    );
     return names.filter((name): name is string => typeof name === "string");
   } catch {
     return [];

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import type { Sample } from "../api/types";
+import type { Labels, Sample } from "../api/types";
 import { activationsOf, addRuns, parseScopes, type Runs, ruleText, scoped, type Trial } from "./backtest";
 import { backtestLink } from "./links";
 import type { AlertingRule } from "./types";
@@ -55,8 +55,10 @@ test("the rule is written as YAML", () => {
 
 test("a rule of several Prometheus servers is tried for each of them", () => {
   const query = "sum(errors) / sum(requests) > 0.05";
-  const rule = (cluster: string) =>
-    ({ name: "A", query, labels: { cluster, severity: "page" } as object }) as AlertingRule;
+  const rule = (cluster: string) => {
+    const labels: Labels = { cluster, severity: "page" };
+    return { name: "A", query, labels } as AlertingRule;
+  };
   const scopesOf = (link: string) => parseScopes(new URLSearchParams(link.split("?")[1]).getAll("scope"));
   const scopes = scopesOf(backtestLink([rule("a"), rule("a"), rule("b")], (label) => label === "cluster"));
   expect(scopes.map((scope) => scoped(query, scope))).toEqual([

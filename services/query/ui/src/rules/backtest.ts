@@ -3,6 +3,7 @@ import { callApi } from "../api/client";
 import { splitMessages } from "../api/sources";
 import { type Labels, type QueryData, type Series, seriesOf } from "../api/types";
 import { duration } from "../common/format";
+import { withoutLabels } from "../common/labels";
 import { withMatcher } from "../query/expression";
 import { conditionOf } from "../query/rewrite";
 import { type Episode, keyOf } from "./history";
@@ -30,7 +31,7 @@ export function parseScopes(texts: string[]): Labels[] {
   return texts.flatMap((text) => {
     try {
       const pairs = Object.entries(JSON.parse(text) as object);
-      return pairs.every(([, value]) => typeof value === "string") ? [Object.fromEntries(pairs) as Labels] : [];
+      return pairs.every(([, value]) => typeof value === "string") ? [Object.fromEntries<string>(pairs)] : [];
     } catch {
       return [];
     }
@@ -51,7 +52,7 @@ export function addRuns(all: Runs, series: Series[], interval: number): void {
   const times = new Map<string, number[]>();
   for (const { metric, values = [], histograms = [] } of series) {
     // Alerts have no metric name.
-    const { __name__: _name, ...labels } = metric;
+    const labels = withoutLabels(metric, "__name__");
     const key = keyOf(labels);
     if (!all.has(key)) all.set(key, { labels, runs: [] });
     times.set(key, [...(times.get(key) ?? []), ...[...values, ...histograms].map(([t]) => Math.round(t * 1_000))]);
@@ -108,7 +109,8 @@ export async function backtest(
   const { query, interval, range } = trial;
   const end = Math.floor(Date.now() / interval) * interval;
   const start = end - Math.floor(range / interval) * interval;
-  const [runs, warnings]: [Runs, Set<string>] = [new Map(), new Set()];
+  const runs: Runs = new Map();
+  const warnings = new Set<string>();
   const load = async (query: string, from: number, to: number, step: number) => {
     const steps = { start: from / 1_000, end: to / 1_000, step: step / 1_000 };
     const params = { query, ...steps, max_source_resolution: "0s", limit: MAX_SERIES };

@@ -82,7 +82,8 @@ test("the objective is achieved if enough of all events were good", () => {
     return achievementOf(slo!, { from: 0, to: hours * HOUR }, now * HOUR);
   };
   // The errors were in a quiet hour.
-  expect(judge([0.1, 0], [1, 99], 2, 5)).toEqual({ verdict: "met", achieved: expect.closeTo(0.999, 9), coverage: 1 });
+  const achieved: unknown = expect.closeTo(0.999, 9);
+  expect(judge([0.1, 0], [1, 99], 2, 5)).toEqual({ verdict: "met", achieved, coverage: 1 });
   expect(judge([0.1, 0], [], 2, 5)).toMatchObject({ verdict: "missed", achieved: 0.95 });
   expect(judge([0.01, 0.01], [3, 7], 100, 4.5)).toMatchObject({ verdict: "met so far", coverage: 0.5 });
   expect(judge([0.1, 0], [], 100, 2)?.verdict).toBe("at risk");

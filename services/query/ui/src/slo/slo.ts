@@ -3,6 +3,7 @@
 import type { Labels, Series } from "../api/types";
 import { selector } from "../common/format";
 import { groupBy } from "../common/groupBy";
+import { withoutLabels } from "../common/labels";
 import { anyOf, labelMatcher } from "../common/promql";
 import { parseDuration } from "../common/time";
 
@@ -60,7 +61,7 @@ export const EVENTS = "slo:sli_events:rate1h";
 
 const idOf = ({ sloth_id, sloth_service, sloth_slo, slo }: Labels): string =>
   JSON.stringify([sloth_id ?? [sloth_service, sloth_slo].join("-"), slo]);
-const withoutWindow = ({ __name__: _name, sloth_window: _window, ...labels }: Labels): Labels => labels;
+const withoutWindow = (labels: Labels): Labels => withoutLabels(labels, "__name__", "sloth_window");
 
 /** Returns the target that agrees with an error ratio in the most labels and differs in none. Either may lack a label such as `cluster`. */
 function objectiveOf(labels: Labels, candidates: Series[] = []): number | undefined {

@@ -58,7 +58,7 @@ export function Relabelling({ labels }: { labels: Labels }) {
         onInput={(event) => setConfig(event.currentTarget.value)}
       />
       <div>
-        <button type="button" disabled={!config.trim()} onClick={run}>
+        <button type="button" disabled={!config.trim()} onClick={() => void run()}>
           Test relabel_configs
         </button>
       </div>
