@@ -64,6 +64,11 @@ image *architectures: ui
 package *architectures: ui
     binaries=$(packaging/compile {{ architectures }}); for binary in $binaries; do packaging/build $binary target/package; done
 
+# Build all artefacts of a release with their checksums in target/artefacts: `./justw release amd64 arm64`
+release *architectures: ui
+    rm -rf target/artefacts
+    binaries=$(packaging/compile {{ architectures }}); packaging/release target/artefacts $binaries
+
 # Set the version of the binary, the packages, the image and the manifests: `./justw version 1.2.3`
 version number:
     packaging/version {{ quote(number) }}
@@ -170,7 +175,11 @@ bench *args: demo-tools (compile "--bin bench")
     @integration/tools/victoriametrics
     target/debug/bench {{ args }}
 
-# Check licences, sources and dependencies between crates; `./justw deny advisories` needs access to the advisory database
+# Check the crates and the packages of the web UI for security advisories; needs access to their databases
+advisories: (deny "advisories")
+    integration/tools/ui-audit
+
+# Check licences, sources and dependencies between crates
 deny *what="bans licenses sources":
     @integration/tools/deny
     .tools/cargo-deny/bin/cargo-deny --locked check {{ what }}

@@ -38,3 +38,10 @@ inspect() {
   # shellcheck disable=SC2034 # The caller reads it.
   revision=$(echo "$about" | sed -n 's/.*revision: \([^)]*\)).*/\1/p')
 }
+
+# Writes a tar file that depends only on the files and on SOURCE_DATE_EPOCH: `archive FILE FOLDER NAME…`.
+archive() (
+  file=$1
+  shift
+  tar --sort=name --owner=0 --group=0 --numeric-owner --mode=u=rwX,go=rX --mtime="@$SOURCE_DATE_EPOCH" -cf "$file" -C "$@"
+)

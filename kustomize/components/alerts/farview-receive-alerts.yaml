@@ -8,7 +8,7 @@ groups:
         annotations:
           summary: "The receiver {{ $labels.pod }} is down."
           description: The other members take its requests and serve its series.
-          runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewreceivedown
+          runbook_url: docs/guides/runbooks.md#farviewreceivedown
       - alert: FarviewReceiveErrors
         expr: |
           sum(rate(http_requests_total{job="farview-receive", handler=~"receive|otlp", code=~"5.."}[5m]))
@@ -20,7 +20,7 @@ groups:
         annotations:
           summary: "{{ $value | humanizePercentage }} of the requests to the receivers fail."
           description: The bucket fails or the memory is full; the logs of the senders have the reason. Prometheus keeps its samples for about two hours.
-          runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewreceiveerrors
+          runbook_url: docs/guides/runbooks.md#farviewreceiveerrors
       - alert: FarviewReceiveRefuses
         expr: sum by (code) (rate(http_requests_total{job="farview-receive", handler=~"receive|otlp", code=~"413|415|429"}[5m])) > 0
         for: 15m
@@ -28,7 +28,7 @@ groups:
         annotations:
           summary: "The receivers refuse requests with the status {{ $labels.code }}."
           description: Senders usually drop these samples. Their logs name the limit or the header.
-          runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewreceiverefuses
+          runbook_url: docs/guides/runbooks.md#farviewreceiverefuses
       - alert: FarviewReceiveRejectsSamples
         expr: sum by (code) (rate(farview_receive_rejected_samples_total[5m])) > 0
         for: 15m
@@ -36,7 +36,7 @@ groups:
         annotations:
           summary: "The receivers reject samples with the status {{ $labels.code }}."
           description: The samples are invalid (400), or too old or too new (409). The logs of the senders name the series.
-          runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewreceiverejectssamples
+          runbook_url: docs/guides/runbooks.md#farviewreceiverejectssamples
       - alert: FarviewReceiveBehind
         expr: |
           timestamp(farview_journal_complete_until_timestamp_seconds{job!="farview-rule"})
@@ -46,7 +46,7 @@ groups:
         annotations:
           summary: "{{ $labels.pod }} does not read new samples."
           description: If the other owners of its series are behind too, answers have a warning. Check the bucket and the CPU of the pod.
-          runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewreceivebehind
+          runbook_url: docs/guides/runbooks.md#farviewreceivebehind
       - alert: FarviewReceiveNoBlocks
         expr: max(farview_journal_cut_wait_seconds{job!="farview-rule"}) > 3600
         for: 5m
@@ -54,7 +54,7 @@ groups:
         annotations:
           summary: "The receivers have not been able to write blocks for an hour."
           description: The samples are safe in the journal, but the memory of the receivers grows. Their logs have the reason.
-          runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewreceivenoblocks
+          runbook_url: docs/guides/runbooks.md#farviewreceivenoblocks
       - alert: FarviewReceiveDamagedJournal
         expr: max(farview_journal_damaged_segments{job!="farview-rule"}) > 0
         for: 1m
@@ -62,7 +62,7 @@ groups:
         annotations:
           summary: "An object of the journal is damaged or was deleted."
           description: The logs of the receivers name it. Restore it within an hour, or the blocks may lack its samples.
-          runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewreceivedamagedjournal
+          runbook_url: docs/guides/runbooks.md#farviewreceivedamagedjournal
       - alert: FarviewReceiveReloadFailed
         expr: thanos_receive_config_last_reload_successful == 0 or farview_receive_limits_last_reload_successful == 0
         for: 10m
@@ -70,4 +70,4 @@ groups:
         annotations:
           summary: "{{ $labels.pod }} cannot load its hashrings or limits."
           description: It uses the previous ones, and would not start again. Its log has the reason.
-          runbook_url: https://git.example.com/farview/docs/guides/runbooks.md#farviewreceivereloadfailed
+          runbook_url: docs/guides/runbooks.md#farviewreceivereloadfailed
