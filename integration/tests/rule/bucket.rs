@@ -57,6 +57,10 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
     let mut ruler = start(dir, "rule", of_ruler, &args).await;
     let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
     next_tick(&inbox).await;
+    // The first alerts can arrive before the first progress is stored. The next process would then take the group for a new one.
+    let progress = "farview_rule_evaluated_timestamp_seconds{rule_group=~'.*records', rule=''}";
+    let is_stored = |answer: &farview_integration::process::Answer| answer.is_complete() && !answer.vector().is_empty();
+    query.until(progress, &[], "the progress of the group", is_stored).await.unwrap();
     let began = now();
 
     server.inject(|_, _| Some(Fault::Refuse(503, None)));

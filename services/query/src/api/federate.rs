@@ -1,411 +1,108 @@
-//! Queries the endpoints for rules, targets, metadata, exemplars and TSDB statistics, and merges their answers.
-//! Replicas are deduplicated: their replica labels are removed, and equal entries are merged.
+//! `/federate`: the latest sample of each selected series, in Prometheus' text or protobuf format.
 
-use crate::call::{Kind, Target, stragglers};
-use crate::endpoints::selector::take_matchers;
-use crate::endpoints::{Api, Endpoint};
-use crate::request::{QueryRun, Tenant};
-use crate::select::Fanout;
-use farview_channels::Channel;
-use farview_model::metadata::{Count, ExemplarSeries, HeadStats, MetricMetadata, TsdbStatus};
-use farview_model::rules::{AlertState, Rule, RuleFilter, RuleGroup, RuleKind};
-use farview_model::targets::{ActiveTarget, TargetState, Targets};
-use farview_model::{Labels, LabelsBuilder, METRIC_NAME, Matcher, TimeRange};
-use farview_promql::ast::Expr;
-use farview_storeapi::federated::{FederatedClient, WithWarnings};
-use farview_storeapi::{LabelsRequest, Role, StoreError};
-use farview_telemetry::GrpcMetricsService;
-use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+mod format;
+mod protobuf;
+
+use super::Api;
+use super::error::ApiError;
+use super::params::Params;
+use super::raw::Raw;
+use axum::extract::State;
+use axum::http::{HeaderMap, header};
+use axum::response::{IntoResponse, Response};
+use farview_model::labels::is_legacy_name;
+use farview_model::number::push_g;
+use farview_model::time::unix_millis;
+use farview_model::{ErrorKind, FloatHistogram, Labels, METRIC_NAME, Samples, TimeRange, is_stale_nan};
+use farview_storeapi::StoreError;
+use format::{Escaping, Format};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// Default maximum number of entries in each table of [`TsdbStatus`].
-pub(crate) const DEFAULT_TSDB_ENTRIES: u32 = 10;
-
-/// Queries endpoints.
-pub(crate) struct Federate {
-    pub(crate) fanout: Arc<Fanout>,
+/// The value of a sample.
+enum Value {
+    Float(f64),
+    Histogram(Arc<FloatHistogram>),
 }
 
-type Client = FederatedClient<GrpcMetricsService<Channel>>;
+/// The latest time and value of each series of a metric.
+type Family = BTreeMap<Labels, (i64, Value)>;
 
-impl Federate {
-    /// Queries all endpoints at the same time that offer `api` and may have matching series, and returns their answers.
-    /// Warnings and failed endpoints are added to the warnings of `run`. If partial responses are not allowed, they are
-    /// returned as errors.
-    async fn ask<T, F: Future<Output = Result<WithWarnings<T>, StoreError>>>(
-        &self,
-        run: &Arc<QueryRun>,
-        api: Api,
-        matchers: &[Matcher],
-        call: impl Fn(&Endpoint, Client) -> F,
-    ) -> Result<Vec<T>, StoreError> {
-        let matchers: Vec<Matcher> = run.tenant.enforced.iter().chain(matchers).cloned().collect();
-        let criteria = run.criteria(TimeRange::ALL, &matchers, api);
-        let mut matching = self.fanout.choose_endpoints(run, &criteria)?;
-        if api == Api::Status {
-            // Statistics cannot be split by tenant, so only endpoints with data of this tenant alone are queried.
-            matching.chosen.retain(|endpoint| {
-                let sets = endpoint.info.iter().flat_map(|info| &info.label_sets);
-                run.tenant.enforced.is_none()
-                    || sets.clone().count() > 0 && sets.clone().all(|set| run.tenant.owns(|name| set.get(name)))
-            });
-        }
-        let send = |Target { endpoint, channel, options }| {
-            let (tenant, partial_response) = (run.tenant.id.clone(), run.partial_response);
-            call(endpoint, FederatedClient { channel, tenant, partial_response, options })
-        };
-        let (send, Fanout { endpoints, calls, .. }) = (&send, &*self.fanout);
-        let all = matching.chosen.iter().map(|endpoint| async move {
-            Ok(calls.to(std::slice::from_ref(endpoint), run, Kind::Answer).send(send).await?.0)
-        });
-        let queried: Vec<&Endpoint> = matching.chosen.iter().collect();
-        let answers =
-            stragglers::collect_answers((&**endpoints, &calls.response_times), &criteria, &queried, all).await;
-        let mut all = Vec::new();
-        for (endpoint, answer) in matching.chosen.iter().zip(answers) {
-            match answer {
-                Ok((data, warnings)) => {
-                    run.add_notices(&endpoint.address, warnings)?;
-                    all.push(data);
-                }
-                Err(error) => self.fanout.handle_failure(run, &criteria, &matching.chosen, endpoint, error)?,
+pub(crate) async fn federate(
+    State(api): State<Arc<Api>>,
+    headers: HeaderMap,
+    params: Params,
+) -> Result<Response, ApiError> {
+    let selectors = params.selectors("match[]")?;
+    if selectors.is_empty() {
+        return Err(ApiError::new(ErrorKind::Invalid, "no match[] parameter provided"));
+    }
+    let (now, lookback) = (unix_millis(farview_host::now()), api.engine.engine.options().lookback_delta);
+    let raw = Raw::start(api, &params, lookback).await?;
+    let (mut memory, mut metrics) =
+        (raw.run.budget.reserve(0).map_err(StoreError::from)?, BTreeMap::<String, Family>::new());
+    for matchers in selectors {
+        let mut selected = raw.select(matchers, TimeRange::new(now - lookback + 1, now), 0)?;
+        while let Some(batch) =
+            selected.next(|labels, samples| Ok(latest(samples).map(|sample| (labels, sample)))).await?
+        {
+            for (labels, sample) in batch.into_iter().flatten().filter(|(labels, _)| !labels.metric_name().is_empty()) {
+                let value_bytes = if let Value::Histogram(histogram) = &sample.1 { histogram.size_bytes() } else { 0 };
+                memory.grow(3 * (labels.size_bytes() + value_bytes) as u64 + 128).map_err(StoreError::from)?;
+                metrics.entry(labels.metric_name().to_owned()).or_default().insert(labels, sample);
             }
         }
-        Ok(all)
     }
-
-    /// Returns the rule groups, sorted by file and name, with deduplicated rules.
-    pub(crate) async fn rules(&self, run: &Arc<QueryRun>, filter: RuleFilter) -> Result<Vec<RuleGroup>, StoreError> {
-        let answers = self.ask(run, Api::Rules, &[], |_, client| client.rules(filter.clone())).await?;
-        let mut groups: BTreeMap<(String, String), RuleGroup> = BTreeMap::new();
-        // Sidecars and rulers of Thanos do not apply the filter.
-        for mut group in answers.into_iter().flatten().filter(|group| filter.selects_group(group)) {
-            group.rules.retain_mut(|rule| {
-                complete_alerts(rule);
-                filter.selects_name(&rule.name) && keep_own(rule, &run.tenant)
-            });
-            group.rules.iter_mut().for_each(|rule| strip_rule(rule, &run.replica_labels));
-            match groups.get_mut(&(group.file.clone(), group.name.clone())) {
-                Some(known) => known.rules.append(&mut group.rules),
-                None => {
-                    groups.insert((group.file.clone(), group.name.clone()), group);
-                }
-            }
-        }
-        let may_be_empty = !filter.has_names() && run.tenant.enforced.is_none();
-        let mut groups: Vec<RuleGroup> = groups.into_values().collect();
-        groups.retain(|group| !group.rules.is_empty() || may_be_empty);
-        groups.iter_mut().for_each(|group| group.rules = join_rules(std::mem::take(&mut group.rules)));
-        Ok(groups)
-    }
-
-    /// Returns active and dropped targets, deduplicated.
-    pub(crate) async fn targets(&self, run: &Arc<QueryRun>, state: TargetState) -> Result<Targets, StoreError> {
-        let mut all = Targets::default();
-        for targets in self.ask(run, Api::Targets, &[], |_, client| client.targets(state)).await? {
-            all.active_targets.extend(targets.active_targets);
-            all.dropped_targets.extend(targets.dropped_targets);
-        }
-        all.active_targets.retain(|target| owns(&run.tenant, &target.labels));
-        all.dropped_targets.retain(|target| owns(&run.tenant, &target.discovered_labels));
-        for target in &mut all.active_targets {
-            strip(&mut target.labels, &run.replica_labels);
-            strip(&mut target.discovered_labels, &run.replica_labels);
-        }
-        for target in &mut all.dropped_targets {
-            strip(&mut target.discovered_labels, &run.replica_labels);
-        }
-        // Of equal targets, the one with the latest scrape is kept.
-        let key =
-            |target: &ActiveTarget| (target.scrape_pool.clone(), target.labels.clone(), target.scrape_url.clone());
-        all.active_targets.sort_by_cached_key(|target| (key(target), Reverse(target.last_scrape)));
-        all.active_targets.dedup_by(|a, b| key(a) == key(b));
-        all.dropped_targets.sort_by(|a, b| a.discovered_labels.cmp(&b.discovered_labels));
-        all.dropped_targets.dedup();
-        Ok(all)
-    }
-
-    /// Returns the metadata by metric, without duplicates.
-    pub(crate) async fn metadata(
-        &self,
-        run: &Arc<QueryRun>,
-        metric: &str,
-        limit: Option<u32>,
-    ) -> Result<BTreeMap<String, Vec<MetricMetadata>>, StoreError> {
-        // Metrics of other tenants are removed afterwards and must not count towards the limit.
-        let limit = limit.filter(|_| run.tenant.enforced.is_none());
-        let label = run.tenant.enforced.as_ref().map_or("", Matcher::name);
-        let call = |_: &Endpoint, client: Client| client.metadata(metric.to_owned(), limit, label);
-        let answers = self.ask(run, Api::Metadata, &[], call).await?;
-        let own = self.own_metrics(run).await?;
-        let mut all: BTreeMap<String, Vec<MetricMetadata>> = BTreeMap::new();
-        for (name, metas) in answers.into_iter().flatten() {
-            if own.as_ref().is_some_and(|own| !has_family(own, &name)) {
-                continue;
-            }
-            let known = all.entry(name).or_default();
-            for meta in metas {
-                if !known.contains(&meta) {
-                    known.push(meta);
-                }
-            }
-        }
-        Ok(all)
-    }
-
-    /// Returns the names of the tenant's metrics, or `None` if the tenant may see all of them. Metadata have no labels,
-    /// so the names are needed to filter them.
-    async fn own_metrics(&self, run: &Arc<QueryRun>) -> Result<Option<BTreeSet<String>>, StoreError> {
-        if run.tenant.enforced.is_none() {
-            return Ok(None);
-        }
-        let request = LabelsRequest {
-            partial_response: run.partial_response,
-            tenant: run.tenant.id.clone(),
-            ..LabelsRequest::values("__name__", TimeRange::ALL, Vec::new())
-        };
-        Ok(Some(self.fanout.labels(run, request).await?.into_iter().collect()))
-    }
-
-    /// Returns the exemplars for the selectors of an expression, by series, deduplicated.
-    pub(crate) async fn exemplars(
-        &self,
-        run: &Arc<QueryRun>,
-        expr: &Expr,
-        range: TimeRange,
-    ) -> Result<Vec<ExemplarSeries>, StoreError> {
-        let mut selectors: Vec<Vec<Matcher>> =
-            expr.selectors().into_iter().map(|selector| selector.matchers.to_vec()).collect();
-        selectors.retain_mut(|matchers| take_matchers(&self.fanout.selector_labels, matchers));
-        let Some((first, others)) = selectors.split_first() else { return Ok(Vec::new()) };
-        // Endpoints are selected by the matchers that all selectors have in common.
-        let common = first.iter().filter(|matcher| others.iter().all(|matchers| matchers.contains(matcher)));
-        let common: Vec<Matcher> = common.cloned().collect();
-        let deletions = self.fanout.endpoints.deletions(&common, range);
-        let answers = self.ask(run, Api::Exemplars, &common, |endpoint, client| {
-            let query = exemplar_query(endpoint, &selectors);
-            let deletions = Vec::from_iter(deletions.iter().filter(|hidden| hidden.applies_to(endpoint)));
-            async move {
-                let Some(query) = query else { return Ok((Vec::new(), Vec::new())) };
-                let (mut found, warnings) = client.exemplars(query, range).await?;
-                for series in &mut found {
-                    for hidden in deletions.iter().filter(|hidden| hidden.matches(&series.series_labels)) {
-                        series.exemplars.retain(|exemplar| !hidden.open.deletion.range.contains(exemplar.timestamp));
-                    }
-                }
-                Ok((found, warnings))
-            }
-        });
-        let mut all: BTreeMap<Labels, ExemplarSeries> = BTreeMap::new();
-        for mut series in answers.await?.into_iter().flatten() {
-            if series.exemplars.is_empty() || !owns(&run.tenant, &series.series_labels) {
-                continue;
-            }
-            strip(&mut series.series_labels, &run.replica_labels);
-            match all.get_mut(&series.series_labels) {
-                Some(known) => known.exemplars.append(&mut series.exemplars),
-                None => {
-                    all.insert(series.series_labels.clone(), series);
-                }
-            }
-        }
-        for series in all.values_mut() {
-            series.exemplars.sort_by_key(|exemplar| exemplar.timestamp);
-            series.exemplars.dedup();
-        }
-        Ok(all.into_values().collect())
-    }
-
-    /// Returns the sum of the statistics of all TSDB heads whose external labels match, and the `limit` greatest
-    /// entries of each table. Numbers of label values are not added up, because heads have values in common: the
-    /// greatest number is used.
-    pub(crate) async fn tsdb_status(
-        &self,
-        run: &Arc<QueryRun>,
-        limit: u32,
-        matchers: &[Matcher],
-    ) -> Result<TsdbStatus, StoreError> {
-        let all_matchers: Vec<Matcher> = run.tenant.enforced.iter().chain(matchers).cloned().collect();
-        let answers = self.ask(run, Api::Status, matchers, |_, client| {
-            let matchers = &all_matchers;
-            async move { client.tsdb_status(Some(limit), matchers).await }
-        });
-        let mut head = HeadStats { min_time: i64::MAX, max_time: i64::MIN, ..HeadStats::default() };
-        /// Index of the table with the numbers of label values.
-        const VALUES: usize = 1;
-        let mut tables: [BTreeMap<String, u64>; 4] = Default::default();
-        for status in answers.await?.into_iter().flatten() {
-            if let Some(one) = status.head_stats {
-                head.num_series = head.num_series.saturating_add(one.num_series);
-                head.num_label_pairs = head.num_label_pairs.saturating_add(one.num_label_pairs);
-                head.chunk_count = head.chunk_count.saturating_add(one.chunk_count);
-                head.min_time = head.min_time.min(one.min_time);
-                head.max_time = head.max_time.max(one.max_time);
-            }
-            let lists = [
-                status.series_count_by_metric_name,
-                status.label_value_count_by_label_name,
-                status.memory_in_bytes_by_label_name,
-                status.series_count_by_label_value_pair,
-            ];
-            for (i, (table, list)) in tables.iter_mut().zip(lists).enumerate() {
-                for count in list {
-                    let all = table.entry(count.name).or_default();
-                    *all = if i == VALUES { count.value.max(*all) } else { all.saturating_add(count.value) };
-                }
-            }
-        }
-        let [metrics, values, memory, pairs] = tables.map(|table| greatest(table, limit as usize));
-        let range = TimeRange::new(head.min_time, head.max_time);
-        let metrics = self.without_deleted(run, range, metrics, |name| (METRIC_NAME, name)).await?;
-        let pairs = self.without_deleted(run, range, pairs, |pair| pair.split_once('=').unwrap_or((pair, ""))).await?;
-        let values = self.without_deleted(run, range, values, |name| ("", name)).await?;
-        let memory = self.without_deleted(run, range, memory, |name| ("", name)).await?;
-        Ok(TsdbStatus {
-            head_stats: Some(head),
-            series_count_by_metric_name: metrics,
-            label_value_count_by_label_name: values,
-            memory_in_bytes_by_label_name: memory,
-            series_count_by_label_value_pair: pairs,
-        })
-    }
-
-    /// Removes the entries of a table that only deleted series have. `split` returns the label and the value of an entry. With an empty label, the
-    /// value is the name of a label.
-    async fn without_deleted(
-        &self,
-        run: &Arc<QueryRun>,
-        range: TimeRange,
-        mut table: Vec<Count>,
-        split: fn(&str) -> (&str, &str),
-    ) -> Result<Vec<Count>, StoreError> {
-        let deletions = self.fanout.endpoints.deletions(&[], range);
-        let Some(deleted_times) =
-            deletions.iter().map(|hidden| hidden.open.deletion.range.intersect(range)).reduce(TimeRange::union)
-        else {
-            return Ok(table);
-        };
-        let labels: BTreeSet<String> = table.iter().map(|entry| split(&entry.name).0.to_owned()).collect();
-        for label in labels {
-            let request = LabelsRequest {
-                partial_response: run.partial_response,
-                tenant: run.tenant.id.clone(),
-                ..LabelsRequest::values(&label, deleted_times, Vec::new())
-            };
-            let deleted = self.fanout.deleted_labels(run, request).await?;
-            table.retain(|entry| split(&entry.name).0 != label || !deleted.contains(split(&entry.name).1));
-        }
-        Ok(table)
-    }
-}
-
-/// Returns the query for the exemplars of an endpoint: its matching selectors as one expression, or `None` if it cannot
-/// have such series. Prometheus does not know its external labels in exemplar queries, so they are matched here and
-/// their matchers are removed. Query services and receivers match them themselves.
-fn exemplar_query(endpoint: &Endpoint, selectors: &[Vec<Matcher>]) -> Option<String> {
-    let none = [Labels::empty()];
-    let info = endpoint.info.as_ref()?;
-    let sets = if info.label_sets.is_empty() { &none[..] } else { &info.label_sets };
-    let matches_itself = matches!(info.role(), Role::Query | Role::Receive);
-    let mut parts = BTreeSet::new();
-    for (set, selector) in sets.iter().flat_map(|set| selectors.iter().map(move |selector| (set, selector))) {
-        let mut matchers: Vec<Matcher> = selector.iter().chain(&endpoint.extra_matchers).cloned().collect();
-        let queried = matchers.clone();
-        if take_matchers(set, &mut matchers) {
-            let matchers = if matches_itself { queried } else { matchers };
-            let texts: Vec<String> = matchers.iter().map(ToString::to_string).collect();
-            parts.insert(format!("{{{}}}", texts.join(",")));
-        }
-    }
-    (!parts.is_empty()).then(|| parts.into_iter().collect::<Vec<_>>().join(" + "))
-}
-
-/// Reports whether `names` has a series of this metric. A histogram, for example, has no series with its own name.
-fn has_family(names: &BTreeSet<String>, metric: &str) -> bool {
-    ["", "_bucket", "_count", "_sum", "_total", "_info", "_created"]
+    let format =
+        Format::negotiate(headers.get(header::ACCEPT).and_then(|value| value.to_str().ok()).unwrap_or_default());
+    let write = if format.is_protobuf { protobuf::write } else { write_text };
+    let mut body = Vec::new();
+    metrics
         .iter()
-        .any(|suffix| names.contains(&format!("{metric}{suffix}")))
+        .for_each(|(metric, family)| write(&format.escaping.apply(metric), family, format.escaping, &mut body));
+    Ok(([(header::CONTENT_TYPE, format.content_type())], super::response::reserved(body, memory)?).into_response())
 }
 
-/// Reports whether a tenant may see an object with these labels.
-fn owns(tenant: &Tenant, labels: &Labels) -> bool {
-    tenant.owns(|name| labels.get(name))
-}
-
-/// Removes the alerts of other tenants from a rule. Returns `false` if nothing of the rule belongs to the tenant.
-fn keep_own(rule: &mut Rule, tenant: &Tenant) -> bool {
-    if let RuleKind::Alerting(alerting) = &mut rule.kind {
-        alerting.alerts.retain(|alert| owns(tenant, &alert.labels));
-        if !alerting.alerts.is_empty() {
-            return true;
-        }
+/// Returns the last sample, unless it is a stale marker.
+fn latest(samples: &Samples) -> Option<(i64, Value)> {
+    let float_time = samples.timestamps.last();
+    if samples.histogram_timestamps.last() > float_time {
+        let (time, histogram) = samples.histogram_timestamps.last().zip(samples.histograms.last())?;
+        return (!is_stale_nan(histogram.sum)).then(|| (*time, Value::Histogram(Arc::clone(histogram))));
     }
-    owns(tenant, &rule.labels)
+    let (time, value) = float_time.zip(samples.values.last())?;
+    (!is_stale_nan(*value)).then_some((*time, Value::Float(*value)))
 }
 
-fn greatest(table: BTreeMap<String, u64>, limit: usize) -> Vec<Count> {
-    let mut all: Vec<Count> = table.into_iter().map(|(name, value)| Count { name, value }).collect();
-    all.sort_by_key(|count| Reverse(count.value));
-    all.truncate(limit);
-    all
+/// Returns the escaped names and the values of the labels. With an empty `instance`, a scraper does not add the address of this service.
+fn pairs(labels: &Labels, escaping: Escaping) -> impl Iterator<Item = (String, &str)> {
+    let instance = labels.get("instance").is_none().then_some(("instance", ""));
+    let own = labels.iter().filter(|(name, _)| *name != METRIC_NAME);
+    own.chain(instance).map(move |(name, value)| (escaping.of_label(name), value))
 }
 
-fn strip(labels: &mut Labels, replica_labels: &[String]) {
-    *labels = labels.without(|name| replica_labels.iter().any(|label| label == name));
-}
-
-fn strip_rule(rule: &mut Rule, replica_labels: &[String]) {
-    strip(&mut rule.labels, replica_labels);
-    if let RuleKind::Alerting(alerting) = &mut rule.kind {
-        alerting.alerts.iter_mut().for_each(|alert| strip(&mut alert.labels, replica_labels));
-    }
-}
-
-/// Adds labels of a rule to its alerts if they are missing there. These are the external labels: sidecars add them to
-/// rules only, and alerts of two clusters would look the same. Labels with a template are skipped: an alert lacks them
-/// if the result of the template is empty.
-fn complete_alerts(rule: &mut Rule) {
-    let RuleKind::Alerting(alerting) = &mut rule.kind else { return };
-    for alert in &mut alerting.alerts {
-        let mut labels = LabelsBuilder::new(&alert.labels);
-        for (name, value) in rule.labels.iter().filter(|(_, value)| !value.contains("{{")) {
-            if alert.labels.get(name).is_none() {
-                labels.set(name, value);
-            }
-        }
-        alert.labels = labels.build();
-    }
-}
-
-type RuleKey = (bool, String, Labels, String, u64);
-
-fn rule_key(rule: &Rule) -> RuleKey {
-    let duration = match &rule.kind {
-        RuleKind::Alerting(alerting) => Some(alerting.duration.to_bits()),
-        RuleKind::Recording => None,
+/// Writes the floats of a metric. As in Prometheus, the text format has no native histograms.
+fn write_text(metric: &str, family: &Family, escaping: Escaping, out: &mut Vec<u8>) {
+    let is_plain = is_legacy_name(&metric.replace(':', "_"));
+    let name = if is_plain { metric.to_owned() } else { quoted(metric) };
+    let pair = |(name, value): (String, &str)| {
+        format!("{}={}", if is_legacy_name(&name) { name } else { quoted(&name) }, quoted(value))
     };
-    let labels = rule.labels.clone();
-    (duration.is_some(), rule.name.clone(), labels, rule.query.clone(), duration.unwrap_or_default())
+    let mut text = String::new();
+    for (labels, (time, value)) in family {
+        let Value::Float(value) = value else { continue };
+        if text.is_empty() {
+            text = format!("# TYPE {name} untyped\n");
+        }
+        let inner =
+            Vec::from_iter((!is_plain).then(|| name.clone()).into_iter().chain(pairs(labels, escaping).map(pair)));
+        text += &format!("{}{{{}}} ", if is_plain { &name } else { "" }, inner.join(","));
+        push_g(&mut text, *value);
+        text += &format!(" {time}\n");
+    }
+    out.extend(text.into_bytes());
 }
 
-/// Merges equal rules. Keeps the alert with the more severe state, and otherwise the rule with the latest evaluation.
-fn join_rules(rules: Vec<Rule>) -> Vec<Rule> {
-    let weight = |rule: &Rule| match &rule.kind {
-        RuleKind::Alerting(alerting) => (alerting.state, rule.last_evaluation),
-        RuleKind::Recording => (AlertState::default(), rule.last_evaluation),
-    };
-    let mut index: BTreeMap<RuleKey, usize> = BTreeMap::new();
-    let mut joined: Vec<Rule> = Vec::new();
-    for rule in rules {
-        match index.get(&rule_key(&rule)) {
-            Some(at) if weight(&rule) > weight(&joined[*at]) => joined[*at] = rule,
-            Some(_) => {}
-            None => {
-                index.insert(rule_key(&rule), joined.len());
-                joined.push(rule);
-            }
-        }
-    }
-    joined
+fn quoted(text: &str) -> String {
+    format!("\"{}\"", text.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
 }
