@@ -19,6 +19,7 @@ use crate::kubernetes::repository;
 use crate::process::Farview;
 use farview_model::TimeRange;
 use farview_model::time::unix_millis;
+use farview_testkit::link::Link;
 use farview_testkit::ports;
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::s3::S3Server;
@@ -60,6 +61,8 @@ pub struct Installation {
     pub alertmanager: anyhow::Result<Farview>,
     binary: PathBuf,
     server: S3Server,
+    /// The network between the agents of `edge` and the receivers.
+    uplink: Link,
     _senders: (Vec<Target>, Vec<Prometheus>),
 }
 
@@ -105,7 +108,9 @@ impl Installation {
         clusters.expose("edge", "receive-write", write).await?;
         clusters.ready().await?;
 
-        let (write_url, mut agents) = (format!("http://{write}/api/v1/receive"), Vec::new());
+        let uplink = Link::to(write)?;
+        let write_url = format!("http://{write}/api/v1/receive");
+        let mut agents = Vec::new();
         for (tenant, mesh) in TENANTS {
             let target = Target::start(mesh).await?;
             let agent = Prometheus::builder()
@@ -115,7 +120,7 @@ impl Installation {
                 .external_label("cluster", "edge")
                 .scrape_configs(&target.scrape_config(Duration::from_secs(INTERVAL.into())))
                 .remote_write(
-                    &write_url,
+                    &format!("http://{}/api/v1/receive", uplink.address),
                     &format!("send_native_histograms: true, headers: {{THANOS-TENANT: {tenant}}}"),
                 );
             agents.push(agent.start().await?);
@@ -130,6 +135,7 @@ impl Installation {
             alertmanager,
             binary: binary.to_owned(),
             server,
+            uplink,
             _senders: (targets, agents),
         })
     }

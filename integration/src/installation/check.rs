@@ -46,5 +46,6 @@ pub async fn run(installation: &mut Installation) -> anyhow::Result<()> {
     faults::receivers(installation).await?;
     faults::prometheus(installation).await?;
     faults::each_process(installation).await?;
-    faults::buckets(installation).await
+    faults::buckets(installation).await?;
+    faults::pushing_cluster(installation).await
 }

@@ -7,27 +7,24 @@
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
 
+mod origins;
 mod outage;
+mod scrapes;
+mod targets;
 mod times;
 
 use crate::config::TenantFlags;
 use farview_head::record::{self, RecordWriter, SeriesId};
 use farview_head::{Head, SeriesRef, Stream};
-use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
+use origins::Origins;
 use outage::{Interrupted, Outage};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
-use times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
+use targets::{Key, ScrapeSeries, Target, Targets};
+use times::{DROPPED_AFTER, MIN_PAUSE};
 
-/// Time for which a steady sender has sent `up`, in ms.
-const STEADY_AFTER: i64 = 15 * 60_000;
-/// Maximum time by which the clock of a sender is ahead, in ms.
-const MAX_SKEW: i64 = 60_000;
-/// Time after a pause in which its samples may still arrive, in ms.
-const BACKLOG_WITHIN: i64 = 60_000;
-/// Maximum number of jobs of a sender whose intervals are compared.
-const MAX_JOBS: usize = 16;
 /// A sender has caught up if its samples are at most this much older than they were before the refusal, in ms.
 const CAUGHT_UP_WITHIN: i64 = 5_000;
 /// Time without progress after which a backlog is over if the refused samples have arrived, in ms.
@@ -36,6 +33,8 @@ const IDLE_FOR: i64 = 20_000;
 const SEARCH_INTERVAL: i64 = 5_000;
 /// The labels of `up` that tell servers with different targets apart.
 const SHARD_LABELS: [&str; 3] = ["prometheus", "prometheus_shard", "shard"];
+/// The shard of the probes of a sender. They must not hide that its other targets are silent.
+const PROBES: &str = "probes";
 /// Maximum number of series by which a backlog is followed.
 const MAX_FOLLOWED: usize = 64;
 /// Maximum number of senders with a backlog, and of those that are announced.
@@ -76,12 +75,6 @@ impl Backlog {
         }
     }
 }
-
-/// The labels of a sender, and the name of its shard or an empty string.
-type Key = (Labels, String);
-
-/// The series `up` of each sender.
-type Targets<'a> = BTreeMap<Key, Vec<(&'a Stream, SeriesRef<'a>)>>;
 
 /// The progress of all senders.
 #[derive(Default)]
@@ -170,27 +163,16 @@ impl Deliveries {
             return;
         }
         let streams = head.streams();
-        let up = [Matcher::equal(METRIC_NAME, "up")];
-        let found = Vec::from_iter(streams.iter().map(|stream| stream.select(&up, TimeRange::ALL, slots)));
-        let mut targets = Targets::new();
-        for (stream, all) in streams.iter().zip(&found) {
-            let mut by_sender: BTreeMap<Labels, Vec<SeriesRef<'_>>> = BTreeMap::new();
-            for series in all.iter() {
-                by_sender.entry(self.sender(stream.external(), series.pairs())).or_default().push(series);
-            }
-            for (sender, all) in by_sender {
-                // An external label is on all series. The targets of a database may have a label `shard` too.
-                let is_external =
-                    |name: &&str| !self.is_sender_label(name) && all.iter().all(|up| up.get(name).is_some());
-                let names = Vec::from_iter(SHARD_LABELS.into_iter().filter(is_external));
-                for series in all {
-                    let shard = self.shard(stream.external(), series, &names);
-                    targets.entry((sender.clone(), shard)).or_default().push((stream, series));
-                }
-            }
-        }
+        let found = Vec::from_iter(streams.iter().map(|stream| ScrapeSeries::select(stream, slots)));
+        let targets = self.targets(&found);
+        let scraping: BTreeSet<_> = targets.keys().filter(|(_, shard)| shard != PROBES).map(|key| &key.0).collect();
         let named = |key: &Key, info| SenderInfo { name: self.name(key), labels: key.0.clone(), ..info };
-        let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, scrapes(all, now))));
+        let describe = |(labels, shard): &Key, all| match shard == PROBES && scraping.contains(labels) {
+            // They count as ended, because their job may be removed without stale markers.
+            true => SenderInfo { last_end: Some(now + MIN_PAUSE), ..SenderInfo::default() },
+            false => scrapes::describe(all, now),
+        };
+        let senders = targets.iter().take(MAX_SENDERS).map(|(key, all)| (key.clone(), named(key, describe(key, all))));
         let mut senders = BTreeMap::from_iter(senders);
         self.follow_outages(&targets, &mut senders, slots, now);
         let mut backlogs = self.backlogs.lock();
@@ -203,6 +185,31 @@ impl Deliveries {
         }
         drop(backlogs);
         *self.announced.lock() = (senders.into_values().collect(), slots);
+    }
+
+    fn targets<'a>(&self, found: &'a [ScrapeSeries<'_>]) -> Targets<'a> {
+        let mut targets = Targets::new();
+        for of_stream in found {
+            let mut by_sender: BTreeMap<Labels, Vec<Target<'_>>> = BTreeMap::new();
+            for target in of_stream.targets() {
+                by_sender.entry(self.sender(target.stream.external(), target.series.pairs())).or_default().push(target);
+            }
+            for (sender, all) in by_sender {
+                // An external label is on all series. The targets of a database may have a label `shard` too.
+                let is_external = |name: &&str| {
+                    !self.is_sender_label(name) && all.iter().all(|target| target.series.get(name).is_some())
+                };
+                let names = Vec::from_iter(SHARD_LABELS.into_iter().filter(is_external));
+                for target in all {
+                    let shard = match target.is_probe {
+                        true => PROBES.to_owned(),
+                        false => self.shard(target.stream.external(), target.series, &names),
+                    };
+                    targets.entry((sender.clone(), shard)).or_default().push(target);
+                }
+            }
+        }
+        targets
     }
 
     fn follow_outages(&self, targets: &Targets<'_>, senders: &mut BTreeMap<Key, SenderInfo>, slots: Slots, now: i64) {
@@ -221,32 +228,17 @@ impl Deliveries {
         }
         if let Some(times) = due.iter().map(|key| outages[*key].times()).reduce(TimeRange::union) {
             *searched = now;
-            let streams = due.iter().flat_map(|key| &targets[*key]).map(|(stream, _)| (stream.external(), *stream));
+            let streams =
+                due.iter().flat_map(|key| &targets[*key]).map(|target| (target.stream.external(), target.stream));
             let found = self.interrupted(BTreeMap::from_iter(streams).into_values(), times, slots);
-            let mut jobs: BTreeMap<&Labels, BTreeSet<&str>> = BTreeMap::new();
-            for ((labels, _), all) in targets {
-                jobs.entry(labels).or_default().extend(all.iter().filter_map(|(_, up)| up.get("job")));
-            }
-            let late = BTreeSet::from_iter(outages.keys().cloned());
+            let mut origins = Origins::new(targets, outages.keys().cloned().collect());
             for key @ (own, _) in due {
                 let stopped = outages[key].times();
                 let tenant = own.without(|name| self.is_sender_label(name));
-                // Series with the labels of another sender count if only this one has their job, or if their target has stopped with it.
-                let has_stopped = |labels: &Labels, job: &str| {
-                    let theirs =
-                        targets.range((labels.clone(), String::new())..).take_while(|(key, _)| key.0 == *labels);
-                    let mut ups = theirs.filter(|(key, _)| !late.contains(*key)).flat_map(|(_, all)| all);
-                    ups.any(|(_, up)| {
-                        up.get("job") == Some(job) && !up.has_ended() && stopped.contains(up.range().maxt)
-                    })
-                };
-                let is_other = |labels: &Labels, job: &str| {
-                    (jobs
-                        .get(labels)
-                        .is_none_or(|theirs| slots == Slots::ALL && !theirs.contains(job) && jobs[own].contains(job))
-                        || has_stopped(labels, job))
-                        && labels.len() == own.len()
+                let is_other = |labels: &Labels, target: [&str; 2]| {
+                    labels.len() == own.len()
                         && labels.with(&tenant) == *labels
+                        && origins.may_be_from(own, stopped, labels, target)
                 };
                 outages
                     .entry(key.clone())
@@ -270,8 +262,10 @@ impl Deliveries {
                 if series.get(METRIC_NAME).is_some_and(is_rule_result) {
                     return;
                 }
-                let jobs = found.entry(self.sender(stream.external(), series.pairs())).or_default();
-                let counts = jobs.entry(series.get("job").unwrap_or_default().to_owned()).or_default();
+                let targets = found.entry(self.sender(stream.external(), series.pairs())).or_default();
+                let counts = targets
+                    .entry(["job", "instance"].map(|name| series.get(name).unwrap_or_default().to_owned()))
+                    .or_default();
                 *counts.entry(series.range().maxt / 1_000 * 1_000).or_default() += 1;
             });
         }
@@ -292,104 +286,6 @@ impl Deliveries {
 fn is_rule_result(name: &str) -> bool {
     name.contains(':')
         || ["ALERTS", "farview_rule_alert_", "farview_alert_"].iter().any(|prefix| name.starts_with(prefix))
-}
-
-/// Returns the time at which more than three quarters of the jobs have stopped, if the rest goes on. The rest then comes from another
-/// agent, for example one that probes this cluster from outside.
-fn end_of_most_jobs(going: &[(&Stream, SeriesRef<'_>)]) -> Option<i64> {
-    let mut newest = going.to_vec();
-    newest.sort_by_key(|(_, up)| std::cmp::Reverse(up.range().maxt));
-    let mut jobs = BTreeSet::new();
-    newest.retain(|(_, up)| jobs.insert(up.get("job")));
-    let last = newest.first()?.1.range().maxt;
-    let (running, rest) = newest.split_at(newest.partition_point(|(_, up)| last - up.range().maxt <= MIN_PAUSE));
-    let end = rest.first()?.1.range().maxt;
-    let is_overdue = |(stream, up): &&(&Stream, SeriesRef<'_>)| {
-        Rhythm::of(stream, *up)
-            .and_then(|rhythm| rhythm.interval)
-            .is_some_and(|interval| last - up.range().maxt > 2 * interval)
-    };
-    let mut stopped = rest.iter().take_while(|(_, up)| end - up.range().maxt <= MIN_PAUSE).filter(is_overdue);
-    stopped.nth(3 * running.len()).map(|_| end)
-}
-
-/// Describes a sender by its series `up`.
-fn scrapes(all: &[(&Stream, SeriesRef<'_>)], now: i64) -> SenderInfo {
-    let (ended, mut going): (Vec<_>, Vec<_>) = all.iter().copied().partition(|(_, series)| series.has_ended());
-    // A stray sample from the future must not hide that the scrapes have stopped.
-    let is_single = |series: &SeriesRef<'_>| series.range().mint == series.range().maxt;
-    let singles = going.iter().filter(|(_, series)| is_single(series)).count();
-    let is_regular = |(_, series): &(&Stream, SeriesRef<'_>)| {
-        (singles > 1 || !is_single(series)) && series.range().maxt <= now + MAX_SKEW
-    };
-    if going.iter().any(is_regular) {
-        going.retain(is_regular);
-    }
-    if let Some(end) = end_of_most_jobs(&going) {
-        going.retain(|(_, series)| series.range().maxt <= end);
-    }
-    let last = |all: &[(&Stream, SeriesRef<'_>)]| all.iter().map(|(_, series)| series.range().maxt).max();
-    let mut info = SenderInfo { last_scrape: last(&going), last_end: last(&ended), ..SenderInfo::default() };
-    let Some(last_scrape) = info.last_scrape else { return info };
-    going.retain(|(_, series)| last_scrape - series.range().maxt <= MAX_INTERVAL);
-    // Jobs differ in their intervals. Each is judged by its oldest target.
-    going.sort_by_key(|(_, series)| series.range().mint);
-    let mut jobs = BTreeSet::new();
-    going.retain(|(_, series)| jobs.len() < MAX_JOBS && jobs.insert(series.get("job")));
-    // The targets may be the successors of steady ones, for example after the agent has got another replica label.
-    let began = going.first().map_or(last_scrape, |(_, series)| series.range().mint);
-    let earlier =
-        all.iter().filter(|(_, series)| series.range().mint < began && series.range().maxt >= began - MIN_PAUSE);
-    let predecessor = earlier.min_by_key(|(_, series)| series.range().mint);
-    let predecessor = predecessor.and_then(|(stream, series)| Rhythm::of(stream, *series));
-    let all = Vec::from_iter(going.iter().filter_map(|(stream, series)| Rhythm::of(stream, *series)));
-    info.is_steady = all.iter().chain(&predecessor).any(|one| one.is_steady);
-    info.interval = all.iter().filter_map(|one| one.interval).min().unwrap_or(0);
-    // After an outage, the newest scrape may overtake the backlog.
-    let open_pause = |one: &Rhythm| one.pause.filter(|pause| now - pause.maxt < BACKLOG_WITHIN);
-    if let Some(pauses) = all.iter().map(open_pause).collect::<Option<Vec<_>>>()
-        && let Some(before) = pauses.iter().map(|pause| pause.mint).max()
-    {
-        info.last_scrape = Some(before);
-        info.last_end = None;
-    }
-    info
-}
-
-/// The recent scrapes of a target.
-struct Rhythm {
-    /// In ms.
-    interval: Option<i64>,
-    is_steady: bool,
-    /// The times of the scrapes around its last pause.
-    pause: Option<TimeRange>,
-}
-
-impl Rhythm {
-    fn of(stream: &Stream, series: SeriesRef<'_>) -> Option<Self> {
-        let whole = series.range();
-        let range = TimeRange::new(whole.maxt - STEADY_AFTER - MAX_INTERVAL, whole.maxt);
-        let mut samples = Samples::default();
-        for chunk in stream.chunks(&series.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
-            // Queries report a chunk that cannot be decoded.
-            let _ = chunk.decode(range, &mut samples);
-        }
-        let mut times = samples.timestamps;
-        let run = times.chunk_by(|a, b| b - a <= MAX_INTERVAL).next_back()?;
-        let is_steady = run[run.len() - 1] - run[0] >= STEADY_AFTER;
-        let mut distances = Vec::from_iter(run.array_windows().map(|[a, b]| b - a));
-        distances.sort_unstable();
-        let interval = distances.get(distances.len() / 2).copied();
-        if whole.mint < range.mint {
-            times.insert(0, range.mint);
-        }
-        let longest = interval.unwrap_or(0) + MIN_PAUSE;
-        let pause = times.array_windows().rfind(|[a, b]| b - a > longest);
-        let pause = pause.map(|[a, b]| TimeRange::new(if *a == range.mint { whole.mint } else { *a }, *b));
-        // A target that is scraped rarely has no pause between its scrapes.
-        let is_rare = interval.is_none() && times.array_windows().all(|[a, b]| b - a > MAX_INTERVAL) && times.len() > 2;
-        (!is_rare).then_some(Self { interval, is_steady, pause })
-    }
 }
 
 #[cfg(test)]
@@ -585,5 +481,49 @@ mod tests {
         let restarted = self::deliveries();
         restarted.note_early(&[Sampled { times: TimeRange::new(1_035_000, 1_060_000), ..deliver("up", 1_060) }]);
         assert_eq!(announced(&restarted, &head, 1_061_000).unwrap().backlog_after, Some(1_030_000));
+    }
+
+    fn first_sender(head: &Head, minute: i64) -> SenderInfo {
+        let deliveries = deliveries();
+        deliveries.round(head, Slots::ALL, minute * MINUTE);
+        deliveries.announced(Slots::ALL).unwrap().remove(0)
+    }
+
+    #[test]
+    fn neither_a_probe_nor_an_agent_with_other_jobs_answers_for_a_small_cluster() {
+        for (replica, metric, expected) in [("a", "probe_success", 30), ("b", "load", 30), ("a", "load", 40)] {
+            let head = Head::new(0);
+            add(&head, "up", minutes(0..=30), 1.0);
+            for metric in ["up", metric] {
+                add_series(&head, [replica, "far west", metric, "outside"], minutes(0..=40), 1.0);
+            }
+            assert_eq!(first_sender(&head, 40).last_scrape, Some(expected * MINUTE), "{replica} {metric}");
+        }
+    }
+
+    #[test]
+    fn a_queue_that_is_stuck_is_a_backlog_unless_the_other_replica_has_everything() {
+        for [ahead, behind] in [["up", "scrape_series_added"], ["scrape_series_added", "up"]] {
+            let head = Head::new(0);
+            add(&head, ahead, minutes(0..=40), 1.0);
+            add(&head, behind, minutes(0..=30), 1.0);
+            assert_eq!(first_sender(&head, 40).backlog_after, Some(30 * MINUTE));
+            add_series(&head, ["b", "far west", "up", "node"], minutes(0..=40), 1.0);
+            assert_eq!(first_sender(&head, 40).backlog_after, None);
+            add(&head, ahead, minutes(41..=50), 1.0);
+            assert_eq!(first_sender(&head, 50).backlog_after, None, "relabelling drops the metric");
+        }
+    }
+
+    #[test]
+    fn a_job_that_names_a_running_cluster_and_stops_with_a_sender_is_its_own() {
+        let head = Head::new(0);
+        add(&head, "up", minutes(0..=30), 1.0);
+        let of_east = [("up", "node", 40), ("apps", "argo", 30), ("ended", "federated", 30), ("load", "federated", 40)];
+        for (metric, job, last) in of_east {
+            add_series(&head, ["a", "east", metric, job], minutes(0..=last), 1.0);
+        }
+        let expected = Labels::from_pairs([("cluster", "east"), ("job", "argo"), ("tenant_id", "t")]);
+        assert_eq!(announced(&deliveries(), &head, 40 * MINUTE).unwrap().other_labels, [expected]);
     }
 }

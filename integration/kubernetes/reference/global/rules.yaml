@@ -11,3 +11,6 @@ groups:
       # `demo --check` pushes this series for each process that it stops.
       - alert: ProcessStopped
         expr: demo_stopped_process and on () count(up{job="envoy-stats"})
+      # This alert would end if the silence of the pushing cluster went unnoticed.
+      - alert: EdgeHasPods
+        expr: count by (cluster, tenant_id) (last_over_time(up{cluster="edge", job="envoy-stats"}[85s]))

@@ -3,10 +3,11 @@
 use super::{PODS, all_clusters, show};
 use crate::installation::{Installation, TENANTS};
 use crate::process::{Answer, Farview, http};
-use crate::{receivers, rulers};
+use crate::{receivers, remote_write, rulers};
 use anyhow::ensure;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, METRIC_NAME, Series};
+use farview_testkit::link::Cut;
 use farview_testkit::poll;
 use farview_testkit::s3::Fault;
 use farview_workload::remote_write::Request;
@@ -39,10 +40,8 @@ pub(super) async fn rulers(installation: &mut Installation) -> anyhow::Result<()
     clusters.container("global", &owner)?.restart()
 }
 
-/// Takes all buckets away, restarts the rulers meanwhile, and checks that the global alert goes on and the pushed samples arrive later.
-pub(super) async fn buckets(installation: &mut Installation) -> anyhow::Result<()> {
-    let began = unix_millis(SystemTime::now());
-    installation.server.inject(|_, _| Some(Fault::Refuse(503, None)));
+/// Restarts both rulers, and waits until they send an alert again.
+async fn restart_rulers(installation: &mut Installation, alert: &str) -> anyhow::Result<()> {
     for ruler in ["rule-0/rule", "rule-1/rule"] {
         let ruler = installation.clusters.container("global", ruler)?;
         ruler.kill().await?;
@@ -51,17 +50,60 @@ pub(super) async fn buckets(installation: &mut Installation) -> anyhow::Result<(
     }
     let restarted = unix_millis(SystemTime::now());
     let has_new = async || {
-        let all = installation.inbox.named(ALERT);
+        let all = installation.inbox.named(alert);
         all.iter().any(|alert| alert.arrived > restarted).then_some(()).ok_or(String::new())
     };
-    poll("a ruler without its bucket sends the global alert", has_new).await?;
+    poll(&format!("a restarted ruler sends {alert}"), has_new).await
+}
+
+fn never_resolved(installation: &Installation, alert: &str, since: i64) -> anyhow::Result<()> {
+    let resolved =
+        installation.inbox.named(alert).into_iter().find(|alert| alert.arrived > since && !alert.is_firing());
+    ensure!(resolved.is_none(), "the alert was resolved: {resolved:?}");
+    Ok(())
+}
+
+/// Cuts off the agents of `edge`, restarts the rulers meanwhile, and checks that the alerts of that cluster go on.
+pub(super) async fn pushing_cluster(installation: &mut Installation) -> anyhow::Result<()> {
+    let began = unix_millis(SystemTime::now());
+    // A sender is expected after 15 minutes, so each tenant gets such a past.
+    for (tenant, _) in TENANTS {
+        let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("cluster", "edge"), ("job", "earlier")]);
+        let timestamps = Vec::from_iter((began - 16 * farview_workload::MINUTE..began).step_by(15_000));
+        let series = Series { labels, values: vec![1.0; timestamps.len()], timestamps, ..Series::default() };
+        remote_write::post(&installation.write_url, &[("THANOS-TENANT", tenant)], Request::new(&[series])).await?;
+    }
+    println!("cutting off the agents of edge for two minutes");
+    installation.uplink.cut(Cut::Refusal).await;
+    let is_empty = |answer: &Answer| answer.status == 200 && answer.vector().is_empty();
+    for window in ["45s", "90s"] {
+        let query = format!("last_over_time(up{{cluster='edge'}}[{window}])");
+        installation.global().until(&query, &[], "no recent scrape of edge", is_empty).await?;
+    }
+    let answer = installation.global().query(PODS, &[]).await?;
+    show(&answer);
+    ensure!(names(&answer.warnings(), "edge"), "no warning about edge");
+    installation.global().until("up{cluster='east'}", &[], "a complete answer for east", Answer::is_complete).await?;
+    restart_rulers(installation, "EdgeHasPods").await?;
+    installation.uplink.heal()?;
+    catch_up(installation.global()).await?;
+    never_resolved(installation, "EdgeHasPods", began)?;
+    println!(
+        "edge counted as missing until it had caught up, and its alerts went on, also after a restart of the rulers"
+    );
+    Ok(())
+}
+
+/// Takes all buckets away, restarts the rulers meanwhile, and checks that the global alert goes on and the pushed samples arrive later.
+pub(super) async fn buckets(installation: &mut Installation) -> anyhow::Result<()> {
+    let began = unix_millis(SystemTime::now());
+    installation.server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    restart_rulers(installation, ALERT).await?;
     let has_backlog = |answer: &Answer| answer.warnings().iter().any(|text| text.contains("sender edge@"));
     installation.global().until(PODS, &[], "a warning about the senders of edge", has_backlog).await?;
     installation.server.heal();
     catch_up(installation.global()).await?;
-    let resolved =
-        installation.inbox.named(ALERT).into_iter().find(|alert| alert.arrived > began && !alert.is_firing());
-    ensure!(resolved.is_none(), "the alert was resolved: {resolved:?}");
+    never_resolved(installation, ALERT, began)?;
     println!(
         "without any bucket, the rulers start and send the global alert, and edge counts as missing until it has caught up"
     );

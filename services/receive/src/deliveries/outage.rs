@@ -19,8 +19,8 @@ const MAX_OTHERS: usize = 16;
 /// The numbers of series without a stale marker, by the second of their last sample in ms.
 pub(super) type LastSamples = BTreeMap<i64, u64>;
 
-/// The interrupted series of all senders, by the labels of the sender that they name, and then by their job.
-pub(super) type Interrupted = BTreeMap<Labels, BTreeMap<String, LastSamples>>;
+/// The interrupted series of all senders, by the labels of the sender that they name, and then by their job and instance.
+pub(super) type Interrupted = BTreeMap<Labels, BTreeMap<[String; 2], LastSamples>>;
 
 /// The outage of a sender. Times are in ms.
 pub(super) struct Outage {
@@ -71,14 +71,14 @@ impl Outage {
         TimeRange::new(self.began - MAX_INTERVAL, self.late_at - self.late_after)
     }
 
-    /// Takes the result of a search. `is_other` tells whether series with some labels and a job may be its own. `tenant` has the labels
+    /// Takes the result of a search. `is_other` tells whether series with some labels, job and instance may be its own. `tenant` has the labels
     /// that all of them share.
     pub(super) fn update(
         &mut self,
         info: &SenderInfo,
         found: &Interrupted,
         tenant: &Labels,
-        is_other: impl Fn(&Labels, &str) -> bool,
+        mut is_other: impl FnMut(&Labels, [&str; 2]) -> bool,
         now: i64,
     ) {
         if info.last_scrape == Some(self.began) {
@@ -88,8 +88,11 @@ impl Outage {
         let behind =
             TimeRange::new(self.began - info.interval - MIN_PAUSE, self.late_at - info.interval - self.late_after);
         let mut outstanding = LastSamples::new();
-        for (labels, jobs) in found {
-            for (job, times) in jobs.iter().filter(|(job, _)| *labels == info.labels || is_other(labels, job)) {
+        for (labels, targets) in found {
+            let own = targets
+                .iter()
+                .filter(|([job, instance], _)| *labels == info.labels || is_other(labels, [job, instance]));
+            for ([job, _], times) in own {
                 if *labels != info.labels {
                     let job = Labels::from_pairs([("job", job)]);
                     let own = labels.with(&job);
@@ -128,7 +131,8 @@ impl Outage {
             true => is_delivering,
             false => self.late_after == LATE_AFTER_START && now - self.active < LATE_AFTER,
         };
-        info.backlog_after = self.outstanding.keys().next().copied().filter(|_| has_backlog);
+        let backlog = self.outstanding.keys().next().copied().filter(|_| has_backlog);
+        info.backlog_after = backlog.into_iter().chain(info.backlog_after).min();
         info.other_labels = self.other_labels.iter().cloned().collect();
         if info.last_scrape == Some(self.began) {
             self.active = now;

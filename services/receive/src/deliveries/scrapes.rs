@@ -1,0 +1,146 @@
+//! Describes the progress of a sender by the scrapes of its targets.
+
+use super::targets::Target;
+use super::times::{MAX_INTERVAL, MIN_PAUSE};
+use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use farview_storeapi::SenderInfo;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Time for which a steady sender has sent `up`, in ms.
+const STEADY_AFTER: i64 = 15 * 60_000;
+/// Maximum time by which the clock of a sender is ahead, in ms.
+const MAX_SKEW: i64 = 60_000;
+/// Time after a pause in which its samples may still arrive, in ms.
+const BACKLOG_WITHIN: i64 = 60_000;
+/// Time after which a metric that all targets lack counts as dropped by relabelling, in ms.
+const RELABELLED_AFTER: i64 = 15 * 60_000;
+/// Maximum number of jobs of a sender whose intervals are compared.
+const MAX_JOBS: usize = 16;
+
+/// Returns the time at which a part of the jobs has stopped, if the rest comes from another agent with the same labels. That is assumed
+/// if the rest is less than a quarter, or has other replica labels and has run beside them.
+fn end_of_agent(going: &[Target<'_>]) -> Option<i64> {
+    let mut newest = going.to_vec();
+    newest.sort_by_key(|target| std::cmp::Reverse(target.last()));
+    let mut jobs = BTreeSet::new();
+    newest.retain(|target| jobs.insert(target.job()));
+    let last = newest.first()?.last();
+    let (running, rest) = newest.split_at(newest.partition_point(|target| last - target.last() <= MIN_PAUSE));
+    let latest = rest.first()?;
+    let end = latest.last();
+    let is_overdue = |target: &&Target<'_>| {
+        Rhythm::of(target)
+            .and_then(|rhythm| rhythm.interval)
+            .is_some_and(|interval| last - target.last() > 2 * interval)
+    };
+    let mut of_replica = going.iter().filter(|target| target.stream.external() == latest.stream.external());
+    let is_other_agent = running.iter().any(|target| target.first() < end - MIN_PAUSE)
+        && of_replica.all(|target| running.iter().all(|other| other.job() != target.job()));
+    let mut stopped = rest.iter().take_while(|target| end - target.last() <= MIN_PAUSE).filter(is_overdue);
+    stopped.nth(if is_other_agent { 0 } else { 3 * running.len() }).map(|_| end)
+}
+
+/// Returns the time up to which all queues of one replica have delivered, if one of them is stuck.
+fn end_of_queue(targets: &[&Target<'_>], now: i64) -> Option<i64> {
+    let current = targets.iter().filter(|target| now - target.last() <= MAX_INTERVAL + MIN_PAUSE);
+    let (target, behind) = current
+        .clone()
+        .filter_map(|target| Some((target, target.behind?)))
+        .min_by_key(|(_, behind)| behind.range().maxt)?;
+    let end = behind.range().maxt;
+    // The series of one scrape arrive some seconds apart.
+    let is_late = now - end > Rhythm::of(target)?.interval? + MIN_PAUSE;
+    let goes_on = || {
+        let name = [Matcher::equal(METRIC_NAME, behind.metric_name())];
+        let later = target.stream.select(&name, TimeRange::new(now - MAX_INTERVAL, now), Slots::ALL);
+        let own: BTreeSet<_> = current.clone().map(|target| (Some(target.job()), Some(target.instance()))).collect();
+        later.iter().any(|series| own.contains(&(series.get("job"), series.get("instance"))))
+    };
+    (is_late && (now - end < RELABELLED_AFTER || goes_on())).then_some(end)
+}
+
+/// Returns the time up to which the best replica has delivered, if that one has a queue that is stuck.
+fn stuck_at(going: &[Target<'_>], now: i64) -> Option<i64> {
+    going.iter().find_map(|target| target.behind)?;
+    let mut replicas: BTreeMap<&Labels, Vec<&Target<'_>>> = BTreeMap::new();
+    going.iter().for_each(|target| replicas.entry(target.stream.external()).or_default().push(target));
+    let last = going.iter().map(Target::last).max()?;
+    let running = replicas.values().filter(|all| all.iter().any(|target| last - target.last() <= MIN_PAUSE));
+    running.map(|all| end_of_queue(all, now)).collect::<Option<Vec<_>>>()?.into_iter().max()
+}
+
+pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
+    let (ended, mut going): (Vec<Target<'_>>, Vec<_>) = all.iter().partition(|target| target.series.has_ended());
+    // A stray sample from the future must not hide that the scrapes have stopped.
+    let is_single = |target: &Target<'_>| target.first() == target.last();
+    let singles = going.iter().filter(|target| is_single(target)).count();
+    let is_regular = |target: &Target<'_>| (singles > 1 || !is_single(target)) && target.last() <= now + MAX_SKEW;
+    if going.iter().any(is_regular) {
+        going.retain(is_regular);
+    }
+    if let Some(end) = end_of_agent(&going) {
+        going.retain(|target| target.last() <= end);
+    }
+    let last = |all: &[Target<'_>]| all.iter().map(Target::last).max();
+    let mut info = SenderInfo { last_scrape: last(&going), last_end: last(&ended), ..SenderInfo::default() };
+    let Some(last_scrape) = info.last_scrape else { return info };
+    going.retain(|target| last_scrape - target.last() <= MAX_INTERVAL);
+    let stuck_at = stuck_at(&going, now);
+    // Jobs differ in their intervals. Each is judged by its oldest target.
+    going.sort_by_key(Target::first);
+    let mut jobs = BTreeSet::new();
+    going.retain(|target| jobs.len() < MAX_JOBS && jobs.insert(target.job()));
+    // The targets may be the successors of steady ones, for example after the agent has got another replica label.
+    let began = going.first().map_or(last_scrape, Target::first);
+    let earlier = all.iter().filter(|target| target.first() < began && target.last() >= began - MIN_PAUSE);
+    let predecessor = earlier.min_by_key(|target| target.first()).and_then(Rhythm::of);
+    let all = Vec::from_iter(going.iter().filter_map(Rhythm::of));
+    info.is_steady = all.iter().chain(&predecessor).any(|one| one.is_steady);
+    info.backlog_after = stuck_at.filter(|_| info.is_steady);
+    info.interval = all.iter().filter_map(|one| one.interval).min().unwrap_or(0);
+    // After an outage, the newest scrape may overtake the backlog.
+    let open_pause = |one: &Rhythm| one.pause.filter(|pause| now - pause.maxt < BACKLOG_WITHIN);
+    if let Some(pauses) = all.iter().map(open_pause).collect::<Option<Vec<_>>>()
+        && let Some(before) = pauses.iter().map(|pause| pause.mint).max()
+    {
+        info.last_scrape = Some(before);
+        info.last_end = None;
+    }
+    info
+}
+
+/// The recent scrapes of a target.
+struct Rhythm {
+    /// In ms.
+    interval: Option<i64>,
+    is_steady: bool,
+    /// The times of the scrapes around its last pause.
+    pause: Option<TimeRange>,
+}
+
+impl Rhythm {
+    fn of(Target { stream, series, .. }: &Target<'_>) -> Option<Self> {
+        let whole = series.range();
+        let range = TimeRange::new(whole.maxt - STEADY_AFTER - MAX_INTERVAL, whole.maxt);
+        let mut samples = Samples::default();
+        for chunk in stream.chunks(&series.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
+            // Queries report a chunk that cannot be decoded.
+            let _ = chunk.decode(range, &mut samples);
+        }
+        let mut times = samples.timestamps;
+        let run = times.chunk_by(|a, b| b - a <= MAX_INTERVAL).next_back()?;
+        let is_steady = run[run.len() - 1] - run[0] >= STEADY_AFTER;
+        let mut distances = Vec::from_iter(run.array_windows().map(|[a, b]| b - a));
+        distances.sort_unstable();
+        let interval = distances.get(distances.len() / 2).copied();
+        if whole.mint < range.mint {
+            times.insert(0, range.mint);
+        }
+        let longest = interval.unwrap_or(0) + MIN_PAUSE;
+        let pause = times.array_windows().rfind(|[a, b]| b - a > longest);
+        let pause = pause.map(|[a, b]| TimeRange::new(if *a == range.mint { whole.mint } else { *a }, *b));
+        // A target that is scraped rarely has no pause between its scrapes.
+        let is_rare = interval.is_none() && times.array_windows().all(|[a, b]| b - a > MAX_INTERVAL) && times.len() > 2;
+        (!is_rare).then_some(Self { interval, is_steady, pause })
+    }
+}

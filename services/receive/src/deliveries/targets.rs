@@ -1,0 +1,93 @@
+//! Finds the scrape targets of a stream.
+//!
+//! An agent writes `up` and four series `scrape_*` for each scrape, all with the same labels and time. They are spread over its queues and
+//! over the slots of the receivers. So a member sees most targets although it has only some slots, and a series that is behind the others
+//! shows a queue that is stuck.
+
+use super::times::MIN_PAUSE;
+use farview_head::{Selection, SeriesRef, Stream};
+use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
+use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{DefaultHasher, Hash, Hasher};
+
+const OF_SCRAPES: [&str; 5] = [
+    "up",
+    "scrape_duration_seconds",
+    "scrape_samples_scraped",
+    "scrape_samples_post_metric_relabeling",
+    "scrape_series_added",
+];
+/// The metrics that all probers of the blackbox exporter have.
+const OF_PROBES: [&str; 4] =
+    ["probe_success", "probe_duration_seconds", "probe_dns_lookup_time_seconds", "probe_ip_protocol"];
+
+/// The labels of a sender, and the name of its shard or an empty string.
+pub(super) type Key = (Labels, String);
+
+/// The targets of each sender.
+pub(super) type Targets<'a> = BTreeMap<Key, Vec<Target<'a>>>;
+
+#[derive(Clone, Copy)]
+pub(super) struct Target<'a> {
+    pub(super) stream: &'a Stream,
+    /// The series with its newest scrape.
+    pub(super) series: SeriesRef<'a>,
+    /// A series that has stopped although the scrapes go on.
+    pub(super) behind: Option<SeriesRef<'a>>,
+    /// Whether its job consists of probes, which often come from the agent of another cluster.
+    pub(super) is_probe: bool,
+}
+
+impl<'a> Target<'a> {
+    pub(super) fn job(&self) -> &'a str {
+        self.series.get("job").unwrap_or_default()
+    }
+
+    pub(super) fn instance(&self) -> &'a str {
+        self.series.get("instance").unwrap_or_default()
+    }
+
+    /// Returns the time of its first scrape in memory, in ms.
+    pub(super) fn first(&self) -> i64 {
+        self.series.range().mint
+    }
+
+    /// Returns the time of its last scrape, in ms.
+    pub(super) fn last(&self) -> i64 {
+        self.series.range().maxt
+    }
+}
+
+/// The series from which the targets of a stream are read.
+pub(super) struct ScrapeSeries<'a> {
+    stream: &'a Stream,
+    of_scrapes: [Selection; 5],
+    of_probes: [Selection; 4],
+}
+
+impl<'a> ScrapeSeries<'a> {
+    pub(super) fn select(stream: &'a Stream, slots: Slots) -> Self {
+        let select = |name| stream.select(&[Matcher::equal(METRIC_NAME, name)], TimeRange::ALL, slots);
+        Self { stream, of_scrapes: OF_SCRAPES.map(select), of_probes: OF_PROBES.map(select) }
+    }
+
+    pub(super) fn targets(&self) -> impl Iterator<Item = Target<'_>> {
+        let probes = self.of_probes.iter().flat_map(Selection::iter);
+        let probing_jobs: BTreeSet<_> = probes.map(|series| series.get("job")).collect();
+        let last = |series: &SeriesRef<'_>| series.range().maxt;
+        let mut by_labels: BTreeMap<u64, [SeriesRef<'_>; 2]> = BTreeMap::new();
+        for series in self.of_scrapes.iter().flat_map(Selection::iter) {
+            let mut hasher = DefaultHasher::new();
+            series.pairs().filter(|(name, _)| *name != METRIC_NAME).for_each(|pair| pair.hash(&mut hasher));
+            let [oldest, newest] = by_labels.entry(hasher.finish()).or_insert([series; 2]);
+            *oldest = std::cmp::min_by_key(*oldest, series, last);
+            *newest = std::cmp::max_by_key(series, *newest, last);
+        }
+        by_labels.into_values().map(move |[oldest, newest]| Target {
+            stream: self.stream,
+            series: newest,
+            behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > MIN_PAUSE),
+            is_probe: probing_jobs.contains(&newest.get("job")),
+        })
+    }
+}
