@@ -163,6 +163,7 @@ async fn clients_of_prometheus_get_true_values_through_a_frontend() {
     };
     poll("the scrape interval is known", has_interval).await.unwrap();
     assert!(text(format!("{url}/api/v1/scrape_pools")).await.contains(r#"["job"]"#));
+    assert!(text(format!("{url}/api/v1/alertmanagers")).await.contains(r#""activeAlertmanagers":[]"#));
     assert!(text(format!("{url}/api/v1/write")).await.contains("--remote-write.address of a receiver"));
 
     // The format has no place for a warning.

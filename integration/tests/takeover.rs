@@ -3,8 +3,10 @@
 use crate::receive::{COUNT, blocks, now, push, start, start_all, wait_for_pushes};
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::http;
-use farview_model::TimeRange;
+use farview_integration::scrapes::{self, RECEIVER, Scrapes};
+use farview_model::{Labels, TimeRange};
 use farview_testkit::ports::free;
+use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::until;
 use farview_workload::{HOUR, Mesh, REQUESTS};
 use serde_json::json;
@@ -157,5 +159,91 @@ async fn the_access_file_of_a_receiver_applies_behind_a_router() {
         let request =
             http().post(format!("http://{address}/api/v1/otlp")).bearer_auth(token).header("THANOS-TENANT", tenant);
         assert_eq!(request.json(&json!({})).send().await.unwrap().status(), status, "{token} {tenant}");
+    }
+}
+
+/// Thanos writes its log with the code of Prometheus.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the_way_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let time = now() - 10_000;
+    let mut thanos = Prometheus::builder().version(Version::Three).arg(RECEIVER).start().await.unwrap();
+    let logged = Scrapes::from([(
+        Labels::from_pairs([("__name__", "logged")]),
+        (0..300).map(|n| (time - 300 + n, 1.0)).collect(),
+    )]);
+    scrapes::push(&thanos.url(), &logged, TimeRange::new(time - 300, time)).await.unwrap();
+    thanos.kill().await.unwrap();
+    let volume = dir.path().join("volume");
+    std::fs::create_dir(&volume).unwrap();
+    std::fs::rename(thanos.dir().join("data"), volume.join("default-tenant")).unwrap();
+    let bucket = format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket")));
+    let address = free().unwrap();
+    let flags = [
+        bucket.clone(),
+        format!("--tsdb.path={}", volume.display()),
+        format!("--remote-write.address={address}"),
+        "--label=replica=\"receive-0\"".to_owned(),
+    ];
+    let mut receiver = start(dir.path(), "receive", &flags).await;
+    push(&format!("http://{address}"), now()).await;
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", receiver.grpc)]).await;
+    query
+        .until("pushed[1h]", &[], "the lost label", |answer| {
+            answer.warnings().concat().contains("--query.replica-label=replica")
+        })
+        .await
+        .unwrap();
+
+    receiver.signal("TERM").await.unwrap();
+    receiver.ended().await.unwrap();
+    let store = start(dir.path(), "store", &[bucket, format!("--data-dir={}/store", dir.path().display())]).await;
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", store.grpc)]).await;
+    wait_for_pushes(&query, 1).await;
+    assert_eq!(query.query("sum_over_time(logged[1h])", &[]).await.unwrap().vector()[0].1, "300");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_flags_of_the_charts_have_the_effect_that_they_have_in_thanos() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, url) =
+        start_all(dir.path(), &["--web.external-prefix=http://ruler:10902/path", "--receive.tenant-header=X-Org"])
+            .await;
+    let write = http().post(format!("{url}/api/v1/otlp")).header("THANOS-TENANT", "not/valid").json(&json!({}));
+    assert_eq!(write.send().await.unwrap().status(), 400);
+    let flags = [
+        format!("--query-frontend.downstream-url={}/path", all.url()),
+        "--query-range.max-query-length=1h".to_owned(),
+        "--web.disable-cors".to_owned(),
+    ];
+    let frontend = start(dir.path(), "query-frontend", &flags).await;
+    for (end, status) in [(3_000, 200), (4_000, 400)] {
+        let request = http().get(format!("{}/api/v1/query_range?query=1&start=0&end={end}&step=60", frontend.url()));
+        let answer = request.header("Origin", "http://other.test").send().await.unwrap();
+        assert_eq!(answer.status(), status);
+        assert!(!answer.headers().contains_key("access-control-allow-origin"));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_metadata_of_targets_and_the_alertmanagers_of_prometheus_are_listed() {
+    let dir = tempfile::tempdir().unwrap();
+    let target = farview_testkit::prometheus::ScrapeTarget::saying("# HELP level The level.\nlevel 1\n").await.unwrap();
+    let targets = json!([{"targets": [target.addr()]}]);
+    let config = json!({
+    "global": {"external_labels": {"cluster": "east"}, "scrape_interval": "1s"},
+    "scrape_configs": [{"job_name": "tank", "static_configs": targets}],
+    "alerting": {"alertmanagers": [{"static_configs": targets}]},
+    });
+    let prometheus = Prometheus::builder().config(&config.to_string()).start().await.unwrap();
+    let sidecar = start(dir.path(), "sidecar", &[format!("--prometheus.url={}", prometheus.url())]).await;
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", sidecar.grpc)]).await;
+    for (path, text) in
+        [("targets/metadata", "The level."), ("alertmanagers", "/api/v2/alerts"), ("scrape_pools", "tank")]
+    {
+        until(path, async || {
+            query.get(&format!("/api/v1/{path}"), &[]).await.unwrap().json["data"].to_string().contains(text)
+        })
+        .await;
     }
 }

@@ -6,7 +6,8 @@ use farview_localblock::LocalBlock;
 use farview_localquery::{LocalBlocks, LocalBlocksConfig};
 use farview_model::{MatchOp, Matcher};
 use farview_promql::annotations::Severity;
-use farview_promql::distribute::{Distributable, Distributed, PartAnswer, Variant};
+use farview_promql::distribute::{Answers, Distributable, Distributed, PartAnswer, Variant};
+use farview_promql::divide::{Divisible, Division, Fragment, Segment};
 use farview_promql::engine::{Answer, Engine, EngineOptions, Error, QueryContext, Value};
 use farview_promql::{Queryable, Select, SeriesStream, SourceError, parse};
 use std::sync::Arc;
@@ -93,26 +94,27 @@ impl Queryable for Divided {
         self.block.select(select)
     }
 
-    fn distribute(&self, aggregation: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
+    fn divide(&self, Divisible { aggregation, grid, .. }: &Divisible) -> Result<Division, SourceError> {
         let is_right = |variant: &Variant| {
             variant
                 .apart_in
                 .as_ref()
                 .is_some_and(|groupings| groupings.iter().all(|grouping| grouping.keeps(self.label)))
         };
-        let Some(variant) = aggregation.variants.iter().position(is_right) else { return Ok(None) };
+        let Some(variant) = aggregation.variants.iter().position(is_right) else { return Ok(Division::default()) };
         self.taken[variant].fetch_add(1, Ordering::Relaxed);
-        let text = aggregation.variants[variant].query.clone();
-        let question = Question { text, start: aggregation.start, end: aggregation.end, step: aggregation.step };
-        Ok(Some(Box::new(Asked { places: self.places.clone(), variant, question })))
+        let Distributable { start, end, step, .. } = *aggregation;
+        let fragment = Fragment { query: aggregation.variants[variant].query.clone(), start, end, step, grid: *grid };
+        let leaves = Box::new(Asked { places: self.places.clone(), variant, fragment });
+        Ok(Division { segments: vec![Segment { steps: 0..grid.count, leaves: Ok(leaves) }], ..Division::default() })
     }
 }
 
-/// An aggregation that every part evaluates.
+/// An aggregation that every part evaluates, except for the first one, which is left to the engine.
 struct Asked {
     places: Vec<Arc<SeriesOfValue>>,
     variant: usize,
-    question: Question,
+    fragment: Fragment,
 }
 
 impl Distributed for Asked {
@@ -124,10 +126,10 @@ impl Distributed for Asked {
         self.places.iter().map(|place| place.matcher.to_string()).collect()
     }
 
-    fn answers(self: Box<Self>) -> Result<Option<Vec<PartAnswer>>, SourceError> {
+    fn answers(self: Box<Self>) -> Result<Option<Answers>, SourceError> {
         let answer = |place: &Arc<SeriesOfValue>| {
-            let answer = evaluate(&place.engine, &**place, &self.question).ok()?;
-            let shown = |severity| answer.annotations.shown(severity, &self.question.text);
+            let answer = place.engine.fragment(&QueryContext::default(), &**place, &self.fragment).ok()?;
+            let shown = |severity| answer.annotations.shown(severity, &self.fragment.query);
             let notes = [Severity::Warning, Severity::Info].into_iter().flat_map(shown).collect();
             match answer.value {
                 Value::Vector(series) | Value::Matrix(series) => {
@@ -136,6 +138,7 @@ impl Distributed for Asked {
                 Value::Scalar(..) | Value::String(..) => None,
             }
         };
-        Ok(self.places.iter().map(answer).collect())
+        let parts: Option<Vec<_>> = self.places[1..].iter().map(answer).collect();
+        Ok(parts.map(|parts| Answers { parts, left_out: vec![vec![self.places[0].matcher.clone()]] }))
     }
 }

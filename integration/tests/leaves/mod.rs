@@ -3,6 +3,8 @@
 mod disk;
 mod fleet;
 mod head;
+mod pair;
+mod regions;
 mod replicas;
 mod stage;
 mod timeline;

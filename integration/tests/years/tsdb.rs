@@ -104,7 +104,7 @@ impl Tsdb {
             let parent =
                 |meta: &BlockMeta| Parent { ulid: meta.ulid, min_time: meta.min_time, max_time: meta.max_time };
             merged.compaction.level = metas().map(|meta| meta.compaction.level + 1).max().unwrap();
-            merged.compaction.sources = metas().flat_map(|meta| &meta.compaction.sources).copied().collect();
+            merged.compaction.sources = metas().flat_map(|meta| &*meta.compaction.sources).copied().collect();
             merged.compaction.sources.sort();
             merged.compaction.parents = metas().map(parent).collect();
         });

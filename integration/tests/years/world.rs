@@ -325,7 +325,7 @@ impl World {
 /// count samples twice.
 fn is_partly_downsampled(meta: &BlockMeta, bucket: &Fetched) -> bool {
     let coarser = bucket.blocks.values().filter(|other| other.meta.resolution() > meta.resolution());
-    let downsampled: BTreeSet<_> = coarser.flat_map(|other| &other.meta.compaction.sources).collect();
+    let downsampled: BTreeSet<_> = coarser.flat_map(|other| &*other.meta.compaction.sources).collect();
     let sources = &meta.compaction.sources;
     (1..sources.len()).contains(&sources.iter().filter(|source| downsampled.contains(source)).count())
 }

@@ -34,6 +34,9 @@ pub struct EvaluateRequest {
     pub began: ::core::option::Option<i64>,
     #[prost(string, repeated, tag = "10")]
     pub replica_labels: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The algorithm for replicas: 0 for fill, 1 for penalty, 2 for chain.
+    #[prost(uint32, tag = "26")]
+    pub deduplication: u32,
     /// Feature flags that change results.
     #[prost(bool, tag = "11")]
     pub start_timestamps: bool,

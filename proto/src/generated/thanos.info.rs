@@ -215,6 +215,9 @@ pub struct FarviewShards {
     /// The first and the last time of the blocks that Thanos has left on the volume, and the end of their upload, in ms.
     #[prost(sint64, repeated, tag = "20")]
     pub inherited: ::prost::alloc::vec::Vec<i64>,
+    /// The external labels with which Thanos has served that volume.
+    #[prost(message, repeated, tag = "21")]
+    pub inherited_label_sets: ::prost::alloc::vec::Vec<super::LabelSet>,
 }
 /// Generated client implementations.
 pub mod info_client {

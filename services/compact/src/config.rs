@@ -359,7 +359,7 @@ pub(crate) struct PageFlags {
     /// Path prefix under which the pages are served in addition to the root, for a reverse proxy that keeps the prefix.
     #[arg(long = "web.external-prefix", default_value = "")]
     pub(crate) external_prefix: String,
-    /// Accepted and ignored: all links are relative.
+    /// Accepted for compatibility with Thanos: all links are relative.
     #[arg(long = "web.prefix-header", default_value = "")]
     prefix_header: String,
 }
@@ -388,7 +388,7 @@ pub(crate) struct WebFlags {
     /// Maximum age of the listing that the web page shows. The bucket is listed for the page only while somebody looks at it.
     #[arg(long = "block-viewer.global.sync-block-interval", default_value = "1m")]
     pub(crate) viewer_interval: PromDuration,
-    /// Accepted and ignored: each request to the bucket has a timeout.
+    /// Accepted for compatibility with Thanos: each request to the bucket has a timeout.
     #[arg(long = "block-viewer.global.sync-block-timeout", default_value = "5m")]
     viewer_timeout: PromDuration,
 }
@@ -398,28 +398,28 @@ pub(crate) struct WebFlags {
 #[command(next_help_heading = "Accepted for compatibility with Thanos")]
 #[allow(dead_code, reason = "accepted so that manifests written for Thanos work")]
 pub(crate) struct AcceptedFlags {
-    /// Accepted and ignored: one listing finds all blocks.
+    /// Accepted for compatibility with Thanos: one listing finds all blocks.
     #[arg(long = "block-discovery-strategy", value_parser = ["concurrent", "recursive"], default_value = "concurrent")]
     discovery: String,
-    /// Accepted and ignored: blocks are read while they are compacted.
+    /// Accepted for compatibility with Thanos: blocks are read while they are compacted.
     #[arg(long = "block-files-concurrency", default_value_t = 1)]
     files_concurrency: usize,
-    /// Accepted and ignored: blocks are read while they are compacted.
+    /// Accepted for compatibility with Thanos: blocks are read while they are compacted.
     #[arg(long = "compact.blocks-fetch-concurrency", default_value_t = 1)]
     fetch_concurrency: usize,
-    /// Accepted and ignored: metrics and the web page always show the progress.
+    /// Accepted for compatibility with Thanos: metrics and the web page always show the progress.
     #[arg(long = "compact.progress-interval", default_value = "5m")]
     progress_interval: PromDuration,
-    /// Accepted and ignored: blocks are not downloaded, so no hashes are needed.
+    /// Accepted for compatibility with Thanos: blocks are not downloaded, so no hashes are needed.
     #[arg(long = "hash-func", value_name = "FUNCTION", default_value = "", value_parser = ["", "SHA256"])]
     hash: String,
-    /// Accepted and ignored: a block that cannot be compacted never stops the others.
+    /// Accepted for compatibility with Thanos: a block that cannot be compacted never stops the others.
     #[arg(long = "debug.halt-on-error", default_value_t = true, hide = true)]
     halt: bool,
-    /// Accepted and ignored.
+    /// Accepted for compatibility with Thanos: a block that cannot be read is set aside.
     #[arg(long = "debug.accept-malformed-index", hide = true)]
     malformed: bool,
-    /// Accepted and ignored: chunks that are out of order are sorted.
+    /// Accepted for compatibility with Thanos: chunks that are out of order are sorted.
     #[arg(long = "compact.skip-block-with-out-of-order-chunks", hide = true)]
     skip_out_of_order: bool,
 }

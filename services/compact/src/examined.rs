@@ -10,7 +10,7 @@ const NEARBY: i64 = 2 * HOUR;
 
 /// Returns whether a removal is known to have nothing left to remove in a block.
 pub(crate) fn is_done(block: &FetchedBlock, id: &str) -> bool {
-    block.objects.files.contains_key(&format!("removed-{id}"))
+    block.objects.files.contains_key(&*format!("removed-{id}"))
         || Provenance::of(&block.meta).removed.iter().any(|known| known == id)
 }
 

@@ -24,7 +24,7 @@ pub(crate) async fn exclusively<F: Future<Output = anyhow::Result<()>>>(
 ) -> anyhow::Result<()> {
     let mut pause = Duration::from_secs(1);
     loop {
-        pause = RETRY.min(2 * pause);
+        pause = farview_model::backoff(pause, 1, RETRY);
         let error = match attempt(compactor, work()).await {
             Err(error) if waits => format!("{error:#}"),
             result => return result,

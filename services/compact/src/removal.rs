@@ -32,7 +32,8 @@ fn within_replicas(deletion: &Deletion, block: &FetchedBlock, replica_labels: &[
         let names_replica = deletion.matchers.iter().any(|matcher| is_merged(matcher.name()));
         return (!names_replica || block.meta.compaction.level <= 1).then(|| deletion.clone());
     };
-    let is_on_replicas = |matcher: &Matcher| description.replica_labels.iter().any(|label| label == matcher.name());
+    let is_on_replicas =
+        |matcher: &Matcher| description.schema.replica_labels.iter().any(|label| label == matcher.name());
     let (on_replicas, matchers): (Vec<Matcher>, _) = deletion.matchers.iter().cloned().partition(is_on_replicas);
     let is_selected = |stream: &farview_block::rollups::Stream| {
         on_replicas.iter().all(|matcher| matcher.matches(stream.labels.get(matcher.name()).map_or("", String::as_str)))

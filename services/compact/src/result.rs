@@ -78,7 +78,7 @@ fn describe_compacted(plan: &Plan, id: BlockId, written: Written, uploaded: Stri
     }
     let mut thanos = ThanosMeta {
         version: 1,
-        labels: plan.labels.clone(),
+        labels: plan.labels.clone().into(),
         source: Source("compactor".to_owned()),
         index_stats: written.index_stats,
         upload_time: Some(uploaded),

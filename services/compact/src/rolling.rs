@@ -117,12 +117,17 @@ pub(crate) fn unnamed(rollups: &[Rollup], inventory: &Inventory, retention: &Ret
     if beside.is_empty() {
         return Vec::new();
     }
+    let is_near = |other: &&Rollup| {
+        other.block.is_intact() && lacking.iter().any(|own| own.block.meta.range().overlaps(other.block.meta.range()))
+    };
+    let near = Vec::from_iter(
+        rollups.iter().filter(is_near).map(|other| (other.block.meta.range(), other.description().sources)),
+    );
     // A source can reach into several roll-ups, and each of them needs it.
     let is_named = |block: &FetchedBlock, source: &BlockId| {
-        let has_source = |rollup: &Rollup| rollup.block.is_intact() && rollup.description.sources.contains(source);
         let mut own = lacking.iter().filter(|rollup| is_beside(block, rollup));
         own.all(|own| {
-            rollups.iter().any(|other| other.block.meta.range().overlaps(own.block.meta.range()) && has_source(other))
+            near.iter().any(|(range, sources)| range.overlaps(own.block.meta.range()) && sources.contains(source))
         })
     };
     let whole: Holders<'_> = beside.iter().map(|block| &*block.meta).filter(|meta| !is_filtered(meta)).collect();
@@ -192,7 +197,7 @@ impl Roller<'_> {
 
     /// Returns whether a roll-up can stay.
     fn is_good(&self, rollup: &Rollup, groups: &BTreeMap<LabelMap, Vec<&FetchedBlock>>) -> bool {
-        let own = &rollup.description;
+        let own = &rollup.schema;
         let group = labels(&rollup.block.meta);
         // An update alone must not make a roll-up coarser.
         let would_be_coarser = || {
@@ -273,7 +278,7 @@ impl Roller<'_> {
             self.blocks.fetched.blocks.values().map(|block| &block.meta).filter(|meta| meta.range().overlaps(range))
         {
             if sources(meta).iter().all(|source| description.sources.contains(source))
-                && without(labels(meta), &description.replica_labels) == *group
+                && without(labels(meta), &description.schema.replica_labels) == *group
             {
                 description.add_times(labels(meta), [meta.range().intersect(range)]);
             }
@@ -298,14 +303,14 @@ impl Roller<'_> {
         let inputs = finest(&Vec::from_iter(&renewal.blocks));
         let mut description = renewal.description.clone();
         let coarsest = overlapping(&inputs, range).iter().map(|block| block.meta.resolution()).max();
-        description.resolution = description.resolution.max(coarsest.unwrap_or_default());
-        let replica_labels = description.replica_labels.clone();
+        description.schema.resolution = description.schema.resolution.max(coarsest.unwrap_or_default());
+        let replica_labels = description.schema.replica_labels.clone();
         let previous = Some(Previous { meta: Arc::clone(meta), take_over: renewal.take_over.clone(), replica_labels });
         let what = RollUp {
             source: self.source.clone(),
             range,
-            details: description.details.clone(),
-            replica_labels: if description.format == 0 {
+            details: description.schema.details.clone(),
+            replica_labels: if description.schema.format == 0 {
                 Vec::new()
             } else {
                 self.settings.series_replica_labels.clone()
@@ -330,13 +335,13 @@ impl Roller<'_> {
             last.block.meta.range().maxt == range.maxt || self.blocks.time > range.maxt.saturating_add(SILENCE);
         let fits = |rollup: &&Rollup| {
             rollup.state == first.state
-                && rollup.description.is_like(&first.description)
+                && rollup.schema == first.schema
                 && is_live(&rollup.block)
                 && planner.is_mergeable(&rollup.block)
         };
         (members.len() > 1 && has_ended && members.iter().all(fits)).then(|| {
-            let mut description = first.description.clone();
-            members.iter().for_each(|rollup| description.add(&rollup.description));
+            let mut description = first.description();
+            members.iter().for_each(|rollup| description.add(&rollup.description()));
             let (labels, inputs) =
                 (labels(&first.block.meta).clone(), members.iter().map(|rollup| rollup.block.clone()).collect());
             Plan { kind: Kind::Compact, labels, resolution: 0, inputs, task: Task::Join(Arc::new(description)) }

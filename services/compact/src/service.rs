@@ -66,7 +66,7 @@ impl Listings {
         let current = self.inventory.assess_rollups().into_iter().filter(|rollup| rollup.state == State::Current);
         let pairs = |rollup: Rollup| {
             let id = rollup.block.meta.ulid;
-            rollup.description.edits.into_iter().map(move |edit| (id, edit))
+            rollup.edits.into_iter().map(move |edit| (id, edit))
         };
         current.flat_map(pairs).collect()
     }
@@ -168,7 +168,7 @@ impl Service {
         };
         let future = self.settings.iter().flat_map(|settings| names(&settings.details, &settings.replica_labels));
         let lacking: BTreeSet<String> =
-            existing.flat_map(|one| names(&one.details, &one.replica_labels)).chain(future).collect();
+            existing.flat_map(|one| names(&one.schema.details, &one.schema.replica_labels)).chain(future).collect();
         let names_one =
             |request: &&Request| request.deletion.matchers.iter().any(|matcher| lacking.contains(matcher.name()));
         let leaves_gap = |request: &Request| request.deletion.range.mint > 0;

@@ -24,7 +24,8 @@ pub(crate) fn labelled(
     labels: &[(&str, &str)],
 ) -> FetchedBlock {
     let labels: LabelMap = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
-    let thanos = ThanosMeta { version: 1, labels, source: Source("sidecar".to_owned()), ..ThanosMeta::default() };
+    let thanos =
+        ThanosMeta { version: 1, labels: labels.into(), source: Source("sidecar".to_owned()), ..ThanosMeta::default() };
     let sources = sources.iter().map(|number| id(*number)).collect();
     let meta = BlockMeta {
         ulid: id(number),
@@ -36,7 +37,7 @@ pub(crate) fn labelled(
         thanos: Some(thanos),
         rest: serde_json::Map::new(),
     };
-    let files = [("index".to_owned(), 10), ("chunks/000001".to_owned(), 100)].into();
+    let files = [("index".into(), 10), ("chunks/000001".into(), 100)].into_iter().collect();
     let objects = BlockObjects { files, modified: 1, ..BlockObjects::default() };
     FetchedBlock { meta: Arc::new(meta), objects: Arc::new(objects), deletion: None }
 }

@@ -199,7 +199,7 @@ impl Selection {
                 let without = without(labels(&block.meta), replica_labels);
                 if without != *labels(&block.meta) {
                     let meta = Arc::make_mut(&mut block.meta);
-                    meta.thanos.get_or_insert_default().labels = without;
+                    meta.thanos.get_or_insert_default().labels = without.into();
                 }
             }
             filter::by_relabelling(&mut blocks, &mut taken, &self.rules);

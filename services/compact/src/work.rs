@@ -280,6 +280,7 @@ impl<S: Storage, W: Worker> Desk<'_, S, W> {
         }
         self.storage.block_uploaded();
         let object = Object { key, size, modified: now, tag: None };
+        let files = files.into_iter().map(|(path, size)| (path.into(), size)).collect();
         let objects = BlockObjects { meta: Some(object), files, modified: now, ..BlockObjects::default() };
         Ok(Some(FetchedBlock { meta: Arc::new(meta), objects: Arc::new(objects), deletion: None }))
     }

@@ -4,7 +4,7 @@
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use farview_bootstrap::{CancellationToken, Part, Parts, Process, ServiceFlags};
+use farview_bootstrap::{CancellationToken, EmbeddedService, Parts, Process, ServiceFlags};
 use farview_config::{Error, Flags, parse};
 
 /// A service that runs as a part of this process.
@@ -12,7 +12,7 @@ struct Service {
     /// Adds its flags to a command.
     flags: fn(Command) -> Command,
     /// Parses its flags.
-    part: fn(Vec<String>) -> Result<Part, Error>,
+    part: fn(Vec<String>) -> Result<EmbeddedService, Error>,
     /// Returns whether the service runs.
     is_on: fn(&Setup) -> bool,
     /// Returns arguments that replace those with the same names.
@@ -23,7 +23,7 @@ struct Service {
 
 impl Service {
     fn of<A: farview_bootstrap::App + 'static>(is_on: fn(&Setup) -> bool) -> Self {
-        let part = |argv: Vec<String>| parse::<A::Config>(argv).map(Part::new::<A>);
+        let part = |argv: Vec<String>| parse::<A::Config>(argv).map(EmbeddedService::new::<A>);
         Self { flags: A::Config::augment_args, part, is_on, arguments: |_| Vec::new(), is_described_last: false }
     }
 }
@@ -138,7 +138,7 @@ const SHARDS: &str = "the store of 'farview all' serves only the query service i
 /// Configuration of `farview all`: the flags of the process and those of its services.
 pub(crate) struct Config {
     service: ServiceFlags,
-    parts: Vec<Part>,
+    parts: Vec<EmbeddedService>,
 }
 
 /// The flags of the process itself.

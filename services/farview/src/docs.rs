@@ -18,6 +18,7 @@ pub(crate) fn flags(services: &[Service]) -> String {
          `--farview.config-file`, or the default, in this order of precedence. The key is the path in that file.\n\
          A switch `--x` is turned off by `--no-x`.\n",
     );
+    out += &without_effect(services);
     let services = services.iter().map(|service| (service.name.to_owned(), service.command));
     // `plan` has the flags of the compactor.
     let tools = bucket_tools().into_iter().filter(|tool| tool.name != "plan");
@@ -46,6 +47,24 @@ pub(crate) fn flags(services: &[Service]) -> String {
                     cell(&flag.help, &flag.possible),
                 );
             }
+        }
+    }
+    out
+}
+
+/// Returns the table of the flags that only tune the internals of Thanos.
+fn without_effect(services: &[Service]) -> String {
+    let mut out = "\n## Flags of Thanos without effect\n\n| service | flags | reason |\n|---|---|---|\n".to_owned();
+    for service in services.iter().filter(|service| service.name != "all") {
+        let (_, schema) = (service.command)();
+        let mut by_reason: BTreeMap<String, Vec<String>> = BTreeMap::new();
+        for flag in schema.flags() {
+            if let Some(reason) = flag.help.strip_prefix("Accepted for compatibility with Thanos:") {
+                by_reason.entry(cell(reason, &[])).or_default().push(format!("`--{}`", flag.flag));
+            }
+        }
+        for (reason, flags) in by_reason {
+            let _ = writeln!(out, "| {} | {} | {reason} |", service.name, flags.join(", "));
         }
     }
     out

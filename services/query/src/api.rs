@@ -7,26 +7,26 @@ use crate::evaluate::QueryEngine;
 use crate::request::Tenancy;
 use axum::Router;
 use axum::routing::{MethodRouter, get, post};
+use collector::Collector;
 use farview_bootstrap::Right;
 use farview_config::Effective;
 use farview_telemetry::{BuildInfo, HttpMetrics, Readiness, RootRegistry};
-use federate::Federate;
 use std::sync::Arc;
 use std::time::Duration;
 
 pub(crate) mod about;
 mod absent;
 mod cardinality;
+pub(crate) mod collector;
 pub(crate) mod doctor;
-mod error;
+pub(crate) mod error;
 pub(crate) mod facts;
 pub(crate) mod federate;
-mod federated;
 pub(crate) mod grpc;
 mod labels;
-pub(crate) mod latest;
+mod metadata;
 mod notifications;
-mod params;
+pub(crate) mod params;
 mod query;
 mod raw;
 mod read;
@@ -46,7 +46,7 @@ pub(crate) struct Api {
     pub(crate) engine: Arc<QueryEngine>,
     pub(crate) cache: Arc<Cache>,
     pub(crate) endpoints: Arc<Endpoints>,
-    pub(crate) federate: Arc<Federate>,
+    pub(crate) collector: Arc<Collector>,
     pub(crate) doctor: doctor::Doctor,
     pub(crate) settings: Settings,
     pub(crate) effective: Effective,
@@ -158,12 +158,14 @@ pub(crate) fn router(api: Arc<Api>, metrics: &HttpMetrics) -> Router {
             "/search/label_values",
             counted("search_label_values", get(search::label_values).post(search::label_values)),
         )
-        .route("/query_exemplars", counted("exemplars", get(federated::exemplars).post(federated::exemplars)))
-        .route("/rules", counted("rules", get(federated::rules)))
-        .route("/alerts", counted("alerts", get(federated::alerts)))
-        .route("/targets", counted("targets", get(federated::targets)))
-        .route("/scrape_pools", counted("scrape_pools", get(federated::scrape_pools)))
-        .route("/metadata", counted("metadata", get(federated::metadata)))
+        .route("/query_exemplars", counted("exemplars", get(metadata::exemplars).post(metadata::exemplars)))
+        .route("/rules", counted("rules", get(metadata::rules)))
+        .route("/alerts", counted("alerts", get(metadata::alerts)))
+        .route("/targets", counted("targets", get(metadata::targets)))
+        .route("/targets/metadata", counted("target_metadata", get(metadata::target_metadata)))
+        .route("/alertmanagers", counted("alertmanagers", get(metadata::alertmanagers)))
+        .route("/scrape_pools", counted("scrape_pools", get(metadata::scrape_pools)))
+        .route("/metadata", counted("metadata", get(metadata::metadata)))
         .route("/stores", counted("stores", get(stores::stores)))
         .route("/endpoints", counted("endpoints", get(stores::endpoints)))
         .route("/endpoints/gone", counted("endpoints_gone", post(absent::gone)))

@@ -2,8 +2,8 @@
 
 pub(crate) mod frontend;
 
+use crate::api::collector::Collector;
 use crate::api::doctor::Doctor;
-use crate::api::federate::Federate;
 use crate::api::grpc::Grpc;
 use crate::api::{self, Api, Settings};
 use crate::cache::Cache;
@@ -43,7 +43,7 @@ fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<R
         .route("/version", get(api::about::version).with_state(Arc::clone(&api)))
         .route(
             "/federate",
-            process.http_metrics.instrument("federate", get(api::latest::federate)).with_state(Arc::clone(&api)),
+            process.http_metrics.instrument("federate", get(api::federate::federate)).with_state(Arc::clone(&api)),
         )
         .nest("/api/v1", api::router(api, &process.http_metrics))
         // Better compression would save a tenth of the size, but make large answers four times as slow.
@@ -87,10 +87,10 @@ impl farview_bootstrap::App for App {
         if config.web.enforce_tenancy {
             process.facts.withhold("it reports no facts, because it has --query.enforce-tenancy");
         }
-        let federate = Arc::new(Federate { fanout });
+        let collector = Arc::new(Collector { fanout });
         let cache = Arc::new(Cache::new(&config, &process, Arc::clone(&engine))?);
         let grpc =
-            Grpc::new(&config, Arc::clone(&engine), Arc::clone(&endpoints), Arc::clone(&federate), cache.settings);
+            Grpc::new(&config, Arc::clone(&engine), Arc::clone(&endpoints), Arc::clone(&collector), cache.settings);
         let step_aside = Siblings::start(&config, &process, Arc::clone(&endpoints), grpc.instance_id.clone())?;
         let grpc =
             api::grpc::server(Arc::new(grpc)).add_service(step_aside.service()).bind(&service.grpc, &process).await?;
@@ -98,7 +98,7 @@ impl farview_bootstrap::App for App {
             engine,
             cache,
             endpoints: Arc::clone(&endpoints),
-            federate,
+            collector,
             doctor: Doctor::new(process.facts.clone()),
             settings: Settings::new(&config),
             effective: process.flags.clone(),

@@ -4,6 +4,7 @@
 //! are those with which it was computed. [`range`] answers range queries: [`reach`] finds the times that steps read, and [`parts`] divides
 //! the steps. [`labels`] answers requests for labels and series. [`storage`] holds the entries.
 
+mod earlier;
 mod entry;
 mod labels;
 mod parts;
@@ -35,6 +36,7 @@ pub(crate) struct Cache {
     pub(crate) settings: u64,
     ranges: Option<Storage>,
     labels: Option<Storage>,
+    earlier: earlier::Timelines,
     metrics: Metrics,
 }
 
@@ -95,14 +97,14 @@ impl Cache {
         let settings = hash((
             (build.version, build.revision, farview_model::ENGINE_VERSION),
             format!("{options:?} {:?} {:?}", engine.dedup, config.query.mode),
-            (engine.dynamic_lookback, engine.uses_leaves, &config.query.partition_labels),
+            (engine.dynamic_lookback, engine.uses_leaves, config.query.pairs, &config.query.partition_labels),
             (fanout.max_series, &fanout.selector_labels, selector.as_ref().map(|text| text.expose())),
             (config.web.enforce_tenancy, &config.web.tenant_label, &config.web.default_tenant),
             &config.query.replica_labels,
         ));
         let (ranges, labels) = storage::open(config, process)?;
         let metrics = process.registry.register(Metrics::register);
-        Ok(Self { engine, settings, ranges, labels, metrics })
+        Ok(Self { engine, settings, ranges, labels, earlier: earlier::Timelines::new(), metrics })
     }
 
     /// Returns the state of the data that the selectors of a request may read.
@@ -110,9 +112,7 @@ impl Cache {
     /// # Errors
     /// The reason why the state is unknown.
     async fn timeline(&self, run: &Arc<QueryRun>, request: &FingerprintsRequest) -> Result<Timeline, &'static str> {
-        let selectors = request.selectors.iter().map(|matchers| run.tenant.restrict(matchers)).collect();
-        let timeline = self.engine.fanout.timeline(run, FingerprintsRequest { selectors, ..*request }).await?;
-        if timeline.is_current { Ok(timeline) } else { Err("an endpoint has data that it has not announced yet") }
+        earlier::current(&self.engine.fanout, run, request).await
     }
 
     /// Returns a function that makes the keys of the entries for a question. The keys contain no text from users.

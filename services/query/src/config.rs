@@ -208,14 +208,17 @@ pub(crate) struct QueryFlags {
     /// Accepted for compatibility with Thanos: both values select Farview's engine.
     #[arg(long = "query.promql-engine", value_enum, default_value = "prometheus")]
     promql_engine: PromqlEngine,
-    /// Place where aggregations are evaluated: in this service, or in the query services below it if their external
-    /// labels prove that they hold different data.
+    /// With `distributed`, endpoints also evaluate small queries, --query.leaves cannot turn that off, and --query.partition-label
+    /// applies.
     #[arg(long = "query.mode", value_enum, default_value = "local")]
     pub(crate) mode: Mode,
     /// External label whose different values prove that query services hold different data, for --query.mode=distributed.
     /// By default, any external label does. Repeatable, or a comma-separated list.
     #[arg(long = "query.partition-label", value_delimiter = ',', value_name = "LABEL")]
     pub(crate) partition_labels: Vec<String>,
+    /// Let one Prometheus of a pair evaluate large aggregations for the targets of which it has all scrapes.
+    #[arg(long = "query.pairs", default_value_t = true)]
+    pub(crate) pairs: bool,
     /// Let endpoints evaluate aggregations over their own series where the answer is the same.
     #[arg(long = "query.leaves", default_value_t = true)]
     pub(crate) leaves: bool,
@@ -354,9 +357,6 @@ pub(crate) struct WebFlags {
 #[derive(Debug, Args)]
 #[command(next_help_heading = "Accepted")]
 struct AcceptedFlags {
-    /// Accepted for compatibility with earlier versions: all replicas are read.
-    #[arg(long = "query.pairs", default_value_t = true, hide = true)]
-    pairs: bool,
     /// Accepted for compatibility with Thanos: there is no other engine to fall back to.
     #[arg(long = "query.disable-fallback", hide = true)]
     disable_fallback: bool,

@@ -279,7 +279,7 @@ impl Endpoints {
     }
 
     /// Returns the last announcement of each endpoint, even if it is unavailable.
-    fn announcements(&self) -> Vec<Arc<EndpointInfo>> {
+    pub(crate) fn announcements(&self) -> Vec<Arc<EndpointInfo>> {
         self.peers.peers().peers().iter().filter_map(Peer::identity).collect()
     }
 
@@ -444,7 +444,9 @@ impl Endpoints {
         if !missing.is_empty() {
             self.explain(&mut missing, &all);
         }
-        let (known, unserved) = (all.len(), unserved::until(&all, &missing, criteria));
+        let known = all.len();
+        let unserved = unserved::until(&all, &self.ledger.read(), &missing, criteria);
+        let lost_label = unserved::lost_label(&all, criteria);
         let mut skipped = Vec::new();
         let mut servers = HashSet::new();
         let (mut chosen, mut spares) = (Vec::new(), Vec::new());
@@ -476,7 +478,7 @@ impl Endpoints {
         }
         let stale =
             self.targets().into_iter().filter(|target| target.stale).map(|target| target.target.to_string()).collect();
-        Matching { chosen, spares, missing, skipped, known, stale, unserved, second_addresses }
+        Matching { chosen, spares, missing, skipped, known, stale, unserved, lost_label, second_addresses }
     }
 
     /// Fills in the reason why each source is missing: its last error, or the addresses that its DNS name has now.
@@ -543,6 +545,8 @@ pub(crate) struct Matching {
     pub(crate) stale: Vec<String>,
     /// The time until which matching samples of receivers are only in blocks that no endpoint serves. In ms.
     pub(crate) unserved: Option<i64>,
+    /// See [`unserved::lost_label`].
+    pub(crate) lost_label: Option<String>,
     /// Addresses that have never answered, and probably belong to servers that answer at an address of the other IP version.
     pub(crate) second_addresses: Vec<String>,
 }

@@ -10,8 +10,7 @@ pub(crate) mod running;
 
 use crate::config::{Config, Dedup, Mode, QueryFlags};
 use crate::metrics::Metrics;
-use crate::pushdown::distribute::Distribution;
-use crate::pushdown::leaves::{Leaves, WholeQuery};
+use crate::pushdown::{self, Leaves, WholeQuery};
 use crate::request::QueryRun;
 use crate::select::Fanout;
 use active::{ActiveQueries, ActiveQuery};
@@ -40,9 +39,8 @@ pub(crate) struct QueryEngine {
     pub(crate) engine: Arc<Engine>,
     pub(crate) fanout: Arc<Fanout>,
     pub(crate) dedup: DedupFunc,
-    /// Set with `--query.mode=distributed`.
-    pub(crate) distribution: Option<Distribution>,
-    /// `--query.leaves`
+    pushdown: pushdown::Options,
+    /// `--query.leaves`, or `--query.mode=distributed`
     pub(crate) uses_leaves: bool,
     pub(crate) gate: Arc<Gate>,
     pub(crate) process_budget: Arc<Budget>,
@@ -162,7 +160,8 @@ impl QueryEngine {
     pub(crate) fn new(config: &Config, fanout: Arc<Fanout>, metrics: Metrics) -> anyhow::Result<Self> {
         let (query, limits) = (&config.query, &config.limits);
         let engine = Engine::new(engine_options(config)?).context("cannot start the engine's workers")?;
-        let partition_labels = query.partition_labels.clone();
+        let is_distributed = query.mode == Mode::Distributed;
+        let partition_labels = if is_distributed { query.partition_labels.clone() } else { Vec::new() };
         Ok(Self {
             engine: Arc::new(engine),
             fanout,
@@ -171,8 +170,8 @@ impl QueryEngine {
                 Dedup::Penalty => DedupFunc::Penalty,
                 Dedup::Chain => DedupFunc::Chain,
             },
-            distribution: (query.mode == Mode::Distributed).then_some(Distribution { partition_labels }),
-            uses_leaves: query.leaves,
+            pushdown: pushdown::Options { is_distributed, partition_labels, uses_pairs: query.pairs },
+            uses_leaves: query.leaves || is_distributed,
             gate: Gate::new(query.max_concurrent, limits.max_queued, limits.max_queue_time.into()),
             process_budget: Budget::root(
                 "--query.max-total-bytes",
@@ -198,6 +197,7 @@ impl QueryEngine {
         let settings = Settings {
             resolutions: Resolutions { preferred: policy.preferred, max: policy.max() },
             replica_labels: run.replica_labels.clone(),
+            dedup: if run.replica_labels.is_empty() { DedupFunc::Fill } else { self.dedup },
             tenant: run.tenant.id.clone(),
             matchers: run.tenant.restrict(&[]),
             start_timestamps: options.start_timestamps,
@@ -208,9 +208,6 @@ impl QueryEngine {
             began: Some(run.began),
         };
         let mut leaves = self.leaves_with(run, settings);
-        if self.dedup != DedupFunc::Fill && !run.replica_labels.is_empty() {
-            leaves.obstacle.get_or_insert("--deduplication.func is not the default");
-        }
         if !run.attached.is_empty() {
             leaves.obstacle.get_or_insert("a ruler has attached series");
         }
@@ -223,6 +220,7 @@ impl QueryEngine {
             fanout: Arc::clone(&self.fanout),
             run: Arc::clone(run),
             metrics: self.metrics.clone(),
+            options: self.pushdown.clone(),
             settings,
             obstacle: (!self.uses_leaves).then_some("--query.leaves is off"),
             expected: None,
@@ -254,8 +252,6 @@ impl QueryEngine {
             fanout: Arc::clone(&self.fanout),
             run: Arc::clone(run),
             dedup: self.dedup,
-            // The query services below do not support shards and would evaluate all series.
-            distribution: self.distribution.clone().filter(|_| shard.is_none() && run.attached.is_empty()),
             leaves: self.leaves(run, resolutions),
             shard,
             resolutions,

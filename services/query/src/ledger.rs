@@ -226,6 +226,14 @@ impl Ledger {
         stores.flat_map(|record| record.data_at(now)).map(|(labels, range)| (labels.clone(), range)).collect()
     }
 
+    /// Reports whether an address that has not answered may serve blocks. The other members of its names show its role.
+    pub(crate) fn may_serve_blocks(&self, address: &str) -> bool {
+        let Some(listing) = self.listed.get(address) else { return false };
+        let mut others =
+            self.records().filter(|record| record.names.iter().any(|name| listing.names.contains(name))).peekable();
+        others.peek().is_none() || others.any(|record| record.is_store() || record.is_query())
+    }
+
     /// Returns the configured replica labels.
     pub fn replica_labels(&self) -> &[String] {
         &self.replica_labels

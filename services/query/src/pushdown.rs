@@ -1,17 +1,20 @@
-//! Lets endpoints evaluate aggregations over their own series. `docs/internals/speed.md` has the rules.
+//! Has aggregations and filters evaluated where their series are, so that only the results are transferred.
+//!
+//! For `sum(rate(x[5m]))` over a day, a store evaluates the first 21 hours and a sidecar the last three. The few steps whose windows cross
+//! the border are computed from series. An endpoint that evaluates is a *leaf*. `docs/internals/speed.md` has the rules.
 //!
 //! [`pieces`] lists the data that an aggregation reads, [`plan`] assigns its steps to leaves, [`spread`] uses further stores
-//! for large ones, and [`evaluation`] sends the requests.
+//! for large ones, and [`evaluation`] sends the requests. [`pair`] finds the series that one replica can evaluate alone.
 //!
-//! Announcements are some seconds old. A leaf checks the assumptions about itself, but an endpoint that a plan leaves out cannot. Such a plan
-//! is made again from the current timelines.
+//! The invariant: each series of each step is evaluated exactly once, and with all of its samples. Announcements are some seconds old. A leaf
+//! checks the assumptions about itself, but an endpoint that a plan leaves out cannot. Such a plan is made again from the current timelines.
 
 mod evaluation;
+mod pair;
 mod pieces;
 mod plan;
 mod spread;
 
-use super::Explained;
 use crate::call::replicas::{self, Group, shards};
 use crate::endpoints::timeline::Timeline;
 use crate::endpoints::{Api, Endpoint};
@@ -20,16 +23,18 @@ use crate::request::QueryRun;
 use crate::select::Fanout;
 use crate::select::reach::Reach;
 use crate::select::sizes::Size;
-use evaluation::Task;
+use evaluation::{Explained, Task};
 use farview_leaf::{LeafRequest, Settings};
-use farview_model::{Labels, Slots, TimeRange, rollup};
+use farview_model::{Labels, Matcher, Slots, TimeRange, rollup};
 use farview_promql::distribute::Distributed;
 use farview_promql::divide::{Divisible, Division, Fragment, Grid, Segment};
 use farview_promql::parse;
+use farview_series::DedupFunc;
 use farview_storeapi::fingerprints::FingerprintsRequest;
-use farview_storeapi::{EndpointInfo, StoreError};
+use farview_storeapi::{EndpointInfo, Role, StoreError};
+use pair::Pair;
 use pieces::{Holder, Known};
-use plan::{Assignment, Part, Stretch};
+use plan::{Assignment, Partition, Rules, Stretch};
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -37,11 +42,23 @@ use std::sync::{Arc, OnceLock};
 
 const SMALL: &str = "the query reads few chunks (--query.small-query-chunks)";
 
+/// The flags for the use of leaves.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Options {
+    /// `--query.mode=distributed`
+    pub(crate) is_distributed: bool,
+    /// `--query.partition-label`
+    pub(crate) partition_labels: Vec<String>,
+    /// `--query.pairs`
+    pub(crate) uses_pairs: bool,
+}
+
 /// The use of leaves in one query. Its functions must be called in the context of the runtime, and may block the thread.
 pub(crate) struct Leaves {
     pub(crate) fanout: Arc<Fanout>,
     pub(crate) run: Arc<QueryRun>,
     pub(crate) metrics: Metrics,
+    pub(crate) options: Options,
     pub(crate) settings: Settings,
     /// The reason why this query uses no leaves.
     pub(crate) obstacle: Option<&'static str>,
@@ -89,15 +106,34 @@ impl Leaves {
         }
         let replaced = divisible.aggregation.selects.iter().map(farview_leaf::series::select_request).collect();
         Ok(self.division(stretches, |steps, assignment| {
-            let task = |part: &Part| Task {
-                helper: self.helper(part, &endpoints),
-                replaced: Arc::clone(&replaced),
-                request: self.request(&divisible, steps, assignment, part),
-                endpoints: part.leaves.iter().filter_map(|address| endpoints.get(address)).cloned().collect(),
+            let find =
+                |all: &[String]| Vec::from_iter(all.iter().filter_map(|address| endpoints.get(address)).cloned());
+            let task = |part: &Partition| {
+                let request = self.request(&divisible, steps, assignment, part);
+                Task {
+                    helper: self.helper(part, &endpoints),
+                    replaced: Arc::clone(&replaced),
+                    pair: Pair::new(find(&part.replicas), &divisible, steps, request.fragment.grid.margins),
+                    has_deletions: self.has_deletions(&divisible, part, &endpoints),
+                    endpoints: find(&part.leaves),
+                    request,
+                }
             };
             let selects = if steps.len() == divisible.grid.count { &divisible.aggregation.selects[..] } else { &[] };
             evaluation::start(self, assignment, assignment.parts.iter().map(task).collect(), selects.to_vec())
         }))
+    }
+
+    /// Reports whether this service has to hide samples of a part.
+    fn has_deletions(&self, divisible: &Divisible, part: &Partition, endpoints: &ByAddress) -> bool {
+        let leaves = part.leaves.iter().filter_map(|address| endpoints.get(address));
+        let is_query = |leaf: &Endpoint| leaf.info.as_ref().is_some_and(|info| info.role() == Role::Query);
+        divisible.aggregation.selects.iter().any(|select| {
+            self.fanout.endpoints.deletions(&select.matchers, select.range).iter().any(|hidden| {
+                part.groups.iter().any(|group| hidden.may_affect(&matchers_of(group)))
+                    && leaves.clone().any(|leaf| !is_query(leaf) || hidden.applies_to(leaf))
+            })
+        })
     }
 
     /// Adds the matchers of the tenant to the selectors.
@@ -117,7 +153,12 @@ impl Leaves {
         let segment =
             |Stretch { steps, assignment }| Segment { leaves: assignment.map(|one| start(&steps, &one)), steps };
         let (max_series, margin) = (self.settings.max_series, Grid::margin(self.settings.resolutions.max));
-        Division { segments: stretches.into_iter().map(segment).collect(), max_series, margin }
+        Division {
+            segments: stretches.into_iter().map(segment).collect(),
+            max_series,
+            margin,
+            shows_remotes: self.options.is_distributed,
+        }
     }
 
     fn plan(&self, divisible: &Divisible) -> (Vec<Stretch>, ByAddress) {
@@ -141,7 +182,7 @@ impl Leaves {
     }
 
     /// Returns the helper of a part, and the identities of the blocks that it needs.
-    fn helper(&self, part: &Part, endpoints: &ByAddress) -> Option<(Endpoint, Vec<u64>)> {
+    fn helper(&self, part: &Partition, endpoints: &ByAddress) -> Option<(Endpoint, Vec<u64>)> {
         let (address, slots, owner) = (part.helper.as_ref()?, part.slots?, endpoints.get(part.leaves.first()?)?);
         let (helper, owned) = (self.members(owner).into_iter().find(|one| one.address == *address)?, shards(owner)?);
         // The owner may have blocks that its announcement lacks.
@@ -156,22 +197,28 @@ impl Leaves {
 
     fn plan_for(&self, divisible: &Divisible, endpoints: &ByAddress) -> Result<Vec<Stretch>, &'static str> {
         let groups = replicas::group(endpoints.values().cloned().collect());
+        let selects = &divisible.aggregation.selects;
+        let size = self.fanout.sizes.of(selects.iter().map(|select| (&select.matchers[..], select.range)));
+        let fills_gaps = self.settings.dedup == DedupFunc::Fill;
+        let rules = Rules {
+            partition_labels: &self.options.partition_labels,
+            uses_pairs: self.options.uses_pairs && size == Size::Large && pair::may_suit(divisible, &self.settings),
+            only_query_services: !fills_gaps,
+        };
         let plan = |timeline: Option<&Timeline>, include: &dyn Fn(&Holder<'_>) -> bool| {
             let holders: Vec<_> = groups.iter().filter_map(|group| holder(group, timeline)).filter(include).collect();
             let pieces =
                 pieces::list(&holders, divisible, &self.settings.replica_labels, self.settings.resolutions.max);
             let is_expected = |all: &Vec<Labels>| pieces.iter().all(|piece| all.contains(&piece.group));
             match self.expected.as_ref().is_none_or(is_expected) {
-                true => (plan::plan(&pieces, divisible), pieces.is_empty()),
+                true => (plan::plan(&pieces, divisible, rules), pieces.is_empty()),
                 false => (plan::from_series(divisible, "the caller does not know all external labels"), false),
             }
         };
-        let selects = &divisible.aggregation.selects;
         let is_complete = |timeline: &&Timeline| {
             selects.iter().all(|select| timeline.describes(&select.matchers, select.range))
                 && endpoints.keys().all(|address| timeline.has(address))
         };
-        let size = self.fanout.sizes.of(selects.iter().map(|select| (&select.matchers[..], select.range)));
         let confirmed = self.run.timeline.as_deref().filter(is_complete);
         let (stretches, _) = plan(confirmed, &|_| true);
         if leaves_nobody_out(&stretches, &groups) || confirmed.is_some() && stretches.len() == 1 {
@@ -186,7 +233,7 @@ impl Leaves {
         if !(has_leaves(&stretches) || confirmed.is_none() && has_journal && may_have_leaves()) {
             return Ok(stretches);
         }
-        if size == Size::Small {
+        if size == Size::Small && !self.options.is_distributed {
             return Err(SMALL);
         }
         if confirmed.is_some() {
@@ -197,6 +244,15 @@ impl Leaves {
             selectors: selects.iter().map(|select| select.matchers.clone()).collect(),
             labels_only: false,
         };
+        // Query services are often far away. They need no timeline if they evaluate all steps.
+        let (distant, near): (Vec<&Group>, Vec<_>) = groups.iter().partition(|group| has_role(group, Role::Query));
+        if !distant.is_empty() && !near.is_empty() && !near.iter().any(|group| has_role(group, Role::Sidecar)) {
+            let near = near.iter().flat_map(|group| &group.replicas).map(|one| (one.address.clone(), one.clone()));
+            let (stretches, _) = plan(Some(&self.timeline(own.clone(), &near.collect())?), &|_| true);
+            if leaves_nobody_out(&stretches, distant) {
+                return Ok(stretches);
+            }
+        }
         let shared =
             self.whole.timeline.get_or_init(|| self.timeline(self.for_whole_query(divisible, &own)?, endpoints).ok());
         // The series of another selector can make a plan worse, but never wrong.
@@ -243,16 +299,16 @@ impl Leaves {
         }
         // Rules send many small queries, for which even a single leaf costs more than their series.
         let selects = divisible.aggregation.selects.iter().map(|select| (&select.matchers[..], select.range));
-        if self.run.ruler_metrics.is_some() && self.fanout.sizes.of(selects) == Size::Small {
+        if self.run.ruler_metrics.is_some()
+            && !self.options.is_distributed
+            && self.fanout.sizes.of(selects) == Size::Small
+        {
             return Err(SMALL);
         }
         let mut endpoints = ByAddress::new();
         for select in &divisible.aggregation.selects {
             if select.matchers.iter().any(|matcher| self.fanout.selector_labels.get(matcher.name()).is_some()) {
                 return Err("a selector has a label of --selector-label");
-            }
-            if !self.fanout.endpoints.deletions(&select.matchers, select.range).is_empty() {
-                return Err("series are being deleted");
             }
             let matching =
                 self.fanout.endpoints.matching(&self.run.criteria(select.range, &select.matchers, Api::Store));
@@ -273,7 +329,7 @@ impl Leaves {
         divisible: &Divisible,
         steps: &Range<usize>,
         assignment: &Assignment,
-        part: &Part,
+        part: &Partition,
     ) -> LeafRequest {
         let all = &divisible.aggregation;
         let query = all.variants[assignment.variant].query.clone();
@@ -316,13 +372,26 @@ fn has_leaves(stretches: &[Stretch]) -> bool {
 }
 
 /// Reports whether each group of endpoints evaluates all steps over all of its data.
-fn leaves_nobody_out(stretches: &[Stretch], groups: &[Group]) -> bool {
+fn leaves_nobody_out<'a>(stretches: &[Stretch], groups: impl IntoIterator<Item = &'a Group>) -> bool {
     let [Stretch { assignment: Ok(assignment), .. }] = stretches else { return false };
-    groups.iter().all(|group| {
-        let is_called = |part: &&Part| group.replicas.iter().any(|endpoint| part.leaves.contains(&endpoint.address));
+    groups.into_iter().all(|group| {
+        let is_called = |part: &&Partition| {
+            group
+                .replicas
+                .iter()
+                .any(|endpoint| part.leaves.contains(&endpoint.address) || part.replicas.contains(&endpoint.address))
+        };
         let has_slots = |called: Slots| group.slots.is_none_or(|slots| called.contains_all(slots));
         assignment.parts.iter().filter(is_called).any(|part| part.slots.is_none_or(has_slots))
     })
+}
+
+fn matchers_of(labels: &Labels) -> Vec<Matcher> {
+    labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect()
+}
+
+fn has_role(group: &Group, role: Role) -> bool {
+    announcements(group).any(|(_, info)| info.role() == role)
 }
 
 fn announcements(group: &Group) -> impl Iterator<Item = (&str, &EndpointInfo)> + Clone {
@@ -338,6 +407,7 @@ fn is_leaf(info: &EndpointInfo) -> bool {
 
 /// Describes endpoints with the same data.
 fn holder<'a>(group: &'a Group, timeline: Option<&'a Timeline>) -> Option<Holder<'a>> {
+    let timeline = timeline.filter(|timeline| group.replicas.iter().any(|one| timeline.has(&one.address)));
     let has_answered = |address| timeline.is_none_or(|timeline| timeline.answer(address).is_some());
     let leaves = announcements(group).filter(|(address, info)| is_leaf(info) && has_answered(address));
     let (address, info) = leaves.clone().chain(announcements(group)).next()?;

@@ -34,7 +34,7 @@ use farview_storeapi::{EndpointInfo, PartialResponse, Role, SelectRequest, Store
 use farview_telemetry::GrpcMetrics;
 use merge::{MergeTask, Merger};
 use sizes::Sizes;
-use sources::{Part, split_by_replica};
+use sources::{Subrequest, split_by_replica};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -155,9 +155,21 @@ impl Fanout {
         }
         if let Some(until) = matching.unserved.filter(|_| run.is_outermost) {
             let text = format!(
-                "pushed samples until {} are only in the bucket, and no endpoint serves their blocks; run 'farview store' without \
-                 --max-time on the bucket of the receivers, whose --tsdb.retention has no effect",
+                "pushed samples until {} are only in the bucket, and no endpoint serves their blocks; wait until the stores have listed \
+                 the bucket, or run 'farview store' without --max-time on the bucket of the receivers, whose --tsdb.retention has no effect",
                 farview_model::time::rfc3339_seconds(until)
+            );
+            if strict {
+                return Err(StoreError::new(ErrorKind::Unavailable, text).external());
+            }
+            run.warn(text);
+        }
+        if let Some(label) =
+            matching.lost_label.as_ref().filter(|label| !self.endpoints.ledger().replica_labels().contains(label))
+        {
+            let text = format!(
+                "series have lost their label {label} when Farview replaced Thanos, and count twice in the minutes after that; add \
+                 --query.replica-label={label}"
             );
             if strict {
                 return Err(StoreError::new(ErrorKind::Unavailable, text).external());
@@ -252,7 +264,7 @@ impl Fanout {
             let parts = replicas[0]
                 .live
                 .as_ref()
-                .map_or_else(|| vec![Part::default()], |live| split_by_replica(&live.identity, &request));
+                .map_or_else(|| vec![Subrequest::default()], |live| split_by_replica(&live.identity, &request));
             parts.into_iter().for_each(|part| merger.add(replicas.clone(), slots, part));
         }
         tokio::spawn(MergeTask { merger, out }.run());

@@ -128,7 +128,8 @@ async fn distributed_aggregations_equal_local_ones() {
         ("quantile(0.5, requests{cluster=\"a\"} / on (job, pod) requests{cluster=\"a\"})", true),
         ("stddev(requests)", false),
         ("sum(requests - on (job, pod) group_left () requests{cluster=\"a\"})", false),
-        ("sum_over_time(sum(requests)[40s:10s])", false),
+        ("sum_over_time(sum(requests)[40s:10s])", true),
+        ("requests > 10", true),
         ("requests", false),
     ] {
         let plan = explained(&distributed, promql).await;

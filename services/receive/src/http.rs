@@ -57,12 +57,13 @@ pub(crate) fn routes(
         .route(MIMIR_PATHS[2], export)
         .fallback((StatusCode::NOT_FOUND, unknown));
     let routes = access.iter().fold(routes, |routes, access| access.protect(routes, |_| Right::Write));
-    routes.layer(map_request_with_state(rules, tenant_of_mimir)).layer(from_fn(close_after_failure))
+    routes.layer(map_request_with_state(rules, other_tenant_headers)).layer(from_fn(close_after_failure))
 }
 
-async fn tenant_of_mimir(State(rules): State<Arc<Rules>>, mut request: Request) -> Request {
-    if MIMIR_PATHS.contains(&request.uri().path())
-        && let Some(tenant) = request.headers().get("x-scope-orgid").cloned()
+/// Without the configured header, that of Mimir counts on its paths, and the default one of Thanos on all paths.
+async fn other_tenant_headers(State(rules): State<Arc<Rules>>, mut request: Request) -> Request {
+    let of_mimir = request.headers().get("x-scope-orgid").filter(|_| MIMIR_PATHS.contains(&request.uri().path()));
+    if let Some(tenant) = of_mimir.or(request.headers().get("thanos-tenant")).cloned()
         && let Ok(header) = rules.tenants.flags.header.parse::<HeaderName>()
     {
         request.headers_mut().entry(header).or_insert(tenant);

@@ -42,7 +42,7 @@ impl Info for ReceiverInfo {
         shards.common_labels = Some(self.labels.own.clone());
         shards.in_blocks = journal.dropped();
         shards.newest_block = journal.newest_dropped();
-        shards.inherited = self.inherited.as_ref().map(|state| *state.borrow());
+        shards.inherited = self.inherited.as_ref().map(|state| state.borrow().clone());
         // Query services use this answer for some seconds. It must therefore cover the samples that may arrive meanwhile: late ones, and
         // those of new tenants, which match the common labels.
         let oldest = window_of(journal.now().saturating_sub(rules.max_age));

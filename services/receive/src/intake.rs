@@ -11,7 +11,7 @@ use crate::tenants::Tenants;
 use axum::http::StatusCode;
 use farview_head::point;
 use farview_head::record::{self, MAX_KEY_BYTES, RecordWriter, SeriesId, put_key};
-use farview_journal::{Batch, Part, window_of};
+use farview_journal::{Batch, CompressedRecords, window_of};
 use farview_model::metadata::Exemplar;
 use farview_model::time::rfc3339_seconds;
 use farview_model::{Labels, RelabelConfig, TimeRange, relabel};
@@ -97,14 +97,14 @@ impl Outcome {
 }
 
 /// A series that is stored only if it exists already.
-struct Doubtful {
+struct LimitedSeries {
     key: Vec<u8>,
     samples: Vec<Sample>,
     restriction: Arc<Restriction>,
 }
 
-/// The position and the external labels of a stream, and slot and ID of its doubtful series.
-type Doubts = (usize, Labels, Vec<(u8, SeriesId)>);
+/// The position and the external labels of a stream, and slot and ID of its limited series.
+type LimitedStream = (usize, Labels, Vec<(u8, SeriesId)>);
 
 /// The records with the same external labels.
 struct Stream {
@@ -115,7 +115,7 @@ struct Stream {
     restrictions: Vec<Arc<Restriction>>,
     /// The writer has the records that are not in the batch yet.
     windows: BTreeMap<i64, (RecordWriter, Batch)>,
-    doubtful: Vec<Doubtful>,
+    limited: Vec<LimitedSeries>,
 }
 
 impl Stream {
@@ -135,7 +135,7 @@ impl Stream {
 /// Moves the records of a writer to its batch if they have at least `min_bytes`.
 fn compress((writer, batch): &mut (RecordWriter, Batch), min_bytes: usize) -> Result<(), Refusal> {
     if writer.records().len() >= min_bytes {
-        batch.parts.push(Part::new(writer.records()).map_err(Refusal::unavailable)?);
+        batch.parts.push(CompressedRecords::new(writer.records()).map_err(Refusal::unavailable)?);
         writer.clear();
     }
     Ok(())
@@ -217,8 +217,8 @@ impl Intake {
         self.memory.add(2 * external.size_bytes() + WINDOW_OVERHEAD)?;
         let (refusal, restrictions) =
             (self.sender.refusal(tenant).or(self.verdict.refusal(tenant)), self.verdict.of(tenant));
-        let (windows, doubtful) = Default::default();
-        self.streams.push(Stream { tenant: tenant.to_owned(), external, refusal, restrictions, windows, doubtful });
+        let (windows, limited) = Default::default();
+        self.streams.push(Stream { tenant: tenant.to_owned(), external, refusal, restrictions, windows, limited });
         self.places.insert(self.key.clone(), self.streams.len() - 1);
         Ok(self.streams.len() - 1)
     }
@@ -285,9 +285,10 @@ impl Intake {
             return Ok(());
         }
         if let Some(restriction) = stream.restrictions.iter().find(|restriction| restriction.applies_to(labels)) {
-            self.memory.add(self.key.len() + 2 * size_of::<Doubtful>() + samples.capacity() * size_of::<Sample>())?;
+            self.memory
+                .add(self.key.len() + 2 * size_of::<LimitedSeries>() + samples.capacity() * size_of::<Sample>())?;
             let (key, samples) = (self.key.clone(), std::mem::take(samples));
-            stream.doubtful.push(Doubtful { key, samples, restriction: Arc::clone(restriction) });
+            stream.limited.push(LimitedSeries { key, samples, restriction: Arc::clone(restriction) });
             return Ok(());
         }
         for exemplar in
@@ -359,21 +360,21 @@ impl Intake {
     }
 
     /// Returns the series that are stored only if they exist already.
-    pub(crate) fn doubts(&self) -> Vec<Doubts> {
-        let streams = self.streams.iter().enumerate().filter(|(_, stream)| !stream.doubtful.is_empty());
-        let doubts = streams.map(|(place, stream)| {
+    pub(crate) fn limited_streams(&self) -> Vec<LimitedStream> {
+        let streams = self.streams.iter().enumerate().filter(|(_, stream)| !stream.limited.is_empty());
+        let limited = streams.map(|(place, stream)| {
             let writer = RecordWriter::new(&stream.external);
-            let series = stream.doubtful.iter().map(|one| (writer.slot(&one.key), record::id(&one.key)));
+            let series = stream.limited.iter().map(|one| (writer.slot(&one.key), record::id(&one.key)));
             (place, stream.external.clone(), series.collect())
         });
-        doubts.collect()
+        limited.collect()
     }
 
-    /// Adds the doubtful series of a stream that exist or are admitted, and rejects the others. Returns the tenant if a limit of its own
+    /// Adds the limited series of a stream that exist or are admitted, and rejects the others. Returns the tenant if a limit of its own
     /// has refused any.
     pub(crate) fn resolve(&mut self, place: usize, known: &HashSet<SeriesId>) -> Result<Option<String>, Refusal> {
         let mut is_limited = false;
-        for Doubtful { key, samples, restriction } in std::mem::take(&mut self.streams[place].doubtful) {
+        for LimitedSeries { key, samples, restriction } in std::mem::take(&mut self.streams[place].limited) {
             if known.contains(&record::id(&key)) || restriction.admit(self.now) {
                 self.key = key;
                 self.put(place, &samples)?;

@@ -195,7 +195,7 @@ impl Receiver {
         let limits = self.rules.tenants.limits(tenant);
         check_limit(tenant, "series_limit", limits.series, intake.outcome.sent_series)?;
         check_limit(tenant, "samples_limit", limits.samples, intake.outcome.sent_samples)?;
-        for (place, external, series) in intake.doubts() {
+        for (place, external, series) in intake.limited_streams() {
             let known = self.journal.known_series(&external, series).await.map_err(|error| {
                 Refusal::unavailable(format!(
                     "new series are restricted, and it is unknown which ones are new: {error}"

@@ -2,6 +2,7 @@
 
 pub(crate) mod facts;
 pub(crate) mod info;
+pub(crate) mod lists;
 
 use crate::manager::Reload;
 use crate::status::{Board, Health, INCOMPLETE, RuleStatus};

@@ -284,6 +284,7 @@ impl farview_bootstrap::App for App {
         facts.report_to(&process.facts);
         let (missing_for, labels) =
             (config.alerts.missing_for.as_millis(), Labels::from_pairs(config.alerts.missing_labels.clone()));
+        let lists = farview_bootstrap::JsonServer(crate::api::lists::ListsMethod(Arc::clone(&shared)));
         let missing = MissingSources { shared, board: manager.board(), members, missing_for, labels };
         process.tasks.spawn("missing data", async move |stop: CancellationToken| {
             stop.run_until_cancelled(async { tokio::join!(facts.watch_results(), missing.run()) }).await;
@@ -310,6 +311,7 @@ impl farview_bootstrap::App for App {
                 stored_names: Default::default(),
             }))
             .add_service(step_aside.service())
+            .add_service(lists)
             .add_service(RulesServer::new(api.clone()));
         if let Some(store) = store {
             grpc = farview_member::serve(grpc, store, shards);

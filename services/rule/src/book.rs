@@ -2,7 +2,7 @@
 
 mod earlier;
 
-use crate::plan::{Circle, Part, Split, Splitter};
+use crate::plan::{Circle, Split, Splitter, Subexpression};
 use earlier::without_same_time;
 use farview_model::{METRIC_NAME, MatchOp, Matcher};
 use farview_promql::ast::Expr;
@@ -292,7 +292,7 @@ impl Book {
         let mut first_groups = HashMap::new();
         for entry in self.rules.iter().filter(|entry| entry.producers.is_empty()) {
             for part in entry.split.iter().flat_map(|split| &split.parts) {
-                let Part::Selection(selection) = part else { continue };
+                let Subexpression::Selection(selection) = part else { continue };
                 let first = *first_groups.entry(&selection.shape.text).or_insert(entry.group);
                 if first != entry.group {
                     (self.groups[first].schedule.phase, self.groups[entry.group].schedule.phase) = (0, 0);

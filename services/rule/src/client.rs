@@ -3,13 +3,13 @@
 mod grpc;
 mod histogram;
 mod json;
-pub(crate) mod lack;
 mod local;
+pub(crate) mod missing_input;
 mod number;
 
 pub(crate) use local::Local;
 
-use crate::client::lack::Lack;
+use crate::client::missing_input::MissingInput;
 use crate::config::QueryFlags;
 use crate::servers::Servers;
 use farview_channels::{Channel, ServicePeers};
@@ -97,7 +97,7 @@ impl<'a> Query<'a> {
 pub(crate) struct Answer {
     pub(crate) samples: Vec<Sample>,
     /// The missing data. A source for which a replica answers is not missing.
-    pub(crate) missing: Vec<Lack>,
+    pub(crate) missing: Vec<MissingInput>,
     /// The other warnings and infos.
     pub(crate) notes: Vec<String>,
     pub(crate) is_from_farview: bool,
@@ -123,7 +123,7 @@ impl Answer {
             || text.starts_with("PromQL ")
             || matches!(notice.cause, Cause::NothingMatched | Cause::Refused)
             || text.ends_with(" annotations omitted");
-        if is_note { self.notes.push(text) } else { self.missing.push(Lack::new(notice, replica_labels)) }
+        if is_note { self.notes.push(text) } else { self.missing.push(MissingInput::new(notice, replica_labels)) }
     }
 
     pub(crate) fn has_promql_warnings(&self) -> bool {

@@ -8,9 +8,9 @@
 //!
 //! The task can be dropped at any point and started again with the same rules.
 
+mod catch_up;
 mod inputs;
 mod overlap;
-mod past;
 mod rebuild;
 mod resume;
 mod rule;
@@ -21,12 +21,12 @@ pub(crate) use overlap::shared_progress;
 pub(crate) use rule::RuleRun;
 pub(crate) use scope::{Scope, Shared};
 
-use crate::client::lack::{Lack, RESULTS};
+use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::clock::{duration, now};
 use crate::results::history::Unreadable;
+use catch_up::{CatchUpOutcome, MAX_STEPS};
 use farview_rules::Sample;
 use futures::future::join_all;
-use past::{MAX_STEPS, MadeUp};
 use rule::{Pass, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ const RETRY_DELAYS: (i64, i64) = (200, 30_000);
 /// Maximum time for which a rule waits for data that have just gone missing, in ms. It is at most half of the interval.
 const MAX_PATIENCE: i64 = 10_000;
 /// Missed times may delay the present by half of the interval, or by this time if that is longer. In ms.
-const MIN_MAKE_UP: i64 = 5_000;
+const MIN_CATCH_UP: i64 = 5_000;
 /// A group is slow after this number of evaluations in a row that took longer than its interval. It then skips missed times, as in Prometheus.
 const SLOW_AFTER: u32 = 3;
 /// Maximum time for which a starting group waits for its past while the journal is loaded, in ms.
@@ -135,7 +135,7 @@ impl GroupRun {
                     }
                     i64::MAX
                 }
-                Unreadable::Incomplete(_) => interval.max(MIN_MAKE_UP),
+                Unreadable::Incomplete(_) => interval.max(MIN_CATCH_UP),
             };
             let text = format!("the earlier state of the group cannot be read: {error}");
             if now() - began > patience {
@@ -143,7 +143,9 @@ impl GroupRun {
                 self.resume_checkpoint();
                 break;
             }
-            self.rules.iter_mut().for_each(|rule| rule.set_incomplete(vec![Lack::of(RESULTS, &text)], began, false));
+            self.rules
+                .iter_mut()
+                .for_each(|rule| rule.set_incomplete(vec![MissingInput::of(RESULTS, &text)], began, false));
             sleep(duration(delay)).await;
             delay = (2 * delay).min((interval / 3).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1));
         }
@@ -207,7 +209,7 @@ impl GroupRun {
             // The last pass needs some time too.
             let is_last = now() + delay + interval / 10 >= t.saturating_add(interval);
             let is_patient = !is_last && now() + delay - began <= (interval / 2).min(MAX_PATIENCE);
-            let (count, spent) = self.pass(t, Pass { is_last, is_patient, may_make_up: !self.is_hurried }).await;
+            let (count, spent) = self.pass(t, Pass { is_last, is_patient, may_catch_up: !self.is_hurried }).await;
             let seconds = *seconds.get_or_insert(spent);
             samples += count;
             if let Some(attempt) = &self.scope.board.groups[self.scope.number] {
@@ -216,7 +218,7 @@ impl GroupRun {
             if is_last || !self.rules.iter().any(|rule| rule.is_due(t)) {
                 self.scope.metrics.iterated(began, seconds, samples);
                 let has_overrun = seconds * 1_000.0 > interval as f64 && !self.rules.iter().any(|rule| rule.is_due(t));
-                self.is_hurried = has_overrun && seconds * 2_000.0 > MIN_MAKE_UP as f64;
+                self.is_hurried = has_overrun && seconds * 2_000.0 > MIN_CATCH_UP as f64;
                 self.overruns = if has_overrun { self.overruns.saturating_add(1) } else { 0 };
                 break;
             }
@@ -244,7 +246,7 @@ impl GroupRun {
                 match step {
                     Step::Done(count) => samples += count,
                     Step::Later => {}
-                    Step::MakeUp(sources) => returned.get_or_insert_default().extend(sources),
+                    Step::CatchUp(sources) => returned.get_or_insert_default().extend(sources),
                 }
             }
             let Some(returned) = returned else {
@@ -252,13 +254,13 @@ impl GroupRun {
                 continue;
             };
             rules.iter_mut().for_each(|rule| rule.forget(&returned));
-            let (clock, limit) = (Instant::now(), duration((scope.group().schedule.interval / 2).max(MIN_MAKE_UP)));
-            let is_answered = timeout(limit, Box::pin(self.make_up(t, clock + limit / 2))).await.unwrap_or(true);
+            let (clock, limit) = (Instant::now(), duration((scope.group().schedule.interval / 2).max(MIN_CATCH_UP)));
+            let is_answered = timeout(limit, Box::pin(self.catch_up(t, clock + limit / 2))).await.unwrap_or(true);
             began += clock.elapsed();
             if !is_answered && !pass.is_last {
                 break;
             }
-            pass.may_make_up = false;
+            pass.may_catch_up = false;
         }
         let seconds = began.elapsed().as_secs_f64();
         self.confirm_all().await;
@@ -267,7 +269,7 @@ impl GroupRun {
 
     /// Evaluates the times before `t` in order, because a remote write endpoint may refuse a sample after a newer one. Other groups are waited for
     /// until `patience`. Returns false if no query service answers.
-    async fn make_up(&mut self, t: i64, patience: Instant) -> bool {
+    async fn catch_up(&mut self, t: i64, patience: Instant) -> bool {
         while self.fill().await {}
         let schedule = self.scope.group().schedule;
         let mut behind: Vec<usize> = (0..self.rules.len()).collect();
@@ -280,10 +282,10 @@ impl GroupRun {
             let last = (schedule.latest(cursor) + steps * schedule.interval).min(schedule.previous(t));
             for at in behind.clone() {
                 self.confirm_inputs(at).await;
-                match self.rules[at].make_up(&self.scope, last, patience).await {
-                    MadeUp::Done => {}
-                    MadeUp::Incomplete => behind.retain(|other| *other != at),
-                    MadeUp::Unavailable => return false,
+                match self.rules[at].catch_up(&self.scope, last, patience).await {
+                    CatchUpOutcome::Done => {}
+                    CatchUpOutcome::Incomplete => behind.retain(|other| *other != at),
+                    CatchUpOutcome::Unavailable => return false,
                 }
             }
             self.confirm_all().await;

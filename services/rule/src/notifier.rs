@@ -118,6 +118,11 @@ fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Resul
 }
 
 impl Notifier {
+    /// Returns the URLs to which alerts are sent.
+    pub(crate) fn urls(&self) -> impl Iterator<Item = String> {
+        self.0.sets.iter().flat_map(|set| set.servers.urls().into_iter().map(|base| base + &set.path))
+    }
+
     pub(crate) fn start(
         flags: &AlertFlags,
         (external, query_url): (Labels, &str),
@@ -315,7 +320,7 @@ impl Inner {
                     }
                     set.servers.refresh();
                     sleep(delay).await;
-                    delay = (2 * delay).min(RETRY_DELAYS.1);
+                    delay = farview_model::backoff(delay, 1, RETRY_DELAYS.1);
                     continue;
                 }
             }

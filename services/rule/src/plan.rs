@@ -13,7 +13,7 @@ mod split;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use split::{Part, Split, Splitter};
+pub(crate) use split::{Split, Splitter, Subexpression};
 
 use crate::client::{Answer, Client};
 use combined::Combined;
@@ -100,8 +100,8 @@ pub(crate) fn plan(rules: &[(Circle, Option<Arc<Split>>)]) -> Vec<Option<Plan>> 
             rules.iter().enumerate().filter_map(|(rule, (circle, split))| Some((rule, circle, split.as_ref()?)));
         splits.flat_map(|(rule, circle, split)| {
             split.parts.iter().enumerate().filter_map(move |(at, part)| match part {
-                Part::Selection(selection) => Some(((rule, at), Family::of(*circle, selection), selection)),
-                Part::Long(_) => None,
+                Subexpression::Selection(selection) => Some(((rule, at), Family::of(*circle, selection), selection)),
+                Subexpression::Long(_) => None,
             })
         })
     };
@@ -128,9 +128,9 @@ pub(crate) fn plan(rules: &[(Circle, Option<Arc<Split>>)]) -> Vec<Option<Plan>> 
     }
     let plan = |(rule, (_, split)): (usize, &(Circle, Option<Arc<Split>>))| {
         let split = split.clone()?;
-        let source = |(at, part): (usize, &Part)| match part {
-            Part::Selection(_) => combined.remove(&(rule, at)).map(Source::Combined),
-            Part::Long(range) => Some(Source::Long(Box::new(Long::new(range.clone())))),
+        let source = |(at, part): (usize, &Subexpression)| match part {
+            Subexpression::Selection(_) => combined.remove(&(rule, at)).map(Source::Combined),
+            Subexpression::Long(range) => Some(Source::Long(Box::new(Long::new(range.clone())))),
         };
         let sources: Box<[Source]> = split.parts.iter().enumerate().map(source).collect::<Option<_>>()?;
         let has_long_range = sources.iter().any(|source| matches!(source, Source::Long(_)));
@@ -150,9 +150,11 @@ impl Plan {
         let mut parts = Vec::new();
         for (source, part) in self.sources.iter().zip(&self.split.parts) {
             parts.push(match (source, part) {
-                (Source::Combined(query), Part::Selection(selection)) => query.read(client, selection, t).await?,
+                (Source::Combined(query), Subexpression::Selection(selection)) => {
+                    query.read(client, selection, t).await?
+                }
                 (Source::Long(long), _) => long.read(client, t).await?,
-                (Source::Combined(_), Part::Long(_)) => return Err(Unusable::Separately),
+                (Source::Combined(_), Subexpression::Long(_)) => return Err(Unusable::Separately),
             });
         }
         if matches!(self.split.remainder.node, Node::Vector(_)) {

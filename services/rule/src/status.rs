@@ -4,7 +4,7 @@ pub(crate) mod gaps;
 pub(crate) mod kept;
 
 use crate::book::Book;
-use crate::client::lack::Lack;
+use crate::client::missing_input::MissingInput;
 use crate::status::gaps::Gaps;
 use crate::status::kept::Kept;
 use farview_facts::Problem;
@@ -43,7 +43,7 @@ pub(crate) enum Health {
 
 #[derive(Debug)]
 pub(crate) struct Incomplete {
-    pub(crate) lacks: Vec<Lack>,
+    pub(crate) lacks: Vec<MissingInput>,
     /// The first evaluation time that lacked data, in ms.
     pub(crate) since: i64,
     /// Whether some of its results go on as usual.

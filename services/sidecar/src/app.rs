@@ -169,6 +169,8 @@ impl farview_bootstrap::App for App {
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(LeafService::server(Arc::<PrometheusStore>::clone(&store), limits))
             .add_service(farview_bootstrap::JsonServer(crate::inventory::DigestMethod(Arc::clone(&store))))
+            .add_service(farview_bootstrap::JsonServer(crate::lists::ListsMethod(Arc::clone(&store))))
+            .add_service(farview_bootstrap::JsonServer(crate::scraping::ScrapingMethod::new(Arc::clone(&store))))
             .add_service(StoreServer::new(store))
             .add_service(InfoServer::new(info.clone()))
             .add_service(fingerprints::server(Arc::new(info)))

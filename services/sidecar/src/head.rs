@@ -3,6 +3,7 @@
 //!
 //! The copy is made from the write-ahead log, and made again whenever Prometheus has written a block. Each request reads the log to its end.
 
+mod labels;
 mod series;
 mod table;
 
@@ -25,6 +26,8 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Interval for reading the log between requests.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval for checking why the cache is off. It is longer than the default interval at which Prometheus confirms its log.
+const OUTAGE_INTERVAL: Duration = Duration::from_secs(45);
 /// The pause after reading the whole log is this many times as long as the reading.
 const PAUSE_FACTOR: u32 = 20;
 /// Maximum pause after repeated failures.
@@ -163,13 +166,29 @@ impl HeadCache {
                         } else {
                             tracing::debug!(error, "the head cache cannot be loaded");
                         }
-                        MAX_BACKOFF.min(2 * backoff)
+                        farview_model::backoff(backoff, 1, MAX_BACKOFF)
                     }
                 };
                 next_load = began + backoff.max(began.elapsed() * PAUSE_FACTOR);
             }
         };
-        stop.run_until_cancelled(follow).await.unwrap_or(Ok(()))
+        stop.run_until_cancelled(futures::future::join(follow, self.log_outages())).await;
+        Ok(())
+    }
+
+    /// Logs why the cache is off, if the reason has been the same at two checks.
+    async fn log_outages(&self) {
+        let mut previous = None;
+        let mut logged = None;
+        loop {
+            tokio::time::sleep(OUTAGE_INTERVAL).await;
+            let reason = self.timeline.take_log_problem().await;
+            if reason.is_some() && reason == previous && reason != logged {
+                tracing::info!(reason, "the head cache is off, using remote read instead");
+                logged.clone_from(&reason);
+            }
+            previous = reason;
+        }
     }
 
     /// Reads the new entries of the log. Fails if the cache has to be loaded, with the requests that the previous one has counted.

@@ -87,7 +87,7 @@ impl Heartbeat {
             }
             let wait = match is_unreachable {
                 true => self.interval.min(RETRY_INTERVAL),
-                false => self.interval.saturating_mul(1 << failures.min(6)).min(MAX_BACKOFF.max(self.interval)),
+                false => farview_model::backoff(self.interval, failures, MAX_BACKOFF.max(self.interval)),
             };
             tokio::select! {
                 () = stop.cancelled() => return Ok(()),

@@ -19,7 +19,7 @@ use farview_storeapi::{
     AnswerLimits, AnswerWriter, LabelsAnswer, LabelsRequest, SelectRequest, SelectStream, Store, StoreError,
 };
 use futures::future::BoxFuture;
-use relay::{OpenResponse, Part, Relay, Source};
+use relay::{OpenResponse, Relay, Source, SourceReader};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 use tokio::sync::Semaphore;
@@ -166,7 +166,7 @@ impl PrometheusStore {
             warnings.retain(|warning| !warning.contains("results truncated due to limit"));
             sets.sort();
             let series = Vec::from_iter(sets.into_iter().map(|labels| ChunkSeries { labels, chunks: Vec::new() }));
-            parts.push(Part::new(Source::Listed { series: series.into_iter(), _held: None }, relabel()?));
+            parts.push(SourceReader::new(Source::Listed { series: series.into_iter(), _held: None }, relabel()?));
             return Ok(Some(OpenResponse { parts, warnings, generation }));
         }
         if self.reads_blocks
@@ -175,7 +175,7 @@ impl PrometheusStore {
                 disk::read(&self.timeline, &self.prometheus.reader, &matchers, range, &budget).await
         {
             self.metrics.disk_reads.inc();
-            parts.push(Part::new(Source::Disk(stream), relabel()?));
+            parts.push(SourceReader::new(Source::Disk(stream), relabel()?));
             range = rest;
         }
         if range.is_empty() {
@@ -185,11 +185,11 @@ impl PrometheusStore {
             && let Ok(held) = budget.reserve(series.iter().map(|one| one.size_bytes() as u64).sum())
         {
             self.metrics.head_cache_reads.inc();
-            parts.push(Part::new(Source::Listed { series: series.into_iter(), _held: Some(held) }, relabel()?));
+            parts.push(SourceReader::new(Source::Listed { series: series.into_iter(), _held: Some(held) }, relabel()?));
         } else {
             let (hints, external) = (request.hints.clone(), snapshot.external.clone());
             let read = ReadRequest { matchers, range, hints, external, budget: Arc::clone(&budget) };
-            parts.push(Part::new(self.in_turn(self.read(read)).await?, relabel()?.expect_merged()));
+            parts.push(SourceReader::new(self.in_turn(self.read(read)).await?, relabel()?.expect_merged()));
         }
         Ok(Some(OpenResponse { parts, warnings: Vec::new(), generation }))
     }
@@ -221,7 +221,7 @@ impl Store for PrometheusStore {
         let Some(response) = self.open(&request, true).await? else { return Ok(Box::pin(futures::stream::empty())) };
         let (answer, frames) = AnswerWriter::new(&request, self.limits.answer);
         let relay = Relay { store: self.clone(), request, answer, last: None };
-        if !response.parts.iter().any(Part::is_remote) {
+        if !response.parts.iter().any(SourceReader::is_remote) {
             return Ok(farview_storeapi::written_by(relay.run(response), frames));
         }
         // Runs on the thread that reads the response, so that the series are not sent between threads one by one.

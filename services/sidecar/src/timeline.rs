@@ -77,6 +77,11 @@ impl Timeline {
         self.recent().lacks(matchers) && self.current().await.lacks(matchers)
     }
 
+    /// Returns the reason why the write-ahead log could not be used since the last call.
+    pub(crate) async fn take_log_problem(self: &Arc<Self>) -> Option<String> {
+        self.with_folder(|folder| folder.log_problem.take()).await
+    }
+
     fn publish(&self, folder: &Folder) -> Arc<View> {
         let view = Arc::new(folder.view());
         self.view.store(Arc::clone(&view));
@@ -111,6 +116,8 @@ impl Timeline {
                     (checked, backoff) = (Some(Instant::now()), MAX_BACKOFF.min(backoff + POLL_INTERVAL / 2));
                     if let Err(error) = self.confirm(&mut late).await {
                         tracing::debug!(error = format!("{error:#}"), "Prometheus has not confirmed --tsdb.path");
+                        self.with_folder(move |folder| _ = folder.log_problem.get_or_insert(format!("{error:#}")))
+                            .await;
                     }
                 }
                 let view = self.recent();

@@ -228,7 +228,7 @@ impl Block {
 
     /// Returns the size of a file, or `u64::MAX` if unknown.
     pub(crate) fn size(&self, file: File) -> u64 {
-        self.objects.files.get(&Self::path(file)).copied().unwrap_or(u64::MAX)
+        self.objects.files.get(&*Self::path(file)).copied().unwrap_or(u64::MAX)
     }
 
     /// Reads a range of a file, from the cache if possible.
@@ -287,8 +287,8 @@ impl Block {
                 health.failures += 1;
                 health.last_failed = Some(Instant::now());
                 if health.failures >= MAX_FAILURES {
-                    let wait = FIRST_QUARANTINE.saturating_mul(1 << (health.failures - MAX_FAILURES).min(10));
-                    health.until = Some(Instant::now() + wait.min(MAX_QUARANTINE));
+                    let wait = farview_model::backoff(FIRST_QUARANTINE, health.failures - MAX_FAILURES, MAX_QUARANTINE);
+                    health.until = Some(Instant::now() + wait);
                 }
             }
         }

@@ -31,7 +31,7 @@ pub(crate) struct Content {
 
 /// A part of a block, or data derived from it.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(crate) enum Part {
+pub(crate) enum CachedItem {
     /// The posting list at this offset of the index.
     Postings(u64),
     /// The series that these matchers select.
@@ -52,7 +52,7 @@ pub(crate) enum File {
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(crate) struct Key {
     pub(crate) content: Content,
-    pub(crate) part: Part,
+    pub(crate) part: CachedItem,
 }
 
 /// The key in caches outside of the process, which includes the version of the format. It has at most 160 bytes, no spaces, and no text
@@ -62,10 +62,12 @@ impl fmt::Display for Key {
         let Content { block, files, generation } = self.content;
         write!(f, "farview-1/{block}/{files:x}.{generation}/")?;
         match &self.part {
-            Part::Postings(offset) => write!(f, "postings/{offset}"),
-            Part::Expanded(matchers) => write!(f, "expanded/{}", hex::encode(Sha256::digest(matchers.as_bytes()))),
-            Part::Piece { file: File::Index, start, len } => write!(f, "index/{start}+{len}"),
-            Part::Piece { file: File::Segment(number), start, len } => write!(f, "chunks/{number}/{start}+{len}"),
+            CachedItem::Postings(offset) => write!(f, "postings/{offset}"),
+            CachedItem::Expanded(matchers) => {
+                write!(f, "expanded/{}", hex::encode(Sha256::digest(matchers.as_bytes())))
+            }
+            CachedItem::Piece { file: File::Index, start, len } => write!(f, "index/{start}+{len}"),
+            CachedItem::Piece { file: File::Segment(number), start, len } => write!(f, "chunks/{number}/{start}+{len}"),
         }
     }
 }
@@ -81,7 +83,7 @@ impl Cache {
     /// Creates a cache with up to `memory` bytes in memory.
     pub(crate) fn new(memory: u64, outer: Option<Outer>) -> Self {
         let weigh = |key: &Key, value: &Bytes| {
-            let text = if let Part::Expanded(matchers) = &key.part { matchers.len() } else { 0 };
+            let text = if let CachedItem::Expanded(matchers) = &key.part { matchers.len() } else { 0 };
             u32::try_from(OVERHEAD + text + value.len()).unwrap_or(u32::MAX)
         };
         let memory = (memory > 0).then(|| Memory::builder().weigher(weigh).max_capacity(memory).build());
@@ -137,13 +139,13 @@ mod tests {
         let content = Content { block: BlockId::generate(), files: u64::MAX, generation: u32::MAX };
         let hostile: Arc<str> = "{a=~\"../../\r\nflush_all \u{0}\"}".repeat(100).into();
         let parts = [
-            Part::Postings(u64::MAX),
-            Part::Expanded(hostile),
-            Part::Expanded("".into()),
-            Part::Piece { file: File::Index, start: 0, len: 1 },
-            Part::Piece { file: File::Index, start: 0, len: 2 },
-            Part::Piece { file: File::Segment(0), start: 0, len: 1 },
-            Part::Piece { file: File::Segment(u32::MAX), start: u64::MAX, len: u64::MAX },
+            CachedItem::Postings(u64::MAX),
+            CachedItem::Expanded(hostile),
+            CachedItem::Expanded("".into()),
+            CachedItem::Piece { file: File::Index, start: 0, len: 1 },
+            CachedItem::Piece { file: File::Index, start: 0, len: 2 },
+            CachedItem::Piece { file: File::Segment(0), start: 0, len: 1 },
+            CachedItem::Piece { file: File::Segment(u32::MAX), start: u64::MAX, len: u64::MAX },
         ];
         let names: std::collections::BTreeSet<String> =
             parts.iter().map(|part| Key { content, part: part.clone() }.to_string()).collect();

@@ -1,6 +1,6 @@
 //! The index cache: posting lists, the series selected by matchers, and pieces of the index with series.
 
-use crate::cache::{Cache, Content, Key, Part};
+use crate::cache::{Cache, CachedItem, Content, Key};
 use crate::metrics::CacheMetrics;
 use crate::pieces::Pieces;
 use crate::refs::Refs;
@@ -33,7 +33,8 @@ impl IndexCache {
         if !self.items.postings {
             return vec![None; offsets.len()];
         }
-        let keys: Vec<Key> = offsets.iter().map(|offset| Key { content, part: Part::Postings(*offset) }).collect();
+        let keys: Vec<Key> =
+            offsets.iter().map(|offset| Key { content, part: CachedItem::Postings(*offset) }).collect();
         let found = self.cache.get(&keys).await;
         self.metrics.count_lookups("Postings", found.len(), found.iter().flatten().count());
         found
@@ -42,7 +43,7 @@ impl IndexCache {
     /// Caches a posting list. `bytes` must not be a slice of a much larger buffer, which would stay in memory.
     pub(crate) fn put_postings(&self, content: Content, offset: u64, bytes: Bytes) {
         if self.items.postings {
-            self.keep(Key { content, part: Part::Postings(offset) }, bytes);
+            self.keep(Key { content, part: CachedItem::Postings(offset) }, bytes);
         }
     }
 
@@ -51,7 +52,7 @@ impl IndexCache {
         if !self.items.expanded {
             return None;
         }
-        let key = Key { content, part: Part::Expanded(Arc::clone(matchers)) };
+        let key = Key { content, part: CachedItem::Expanded(Arc::clone(matchers)) };
         let found = self.cache.get(&[key]).await.pop().flatten().and_then(Refs::of);
         self.metrics.count_lookups("ExpandedPostings", 1, usize::from(found.is_some()));
         found
@@ -60,7 +61,7 @@ impl IndexCache {
     /// Caches the series that matchers select.
     pub(crate) fn put_expanded(&self, content: Content, matchers: &Arc<str>, refs: &Refs) {
         if self.items.expanded {
-            self.keep(Key { content, part: Part::Expanded(Arc::clone(matchers)) }, refs.bytes().clone());
+            self.keep(Key { content, part: CachedItem::Expanded(Arc::clone(matchers)) }, refs.bytes().clone());
         }
     }
 

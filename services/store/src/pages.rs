@@ -61,7 +61,8 @@ impl Prefix {
         if external.is_empty() && !header.is_empty() {
             return Ok(Self::Header(header.parse().with_context(|| format!("--web.prefix-header={header}"))?));
         }
-        let path = plain(external).with_context(|| {
+        let url = external.parse::<axum::http::Uri>().ok().filter(|url| url.scheme().is_some());
+        let path = plain(url.as_ref().map_or(external, |url| url.path())).with_context(|| {
             format!("--web.external-prefix={external}: expected a path of letters, digits, '-', '.', '_' and '~'")
         });
         Ok(Self::Fixed(path?))

@@ -3,7 +3,7 @@
 //! Because of the alignment, queries for other times or other series in the same part of a file hit the same pieces. All pieces from the first
 //! to the last missing one are read with one request, so that the cache never adds a request.
 
-use crate::cache::{Cache, Content, File, Key, Part};
+use crate::cache::{Cache, CachedItem, Content, File, Key};
 use crate::downloads;
 use crate::error::ReadError;
 use crate::metrics::CacheMetrics;
@@ -51,7 +51,7 @@ impl Pieces {
         fetch: impl Fn(Range<u64>) -> F,
     ) -> Result<Bytes, ReadError> {
         let (first, end) = (range.start / self.len, range.end.div_ceil(self.len));
-        let key = |piece| Key { content, part: Part::Piece { file, start: piece * self.len, len: self.len } };
+        let key = |piece| Key { content, part: CachedItem::Piece { file, start: piece * self.len, len: self.len } };
         let mut pieces = match source {
             Source::CacheFirst => self.cache.get(&(first..end).map(key).collect::<Vec<_>>()).await,
             Source::Bucket => vec![None; (end - first) as usize],

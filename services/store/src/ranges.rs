@@ -18,7 +18,7 @@ const OVERHEAD_DIVISOR: u64 = 10;
 
 /// A read that covers several of the requested ranges.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Part {
+pub(crate) struct JoinedRead {
     /// The range to read.
     pub(crate) range: Range<u64>,
     /// Indices of the requested ranges that it covers.
@@ -31,11 +31,11 @@ pub(crate) fn read_over(gap: u64) -> u64 {
 }
 
 /// Combines ranges, which must be sorted by start, into reads. No range is split.
-pub(crate) fn join(wanted: &[Range<u64>]) -> Vec<Part> {
+pub(crate) fn join(wanted: &[Range<u64>]) -> Vec<JoinedRead> {
     join_until(wanted, FEW_READS)
 }
 
-fn join_until(wanted: &[Range<u64>], reads: usize) -> Vec<Part> {
+fn join_until(wanted: &[Range<u64>], reads: usize) -> Vec<JoinedRead> {
     join_within(wanted, widest_gap(wanted, reads).clamp(FREE_GAP, MAX_GAP), MAX_READ)
 }
 
@@ -68,8 +68,8 @@ fn widest_gap(wanted: &[Range<u64>], at_once: usize) -> u64 {
     widest
 }
 
-fn join_within(wanted: &[Range<u64>], gap: u64, longest: u64) -> Vec<Part> {
-    let mut parts: Vec<Part> = Vec::new();
+fn join_within(wanted: &[Range<u64>], gap: u64, longest: u64) -> Vec<JoinedRead> {
+    let mut parts: Vec<JoinedRead> = Vec::new();
     for (i, range) in wanted.iter().enumerate() {
         match parts.last_mut() {
             Some(part)
@@ -79,7 +79,7 @@ fn join_within(wanted: &[Range<u64>], gap: u64, longest: u64) -> Vec<Part> {
                 part.range.end = part.range.end.max(range.end);
                 part.wanted.end = i + 1;
             }
-            _ => parts.push(Part { range: range.clone(), wanted: i..i + 1 }),
+            _ => parts.push(JoinedRead { range: range.clone(), wanted: i..i + 1 }),
         }
     }
     parts
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn nearby_ranges_are_combined_and_long_reads_are_split() {
         let parts = join_within(&[0..10, 10..20, 25..30, 100..110, 105..108], 5, 1_000);
-        assert_eq!(parts, [Part { range: 0..30, wanted: 0..3 }, Part { range: 100..110, wanted: 3..5 }]);
+        assert_eq!(parts, [JoinedRead { range: 0..30, wanted: 0..3 }, JoinedRead { range: 100..110, wanted: 3..5 }]);
         let parts = join_within(&[0..10, 10..20, 20..30, 30..90], 5, 25);
         let ranges: Vec<_> = parts.into_iter().map(|part| part.range).collect();
         assert_eq!(ranges, [0..20, 20..30, 30..90]);

@@ -135,7 +135,7 @@ impl<'a> Matching<'a> {
 
     /// Returns whether a roll-up has an older format, which lacks a column of the request.
     fn lacks_column(&self, rollup: &Rollup) -> bool {
-        self.asks_for(Column::Start.name()) && !rollup.description.has(Column::Start)
+        self.asks_for(Column::Start.name()) && !rollup.schema.has(Column::Start)
     }
 
     /// Returns the reason why a roll-up cannot answer the request.
@@ -151,7 +151,7 @@ impl<'a> Matching<'a> {
             ))
         } else if let Some(name) = replica_labels.iter().find(|name| !request.without_replica_labels.contains(name)) {
             Some(format!("the query does not deduplicate by the label {name}"))
-        } else if rollup.description.resolution > request.max_resolution.min(range / 2) {
+        } else if rollup.schema.resolution > request.max_resolution.min(range / 2) {
             Some("they were made of data that are too coarse for the query".to_owned())
         } else if candidate.is_expired {
             block.quarantined()
@@ -195,11 +195,11 @@ impl<'a> Matching<'a> {
                     .clone_into(&mut marker.reason);
             }
             let is_being_deleted = deletions.iter().any(|open| open.deletion.may_affect(&self.selector, block.range));
-            if candidate.is_expired && (rollup.description.may_have_deleted || rollup.is_edited || is_being_deleted) {
+            if candidate.is_expired && (rollup.may_have_deleted || rollup.is_edited || is_being_deleted) {
                 "they still include any series that were deleted by a detail label such as pod"
                     .clone_into(&mut marker.reason);
             }
-            let details = &rollup.description.details;
+            let details = &rollup.schema.details;
             // The series of pods lose more labels than the others.
             for is_of_pod in [true, false] {
                 let removed =
@@ -226,7 +226,7 @@ impl<'a> Matching<'a> {
         let mut remaining = Vec::new();
         for candidate in self.all.iter().filter(|one| one.is_expired) {
             let Served { block, rollup } = candidate.index.served;
-            let resolution = rollup.description.resolution.max(WINDOW);
+            let resolution = rollup.schema.resolution.max(WINDOW);
             match (block.quarantined(), &candidate.translated.needed) {
                 (Some(why), _) => expired.damaged.push(why + &times::describe(&[block.range], request.range)),
                 (None, None) if request.skip_chunks => {

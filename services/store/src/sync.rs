@@ -272,7 +272,7 @@ impl Syncer {
         // During a long time without a listing, a compactor can mark and delete blocks. A lost volume has none of the earlier data.
         let has_missed_marks = self.access.bucket.now() - self.status.load().synced
             > self.selection.deletion_mark_delay
-            && before.values().flat_map(|block| &block.meta.compaction.sources).any(|id| !holders.of(*id).is_empty());
+            && before.values().flat_map(|block| &*block.meta.compaction.sources).any(|id| !holders.of(*id).is_empty());
         if now.blocks.len() * 2 < before.len() && !has_missed_marks {
             let without_deletion_mark = before.iter().filter(|(_, block)| block.deletion.is_none());
             self.vanished.extend(without_deletion_mark.map(|(id, block)| (*id, block.clone())));

@@ -79,12 +79,7 @@ pub(crate) async fn measure(
     let (mut table, mut differences, mut of_p99) =
         (Table::new(subjects.iter().map(|it| it.column.clone())), vec![], None);
     for question in questions {
-        let (known, found) = compare(run, subjects, question).await?;
-        let turn = async |number: usize| match known[number] {
-            Some(figures) => Ok(figures),
-            None => Ok(cost(&subjects[number], &question.request, run.size.least_cpu).await?.1),
-        };
-        let figures = alternate(run, subjects.len(), turn).await?;
+        let (figures, found) = measure_one(run, subjects, question).await?;
         table.row(question.label, figures.iter().map(|[cpu, ..]| *cpu));
         differences.push(found);
         if question.label == P99 {
@@ -96,6 +91,20 @@ pub(crate) async fn measure(
         table.row("p99: memory, MiB", figures.iter().map(|[.., memory]| *memory));
     }
     Ok((table, differences))
+}
+
+/// Returns the figures of [`cost`] for each subject, and the differences of the answers in percent.
+pub(crate) async fn measure_one(
+    run: &Run,
+    subjects: &[Subject],
+    question: &Question,
+) -> anyhow::Result<(Vec<[f64; 3]>, Vec<f64>)> {
+    let (known, differences) = compare(run, subjects, question).await?;
+    let turn = async |number: usize| match known[number] {
+        Some(figures) => Ok(figures),
+        None => Ok(cost(&subjects[number], &question.request, run.size.least_cpu).await?.1),
+    };
+    Ok((alternate(run, subjects.len(), turn).await?, differences))
 }
 
 /// Asks each subject once, which also fills the caches for indexes and files. Returns the figures of the subjects that need no further

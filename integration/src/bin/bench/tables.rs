@@ -5,7 +5,9 @@
 mod compactor;
 mod dashboards;
 mod distance;
+mod pair;
 mod receiver;
+mod regions;
 mod rules;
 mod sidecar;
 mod size;
@@ -25,6 +27,10 @@ pub(crate) enum Name {
     Size,
     /// Queries over ten clusters in a distant bucket.
     Distance,
+    /// A large query over a pair of replicas.
+    Pair,
+    /// Round trips and bytes between regions.
+    Regions,
     /// Queries over hours of data in a store.
     Store,
     /// Queries over one sidecar, and over a pair.
@@ -52,6 +58,8 @@ impl Name {
         match self {
             Self::Size => size::measure(run, dir).await,
             Self::Distance => distance::measure(run, dir).await,
+            Self::Pair => pair::measure(run, dir).await,
+            Self::Regions => regions::measure(run, dir).await,
             Self::Store => store::measure(run, dir).await,
             Self::Sidecar => sidecar::measure(run, dir).await,
             Self::Dashboards => dashboards::measure(run, dir).await,

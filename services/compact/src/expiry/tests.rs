@@ -129,7 +129,7 @@ fn everything_reaches_1h_despite_outages_marks_replicas_and_late_samples() {
             let (start, now) = (block.meta.min_time, block.meta.max_time);
             if random.random_ratio(1, 20) {
                 let mark = Object { key: String::new(), size: 1, modified: 1, tag: None };
-                Arc::make_mut(&mut block.objects).no_compact_mark = Some(mark);
+                Arc::make_mut(&mut block.objects).no_compact_mark = Some(mark.into());
             }
             history.upload(block);
             if seed % 3 == 0 {

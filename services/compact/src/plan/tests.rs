@@ -44,7 +44,8 @@ fn an_excluded_block_splits_its_range() {
     let rules = rules();
     let mut blocks = hours(0..13);
     let objects = std::sync::Arc::make_mut(&mut blocks[5].objects);
-    objects.no_compact_mark = Some(farview_objstore::Object { key: String::new(), size: 1, modified: 1, tag: None });
+    objects.no_compact_mark =
+        Some(farview_objstore::Object { key: String::new(), size: 1, modified: 1, tag: None }.into());
     let wide = Rules { ranges: vec![2 * HOUR, DAY], ..rules.clone() };
     assert_eq!(plans(&blocks, &wide, 3 * DAY), [ids([6, 7, 8, 9, 10, 11]), ids([0, 1, 2, 3, 4])]);
 }
@@ -116,7 +117,7 @@ fn replicas_are_merged_when_all_have_newer_blocks() {
 #[test]
 fn a_block_with_a_large_index_is_excluded() {
     let mut blocks = hours(0..5);
-    std::sync::Arc::make_mut(&mut blocks[2].objects).files.insert("index".to_owned(), 900);
+    std::sync::Arc::make_mut(&mut blocks[2].objects).files.insert("index".into(), 900);
     let groups = groups(&blocks, &[]);
     let key = groups.keys().next().unwrap();
     let found = planner(&groups, &Rules { max_index: 1_000, ..rules() }, DAY).compactions(key);

@@ -101,11 +101,11 @@ impl SimulatedBucket {
         let shared = self.shared.lock();
         for (id, meta) in metas(&shared).filter(|(_, meta)| Provenance::of(meta).result.is_some()) {
             let mut meta = (*meta).clone();
-            meta.compaction.sources.clear();
+            meta.compaction.sources = Vec::new().into();
             let extensions = json!({"farview": {"aborted": "finished after the listing"}});
             meta.thanos.get_or_insert_default().extensions = Some(extensions.into());
             let mark = Object { key: String::new(), size: 0, modified: 0, tag: None };
-            let objects = BlockObjects { deletion_mark: Some(mark), ..BlockObjects::default() };
+            let objects = BlockObjects { deletion_mark: Some(mark.into()), ..BlockObjects::default() };
             let block = FetchedBlock { meta: Arc::new(meta), objects: Arc::new(objects), deletion: Some(0) };
             fetched.blocks.entry(id).or_insert(block);
         }
@@ -183,11 +183,11 @@ impl Storage for SimulatedBucket {
             block.modified = block.modified.max(object.modified);
             match path {
                 "meta.json" => block.meta = Some(object),
-                DeletionMark::NAME => block.deletion_mark = Some(object),
-                NoCompactMark::NAME => block.no_compact_mark = Some(object),
-                NoDownsampleMark::NAME => block.no_downsample_mark = Some(object),
+                DeletionMark::NAME => block.deletion_mark = Some(object.into()),
+                NoCompactMark::NAME => block.no_compact_mark = Some(object.into()),
+                NoDownsampleMark::NAME => block.no_downsample_mark = Some(object.into()),
                 path => {
-                    block.files.insert(path.to_owned(), object.size);
+                    block.files.insert(path.into(), object.size);
                 }
             }
         }

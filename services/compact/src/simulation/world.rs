@@ -449,7 +449,7 @@ impl World {
             .map(|(id, meta)| {
                 let mark = shared.objects.get(&format!("{id}/{}", NoCompactMark::NAME));
                 let mark = mark.map(|_| Object { key: String::new(), size: 0, modified: 0, tag: None });
-                let objects = BlockObjects { no_compact_mark: mark, ..BlockObjects::default() };
+                let objects = BlockObjects { no_compact_mark: mark.map(Box::new), ..BlockObjects::default() };
                 FetchedBlock { meta, objects: Arc::new(objects), deletion: None }
             })
             .collect();

@@ -13,8 +13,11 @@ use farview_model::targets::{ActiveTarget, TargetState, Targets};
 use farview_model::{Labels, LabelsBuilder, METRIC_NAME, Matcher, TimeRange};
 use farview_promql::ast::Expr;
 use farview_storeapi::federated::{FederatedClient, WithWarnings};
+use farview_storeapi::lists::{self, ListRequest};
+use farview_storeapi::request::{matchers_from_proto, matchers_to_proto};
 use farview_storeapi::{LabelsRequest, Role, StoreError};
 use farview_telemetry::GrpcMetricsService;
+use serde_json::Value;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,13 +26,13 @@ use std::sync::Arc;
 pub(crate) const DEFAULT_TSDB_ENTRIES: u32 = 10;
 
 /// Queries endpoints.
-pub(crate) struct Federate {
+pub(crate) struct Collector {
     pub(crate) fanout: Arc<Fanout>,
 }
 
 type Client = FederatedClient<GrpcMetricsService<Channel>>;
 
-impl Federate {
+impl Collector {
     /// Queries all endpoints at the same time that offer `api` and may have matching series, and returns their answers.
     /// Warnings and failed endpoints are added to the warnings of `run`. If partial responses are not allowed, they are
     /// returned as errors.
@@ -124,6 +127,31 @@ impl Federate {
         all.dropped_targets.sort_by(|a, b| a.discovered_labels.cmp(&b.discovered_labels));
         all.dropped_targets.dedup();
         Ok(all)
+    }
+
+    /// Returns the entries of a list, deduplicated.
+    pub(crate) async fn list(&self, run: &Arc<QueryRun>, request: ListRequest) -> Result<Vec<Value>, StoreError> {
+        let is_of_rules = request.list == lists::ALERTMANAGERS;
+        // No Alertmanager belongs to a tenant.
+        if is_of_rules && run.tenant.enforced.is_some() {
+            return Ok(Vec::new());
+        }
+        let matchers = run.tenant.restrict(&matchers_from_proto(&request.targets)?);
+        let request = ListRequest { targets: matchers_to_proto(&matchers), tenant: run.tenant.id.clone(), ..request };
+        let request = &request;
+        let call = |_: &Endpoint, client: Client| async move {
+            Ok(farview_bootstrap::call_json(client.channel, lists::PATH, request.clone()).await?)
+        };
+        let answers: Vec<Vec<Value>> =
+            self.ask(run, if is_of_rules { Api::Rules } else { Api::Targets }, &matchers, call).await?;
+        let mut all = BTreeMap::new();
+        for mut entry in answers.into_iter().flatten() {
+            if let Some(target) = entry.get_mut("target").and_then(Value::as_object_mut) {
+                target.retain(|name, _| !run.replica_labels.contains(name));
+            }
+            all.insert(entry.to_string(), entry);
+        }
+        Ok(all.into_values().take(request.limit as usize).collect())
     }
 
     /// Returns the metadata by metric, without duplicates.

@@ -2,9 +2,10 @@
 //! APIs. A query service can therefore be an endpoint of another one, for a view over several clusters.
 
 mod leaf;
+mod lists;
 mod query_api;
 
-use crate::api::federate::{DEFAULT_TSDB_ENTRIES, Federate};
+use crate::api::collector::{Collector, DEFAULT_TSDB_ENTRIES};
 use crate::config::Config;
 use crate::endpoints::Endpoints;
 use crate::endpoints::siblings::LedgerMethod;
@@ -35,7 +36,7 @@ use tonic::{Request, Response, Status};
 pub(crate) struct Grpc {
     pub(crate) engine: Arc<QueryEngine>,
     pub(crate) endpoints: Arc<Endpoints>,
-    pub(crate) federate: Arc<Federate>,
+    pub(crate) collector: Arc<Collector>,
     pub(crate) tenancy: Tenancy,
     pub(crate) timeout: Duration,
     pub(crate) replica_labels: Vec<String>,
@@ -53,6 +54,7 @@ pub(crate) fn server(grpc: Arc<Grpc>) -> GrpcServerBuilder {
     GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
         .add_service(JsonServer(LedgerMethod(Arc::clone(&grpc.endpoints))))
         .add_service(fingerprints::server(Arc::<Grpc>::clone(&grpc)))
+        .add_service(JsonServer(lists::ListsMethod(Arc::clone(&grpc))))
         .add_service(leaf::server(&grpc))
         .add_service(StoreServer::new(grpc))
         .add_service(InfoServer::new(services.clone()))
@@ -70,14 +72,14 @@ impl Grpc {
         config: &Config,
         engine: Arc<QueryEngine>,
         endpoints: Arc<Endpoints>,
-        federate: Arc<Federate>,
+        collector: Arc<Collector>,
         settings: u64,
     ) -> Self {
         let limits = &config.limits;
         Self {
             engine,
             endpoints,
-            federate,
+            collector,
             tenancy: Tenancy::new(&config.web),
             timeout: config.query.timeout.into(),
             replica_labels: config.query.replica_labels.clone(),
@@ -271,13 +273,13 @@ fn client_of(metadata: &MetadataMap) -> Result<(String, bool), StoreError> {
 impl FederatedApis for Grpc {
     async fn rules(&self, caller: Caller, filter: RuleFilter) -> Result<WithWarnings<Vec<RuleGroup>>, StoreError> {
         let run = self.run(caller.partial_response, &caller.tenant)?;
-        let groups = self.federate.rules(&run, filter).await?;
+        let groups = self.collector.rules(&run, filter).await?;
         Ok((groups, run.grpc_warnings(caller.takes_infos)))
     }
 
     async fn targets(&self, caller: Caller, state: TargetState) -> Result<WithWarnings<Targets>, StoreError> {
         let run = self.run(caller.partial_response, &caller.tenant)?;
-        let targets = self.federate.targets(&run, state).await?;
+        let targets = self.collector.targets(&run, state).await?;
         Ok((targets, run.grpc_warnings(caller.takes_infos)))
     }
 
@@ -291,7 +293,7 @@ impl FederatedApis for Grpc {
         if let Some(run) = Arc::get_mut(&mut run) {
             run.tenant.enforced = run.tenant.enforced.take().or(caller.restriction);
         }
-        let metadata = self.federate.metadata(&run, &metric, limit).await?;
+        let metadata = self.collector.metadata(&run, &metric, limit).await?;
         Ok((metadata, run.grpc_warnings(caller.takes_infos)))
     }
 
@@ -304,7 +306,7 @@ impl FederatedApis for Grpc {
         let run = self.run(caller.partial_response, &caller.tenant)?;
         let expr = self.engine.engine.parse(&query);
         let expr = expr.map_err(|error| StoreError::new(ErrorKind::Invalid, error.to_string()))?;
-        let all = self.federate.exemplars(&run, &expr, range).await?;
+        let all = self.collector.exemplars(&run, &expr, range).await?;
         Ok((all, run.grpc_warnings(caller.takes_infos)))
     }
 
@@ -315,7 +317,7 @@ impl FederatedApis for Grpc {
         matchers: Vec<Matcher>,
     ) -> Result<WithWarnings<Option<TsdbStatus>>, StoreError> {
         let run = self.run(caller.partial_response, &caller.tenant)?;
-        let status = self.federate.tsdb_status(&run, limit.unwrap_or(DEFAULT_TSDB_ENTRIES), &matchers).await?;
+        let status = self.collector.tsdb_status(&run, limit.unwrap_or(DEFAULT_TSDB_ENTRIES), &matchers).await?;
         Ok((Some(status), run.grpc_warnings(caller.takes_infos)))
     }
 }

@@ -11,8 +11,13 @@ use farview_model::rules::{RuleFilter, RuleGroup, RuleKind, RuleType};
 use farview_model::targets::TargetState;
 use farview_model::{ErrorKind, Labels, Matcher, TimeRange, number};
 use farview_rules::json::{alert, group, rfc3339};
+use farview_storeapi::lists::{self, ListRequest};
+use farview_storeapi::request::matchers_to_proto;
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
+
+/// Maximum number of entries of a [list](lists). The metadata of all targets would take gigabytes in a large Prometheus.
+const MAX_ENTRIES: u32 = 5_000;
 
 /// Pagination of rule groups: at most `group_limit` groups, starting with the one that `group_next_token` identifies.
 struct Page<'a> {
@@ -75,7 +80,7 @@ pub(super) async fn rules(State(api): State<Arc<Api>>, params: Params) -> Result
         files: list("file[]"),
         selectors: list("match[]"),
     };
-    let mut groups = api.federate.rules(&run, filter).await?;
+    let mut groups = api.collector.rules(&run, filter).await?;
     if !selectors.is_empty() {
         let matches = |labels: &Labels, set: &Vec<Matcher>| {
             set.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default()))
@@ -98,7 +103,7 @@ pub(super) async fn rules(State(api): State<Arc<Api>>, params: Params) -> Result
 pub(super) async fn alerts(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let run = params.run(&api.settings, api.engine.budget())?;
     let filter = RuleFilter { rule_type: Some(RuleType::Alerting), ..RuleFilter::default() };
-    let groups = api.federate.rules(&run, filter).await?;
+    let groups = api.collector.rules(&run, filter).await?;
     let alerts = groups.iter().flat_map(|group| &group.rules).filter_map(|rule| match &rule.kind {
         RuleKind::Alerting(alerting) => Some(alerting.alerts.iter().map(alert)),
         RuleKind::Recording => None,
@@ -115,7 +120,7 @@ pub(super) async fn targets(State(api): State<Arc<Api>>, params: Params) -> Resu
         Some(other) => return Err(ApiError::parameter("state", format_args!("not supported value {other:?}"))),
     };
     let run = params.run(&api.settings, api.engine.budget())?;
-    let mut targets = api.federate.targets(&run, state).await?;
+    let mut targets = api.collector.targets(&run, state).await?;
     if let Some(pool) = params.get("scrapePool").filter(|pool| !pool.is_empty()) {
         targets.active_targets.retain(|target| target.scrape_pool == pool);
         // Dropped targets have no scrape pool, but their `job` label has the same value.
@@ -148,22 +153,47 @@ pub(super) async fn targets(State(api): State<Arc<Api>>, params: Params) -> Resu
 /// `/scrape_pools`, as far as they have targets.
 pub(super) async fn scrape_pools(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
     let run = params.run(&api.settings, api.engine.budget())?;
-    let targets = api.federate.targets(&run, TargetState::Active).await?.active_targets;
+    let targets = api.collector.targets(&run, TargetState::Active).await?.active_targets;
     let pools = std::collections::BTreeSet::from_iter(targets.iter().map(|target| &target.scrape_pool));
     Ok(response::json(&json!({ "scrapePools": pools }), &run.notes()))
 }
 
+/// `/alertmanagers`
+pub(super) async fn alertmanagers(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
+    let run = params.run(&api.settings, api.engine.budget())?;
+    let request = ListRequest { list: lists::ALERTMANAGERS.to_owned(), limit: MAX_ENTRIES, ..ListRequest::default() };
+    let active = api.collector.list(&run, request).await?;
+    Ok(response::json(&json!({ "activeAlertmanagers": active, "droppedAlertmanagers": [] }), &run.notes()))
+}
+
+/// `/targets/metadata`
+pub(super) async fn target_metadata(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
+    let run = params.run(&api.settings, api.engine.budget())?;
+    let request = ListRequest {
+        list: lists::TARGET_METADATA.to_owned(),
+        targets: matchers_to_proto(&params.one_selector("match_target")?),
+        metric: params.get("metric").unwrap_or_default().to_owned(),
+        limit: limit(&params)?.unwrap_or(MAX_ENTRIES).min(MAX_ENTRIES),
+        ..ListRequest::default()
+    };
+    let entries = api.collector.list(&run, request).await?;
+    if entries.len() == MAX_ENTRIES as usize {
+        run.warn(format!("results truncated to {MAX_ENTRIES} entries; narrow the request with match_target or metric"));
+    }
+    Ok(response::json(&Json::Array(entries), &run.notes()))
+}
+
+/// Returns the parameter `limit`. A negative one is no limit.
+fn limit(params: &Params) -> Result<Option<u32>, ApiError> {
+    let limit = params.get("limit").map_or(Ok(-1), str::parse::<i32>);
+    Ok(limit.map_err(|_| ApiError::parameter("limit", "limit must be a number"))?.try_into().ok())
+}
+
 /// `/metadata`
 pub(super) async fn metadata(State(api): State<Arc<Api>>, params: Params) -> Result<Response, ApiError> {
-    let limit = match params.get("limit") {
-        None => None,
-        Some(text) => {
-            let limit: i32 = text.parse().map_err(|_| ApiError::parameter("limit", "limit must be a number"))?;
-            u32::try_from(limit).ok()
-        }
-    };
+    let limit = limit(&params)?;
     let run = params.run(&api.settings, api.engine.budget())?;
-    let metadata = api.federate.metadata(&run, params.get("metric").unwrap_or_default(), limit).await?;
+    let metadata = api.collector.metadata(&run, params.get("metric").unwrap_or_default(), limit).await?;
     let take = limit.map_or(usize::MAX, |limit| limit as usize);
     let data = metadata.into_iter().take(take).map(|(name, metas)| {
         let metas =
@@ -188,7 +218,7 @@ pub(super) async fn exemplars(State(api): State<Arc<Api>>, params: Params) -> Re
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
     let run = params.run(&api.settings, api.engine.budget())?;
-    let all = api.federate.exemplars(&run, &expr, range).await?;
+    let all = api.collector.exemplars(&run, &expr, range).await?;
     let data = all.iter().map(|series| {
         let exemplars = series.exemplars.iter().map(|exemplar| {
             let mut value = String::new();

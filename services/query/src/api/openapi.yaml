@@ -288,6 +288,25 @@ paths:
       responses:
         "200": {$ref: "#/components/responses/success"}
         default: {$ref: "#/components/responses/error"}
+  /targets/metadata:
+    parameters:
+      - {name: match_target, in: query, description: A selector for the labels of targets, schema: {type: string}}
+      - $ref: "#/components/parameters/metric"
+      - $ref: "#/components/parameters/limit"
+      - $ref: "#/components/parameters/partial"
+    get:
+      summary: Metadata of the metrics of each target, at most 5,000 entries
+      responses:
+        "200": {$ref: "#/components/responses/success"}
+        default: {$ref: "#/components/responses/error"}
+  /alertmanagers:
+    parameters:
+      - $ref: "#/components/parameters/partial"
+    get:
+      summary: The Alertmanagers to which Prometheus servers and rulers send their alerts
+      responses:
+        "200": {$ref: "#/components/responses/success"}
+        default: {$ref: "#/components/responses/error"}
   /scrape_pools:
     parameters:
       - $ref: "#/components/parameters/partial"

@@ -62,6 +62,20 @@ impl<S: Send + Sync> FromRequest<S> for Params {
     }
 }
 
+/// Refuses a range query that is longer than `--query-range.max-query-length`. Both durations are in ms.
+pub(crate) fn check_length(length: i64, limit: i64) -> Result<(), ApiError> {
+    if limit == 0 || length <= limit {
+        return Ok(());
+    }
+    let [length, limit] =
+        [length, limit].map(|millis| farview_config::PromDuration::from_millis(millis.unsigned_abs()));
+    // The message of Thanos, with the flag.
+    let text = format!(
+        "the query time range exceeds the limit (query length: {length}, limit: {limit}) (--query-range.max-query-length)"
+    );
+    Err(ApiError::new(ErrorKind::Invalid, text))
+}
+
 fn decode(text: &[u8]) -> impl Iterator<Item = (String, String)> + '_ {
     url::form_urlencoded::parse(text).map(|(name, value)| (name.into_owned(), value.into_owned()))
 }

@@ -130,15 +130,8 @@ fn range_of(api: &Api, params: &Params) -> Result<(i64, i64, i64), ApiError> {
         return Err(ApiError::new(ErrorKind::Invalid, text));
     }
     let Settings { max_length, aligns_range, .. } = api.settings;
-    if max_length > 0 && end - start > max_length {
-        let [length, limit] = [end - start, max_length].map(|millis| PromDuration::from_millis(millis.unsigned_abs()));
-        api.engine.metrics.limit_hit("--query-range.max-query-length");
-        // The message of Thanos, with the flag.
-        let text = format!(
-            "the query time range exceeds the limit (query length: {length}, limit: {limit}) (--query-range.max-query-length)"
-        );
-        return Err(ApiError::new(ErrorKind::Invalid, text));
-    }
+    super::params::check_length(end - start, max_length)
+        .inspect_err(|_| api.engine.metrics.limit_hit("--query-range.max-query-length"))?;
     let align = |t: i64| if aligns_range { t - t.rem_euclid(step) } else { t };
     Ok((align(start), align(end), step))
 }

@@ -5,7 +5,7 @@ use super::error::ApiError;
 use super::params::Params;
 use super::raw::Raw;
 use super::response;
-use crate::api::federate::DEFAULT_TSDB_ENTRIES;
+use crate::api::collector::DEFAULT_TSDB_ENTRIES;
 use axum::extract::State;
 use axum::response::Response;
 use farview_model::time::unix_millis;
@@ -151,7 +151,7 @@ pub(super) async fn tsdb(State(api): State<Arc<Api>>, params: Params) -> Result<
     };
     let matchers = params.one_selector("match[]")?;
     let run = params.run(&api.settings, api.engine.budget())?;
-    let status = api.federate.tsdb_status(&run, limit, &matchers).await?;
+    let status = api.collector.tsdb_status(&run, limit, &matchers).await?;
     Ok(response::json(&json!(status), &run.notes()))
 }
 

@@ -77,7 +77,7 @@ pub(super) async fn find(api: &Api, run: &Arc<QueryRun>, now: i64) -> Result<Vec
     let (metrics, recorded, groups) = tokio::try_join!(
         values(METRIC_NAME, Vec::new()),
         values(USED.1, vec![Matcher::equal(METRIC_NAME, USED.0)]),
-        api.federate.rules(run, RuleFilter::default()),
+        api.collector.rules(run, RuleFilter::default()),
     )?;
     let used = recorded.into_iter().chain(fanout.usage.used_since(run.tenant.scope(), now - PERIOD)).collect();
     let engine = Arc::clone(&api.engine.engine);

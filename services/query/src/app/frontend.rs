@@ -3,11 +3,14 @@
 //! The query service has the cache and the queue. Evaluating queries here instead would need its replica labels and other settings, which the
 //! flags of a frontend do not have.
 
+mod limits;
+
+use crate::api::params::Params;
 use crate::config::frontend::FrontendFlags;
 use anyhow::Context;
 use axum::Router;
 use axum::body::Body;
-use axum::extract::{ConnectInfo, Request, State};
+use axum::extract::{ConnectInfo, FromRequest, Request, State};
 use axum::http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use axum::routing::any;
@@ -25,8 +28,9 @@ const HOP_HEADERS: [&str; 7] = ["connection", "keep-alive", "te", "trailer", "tr
 const IDLE_CONNECTIONS: usize = 100;
 /// The header in which a query service gets the tenant.
 const TENANT: &str = "thanos-tenant";
-/// The flags of the frontend that have an effect here, without `query-frontend.`.
-const USED_FLAGS: [&str; 3] = ["downstream-", "tenant-header", "default-tenant-id"];
+/// Parts of the names of the flags that have an effect here.
+const USED_FLAGS: [&str; 6] =
+    ["downstream-", "tenant-header", "default-tenant-id", "max-query-length", "partial-response", "default-time-range"];
 
 /// The part of `--query-frontend.downstream-tripper-config` that has an effect. The other keys tune the connections of Go.
 #[derive(Default, serde::Deserialize)]
@@ -42,8 +46,8 @@ pub struct FrontendConfig {
     service: ServiceFlags,
     #[command(flatten)]
     frontend: FrontendFlags,
-    /// Accepted for compatibility with Thanos: the query service answers requests of other sites.
-    #[arg(long = "web.disable-cors", hide = true)]
+    /// Do not let pages of other sites read the answers.
+    #[arg(long = "web.disable-cors")]
     disable_cors: bool,
     /// Accepted for compatibility with Thanos: only the query service parses queries.
     #[arg(long = "enable-feature", hide = true)]
@@ -92,6 +96,8 @@ struct Downstream {
     client: HttpClient,
     tenant_header: HeaderName,
     default_tenant: Option<HeaderValue>,
+    flags: FrontendFlags,
+    disable_cors: bool,
 }
 
 fn without_hops(mut headers: HeaderMap) -> HeaderMap {
@@ -127,11 +133,18 @@ async fn forward(State(downstream): State<Arc<Downstream>>, request: Request) ->
         Ok(body) => body,
         Err(error) => return (StatusCode::BAD_REQUEST, error.to_string()).into_response(),
     };
+    let params = Params::from_request(Request::from_parts(head.clone(), body.clone().into()), &()).await;
+    if let Err(error) = params.and_then(|params| limits::apply(&downstream.flags, &params, &mut url)) {
+        return error.into_response();
+    }
     let request = downstream.client.request(head.method, url).headers(without_hops(head.headers)).body(body);
     match downstream.client.send(request).await {
         Ok(answer) => {
-            (answer.status(), without_hops(answer.headers().clone()), Body::from_stream(answer.bytes_stream()))
-                .into_response()
+            let mut headers = without_hops(answer.headers().clone());
+            if downstream.disable_cors {
+                headers.remove(header::ACCESS_CONTROL_ALLOW_ORIGIN);
+            }
+            (answer.status(), headers, Body::from_stream(answer.bytes_stream())).into_response()
         }
         Err(error) => {
             let error = format!("the query service at --query-frontend.downstream-url does not answer: {error}");
@@ -167,6 +180,8 @@ impl farview_bootstrap::App for Frontend {
             client: HttpClient::new(settings)?,
             tenant_header: tenant_header.parse().context("--query-frontend.tenant-header")?,
             default_tenant: default_tenant.context("--query-frontend.default-tenant-id")?,
+            flags: config.frontend,
+            disable_cors: config.disable_cors,
         });
         let routes = Router::new().route("/", forward.clone()).route("/{*path}", forward).with_state(downstream);
         let compression =

@@ -18,7 +18,7 @@ pub(super) struct Steps {
 
 /// Steps that are cached under one key.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Part {
+pub(super) struct CachedSteps {
     /// The end of the key.
     pub(super) name: String,
     /// Indices of those of its steps that the query has.
@@ -50,23 +50,23 @@ impl Steps {
     }
 
     /// Returns all steps as one part, which only queries with the same times share.
-    pub(super) fn undivided(self, end: i64) -> Vec<Part> {
-        vec![Part { name: format!("{}..{end}", self.start), steps: 0..self.count }]
+    pub(super) fn undivided(self, end: i64) -> Vec<CachedSteps> {
+        vec![CachedSteps { name: format!("{}..{end}", self.start), steps: 0..self.count }]
     }
 
     /// Returns the parts in order. The last `margin` steps may depend on where the query ends, and are a part of their own. The query
     /// must have more steps than that.
-    pub(super) fn parts(self, margin: i64) -> Vec<Part> {
+    pub(super) fn parts(self, margin: i64) -> Vec<CachedSteps> {
         let (first, phase) = (self.start.div_euclid(self.step), self.start.rem_euclid(self.step));
         let (mut parts, mut from, until) = (Vec::new(), 0, self.count - margin);
         while from < until {
             let number = (first + from).div_euclid(PART);
             let end = ((number + 1) * PART - first).min(until);
-            parts.push(Part { name: format!("{margin}/{phase}+{number}"), steps: from..end });
+            parts.push(CachedSteps { name: format!("{margin}/{phase}+{number}"), steps: from..end });
             from = end;
         }
         let last = until..self.count;
-        parts.push(Part { name: format!("{margin}/..{}", self.times(&last).maxt), steps: last });
+        parts.push(CachedSteps { name: format!("{margin}/..{}", self.times(&last).maxt), steps: last });
         parts.retain(|part| !part.steps.is_empty());
         parts
     }
@@ -127,7 +127,7 @@ mod tests {
         fn a_moved_query_has_the_same_parts_for_the_same_times(start in -10_000..10_000i64, step in 1..40i64, moved in 0..99i64) {
             let names = |start| -> HashMap<i64, String> {
                 let steps = Steps { start, step, count: 200 };
-                let name = |part: Part| part.steps.map(move |k| (start + k * step, part.name.clone()));
+                let name = |part: CachedSteps| part.steps.map(move |k| (start + k * step, part.name.clone()));
                 steps.parts(0).into_iter().flat_map(name).collect()
             };
             let (before, after) = (names(start), names(start + moved * step));

@@ -1,15 +1,16 @@
 //! Answers a range query from cached parts, and from evaluations of the other steps.
 
 use super::entry::{Entry, cut};
-use super::parts::{Part, Steps, outside};
+use super::parts::{CachedSteps, Steps, outside};
 use super::storage::Storage;
-use super::{Cache, Status};
+use super::{Cache, Status, earlier};
 use crate::endpoints::timeline::Timeline;
 use crate::evaluate::QueryError;
 use crate::evaluate::evaluated::Evaluated;
 use crate::evaluate::query::{Query, When};
 use crate::request::Notes;
 use crate::request::QueryRun;
+use crate::select::Fanout;
 use crate::select::reach::Reach;
 use crate::select::sizes::Size;
 use farview_host::blocking;
@@ -20,7 +21,9 @@ use farview_promql::annotations::{Annotations, Raised};
 use farview_promql::divide::Grid;
 use farview_promql::engine::Value;
 use farview_series::DedupFunc;
+use farview_storeapi::Role;
 use farview_storeapi::fingerprints::FingerprintsRequest;
+use futures::FutureExt as _;
 use futures::future::try_join_all;
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -39,13 +42,36 @@ type UsedEntry = (Entry, Vec<Range<i64>>);
 /// An entry that will be made from an answer: its key, steps and annotations.
 type NewEntry = (String, Range<i64>, Notes);
 
+/// The steps of a query, and the times that they read.
+#[derive(Clone)]
+struct Scope {
+    steps: Steps,
+    /// The requested end, in ms.
+    end: i64,
+    reach: Reach,
+    request: FingerprintsRequest,
+    /// Whether the query ends at about the current time.
+    is_recent: bool,
+}
+
+/// An answer that is right if the timeline of its plan is current.
+struct Draft {
+    answer: Evaluated,
+    status: Status,
+    /// The times on which its cached steps depend.
+    trusted: Vec<TimeRange>,
+    /// The entries that are worth storing, and the annotations of their steps.
+    new: Vec<NewEntry>,
+    raised: Vec<Raised>,
+}
+
 /// The division of a query.
 struct Plan {
     steps: Steps,
     reach: Reach,
     request: FingerprintsRequest,
     timeline: Arc<Timeline>,
-    parts: Vec<Part>,
+    parts: Vec<CachedSteps>,
     /// Whether the query is cached only as a whole.
     is_undivided: bool,
     /// The time before and after its windows on which the value of a step may depend, in ms.
@@ -67,7 +93,7 @@ impl Plan {
     }
 
     /// Returns the first consecutive steps of a part that read only settled data up to the time `newest`.
-    fn settled(&self, part: &Part, newest: i64) -> Range<i64> {
+    fn settled(&self, part: &CachedSteps, newest: i64) -> Range<i64> {
         let mut unsettled = self.timeline.unsettled(self.read_by(&part.steps));
         unsettled.push(TimeRange::new(newest.saturating_add(1), i64::MAX));
         let are_settled = |steps: &Range<i64>| {
@@ -108,6 +134,32 @@ fn notes_of(entry: &Entry) -> Notes {
     Notes { warnings: entry.warnings.clone(), infos: entry.infos.clone(), complete: true }
 }
 
+/// Keeps parts of the series, unless their data have changed during the evaluation. Returns the series.
+async fn keep(
+    fanout: Arc<Fanout>,
+    storage: Storage,
+    run: Arc<QueryRun>,
+    plan: Plan,
+    new: Vec<NewEntry>,
+    series: Vec<Series>,
+    raised: Vec<Raised>,
+) -> Vec<Series> {
+    let Ok(after) = earlier::current(&fanout, &run, &plan.request).await else { return series };
+    blocking(move || {
+        storage.put(new.into_iter().filter_map(|(key, steps, notes)| {
+            let times = plan.steps.times(&steps);
+            let read = plan.read_by_entry(times);
+            let digest = plan.timeline.digest(read).filter(|before| after.digest(read) == Some(*before))?;
+            let mut entry = Entry::new(times, plan.steps.step, digest, series.iter().filter_map(|one| cut(one, times)));
+            (entry.warnings, entry.infos) = (notes.warnings, notes.infos);
+            entry.set_raised(&raised);
+            Some((key, entry))
+        }));
+        series
+    })
+    .await
+}
+
 impl Cache {
     /// Answers a query. `bypass` is a reason not to use the cache.
     pub(crate) async fn evaluate(
@@ -116,25 +168,108 @@ impl Cache {
         query: &Query,
         bypass: Option<&'static str>,
     ) -> Result<(Evaluated, Status), QueryError> {
-        let mut status = Status::Off;
-        if let (Some(storage), When::Range { start, end, step }) = (&self.ranges, query.when) {
-            let steps = Steps { start, step, count: (end - start) / step + 1 };
-            let plan = match bypass {
-                Some(reason) => Err(reason),
-                None => self.plan(run, query, steps, end).await,
-            };
-            status = match plan {
-                Err(reason) => Status::Bypass(reason),
-                Ok(plan) => match self.answer(storage, run, query, plan).await? {
-                    Some(answer) => return Ok(answer),
-                    None => Status::Bypass("the cached parts exceed a limit"),
-                },
-            };
+        let (Some(storage), When::Range { start, end, step }) = (&self.ranges, query.when) else {
+            return self.without_cache(run, query, Status::Off).await;
+        };
+        let steps = Steps { start, step, count: (end - start) / step + 1 };
+        let scope = match bypass.map_or_else(|| self.scope(run, query, steps, end), Err) {
+            Ok(scope) => scope,
+            Err(reason) => return self.without_cache(run, query, Status::Bypass(reason)).await,
+        };
+        if self.engine.fanout.endpoints.announcements().iter().any(|info| info.role() == Role::Query) {
+            return Box::pin(self.in_one_round_trip(storage, run, query, scope)).await;
         }
+        let timeline = self.timeline(run, &scope.request).await;
+        self.with_plan(storage, run, query, timeline.map(|timeline| self.plan(run, query, scope, Arc::new(timeline))))
+            .await
+    }
+
+    async fn without_cache(
+        &self,
+        run: &Arc<QueryRun>,
+        query: &Query,
+        status: Status,
+    ) -> Result<(Evaluated, Status), QueryError> {
         Ok((Evaluated::of(&self.engine, run, query.clone()).await?, status))
     }
 
-    async fn plan(&self, run: &Arc<QueryRun>, query: &Query, steps: Steps, end: i64) -> Result<Plan, &'static str> {
+    /// Answers a query by a plan for the current timeline.
+    async fn with_plan(
+        &self,
+        storage: &Storage,
+        run: &Arc<QueryRun>,
+        query: &Query,
+        plan: Result<Plan, &'static str>,
+    ) -> Result<(Evaluated, Status), QueryError> {
+        let plan = match plan {
+            Ok(plan) => plan,
+            Err(reason) => return self.without_cache(run, query, Status::Bypass(reason)).await,
+        };
+        // Leaves are chosen by the same timeline, so that the entries have the data that their fingerprints stand for.
+        let confirmed = run.fork_with(Some(Arc::clone(&plan.timeline)));
+        let Some(Draft { mut answer, status, new, raised, .. }) = self.draft(storage, &confirmed, query, &plan).await?
+        else {
+            return self.without_cache(run, query, Status::Bypass("the cached parts exceed a limit")).await;
+        };
+        if !new.is_empty() {
+            let fanout = Arc::clone(&self.engine.fanout);
+            answer.value =
+                Value::Matrix(keep(fanout, storage.clone(), confirmed, plan, new, matrix(answer.value), raised).await);
+        }
+        Ok((answer, status))
+    }
+
+    /// Answers a query by the [`earlier`] timeline, and again if its cached steps turn out to be outdated.
+    async fn in_one_round_trip(
+        &self,
+        storage: &Storage,
+        run: &Arc<QueryRun>,
+        query: &Query,
+        scope: Scope,
+    ) -> Result<(Evaluated, Status), QueryError> {
+        let question = self.keys_of(run, query, scope.steps)("");
+        let asking = run.fork();
+        let current = async { Ok(self.timeline(&asking, &scope.request).await.map(Arc::new)) };
+        let Some(timeline) = self.earlier.get(&question).await else {
+            let (current, (answer, status)) = tokio::try_join!(current, self.without_cache(run, query, Status::Miss))?;
+            self.earlier.set(question, current.clone().ok(), None).await;
+            return Ok((answer, current.err().map_or(status, Status::Bypass)));
+        };
+        let plan = self.plan(run, query, scope.clone(), timeline);
+        let (current, draft) = tokio::try_join!(current, self.draft(storage, run, query, &plan))?;
+        let timeline = current.clone().ok();
+        let current = current.map(|timeline| self.plan(run, query, scope, timeline));
+        let alike =
+            current.as_ref().ok().filter(|current| current.parts == plan.parts && current.margin == plan.margin);
+        let is_unchanged = |times: &TimeRange| {
+            alike.is_some_and(|current| current.timeline.digest(*times) == plan.timeline.digest(*times))
+        };
+        let Some(Draft { answer, status, new, raised, .. }) =
+            draft.filter(|draft| draft.trusted.iter().all(is_unchanged))
+        else {
+            self.earlier.set(question, timeline, None).await;
+            return self.with_plan(storage, run, query, current).await;
+        };
+        let mut storing = None;
+        if let Value::Matrix(series) = &answer.value
+            && alike.is_some()
+            && !new.is_empty()
+            && let Ok(held) = run.budget.reserve(answer.memory.bytes())
+        {
+            let kept =
+                keep(Arc::clone(&self.engine.fanout), storage.clone(), asking, plan, new, series.clone(), raised);
+            storing = Some(tokio::spawn(kept.map(|_| drop(held))).map(drop).boxed().shared());
+        }
+        self.earlier.set(question, timeline, storing).await;
+        Ok((answer, current.err().map_or(status, Status::Bypass)))
+    }
+
+    fn keys_of(&self, run: &QueryRun, query: &Query, steps: Steps) -> impl Fn(&str) -> String + use<> {
+        let Query { text, resolutions, lookback_delta, shard, .. } = query;
+        self.keys(run, format_args!("{} {resolutions:?} {lookback_delta:?} {shard:?} {text}", steps.step))
+    }
+
+    fn scope(&self, run: &QueryRun, query: &Query, steps: Steps, end: i64) -> Result<Scope, &'static str> {
         let engine = &self.engine;
         let lookback = query.lookback_delta.or_else(|| engine.lookback(query.resolutions));
         let lookback = lookback.unwrap_or(engine.engine.options().lookback_delta);
@@ -153,7 +288,14 @@ impl Cache {
             }
         }
         let request = FingerprintsRequest { range, selectors: reach.selectors.clone(), labels_only: false };
-        let timeline = Arc::new(self.timeline(run, &request).await?);
+        Ok(Scope { steps, end, reach, request, is_recent })
+    }
+
+    fn plan(&self, run: &QueryRun, query: &Query, scope: Scope, timeline: Arc<Timeline>) -> Plan {
+        let Scope { steps, end, reach, request, is_recent } = scope;
+        let engine = &self.engine;
+        let widest = Grid::margin(query.resolutions.max());
+        let read = reach.read_by(steps.times(&(0..steps.count)), widest);
         let margin = if timeline.has_downsampled(read, query.resolutions.max()) {
             widest
         } else if timeline.has_several_sources(read, &run.replica_labels) {
@@ -168,21 +310,20 @@ impl Cache {
             // The other algorithms stay with a replica, so that their choice depends on all earlier samples.
             || margin > 0 && engine.dedup != DedupFunc::Fill && !run.replica_labels.is_empty();
         let parts = if is_undivided { steps.undivided(end) } else { steps.parts(steps.covering(margin)) };
-        Ok(Plan { steps, reach, request, timeline, parts, is_undivided, margin, is_recent })
+        Plan { steps, reach, request, timeline, parts, is_undivided, margin, is_recent }
     }
 
     /// Returns `None` if the query has to be evaluated as a whole, so that the engine applies its limits.
-    async fn answer(
+    async fn draft(
         &self,
         storage: &Storage,
         run: &Arc<QueryRun>,
         query: &Query,
-        plan: Plan,
-    ) -> Result<Option<(Evaluated, Status)>, QueryError> {
-        let (steps, Query { text, resolutions, lookback_delta, shard, .. }) = (plan.steps, query);
-        // Leaves are chosen by the same timeline, so that the entries have the data that their fingerprints stand for.
-        let run = &run.fork_with(Some(Arc::clone(&plan.timeline)));
-        let key = self.keys(run, format_args!("{} {resolutions:?} {lookback_delta:?} {shard:?} {text}", steps.step));
+        plan: &Plan,
+    ) -> Result<Option<Draft>, QueryError> {
+        let steps = plan.steps;
+        let text = &query.text;
+        let key = self.keys_of(run, query, steps);
         let keys: Vec<String> = plan.parts.iter().map(|part| key(&part.name)).collect();
         let is_valid = |entry: &Entry| entry.has_digest(plan.timeline.digest(plan.read_by_entry(entry.times())));
         let (entries, held) = storage.get(&keys, &run.budget, is_valid).await;
@@ -198,7 +339,8 @@ impl Cache {
         self.metrics.step_hits.inc_by((steps.count - evaluated) as u64);
         let old_notes: Vec<Option<Notes>> = entries.iter().map(|entry| entry.as_ref().map(notes_of)).collect();
 
-        let (mut answer, status) = if evaluated == steps.count {
+        let trusted = Vec::from_iter(entries.iter().flatten().map(|entry| plan.read_by_entry(entry.times())));
+        let (answer, status) = if evaluated == steps.count {
             drop((entries, held));
             (Evaluated::of(&self.engine, run, query.clone()).await?, Status::Miss)
         } else {
@@ -206,11 +348,13 @@ impl Cache {
             let used =
                 entries.into_iter().zip(&cached).filter_map(|(entry, cached)| Some((entry?, outside(cached, &runs))));
             let used: Vec<_> = used.filter(|(_, pieces)| !pieces.is_empty()).collect();
-            let Some(answer) = self.combine(run, query, &plan, (used, held), &runs).await? else { return Ok(None) };
+            let Some(answer) = self.combine(run, query, plan, (used, held), &runs).await? else { return Ok(None) };
             (answer, if runs.is_empty() { Status::Hit } else { Status::Partial })
         };
+        let mut draft = Draft { answer, status, trusted, new: Vec::new(), raised: Vec::new() };
+        let answer = &draft.answer;
         if !answer.notes.complete {
-            return Ok(Some((answer, status)));
+            return Ok(Some(draft));
         }
 
         let (notes, raised) = match answer.annotations.by_step() {
@@ -220,7 +364,7 @@ impl Cache {
                 (Notes::COMPLETE.with(&answer.annotations.about_the_expression(), text), raised)
             }
             // The annotations would be wrong for another range.
-            _ => return Ok(Some((answer, status))),
+            _ => return Ok(Some(draft)),
         };
         let (mut new, mut is_worthwhile, newest) = (Vec::new(), false, storage.newest());
         for (((part, key), cached), old_notes) in plan.parts.iter().zip(keys).zip(cached).zip(old_notes) {
@@ -232,37 +376,10 @@ impl Cache {
             }
         }
         if is_worthwhile {
-            answer.value = Value::Matrix(self.keep(storage, run, plan, new, matrix(answer.value), raised).await);
+            draft.new = new;
+            draft.raised = raised;
         }
-        Ok(Some((answer, status)))
-    }
-
-    /// Keeps parts of the series, unless their data have changed during the evaluation. Returns the series.
-    async fn keep(
-        &self,
-        storage: &Storage,
-        run: &Arc<QueryRun>,
-        plan: Plan,
-        new: Vec<NewEntry>,
-        series: Vec<Series>,
-        raised: Vec<Raised>,
-    ) -> Vec<Series> {
-        let Ok(after) = self.timeline(run, &plan.request).await else { return series };
-        let storage = storage.clone();
-        blocking(move || {
-            storage.put(new.into_iter().filter_map(|(key, steps, notes)| {
-                let times = plan.steps.times(&steps);
-                let read = plan.read_by_entry(times);
-                let digest = plan.timeline.digest(read).filter(|before| after.digest(read) == Some(*before))?;
-                let mut entry =
-                    Entry::new(times, plan.steps.step, digest, series.iter().filter_map(|one| cut(one, times)));
-                (entry.warnings, entry.infos) = (notes.warnings, notes.infos);
-                entry.set_raised(&raised);
-                Some((key, entry))
-            }));
-            series
-        })
-        .await
+        Ok(Some(draft))
     }
 
     /// Evaluates the runs, and joins them with the given steps of entries.

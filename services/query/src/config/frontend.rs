@@ -89,10 +89,10 @@ pub(crate) struct FrontendFlags {
     #[arg(long = "query-frontend.slow-query-logs-user-header", value_name = "HEADER")]
     pub(crate) user_header: Option<String>,
     /// Overrides --query.tenant-header.
-    #[arg(long = "query-frontend.tenant-header", value_name = "HEADER", hide = true)]
+    #[arg(long = "query-frontend.tenant-header", value_name = "HEADER")]
     pub(crate) frontend_tenant_header: Option<String>,
     /// Overrides --query.default-tenant-id.
-    #[arg(long = "query-frontend.default-tenant-id", value_name = "ID", hide = true)]
+    #[arg(long = "query-frontend.default-tenant-id", value_name = "ID")]
     pub(crate) frontend_default_tenant: Option<String>,
     /// Not supported: use --query.tenant-header.
     #[arg(long = "query-frontend.tenant-certificate-field", hide = true)]

@@ -25,10 +25,6 @@ pub(crate) struct Hidden {
     is_indirect: bool,
 }
 
-fn includes(labels: &Labels, stream: &Labels) -> bool {
-    stream.iter().all(|(name, value)| labels.get(name) == Some(value))
-}
-
 fn without(labels: &Labels, replica_labels: &[String]) -> Labels {
     labels.without(|name| replica_labels.iter().any(|label| label == name))
 }
@@ -68,7 +64,7 @@ impl Hidden {
         let is_foreign = |set: &&Labels| {
             !exact.contains(set)
                 && (in_buckets.contains(set) || !own.contains(&without(set, replica_labels)))
-                && !exact.iter().any(|stream| includes(stream, set))
+                && !exact.iter().any(|stream| stream.includes(set))
         };
         let foreign = all.iter().flat_map(|info| &info.label_sets).filter(is_foreign).cloned().collect();
         Self { open: open.clone(), own, foreign, other_buckets, is_indirect: false }
@@ -88,7 +84,7 @@ impl Hidden {
     pub(crate) fn remark_about(&self, endpoint: &Endpoint) -> Option<String> {
         let info = endpoint.info.as_ref()?;
         let is_unknown = !info.role().has_own_data() && info.bucket_id == 0 && !info.deletions.contains(&self.open);
-        let has_stream = || info.label_sets.iter().any(|set| self.own.iter().any(|stream| includes(set, stream)));
+        let has_stream = || info.label_sets.iter().any(|set| self.own.iter().any(|stream| set.includes(stream)));
         (is_unknown && has_stream()).then(|| {
             format!(
                 "deletion {} also hides the matching samples of {}, which has the same external labels and does not name its bucket",
@@ -106,8 +102,8 @@ impl Hidden {
     /// Returns whether samples of a series are hidden.
     pub(crate) fn matches(&self, labels: &Labels) -> bool {
         self.open.deletion.matches(labels)
-            && self.own.iter().any(|stream| includes(labels, stream))
-            && !self.foreign.iter().any(|stream| includes(labels, stream))
+            && self.own.iter().any(|stream| labels.includes(stream))
+            && !self.foreign.iter().any(|stream| labels.includes(stream))
     }
 
     /// Returns whether some endpoint has streams to which the deletion does not apply.
@@ -115,7 +111,8 @@ impl Hidden {
         !self.foreign.is_empty() || self.own.is_empty() || !self.other_buckets.is_empty() || self.is_indirect
     }
 
-    fn may_affect(&self, matchers: &[Matcher]) -> bool {
+    /// Returns whether a selector may match one of its streams.
+    pub(crate) fn may_affect(&self, matchers: &[Matcher]) -> bool {
         let is_selected = |stream: &Labels| {
             matchers.iter().all(|matcher| stream.get(matcher.name()).is_none_or(|value| matcher.matches(value)))
         };

@@ -3,27 +3,31 @@
 //! A receiver of Thanos serves its blocks for `--tsdb.retention`. Its installation may therefore have no store for them, or one with `--max-time`.
 
 use super::Endpoint;
-use crate::ledger::{Api, EndpointCriteria, Missing};
+use crate::ledger::{Api, EndpointCriteria, Ledger, Missing};
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{Component, EndpointInfo, Inherited, Role};
+use farview_storeapi::{Component, EndpointInfo, Role};
 
 /// Returns the time until which matching samples are not served, in ms.
-pub(super) fn until(all: &[Endpoint], missing: &[Missing], criteria: &EndpointCriteria<'_>) -> Option<i64> {
+pub(super) fn until(
+    all: &[Endpoint],
+    ledger: &Ledger,
+    missing: &[Missing],
+    criteria: &EndpointCriteria<'_>,
+) -> Option<i64> {
     // The ledger reports the stores that are away.
-    let is_unknown = |endpoint: &Endpoint| match endpoint.info.as_ref().map(|info| info.role()) {
-        Some(Role::Sidecar | Role::Receive | Role::Rule) => false,
-        Some(Role::Store) => endpoint.live.is_none(),
-        Some(Role::Query | Role::Other) | None => true,
-    };
-    if criteria.api != Api::Store
-        || all.iter().any(is_unknown)
-        || missing.iter().any(|one| one.component == Component::STORE)
-    {
+    if criteria.api != Api::Store || missing.iter().any(|one| one.component == Component::STORE) {
         return None;
     }
+    let may_serve = |endpoint: &Endpoint| match endpoint.info.as_ref().map(|info| info.role()) {
+        Some(Role::Sidecar | Role::Receive | Role::Rule) => false,
+        Some(Role::Store) => endpoint.live.is_none(),
+        Some(Role::Query | Role::Other) => true,
+        None => ledger.may_serve_blocks(&endpoint.address),
+    };
+    let knows_all_stores = !all.iter().any(may_serve);
     let announced = || all.iter().filter_map(|endpoint| endpoint.info.as_deref());
     let unserved = announced().filter_map(|receiver| {
-        let shards = receiver.shards.as_ref()?;
+        let shards = receiver.shards.as_ref().filter(|_| knows_all_stores)?;
         let in_blocks = shards.in_blocks.filter(|range| range.overlaps(criteria.range))?;
         receiver.label_sets.iter().find(|set| criteria.may_match(set))?;
         let stores = Vec::from_iter(announced().filter(|info| info.role() == Role::Store));
@@ -37,19 +41,33 @@ pub(super) fn until(all: &[Endpoint], missing: &[Missing], criteria: &EndpointCr
         let served = stores.map(|store| store.range().maxt).max().unwrap_or(i64::MIN);
         (served < newest).then(|| TimeRange::new(served + 1, in_blocks.maxt))
     });
-    let inherited = announced().filter_map(|member| {
-        let Inherited { times, uploaded } = member.shards.as_ref()?.inherited?;
-        member.label_sets.iter().find(|set| criteria.may_match(set))?;
-        let has_them = |store: &EndpointInfo| {
-            let is_own = |set: &Labels| member.label_sets.iter().any(|own| !own.is_empty() && set.with(own) == *set);
-            // A store of Thanos does not say when it has listed the bucket.
-            let listed_until = if store.version.is_empty() { i64::MAX - 1 } else { store.listed_until };
-            (store.bucket_id == member.bucket_id || store.label_sets.iter().any(is_own))
-                && listed_until >= uploaded.max(times.maxt)
-        };
-        (!announced().filter(|info| info.role() == Role::Store).any(has_them)).then_some(times)
+    let inherited = announced().filter(|member| criteria.may_select(&member.metric_names)).filter_map(|member| {
+        let inherited = member.shards.as_ref()?.inherited.as_ref()?;
+        inherited.label_sets.iter().find(|set| criteria.may_match(set))?;
+        (!announced().any(|other| inherited.is_served_by(other, member.bucket_id))).then_some(inherited.times)
     });
     unserved.chain(inherited).filter(|range| range.overlaps(criteria.range)).map(|range| range.maxt).max()
+}
+
+/// Returns a label that series had with Thanos and have lost at the takeover, if a request reads both times and does not join them.
+pub(super) fn lost_label(all: &[Endpoint], criteria: &EndpointCriteria<'_>) -> Option<String> {
+    let announced = all.iter().filter_map(|endpoint| endpoint.info.as_deref());
+    announced.filter(|member| criteria.api == Api::Store && criteria.may_select(&member.metric_names)).find_map(
+        |member| {
+            let inherited = member.shards.as_ref()?.inherited.as_ref()?;
+            if inherited.times.is_empty() || !criteria.range.contains(inherited.times.maxt) {
+                return None;
+            }
+            let streams = member.store.as_ref()?.tsdbs.iter().map(|stream| &stream.labels);
+            streams.filter(|stream| !stream.is_empty() && criteria.may_match(stream)).find_map(|stream| {
+                let earlier = inherited.label_sets.iter().find(|set| set.includes(stream))?;
+                let is_lost = |name: &&str| {
+                    stream.get(name).is_none() && !criteria.replica_labels.iter().any(|label| label == name)
+                };
+                earlier.iter().map(|(name, _)| name).find(is_lost).map(str::to_owned)
+            })
+        },
+    )
 }
 
 /// Reports whether stores have blocks of a receiver, and all of them have listed the bucket after a time, in Unix ms.

@@ -2,14 +2,12 @@
 //! when they are decoded.
 
 use crate::endpoints::Api;
-use crate::pushdown::distribute::Distribution;
-use crate::pushdown::leaves::Leaves;
+use crate::pushdown::Leaves;
 use crate::request::QueryRun;
 use crate::select::attached::Attached;
 use crate::select::{BatchReceiver, Fanout};
 use farview_leaf::series::{select_request, source_error, source_series};
 use farview_model::{Matcher, Reservation, TimeRange, rollup};
-use farview_promql::distribute::{Distributable, Distributed};
 use farview_promql::divide::{Divisible, Division};
 use farview_promql::resolution::Policy;
 use farview_promql::source::EmptySource;
@@ -25,8 +23,6 @@ pub(crate) struct FanoutQueryable {
     pub(crate) fanout: Arc<Fanout>,
     pub(crate) run: Arc<QueryRun>,
     pub(crate) dedup: DedupFunc,
-    /// Set if query services below this one may evaluate aggregations.
-    pub(crate) distribution: Option<Distribution>,
     pub(crate) leaves: Arc<Leaves>,
     /// Shard of the series to evaluate. `None` for all series.
     pub(crate) shard: Option<ShardInfo>,
@@ -71,16 +67,6 @@ impl Queryable for FanoutQueryable {
         }))
     }
 
-    fn distribute(&self, aggregation: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
-        let has_deleted = |select: &Select| !self.fanout.endpoints.deletions(&select.matchers, select.range).is_empty();
-        let Some(distribution) = self.distribution.as_ref().filter(|_| !aggregation.selects.iter().any(has_deleted))
-        else {
-            return Ok(None);
-        };
-        let _within = (self.runtime.enter(), self.span.enter());
-        distribution.distribute(&self.fanout, &self.run, aggregation).map_err(source_error)
-    }
-
     fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {
         // Leaves do not support shards and would evaluate all series.
         if self.shard.is_some() {
@@ -122,10 +108,6 @@ impl Queryable for ExplainSource {
     fn divide(&self, divisible: &Divisible) -> Result<Division, SourceError> {
         let _within = self.0.runtime.enter();
         Ok(self.0.leaves.explain(divisible))
-    }
-
-    fn distribute(&self, aggregation: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
-        Ok(self.0.distribution.as_ref().and_then(|all| all.explain(&self.0.fanout, &self.0.run, aggregation)))
     }
 
     fn margins(&self) -> [i64; 2] {

@@ -51,7 +51,8 @@ impl Ledger {
             let is_replaced = match &record.shards {
                 Some((group, slots)) => live.serves(group, *slots) || self.is_regrouped(record, &live),
                 None => {
-                    self.remove_held_data(record, &holders)
+                    self.remove_inherited_data(record)
+                        || self.remove_held_data(record, &holders)
                         || self.is_regrouped(record, &live)
                         || self.is_past_replica(record, (&holders, &replicas), &unreadable, now)
                 }
@@ -206,6 +207,24 @@ impl Ledger {
                 *range = range.union(deleted);
             }
         }
+    }
+
+    /// Removes the data of a receiver or ruler of Thanos that a member has taken over from its volume, once a store serves them.
+    /// Returns whether the record is replaced completely.
+    fn remove_inherited_data(&self, record: &mut Record) -> bool {
+        if record.data.is_empty() || !record.role().has_journal() {
+            return false;
+        }
+        let announced = || self.present.values().map(|(_, info)| info);
+        for member in announced().filter(|info| info.component == record.component) {
+            if let Some(inherited) = member.shards.as_ref().and_then(|shards| shards.inherited.as_ref())
+                && (inherited.times.is_empty()
+                    || announced().any(|other| inherited.is_served_by(other, member.bucket_id)))
+            {
+                record.data.retain(|labels, _| !inherited.label_sets.contains(labels));
+            }
+        }
+        record.data.is_empty()
     }
 
     /// Removes the data that endpoints of the same component have. Their records carry the expectation from then on.

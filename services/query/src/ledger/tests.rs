@@ -510,3 +510,31 @@ fn a_receiver_of_thanos_never_answers_for_another_one() {
     service.set("ring", [receiver("a", "west/a"), down("b")]);
     assert_eq!(service.between(START - HOUR, START), ["b"]);
 }
+
+#[test]
+fn a_receiver_of_thanos_is_replaced_when_a_store_serves_the_blocks_of_its_volume() {
+    let thanos = |set| info("receive", &[set], START - DAY, i64::MAX);
+    let times = TimeRange::new(START - DAY, START);
+    let inherited = Some(farview_storeapi::Inherited { label_sets: thanos("edge/0").label_sets, times, uploaded: 0 });
+    let shards =
+        Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, inherited, ..ShardsInfo::default() });
+    let store = |listed_until| {
+        up("s", EndpointInfo { listed_until, version: "1".to_owned(), ..info("store", &["edge/0"], 0, listed_until) })
+    };
+    let mut service = Service::new();
+    service
+        .set("stores", [store(START - MINUTE)])
+        .set("receivers", [up("0", thanos("edge/0")), up("1", thanos("edge/1"))]);
+    assert_eq!(service.set("receivers", [up("new", EndpointInfo { shards, ..thanos("edge") })]).named(), ["0", "1"]);
+    assert_eq!(service.wait(MINUTE).set("stores", [store(START + MINUTE)]).named(), ["1"]);
+}
+
+#[test]
+fn a_new_address_has_the_role_of_the_others_behind_its_name() {
+    let mut service = Service::new();
+    service
+        .set("sidecars", [sidecar("a", "west/a"), down("b")])
+        .set("stores", [store("s", &["west"], "1"), down("t")])
+        .set("other", [down("x")]);
+    assert_eq!(["b", "t", "x"].map(|address| service.ledger.may_serve_blocks(address)), [false, true, true]);
+}

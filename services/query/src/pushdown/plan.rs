@@ -1,7 +1,6 @@
 //! Assigns the steps of an aggregation to leaves.
 
 use super::pieces::Piece;
-use crate::pushdown::are_disjoint;
 use farview_model::{Labels, Slots};
 use farview_promql::distribute::{Grouping, Variant};
 use farview_promql::divide::Divisible;
@@ -13,6 +12,16 @@ use std::ops::Range;
 const MAX_STRETCHES: usize = 8;
 /// Maximum product of the numbers of pieces and of their borders. It limits the time for making a plan.
 const MAX_EFFORT: usize = 200_000;
+
+/// The plans that a query allows.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Rules<'a> {
+    /// Only these labels prove that data are different. Any label does if this is empty.
+    pub(super) partition_labels: &'a [String],
+    pub(super) uses_pairs: bool,
+    /// Set if the choice of a replica depends on all earlier samples. A query service must then evaluate all steps.
+    pub(super) only_query_services: bool,
+}
 
 /// Consecutive steps that are evaluated in the same place.
 pub(super) struct Stretch {
@@ -26,14 +35,16 @@ pub(super) struct Stretch {
 pub(super) struct Assignment {
     /// Index of the query that they evaluate.
     pub(super) variant: usize,
-    pub(super) parts: Vec<Part>,
+    pub(super) parts: Vec<Partition>,
 }
 
 /// The series that one leaf evaluates.
-#[derive(Clone)]
-pub(super) struct Part {
+#[derive(Clone, Default)]
+pub(super) struct Partition {
     /// The addresses of the leaves that have all of them.
     pub(super) leaves: Vec<String>,
+    /// Set for a [pair](super::pair): the addresses of all replicas. The first one is the leaf.
+    pub(super) replicas: Vec<String>,
     /// Their external labels without the replica labels.
     pub(super) groups: Vec<Labels>,
     pub(super) slots: Option<Slots>,
@@ -59,13 +70,17 @@ pub(super) fn from_series(divisible: &Divisible, reason: &str) -> Vec<Stretch> {
 }
 
 /// Divides all steps into stretches.
-pub(super) fn plan(pieces: &[Piece<'_>], divisible: &Divisible) -> Vec<Stretch> {
+pub(super) fn plan(pieces: &[Piece<'_>], divisible: &Divisible, rules: Rules<'_>) -> Vec<Stretch> {
     if pieces.is_empty() {
         return from_series(divisible, "no endpoint has matching data");
     }
     let (count, variants) = (divisible.grid.count, &divisible.aggregation.variants);
-    let stretch = |steps: Range<usize>| Stretch { assignment: assign(pieces, &steps, variants), steps };
+    let stretch = |steps: Range<usize>| Stretch { assignment: assign(pieces, &steps, variants, rules), steps };
     let whole = stretch(0..count);
+    let has_others = || pieces.iter().any(|piece| piece.holder.info.role() != Role::Query);
+    if rules.only_query_services && (whole.assignment.is_err() || has_others()) {
+        return from_series(divisible, "--deduplication.func is not the default");
+    }
     if whole.assignment.is_ok() {
         return with_required(vec![whole], pieces);
     }
@@ -111,7 +126,7 @@ fn worthwhile(mut stretches: Vec<Stretch>, divisible: &Divisible) -> Vec<Stretch
     stretches
 }
 
-/// Fills in [`Part::required`].
+/// Fills in [`Partition::required`].
 fn with_required(mut stretches: Vec<Stretch>, pieces: &[Piece<'_>]) -> Vec<Stretch> {
     for Stretch { steps, assignment } in &mut stretches {
         for part in assignment.iter_mut().flat_map(|assignment| &mut assignment.parts) {
@@ -126,7 +141,12 @@ fn with_required(mut stretches: Vec<Stretch>, pieces: &[Piece<'_>]) -> Vec<Stret
 }
 
 /// Finds a leaf for each group that some steps read, or returns the reason why there is none.
-fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> Result<Assignment, String> {
+fn assign(
+    pieces: &[Piece<'_>],
+    steps: &Range<usize>,
+    variants: &[Variant],
+    rules: Rules<'_>,
+) -> Result<Assignment, String> {
     let mut groups: BTreeMap<&Labels, Vec<&Piece<'_>>> = BTreeMap::new();
     for piece in pieces.iter().filter(|piece| piece.is_read_in(steps)) {
         if piece.holder.leaves.is_empty() {
@@ -134,7 +154,7 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
         }
         groups.entry(&piece.group).or_default().push(piece);
     }
-    let mut parts: Vec<Part> = Vec::new();
+    let mut parts: Vec<Partition> = Vec::new();
     for (group, pieces) in groups {
         let leaves = match common_leaves(&pieces) {
             Ok(leaves) => leaves,
@@ -142,7 +162,16 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
                 pieces.iter().for_each(|piece| add_share(&mut parts, piece));
                 continue;
             }
-            Err(reason) => return Err(reason),
+            Err(reason) => {
+                let replicas = sidecars(&pieces).filter(|_| rules.uses_pairs).ok_or(reason)?;
+                parts.push(Partition {
+                    leaves: replicas[..1].to_vec(),
+                    replicas,
+                    groups: vec![group.clone()],
+                    ..Partition::default()
+                });
+                continue;
+            }
         };
         let slots = pieces.iter().try_fold(Slots::default(), |all, piece| Some(all.union(piece.slots?)));
         let has_group = |leaf: &String| leaves.contains(&leaf.as_str());
@@ -155,25 +184,40 @@ fn assign(pieces: &[Piece<'_>], steps: &Range<usize>, variants: &[Variant]) -> R
             None => {
                 let leaves = leaves.into_iter().map(str::to_owned).collect();
                 let (groups, is_store) = (vec![group.clone()], pieces[0].holder.info.role() == Role::Store);
-                parts.push(Part {
-                    leaves,
-                    groups,
-                    slots,
-                    required: Vec::new(),
-                    is_share: false,
-                    is_store,
-                    helper: None,
-                });
+                parts.push(Partition { leaves, groups, slots, is_store, ..Partition::default() });
             }
         }
     }
-    let is_right =
-        |variant: &Variant| parts.len() < 2 || variant.apart_in.as_ref().is_some_and(|kept| are_apart(&parts, kept));
+    let is_undivided = parts.len() < 2 && parts.iter().all(|part| part.replicas.is_empty());
+    let is_right = |variant: &Variant| {
+        is_undivided || variant.apart_in.as_ref().is_some_and(|kept| are_apart(&parts, kept, rules))
+    };
     match variants.iter().position(is_right) {
         Some(variant) => Ok(Assignment { variant, parts }),
-        None if are_apart(&parts, &[]) => Err("the expression needs the series of several leaves at once".to_owned()),
+        None if are_apart(&parts, &[], rules) => {
+            Err("the expression needs the series of several leaves at once".to_owned())
+        }
         None => Err("the external labels do not prove that the leaves have different series".to_owned()),
     }
+}
+
+/// Returns the addresses of the sidecars that have the replicas of a group, in the order in which deduplication prefers them. Returns `None` if
+/// other endpoints have samples too, or if blocks overlap, as after a backfill.
+fn sidecars(pieces: &[&Piece<'_>]) -> Option<Vec<String>> {
+    let mut replicas: BTreeMap<&Labels, Vec<&Piece<'_>>> = BTreeMap::new();
+    for piece in pieces {
+        let known = replicas.entry(&piece.labels).or_default();
+        let clashes = |other: &&Piece<'_>| {
+            other.holder.address != piece.holder.address || other.extent.range.overlaps(piece.extent.range)
+        };
+        if piece.holder.info.role() != Role::Sidecar || piece.holder.leaves.len() != 1 || known.iter().any(clashes) {
+            return None;
+        }
+        known.push(piece);
+    }
+    let mut all = Vec::from_iter(replicas.into_values().map(|pieces| pieces[0]));
+    all.sort_by_key(|piece| piece.labels.without(|name| piece.group.get(name).is_some()));
+    Some(all.iter().map(|piece| piece.holder.address.to_owned()).collect())
 }
 
 /// Reports whether the members of one journal divide the series of a group. The replicas of a series are in different slots.
@@ -186,7 +230,7 @@ fn are_shares(pieces: &[&Piece<'_>]) -> bool {
     pieces.iter().all(|piece| is_share(piece) && journal(piece) == journal(pieces[0]))
 }
 
-fn add_share(parts: &mut Vec<Part>, piece: &Piece<'_>) {
+fn add_share(parts: &mut Vec<Partition>, piece: &Piece<'_>) {
     match parts.iter_mut().find(|part| part.is_share && part.slots == piece.slots && part.leaves == piece.holder.leaves)
     {
         Some(part) if part.groups.contains(&piece.group) => {}
@@ -194,15 +238,7 @@ fn add_share(parts: &mut Vec<Part>, piece: &Piece<'_>) {
         None => {
             let (leaves, groups) =
                 (piece.holder.leaves.iter().map(ToString::to_string).collect(), vec![piece.group.clone()]);
-            parts.push(Part {
-                leaves,
-                groups,
-                slots: piece.slots,
-                required: Vec::new(),
-                is_share: true,
-                is_store: false,
-                helper: None,
-            });
+            parts.push(Partition { leaves, groups, slots: piece.slots, is_share: true, ..Partition::default() });
         }
     }
 }
@@ -223,12 +259,20 @@ fn common_leaves<'a>(pieces: &[&Piece<'a>]) -> Result<Vec<&'a str>, String> {
 }
 
 /// Reports whether series of different parts always differ in a label that all groupings keep.
-fn are_apart(parts: &[Part], groupings: &[Grouping]) -> bool {
+fn are_apart(parts: &[Partition], groupings: &[Grouping], rules: Rules<'_>) -> bool {
     let is_kept = |name: &str| groupings.iter().all(|grouping| grouping.keeps(name));
+    if !is_kept(super::pair::INSTANCE) && parts.iter().any(|part| !part.replicas.is_empty()) {
+        return false;
+    }
+    let proves =
+        |name: &str| rules.partition_labels.is_empty() || rules.partition_labels.iter().any(|label| label == name);
+    let differ = |a: &Labels, b: &Labels| {
+        a.iter().any(|(name, value)| is_kept(name) && proves(name) && b.get(name).is_some_and(|other| other != value))
+    };
     let mut pairs = parts.iter().enumerate().flat_map(|(i, one)| parts[i + 1..].iter().map(move |other| (one, other)));
     pairs.all(|(one, other)| {
         // No label distinguishes the shares of a group, so the expression must not combine series before the last aggregation.
         let are_shares = one.is_share && other.is_share && one.slots != other.slots && groupings.is_empty();
-        one.groups.iter().all(|a| other.groups.iter().all(|b| are_shares && a == b || are_disjoint([a], [b], is_kept)))
+        one.groups.iter().all(|a| other.groups.iter().all(|b| are_shares && a == b || differ(a, b)))
     })
 }

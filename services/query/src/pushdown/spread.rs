@@ -1,6 +1,12 @@
 //! Spreads a large aggregation over all stores that can read its blocks. Each of them evaluates some of the steps.
+//!
+//! One store has only its own cores and its own line to the bucket, while the other stores may be idle. Steps are independent of each other, so
+//! they can be divided without merging any results. For example, two owners of the blocks and one further store each take 240 of 720 steps.
+//!
+//! The invariant: the new stretches have the steps of the old one, each step once and with all its partitions. Only the store that is asked
+//! first differs, so an owner still answers if that one fails.
 
-use super::plan::{Part, Stretch};
+use super::plan::{Partition, Stretch};
 use farview_promql::divide::Divisible;
 use std::collections::BTreeSet;
 
@@ -29,10 +35,10 @@ pub(super) fn spread(
         let parts = assignment.as_ref().map_or(&[][..], |assignment| &assignment.parts);
         let worth = worth * steps.len() as f64 / divisible.grid.count as f64 / parts.len() as f64;
         let most = (worth as usize).min(steps.len() / least as usize);
-        let owners = |part: &Part| if part.is_store { part.leaves.len() } else { 1 };
+        let owners = |part: &Partition| if part.is_store { part.leaves.len() } else { 1 };
         let mut helpers = vec![Vec::new(); parts.len()];
         for ways in parts.iter().map(owners).min().unwrap_or(most)..most {
-            let add = |(part, helpers): (&Part, &mut Vec<String>)| {
+            let add = |(part, helpers): (&Partition, &mut Vec<String>)| {
                 if part.is_store && owners(part) <= ways {
                     helpers.extend(members(&part.leaves[0]).into_iter().find(|member| busy.insert(member.clone())));
                 }

@@ -68,19 +68,20 @@ fn spread_over(stores: f64, query: &str, holders: &[Holder<'_>], max_resolution:
     Engine::new(EngineOptions::default()).unwrap().explain(&recorder, query, 0, 99 * MINUTE, MINUTE).unwrap();
     let divisible = recorder.0.into_inner().unwrap();
     let pieces = pieces::list(holders, &divisible, &["replica".to_owned()], max_resolution);
-    let texts = spread::spread(plan::plan(&pieces, &divisible), &divisible, stores, 0, |_| Vec::new()).into_iter().map(
-        |Stretch { steps, assignment }| {
-            let mut words = vec![format!("{steps:?}")];
-            for part in assignment.into_iter().flat_map(|assignment| assignment.parts) {
-                words.push(part.leaves.join("|"));
-                words.extend(part.slots.into_iter().flat_map(Slots::iter).map(|slot| format!("#{slot}")));
-                words.extend(
-                    part.required.into_iter().flat_map(|blocks| blocks.extents).flat_map(|block| block.sources),
-                );
-            }
-            words.join(" ")
-        },
-    );
+    let texts =
+        spread::spread(plan::plan(&pieces, &divisible, Rules::default()), &divisible, stores, 0, |_| Vec::new())
+            .into_iter()
+            .map(|Stretch { steps, assignment }| {
+                let mut words = vec![format!("{steps:?}")];
+                for part in assignment.into_iter().flat_map(|assignment| assignment.parts) {
+                    words.push(part.leaves.join("|"));
+                    words.extend(part.slots.into_iter().flat_map(Slots::iter).map(|slot| format!("#{slot}")));
+                    words.extend(
+                        part.required.into_iter().flat_map(|blocks| blocks.extents).flat_map(|block| block.sources),
+                    );
+                }
+                words.join(" ")
+            });
     texts.collect::<Vec<_>>().join(", ")
 }
 

@@ -1,6 +1,6 @@
 //! Merges the series of all endpoints.
 
-use super::sources::{Part, join_copies};
+use super::sources::{Subrequest, join_copies};
 use super::stream::EndpointTask;
 use super::{Batch, FRAMES_AHEAD, Fanout, Message, StreamError, cancelled, criteria, size_bytes};
 use crate::call::Timing;
@@ -78,7 +78,7 @@ impl Merger {
     }
 
     /// Queries one of several endpoints with the same data.
-    pub(super) fn add(&mut self, replicas: Vec<Endpoint>, slots: Option<Slots>, part: Part) {
+    pub(super) fn add(&mut self, replicas: Vec<Endpoint>, slots: Option<Slots>, part: Subrequest) {
         let (endpoint, (sender, receiver)) = (replicas[0].clone(), mpsc::channel(FRAMES_AHEAD));
         self.inputs.push(MergeInput { endpoint, receiver, has_answered: false, last: None, held: None });
         let (fanout, run, request) = (Arc::clone(&self.fanout), Arc::clone(&self.run), Arc::clone(&self.request));

@@ -8,7 +8,7 @@ use farview_promql::ast::{AggregateOp, At, Duration, Expr, Extension, Node, Vect
 const X_LOOKBACK: i64 = 3_600_000;
 
 /// The data that a query reads.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Reach {
     /// The different selectors.
     pub(crate) selectors: Vec<Vec<Matcher>>,

@@ -67,6 +67,12 @@ impl Sizes {
         chunks.unwrap_or(0.0) / STORE_PART.saturating_mul(self.limit.max(1)) as f64
     }
 
+    /// Reports whether selectors may have `factor` times as many chunks as another one.
+    pub(crate) fn may_exceed(&self, selectors: &[Vec<Matcher>], other: &[Matcher], factor: f64) -> bool {
+        let chunks = |matchers: &[Matcher]| self.known.lock().get(&hash(matchers)).map_or(0.0, |known| known.chunks);
+        self.limit == 0 || selectors.iter().map(|matchers| chunks(matchers)).sum::<f64>() >= factor * chunks(other)
+    }
+
     /// Estimates the size of selectors with their time ranges.
     pub(crate) fn of<'a>(&self, selectors: impl Iterator<Item = (&'a [Matcher], TimeRange)>) -> Size {
         let (mut chunks, mut size) = (0.0, Size::Small);

@@ -16,7 +16,7 @@ pub(super) const JOURNAL: &str = "journal-";
 
 /// A part of the series of an endpoint, which has its own request.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Part {
+pub(crate) struct Subrequest {
     /// Additional matchers for the series of this part.
     pub(crate) matchers: Vec<Matcher>,
     /// Replica labels that all of its series have. `None` if it may have several replicas, or if the endpoint sends the
@@ -25,9 +25,9 @@ pub(crate) struct Part {
 }
 
 /// Splits a request to an endpoint into one part for each replica. Together, the parts have all series.
-pub(crate) fn split_by_replica(info: &EndpointInfo, request: &SelectRequest) -> Vec<Part> {
+pub(crate) fn split_by_replica(info: &EndpointInfo, request: &SelectRequest) -> Vec<Subrequest> {
     if !info.version.is_empty() || request.skip_chunks || !request.sources {
-        return vec![Part::default()];
+        return vec![Subrequest::default()];
     }
     let is_replica = |name: &str| request.without_replica_labels.iter().any(|label| label == name);
     let may_match = |labels: &&Labels| {
@@ -37,20 +37,20 @@ pub(crate) fn split_by_replica(info: &EndpointInfo, request: &SelectRequest) -> 
         info.label_sets.iter().filter(may_match).map(|labels| labels.only(is_replica)).collect();
     let mut parts = Vec::new();
     if request.without_replica_labels.is_empty() {
-        parts.push(Part { matchers: Vec::new(), replica: Some(Labels::empty()) });
+        parts.push(Subrequest { matchers: Vec::new(), replica: Some(Labels::empty()) });
     } else if replicas.iter().any(|replica| !replica.is_empty()) {
         let replicas: Vec<&Labels> = replicas.iter().collect();
         split(&replicas, &request.without_replica_labels, &[], &mut parts);
     }
-    if parts.is_empty() || parts.len() > MAX_PARTS { vec![Part::default()] } else { parts }
+    if parts.is_empty() || parts.len() > MAX_PARTS { vec![Subrequest::default()] } else { parts }
 }
 
 /// Splits by the values of each replica label. Series with a value that the endpoint has not announced are a separate
 /// part.
-fn split(replicas: &[&Labels], names: &[String], matchers: &[Matcher], parts: &mut Vec<Part>) {
+fn split(replicas: &[&Labels], names: &[String], matchers: &[Matcher], parts: &mut Vec<Subrequest>) {
     let (Some(name), [_, _, ..]) = (names.first(), replicas) else {
         let replica = replicas.first().map(|labels| Labels::clone(labels));
-        parts.push(Part { matchers: matchers.to_vec(), replica });
+        parts.push(Subrequest { matchers: matchers.to_vec(), replica });
         return;
     };
     let value = |labels: &Labels| labels.get(name).unwrap_or_default().to_owned();
@@ -64,21 +64,21 @@ fn split(replicas: &[&Labels], names: &[String], matchers: &[Matcher], parts: &m
     }
     let known: Vec<String> = values.iter().map(|value| regex::escape(value)).collect();
     if let Ok(others) = Matcher::new(MatchOp::NotRegex, name.as_str(), known.join("|")) {
-        parts.push(Part { matchers: [matchers, &[others]].concat(), replica: None });
+        parts.push(Subrequest { matchers: [matchers, &[others]].concat(), replica: None });
     }
 }
 
 /// Sets the sources of an endpoint's chunks. Equal sources share memory.
 pub(crate) struct SourceTagger<'a> {
     endpoint: &'a str,
-    part: &'a Part,
+    part: &'a Subrequest,
     /// Replica labels that the series still have, because the endpoint cannot remove them.
     remaining_labels: &'a [String],
     known: Vec<Arc<Source>>,
 }
 
 impl<'a> SourceTagger<'a> {
-    pub(crate) fn new(endpoint: &'a str, part: &'a Part, remaining_labels: &'a [String]) -> Self {
+    pub(crate) fn new(endpoint: &'a str, part: &'a Subrequest, remaining_labels: &'a [String]) -> Self {
         Self { endpoint, part, remaining_labels, known: Vec::new() }
     }
 
@@ -199,7 +199,7 @@ mod tests {
     use farview_series::{DedupFunc, Merge, SeriesReader};
     use farview_storeapi::fingerprints::hash;
 
-    fn parts_of(sets: &[&[(&str, &str)]], without: &[&str], matchers: Vec<Matcher>) -> Vec<Part> {
+    fn parts_of(sets: &[&[(&str, &str)]], without: &[&str], matchers: Vec<Matcher>) -> Vec<Subrequest> {
         let label_sets = sets.iter().map(|set| Labels::from_pairs(set.iter().copied())).collect();
         let mut request = SelectRequest::new(TimeRange::ALL, matchers);
         request.sources = true;
@@ -208,9 +208,9 @@ mod tests {
     }
 
     /// Returns the part that has a series. Every series must be in exactly one part.
-    fn part_of<'a>(parts: &'a [Part], series: &[(&str, &str)]) -> &'a Part {
+    fn part_of<'a>(parts: &'a [Subrequest], series: &[(&str, &str)]) -> &'a Subrequest {
         let labels = Labels::from_pairs(series.iter().copied());
-        let has = |part: &&Part| {
+        let has = |part: &&Subrequest| {
             part.matchers.iter().all(|matcher| matcher.matches(labels.get(matcher.name()).unwrap_or_default()))
         };
         let mut all = parts.iter().filter(has);
@@ -240,15 +240,18 @@ mod tests {
     fn a_request_is_not_split_for_a_single_or_unknown_replica() {
         let one: &[_] = &[("c", "x"), ("replica", "a")];
         let a = Some(Labels::from_pairs([("replica", "a")]));
-        assert_eq!(parts_of(&[one], &["replica"], Vec::new()), [Part { matchers: Vec::new(), replica: a.clone() }]);
+        assert_eq!(
+            parts_of(&[one], &["replica"], Vec::new()),
+            [Subrequest { matchers: Vec::new(), replica: a.clone() }]
+        );
         let other: &[_] = &[("c", "y"), ("replica", "b")];
         let matchers = vec![Matcher::equal("c", "x")];
-        assert_eq!(parts_of(&[one, other], &["replica"], matchers), [Part { matchers: Vec::new(), replica: a }]);
-        assert_eq!(parts_of(&[&[("c", "x")]], &["replica"], Vec::new()), [Part::default()]);
+        assert_eq!(parts_of(&[one, other], &["replica"], matchers), [Subrequest { matchers: Vec::new(), replica: a }]);
+        assert_eq!(parts_of(&[&[("c", "x")]], &["replica"], Vec::new()), [Subrequest::default()]);
         let many: Vec<String> = (0..20).map(|number| number.to_string()).collect();
         let many: Vec<[(&str, &str); 1]> = many.iter().map(|value| [("replica", value.as_str())]).collect();
         let many: Vec<&[(&str, &str)]> = many.iter().map(|set| &set[..]).collect();
-        assert_eq!(parts_of(&many, &["replica"], Vec::new()), [Part::default()]);
+        assert_eq!(parts_of(&many, &["replica"], Vec::new()), [Subrequest::default()]);
     }
 
     /// Returns the combined times of sources, each with its endpoint, its replica and the times of its chunks.
@@ -262,7 +265,7 @@ mod tests {
             };
             let chunks = chunks.iter().flat_map(|times| AggrChunk::pack(&samples(times)).unwrap()).collect();
             let mut series = vec![ChunkSeries { labels: Labels::empty(), chunks }];
-            let part = Part { matchers: Vec::new(), replica: Some(Labels::from_pairs([("replica", replica)])) };
+            let part = Subrequest { matchers: Vec::new(), replica: Some(Labels::from_pairs([("replica", replica)])) };
             SourceTagger::new(endpoint, &part, &[]).tag(&mut series);
             merge.feed(input, series).unwrap();
             merge.finish(input);

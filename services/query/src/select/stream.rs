@@ -1,6 +1,6 @@
 //! Queries one endpoint, or its replicas, and forwards the frames to the merge.
 
-use super::sources::{Part, SourceTagger};
+use super::sources::{SourceTagger, Subrequest};
 use super::{Fanout, Message, StreamError, cancelled, size_bytes};
 use crate::call::{Attempt, Kind, Target};
 use crate::endpoints::{Endpoint, Hidden, unserved};
@@ -26,8 +26,8 @@ pub(super) struct EndpointTask {
     pub(super) replicas: Vec<Endpoint>,
     /// Slots to request from stores that divide the blocks among each other.
     pub(super) slots: Option<Slots>,
-    /// Part of the series to request.
-    pub(super) part: Part,
+    /// Subrequest of the series to request.
+    pub(super) part: Subrequest,
     pub(super) deletions: Arc<[Hidden]>,
     pub(super) sender: mpsc::Sender<Message>,
 }

@@ -32,7 +32,7 @@ impl Fanout {
             if !matching.missing.is_empty() || matching.known == 0 {
                 return Err("an expected endpoint is missing");
             }
-            if !matching.stale.is_empty() || matching.without_labels().len() > 1 {
+            if !matching.stale.is_empty() || matching.lost_label.is_some() || matching.without_labels().len() > 1 {
                 return Err("the answer has a warning about the endpoints");
             }
             endpoints.extend(matching.chosen.into_iter().map(|endpoint| (endpoint.address.clone(), endpoint)));

@@ -59,7 +59,7 @@ impl Info for RulerInfo {
         let mut shards = self.shards.info();
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
-        shards.inherited = self.inherited.as_ref().map(|state| *state.borrow());
+        shards.inherited = self.inherited.as_ref().map(|state| state.borrow().clone());
         let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {
             label_sets: vec![self.external.clone()],

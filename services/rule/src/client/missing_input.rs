@@ -15,7 +15,7 @@ pub(crate) const BUCKET: &str = "bucket";
 pub(crate) const MISSED: &str = "missed evaluations";
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Lack {
+pub(crate) struct MissingInput {
     /// The name of the source, and the labels that all of its series have. The name stays the same during an outage, and for its replicas.
     pub(crate) pattern: Pattern,
     /// The description.
@@ -26,7 +26,7 @@ pub(crate) struct Lack {
     pub(crate) complete_until: Option<i64>,
 }
 
-impl Lack {
+impl MissingInput {
     /// Creates a lack of data that may have any labels.
     pub(crate) fn of(source: impl Into<Arc<str>>, text: impl Into<String>) -> Self {
         Self {
@@ -94,8 +94,8 @@ impl Lack {
 mod tests {
     use super::*;
 
-    fn parse(text: String, replica_labels: Option<&str>) -> Lack {
-        Lack::new(Notice::parse(&text, 0), replica_labels)
+    fn parse(text: String, replica_labels: Option<&str>) -> MissingInput {
+        MissingInput::new(Notice::parse(&text, 0), replica_labels)
     }
 
     #[test]

@@ -1,4 +1,13 @@
 //! Evaluates a rule for past times: those after its cursor, and those in its gaps.
+//!
+//! A ruler that was down, or that lacked a cluster, would leave holes in recorded series and restart the `for` of alerts. But the data of these
+//! times exist or arrive later. So each rule remembers what it has not stored, and evaluates it with range queries.
+//!
+//! For example, the cluster `west` is away from 12:00 to 12:30. `sum by (cluster) (x)` stores the results of the other clusters on time, and
+//! keeps a [`Gap`] for those of `west`. At 12:30, [`RuleRun::fill`] stores only these. After a restart, [`RuleRun::catch_up`] evaluates the
+//! times after the cursor, for all results.
+//!
+//! The invariant: each result of a time up to the cursor is either stored or in a gap. It leaves the gap with complete data, or when it is too old.
 
 use super::inputs;
 use super::rule::RuleRun;
@@ -7,7 +16,7 @@ use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::status::gaps::Gap;
 use farview_model::is_stale_nan;
-use farview_rules::{Doubt, RuleState, Strategy, Unknown};
+use farview_rules::{AffectedResults, RuleState, Strategy, Unknown};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -20,7 +29,7 @@ const MAX_INSTANT_STEPS: usize = 2;
 const DELIVERY_MARGIN: i64 = 1_000;
 const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
-pub(super) enum MadeUp {
+pub(super) enum CatchUpOutcome {
     Done,
     /// The group does not accept partial answers, and a time lacks data.
     Incomplete,
@@ -61,7 +70,7 @@ impl RuleRun {
     }
 
     /// Evaluates the times after the cursor up to `last`. Other groups are waited for until `patience`.
-    pub(super) async fn make_up(&mut self, scope: &Scope, last: i64, patience: Instant) -> MadeUp {
+    pub(super) async fn catch_up(&mut self, scope: &Scope, last: i64, patience: Instant) -> CatchUpOutcome {
         let (schedule, aborts) = (scope.group().schedule, scope.group().strategy == Strategy::Abort);
         let times: Vec<i64> = schedule.times(self.cursor().unwrap_or(last) + 1, last).collect();
         while !times.is_empty()
@@ -74,22 +83,22 @@ impl RuleRun {
         // Results that become visible during the query may not be in its answer.
         let lacks: Vec<_> = times.iter().map(|time| inputs::lacks(scope, self.number, *time, false)).collect();
         if aborts && lacks.first().is_some_and(|first| !first.is_empty()) {
-            return MadeUp::Incomplete;
+            return CatchUpOutcome::Incomplete;
         }
-        let Some(answers) = self.answers(scope, &times).await else { return MadeUp::Unavailable };
+        let Some(answers) = self.answers(scope, &times).await else { return CatchUpOutcome::Unavailable };
         for ((time, answer), mut lacks) in times.into_iter().zip(answers).zip(lacks) {
             let result = answer.map(|answer| {
                 lacks.extend(answer.missing);
                 answer.samples
             });
             if aborts && !lacks.is_empty() {
-                return MadeUp::Incomplete;
+                return CatchUpOutcome::Incomplete;
             }
             // The status shows only the error of the current time.
-            drop(self.apply(scope, time, result, &self.doubt_of(scope, &lacks), true).await);
-            scope.shared.metrics.made_up.inc();
+            drop(self.apply(scope, time, result, &self.affected_by(scope, &lacks), true).await);
+            scope.shared.metrics.caught_up.inc();
         }
-        MadeUp::Done
+        CatchUpOutcome::Done
     }
 
     /// Returns the gaps whose sources may have returned.
@@ -100,7 +109,7 @@ impl RuleRun {
         let has_room = self.state.rule().alerting.is_some()
             || !scope.shared.output.is_stalled()
             || self.is_rebuilt && scope.shared.output.lost().is_none();
-        let has_data = move |gap: &Gap| !self.own_doubt.covers(&gap.doubt) || Some(gap.first) <= delivered;
+        let has_data = move |gap: &Gap| !self.affected_by_query.covers(&gap.affected) || Some(gap.first) <= delivered;
         self.gaps.iter().filter(move |gap| has_room && gap.retry.0 <= now && has_data(gap))
     }
 
@@ -114,19 +123,19 @@ impl RuleRun {
 
     /// Lets other rules go on without the gaps that the group has no time to fill. Those whose source is still missing stay as they are.
     pub(super) fn give_up_gaps(&mut self, scope: &Scope) {
-        for (first, last) in self.gaps.give_up(&self.doubt) {
+        for (first, last) in self.gaps.give_up(&self.affected) {
             scope.metrics.missed(first, last, scope.group().schedule.interval);
         }
         self.publish(scope);
     }
 
-    fn doubt_of_inputs(&self, scope: &Scope, t: i64) -> Doubt {
-        inputs::doubt(self.entry(scope), &inputs::lacks(scope, self.number, t, false))
+    fn affected_by_inputs(&self, scope: &Scope, t: i64) -> AffectedResults {
+        inputs::affected(self.entry(scope), &inputs::lacks(scope, self.number, t, false))
     }
 
     /// Returns the first of [`Self::wanted_gaps`] that does not wait for other rules.
     pub(super) fn ready_gap(&self, scope: &Scope) -> Option<&Gap> {
-        self.wanted_gaps(scope).find(|gap| !self.doubt_of_inputs(scope, gap.first).covers(&gap.doubt))
+        self.wanted_gaps(scope).find(|gap| !self.affected_by_inputs(scope, gap.first).covers(&gap.affected))
     }
 
     /// Fills the times up to `last` of [`Self::ready_gap`].
@@ -134,16 +143,17 @@ impl RuleRun {
         let Some(gap) = self.ready_gap(scope).filter(|gap| gap.first <= last).cloned() else { return };
         let (rule, schedule, cursor) =
             (Arc::clone(self.state.rule()), scope.group().schedule, self.cursor().unwrap_or(0));
-        let with_doubt = |time| (time, self.doubt_of_inputs(scope, time));
-        let delivered = self.last_delivered(scope).filter(|_| self.own_doubt.covers(&gap.doubt));
+        let with_affected = |time| (time, self.affected_by_inputs(scope, time));
+        let delivered = self.last_delivered(scope).filter(|_| self.affected_by_query.covers(&gap.affected));
         let last = delivered.map_or(last, |delivered| delivered.min(last));
-        let own = schedule.times(gap.first, gap.last.min(last)).map(with_doubt);
-        let mut steps: Vec<(i64, Doubt)> = own.take_while(|(_, doubt)| !doubt.covers(&gap.doubt)).collect();
+        let own = schedule.times(gap.first, gap.last.min(last)).map(with_affected);
+        let mut steps: Vec<(i64, AffectedResults)> =
+            own.take_while(|(_, affected)| !affected.covers(&gap.affected)).collect();
         let (Some(&(first, _)), Some(&(until, _))) = (steps.first(), steps.last()) else {
             // A reload has changed the times of the group.
             return self.gaps.fill(
                 &gap,
-                vec![(gap.first, Doubt::default())],
+                vec![(gap.first, AffectedResults::default())],
                 schedule.next(gap.first) - gap.first,
                 now(),
             );
@@ -151,29 +161,32 @@ impl RuleRun {
         let earlier = self.replay.as_deref().filter(|(time, _)| *time == schedule.previous(first));
         let (is_recording, ends_gap) = (rule.alerting.is_none(), schedule.next(until) > gap.last);
         // The times around the gap tell which series end at its first time, and after its last one.
-        let before = (is_recording && earlier.is_none()).then(|| (schedule.previous(first), Doubt::default()));
+        let before =
+            (is_recording && earlier.is_none()).then(|| (schedule.previous(first), AffectedResults::default()));
         let mut state = earlier.map_or_else(|| RuleState::new(Arc::clone(&rule)), |(_, state)| state.clone());
         steps.splice(..0, before);
-        steps.extend((is_recording && ends_gap && until < cursor).then(|| with_doubt(schedule.next(until))));
+        steps.extend((is_recording && ends_gap && until < cursor).then(|| with_affected(schedule.next(until))));
         let times: Vec<i64> = steps.iter().map(|(time, _)| *time).collect();
         let Some(answers) = self.answers(scope, &times).await else {
-            let left = schedule.times(first, until).map(|time| (time, gap.doubt.clone())).collect();
+            let left = schedule.times(first, until).map(|time| (time, gap.affected.clone())).collect();
             return self.gaps.fill(&gap, left, schedule.interval, now());
         };
         let (mut left, mut results) = (Vec::new(), Vec::new());
-        for ((time, doubt), answer) in steps.into_iter().zip(answers) {
-            let doubt =
-                answer.as_ref().map_or(Doubt::default(), |answer| doubt.union(&self.doubt_of(scope, &answer.missing)));
+        for ((time, affected), answer) in steps.into_iter().zip(answers) {
+            let affected = answer
+                .as_ref()
+                .map_or(AffectedResults::default(), |answer| affected.union(&self.affected_by(scope, &answer.missing)));
             let cx = scope.context(time);
             let output = answer
                 .ok()
-                .and_then(|answer| state.evaluate_partly(&cx, answer.samples, &doubt, &mut |_| Ok(Vec::new())).ok());
+                .and_then(|answer| state.evaluate_partly(&cx, answer.samples, &affected, &mut |_| Ok(Vec::new())).ok());
             let mut samples = output.filter(|_| is_recording && time >= first).unwrap_or_default().samples;
-            samples.retain(|sample| gap.doubt.affects(&sample.labels) && (time <= until || is_stale_nan(sample.value)));
+            samples
+                .retain(|sample| gap.affected.affects(&sample.labels) && (time <= until || is_stale_nan(sample.value)));
             results.extend((time >= first).then_some((time, samples)));
-            left.extend((first..=until).contains(&time).then(|| (time, gap.doubt.intersection(&doubt))));
+            left.extend((first..=until).contains(&time).then(|| (time, gap.affected.intersection(&affected))));
         }
-        scope.shared.metrics.made_up.inc_by(left.len() as u64);
+        scope.shared.metrics.caught_up.inc_by(left.len() as u64);
         self.gaps.fill(&gap, left, schedule.interval, now());
         self.replay = None;
         if !ends_gap {
@@ -185,7 +198,7 @@ impl RuleRun {
                 if until == cursor { Unknown::Offer } else { Unknown::Drop },
             );
         } else if until == cursor {
-            self.state.add_series(state.series().iter().filter(|labels| gap.doubt.affects(labels)).cloned());
+            self.state.add_series(state.series().iter().filter(|labels| gap.affected.affects(labels)).cloned());
         }
         results.into_iter().for_each(|(time, samples)| self.store(scope, time, samples, true));
         self.publish(scope);

@@ -2,11 +2,11 @@
 
 use super::scope::Scope;
 use crate::book::RuleEntry;
-use crate::client::lack::{BUCKET, Lack, RESULTS};
+use crate::client::missing_input::{BUCKET, MissingInput, RESULTS};
 use crate::client::{Answer, Failure};
 use crate::status::{Health, RuleStatus};
 use farview_model::{Labels, Series, is_stale_nan};
-use farview_rules::{Doubt, Pattern, Sample, Strategy};
+use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
 use parking_lot::MutexGuard;
 use std::collections::BTreeMap;
@@ -20,7 +20,7 @@ pub(super) const LOOKBACK: i64 = 5 * 60_000;
 #[derive(Default)]
 pub(super) struct Inputs {
     /// The results that the query lacks.
-    pub(super) lacks: Vec<Lack>,
+    pub(super) lacks: Vec<MissingInput>,
     /// The results that the query service does not have.
     samples: Vec<Sample>,
     /// Whether some of these are not provisional, and wait for their destination.
@@ -68,10 +68,10 @@ impl Inputs {
     pub(super) fn correct(&self, answer: &mut Answer, scope: &Scope) {
         if self.has_unstored && !answer.has_used_attached {
             let text = "results that the rule reads are not stored, and the query service takes no attached series";
-            answer.missing.push(Lack::of(RESULTS, text));
+            answer.missing.push(MissingInput::of(RESULTS, text));
         } else if self.replace_unstored {
             // A member that is behind still has the earlier results.
-            let has_earlier = |lack: &Lack| {
+            let has_earlier = |lack: &MissingInput| {
                 &*lack.pattern.source == BUCKET
                     && lack.endpoint.is_none()
                     && scope.shared.history.journal_error().is_none()
@@ -127,7 +127,7 @@ impl Input<'_> {
 }
 
 /// Returns the results of other rules that queries lack for an evaluation of the rule `reader` at time `t`.
-pub(super) fn lacks(scope: &Scope, reader: usize, t: i64, is_present: bool) -> Vec<Lack> {
+pub(super) fn lacks(scope: &Scope, reader: usize, t: i64, is_present: bool) -> Vec<MissingInput> {
     examine(scope, reader, t, is_present, None).lacks
 }
 
@@ -165,7 +165,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
             *has_unstored |= samples.len() > count;
             *replace_stored &= kept.first().is_some_and(|first| first <= needed_from);
             if kept.lost_until >= Some(needed_from) {
-                lacks.push(Lack::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
+                lacks.push(MissingInput::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
             }
         }
         if input.is_behind() {
@@ -174,12 +174,14 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
                 _ => None,
             };
             lacks.push(match cause {
-                Some(cause) => {
-                    Lack::of(cause.pattern.source.clone(), format!("the rule {name} is not evaluated: {}", cause.text))
-                }
-                None => {
-                    Lack::of(RESULTS, format!("the query service does not have the latest results of the rule {name}"))
-                }
+                Some(cause) => MissingInput::of(
+                    cause.pattern.source.clone(),
+                    format!("the rule {name} is not evaluated: {}", cause.text),
+                ),
+                None => MissingInput::of(
+                    RESULTS,
+                    format!("the query service does not have the latest results of the rule {name}"),
+                ),
             });
             continue;
         }
@@ -189,8 +191,8 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
         if let Some(first) = seen_from.filter(|_| takes_provisional) {
             samples.extend(gaps.clone().flat_map(|gap| kept.provisional(first, gap)).cloned());
         }
-        let doubt: Doubt = gaps.flat_map(|gap| gap.doubt.patterns()).cloned().collect();
-        lacks.extend(doubt.patterns().iter().map(|pattern| Lack {
+        let affected: AffectedResults = gaps.flat_map(|gap| gap.affected.patterns()).cloned().collect();
+        lacks.extend(affected.patterns().iter().map(|pattern| MissingInput {
             text: format!("the rule {name} has results that wait for: {}", pattern.source),
             pattern: pattern.clone(),
             endpoint: None,
@@ -213,17 +215,19 @@ pub(super) fn awaits_rebuild(scope: &Scope, reader: usize, t: i64) -> bool {
 }
 
 /// Describes the rules whose results the rule `reader` no longer waits for, because queries do not return them.
-pub(super) fn unseen(scope: &Scope, reader: usize, t: i64) -> Vec<Lack> {
+pub(super) fn unseen(scope: &Scope, reader: usize, t: i64) -> Vec<MissingInput> {
     let cure = "make the ruler or its remote write endpoint a source of the query service";
     let unseen = inputs(scope, reader, t, true).filter(|input| input.status.visible.is_unseen);
     unseen
-        .map(|input| Lack::of(RESULTS, format!("queries do not return the results of the rule {}; {cure}", input.name)))
+        .map(|input| {
+            MissingInput::of(RESULTS, format!("queries do not return the results of the rule {}; {cure}", input.name))
+        })
         .collect()
 }
 
 /// Returns the results of a rule that may be wrong without these data.
-pub(super) fn doubt<'a>(entry: &RuleEntry, lacks: impl IntoIterator<Item = &'a Lack>) -> Doubt {
-    let narrow = |Lack { pattern, .. }: &Lack| Pattern {
+pub(super) fn affected<'a>(entry: &RuleEntry, lacks: impl IntoIterator<Item = &'a MissingInput>) -> AffectedResults {
+    let narrow = |MissingInput { pattern, .. }: &MissingInput| Pattern {
         labels: pattern.labels.only(|name| entry.kept.keeps(name)),
         ..pattern.clone()
     };

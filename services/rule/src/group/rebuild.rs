@@ -6,22 +6,22 @@
 //!
 //! An alert does not end while its data are missing. So if pushed samples ended at 12:00, the evaluation begins an hour before that.
 
+use super::catch_up::MAX_STEPS;
 use super::inputs;
-use super::past::MAX_STEPS;
 use super::rule::{Rebuild, RuleRun};
 use super::scope::Scope;
 use crate::book::MAX_NEEDED_PAST;
-use crate::client::lack::{Lack, MISSED};
+use crate::client::missing_input::{MISSED, MissingInput};
 use crate::client::{Failure, Query};
 use crate::clock::now;
 use crate::status::gaps::Gap;
-use farview_rules::{Doubt, RuleState, Unknown};
+use farview_rules::{AffectedResults, RuleState, Unknown};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Returns the sources whose samples end at some time. The selector has no series, and any source could have some. Returns `None` if no query
 /// service answers.
-pub(super) async fn outages(scope: &Scope) -> Option<Vec<Lack>> {
+pub(super) async fn outages(scope: &Scope) -> Option<Vec<MissingInput>> {
     let mut lacks =
         match scope.shared.client.query(Query::instant("probe", "up{job='farview-rule-probe'}", now())).await {
             Ok(answer) => answer.missing,
@@ -33,7 +33,7 @@ pub(super) async fn outages(scope: &Scope) -> Option<Vec<Lack>> {
 }
 
 /// Removes the labels from the outages that the rules which a rule reads, directly or not, do not keep.
-fn through_producers(scope: &Scope, reader: usize, outages: &[Lack]) -> Vec<Lack> {
+fn through_producers(scope: &Scope, reader: usize, outages: &[MissingInput]) -> Vec<MissingInput> {
     let rules = &scope.board.book.rules;
     let mut outages = outages.to_vec();
     let mut left = rules[reader].producers.to_vec();
@@ -41,7 +41,7 @@ fn through_producers(scope: &Scope, reader: usize, outages: &[Lack]) -> Vec<Lack
     while let Some(number) = left.pop() {
         if seen.insert(number) {
             let producer = &rules[number as usize];
-            for Lack { pattern, .. } in &mut outages {
+            for MissingInput { pattern, .. } in &mut outages {
                 pattern.labels = pattern.labels.only(|name| producer.kept.keeps(name));
             }
             left.extend(producer.producers.iter());
@@ -51,7 +51,7 @@ fn through_producers(scope: &Scope, reader: usize, outages: &[Lack]) -> Vec<Lack
 }
 
 impl RuleRun {
-    pub(super) fn begin_rebuild(&mut self, scope: &Scope, outages: &[Lack]) {
+    pub(super) fn begin_rebuild(&mut self, scope: &Scope, outages: &[MissingInput]) {
         let schedule = scope.group().schedule;
         let last = schedule.latest(self.new_since.unwrap_or_else(now));
         let entry = self.entry(scope);
@@ -59,7 +59,7 @@ impl RuleRun {
         let first = schedule.latest((complete - entry.needed_past).max(last - scope.shared.catch_up));
         self.is_rebuilt = true;
         if first < last && (entry.is_read || entry.rule.alerting.is_some()) {
-            self.add_gap(scope, Gap::new(first, last, Doubt::total(MISSED)));
+            self.add_gap(scope, Gap::new(first, last, AffectedResults::total(MISSED)));
             let state = RuleState::new(Arc::clone(self.state.rule()));
             self.rebuild = Some(Box::new(Rebuild {
                 next: first,
@@ -91,10 +91,11 @@ impl RuleRun {
             rebuild.next = schedule.next(time);
             let Ok(answer) = answer else { continue };
             // Other warnings apply to all times. With them, no alert that has ever begun would end.
-            let has_begun = |lack: &&Lack| is_alerting && lack.complete_until < Some(time - scope.group().query_offset);
-            let doubt = self.doubt_of(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
+            let has_begun =
+                |lack: &&MissingInput| is_alerting && lack.complete_until < Some(time - scope.group().query_offset);
+            let affected = self.affected_by(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
             let context = scope.context(time);
-            let output = rebuild.state.evaluate_partly(&context, answer.samples, &doubt, &mut |_| Ok(Vec::new()));
+            let output = rebuild.state.evaluate_partly(&context, answer.samples, &affected, &mut |_| Ok(Vec::new()));
             if let Some(output) = output.ok().filter(|_| !is_alerting) {
                 self.status.lock().kept.add(time, output.samples, true);
             }

@@ -3,13 +3,13 @@
 use super::inputs;
 use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
-use crate::client::lack::MISSED;
+use crate::client::missing_input::MISSED;
 use crate::clock::now;
 use crate::results::history::{Past, gap_labels, progress_labels};
 use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::Labels;
-use farview_rules::{Doubt, Rule, RuleState, Saved, Unknown};
+use farview_rules::{AffectedResults, Rule, RuleState, Saved, Unknown};
 use std::sync::Arc;
 
 /// Maximum number of past times at which a rule is evaluated again for the annotations of its restored alerts.
@@ -41,16 +41,19 @@ impl RuleRun {
         let began = self.new_since.take().unwrap_or_else(now);
         let evaluated = past.cursor(&rule.name);
         let cursor = evaluated.unwrap_or(schedule.latest(began));
-        let doubt = self.resume_gaps(scope, past, cursor);
+        let affected = self.resume_gaps(scope, past, cursor);
         let next = if let Some(first) = self.first_time {
-            self.add_gap(scope, Gap::new(schedule.next(cursor), schedule.previous(first), Doubt::total(MISSED)));
+            self.add_gap(
+                scope,
+                Gap::new(schedule.next(cursor), schedule.previous(first), AffectedResults::total(MISSED)),
+            );
             first
         } else {
             self.status.lock().cursor = Some(cursor);
             let has_skipped =
                 self.skip(scope, schedule.latest(now()) - scope.shared.catch_up.min(MAX_IN_ORDER) - 1, false);
-            (self.is_taken_over, self.own_doubt, self.doubt) =
-                (evaluated.is_some() && !has_skipped, doubt.clone(), doubt);
+            (self.is_taken_over, self.affected_by_query, self.affected) =
+                (evaluated.is_some() && !has_skipped, affected.clone(), affected);
             schedule.next(self.cursor().unwrap_or(cursor))
         };
         self.marks.extend(past.marks.iter().filter(|labels| labels.get("rule") == Some(&rule.name)).cloned());
@@ -90,16 +93,16 @@ impl RuleRun {
     }
 
     /// Adds the stored gaps, and returns the results that they lack. Only their first times are stored, so they are taken to last until `cursor`.
-    fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64) -> Doubt {
+    fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64) -> AffectedResults {
         let mut starts: Vec<_> = past.gaps.iter().filter(|(rule, ..)| *rule == self.state.rule().name).collect();
         starts.sort_by_key(|(.., before)| *before);
-        let (schedule, mut doubt) = (scope.group().schedule, Doubt::default());
+        let (schedule, mut affected) = (scope.group().schedule, AffectedResults::default());
         for (at, (_, pattern, before)) in starts.iter().enumerate() {
-            doubt = doubt.union(&Doubt::from_iter([pattern.clone()]));
+            affected = affected.union(&AffectedResults::from_iter([pattern.clone()]));
             let last = starts.get(at + 1).map_or(cursor, |(.., next)| *next.min(&cursor));
-            self.add_gap(scope, Gap::new(schedule.next(*before), last, doubt.clone()));
+            self.add_gap(scope, Gap::new(schedule.next(*before), last, affected.clone()));
         }
-        doubt
+        affected
     }
 
     /// Finds out what is not stored about the last evaluation of another process: the series that need stale markers, and the annotations of alerts.
@@ -116,7 +119,7 @@ impl RuleRun {
             else {
                 break;
             };
-            drop(Self::evaluate(&mut then, scope, time, answer.samples, &Doubt::default()).await);
+            drop(Self::evaluate(&mut then, scope, time, answer.samples, &AffectedResults::default()).await);
             match rule.alerting {
                 None => self.state.add_series(then.series().iter().cloned()),
                 Some(_) => self.state.refresh(&then),
@@ -134,7 +137,7 @@ impl RuleRun {
             .map(|cursor| (progress_labels(&group.id, name), Some(cursor)));
         let gaps = self.gaps.iter().filter(|gap| !gap.is_skipped).flat_map(|gap| {
             let before = Some(group.schedule.previous(gap.first));
-            gap.doubt.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
+            gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
         });
         let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
         let before = std::mem::replace(&mut self.marks, marks.iter().map(|(labels, _)| labels.clone()).collect());

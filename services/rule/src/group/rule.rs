@@ -4,14 +4,14 @@ use super::inputs::{self, Inputs, LOOKBACK};
 use super::scope::Scope;
 use super::visibility::Visibility;
 use crate::book::RuleEntry;
-use crate::client::lack::{Lack, MISSED, QUERY_SERVICE};
+use crate::client::missing_input::{MISSED, MissingInput, QUERY_SERVICE};
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::plan::{Plan, Unusable};
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
 use farview_model::{Labels, is_stale_nan};
-use farview_rules::{Doubt, EvalError, Output, Rule, RuleState, Sample, Strategy};
+use farview_rules::{AffectedResults, EvalError, Output, Rule, RuleState, Sample, Strategy};
 use parking_lot::Mutex;
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -27,7 +27,7 @@ pub(super) struct Pass {
     pub(super) is_last: bool,
     /// Whether there is still time to wait for data that have just gone missing.
     pub(super) is_patient: bool,
-    pub(super) may_make_up: bool,
+    pub(super) may_catch_up: bool,
 }
 
 /// The outcome of an attempt to evaluate the current time.
@@ -36,7 +36,7 @@ pub(super) enum Step {
     Done(usize),
     Later,
     /// The past comes first. These sources have returned.
-    MakeUp(Vec<Arc<str>>),
+    CatchUp(Vec<Arc<str>>),
 }
 
 /// The evaluation times that a [rebuild](super::rebuild) has left, in ms, and the state after those before.
@@ -45,7 +45,7 @@ pub(super) struct Rebuild {
     pub(super) last: i64,
     pub(super) state: RuleState,
     /// The sources whose samples end at some time.
-    pub(super) outages: Vec<Lack>,
+    pub(super) outages: Vec<MissingInput>,
 }
 
 pub(crate) struct RuleRun {
@@ -56,9 +56,9 @@ pub(crate) struct RuleRun {
     pub(crate) status: Arc<Mutex<RuleStatus>>,
     pub(super) gaps: Gaps,
     /// The results that may be wrong in the last evaluation.
-    pub(super) doubt: Doubt,
+    pub(super) affected: AffectedResults,
     /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
-    pub(super) own_doubt: Doubt,
+    pub(super) affected_by_query: AffectedResults,
     /// The time up to which the data have arrived that the last query lacked, if all of them are those of senders. In ms.
     pub(super) delivered_until: Option<i64>,
     /// The last time whose results the destination has lost and that has become a gap, in ms.
@@ -90,8 +90,8 @@ impl RuleRun {
             plan: None,
             status: Arc::default(),
             gaps: Gaps::default(),
-            doubt: Doubt::default(),
-            own_doubt: Doubt::default(),
+            affected: AffectedResults::default(),
+            affected_by_query: AffectedResults::default(),
             delivered_until: None,
             lost_until: 0,
             replay: None,
@@ -145,7 +145,7 @@ impl RuleRun {
         &scope.board.book.rules[self.number]
     }
 
-    pub(super) fn set_incomplete(&mut self, lacks: Vec<Lack>, since: i64, is_evaluated: bool) {
+    pub(super) fn set_incomplete(&mut self, lacks: Vec<MissingInput>, since: i64, is_evaluated: bool) {
         let mut status = self.status.lock();
         let since = if let Health::Incomplete(before) = &status.health { before.since } else { since };
         status.health = Health::Incomplete(Arc::new(Incomplete { lacks, since, is_evaluated }));
@@ -153,8 +153,9 @@ impl RuleRun {
 
     /// Assumes that these sources have returned.
     pub(super) fn forget(&mut self, sources: &[Arc<str>]) {
-        for doubt in [&mut self.doubt, &mut self.own_doubt].into_iter().filter(|_| !sources.is_empty()) {
-            *doubt = doubt.patterns().iter().filter(|pattern| !sources.contains(&pattern.source)).cloned().collect();
+        for affected in [&mut self.affected, &mut self.affected_by_query].into_iter().filter(|_| !sources.is_empty()) {
+            *affected =
+                affected.patterns().iter().filter(|pattern| !sources.contains(&pattern.source)).cloned().collect();
             self.gaps.wake();
         }
     }
@@ -191,7 +192,7 @@ impl RuleRun {
     pub(super) async fn advance(&mut self, scope: &Scope, t: i64, pass: Pass) -> Step {
         let (began, clock) = (now(), Instant::now());
         let step = self.try_advance(scope, t, pass).await;
-        if !matches!(step, Ok(Step::MakeUp(_))) {
+        if !matches!(step, Ok(Step::CatchUp(_))) {
             let seconds = clock.elapsed().as_secs_f64();
             scope.shared.metrics.evaluation_duration.observe(seconds);
             self.status.lock().attempt = Attempt { began: Some(began), seconds };
@@ -202,15 +203,15 @@ impl RuleRun {
         })
     }
 
-    async fn try_advance(&mut self, scope: &Scope, t: i64, pass: Pass) -> Result<Step, Vec<Lack>> {
+    async fn try_advance(&mut self, scope: &Scope, t: i64, pass: Pass) -> Result<Step, Vec<MissingInput>> {
         let (group, entry) = (scope.group(), self.entry(scope));
-        let may_make_up = pass.may_make_up && self.is_due(group.schedule.previous(t));
+        let may_catch_up = pass.may_catch_up && self.is_due(group.schedule.previous(t));
         let (is_healthy, was_partial) = match &self.status.lock().health {
             Health::Incomplete(cause) => (false, cause.is_evaluated),
             health => (matches!(health, Health::Ok), false),
         };
-        if may_make_up && is_healthy {
-            return Ok(Step::MakeUp(Vec::new()));
+        if may_catch_up && is_healthy {
+            return Ok(Step::CatchUp(Vec::new()));
         }
         let mut inputs = inputs::of_present(scope, self.number, t);
         let mut lacks = std::mem::take(&mut inputs.lacks);
@@ -220,8 +221,8 @@ impl RuleRun {
         let (result, missing, has_warnings) = match self.query(scope, t, &inputs).await {
             Err(Failure::Unavailable(text)) => {
                 self.delivered_until = None;
-                self.own_doubt = Doubt::total(QUERY_SERVICE);
-                return Err(vec![Lack::of(QUERY_SERVICE, text)]);
+                self.affected_by_query = AffectedResults::total(QUERY_SERVICE);
+                return Err(vec![MissingInput::of(QUERY_SERVICE, text)]);
             }
             Err(Failure::Rejected(text)) => (Err(text), Vec::new(), false),
             Ok(answer) => {
@@ -229,34 +230,34 @@ impl RuleRun {
                 (Ok(answer.samples), answer.missing, has_warnings)
             }
         };
-        self.own_doubt = self.doubt_of(scope, &missing);
-        self.delivered_until = missing.iter().map(Lack::delivered_until).min().flatten();
+        self.affected_by_query = self.affected_by(scope, &missing);
+        self.delivered_until = missing.iter().map(MissingInput::delivered_until).min().flatten();
         lacks.splice(..0, missing);
-        let doubt = self.doubt_of(scope, &lacks);
+        let affected = self.affected_by(scope, &lacks);
         // Waiting in each interval of a long outage would only delay the alerts.
         let waits = match group.strategy {
-            Strategy::Auto => pass.is_patient && !self.doubt.covers(&doubt),
+            Strategy::Auto => pass.is_patient && !self.affected.covers(&affected),
             Strategy::Abort => !lacks.is_empty(),
             Strategy::Warn => !lacks.is_empty() && !pass.is_last && !was_partial,
         };
         if waits {
             return Err(lacks);
         }
-        let sources = self.doubt.patterns().iter().map(|pattern| &pattern.source);
+        let sources = self.affected.patterns().iter().map(|pattern| &pattern.source);
         let returned: Vec<_> =
-            sources.filter(|source| doubt.patterns().iter().all(|one| one.source != **source)).cloned().collect();
-        if may_make_up || pass.may_make_up && !returned.is_empty() && !self.gaps.is_empty() {
-            return Ok(Step::MakeUp(returned));
+            sources.filter(|source| affected.patterns().iter().all(|one| one.source != **source)).cloned().collect();
+        if may_catch_up || pass.may_catch_up && !returned.is_empty() && !self.gaps.is_empty() {
+            return Ok(Step::CatchUp(returned));
         }
         self.forget(&returned);
         scope.metrics.with_warnings.inc_by(has_warnings.into());
-        let is_late = !pass.may_make_up || self.is_due(group.schedule.previous(t));
-        let applied = self.apply(scope, t, result, &doubt, false).await;
+        let is_late = !pass.may_catch_up || self.is_due(group.schedule.previous(t));
+        let applied = self.apply(scope, t, result, &affected, false).await;
         self.plan_resend(scope, t, applied.is_ok(), is_late);
         let unseen = inputs::unseen(scope, self.number, t);
-        let is_evaluated = !doubt.is_total() && unseen.is_empty();
+        let is_evaluated = !affected.is_total() && unseen.is_empty();
         lacks.extend(unseen);
-        self.doubt = doubt;
+        self.affected = affected;
         match &applied {
             Ok(_) if lacks.is_empty() => self.status.lock().health = Health::Ok,
             Ok(_) => {
@@ -294,11 +295,11 @@ impl RuleRun {
     }
 
     /// Returns the results that the strategy of the group does not use without these data.
-    pub(super) fn doubt_of(&self, scope: &Scope, lacks: &[Lack]) -> Doubt {
+    pub(super) fn affected_by(&self, scope: &Scope, lacks: &[MissingInput]) -> AffectedResults {
         match (scope.group().strategy, lacks.first()) {
-            (Strategy::Warn, _) | (_, None) => Doubt::default(),
-            (Strategy::Abort, Some(first)) => Doubt::total(&first.pattern.source),
-            (Strategy::Auto, _) => inputs::doubt(self.entry(scope), lacks),
+            (Strategy::Warn, _) | (_, None) => AffectedResults::default(),
+            (Strategy::Abort, Some(first)) => AffectedResults::total(&first.pattern.source),
+            (Strategy::Auto, _) => inputs::affected(self.entry(scope), lacks),
         }
     }
 
@@ -308,19 +309,19 @@ impl RuleRun {
         scope: &Scope,
         t: i64,
         samples: Vec<Sample>,
-        doubt: &Doubt,
+        affected: &AffectedResults,
     ) -> Result<Output, EvalError> {
         if samples.is_empty() || !state.rule().has_template_queries() {
-            return state.evaluate_partly(&scope.context(t), samples, doubt, &mut |_| Ok(Vec::new()));
+            return state.evaluate_partly(&scope.context(t), samples, affected, &mut |_| Ok(Vec::new()));
         }
         let (shared, board, number) = (Arc::clone(&scope.shared), Arc::clone(&scope.board), scope.number);
-        let (mut copy, doubt, runtime) = (state.clone(), doubt.clone(), tokio::runtime::Handle::current());
+        let (mut copy, affected, runtime) = (state.clone(), affected.clone(), tokio::runtime::Handle::current());
         let evaluate = move || {
             let mut query = |text: &str| {
                 let answer = runtime.block_on(shared.client.query(Query::instant("template", text, t)));
                 answer.map(|answer| answer.samples).map_err(|failure| failure.to_string())
             };
-            (copy.evaluate_partly(&shared.context(&board.book.groups[number], t), samples, &doubt, &mut query), copy)
+            (copy.evaluate_partly(&shared.context(&board.book.groups[number], t), samples, &affected, &mut query), copy)
         };
         let output;
         (output, *state) = farview_host::blocking(evaluate).await;
@@ -333,7 +334,7 @@ impl RuleRun {
         scope: &Scope,
         t: i64,
         result: Result<Vec<Sample>, String>,
-        doubt: &Doubt,
+        affected: &AffectedResults,
         is_past: bool,
     ) -> Result<usize, String> {
         if self.is_taken_over {
@@ -346,13 +347,13 @@ impl RuleRun {
             && scope.has_progress(|past| past.cursor(&self.state.rule().name) >= Some(t)).await;
         let output = match result {
             Ok(samples) => {
-                Self::evaluate(&mut self.state, scope, t, samples, doubt).await.map_err(|error| error.to_string())
+                Self::evaluate(&mut self.state, scope, t, samples, affected).await.map_err(|error| error.to_string())
             }
             Err(error) => Err(error),
         };
         let (shared, entry, schedule) = (&scope.shared, self.entry(scope), scope.group().schedule);
         self.skip(scope, schedule.previous(t), false);
-        self.add_gap(scope, Gap::new(t, t, doubt.clone()));
+        self.add_gap(scope, Gap::new(t, t, affected.clone()));
         self.first_time.get_or_insert(t);
         scope.metrics.evaluations.inc();
         let mut status = self.status.lock();
@@ -374,8 +375,8 @@ impl RuleRun {
         shared.notifier.push(notifications, &entry.rule.query, schedule.interval.max(shared.resend_delay));
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));
-        if entry.is_read && entry.rule.alerting.is_none() && !doubt.is_empty() {
-            self.keep_provisional(scope, t, provisional, doubt);
+        if entry.is_read && entry.rule.alerting.is_none() && !affected.is_empty() {
+            self.keep_provisional(scope, t, provisional, affected);
         }
         self.store(scope, t, samples, is_past);
         self.publish(scope);
@@ -383,12 +384,12 @@ impl RuleRun {
     }
 
     /// Keeps the provisional results for the time `t`, with stale markers for the series that they no longer have.
-    fn keep_provisional(&self, scope: &Scope, t: i64, mut samples: Vec<Sample>, doubt: &Doubt) {
+    fn keep_provisional(&self, scope: &Scope, t: i64, mut samples: Vec<Sample>, affected: &AffectedResults) {
         let kept = &mut self.status.lock().kept;
         let previous = kept.last_provisional().iter().filter(|sample| !is_stale_nan(sample.value));
         let mut ended: HashSet<&Labels> = previous.map(|sample| &sample.labels).chain(self.state.series()).collect();
         samples.iter().for_each(|sample| _ = ended.remove(&sample.labels));
-        let ended = ended.into_iter().filter(|labels| doubt.affects(labels));
+        let ended = ended.into_iter().filter(|labels| affected.affects(labels));
         samples.extend(ended.map(|labels| Sample::stale(labels.clone(), t - scope.group().query_offset)));
         kept.add(t, samples, true);
     }
@@ -460,7 +461,7 @@ impl RuleRun {
         if is_slow {
             scope.metrics.missed(first, last, schedule.interval);
         }
-        self.add_gap(scope, Gap { is_skipped: is_slow, ..Gap::new(first, last, Doubt::total(MISSED)) });
+        self.add_gap(scope, Gap { is_skipped: is_slow, ..Gap::new(first, last, AffectedResults::total(MISSED)) });
         self.status.lock().cursor = Some(last);
         true
     }
@@ -496,7 +497,7 @@ impl RuleRun {
             return false;
         }
         self.lost_until = last;
-        self.add_gap(scope, Gap::new(first, last, Doubt::total(MISSED)));
+        self.add_gap(scope, Gap::new(first, last, AffectedResults::total(MISSED)));
         true
     }
 

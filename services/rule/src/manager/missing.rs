@@ -1,6 +1,6 @@
 //! The built-in alerts: one for each outage that rules lack data from, and one for results that are not stored.
 
-use crate::client::lack::{BUCKET, Lack, MISSED, QUERY_SERVICE, RESULTS};
+use crate::client::missing_input::{BUCKET, MISSED, MissingInput, QUERY_SERVICE, RESULTS};
 use crate::clock::now;
 use crate::group::Shared;
 use crate::status::{Board, Health, INCOMPLETE};
@@ -46,7 +46,7 @@ struct Outage {
     sent_at: Option<i64>,
     groups: BTreeSet<String>,
     rules: BTreeSet<String>,
-    /// One for each endpoint, by its [`Lack::mark`].
+    /// One for each endpoint, by its [`MissingInput::mark`].
     texts: BTreeMap<String, String>,
 }
 
@@ -89,7 +89,7 @@ fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<
 }
 
 /// Gives the sources of one sender one name. It has a further source for each job whose series have their own label `cluster`.
-fn sender_names<'a>(lacks: impl Iterator<Item = &'a Lack>) -> BTreeMap<&'a str, &'a str> {
+fn sender_names<'a>(lacks: impl Iterator<Item = &'a MissingInput>) -> BTreeMap<&'a str, &'a str> {
     let mut lacks = Vec::from_iter(lacks.filter(|lack| lack.delivered_until().is_some()));
     lacks.sort_by_key(|lack| (lack.mark(), lack.pattern.labels.get("job").is_some(), &lack.pattern.source));
     let by_sender = lacks.chunk_by(|a, b| a.mark() == b.mark());
@@ -203,7 +203,7 @@ impl MissingSources {
         let senders = sender_names(lacking.iter().flat_map(|(_, cause)| &cause.lacks));
         let mut outages = BTreeMap::<_, Outage>::new();
         for (entry, cause) in &lacking {
-            for lack @ Lack { pattern, text, .. } in &cause.lacks {
+            for lack @ MissingInput { pattern, text, .. } in &cause.lacks {
                 let source = senders.get(&*pattern.source).copied().unwrap_or(&pattern.source);
                 let outage = outages.entry(outage_of(source, &sources, known).into()).or_default();
                 outage.groups.insert(board.book.groups[entry.group].group.name.clone());

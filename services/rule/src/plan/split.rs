@@ -88,7 +88,7 @@ pub(crate) struct LongRange {
 }
 
 #[derive(Debug)]
-pub(crate) enum Part {
+pub(crate) enum Subexpression {
     Selection(Selection),
     Long(LongRange),
 }
@@ -97,7 +97,7 @@ pub(crate) enum Part {
 #[derive(Debug)]
 pub(crate) struct Split {
     pub(super) remainder: Arc<Expr>,
-    pub(crate) parts: Box<[Part]>,
+    pub(crate) parts: Box<[Subexpression]>,
 }
 
 /// Splits expressions. Generated rules have much in common, so equal pieces share their memory.
@@ -115,10 +115,11 @@ impl Splitter {
         let mut parts = Vec::new();
         self.replace(&mut expr, &mut parts, 0)?;
         // The operands of a join may be much larger than its result.
-        let is_small = |part: &Part| matches!(part, Part::Selection(Selection { aggregation: Some(_), .. }));
+        let is_small =
+            |part: &Subexpression| matches!(part, Subexpression::Selection(Selection { aggregation: Some(_), .. }));
         let is_worthwhile = matches!(expr.node, Node::Vector(_))
             || parts.iter().all(is_small)
-            || parts.iter().any(|part| matches!(part, Part::Long(_)));
+            || parts.iter().any(|part| matches!(part, Subexpression::Long(_)));
         if parts.is_empty() || !is_worthwhile {
             return None;
         }
@@ -126,11 +127,13 @@ impl Splitter {
         Some(Split { remainder, parts: parts.into() })
     }
 
-    fn replace(&mut self, expr: &mut Expr, parts: &mut Vec<Part>, depth: usize) -> Option<()> {
+    fn replace(&mut self, expr: &mut Expr, parts: &mut Vec<Subexpression>, depth: usize) -> Option<()> {
         if depth > MAX_DEPTH {
             return None;
         }
-        let part = long_range(expr).map(Part::Long).or_else(|| self.selection(expr, None).map(Part::Selection));
+        let part = long_range(expr)
+            .map(Subexpression::Long)
+            .or_else(|| self.selection(expr, None).map(Subexpression::Selection));
         if let Some(part) = part {
             expr.node = placeholder(parts, part);
             return Some(());
@@ -154,7 +157,8 @@ impl Splitter {
                 // If groups cannot be merged, each one is a single series of the answer, and its sum is its value.
                 let merge = if op == AggregateOp::Count || !aggregation.can_merge() { AggregateOp::Sum } else { op };
                 if is_plain && let Some(selection) = self.selection(&aggregate.expr, Some(aggregation)) {
-                    (aggregate.op, aggregate.expr.node) = (merge, placeholder(parts, Part::Selection(selection)));
+                    (aggregate.op, aggregate.expr.node) =
+                        (merge, placeholder(parts, Subexpression::Selection(selection)));
                     return Some(());
                 }
                 aggregate.param.iter_mut().try_for_each(|param| self.replace(param, parts, depth + 1))?;
@@ -189,7 +193,7 @@ fn interned<T: Clone + Eq + std::hash::Hash>(known: &mut HashMap<T, Arc<T>>, val
     Arc::clone(known.entry(value).or_insert_with_key(|value| Arc::new(value.clone())))
 }
 
-fn placeholder(parts: &mut Vec<Part>, part: Part) -> Node {
+fn placeholder(parts: &mut Vec<Subexpression>, part: Subexpression) -> Node {
     let name = format!("p{}", parts.len());
     parts.push(part);
     let matchers = [Matcher::equal(METRIC_NAME, &name)].into();

@@ -344,7 +344,7 @@ impl Queue {
                         tracing::warn!(destination = self.name, error, "cannot store results, retrying");
                     }
                     sleep(delay).await;
-                    delay = (2 * delay).min(RETRY_DELAYS.1);
+                    delay = farview_model::backoff(delay, 1, RETRY_DELAYS.1);
                 }
                 Err(WriteError::Temporary(ref error) | WriteError::Refused(ref error)) => {
                     if matches!(written, Err(WriteError::Temporary(_))) {

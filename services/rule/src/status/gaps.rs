@@ -1,6 +1,6 @@
 //! The past times for which a rule has not stored all of its results. All times are evaluation times in ms.
 
-use farview_rules::Doubt;
+use farview_rules::AffectedResults;
 
 /// Maximum number of gaps of a rule. Beyond it, the oldest ones are joined.
 const MAX_GAPS: usize = 256;
@@ -12,7 +12,7 @@ pub(crate) struct Gap {
     pub(crate) first: i64,
     pub(crate) last: i64,
     /// The results that are not stored.
-    pub(crate) doubt: Doubt,
+    pub(crate) affected: AffectedResults,
     /// Whether a slow group has skipped these times. Prometheus would lack them too, so rules that read the results do not wait.
     pub(crate) is_skipped: bool,
     /// The time before which it is not tried again, and the delay after the last attempt.
@@ -20,12 +20,12 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    pub(crate) fn new(first: i64, last: i64, doubt: Doubt) -> Self {
-        Self { first, last, doubt, is_skipped: false, retry: (0, 0) }
+    pub(crate) fn new(first: i64, last: i64, affected: AffectedResults) -> Self {
+        Self { first, last, affected, is_skipped: false, retry: (0, 0) }
     }
 
     fn join(&mut self, later: &Self) {
-        (self.last, self.doubt) = (later.last, self.doubt.union(&later.doubt));
+        (self.last, self.affected) = (later.last, self.affected.union(&later.affected));
         (self.is_skipped, self.retry) = (self.is_skipped && later.is_skipped, self.retry.min(later.retry));
     }
 }
@@ -45,12 +45,12 @@ impl Gaps {
 
     /// Adds a gap for times that have none. It is joined with an adjacent one that lacks the same results.
     pub(crate) fn add(&mut self, gap: Gap, interval: i64) {
-        if gap.first > gap.last || gap.doubt.is_empty() {
+        if gap.first > gap.last || gap.affected.is_empty() {
             return;
         }
         let at = self.0.partition_point(|other| other.first < gap.first);
         let is_alike = |other: &&mut Gap| {
-            let is_same = other.doubt.covers(&gap.doubt) && gap.doubt.covers(&other.doubt);
+            let is_same = other.affected.covers(&gap.affected) && gap.affected.covers(&other.affected);
             other.last + interval >= gap.first && other.is_skipped == gap.is_skipped && is_same
         };
         match self.0[..at].last_mut().filter(is_alike) {
@@ -62,13 +62,13 @@ impl Gaps {
 
     /// Like [`Self::add`], for times that may have gaps. These are joined with it.
     pub(crate) fn cover(&mut self, mut gap: Gap, interval: i64) {
-        if gap.first > gap.last || gap.doubt.is_empty() {
+        if gap.first > gap.last || gap.affected.is_empty() {
             return;
         }
         let times = gap.first..=gap.last;
         let overlaps = |other: &mut Gap| other.first <= *times.end() && other.last >= *times.start();
         for other in self.0.extract_if(.., overlaps) {
-            gap = Gap::new(gap.first.min(other.first), gap.last.max(other.last), gap.doubt.union(&other.doubt));
+            gap = Gap::new(gap.first.min(other.first), gap.last.max(other.last), gap.affected.union(&other.affected));
         }
         self.add(gap, interval);
     }
@@ -91,12 +91,12 @@ impl Gaps {
     }
 
     /// Records an attempt at time `now` to fill the beginning of `gap`. `left` has each of its times with the results that are still missing.
-    pub(crate) fn fill(&mut self, gap: &Gap, left: Vec<(i64, Doubt)>, interval: i64, now: i64) {
+    pub(crate) fn fill(&mut self, gap: &Gap, left: Vec<(i64, AffectedResults)>, interval: i64, now: i64) {
         let Some(&(until, _)) = left.last() else { return };
         self.0.retain(|other| other.first != gap.first);
         let delay = gap.retry.1.saturating_mul(2).max(interval).min(MAX_DELAY);
-        for (t, doubt) in left {
-            self.add(Gap { first: t, last: t, doubt, retry: (now + delay, delay), ..*gap }, interval);
+        for (t, affected) in left {
+            self.add(Gap { first: t, last: t, affected, retry: (now + delay, delay), ..*gap }, interval);
         }
         // The rest stays apart, so that one time that cannot be filled does not hold up the later ones.
         if until + interval <= gap.last {
@@ -106,8 +106,8 @@ impl Gaps {
     }
 
     /// Marks the gaps as skipped that `present` does not cover, and returns their ranges.
-    pub(crate) fn give_up(&mut self, present: &Doubt) -> Vec<(i64, i64)> {
-        let own = self.0.iter_mut().filter(|gap| !gap.is_skipped && !present.covers(&gap.doubt));
+    pub(crate) fn give_up(&mut self, present: &AffectedResults) -> Vec<(i64, i64)> {
+        let own = self.0.iter_mut().filter(|gap| !gap.is_skipped && !present.covers(&gap.affected));
         own.map(|gap| {
             gap.is_skipped = true;
             (gap.first, gap.last)
@@ -131,12 +131,12 @@ mod tests {
 
     #[test]
     fn times_that_cannot_be_filled_are_tried_later_and_the_rest_at_once() {
-        let (mut gaps, all) = (Gaps::default(), Doubt::total("a"));
+        let (mut gaps, all) = (Gaps::default(), AffectedResults::total("a"));
         (1..=6).for_each(|n| gaps.add(Gap::new(n * 10, n * 10, all.clone()), 10));
-        gaps.add(Gap::new(70, 70, Doubt::default()), 10);
+        gaps.add(Gap::new(70, 70, AffectedResults::default()), 10);
         assert_eq!(times(&gaps), [(10, 60, 0)]);
         let gap = gaps.0[0].clone();
-        gaps.fill(&gap, vec![(10, Doubt::default()), (20, all.clone()), (30, all)], 10, 100);
+        gaps.fill(&gap, vec![(10, AffectedResults::default()), (20, all.clone()), (30, all)], 10, 100);
         assert_eq!(times(&gaps), [(20, 30, 110), (40, 60, 0)]);
         assert_eq!(gaps.expire(50), [(20, 30), (40, 49)]);
         assert_eq!(times(&gaps), [(50, 60, 0)]);
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn a_source_that_comes_and_goes_needs_limited_memory_and_loses_no_time() {
         let mut gaps = Gaps::default();
-        (0..1_000).for_each(|n| gaps.add(Gap::new(n * 20, n * 20, Doubt::total("a")), 10));
+        (0..1_000).for_each(|n| gaps.add(Gap::new(n * 20, n * 20, AffectedResults::total("a")), 10));
         assert_eq!(gaps.0.len(), MAX_GAPS);
         assert!((0..1_000).all(|n| gaps.iter().any(|gap| (gap.first..=gap.last).contains(&(n * 20)))));
     }
@@ -153,8 +153,8 @@ mod tests {
     #[test]
     fn only_gaps_whose_source_has_returned_are_given_up() {
         let mut gaps = Gaps::default();
-        gaps.add(Gap::new(10, 30, Doubt::total("a")), 10);
-        assert_eq!(gaps.give_up(&Doubt::total("a")), []);
-        assert_eq!([(); 2].map(|()| gaps.give_up(&Doubt::default())), [vec![(10, 30)], vec![]]);
+        gaps.add(Gap::new(10, 30, AffectedResults::total("a")), 10);
+        assert_eq!(gaps.give_up(&AffectedResults::total("a")), []);
+        assert_eq!([(); 2].map(|()| gaps.give_up(&AffectedResults::default())), [vec![(10, 30)], vec![]]);
     }
 }

@@ -73,7 +73,7 @@ impl Kept {
     pub(crate) fn provisional<'a>(&'a self, first: i64, gap: &'a Gap) -> impl Iterator<Item = &'a Sample> {
         let times = gap.first.max(first)..=gap.last;
         let own = self.evaluations.iter().filter(move |one| one.is_provisional && times.contains(&one.t));
-        own.flat_map(|one| &one.samples).filter(|sample| gap.doubt.affects(&sample.labels))
+        own.flat_map(|one| &one.samples).filter(|sample| gap.affected.affects(&sample.labels))
     }
 
     /// Returns the samples of the last provisional evaluation.
@@ -86,7 +86,7 @@ impl Kept {
 mod tests {
     use super::*;
     use farview_model::Labels;
-    use farview_rules::Doubt;
+    use farview_rules::AffectedResults;
 
     fn kept(is_provisional: bool) -> Kept {
         let mut kept = Kept::default();
@@ -109,7 +109,7 @@ mod tests {
     fn provisional_results_are_returned_only_for_a_gap() {
         let mut kept = kept(true);
         kept.trim(0, false);
-        let gap = Gap::new(60_000, 180_000, Doubt::total("west"));
+        let gap = Gap::new(60_000, 180_000, AffectedResults::total("west"));
         assert_eq!((kept.written(0).count(), kept.provisional(0, &gap).count()), (0, 3));
     }
 }

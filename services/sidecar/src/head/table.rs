@@ -2,6 +2,7 @@
 //!
 //! A metric is kept with all of its samples or not at all. It is given up for anything but floats in order.
 
+use super::labels::{Label, LabelPool};
 use super::series::Series;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
 use farview_prometheus::WalEntry;
@@ -30,7 +31,7 @@ const FIRST: Place = 2;
 #[derive(Default)]
 struct Metric {
     /// Positions in [`Table::series`]. `None` after the metric was given up.
-    series: Option<BTreeMap<Labels, usize>>,
+    series: Option<BTreeMap<Box<[Label]>, usize>>,
     bytes: usize,
     requests: u64,
 }
@@ -47,6 +48,7 @@ pub(super) struct Table {
     demand: Demand,
     names: HashMap<Box<[u8]>, usize>,
     metrics: Vec<Metric>,
+    labels: LabelPool,
     /// Each one with the position of its metric.
     series: Vec<Option<Box<(usize, Series)>>>,
     places: HashMap<u64, Box<[Place; PAGE as usize]>>,
@@ -61,12 +63,12 @@ impl Table {
 
     /// Returns an estimate of the memory, in bytes.
     pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.bytes + self.labels.bytes()
     }
 
     /// Reports whether the numbers of the series alone exceed the limit. The table then ignores all entries.
     pub(super) fn is_overfull(&self) -> bool {
-        self.bytes > self.max_bytes
+        self.bytes() > self.max_bytes
     }
 
     /// Returns the requests for the next table. Earlier ones count less.
@@ -79,11 +81,11 @@ impl Table {
         match entry {
             _ if self.is_overfull() => return,
             WalEntry::Series(number, labels) => self.add_series(number, labels),
-            WalEntry::Sample(_, t, _) if t < self.from => {}
+            WalEntry::Sample(_, t, _) | WalEntry::Histogram(_, t, _) if t < self.from => {}
             WalEntry::Sample(number, t, value) => {
                 self.change(number, value.filter(|_| t >= self.oldest).map(|v| (t, v)))
             }
-            WalEntry::Deletion(number) => self.change(number, None),
+            WalEntry::Deletion(number) | WalEntry::Histogram(number, ..) => self.change(number, None),
         }
         if self.is_overfull() {
             self.make_room();
@@ -117,7 +119,8 @@ impl Table {
         let series = series.as_mut()?;
         let texts = labels.iter().map(|(name, value)| str::from_utf8(name).ok().zip(str::from_utf8(value).ok()));
         let labels = Labels::from_sorted(texts.collect::<Option<Vec<_>>>()?)?;
-        let size = SERIES_OVERHEAD + labels.size_bytes();
+        let labels: Box<[Label]> = labels.iter().map(|(name, value)| self.labels.intern(name, value)).collect();
+        let size = SERIES_OVERHEAD + size_of_val(&*labels);
         let at = *series.entry(labels).or_insert_with(|| {
             *bytes += size;
             self.bytes += size + 2 * size_of::<usize>();
@@ -144,7 +147,10 @@ impl Table {
 
     fn give_up(&mut self, metric: usize) {
         let Metric { series, bytes, .. } = &mut self.metrics[metric];
-        series.take().into_iter().flatten().for_each(|(_, at)| self.series[at] = None);
+        for (labels, at) in series.take().into_iter().flatten() {
+            self.series[at] = None;
+            labels.into_iter().for_each(|label| self.labels.release(label));
+        }
         self.bytes -= std::mem::take(bytes);
     }
 
@@ -153,12 +159,12 @@ impl Table {
         let worth = |Metric { bytes, requests, .. }: &Metric| (1 + REQUEST_WEIGHT * requests) as f64 / *bytes as f64;
         let mut kept = Vec::from_iter((0..self.metrics.len()).filter(|at| self.metrics[*at].bytes > 0));
         kept.sort_by(|a, b| worth(&self.metrics[*b]).total_cmp(&worth(&self.metrics[*a])));
-        while let Some(metric) = kept.pop().filter(|_| self.bytes > self.max_bytes / 10 * 9) {
+        while let Some(metric) = kept.pop().filter(|_| self.bytes() > self.max_bytes / 10 * 9) {
             self.give_up(metric);
         }
     }
 
-    fn series_of(&self, name: &str) -> Option<&BTreeMap<Labels, usize>> {
+    fn series_of(&self, name: &str) -> Option<&BTreeMap<Box<[Label]>, usize>> {
         let metric = &self.metrics[*self.names.get(name.as_bytes())?];
         metric.series.as_ref().filter(|_| self.unnamed.is_empty() && !self.is_overfull())
     }
@@ -192,12 +198,14 @@ impl Table {
         // Consecutive series mostly fail the same matcher, so that one is tested first.
         let mut matchers =
             Vec::from_iter(matchers.iter().filter(|one| one.name() != METRIC_NAME || !one.matches(name)));
-        let mut matches = |labels: &Labels| {
-            let failed = matchers.iter().position(|one| !one.matches(labels.get(one.name()).unwrap_or("")));
+        let mut matches = |labels: &[Label]| {
+            let value = |name: &str| labels.iter().find(|label| label.0 == name).map_or("", |label| &label.1);
+            let failed = matchers.iter().position(|one| !one.matches(value(one.name())));
             failed.inspect(|at| matchers.swap(0, *at)).is_none()
         };
         let found = self.series_of(name)?.iter().filter(|(labels, _)| matches(labels)).map(|(labels, at)| {
-            Some(ChunkSeries { labels: labels.clone(), chunks: self.series[*at].as_ref()?.1.chunks(range).collect() })
+            let labels = Labels::from_sorted(labels.iter().map(|label| (label.0.as_str(), label.1.as_str())))?;
+            Some(ChunkSeries { labels, chunks: self.series[*at].as_ref()?.1.chunks(range).collect() })
         });
         found.collect()
     }

@@ -14,7 +14,7 @@ const MAX_RESTARTS: usize = 2;
 /// A response that is ready to be read.
 pub(crate) struct OpenResponse {
     /// The parts for consecutive time ranges.
-    pub(crate) parts: Vec<Part>,
+    pub(crate) parts: Vec<SourceReader>,
     /// The warnings of Prometheus.
     pub(crate) warnings: Vec<String>,
     /// Generation of the external labels that the parts add.
@@ -22,7 +22,7 @@ pub(crate) struct OpenResponse {
 }
 
 /// The series from one source.
-pub(crate) struct Part {
+pub(crate) struct SourceReader {
     /// `None` after the end.
     source: Option<Source>,
     relabel: LabelRewriter,
@@ -38,7 +38,7 @@ pub(crate) enum Source {
     Disk(DiskStream),
 }
 
-impl Part {
+impl SourceReader {
     pub(crate) fn new(source: Source, relabel: LabelRewriter) -> Self {
         Self { source: Some(source), relabel }
     }
@@ -180,7 +180,7 @@ impl Relay {
     }
 
     /// Checks that the external labels are still valid, and sends the remarks. `has_more` tells whether series will follow.
-    async fn conclude(&self, parts: &[Part], generation: u64, has_more: bool) -> Result<(), StopReason> {
+    async fn conclude(&self, parts: &[SourceReader], generation: u64, has_more: bool) -> Result<(), StopReason> {
         let snapshot = self.store.state.get();
         if snapshot.generation != generation {
             let text = "the external labels of Prometheus changed during the response; repeat the request";
@@ -217,7 +217,7 @@ impl Relay {
 
 /// Returns the next series of all parts, and whether they are the last ones.
 async fn next_batch(
-    parts: &mut [Part],
+    parts: &mut [SourceReader],
     merge: &mut Merge,
     count: usize,
 ) -> Result<(Vec<ChunkSeries>, bool), StopReason> {

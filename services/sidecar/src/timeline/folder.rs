@@ -30,6 +30,8 @@ pub(super) struct Folder {
     /// The reason why the last listing failed.
     error: Option<String>,
     log: Option<Log>,
+    /// The last reason why the log could not be used.
+    pub(super) log_problem: Option<String>,
     /// Reset when the blocks change.
     confirmed: Option<Confirmed>,
     /// Reset with the log. The time of the oldest sample in memory that the log has not shown, in ms.
@@ -83,6 +85,7 @@ impl Folder {
         Self {
             path,
             follows_log,
+            log_problem: None,
             blocks,
             has_late_log,
             listed,
@@ -122,6 +125,7 @@ impl Folder {
         let now = SystemTime::now();
         if let Some(Err(error)) = self.log.as_mut().map(|log| log.update(unix_millis(now))) {
             tracing::debug!(%error, "the write-ahead log is followed anew");
+            self.log_problem = Some(format!("cannot follow the write-ahead log: {error}"));
             (self.log, self.log_from) = (None, None);
         }
         let modified = self.modified();
@@ -197,6 +201,9 @@ impl Folder {
             }
             None => self.log_from = None,
         }
+        if blocks_end > storage.head_mint {
+            self.log_problem = Some("a block overlaps the samples in memory".to_owned());
+        }
         self.confirmed = Some(confirmed);
         if self.follows_log { compared } else { Ok(()) }
     }
@@ -219,7 +226,7 @@ impl Folder {
         ensure!(
             storage.log_segment == Some(log.tail.segment())
                 && storage.log_bytes.is_none_or(|bytes| sizes.contains(&bytes)),
-            "the metrics of Prometheus do not match the write-ahead log"
+            "the metrics of Prometheus do not match the write-ahead log, as happens if its folder is a link"
         );
         Ok(())
     }

@@ -108,14 +108,14 @@ fn plan(block: &Block, chunks: &[ChunkLocation]) -> Vec<Span> {
 
 /// Consecutive series of a list.
 #[derive(Debug, Clone)]
-pub(crate) struct Part {
+pub(crate) struct SeriesSlice {
     pub(crate) list: Arc<List>,
     pub(crate) series: Range<usize>,
     /// The source of all their chunks.
     pub(crate) origin: Option<Arc<farview_series::Source>>,
 }
 
-impl Part {
+impl SeriesSlice {
     /// Returns the series without chunks.
     pub(crate) fn without_chunks(&self) -> numbered::Batch {
         let (sets, counts) = (Arc::clone(&self.list.sets), vec![0; self.series.len()]);
@@ -127,7 +127,7 @@ impl Part {
 /// bucket.
 pub(crate) async fn read(
     block: &Block,
-    part: &Part,
+    part: &SeriesSlice,
     request: &SelectRequest,
     budget: &Arc<Budget>,
 ) -> Result<Batch, ReadError> {
@@ -139,7 +139,7 @@ pub(crate) async fn read(
 
 async fn read_from(
     block: &Block,
-    part: &Part,
+    part: &SeriesSlice,
     request: &SelectRequest,
     budget: &Arc<Budget>,
     source: Source,

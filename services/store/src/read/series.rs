@@ -100,7 +100,7 @@ impl<'a> Wanted<'a> {
 pub(crate) struct Batch {
     refs: Vec<SeriesRef>,
     /// The reads, each with the positions of its series in `refs`.
-    parts: Vec<ranges::Part>,
+    parts: Vec<ranges::JoinedRead>,
 }
 
 impl Batch {
@@ -159,7 +159,7 @@ impl Batch {
 /// The entries of a [`Batch`] that have not been decoded.
 pub(crate) struct Entries {
     refs: Vec<SeriesRef>,
-    parts: VecDeque<(ranges::Part, Bytes)>,
+    parts: VecDeque<(ranges::JoinedRead, Bytes)>,
 }
 
 impl Entries {

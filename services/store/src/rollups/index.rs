@@ -89,13 +89,13 @@ impl Index<'_> {
 
     /// Translates matchers without external labels. `grouping` has further labels that the query needs.
     pub(crate) async fn translate(self, matchers: &[Matcher], grouping: &[String]) -> Translated {
-        let description = &self.served.rollup.description;
+        let schema = &self.served.rollup.schema;
         let metric = metric_of(matchers);
         let may_be_detail = |name: &str| match metric {
-            Some(metric) => description.details.of(metric).contains(name),
-            None => description.details.names().any(|label| label == name),
+            Some(metric) => schema.details.of(metric).contains(name),
+            None => schema.details.names().any(|label| label == name),
         };
-        let is_replica = |name: &str| description.replica_labels.iter().any(|label| label == name);
+        let is_replica = |name: &str| schema.replica_labels.iter().any(|label| label == name);
         let (open, settled): (Vec<Matcher>, _) =
             matchers.iter().cloned().partition(|matcher| may_be_detail(matcher.name()) || is_replica(matcher.name()));
         let replica_labels = self.replica_labels(&settled).await;
@@ -104,7 +104,7 @@ impl Index<'_> {
         let uses =
             open.map(|matcher| (matcher.name(), Some(matcher))).chain(grouping.iter().map(|name| (&**name, None)));
         for (name, matcher) in Vec::from_iter(uses) {
-            let is_always_removed = metric.is_some_and(|metric| description.details.always_removes(metric, name));
+            let is_always_removed = metric.is_some_and(|metric| schema.details.always_removes(metric, name));
             if all.replica_labels.contains(name) {
                 all.needed.get_or_insert_with(|| name.to_owned());
                 continue;
@@ -131,7 +131,7 @@ impl Index<'_> {
     async fn replica_labels(self, matchers: &[Matcher]) -> BTreeSet<String> {
         let rollup = &self.served.rollup;
         let mut found = BTreeSet::new();
-        for name in &rollup.description.replica_labels {
+        for name in &rollup.schema.replica_labels {
             let is_external = rollup.streams.keys().any(|stream| stream.contains_key(name));
             if is_external || self.has_listed(matchers, REPLICAS_LABEL, name).await {
                 found.insert(name.clone());

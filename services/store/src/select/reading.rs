@@ -12,7 +12,7 @@ use crate::block::Block;
 use crate::cache::File;
 use crate::error::ReadError;
 use crate::header::Loaded;
-use crate::read::chunks::{self, Batch, Part};
+use crate::read::chunks::{self, Batch, SeriesSlice};
 use crate::read::labels::has_series;
 use crate::read::postings::{self, Chosen};
 use crate::read::series::{self, ChunkLocation, LABELS_COST, List, Wanted};
@@ -344,18 +344,18 @@ fn next_part(
 }
 
 /// Splits a sorted list into batches.
-fn parts(block: &Block, request: &Request, list: List) -> Vec<Part> {
+fn parts(block: &Block, request: &Request, list: List) -> Vec<SeriesSlice> {
     let list = Arc::new(list);
     let mut left = list.all();
     let mut parts = Vec::new();
     while !left.is_empty() {
         let (series, _) = next_part(block, request, &list, &mut left, request.sorted_batch);
-        parts.push(Part { list: Arc::clone(&list), series, origin: None });
+        parts.push(SeriesSlice { list: Arc::clone(&list), series, origin: None });
     }
     parts
 }
 
-async fn fetch(block: &Block, request: &Request, part: Part) -> Result<Batch, ReadError> {
+async fn fetch(block: &Block, request: &Request, part: SeriesSlice) -> Result<Batch, ReadError> {
     if request.select.skip_chunks {
         return Ok(Batch::of(part.without_chunks(), request.budget.reserve(0)?));
     }

@@ -206,7 +206,7 @@ impl Rewrite {
                 if !self.delete_blocks {
                     // With the old sources, readers would use only one of the two blocks.
                     new.ulid = BlockId::generate();
-                    new.compaction.sources = vec![new.ulid];
+                    new.compaction.sources = vec![new.ulid].into();
                 }
                 upload(bucket, into.path(), &new, FILES_AT_ONCE, &BlockObjects::default()).await?;
                 if self.add_change_log {

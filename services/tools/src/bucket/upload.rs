@@ -139,10 +139,9 @@ fn differences(folder: &std::path::Path, labels: &Labels, inventory: &Inventory)
     let known: Holders<'_> = inventory.described().map(|(_, block)| &*block.meta).collect();
     let in_use: Holders<'_> = super::blocks_in_use(inventory).collect();
     // A selector with these labels also finds a copy with further ones. A compactor may have removed replica labels.
-    let includes = |all: &Labels, some: &Labels| some.iter().all(|(name, value)| all.get(name) == Some(value));
     let has_labels = |copy: &BlockMeta| {
         let stored = Labels::from_pairs(farview_block::lineage::labels(copy).iter());
-        includes(labels, &stored) || includes(&stored, labels)
+        labels.includes(&stored) || stored.includes(labels)
     };
     let compare = |own: BlockMeta| {
         let is_among = |holders: &Holders<'_>, fits: &dyn Fn(&BlockMeta) -> bool| {

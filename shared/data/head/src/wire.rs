@@ -1,6 +1,8 @@
 //! Numbers and texts in records. Integers are varints as in protobuf, signed ones in zigzag encoding. Floats have 8 bytes, little endian.
 //! Texts and byte strings follow their length.
 
+use farview_model::varint;
+
 /// The reason why records cannot be read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("malformed record: {0}")]
@@ -8,16 +10,12 @@ pub struct RecordError(pub(crate) &'static str);
 
 const TRUNCATED: RecordError = RecordError("it ends too early");
 
-pub(crate) fn put_unsigned(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
+pub(crate) fn put_unsigned(out: &mut Vec<u8>, value: u64) {
+    varint::encode(value, |byte| out.push(byte));
 }
 
 pub(crate) fn put_signed(out: &mut Vec<u8>, value: i64) {
-    put_unsigned(out, ((value << 1) ^ (value >> 63)) as u64);
+    put_unsigned(out, varint::zigzag(value));
 }
 
 pub(crate) fn put_float(out: &mut Vec<u8>, value: f64) {
@@ -39,20 +37,14 @@ impl<'a> Reader<'a> {
     }
 
     pub(crate) fn unsigned(&mut self) -> Result<u64, RecordError> {
-        let (mut value, mut shift) = (0, 0);
-        while shift < 64 {
-            let byte = self.byte()?;
-            value |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
-                return Ok(value);
-            }
-            shift += 7;
-        }
-        Err(RecordError("an integer is longer than 10 bytes"))
+        let (value, len) =
+            varint::decode(self.0.iter().copied()).ok_or(RecordError("an integer is cut off or too long"))?;
+        self.0 = &self.0[len..];
+        Ok(value)
     }
 
     pub(crate) fn signed(&mut self) -> Result<i64, RecordError> {
-        self.unsigned().map(|value| (value >> 1) as i64 ^ -((value & 1) as i64))
+        self.unsigned().map(varint::unzigzag)
     }
 
     pub(crate) fn float(&mut self) -> Result<f64, RecordError> {

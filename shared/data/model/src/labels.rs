@@ -136,6 +136,11 @@ impl Labels {
         self.iter().count()
     }
 
+    /// Returns whether it has all labels of `other`, with the same values.
+    pub fn includes(&self, other: &Self) -> bool {
+        other.iter().all(|(name, value)| self.get(name) == Some(value))
+    }
+
     /// Returns the set without the labels for which `drop` returns true. If there are none, nothing is copied.
     pub fn without(&self, drop: impl Fn(&str) -> bool) -> Self {
         self.without_pairs(|name, _| drop(name))

@@ -7,6 +7,7 @@
 
 #![warn(clippy::disallowed_methods)]
 
+mod backoff;
 pub mod budget;
 pub mod classic;
 pub mod counter;
@@ -34,9 +35,11 @@ pub mod sum;
 pub mod targets;
 pub mod time;
 mod time_set;
+pub mod varint;
 mod vectorized;
 pub mod warnings;
 
+pub use backoff::backoff;
 pub use budget::{Budget, BudgetExceeded, Reservation};
 pub use deletion::{Deletion, OpenDeletion};
 pub use error::ErrorKind;
@@ -60,4 +63,4 @@ pub const METRIC_NAME: &str = "__name__";
 
 /// The version of the rules by which queries are evaluated. Increase it when a query gets another result for the same samples. Results of
 /// leaves and cached parts are used only if they have the same version.
-pub const ENGINE_VERSION: u32 = 3;
+pub const ENGINE_VERSION: u32 = 4;

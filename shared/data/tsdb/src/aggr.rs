@@ -54,16 +54,13 @@ pub fn encode(chunks: &[Option<Chunk>; 5]) -> Bytes {
 }
 
 fn uvarint(data: &[u8], at: &mut usize) -> Result<u64, ChunkError> {
-    let mut value = 0u64;
-    for shift in (0..64).step_by(7) {
-        let byte = *data.get(*at).ok_or(ChunkError::Truncated { offset: *at, len: data.len() })?;
-        *at += 1;
-        value |= u64::from(byte & 0x7f) << shift;
-        if byte < 0x80 {
-            return Ok(value);
-        }
-    }
-    Err(ChunkError::Malformed { offset: *at, reason: "a length has more than ten bytes" })
+    let rest = data.get(*at..).unwrap_or_default();
+    let (value, len) = farview_model::varint::decode(rest.iter().copied()).ok_or(match rest.len() {
+        0..10 => ChunkError::Truncated { offset: data.len(), len: data.len() },
+        _ => ChunkError::Malformed { offset: *at, reason: "a length has more than 64 bits" },
+    })?;
+    *at += len;
+    Ok(value)
 }
 
 #[cfg(test)]

@@ -69,23 +69,13 @@ impl<'a> BitReader<'a> {
             self.skip(len as usize)?;
             return Ok(crate::format::join_sevens(word & ((1 << len) - 1)));
         }
-        let mut value = 0u64;
-        for shift in (0..70).step_by(7) {
-            let byte = self.bits(8)?;
-            if shift < 64 {
-                value |= (byte & 0x7f) << shift;
-            }
-            if byte < 0x80 {
-                return Ok(value);
-            }
-        }
-        Err(EndOfData)
+        let bytes = std::iter::from_fn(|| Some(self.bits(8).ok()? as u8));
+        farview_model::varint::decode(bytes).map(|(value, _)| value).ok_or(EndOfData)
     }
 
     /// Reads a zigzag LEB128 number.
     pub(crate) fn varint(&mut self) -> Result<i64, EndOfData> {
-        let value = self.uvarint()?;
-        Ok((value >> 1) as i64 ^ -((value & 1) as i64))
+        self.uvarint().map(farview_model::varint::unzigzag)
     }
 }
 
@@ -162,15 +152,11 @@ impl BitWriter {
         self.word = if self.used == 0 { 0 } else { value << (count - self.used) };
     }
 
-    pub(crate) fn uvarint(&mut self, mut value: u64) {
-        while value >= 0x80 {
-            self.bits(value & 0x7f | 0x80, 8);
-            value >>= 7;
-        }
-        self.bits(value, 8);
+    pub(crate) fn uvarint(&mut self, value: u64) {
+        farview_model::varint::encode(value, |byte| self.bits(byte.into(), 8));
     }
 
     pub(crate) fn varint(&mut self, value: i64) {
-        self.uvarint((value << 1 ^ value >> 63) as u64);
+        self.uvarint(farview_model::varint::zigzag(value));
     }
 }

@@ -210,14 +210,8 @@ impl<'a> Cursor<'a> {
     /// Returns the next number and its length.
     #[inline(never)]
     fn bytewise_uvarint(self) -> Result<(u64, usize), FormatError> {
-        let mut value = 0u64;
-        for (i, byte) in self.bytes.get(self.at..).unwrap_or_default().iter().take(10).enumerate() {
-            value |= u64::from(byte & 0x7f) << (7 * i);
-            if *byte < 0x80 && (i < 9 || *byte < 2) {
-                return Ok((value, i + 1));
-            }
-        }
-        Err(self.uvarint_error())
+        farview_model::varint::decode(self.bytes.get(self.at..).unwrap_or_default().iter().copied())
+            .ok_or_else(|| self.uvarint_error())
     }
 
     /// Returns the error for a position without a valid number.
@@ -231,8 +225,7 @@ impl<'a> Cursor<'a> {
 
     #[inline(always)]
     pub(crate) fn varint(&mut self) -> Result<i64, FormatError> {
-        let value = self.uvarint()?;
-        Ok((value >> 1) as i64 ^ -((value & 1) as i64))
+        self.uvarint().map(farview_model::varint::unzigzag)
     }
 
     /// Reads a number that is the size of something in memory.
@@ -290,12 +283,8 @@ pub(crate) fn framed(section: Section, bytes: &[u8]) -> Result<&[u8], FormatErro
 }
 
 #[inline]
-pub(crate) fn put_uvarint(out: &mut Vec<u8>, mut value: u64) {
-    while value >= 0x80 {
-        out.push(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.push(value as u8);
+pub(crate) fn put_uvarint(out: &mut Vec<u8>, value: u64) {
+    farview_model::varint::encode(value, |byte| out.push(byte));
 }
 
 #[cfg(test)]

@@ -4,10 +4,14 @@ use farview_model::downsampled::Resolutions;
 use farview_model::{ErrorKind, Labels, Matcher, Slots};
 use farview_promql::divide::{Fragment, Grid};
 use farview_proto::farview::EvaluateRequest;
+use farview_series::DedupFunc;
 use farview_storeapi::info::{labels_from_proto, labels_to_proto};
 use farview_storeapi::request::{matchers_from_proto, matchers_to_proto};
 use farview_storeapi::{CallOptions, Holding, StoreError, client, server};
 use tonic::Request;
+
+/// The algorithms by their numbers in a request.
+const DEDUP_FUNCS: [DedupFunc; 3] = [DedupFunc::Fill, DedupFunc::Penalty, DedupFunc::Chain];
 
 /// A request to evaluate some steps of an aggregation.
 #[derive(Debug, Clone)]
@@ -37,6 +41,8 @@ pub struct Settings {
     pub resolutions: Resolutions,
     /// Empty if replicas are not deduplicated.
     pub replica_labels: Vec<String>,
+    /// The algorithm for replicas.
+    pub dedup: DedupFunc,
     /// The tenant.
     pub tenant: String,
     /// Matchers that are added to each selector.
@@ -85,6 +91,9 @@ impl LeafRequest {
                     max: message.max_resolution,
                 },
                 replica_labels: message.replica_labels,
+                dedup: *DEDUP_FUNCS
+                    .get(message.deduplication as usize)
+                    .ok_or_else(|| StoreError::new(ErrorKind::Invalid, "unknown algorithm for replicas"))?,
                 tenant,
                 matchers: matchers_from_proto(&message.matchers)?,
                 start_timestamps: message.start_timestamps,
@@ -119,6 +128,7 @@ impl LeafRequest {
             max_resolution: settings.resolutions.max,
             preferred_resolution: Some(settings.resolutions.preferred),
             replica_labels: settings.replica_labels.clone(),
+            deduplication: DEDUP_FUNCS.iter().position(|func| *func == settings.dedup).unwrap_or_default() as u32,
             start_timestamps: settings.start_timestamps,
             type_and_unit_labels: settings.type_and_unit_labels,
             matchers: matchers_to_proto(&settings.matchers),

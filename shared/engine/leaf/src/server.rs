@@ -55,6 +55,20 @@ struct Caller {
     takes_columns: bool,
 }
 
+impl Caller {
+    /// Waits for some work, and tells the caller meanwhile that it makes progress.
+    async fn with_progress<T>(&self, work: impl Future<Output = T>, has_advanced: impl Fn() -> bool) -> T {
+        let mut work = std::pin::pin!(work);
+        loop {
+            match tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
+                Ok(result) => return result,
+                Err(_) if has_advanced() => _ = self.messages.try_send(Ok(EvaluateResponse::default())),
+                Err(_) => {}
+            }
+        }
+    }
+}
+
 /// Ends the engine and the reads of an evaluation when it is dropped.
 #[derive(Default)]
 struct Cancellation {
@@ -123,8 +137,9 @@ impl LeafService {
         let budget = budget.child("--query.max-query-bytes", request.settings.max_bytes);
         // The engine allocates a value for each step of a scalar without asking the budget.
         let _steps = budget.reserve((request.fragment.grid.count as u64).min(u32::MAX.into()) * 8)?;
+        // A sidecar ends its requests when Prometheus stops answering the heartbeat.
         if let Some(simple) = SimpleAggregation::of(&request)
-            && let Some(answer) = store.aggregate(&request, &simple).await
+            && let Some(answer) = out.with_progress(store.aggregate(&request, &simple), || true).await
             && let Some(answer) = simple.answer(&request, answer)
         {
             return send(answer, &request.fragment.query, &Progress::default(), &budget, out).await;
@@ -142,17 +157,11 @@ impl LeafService {
             runtime: tokio::runtime::Handle::current(),
             span: tracing::Span::current(),
         };
-        let mut evaluated = std::pin::pin!(farview_host::spawn_blocking(move || {
+        let evaluated = farview_host::spawn_blocking(move || {
             let _permit = permit;
             engine.fragment(&context, &source, &source.request.fragment)
-        }));
-        let answer = loop {
-            match tokio::time::timeout(PROGRESS_INTERVAL, &mut evaluated).await {
-                Ok(answer) => break answer,
-                Err(_) if progress.has_advanced() => _ = out.messages.try_send(Ok(EvaluateResponse::default())),
-                Err(_) => {}
-            }
-        };
+        });
+        let answer = out.with_progress(evaluated, || progress.has_advanced()).await;
         let answer = answer.map_err(|error| StoreError::new(error.kind(), error.to_string()))?;
         send(answer, &request.fragment.query, &progress, &budget, out).await
     }

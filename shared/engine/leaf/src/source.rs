@@ -7,7 +7,7 @@ use farview_model::{Budget, ErrorKind, Labels, Reservation};
 use farview_promql::divide::{Divisible, Division};
 use farview_promql::resolution::Policy;
 use farview_promql::{Queryable, Select, SeriesStream, SourceError, SourceSeries};
-use farview_series::{AggrChunk, ChunkSeries, DedupFunc, Merge, SeriesReader};
+use farview_series::{AggrChunk, ChunkSeries, Merge, SeriesReader};
 use farview_storeapi::{Cause, Frame, Notice, SelectRequest, StoreError};
 use futures::StreamExt;
 use parking_lot::Mutex;
@@ -96,7 +96,7 @@ impl Queryable for LeafSource {
         };
         Ok(Box::new(LeafStream {
             batches: Some(batches),
-            reader: SeriesReader::new(&select.func, DedupFunc::Fill),
+            reader: SeriesReader::new(&select.func, settings.dedup),
             progress: Arc::clone(&self.progress),
             held: None,
             _task: AbortOnDropHandle::new(self.runtime.spawn(task.instrument(self.span.clone()))),
@@ -213,7 +213,7 @@ impl LeafSource {
     /// # Errors
     /// If the caller does not know its external labels. Another endpoint may have the same series.
     fn is_own(&self, series: &Labels) -> Result<bool, StoreError> {
-        let has = |external: &Labels| external.iter().all(|(name, value)| series.get(name) == Some(value));
+        let has = |external: &Labels| series.includes(external);
         let is_own = self.request.own.iter().any(has);
         if is_own || self.request.foreign.iter().any(has) {
             return Ok(is_own);

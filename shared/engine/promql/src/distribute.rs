@@ -5,7 +5,7 @@ use crate::ast::Aggregate;
 use crate::error::SourceError;
 use crate::select::Select;
 use farview_model::downsampled::Resolutions;
-use farview_model::{Labels, METRIC_NAME, Series};
+use farview_model::{Labels, METRIC_NAME, Matcher, Series};
 
 /// An aggregation that other endpoints may evaluate.
 #[derive(Debug, Clone)]
@@ -79,6 +79,15 @@ pub struct PartAnswer {
     pub stats: Stats,
 }
 
+/// The results of leaves, and the series that they have left out.
+#[derive(Debug, Default)]
+pub struct Answers {
+    /// The results, in a deterministic order.
+    pub parts: Vec<PartAnswer>,
+    /// Further parts, which the engine evaluates from series. Each has matchers that are added to all selectors.
+    pub left_out: Vec<Vec<Matcher>>,
+}
+
 /// An aggregation that is being evaluated remotely.
 pub trait Distributed: Send {
     /// Returns the index in [`Distributable::variants`] of the query that is evaluated.
@@ -87,10 +96,10 @@ pub trait Distributed: Send {
     /// Returns the names of the endpoints that evaluate it, one for each part.
     fn places(&self) -> Vec<String>;
 
-    /// Blocks until the results are available and returns them in a deterministic order. Returns `None` if the
+    /// Blocks until the results are available. Returns `None` if the
     /// aggregation must be evaluated locally after all.
     ///
     /// # Errors
     /// [`SourceError`] if a part is missing and the query does not allow partial responses.
-    fn answers(self: Box<Self>) -> Result<Option<Vec<PartAnswer>>, SourceError>;
+    fn answers(self: Box<Self>) -> Result<Option<Answers>, SourceError>;
 }

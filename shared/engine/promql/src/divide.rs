@@ -50,6 +50,8 @@ pub struct Division {
     pub max_series: u64,
     /// The [margin](Grid::margin) of the segments, in ms.
     pub margin: i64,
+    /// Whether `explain` also has each leaf as an operator `[remote]`.
+    pub shows_remotes: bool,
 }
 
 /// Consecutive steps that are evaluated in the same place.

@@ -45,6 +45,17 @@ fn is_lower_than(expr: &Expr, height: usize) -> bool {
         }
 }
 
+impl crate::run::FragmentEngine for Engine {
+    fn evaluate_fragment(
+        &self,
+        cx: &QueryContext,
+        source: &dyn Queryable,
+        fragment: &Fragment,
+    ) -> Result<Answer, Error> {
+        self.fragment(cx, source, fragment)
+    }
+}
+
 impl Engine {
     /// Creates an engine and starts its worker threads.
     ///
@@ -244,6 +255,7 @@ impl Engine {
         let (annotations, counters) = Default::default();
         let tally = Tally::new(if self.options.per_step_stats { outer.count } else { 0 });
         Run {
+            engine: self,
             options: &self.options,
             pool: &self.pool,
             query,

@@ -14,6 +14,7 @@ use crate::error::Error;
 pub(crate) use crate::grid::Grid;
 use crate::plan::{self, Enclosing};
 use crate::run::{Hold, Run};
+use aggregate::distributed::{self, Operation};
 pub(crate) use column::{Bits, Column, Point};
 use farview_model::{Labels, Samples};
 use hashbrown::HashMap;
@@ -364,7 +365,7 @@ fn build_node<'a>(run: &Run<'_>, expr: &'a Expr, grid: Grid, enclosing: &Enclosi
             let op = build(run, &unary.expr, grid, &Enclosing::default())?;
             Ok(labels::negate(op, plan::is_nameless(&unary.expr)))
         }
-        Node::Binary(binary) => binary::build(run, expr.span, binary, grid),
+        Node::Binary(binary) => distributed::build(run, expr, Operation::Binary(binary), grid),
         Node::Aggregate(aggregate) => aggregate::build(run, expr, aggregate, grid),
         Node::Call(call) => build_call(run, expr, call, grid, enclosing),
         Node::Number(_) | Node::String(_) | Node::Matrix(_) | Node::Subquery(_) => {

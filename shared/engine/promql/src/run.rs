@@ -1,8 +1,10 @@
 //! The state of a running query, with its limits and statistics.
 
 use crate::annotations::{Annotations, Note};
+use crate::answer::Answer;
 use crate::answer::Timings;
 use crate::ast::Span;
+use crate::divide::Fragment;
 use crate::error::Error;
 use crate::grid::Grid;
 use crate::options::{EngineOptions, QueryContext};
@@ -16,8 +18,19 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+/// Lets an operator evaluate a part of the series as a leaf would.
+pub(crate) trait FragmentEngine: Sync {
+    fn evaluate_fragment(
+        &self,
+        cx: &QueryContext,
+        source: &dyn Queryable,
+        fragment: &Fragment,
+    ) -> Result<Answer, Error>;
+}
+
 /// The state that all operators of a query share.
 pub(crate) struct Run<'a> {
+    pub(crate) engine: &'a dyn FragmentEngine,
     pub(crate) options: &'a EngineOptions,
     /// The worker threads of the engine.
     pub(crate) pool: &'a rayon::ThreadPool,

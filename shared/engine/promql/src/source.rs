@@ -1,6 +1,5 @@
 //! The interface through which the engine reads series and samples.
 
-use crate::distribute::{Distributable, Distributed};
 use crate::divide::{Divisible, Division};
 pub use crate::error::SourceError;
 use crate::resolution::Policy;
@@ -19,15 +18,7 @@ pub trait Queryable: Send + Sync {
     /// [`SourceError`] if the stream cannot be opened.
     fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError>;
 
-    /// Evaluates an aggregation at the source. Returns `None` if this is not possible or not useful.
-    ///
-    /// # Errors
-    /// [`SourceError`] as for [`Queryable::select`].
-    fn distribute(&self, _: &Distributable) -> Result<Option<Box<dyn Distributed>>, SourceError> {
-        Ok(None)
-    }
-
-    /// Divides the steps of an aggregation that is not distributed, and starts the evaluation of those that leaves can evaluate.
+    /// Divides the steps of an aggregation or a filter, and starts the evaluation of those that leaves can evaluate.
     ///
     /// # Errors
     /// [`SourceError`] as for [`Queryable::select`].

@@ -22,9 +22,9 @@ impl Pattern {
 
 /// The results that may be wrong. By default there are none.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Doubt(Vec<Pattern>);
+pub struct AffectedResults(Vec<Pattern>);
 
-impl FromIterator<Pattern> for Doubt {
+impl FromIterator<Pattern> for AffectedResults {
     fn from_iter<I: IntoIterator<Item = Pattern>>(patterns: I) -> Self {
         let mut patterns = Vec::from_iter(patterns);
         patterns.sort_unstable();
@@ -33,8 +33,8 @@ impl FromIterator<Pattern> for Doubt {
     }
 }
 
-impl Doubt {
-    /// Returns a doubt about all results.
+impl AffectedResults {
+    /// Returns the set of all results.
     pub fn total(source: &str) -> Self {
         Self(vec![Pattern { labels: Labels::empty(), is_exact: true, source: source.into() }])
     }
@@ -67,20 +67,20 @@ impl Doubt {
         (!sources.is_empty()).then(|| sources.join(", "))
     }
 
-    /// Returns whether this doubt includes all results of `other`.
+    /// Returns whether this set includes all results of `other`.
     pub fn covers(&self, other: &Self) -> bool {
         let includes =
             |own: &Pattern, theirs: &Pattern| own.labels.iter().all(|(n, v)| theirs.labels.get(n) == Some(v));
         other.0.iter().all(|theirs| self.0.iter().any(|own| includes(own, theirs)))
     }
 
-    /// Returns the results that either doubt affects.
+    /// Returns the results that are in either set.
     #[must_use]
     pub fn union(&self, other: &Self) -> Self {
         self.0.iter().chain(&other.0).cloned().collect()
     }
 
-    /// Returns the results that both doubts affect. The sources are those of `other`.
+    /// Returns the results that are in both sets. The sources are those of `other`.
     #[must_use]
     pub fn intersection(&self, other: &Self) -> Self {
         let pairs = self.0.iter().flat_map(|own| other.0.iter().map(move |theirs| (own, theirs)));
@@ -98,7 +98,7 @@ impl Doubt {
 mod tests {
     use super::*;
 
-    fn doubt(sets: &[&[(&str, &str)]], is_exact: bool) -> Doubt {
+    fn affected(sets: &[&[(&str, &str)]], is_exact: bool) -> AffectedResults {
         let pattern = |pairs: &&[(&str, &str)]| Pattern {
             labels: Labels::from_pairs(pairs.to_vec()),
             is_exact,
@@ -111,15 +111,15 @@ mod tests {
     fn a_missing_label_differs_only_if_it_is_no_replica_label() {
         let [edge, main, none] = ["edge", "main", ""].map(|value| Labels::from_pairs([("cluster", value)]));
         for is_exact in [true, false] {
-            let doubt = doubt(&[&[("cluster", "edge")]], is_exact);
-            assert_eq!([&edge, &main, &none].map(|result| doubt.affects(result)), [true, false, !is_exact]);
+            let affected = affected(&[&[("cluster", "edge")]], is_exact);
+            assert_eq!([&edge, &main, &none].map(|result| affected.affects(result)), [true, false, !is_exact]);
         }
     }
 
     #[test]
-    fn doubts_are_compared_as_sets_of_results() {
-        let (a, b) = (doubt(&[&[("cluster", "a")]], true), doubt(&[&[("cluster", "b")]], true));
-        let (both, all) = (a.union(&b), Doubt::total("s"));
+    fn affected_results_are_compared_as_sets() {
+        let (a, b) = (affected(&[&[("cluster", "a")]], true), affected(&[&[("cluster", "b")]], true));
+        let (both, all) = (a.union(&b), AffectedResults::total("s"));
         assert!(both.covers(&a) && !a.covers(&both) && all.covers(&both) && !both.covers(&all));
         assert!(a.intersection(&b).is_empty() && both.intersection(&b) == b && a.intersection(&all) == a);
     }

@@ -5,9 +5,9 @@
 //!
 //! The crate reads no clock and uses no network. All times and durations are in ms.
 
+mod affected;
 mod alert;
 mod document;
-mod doubt;
 mod file;
 pub mod json;
 mod restore;
@@ -17,9 +17,9 @@ mod state;
 mod template;
 pub mod unit_test;
 
+pub use affected::{AffectedResults, Pattern};
 pub use alert::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Alert, Notification};
 pub use document::FileError;
-pub use doubt::{Doubt, Pattern};
 pub use file::{find_files, parse_file, read_file, read_file_leniently};
 pub use restore::{Restore, Saved, Unknown};
 pub use rule::{Alerting, Group, Rule, Strategy};

@@ -2,7 +2,7 @@
 
 use crate::alert::ALERT_NAME;
 use crate::template::{Environment, Value};
-use crate::{Alert, Alerting, Doubt, Notification, QueryFn, Rule, Sample};
+use crate::{AffectedResults, Alert, Alerting, Notification, QueryFn, Rule, Sample};
 use farview_model::rules::AlertState;
 use farview_model::{ErrorKind, Labels, LabelsBuilder, METRIC_NAME};
 use std::collections::{BTreeMap, HashMap, VecDeque};
@@ -125,10 +125,10 @@ impl RuleState {
         result: Vec<Sample>,
         query: &mut QueryFn<'_>,
     ) -> Result<Output, EvalError> {
-        self.evaluate_partly(cx, result, &Doubt::default(), query)
+        self.evaluate_partly(cx, result, &AffectedResults::default(), query)
     }
 
-    /// Like [`RuleState::evaluate`], while data are missing. An alert that `doubt` affects may begin, but does not end. Such a series is neither
+    /// Like [`RuleState::evaluate`], while data are missing. An alert that `affected` affects may begin, but does not end. Such a series is neither
     /// recorded nor marked stale.
     ///
     /// # Errors
@@ -137,11 +137,11 @@ impl RuleState {
         &mut self,
         cx: &Context<'_>,
         result: Vec<Sample>,
-        doubt: &Doubt,
+        affected: &AffectedResults,
         query: &mut QueryFn<'_>,
     ) -> Result<Output, EvalError> {
         let rule = Arc::clone(&self.rule);
-        let Some(alerting) = &rule.alerting else { return self.record(cx, result, doubt) };
+        let Some(alerting) = &rule.alerting else { return self.record(cx, result, affected) };
         let mut expander = Expander::new(alerting, cx, query);
         let mut found = BTreeMap::new();
         for sample in result {
@@ -160,7 +160,7 @@ impl RuleState {
 
         self.identify_restored(found.keys());
         self.alerts.retain(|labels, alert| {
-            found.contains_key(labels) || alert.is_active() && doubt.affects(labels) || alert.lapses(alerting, cx.t)
+            found.contains_key(labels) || alert.is_active() && affected.affects(labels) || alert.lapses(alerting, cx.t)
         });
         let mut candidates = std::mem::take(&mut self.candidates);
         for (labels, mut alert) in found {
@@ -173,7 +173,7 @@ impl RuleState {
             self.alerts.insert(labels, alert);
         }
         for (labels, alert) in &mut self.alerts {
-            alert.set_missing(doubt.sources_of(labels).filter(|_| alert.is_active()), alerting);
+            alert.set_missing(affected.sources_of(labels).filter(|_| alert.is_active()), alerting);
         }
         if let Err(error) = check_limit(cx, self.alerts().count(), "alerts") {
             self.alerts.clear();
@@ -205,7 +205,12 @@ impl RuleState {
         self.alerts().filter_map(|alert| alert.notification(cx)).collect()
     }
 
-    fn record(&mut self, cx: &Context<'_>, mut samples: Vec<Sample>, doubt: &Doubt) -> Result<Output, EvalError> {
+    fn record(
+        &mut self,
+        cx: &Context<'_>,
+        mut samples: Vec<Sample>,
+        affected: &AffectedResults,
+    ) -> Result<Output, EvalError> {
         let rule = &self.rule;
         let pairs = rule.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         let added = Labels::from_pairs(pairs.chain([(METRIC_NAME, rule.name.as_str())]));
@@ -222,8 +227,8 @@ impl RuleState {
             return Err(EvalError::SameLabels("rule", pair[0].labels.clone()));
         }
         check_limit(cx, samples.len(), "series")?;
-        let provisional = samples.extract_if(.., |sample| doubt.affects(&sample.labels)).collect();
-        let waiting: Vec<Labels> = self.series.extract_if(.., |labels| doubt.affects(labels)).collect();
+        let provisional = samples.extract_if(.., |sample| affected.affects(&sample.labels)).collect();
+        let waiting: Vec<Labels> = self.series.extract_if(.., |labels| affected.affects(labels)).collect();
         self.add_stale_markers(cx, &mut samples);
         if !waiting.is_empty() {
             self.add_series(waiting);

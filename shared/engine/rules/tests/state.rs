@@ -3,8 +3,8 @@
 use farview_model::rules::AlertState::{Firing, Inactive, Pending};
 use farview_model::{Labels, is_stale_nan};
 use farview_rules::{
-    ALERT_KEPT, ALERT_VALUE, ALERTS_FOR_STATE, Context, Doubt, Pattern, Restore, Rule, RuleState, Sample, Saved,
-    Unknown, carry_over, parse_file,
+    ALERT_KEPT, ALERT_VALUE, ALERTS_FOR_STATE, AffectedResults, Context, Pattern, Restore, Rule, RuleState, Sample,
+    Saved, Unknown, carry_over, parse_file,
 };
 use proptest::prelude::*;
 use std::sync::{Arc, LazyLock};
@@ -207,8 +207,8 @@ fn step_in(state: &mut RuleState, minute: i64, clusters: &[&str], lacks_edge: bo
     let labels = |cluster: &str| Labels::from_pairs([("cluster", cluster)]);
     let edge = Pattern { labels: labels("edge"), is_exact: true, source: "the edge".into() };
     let result = clusters.iter().map(|cluster| Sample::float(labels(cluster), 0, minute as f64)).collect();
-    let doubt = Doubt::from_iter(lacks_edge.then_some(edge));
-    state.evaluate_partly(&at(minute), result, &doubt, &mut |_| Ok(Vec::new())).unwrap().samples
+    let affected = AffectedResults::from_iter(lacks_edge.then_some(edge));
+    state.evaluate_partly(&at(minute), result, &affected, &mut |_| Ok(Vec::new())).unwrap().samples
 }
 
 #[test]

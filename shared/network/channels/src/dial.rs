@@ -105,6 +105,12 @@ pub type SettingsByAddress = Box<dyn Fn(&Address) -> ClientSettings + Send + Syn
 trait Io: AsyncRead + AsyncWrite + Send + Unpin {}
 impl<T: AsyncRead + AsyncWrite + Send + Unpin> Io for T {}
 
+/// Returns the factor for the windows of HTTP/2 that keeps a stream at 100 MB/s up to a round trip of 160 ms. The adaptive window of hyper
+/// is as large for one stream as for the connection, so a stream that is not read would stop all others.
+fn window_scale(round_trip: Duration) -> u32 {
+    round_trip.as_millis().div_ceil(40).clamp(1, 4) as u32
+}
+
 impl Dialer {
     /// Creates a dialer. Without `tls`, connections use plain text. `hosts` resolves addresses that are host names.
     pub fn new(config: ChannelConfig, tls: Option<Arc<ClientTls>>, hosts: Hosts) -> Self {
@@ -178,13 +184,15 @@ impl Dialer {
 
     async fn connect(&self, route: &Route) -> Result<Connection, DialError> {
         let ClientSettings { tls, snappy } = (self.settings)(route.address());
+        let began = tokio::time::Instant::now();
         let io = first_success(route, |socket| transport(route, socket, tls.as_deref())).await?;
+        let scale = window_scale(began.elapsed() / if tls.is_some() { 2 } else { 1 });
         let (reader, writer) = tokio::io::split(io);
         let (watchdog, reader) = Watchdog::new(reader, self.config.silence_timeout);
         let (sender, driver) = hyper::client::conn::http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
-            .initial_stream_window_size(self.config.stream_window)
-            .initial_connection_window_size(self.config.connection_window)
+            .initial_stream_window_size(self.config.stream_window.saturating_mul(scale))
+            .initial_connection_window_size(self.config.connection_window.saturating_mul(scale))
             .max_header_list_size(64 << 10)
             .keep_alive_interval(self.config.ping_interval)
             .keep_alive_timeout(self.config.ping_timeout)

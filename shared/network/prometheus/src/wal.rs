@@ -100,7 +100,7 @@ impl WalTail {
                         .filter(|(name, _)| *name == METRIC_NAME.as_bytes())
                         .for_each(|(_, value)| metric(value));
                 }
-                WalEntry::Sample(_, t, _) => sample(t),
+                WalEntry::Sample(_, t, _) | WalEntry::Histogram(_, t, _) => sample(t),
                 WalEntry::Deletion(_) => {}
             }),
         })
@@ -298,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn histograms_of_all_kinds_are_skipped() {
+    fn histograms_of_all_kinds_are_decoded() {
         let (float, custom) = (&[0; 8][..], 105);
         for (kind, count, schema) in [(7, &[0x81, 1][..], 0), (8, float, 0), (9, &[5][..], custom), (10, float, custom)]
         {
@@ -309,7 +309,8 @@ mod tests {
             let (record, mut seen) =
                 ([&[kind], float, &9i64.to_be_bytes(), &[0, 0], &value, &[2, 5], &value].concat(), Vec::new());
             record::decode(&record, &mut |entry| {
-                if let WalEntry::Sample(_, t, None) = entry {
+                if let WalEntry::Histogram(_, t, histogram) = entry {
+                    assert_eq!(histogram.positive_buckets.len(), 2);
                     seen.push(t)
                 }
             })

@@ -231,12 +231,8 @@ fn varint_len(value: u64) -> usize {
     (70 - (value | 1).leading_zeros() as usize) / 7
 }
 
-fn put_varint(out: &mut BytesMut, mut value: u64) {
-    while value >= 0x80 {
-        out.put_u8(value as u8 | 0x80);
-        value >>= 7;
-    }
-    out.put_u8(value as u8);
+fn put_varint(out: &mut BytesMut, value: u64) {
+    farview_model::varint::encode(value, |byte| out.put_u8(byte));
 }
 
 /// Returns the encoded size of a length-delimited field with a number below 16.

@@ -154,12 +154,35 @@ pub struct ShardsInfo {
 }
 
 /// The blocks that a member has taken over from its volume. Times are in ms.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inherited {
+    /// The external labels with which Thanos has served them.
+    pub label_sets: Vec<Labels>,
     /// The times of their samples.
     pub times: TimeRange,
     /// A listing of the bucket after this time has all of them. It is `i64::MAX` during their upload.
     pub uploaded: i64,
+}
+
+impl Inherited {
+    /// Reports whether an endpoint serves these blocks, which are in the bucket with this ID.
+    pub fn is_served_by(&self, endpoint: &EndpointInfo, bucket_id: u64) -> bool {
+        // A compactor may have removed replica labels.
+        let is_own = |set: &Labels| !set.is_empty() && self.label_sets.iter().any(|own| own.includes(set));
+        match endpoint.role() {
+            Role::Store if !endpoint.version.is_empty() => {
+                (endpoint.bucket_id == bucket_id || endpoint.label_sets.iter().any(is_own))
+                    && endpoint.listed_until >= self.uploaded.max(self.times.maxt)
+            }
+            // These do not say when they have listed the bucket.
+            Role::Store | Role::Query | Role::Other => {
+                self.uploaded < i64::MAX
+                    && endpoint.label_sets.iter().any(is_own)
+                    && endpoint.range().maxt >= self.times.maxt
+            }
+            Role::Sidecar | Role::Receive | Role::Rule => false,
+        }
+    }
 }
 
 /// The StoreAPI capabilities and data of an endpoint.
@@ -209,6 +232,8 @@ impl EndpointInfo {
     pub fn from_proto(response: info::InfoResponse) -> Self {
         let farview = response.farview.unwrap_or_default();
         let mut label_sets: Vec<Labels> = response.label_sets.iter().map(labels_from_proto).collect();
+        // A store of Thanos adds this set for old query services. It has no data with it.
+        label_sets.retain(|set| set.get("@thanos_compatibility_store_type").is_none());
         label_sets.sort_unstable();
         label_sets.dedup();
         let deletion = |one: &info::FarviewDeletion| {
@@ -267,10 +292,11 @@ impl EndpointInfo {
                     is_leaving: shards.is_leaving,
                     common_labels: shards.common_labels.as_ref().map(labels_from_proto),
                     in_blocks: shards.in_blocks.first_chunk().map(|&[mint, maxt]| TimeRange::new(mint, maxt)),
-                    inherited: shards
-                        .inherited
-                        .first_chunk()
-                        .map(|&[mint, maxt, uploaded]| Inherited { times: TimeRange::new(mint, maxt), uploaded }),
+                    inherited: shards.inherited.first_chunk().map(|&[mint, maxt, uploaded]| Inherited {
+                        label_sets: shards.inherited_label_sets.iter().map(labels_from_proto).collect(),
+                        times: TimeRange::new(mint, maxt),
+                        uploaded,
+                    }),
                     newest_block: shards.in_blocks.get(2).copied(),
                 })
             }),
@@ -360,6 +386,12 @@ impl EndpointInfo {
                         .inherited
                         .iter()
                         .flat_map(|all| [all.times.mint, all.times.maxt, all.uploaded])
+                        .collect(),
+                    inherited_label_sets: shards
+                        .inherited
+                        .iter()
+                        .flat_map(|all| &all.label_sets)
+                        .map(labels_to_proto)
                         .collect(),
                     in_blocks: shards
                         .in_blocks

@@ -8,6 +8,10 @@ use std::collections::BTreeSet;
 /// The gRPC method that returns the digest, as a JSON number.
 pub const DIGEST_PATH: &str = "/farview.Inventory/Digest";
 
+/// The gRPC method that takes a JSON list of metric names. It returns a number that is equal for servers that make the same series from the
+/// same scrape, or null if a rule writes one of the metrics.
+pub const SCRAPING_PATH: &str = "/farview.Scraping/Digest";
+
 /// Maximum age of a target's last sample, ms. Older targets are ignored.
 const TARGET_MAX_AGE: i64 = 300_000;
 

@@ -29,6 +29,7 @@ mod holding;
 pub mod info;
 pub mod inventory;
 mod labels;
+pub mod lists;
 mod missing;
 pub mod notice;
 pub mod query;

@@ -57,15 +57,10 @@ impl<'a> Cursor<'a> {
             self.at += 1;
             return Ok(u64::from(*first));
         }
-        let mut value = 0u64;
-        for (i, byte) in bytes.iter().take(10).enumerate() {
-            value |= u64::from(byte & 0x7f) << (7 * i);
-            if *byte < 0x80 {
-                self.at += i + 1;
-                return Ok(value);
-            }
-        }
-        Err(self.error("an integer is longer than 10 bytes or truncated"))
+        let number = farview_model::varint::decode(bytes.iter().copied());
+        let (value, len) = number.ok_or_else(|| self.error("an integer is longer than 10 bytes or truncated"))?;
+        self.at += len;
+        Ok(value)
     }
 
     /// Returns the number and content of the next field, or `None` at the end of the message.

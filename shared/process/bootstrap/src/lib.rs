@@ -47,7 +47,7 @@ pub use http::{
 };
 pub use json_call::{JsonMethod, JsonServer, call_json};
 pub use memory::{fit_memory, memory_share};
-pub use parts::{Part, Parts};
+pub use parts::{EmbeddedService, Parts};
 pub use process::{Process, SharedRoutes};
 pub use run::{App, Tool, ToolCall, ToolCommand, print, refuse, run, run_tool, version};
 pub use servers::Servers;

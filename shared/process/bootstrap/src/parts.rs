@@ -32,12 +32,12 @@ pub(crate) type Build = Box<dyn FnOnce(Process) -> BoxFuture<'static, anyhow::Re
 pub(crate) type Run = Box<dyn FnOnce(CancellationToken) -> BoxFuture<'static, anyhow::Result<()>> + Send>;
 
 /// One of the services of a process.
-pub struct Part {
+pub struct EmbeddedService {
     name: &'static str,
     build: Build,
 }
 
-impl Part {
+impl EmbeddedService {
     /// Creates the service from its configuration.
     pub fn new<A: App + 'static>(config: A::Config) -> Self
     where
@@ -56,9 +56,9 @@ impl Part {
     }
 }
 
-impl std::fmt::Debug for Part {
+impl std::fmt::Debug for EmbeddedService {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Part").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("EmbeddedService").field("name", &self.name).finish_non_exhaustive()
     }
 }
 
@@ -106,12 +106,12 @@ impl Parts {
     ///
     /// # Errors
     /// Fails if an address cannot be bound or a service cannot be built.
-    pub async fn build(parts: Vec<Part>, flags: &ServiceFlags, process: Process) -> anyhow::Result<Self> {
+    pub async fn build(parts: Vec<EmbeddedService>, flags: &ServiceFlags, process: Process) -> anyhow::Result<Self> {
         let http = Listener::bind("HTTP", &flags.http.address).await?;
         let routes = Arc::new(Mutex::new(Router::new()));
         let (mut neighbours, mut built) = (Vec::new(), Vec::new());
         let last = parts.len() - 1;
-        for (number, Part { name, build }) in parts.into_iter().enumerate() {
+        for (number, EmbeddedService { name, build }) in parts.into_iter().enumerate() {
             let public = number == last;
             let loopback = ListenAddress::from(SocketAddr::from(([127, 0, 0, 1], 0)));
             let grpc = if public { None } else { Some(Listener::bind("gRPC", &loopback).await?) };

@@ -1,4 +1,4 @@
-//! Hedged requests: a second attempt if the first is slow. Only for groups, because the replicas must be interchangeable.
+//! Hedged requests: a second attempt if the first is slow.
 
 use parking_lot::Mutex;
 use std::future::Future;
@@ -13,13 +13,26 @@ pub struct HedgeConfig {
     pub after: Duration,
     /// Quantile of recent call durations that the delay must also exceed. Default 0.95.
     pub quantile: f64,
-    /// Maximum number of second attempts per call on average. Calls that take more than twice the delay are exempt. Default 0.1.
+    /// Maximum number of second attempts per call on average. Default 0.1.
     pub budget: f64,
+    /// Maximum number of second attempts that a quiet period saves up. Default 1.
+    pub burst: f64,
+    /// Whether calls that take more than twice the delay are exempt from the budget. Default true.
+    pub suspects_freeze: bool,
+    /// Number of calls that are recorded before any second attempt. Default 0.
+    pub min_calls: usize,
 }
 
 impl Default for HedgeConfig {
     fn default() -> Self {
-        Self { after: Duration::from_secs(1), quantile: 0.95, budget: 0.1 }
+        Self {
+            after: Duration::from_secs(1),
+            quantile: 0.95,
+            budget: 0.1,
+            burst: 1.0,
+            suspects_freeze: true,
+            min_calls: 0,
+        }
     }
 }
 
@@ -55,16 +68,22 @@ impl Hedge {
         let started = Instant::now();
         let first = call();
         tokio::pin!(first);
-        let delay = self.delay();
         let stuck = async {
-            tokio::time::sleep(delay).await;
+            // Most calls end before this, and need no quantile.
+            tokio::time::sleep(self.config.after).await;
+            let delay = self.delay();
+            tokio::time::sleep_until(started + delay).await;
             // Without budget, the second attempt is still sent after twice the delay, because the first endpoint may be
             // frozen rather than slow and might never answer.
             if !self.take_token() {
-                tokio::time::sleep(delay).await;
+                match self.config.suspects_freeze {
+                    true => tokio::time::sleep(delay).await,
+                    false => std::future::pending().await,
+                }
             }
         };
         let first_result = tokio::select! {
+            biased;
             result = &mut first => Some(result),
             () = stuck => None,
         };
@@ -93,7 +112,7 @@ impl Hedge {
 
     fn take_token(&self) -> bool {
         let mut stats = self.stats.lock();
-        let enough = stats.tokens >= 1.0;
+        let enough = stats.tokens >= 1.0 && stats.latencies.len() >= self.config.min_calls;
         if enough {
             stats.tokens -= 1.0;
         }
@@ -103,7 +122,7 @@ impl Hedge {
     fn record(&self, latency: Duration) {
         let mut stats = self.stats.lock();
         // The saved budget is limited, so that a quiet period does not allow a burst of second attempts.
-        stats.tokens = (stats.tokens + self.config.budget).min(10.0 * self.config.budget.max(0.1));
+        stats.tokens = (stats.tokens + self.config.budget).min(self.config.burst);
         let next = stats.next;
         match stats.latencies.get_mut(next) {
             Some(slot) => *slot = latency,
@@ -175,5 +194,14 @@ mod tests {
             })
             .await;
         assert_eq!(result, Ok(0));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_first_calls_are_sent_once_unless_a_freeze_is_suspected() {
+        let config = HedgeConfig { suspects_freeze: false, min_calls: 20, ..HedgeConfig::default() };
+        let hedge = Hedge::new(config);
+        calls(&hedge, 19, Duration::from_millis(10)).await;
+        assert_eq!(calls(&hedge, 1, Duration::from_secs(5)).await, 1);
+        assert_eq!(calls(&hedge, 1, Duration::from_secs(60)).await, 2);
     }
 }

@@ -3,6 +3,7 @@
 //! Services that use these functions, and Tokio's clock for durations, can run unchanged in a simulated installation. Only tests install a
 //! simulation.
 
+pub mod hedge;
 mod net;
 mod pool;
 mod threads;

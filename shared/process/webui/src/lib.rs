@@ -151,7 +151,9 @@ pub fn router(pages: Pages) -> Router {
 /// If a prefix has characters that are not allowed.
 pub fn mount(pages: Pages, routes: Router, route: &str, external: &str) -> anyhow::Result<Router> {
     let [route, external] = [("route", route), ("external", external)].map(|(flag, prefix)| {
-        let prefix = prefix.trim_matches('/');
+        // Charts set a whole URL.
+        let path = prefix.split_once("://").map(|(_, rest)| rest.split_once('/').unwrap_or_default().1);
+        let prefix = path.unwrap_or(prefix).trim_matches('/');
         let plain = prefix.chars().all(|c| c.is_ascii_alphanumeric() || "/-._~".contains(c));
         anyhow::ensure!(
             plain,

@@ -27,7 +27,7 @@ pub struct Backfiller {
 }
 
 /// Returns the statistics of a written block for its `meta.json`.
-pub(crate) fn stats_of(summary: &BlockSummary) -> Stats {
+pub fn stats_of(summary: &BlockSummary) -> Stats {
     Stats { num_samples: summary.samples, num_series: summary.series, num_chunks: summary.chunks, ..Stats::default() }
 }
 
@@ -88,7 +88,7 @@ impl Backfiller {
             thanos.set_files(describe(folder, false)?);
             thanos.upload_time = Some(rfc3339(now));
             if !sources.is_empty() {
-                meta.compaction.sources = sources;
+                meta.compaction.sources = sources.into();
             }
             allow_overlap(&mut meta);
             let open = self.deletions(summary.range).filter(|request| request.finished.is_none());

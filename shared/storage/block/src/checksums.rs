@@ -56,11 +56,10 @@ impl Reader<'_> {
     }
 
     async fn varint(&mut self) -> Result<u64, BlockError> {
-        let mut number = 0;
-        for shift in (0..35).step_by(7) {
-            let byte = self.take(1).await?[0];
-            number |= u64::from(byte & 0x7f) << shift;
-            if byte < 0x80 {
+        let mut bytes = [0x80; 5];
+        for at in 0..bytes.len() {
+            bytes[at] = self.take(1).await?[0];
+            if let Some((number, _)) = farview_model::varint::decode(bytes) {
                 return Ok(number);
             }
         }

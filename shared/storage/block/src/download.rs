@@ -20,7 +20,7 @@ pub async fn download(bucket: &Bucket, block: &FetchedBlock, folder: &Path) -> R
     tokio::fs::write(&path, bare.to_json()).await.map_err(BlockError::io(&path))?;
     let listed = block.meta.thanos.iter().flat_map(|thanos| &thanos.files);
     for file in listed.filter(|file| file.rel_path != "meta.json") {
-        let size = block.objects.files.get(&file.rel_path);
+        let size = block.objects.files.get(&*file.rel_path);
         if size != Some(&file.size_bytes) {
             let found = size.map_or("is missing".to_owned(), |size| format!("has {size}"));
             let reason = format!("{} should have {} bytes but {found}", file.rel_path, file.size_bytes);

@@ -1,11 +1,12 @@
 //! Finds the blocks of a bucket and reads their metadata.
 
+use crate::lineage::LabelMap;
 use crate::{BlockError, BlockId, BlockMeta, BlockObjects, DeletionMark, Listing, MarkReason, list};
-use farview_localblock::MAX_META_BYTES;
+use farview_localblock::{MAX_META_BYTES, Shared};
 use farview_objstore::{Bucket, Object};
 use futures::{StreamExt, stream};
 use sha2::Digest;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -93,9 +94,35 @@ pub struct MetaFetcher {
     concurrency: usize,
     metas: HashMap<BlockId, (Version, Result<Arc<BlockMeta>, String>)>,
     marks: HashMap<BlockId, (Option<Version>, i64, MarkReason)>,
+    common: Common,
     last: Fetched,
     /// The time of the last listing in ms, if the bucket is large and that listing has found no change.
     resting_since: Option<i64>,
+}
+
+/// The values that blocks have in common. For example, the three resolutions of a block have the same sources.
+#[derive(Debug, Default)]
+struct Common {
+    sources: HashSet<Shared<Vec<BlockId>>>,
+    labels: HashSet<Shared<LabelMap>>,
+    segments: HashSet<Shared<Vec<String>>>,
+}
+
+impl Common {
+    fn intern(&mut self, mut meta: BlockMeta) -> Arc<BlockMeta> {
+        meta.compaction.sources.intern(&mut self.sources);
+        if let Some(thanos) = &mut meta.thanos {
+            thanos.labels.intern(&mut self.labels);
+            thanos.segment_files.intern(&mut self.segments);
+        }
+        Arc::new(meta)
+    }
+
+    fn drop_unused(&mut self) {
+        self.sources.retain(Shared::is_shared);
+        self.labels.retain(Shared::is_shared);
+        self.segments.retain(Shared::is_shared);
+    }
 }
 
 /// Size, modification time and ETag of an object. They change whenever the object changes.
@@ -115,6 +142,7 @@ impl MetaFetcher {
             concurrency: concurrency.max(1),
             metas,
             marks,
+            common: Common::default(),
             last: Fetched::default(),
             resting_since: None,
         }
@@ -183,6 +211,7 @@ impl MetaFetcher {
     pub async fn read(&mut self, listing: Listing) -> Fetched {
         self.metas.retain(|id, _| listing.blocks.contains_key(id));
         self.marks.retain(|id, _| listing.blocks.contains_key(id));
+        self.common.drop_unused();
         let mut fetched = Fetched::default();
         self.read_metas(&listing, &mut fetched).await;
         self.read_marks(&listing).await;
@@ -233,7 +262,7 @@ impl MetaFetcher {
         while let Some((id, object, read)) = reads.next().await {
             match read {
                 Ok(meta) => {
-                    self.metas.insert(id, (version(&object), Ok(Arc::new(meta))));
+                    self.metas.insert(id, (version(&object), Ok(self.common.intern(meta))));
                 }
                 Err(BlockError::Meta { reason, .. }) => {
                     let reason = format!("{}: {reason}", object.key);
@@ -253,7 +282,7 @@ impl MetaFetcher {
         let wanted: Vec<(BlockId, Object)> = listing
             .blocks
             .iter()
-            .filter_map(|(id, objects)| Some((*id, objects.deletion_mark.clone()?)))
+            .filter_map(|(id, objects)| Some((*id, *objects.deletion_mark.clone()?)))
             .filter(|(id, object)| self.marks.get(id).is_none_or(|(known, ..)| *known != Some(version(object))))
             .collect();
         let bucket = &self.bucket;

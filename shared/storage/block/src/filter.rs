@@ -116,7 +116,7 @@ mod tests {
 
     fn block(n: u32, sources: &[u32], label: &str, resolution: i64) -> (BlockId, FetchedBlock) {
         let thanos = ThanosMeta {
-            labels: [("cluster".to_owned(), label.to_owned())].into(),
+            labels: [("cluster".to_owned(), label.to_owned())].into_iter().collect(),
             downsample: Downsample { resolution },
             source: Source("sidecar".to_owned()),
             upload_time: Some("2026-01-01T00:00:00Z".to_owned()),
@@ -132,7 +132,7 @@ mod tests {
             thanos: Some(thanos),
             rest: Default::default(),
         };
-        let objects = BlockObjects { files: [("index".to_owned(), 1)].into(), ..BlockObjects::default() };
+        let objects = BlockObjects { files: [("index".into(), 1)].into_iter().collect(), ..BlockObjects::default() };
         (id(n), FetchedBlock { meta: Arc::new(meta), objects: Arc::new(objects), deletion: None })
     }
 

@@ -32,7 +32,7 @@ pub mod rollups;
 mod shipper;
 mod transfer;
 
-pub use backfiller::{Backfiller, allow_overlap};
+pub use backfiller::{Backfiller, allow_overlap, stats_of};
 pub use content::BlockContent;
 pub use download::download;
 pub use downsampling::{DOWNSAMPLING_STEPS, downsampling_step};

@@ -1,8 +1,10 @@
 //! Lists the blocks of a bucket.
 
 use crate::{BlockId, DeletionMark, MarkFile, MarkReason, NoCompactMark, NoDownsampleMark};
+use compact_str::CompactString;
 use farview_objstore::{Bucket, BucketError, Object};
 use futures::{StreamExt, TryStreamExt, stream};
+use litemap::LiteMap;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The folder of the journals of receivers and rulers.
@@ -17,17 +19,17 @@ pub struct BlockObjects {
     /// `meta.json`. Without it, the block is incomplete or is being deleted.
     pub meta: Option<Object>,
     /// Requests the deletion of the block.
-    pub deletion_mark: Option<Object>,
+    pub deletion_mark: Option<Box<Object>>,
     /// The reason in the deletion mark, once that has been read.
     pub mark_reason: Option<MarkReason>,
     /// A fault that reading the files has revealed.
     pub fault: Option<String>,
     /// Excludes the block from compaction.
-    pub no_compact_mark: Option<Object>,
+    pub no_compact_mark: Option<Box<Object>>,
     /// Excludes the block from downsampling.
-    pub no_downsample_mark: Option<Object>,
+    pub no_downsample_mark: Option<Box<Object>>,
     /// Sizes of all other objects in bytes, by path within the block.
-    pub files: BTreeMap<String, u64>,
+    pub files: LiteMap<CompactString, u64>,
     /// Time of the last change to any of its objects, in ms since the epoch.
     pub modified: i64,
 }
@@ -46,6 +48,9 @@ pub struct Listing {
     pub blocks: BTreeMap<BlockId, BlockObjects>,
 }
 
+/// Number of listed objects that are in memory at a time.
+const BATCH: usize = 1_000;
+
 /// Number of block folders to list at a time.
 const FOLDERS_AT_ONCE: usize = 32;
 
@@ -56,9 +61,14 @@ fn folder_of(key: &str) -> &str {
     key.split_once('/').map_or(key, |(folder, _)| folder)
 }
 
-/// Returns the objects of all blocks, and a few others.
-async fn list_objects(bucket: &Bucket) -> Result<Vec<Object>, BucketError> {
-    let (mut others, mut is_sorted, mut last) = (0, true, String::new());
+/// Lists the blocks of a bucket. Other objects are ignored.
+///
+/// # Errors
+/// [`BucketError`] if the bucket cannot be listed completely.
+pub async fn list(bucket: &Bucket) -> Result<Listing, BucketError> {
+    let mut others = 0;
+    let mut is_sorted = true;
+    let mut last = String::new();
     let goes_on = |key: &str| {
         others += usize::from(folder_of(key).parse::<BlockId>().is_err());
         // The key of a folder that is an object comes without its slash.
@@ -66,71 +76,82 @@ async fn list_objects(bucket: &Bucket) -> Result<Vec<Object>, BucketError> {
         key.clone_into(&mut last);
         others <= MAX_OTHER_OBJECTS
     };
-    let mut objects = match bucket.list_while("", goes_on).await {
-        Ok(objects) if others <= MAX_OTHER_OBJECTS => return Ok(objects),
-        Ok(objects) if is_sorted => objects,
-        // An unsorted listing may have only some objects of a block. A listing with an invalid key has none.
-        Ok(_) | Err(BucketError::ForeignKey { .. }) => Vec::new(),
+    let mut found = ByBlock::default();
+    match bucket.list_in_batches("", BATCH, goes_on, |objects| found.add(objects)).await {
+        Ok(()) if others <= MAX_OTHER_OBJECTS => return Ok(found.finish()),
+        Ok(()) if is_sorted => {}
+        // An unsorted listing may have only some objects of a block, and so may one that ends at an invalid key.
+        Ok(()) | Err(BucketError::ForeignKey { .. }) => found = ByBlock::default(),
         Err(error) => return Err(error),
-    };
+    }
     // Names of blocks begin with a digit, so a sorted listing has usually shown all of them. The names of the folders prove it.
     let mut folders = bucket.folders().await?;
-    let listed: BTreeSet<&str> = objects.iter().map(|object| folder_of(&object.key)).collect();
-    folders.retain(|name| name.parse::<BlockId>().is_ok() && !listed.contains(name.as_str()));
-    objects.extend(list_folders(bucket, folders).await?);
-    Ok(objects)
+    folders.retain(|name| name.parse().is_ok_and(|id| !found.blocks.contains_key(&id)));
+    list_folders(bucket, folders, found).await
 }
 
-async fn list_folders(bucket: &Bucket, folders: Vec<String>) -> Result<Vec<Object>, BucketError> {
+async fn list_folders(bucket: &Bucket, folders: Vec<String>, mut found: ByBlock) -> Result<Listing, BucketError> {
     let lists = stream::iter(folders).map(|folder| async move { bucket.list(&folder).await });
-    lists.buffered(FOLDERS_AT_ONCE).try_concat().await
-}
-
-/// Lists the blocks of a bucket. Other objects are ignored.
-///
-/// # Errors
-/// [`BucketError`] if the bucket cannot be listed completely.
-pub async fn list(bucket: &Bucket) -> Result<Listing, BucketError> {
-    Ok(by_block(list_objects(bucket).await?))
+    let mut lists = lists.buffered(FOLDERS_AT_ONCE);
+    while let Some(objects) = lists.try_next().await? {
+        found.add(objects);
+    }
+    Ok(found.finish())
 }
 
 /// Like [`list`], for some blocks, with one request for each.
 pub(crate) async fn list_some(bucket: &Bucket, ids: &BTreeSet<BlockId>) -> Result<Listing, BucketError> {
-    Ok(by_block(list_folders(bucket, ids.iter().map(BlockId::to_string).collect()).await?))
+    list_folders(bucket, ids.iter().map(BlockId::to_string).collect(), ByBlock::default()).await
 }
 
-fn by_block(objects: Vec<Object>) -> Listing {
-    let mut listing = Listing::default();
-    let mut damage_marks = Vec::new();
-    let mut written = BTreeMap::new();
-    for object in objects {
-        let Some((id, path)) = object.key.split_once('/') else { continue };
-        let Ok(id) = id.parse::<BlockId>() else { continue };
-        // Some servers list an empty folder as an object.
-        if path == "chunks" {
-            continue;
-        }
-        let block = listing.blocks.entry(id).or_default();
-        block.modified = block.modified.max(object.modified);
-        match path {
-            "meta.json" => block.meta = Some(object),
-            DeletionMark::NAME => block.deletion_mark = Some(object),
-            NoCompactMark::NAME => block.no_compact_mark = Some(object),
-            NoDownsampleMark::NAME => block.no_downsample_mark = Some(object),
-            DAMAGE_MARK => damage_marks.push((id, object)),
-            path => {
-                if path == "index" || path.starts_with("chunks/") {
-                    let last = written.entry(id).or_insert(i64::MIN);
-                    *last = object.modified.max(*last);
-                }
-                block.files.insert(path.to_owned(), object.size);
+/// A listing in progress.
+#[derive(Default)]
+struct ByBlock {
+    blocks: BTreeMap<BlockId, BlockObjects>,
+    damage_marks: Vec<(BlockId, Object)>,
+    /// The time of the last change to the index or a segment, in ms.
+    written: BTreeMap<BlockId, i64>,
+}
+
+impl ByBlock {
+    fn add(&mut self, objects: Vec<Object>) {
+        for of_block in objects.chunk_by(|a, b| folder_of(&a.key) == folder_of(&b.key)) {
+            let Ok(id) = folder_of(&of_block[0].key).parse::<BlockId>() else { continue };
+            for object in of_block {
+                self.add_object(id, object, of_block.len() - 1);
             }
         }
     }
-    for (id, mark) in damage_marks {
-        if written.get(&id).is_some_and(|time| *time <= mark.modified) {
-            listing.blocks.entry(id).or_default().fault = Some(format!("a checksum is wrong, as {} records", mark.key));
+
+    fn add_object(&mut self, id: BlockId, object: &Object, expected_files: usize) {
+        // Some servers list an empty folder as an object.
+        let Some((_, path)) = object.key.split_once('/').filter(|(_, path)| *path != "chunks") else { return };
+        let new = || BlockObjects { files: LiteMap::with_capacity(expected_files), ..BlockObjects::default() };
+        let block = self.blocks.entry(id).or_insert_with(new);
+        block.modified = block.modified.max(object.modified);
+        match path {
+            "meta.json" => block.meta = Some(object.clone()),
+            DeletionMark::NAME => block.deletion_mark = Some(object.clone().into()),
+            NoCompactMark::NAME => block.no_compact_mark = Some(object.clone().into()),
+            NoDownsampleMark::NAME => block.no_downsample_mark = Some(object.clone().into()),
+            DAMAGE_MARK => self.damage_marks.push((id, object.clone())),
+            path => {
+                if path == "index" || path.starts_with("chunks/") {
+                    let last = self.written.entry(id).or_insert(i64::MIN);
+                    *last = object.modified.max(*last);
+                }
+                block.files.insert(path.into(), object.size);
+            }
         }
     }
-    listing
+
+    fn finish(mut self) -> Listing {
+        for (id, mark) in self.damage_marks {
+            if self.written.get(&id).is_some_and(|time| *time <= mark.modified) {
+                self.blocks.entry(id).or_default().fault =
+                    Some(format!("a checksum is wrong, as {} records", mark.key));
+            }
+        }
+        Listing { blocks: self.blocks }
+    }
 }

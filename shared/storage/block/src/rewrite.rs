@@ -58,7 +58,7 @@ impl Rewrite<'_> {
             return Ok(None);
         }
         let mut new = BlockMeta { ulid: id_in_place_of(self.old.ulid), stats: stats_of(&written), ..self.old.clone() };
-        new.compaction.sources = sources(self.old).to_vec();
+        new.compaction.sources = sources(self.old).to_vec().into();
         let thanos = new.thanos.get_or_insert_default();
         thanos.source = Source(component.to_owned());
         thanos.set_files(describe(self.into, false)?);

@@ -5,15 +5,16 @@
 pub(crate) mod description;
 mod renewal;
 
-pub use description::{Description, Details, Stream};
+pub use description::{Description, Details, Schema, Stream};
 pub use renewal::{Renewal, TakeOver};
 
 use crate::inventory::expired::Filters;
 use crate::lineage::{LabelMap, edits, is_live, labels, sources, without};
 use crate::{BlockId, BlockMeta, FetchedBlock, Provenance, is_filtered, is_tombstone};
+use farview_localblock::Shared;
 use farview_model::rollup::{MARGIN, WINDOW};
 use farview_model::{Matcher, TimeRange, TimeSet};
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::sync::Arc;
 
 /// The folder of the roll-ups in a bucket.
@@ -44,8 +45,14 @@ pub enum State {
 pub struct Rollup {
     /// Its block.
     pub block: FetchedBlock,
-    /// Its description.
-    pub description: Description,
+    /// The way in which it was made.
+    pub schema: Shared<Schema>,
+    /// See [`Description::edits`].
+    pub edits: BTreeSet<BlockId>,
+    /// See [`Description::may_have_deleted`].
+    pub may_have_deleted: bool,
+    /// Its sources, if it is final.
+    final_sources: Box<[BlockId]>,
     /// Its state.
     pub state: State,
     /// The times of its live and its former blocks, by external labels.
@@ -53,13 +60,18 @@ pub struct Rollup {
     /// Whether a deletion or a repair has changed its blocks since it was made.
     pub is_edited: bool,
     /// Set if it is final, and can be brought up to date nevertheless.
-    pub renewal: Option<Renewal>,
+    pub renewal: Option<Box<Renewal>>,
     filters: Filters,
     /// The live blocks of its time, if it is final or lacks expired series.
     remains: Vec<(Arc<BlockMeta>, Filters)>,
 }
 
 impl Rollup {
+    /// Parses its description. It is not kept, because its sources take up to 25 KiB.
+    pub fn description(&self) -> Description {
+        Description::of(&self.block.meta).unwrap_or_default()
+    }
+
     /// Returns whether some of its blocks have expired.
     pub fn is_final(&self) -> bool {
         matches!(self.state, State::Final | State::Partial)
@@ -87,7 +99,7 @@ impl Rollup {
         let has_all_times = self.state == State::Final
             && self.streams.len() > 1
             && self.streams.values().all(|times| times.without(&left).is_empty());
-        !has_all_times && !self.description.is_within(whole())
+        !has_all_times && !description::have_sources(whole(), &self.final_sources)
     }
 
     /// Returns selectors for the series that retentions by metric have removed from its blocks.
@@ -104,8 +116,7 @@ impl Rollup {
     /// Returns whether series of a selector may have expired in it, although blocks still have them.
     pub fn has_lost(&self, selector: &[Matcher]) -> bool {
         // An exception for some pods keeps their series, but matches no total.
-        let own =
-            self.filters.without_exceptions_by(|name| self.description.details.names().any(|detail| detail == name));
+        let own = self.filters.without_exceptions_by(|name| self.schema.details.names().any(|detail| detail == name));
         self.remains.iter().any(|(_, filters)| own.remove_more(filters, selector))
     }
 }
@@ -129,12 +140,16 @@ pub(crate) fn assess<'a>(
         }
         groups
     };
+    let mut schemas = HashSet::new();
     let assess = |block: &FetchedBlock| {
         let description = Description::of(&block.meta)?;
         let own = description.streams.iter().map(|stream| (stream.labels.clone(), stream.ranges().collect())).collect();
         let mut rollup = Rollup {
             block: block.clone(),
-            description,
+            schema: description.schema.clone().into(),
+            edits: description.edits.clone(),
+            may_have_deleted: description.may_have_deleted,
+            final_sources: Box::default(),
             state: State::Current,
             streams: own,
             is_edited: false,
@@ -142,12 +157,16 @@ pub(crate) fn assess<'a>(
             filters: Filters::of(&block.meta),
             remains: Vec::new(),
         };
-        let groups = groups.entry(rollup.description.replica_labels.clone()).or_insert_with_key(by_group);
+        rollup.schema.intern(&mut schemas);
+        let groups = groups.entry(rollup.schema.replica_labels.clone()).or_insert_with_key(by_group);
         let (group, range) = (groups.get(labels(&block.meta)).map_or(&[][..], Vec::as_slice), block.meta.range());
-        rollup.state = state(&rollup.description, range, group);
-        rollup.is_edited = is_edited(&rollup.description, range, group);
+        rollup.state = state(&description, range, group);
+        rollup.is_edited = is_edited(&description, range, group);
+        if rollup.is_final() {
+            rollup.final_sources = description.sources.iter().copied().collect();
+        }
         if rollup.is_final() && block.is_intact() {
-            rollup.renewal = Renewal::of(&rollup, group);
+            rollup.renewal = Renewal::of(&rollup, &description, group).map(Box::new);
         }
         for other in group.iter().filter(|other| is_live(other) && other.meta.range().overlaps(range)) {
             rollup.streams.entry(labels(&other.meta).clone()).or_default().add(other.meta.range().intersect(range));

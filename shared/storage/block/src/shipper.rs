@@ -323,7 +323,7 @@ impl Shipper {
         }
         let mut kept = BTreeSet::new();
         for Local { meta, .. } in local {
-            kept.extend(&meta.compaction.sources);
+            kept.extend(&*meta.compaction.sources);
             kept.extend(meta.compaction.parents.iter().map(|parent| parent.ulid));
         }
         for meta in std::mem::take(&mut self.waiting) {

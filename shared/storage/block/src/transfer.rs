@@ -28,7 +28,7 @@ pub fn describe(folder: &Path, hash: bool) -> Result<Vec<BlockFile>, BlockError>
         let path = folder.join(&rel_path);
         let size_bytes = std::fs::metadata(&path).map_err(BlockError::io(&path))?.len();
         let hash = if hash { Some(serde_json::json!({"hashFunc": "SHA256", "value": sha256(&path)?})) } else { None };
-        files.push(BlockFile { rel_path, size_bytes, hash });
+        files.push(BlockFile { rel_path, size_bytes, hash: hash.map(Box::new) });
     }
     files.push(BlockFile::meta_json());
     Ok(files)
@@ -69,7 +69,7 @@ pub async fn upload(
         let reason = "the section thanos does not list the files of the block".to_owned();
         return Err(BlockError::Meta { place: folder.join("meta.json").display().to_string(), reason });
     }
-    let missing = |file: &&BlockFile| present.files.get(&file.rel_path) != Some(&file.size_bytes);
+    let missing = |file: &&BlockFile| present.files.get(&*file.rel_path) != Some(&file.size_bytes);
     let put = |file: BlockFile| async move {
         let size = bucket.upload(&format!("{id}/{}", file.rel_path), &folder.join(&file.rel_path)).await?;
         if size == file.size_bytes {

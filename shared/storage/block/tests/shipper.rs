@@ -88,9 +88,9 @@ impl Setup {
         for block in &visible {
             let meta = BlockMeta::read(block).unwrap();
             let thanos = meta.thanos.as_ref().unwrap();
-            assert_eq!(thanos.labels, BTreeMap::from([("cluster".to_owned(), "a".to_owned())]));
+            assert_eq!(*thanos.labels, BTreeMap::from([("cluster".to_owned(), "a".to_owned())]));
             assert_eq!((thanos.source.0.as_str(), thanos.version), ("sidecar", 1));
-            assert!(thanos.files.len() >= 3 && thanos.segment_files == ["000001"]);
+            assert!(thanos.files.len() >= 3 && *thanos.segment_files == ["000001"]);
             // Determine the largest chunk independently, by reading the segment.
             let segment: bytes::Bytes = std::fs::read(block.join("chunks/000001")).unwrap().into();
             let (mut at, mut largest) = (segment::SEGMENT_HEAD_LEN, 0);
@@ -255,7 +255,7 @@ async fn compacted_blocks_are_uploaded_only_on_request_and_never_twice() {
     crate::delete(&setup.bucket(), last).await;
     std::fs::remove_file(setup.data.join("thanos.shipper.json")).unwrap();
     change(last, &|meta| {
-        (meta.compaction.level, meta.compaction.sources) = (2, vec![first, second]);
+        (meta.compaction.level, meta.compaction.sources) = (2, vec![first, second].into());
         meta.min_time = local[0].min_time;
     });
     let shipped = setup.shipper(|config| config.upload_compacted = true).pass(&labels()).await.unwrap();
@@ -352,7 +352,7 @@ async fn sources_that_the_bucket_has_in_other_blocks_are_not_uploaded_again() {
     // Prometheus merges two uploaded blocks, and rewrites one after a deletion of series.
     merge(&setup, &local[0], local[1].ulid);
     let mut cleaned = BlockMeta { ulid: BlockId::generate(), ..local[2].clone() };
-    cleaned.compaction.sources = vec![cleaned.ulid];
+    cleaned.compaction.sources = vec![cleaned.ulid].into();
     cleaned.compaction.parents = vec![Parent { ulid: local[2].ulid, min_time: 0, max_time: 0 }];
     replace(&setup.data, &local[2], &cleaned);
     let requests = setup.server.requests();

@@ -36,7 +36,12 @@ pub async fn downsample(
     let work = move |inputs: &mut [BlockReader], output: &mut BlockWriter| series(inputs, output, from, resolution);
     let written = job::run(bucket, inputs, id, options, progress, work).await?;
     // As in Thanos, `meta.json` keeps the numbers of float samples and histograms of the input.
-    let stats = Stats { rest: input.stats.rest.clone(), ..written.stats };
+    let stats = Stats {
+        num_float_samples: input.stats.num_float_samples,
+        num_histogram_samples: input.stats.num_histogram_samples,
+        rest: input.stats.rest.clone(),
+        ..written.stats
+    };
     Ok(Written { stats, ..written })
 }
 

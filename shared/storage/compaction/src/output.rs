@@ -236,21 +236,14 @@ impl BlockWriter {
             let size = summary.toc.series_range().end.saturating_sub(u64::from(last.0) * SERIES_ALIGN);
             self.sizes.series_max_size = self.sizes.series_max_size.max(size.next_multiple_of(SERIES_ALIGN));
         }
-        let mut rest = serde_json::Map::new();
-        for (name, count) in
-            [("numFloatSamples", self.samples.floats), ("numHistogramSamples", self.samples.histograms)]
-        {
-            if count > 0 {
-                rest.insert(name.to_owned(), count.into());
-            }
-        }
         let Counts { floats, histograms, windows } = self.samples;
         let stats = Stats {
             num_samples: floats + histograms + windows,
             num_series: self.series,
             num_chunks: self.chunks,
-            num_tombstones: 0,
-            rest,
+            num_float_samples: floats,
+            num_histogram_samples: histograms,
+            ..Stats::default()
         };
         let range = (!self.range.is_empty()).then_some(self.range);
         Ok(Written { stats, range, files: Vec::new(), index_stats: self.sizes })

@@ -14,7 +14,7 @@ pub struct Batch {
     /// The records that are not compressed yet. They start with that of a stream.
     pub records: Vec<u8>,
     /// The other records.
-    pub parts: Vec<Part>,
+    pub parts: Vec<CompressedRecords>,
     /// Number of samples.
     pub samples: u64,
     /// Time range of the samples.
@@ -47,7 +47,7 @@ impl Batch {
 
 /// Compressed records. With the labels of a service mesh, they need a twentieth of the memory.
 #[derive(Debug, Clone)]
-pub struct Part {
+pub struct CompressedRecords {
     /// One frame of zstd.
     pub(crate) frame: Bytes,
     /// Size of the records, in bytes.
@@ -56,7 +56,7 @@ pub struct Part {
     pub(crate) short: Bytes,
 }
 
-impl Part {
+impl CompressedRecords {
     /// Compresses records that start with that of a stream.
     ///
     /// # Errors

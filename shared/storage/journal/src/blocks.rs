@@ -7,7 +7,7 @@ use crate::error::{JournalError, Result};
 use crate::{Cut, JournalMetrics, compute};
 use async_trait::async_trait;
 use bytes::Bytes;
-use farview_block::{BlockId, BlockMeta, BlockObjects, Source, Stats, describe, upload};
+use farview_block::{BlockId, BlockMeta, BlockObjects, Source, describe, stats_of, upload};
 use farview_head::record::{self, Kind, records};
 use farview_localblock::{BlockSummary, LocalBlockWriter};
 use farview_mapped::Mapped;
@@ -91,12 +91,7 @@ impl BucketBlocks {
             ))
         };
         let (summary, files) = compute(build).await?;
-        let stats = Stats {
-            num_samples: summary.samples,
-            num_series: summary.series,
-            num_chunks: summary.chunks,
-            ..Stats::default()
-        };
+        let stats = stats_of(&summary);
         // As in Prometheus, a block ends with its window, unless it is written before.
         let range = if cut.closed > Some(cut.range().maxt) {
             TimeRange { mint: summary.range.mint, ..cut.range() }
@@ -109,7 +104,7 @@ impl BucketBlocks {
             thanos.set_files(files);
             thanos.upload_time = Some(rfc3339(now));
         }
-        meta.compaction.sources = vec![source];
+        meta.compaction.sources = vec![source].into();
         if cut.is_late {
             meta.compaction.rest.insert("hints".to_owned(), serde_json::json!(["from-out-of-order"]));
         }
@@ -180,6 +175,15 @@ fn by_stream(slots: &[Bytes]) -> Result<BTreeMap<Labels, Vec<Bytes>>> {
     Ok(streams)
 }
 
+/// Writes the index and the chunks of a block with a cut of a head that has one stream. Returns `None` if it has no samples.
+///
+/// # Errors
+/// [`JournalError`] if a file cannot be written.
+pub fn write_head(folder: &Path, head: &farview_head::Head, cut: u64) -> Result<Option<BlockSummary>> {
+    let slots = Vec::from_iter(farview_model::Slots::ALL.iter().map(|slot| head.export(cut, slot).into()));
+    by_stream(&slots)?.values().next().map(|slots| write_files(folder, slots, false)).transpose()
+}
+
 /// Merges sorted lists of series, and writes them as the index and the chunks of a block.
 fn write_files(folder: &Path, slots: &[Bytes], start_timestamps: bool) -> Result<BlockSummary> {
     let mut symbols = HashSet::new();
@@ -244,7 +248,7 @@ mod tests {
             assert_eq!(std::fs::read_dir(&scratch).unwrap().count(), 0);
         }
         let metas = std::fs::read_dir(folder).unwrap().map(|block| BlockMeta::read(&block.unwrap().path()).unwrap());
-        let mut found: Vec<_> = metas.map(|meta| (meta.stats.num_series, meta.compaction.sources)).collect();
+        let mut found: Vec<_> = metas.map(|meta| (meta.stats.num_series, meta.compaction.sources.to_vec())).collect();
         found.sort();
         assert_eq!(found.iter().map(|(series, _)| *series).collect::<Vec<_>>(), [2, 2, 300, 300]);
         assert!(found[0] == found[1] && found[2] == found[3] && found[0].1 != found[2].1, "{found:?}");

@@ -38,8 +38,8 @@ mod timing;
 mod upkeep;
 mod writer;
 
-pub use batch::{Batch, MAX_BATCH_BYTES, Part};
-pub use blocks::{Blocks, BucketBlocks};
+pub use batch::{Batch, CompressedRecords, MAX_BATCH_BYTES};
+pub use blocks::{Blocks, BucketBlocks, write_head};
 pub use catalog::{Catalog, Cut};
 pub use compute::compute;
 pub use error::JournalError;

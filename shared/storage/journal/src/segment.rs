@@ -116,7 +116,7 @@ pub fn read_any(content: &[u8]) -> Option<Vec<u8>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::Part;
+    use crate::CompressedRecords;
     use farview_head::point;
     use farview_head::record::{RecordWriter, key};
     use farview_model::metadata::Exemplar;
@@ -142,7 +142,7 @@ mod tests {
     }
 
     fn segment(parts: usize) -> Bytes {
-        let parts = vec![Part::new(&records()).unwrap(); parts];
+        let parts = vec![CompressedRecords::new(&records()).unwrap(); parts];
         encode(&Batch { records: Vec::new(), parts, samples: 2, range: TimeRange::new(1000, 2000) })
     }
 

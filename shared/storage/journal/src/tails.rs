@@ -5,7 +5,7 @@
 
 use crate::error::{JournalError, Result};
 use crate::timing::local_now;
-use crate::{Batch, Part, Recent, segment};
+use crate::{Batch, CompressedRecords, Recent, segment};
 use bytes::Bytes;
 use farview_head::record::{SeriesCopier, SeriesId, copy_slots};
 use farview_model::Slots;
@@ -35,14 +35,14 @@ pub enum Form {
 pub(crate) struct Written {
     pub(crate) object: Bytes,
     /// Their frames are slices of the object.
-    parts: Arc<[Part]>,
+    parts: Arc<[CompressedRecords]>,
     /// The end of the second in which it was acknowledged, in Unix ms.
     acknowledged: i64,
 }
 
 impl Written {
     pub(crate) fn new(mut batch: Batch) -> std::io::Result<Self> {
-        batch.parts.push(Part::new(&std::mem::take(&mut batch.records))?);
+        batch.parts.push(CompressedRecords::new(&std::mem::take(&mut batch.records))?);
         let object = segment::encode(&batch);
         let mut rest = object.clone();
         for part in batch.parts.iter_mut().rev() {

@@ -27,7 +27,7 @@ impl Journal {
     async fn keep_cutting(&self) {
         let mut failures = 0;
         loop {
-            sleep(self.timing.upkeep * (1 << failures.min(5))).await;
+            sleep(farview_model::backoff(self.timing.upkeep, failures, 32 * self.timing.upkeep)).await;
             let (state, before) = (self.catalog.state(), failures);
             let undone: Vec<&Cut> = state.cuts.values().filter(|cut| cut.done.is_none()).collect();
             let oldest = undone.iter().filter_map(|cut| cut.closed).min();

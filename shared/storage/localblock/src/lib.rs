@@ -9,6 +9,7 @@ mod extensions;
 mod id;
 mod meta;
 mod postings;
+mod shared;
 mod writer;
 
 pub use block::{LocalBlock, LocalSeries, ReadAhead};
@@ -19,4 +20,5 @@ pub use meta::{
     BlockFile, BlockMeta, Compaction, Downsample, IndexStats, MAX_META_BYTES, Parent, Source, Stats, ThanosMeta,
     nullable,
 };
+pub use shared::Shared;
 pub use writer::{BlockSummary, LocalBlockWriter};

@@ -1,6 +1,6 @@
 //! `meta.json`: the metadata of a block.
 
-use crate::{BlockId, LocalBlockError};
+use crate::{BlockId, LocalBlockError, Shared};
 use farview_model::{ExternalLabels, Labels, TimeRange};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -49,6 +49,10 @@ pub struct Stats {
     pub num_chunks: u64,
     #[serde(skip_serializing_if = "is_zero")]
     pub num_tombstones: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub num_float_samples: u64,
+    #[serde(skip_serializing_if = "is_zero")]
+    pub num_histogram_samples: u64,
     #[serde(flatten)]
     pub rest: Map<String, Value>,
 }
@@ -65,7 +69,7 @@ pub struct Compaction {
     pub level: u32,
     /// The level 1 blocks whose data the block contains.
     #[serde(deserialize_with = "nullable")]
-    pub sources: Vec<BlockId>,
+    pub sources: Shared<Vec<BlockId>>,
     /// The blocks that were compacted into this one.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "nullable")]
     pub parents: Vec<Parent>,
@@ -95,14 +99,14 @@ pub struct ThanosMeta {
     pub version: u64,
     /// External labels, which apply to all series of the block.
     #[serde(deserialize_with = "nullable")]
-    pub labels: BTreeMap<String, String>,
+    pub labels: Shared<BTreeMap<String, String>>,
     /// Downsampling of the block.
     pub downsample: Downsample,
     /// Component that created the block.
     pub source: Source,
     /// Names of the segments.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "nullable")]
-    pub segment_files: Vec<String>,
+    pub segment_files: Shared<Vec<String>>,
     /// Files of the block.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "nullable")]
     pub files: Vec<BlockFile>,
@@ -156,7 +160,7 @@ pub struct BlockFile {
     pub size_bytes: u64,
     /// Hash of the contents.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub hash: Option<Value>,
+    pub hash: Option<Box<Value>>,
 }
 
 /// Largest series and chunk of a block. Readers use these sizes to estimate how much to request.
@@ -217,7 +221,7 @@ impl BlockMeta {
             min_time: range.mint,
             max_time: range.maxt.saturating_add(1),
             stats,
-            compaction: Compaction { level: 1, sources: vec![id], ..Compaction::default() },
+            compaction: Compaction { level: 1, sources: vec![id].into(), ..Compaction::default() },
             version: 1,
             thanos: Some(ThanosMeta { version: 1, labels, source, files, ..ThanosMeta::default() }),
             rest: Map::new(),
@@ -235,7 +239,7 @@ impl BlockMeta {
         }
         let mut meta: Self = serde_json::from_slice(bytes).map_err(|error| wrong(error.to_string()))?;
         // A copy has no spare capacity. Shrinking would keep the allocation.
-        meta.compaction.sources = meta.compaction.sources.to_vec();
+        meta.compaction.sources = meta.compaction.sources.to_vec().into();
         meta.thanos.iter_mut().for_each(|thanos| thanos.files = thanos.files.to_vec());
         if meta.version != 1 {
             return Err(wrong(format!("unsupported version {}", meta.version)));
@@ -281,7 +285,7 @@ impl BlockMeta {
 
     /// Returns the external labels.
     pub fn external_labels(&self) -> ExternalLabels {
-        ExternalLabels::new(self.thanos.as_ref().map_or_else(Labels::empty, |t| Labels::from_pairs(&t.labels)))
+        ExternalLabels::new(self.thanos.as_ref().map_or_else(Labels::empty, |t| Labels::from_pairs(&*t.labels)))
     }
 
     /// Returns the interval between samples in ms; 0 for raw data.
@@ -323,7 +327,11 @@ mod tests {
         assert_eq!(meta.upload_time(), 1_469_922_850_259);
         let before: Value = serde_json::from_str(PLAIN).unwrap();
         assert_eq!(serde_json::from_slice::<Value>(&meta.to_json()).unwrap(), before);
-        meta.thanos = Some(ThanosMeta { version: 1, labels: [("a".into(), "b".into())].into(), ..Default::default() });
+        meta.thanos = Some(ThanosMeta {
+            version: 1,
+            labels: Shared::from_iter([("a".into(), "b".into())]),
+            ..Default::default()
+        });
         let again = BlockMeta::parse(&meta.to_json(), "x").unwrap();
         assert_eq!(again, meta);
         assert_eq!(again.external_labels().labels().get("a"), Some("b"));

@@ -32,6 +32,8 @@ const ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(10);
 const OPEN_WAIT: Duration = Duration::from_secs(5);
 /// Time between two attempts to open the journal.
 const OPEN_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum time for writing blocks at shutdown.
+const FLUSH_TIMEOUT: Duration = Duration::from_mins(2);
 /// Maximum time for ending the logs at shutdown.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -208,6 +210,8 @@ pub async fn join(
     let (joined, mut has_joined) = watch::channel(false);
     let member = Arc::clone(&journal);
     let slots = shards.clone();
+    let others = Arc::clone(&members);
+    let replaces_thanos = membership.inherited.is_some();
     process.tasks.spawn("journal", move |stop| async move {
         let run = async {
             keep_opening(&member).await;
@@ -217,7 +221,20 @@ pub async fn join(
             joined.send_replace(true);
             member.run(slots.held(), |loaded| slots.has_loaded(loaded)).await;
         };
-        stop.run_until_cancelled(run).await;
+        let last_flush = async {
+            stop.cancelled().await;
+            // The next process on this volume may be Thanos again, which reads only blocks.
+            if replaces_thanos && others.siblings().iter().all(|sibling| sibling.shards.is_leaving) {
+                let result = tokio::time::timeout(FLUSH_TIMEOUT, member.flush()).await;
+                if !matches!(result, Ok(Ok(()))) {
+                    tracing::error!(?result, "the newest samples are only in the journal, which Thanos does not read");
+                }
+            }
+        };
+        tokio::select! {
+        () = run => {}
+        () = last_flush => {}
+        }
         let _ = tokio::time::timeout(END_TIMEOUT, member.end_logs()).await;
         Ok(())
     });

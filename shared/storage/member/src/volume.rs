@@ -3,13 +3,15 @@
 //! They are uploaded as Thanos would upload them: with its labels, and with its list of finished uploads. Nothing is deleted. The member
 //! announces their times, so that answers have a warning until a store serves them.
 
+mod wal;
+
 use farview_block::{BlockId, BlockMeta, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::Process;
 use farview_model::{Labels, TimeRange};
 use farview_objstore::Bucket;
 use farview_storeapi::Inherited;
 use std::path::{Path, PathBuf};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 use tokio::sync::watch;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
@@ -21,28 +23,30 @@ fn entries(folder: &Path) -> impl Iterator<Item = std::fs::DirEntry> + use<> {
     std::fs::read_dir(folder).into_iter().flatten().flatten()
 }
 
-/// Returns the time of the last write to a file that is not empty.
-fn written(path: &Path) -> Option<SystemTime> {
-    path.metadata().ok().filter(|file| file.is_file() && file.len() > 0)?.modified().ok()
-}
-
-/// Returns the times of the blocks of a TSDB, and logs what cannot be taken over.
-fn survey(folder: &Path) -> Option<TimeRange> {
+/// Returns the blocks of a TSDB, and logs those that cannot be taken over.
+fn blocks(folder: &Path) -> Vec<BlockMeta> {
     let blocks = entries(folder).filter(|entry| entry.file_name().to_string_lossy().parse::<BlockId>().is_ok());
     let blocks = Vec::from_iter(blocks.map(|entry| entry.path()));
-    let last_block = blocks.iter().filter_map(|block| written(&block.join("meta.json"))).max();
-    if entries(&folder.join("wal")).any(|segment| written(&segment.path()) > last_block) {
-        tracing::error!(
-            folder = %folder.display(),
-            "the write-ahead log of Thanos has samples that are in no block; they stay on the volume, and are missing from answers"
-        );
-    }
     let read = |block: &PathBuf| {
         BlockMeta::read(block)
             .inspect_err(|error| tracing::error!(%error, "a block of Thanos cannot be taken over"))
             .ok()
     };
-    blocks.iter().filter_map(read).map(|meta| meta.range()).reduce(TimeRange::union)
+    blocks.iter().filter_map(read).collect()
+}
+
+/// Completes the blocks of a TSDB from its log, and returns their times. It blocks the thread.
+fn recover(folder: &Path) -> Option<TimeRange> {
+    // A block of late samples ends with its two hours, although the other samples of that time may be only in the log.
+    let in_order = blocks(folder).into_iter().filter(|meta| !meta.compaction.rest.contains_key("hints"));
+    if let Err(error) = wal::recover(folder, in_order.map(|meta| meta.max_time).max().unwrap_or(i64::MIN)) {
+        tracing::error!(
+            folder = %folder.display(),
+            error = format!("{error:#}"),
+            "some samples in the write-ahead log of Thanos cannot be taken over; they stay on the volume, and are missing from answers"
+        );
+    }
+    blocks(folder).iter().map(BlockMeta::range).reduce(TimeRange::union)
 }
 
 /// Starts the uploads. Returns their state, if there are any blocks. The service is not ready during the first attempt.
@@ -52,9 +56,10 @@ pub(crate) fn take_over(
     source: &str,
     process: &Process,
 ) -> Option<watch::Receiver<Inherited>> {
-    let found = Vec::from_iter(tsdbs.iter().filter_map(|tsdb| Some((tsdb.clone(), survey(&tsdb.0)?))));
-    let times = found.iter().map(|(_, times)| *times).reduce(TimeRange::union)?;
-    let shipper = |((folder, labels), _)| {
+    let has_data = |(folder, _): &&Tsdb| wal::unread(folder).is_some() || !blocks(folder).is_empty();
+    let found = Vec::from_iter(tsdbs.iter().filter(has_data).cloned());
+    found.first()?;
+    let shipper = |(folder, labels)| {
         let config = ShipperConfig {
             folder,
             state_file: Some("thanos.shipper.json".to_owned()),
@@ -68,11 +73,16 @@ pub(crate) fn take_over(
         };
         (Shipper::new(bucket.clone(), config, ShipperMetrics::default()), labels)
     };
-    let mut left = Vec::from_iter(found.into_iter().map(shipper));
+    let mut left = Vec::from_iter(found.iter().cloned().map(shipper));
     let ready = process.readiness.latch("uploading the blocks that Thanos has left");
-    let (report, state) = watch::channel(Inherited { times, uploaded: i64::MAX });
+    let label_sets = tsdbs.iter().map(|(_, labels)| labels.clone()).collect();
+    let (report, state) =
+        watch::channel(Inherited { label_sets, times: TimeRange::new(0, bucket.now()), uploaded: i64::MAX });
     let bucket = bucket.clone();
     let upload = async move {
+        let recover_all =
+            move || found.iter().filter_map(|(folder, _)| recover(folder)).fold(TimeRange::EMPTY, TimeRange::union);
+        let times = farview_journal::compute(recover_all).await;
         let mut uploaded = 0;
         while !left.is_empty() {
             for (mut shipper, labels) in std::mem::take(&mut left) {
@@ -91,7 +101,10 @@ pub(crate) fn take_over(
                     }
                 }
             }
-            report.send_replace(Inherited { times, uploaded: if left.is_empty() { uploaded } else { i64::MAX } });
+            report.send_modify(|state| {
+                state.times = times;
+                state.uploaded = if left.is_empty() { uploaded } else { i64::MAX };
+            });
             ready.open();
             tokio::time::sleep(RETRY_INTERVAL).await;
         }

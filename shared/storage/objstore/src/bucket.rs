@@ -10,10 +10,10 @@ pub use examine::Rights;
 pub use writer::ObjectWriter;
 
 use crate::client::Clock;
-use crate::hedge::Hedge;
 use crate::uploads::Client;
 use crate::{BucketError, BucketMetrics, Purpose};
 use bytes::{Bytes, BytesMut};
+use farview_host::hedge::{Hedge, HedgeConfig};
 use farview_model::error::with_causes;
 use futures::stream::BoxStream;
 use futures::{StreamExt, TryStreamExt};
@@ -87,7 +87,7 @@ impl Bucket {
         hedging: Option<f64>,
         metrics: BucketMetrics,
     ) -> Self {
-        let hedge = hedging.map(Hedge::new);
+        let hedge = hedging.map(hedge_at);
         Self {
             shared: Arc::new(Shared { name, store, part_size, hedge, metrics, lists_folders: false.into() }),
             prefix: prefix.into(),
@@ -238,30 +238,17 @@ impl Bucket {
 
     /// Reads a range, and sends a second request if the first one takes longer than usual.
     async fn hedged(&self, key: &str, location: &Key, range: Range<u64>) -> Result<Bytes, BucketError> {
-        let first = self.read(key, location, range.clone());
-        let Some(hedge) = &self.shared.hedge else { return first.await };
-        let start = Instant::now();
-        let mut first = std::pin::pin!(first);
-        let result = match hedge.delay() {
-            None => first.await,
-            Some(delay) => tokio::select! {
-                biased;
-                done = first.as_mut() => done,
-                () = hedge_delay(hedge, delay) => {
-                    self.shared.metrics.hedged();
-                    let second = std::pin::pin!(self.read(key, location, range));
-                    match futures::future::select(first, second).await {
-                        futures::future::Either::Left((Ok(done), _)) | futures::future::Either::Right((Ok(done), _)) => Ok(done),
-                        futures::future::Either::Left((Err(_), other)) => other.await,
-                        futures::future::Either::Right((Err(_), other)) => other.await,
-                    }
-                }
-            },
+        let is_repeated = AtomicBool::new(false);
+        let read = || {
+            if is_repeated.swap(true, std::sync::atomic::Ordering::Relaxed) {
+                self.shared.metrics.hedged();
+            }
+            self.read(key, location, range.clone())
         };
-        if result.is_ok() {
-            hedge.record(start.elapsed());
+        match &self.shared.hedge {
+            Some(hedge) => hedge.run(read).await,
+            None => read().await,
         }
-        result
     }
 
     async fn read(&self, key: &str, location: &Key, range: Range<u64>) -> Result<Bytes, BucketError> {
@@ -476,12 +463,17 @@ async fn joined(
     })
 }
 
-/// Completes when it is time for a second read, or never if no second read is allowed.
-async fn hedge_delay(hedge: &Hedge, delay: Duration) {
-    tokio::time::sleep(delay).await;
-    if !hedge.try_hedge() {
-        std::future::pending::<()>().await;
-    }
+/// Sends a second read for at most one in 20, if the first one takes longer than this quantile of the recent reads.
+fn hedge_at(quantile: f64) -> Hedge {
+    Hedge::new(HedgeConfig {
+        // A new request would hardly be faster.
+        after: Duration::from_millis(20),
+        quantile: quantile.clamp(0.5, 0.999),
+        budget: 0.05,
+        burst: 10.0,
+        suspects_freeze: false,
+        min_calls: 32,
+    })
 }
 
 /// Removes the signatures from URLs of Azure, because they grant access to anyone who has them.

@@ -16,7 +16,6 @@ mod client;
 mod config;
 mod error;
 mod folder_objects;
-mod hedge;
 mod metrics;
 mod pace;
 mod purpose;

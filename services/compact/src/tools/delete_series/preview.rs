@@ -111,7 +111,7 @@ pub(super) async fn print(
     let is_total = |rollup: &&farview_block::rollups::Rollup| {
         // A total cannot be made again if any of its pods has expired.
         let mut of_totals = deletion.matchers.clone();
-        of_totals.retain(|matcher| !rollup.description.details.detail_labels.contains(matcher.name()));
+        of_totals.retain(|matcher| !rollup.schema.details.detail_labels.contains(matcher.name()));
         rollup.has_outlived(&of_totals)
             && rollup.block.meta.range().overlaps(deletion.range)
             && rollup.block.meta.external_labels().strip(&deletion.matchers).is_some()
@@ -120,7 +120,7 @@ pub(super) async fn print(
     if let Some(range) = rollups.iter().filter(is_total).map(|one| one.block.meta.range()).reduce(TimeRange::union) {
         let [from, until] = [range.mint, range.maxt].map(rfc3339_seconds);
         let lacks = |name: &&str| {
-            rollups.iter().filter(is_total).any(|rollup| rollup.description.details.detail_labels.contains(*name))
+            rollups.iter().filter(is_total).any(|rollup| rollup.schema.details.detail_labels.contains(*name))
         };
         let totals = format!("the totals from {from} until {until}, which only roll-ups have");
         match deletion.matchers.iter().map(Matcher::name).find(lacks) {

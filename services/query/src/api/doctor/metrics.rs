@@ -61,7 +61,7 @@ async fn day_before(api: &Api, metric: &Metric, now: i64, limit: usize) -> Resul
 async fn find(api: &Api, limit: usize) -> Result<Metrics, ApiError> {
     let (params, now) = (Params::internal(), farview_facts::now());
     let start = || params.run_with(&api.settings, true, api.engine.budget());
-    let status = api.federate.tsdb_status(&start()?, METRICS, &[]).await?;
+    let status = api.collector.tsdb_status(&start()?, METRICS, &[]).await?;
     let large = status.series_count_by_metric_name.iter().filter(|metric| metric.value >= MIN_SERIES);
     let mut largest: Vec<Metric> =
         large.map(|one| Metric { name: one.name.clone(), series: one.value, ..Metric::default() }).collect();

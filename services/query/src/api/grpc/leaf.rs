@@ -2,7 +2,7 @@
 
 use super::Grpc;
 use crate::endpoints::timeline::{open, version};
-use crate::pushdown::leaves::Leaves;
+use crate::pushdown::Leaves;
 use crate::request::QueryRun;
 use farview_leaf::{LeafLimits, LeafRequest, LeafService, LeafStore};
 use farview_model::{Budget, Resolution, TimeRange};

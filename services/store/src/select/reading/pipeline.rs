@@ -3,7 +3,7 @@
 use super::{Request, Selected, Sent, fetch, next_part};
 use crate::downloads;
 use crate::error::ReadError;
-use crate::read::chunks::{Batch, Part};
+use crate::read::chunks::{Batch, SeriesSlice};
 use crate::read::series::{self, Entries, LABELS_COST, Wanted};
 use crate::select::read_ahead::{Lease, Stage, Window};
 use farview_model::Reservation;
@@ -83,7 +83,7 @@ impl Pipeline<'_> {
                     };
                     let (series, bytes) = next_part(block, self.request, &list, &mut left, limit);
                     let leases = Some((self.window.lease(Stage::Chunks, bytes).await, Arc::clone(&listed)));
-                    let part = Part { list: Arc::clone(&list), series, origin: self.origin.clone() };
+                    let part = SeriesSlice { list: Arc::clone(&list), series, origin: self.origin.clone() };
                     let block = Arc::clone(block);
                     let request = Arc::clone(self.request);
                     let listed = Some(Arc::clone(&held));

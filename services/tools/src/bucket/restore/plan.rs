@@ -256,7 +256,7 @@ fn renamed(item: &Item<'_>, rival: &Item<'_>) -> BlockMeta {
     let mut meta = BlockMeta::clone(&item.block.meta);
     let identity = format!("{} {:?} {}", meta.ulid, rival.deletions, rival.rewrites);
     meta.ulid = BlockId::from_parts(meta.ulid.time(), xxh3_128(identity.as_bytes()));
-    meta.compaction = farview_block::Compaction { level: 1, sources: vec![meta.ulid], ..Default::default() };
+    meta.compaction = farview_block::Compaction { level: 1, sources: vec![meta.ulid].into(), ..Default::default() };
     allow_overlap(&mut meta);
     if let Some(thanos) = &mut meta.thanos {
         thanos.source = farview_block::Source("import".to_owned());

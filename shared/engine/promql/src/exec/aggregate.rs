@@ -16,8 +16,9 @@ use hashbrown::HashMap;
 
 mod assembly;
 mod choose;
-mod distributed;
+pub(super) mod distributed;
 mod fold;
+mod left_out;
 mod offer;
 mod parts;
 pub(super) mod rollup;
@@ -62,10 +63,7 @@ impl Groups {
 
 /// Builds an aggregation. It is evaluated remotely if the source supports that for this expression.
 pub(super) fn build<'a>(run: &Run<'_>, expr: &'a Expr, aggregate: &'a Aggregate, grid: Grid) -> Result<Op<'a>, Error> {
-    match distributed::build(run, expr, aggregate, grid)? {
-        Some(op) => Ok(op),
-        None => build_here(run, expr, aggregate, grid),
-    }
+    distributed::build(run, expr, distributed::Operation::Aggregate(aggregate), grid)
 }
 
 fn build_here<'a>(run: &Run<'_>, expr: &'a Expr, aggregate: &'a Aggregate, grid: Grid) -> Result<Op<'a>, Error> {

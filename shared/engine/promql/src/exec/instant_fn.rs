@@ -132,10 +132,10 @@ fn acosh(x: f64) -> f64 {
     if x > LARGE { x.ln() + std::f64::consts::LN_2 } else { x.acosh() }
 }
 
-type Part = fn(&jiff::civil::DateTime) -> f64;
+type DateField = fn(&jiff::civil::DateTime) -> f64;
 
 /// The date functions, in UTC.
-fn calendar(name: &str) -> Option<Part> {
+fn calendar(name: &str) -> Option<DateField> {
     Some(match name {
         "minute" => |t| f64::from(t.minute()),
         "hour" => |t| f64::from(t.hour()),
@@ -149,7 +149,7 @@ fn calendar(name: &str) -> Option<Part> {
     })
 }
 
-fn build_calendar<'a>(run: &Run<'_>, call: &'a Call, grid: Grid, part: Part) -> Result<Op<'a>, Error> {
+fn build_calendar<'a>(run: &Run<'_>, call: &'a Call, grid: Grid, part: DateField) -> Result<Op<'a>, Error> {
     let of = move |seconds: f64| {
         // Fractions are truncated. Values outside of the supported dates return NaN.
         let seconds = seconds.trunc();

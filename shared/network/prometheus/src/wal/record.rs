@@ -2,7 +2,7 @@
 
 use super::invalid;
 use bytes::Buf;
-use farview_model::histogram::CUSTOM_BUCKETS_SCHEMA;
+use farview_model::histogram::{CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, Span};
 use std::io::Result;
 
 /// A change of the memory of Prometheus. The first field is the number of the series.
@@ -10,8 +10,10 @@ use std::io::Result;
 pub enum WalEntry<'a> {
     /// A new series, with the names and values of its labels.
     Series(u64, &'a [(&'a [u8], &'a [u8])]),
-    /// A sample with its time in ms. The value is `None` for a native histogram, and for a sample with a start timestamp.
+    /// A sample with its time in ms. The value is `None` for a sample with a start timestamp.
     Sample(u64, i64, Option<f64>),
+    /// A native histogram with its time in ms.
+    Histogram(u64, i64, &'a FloatHistogram),
     /// Samples of a series were deleted.
     Deletion(u64),
 }
@@ -22,11 +24,20 @@ pub(super) fn decode(record: &[u8], each: &mut impl FnMut(WalEntry<'_>)) -> Resu
     let fields = Fields(rest);
     let decoded = match kind {
         1 => series(fields, each),
-        2 => samples(fields, |fields| fields.0.try_get_f64().ok().map(Some), each),
+        2 => samples(fields, |fields, number, t| {
+            fields.float().map(|value| each(WalEntry::Sample(number, t, Some(value))))
+        }),
         3 => deletions(fields, each),
         // Exemplars, markers of mapped chunks and metadata.
         4..=6 => Some(()),
-        7..=10 => samples(fields, |fields| fields.histogram(matches!(kind, 8 | 10)).map(|()| None), each),
+        7..=10 => {
+            let mut histogram = FloatHistogram::default();
+            samples(fields, |fields, number, t| {
+                fields.histogram(matches!(kind, 8 | 10), &mut histogram)?;
+                each(WalEntry::Histogram(number, t, &histogram));
+                Some(())
+            })
+        }
         11 => samples_with_starts(fields, each),
         other => return Err(invalid(format!("unknown type of record {other}"))),
     };
@@ -46,11 +57,8 @@ fn series(mut fields: Fields<'_>, each: &mut impl FnMut(WalEntry<'_>)) -> Option
     Some(())
 }
 
-fn samples(
-    mut fields: Fields<'_>,
-    value: impl Fn(&mut Fields<'_>) -> Option<Option<f64>>,
-    each: &mut impl FnMut(WalEntry<'_>),
-) -> Option<()> {
+/// Calls `read_value` with the series and the time of each sample.
+fn samples(mut fields: Fields<'_>, mut read_value: impl FnMut(&mut Fields<'_>, u64, i64) -> Option<()>) -> Option<()> {
     if fields.0.is_empty() {
         return Some(());
     }
@@ -58,7 +66,7 @@ fn samples(
     let (number, t) = (fields.0.try_get_u64().ok()?, fields.0.try_get_i64().ok()?);
     while !fields.0.is_empty() {
         let (number, t) = (number.wrapping_add_signed(fields.signed()?), t.wrapping_add(fields.signed()?));
-        each(WalEntry::Sample(number, t, value(&mut fields)?));
+        read_value(&mut fields, number, t)?;
     }
     Some(())
 }
@@ -109,35 +117,47 @@ impl<'a> Fields<'a> {
     }
 
     fn signed(&mut self) -> Option<i64> {
-        self.unsigned().map(|zigzag| (zigzag >> 1) as i64 ^ -((zigzag & 1) as i64))
+        self.unsigned().map(farview_model::varint::unzigzag)
     }
 
-    fn floats(&mut self, count: u64) -> Option<()> {
-        self.0 = self.0.get(usize::try_from(count.checked_mul(8)?).ok()?..)?;
-        Some(())
+    fn float(&mut self) -> Option<f64> {
+        self.0.try_get_f64().ok()
     }
 
     fn integers(&mut self, count: u64) -> Option<()> {
         (0..count).try_for_each(|_| self.unsigned().map(drop))
     }
 
-    fn histogram(&mut self, is_float: bool) -> Option<()> {
-        let counts = if is_float { Self::floats } else { Self::integers };
-        self.0.try_get_u8().ok()?;
-        let schema = self.signed()?;
-        // The zero threshold, the zero count and the count, and the sum.
-        self.floats(1)?;
-        counts(self, 2)?;
-        self.floats(1)?;
-        for _positive_and_negative in 0..2 {
-            let spans = self.unsigned()?;
-            self.integers(spans.checked_mul(2)?)?;
+    fn histogram(&mut self, is_float: bool, out: &mut FloatHistogram) -> Option<()> {
+        let is_gauge = self.0.try_get_u8().ok()? == 3;
+        out.counter_reset_hint = if is_gauge { CounterResetHint::Gauge } else { CounterResetHint::Unknown };
+        out.schema = self.signed()?.try_into().ok()?;
+        out.zero_threshold = self.float()?;
+        for count in [&mut out.zero_count, &mut out.count] {
+            *count = if is_float { self.float()? } else { self.unsigned()? as f64 };
         }
-        for _positive_and_negative in 0..2 {
-            let buckets = self.unsigned()?;
-            counts(self, buckets)?;
+        out.sum = self.float()?;
+        for spans in [&mut out.positive_spans, &mut out.negative_spans] {
+            spans.clear();
+            for _ in 0..self.unsigned()? {
+                spans.push(Span { offset: self.signed()?.try_into().ok()?, length: self.unsigned()?.try_into().ok()? });
+            }
         }
-        let bounds = if schema == i64::from(CUSTOM_BUCKETS_SCHEMA) { self.unsigned()? } else { 0 };
-        self.floats(bounds)
+        for buckets in [&mut out.positive_buckets, &mut out.negative_buckets] {
+            buckets.clear();
+            for _ in 0..self.unsigned()? {
+                // An integer is the difference to the previous bucket.
+                buckets.push(if is_float {
+                    self.float()?
+                } else {
+                    buckets.last().unwrap_or(&0.0) + self.signed()? as f64
+                });
+            }
+        }
+        out.custom_values = None;
+        if out.schema == CUSTOM_BUCKETS_SCHEMA {
+            out.custom_values = Some((0..self.unsigned()?).map(|_| self.float()).collect::<Option<_>>()?);
+        }
+        Some(())
     }
 }

@@ -153,7 +153,7 @@ impl Inventory {
         }
         if !only_in_rollups.is_empty() {
             let rollups = self.assess_rollups().into_iter().filter(|rollup| rollup.block.is_intact());
-            let needed = rollups.filter(|rollup| !rollup.description.sources.is_disjoint(&only_in_rollups));
+            let needed = rollups.filter(|rollup| !rollup.description().sources.is_disjoint(&only_in_rollups));
             found.extend(needed.map(|rollup| rollup.block.meta.ulid));
         }
         found

@@ -19,7 +19,8 @@ pub(crate) fn block(number: u32, sources: &[u32]) -> FetchedBlock {
     let range = times.reduce(TimeRange::union).unwrap_or(TimeRange::new(0, -1));
     let mut meta = BlockMeta::new(id(number), range, Stats::default(), &Labels::empty(), Source::default(), Vec::new());
     meta.compaction.sources = sources.iter().map(|source| id(*source)).collect();
-    let objects = BlockObjects { meta: object(), files: [("index".to_owned(), 1)].into(), ..BlockObjects::default() };
+    let objects =
+        BlockObjects { meta: object(), files: [("index".into(), 1)].into_iter().collect(), ..BlockObjects::default() };
     FetchedBlock { meta: meta.into(), objects: objects.into(), deletion: None }
 }
 
@@ -44,7 +45,7 @@ pub(crate) fn damaged(mut block: FetchedBlock) -> FetchedBlock {
 
 pub(crate) fn marked(mut block: FetchedBlock, reason: MarkReason) -> FetchedBlock {
     let objects = Arc::make_mut(&mut block.objects);
-    objects.deletion_mark = object();
+    objects.deletion_mark = object().map(Box::new);
     objects.mark_reason = Some(reason);
     FetchedBlock { deletion: Some(0), ..block }
 }

@@ -31,7 +31,7 @@ const POD_LABELS: [&str; 3] = ["kubernetes_pod_name", "pod", "pod_name"];
 const SERVER_METRICS: [&str; 7] = ["instance:", "instance_", "kube_node_", "kubelet_", "machine_", "node:", "node_"];
 
 /// The labels that roll-ups remove. This is also the format of `--rollups.config`.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Details {
     /// The names for all metrics that are not in `metrics`.
@@ -90,9 +90,9 @@ pub struct Stream {
     pub times: Vec<(i64, i64)>,
 }
 
-/// The extension `farview.rollup` in the `meta.json` of a roll-up.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Description {
+/// The way in which a roll-up was made. Only roll-ups with equal ones can be merged.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+pub struct Schema {
     /// The version of the rules by which it was made. The first roll-ups have none.
     #[serde(default, skip_serializing_if = "is_zero")]
     pub format: u32,
@@ -105,6 +105,21 @@ pub struct Description {
     pub replica_labels: Vec<String>,
     /// The coarsest resolution of its blocks, in ms.
     pub resolution: i64,
+}
+
+impl Schema {
+    /// Returns whether the roll-up has a column.
+    pub fn has(&self, column: Column) -> bool {
+        self.columns.iter().any(|name| name == column.name()) || self.format == 0 && column < Column::Gap
+    }
+}
+
+/// The extension `farview.rollup` in the `meta.json` of a roll-up.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Description {
+    /// Its format and its labels.
+    #[serde(flatten)]
+    pub schema: Schema,
     /// The sources of the blocks in its time.
     pub sources: BTreeSet<BlockId>,
     /// The other sources of the blocks before its time, on which the first windows depend.
@@ -130,18 +145,10 @@ impl Description {
     /// Creates the description of a roll-up in the current format, without blocks.
     pub fn new(details: Details, replica_labels: Vec<String>, resolution: i64) -> Self {
         let columns = Column::ALL.map(|column| column.name().to_owned()).into();
-        Self { format: Self::FORMAT, columns, details, replica_labels, resolution, ..Self::default() }
-    }
-
-    /// Returns whether the roll-up has a column.
-    pub fn has(&self, column: Column) -> bool {
-        self.columns.iter().any(|name| name == column.name()) || self.format == 0 && column < Column::Gap
-    }
-
-    /// Returns whether two roll-ups were made in the same way, so that they can be merged.
-    pub fn is_like(&self, other: &Self) -> bool {
-        (self.format, &self.details, &self.replica_labels, self.resolution)
-            == (other.format, &other.details, &other.replica_labels, other.resolution)
+        Self {
+            schema: Schema { format: Self::FORMAT, columns, details, replica_labels, resolution },
+            ..Self::default()
+        }
     }
 
     /// Records that the roll-up for `range` has the samples of a block.
@@ -176,14 +183,21 @@ impl Description {
 
     /// Returns whether these blocks have all its sources.
     pub(super) fn is_within<'a>(&self, blocks: impl Iterator<Item = &'a BlockMeta>) -> bool {
-        let held: HashSet<BlockId> =
-            blocks.flat_map(|meta| sources(meta).iter().copied().chain(former_sources(meta))).collect();
-        self.sources.iter().all(|source| held.contains(source))
+        have_sources(blocks, &self.sources)
     }
 
     pub(super) fn knows(&self, source: &BlockId) -> bool {
         self.sources.contains(source) || self.margin.contains(source)
     }
+}
+
+pub(super) fn have_sources<'a, 'b>(
+    blocks: impl Iterator<Item = &'a BlockMeta>,
+    wanted: impl IntoIterator<Item = &'b BlockId>,
+) -> bool {
+    let held: HashSet<BlockId> =
+        blocks.flat_map(|meta| sources(meta).iter().copied().chain(former_sources(meta))).collect();
+    wanted.into_iter().all(|source| held.contains(source))
 }
 
 impl Stream {

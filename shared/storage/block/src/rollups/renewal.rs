@@ -40,7 +40,7 @@ fn shard(stream: &LabelMap, replica_labels: &[String]) -> u32 {
 
 impl Renewal {
     /// `group` are the blocks with the labels of the roll-up.
-    pub(super) fn of(rollup: &Rollup, group: &[&FetchedBlock]) -> Option<Self> {
+    pub(super) fn of(rollup: &Rollup, description: &Description, group: &[&FetchedBlock]) -> Option<Self> {
         if !rollup.is_edited && rollup.state != State::Partial {
             return None;
         }
@@ -49,8 +49,7 @@ impl Renewal {
             is_live(block) && block.is_intact() && block.meta.range().overlaps(with_margin(range))
         };
         let near: Vec<&FetchedBlock> = group.iter().copied().filter(is_near).collect();
-        Self::after_edits(&rollup.description, range, &near)
-            .or_else(|| Self::with_shards(&rollup.description, range, &near))
+        Self::after_edits(description, range, &near).or_else(|| Self::with_shards(description, range, &near))
     }
 
     fn after_edits(previous: &Description, range: TimeRange, near: &[&FetchedBlock]) -> Option<Self> {
@@ -74,11 +73,12 @@ impl Renewal {
     }
 
     fn with_shards(previous: &Description, range: TimeRange, near: &[&FetchedBlock]) -> Option<Self> {
-        let shard = |stream: &LabelMap| shard(stream, &previous.replica_labels);
+        let shard = |stream: &LabelMap| shard(stream, &previous.schema.replica_labels);
         let is_new = |block: &&FetchedBlock| {
             let stream = labels(&block.meta);
             // A block without replica labels may have the samples of all shards.
-            let has_replica = |stream: &LabelMap| previous.replica_labels.iter().any(|name| stream.contains_key(name));
+            let has_replica =
+                |stream: &LabelMap| previous.schema.replica_labels.iter().any(|name| stream.contains_key(name));
             let is_other = |known: &super::Stream| has_replica(&known.labels) && shard(&known.labels) != shard(stream);
             has_replica(stream) && !is_filtered(&block.meta) && previous.streams.iter().all(is_other)
         };

@@ -43,7 +43,7 @@ impl Holdings {
 
     pub(super) fn add(&mut self, meta: Arc<BlockMeta>) {
         self.known.insert(meta.ulid);
-        self.known.extend(&meta.compaction.sources);
+        self.known.extend(&*meta.compaction.sources);
         self.blocks.push(meta);
     }
 

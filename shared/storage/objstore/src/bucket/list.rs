@@ -23,19 +23,47 @@ impl Bucket {
     pub async fn list_while(
         &self,
         folder: &str,
-        mut goes_on: impl FnMut(&str) -> bool,
+        goes_on: impl FnMut(&str) -> bool,
     ) -> Result<Vec<Object>, BucketError> {
+        let mut all = Vec::new();
+        self.list_in_batches(folder, usize::MAX, goes_on, |objects| all = objects).await?;
+        Ok(all)
+    }
+
+    /// Like [`Bucket::list_while`], but passes the objects to `each` in batches of about `size`. A batch ends between two top-level folders.
+    ///
+    /// # Errors
+    /// [`BucketError`] if a request fails.
+    pub async fn list_in_batches(
+        &self,
+        folder: &str,
+        size: usize,
+        mut goes_on: impl FnMut(&str) -> bool,
+        mut each: impl FnMut(Vec<Object>),
+    ) -> Result<(), BucketError> {
+        let mut end_batch = |mut objects: Vec<Object>| {
+            objects.sort_by(|a, b| a.key.cmp(&b.key));
+            if folder_objects::remove(&mut objects, folder) {
+                self.shared.lists_folders.store(true, Ordering::Relaxed);
+            }
+            each(objects);
+        };
         let whole = match (&*self.prefix, folder) {
             ("", "") => None,
             _ => Some(self.key(folder)?),
         };
         let strip = if self.prefix.is_empty() { 0 } else { self.prefix.len() + 1 };
         self.counted("iter", async {
-            let (mut found, mut objects) = (self.shared.store.list(whole.as_ref()), Vec::new());
+            let mut found = self.shared.store.list(whole.as_ref());
+            let mut objects = Vec::new();
             while let Some(meta) = found.try_next().await.map_err(|error| self.error("list", folder, error))? {
                 let key = meta.location.as_ref().get(strip..).unwrap_or_default().to_owned();
                 if !goes_on(&key) {
                     break;
+                }
+                let is_elsewhere = |last: &Object| last.key.split('/').next() != key.split('/').next();
+                if objects.len() >= size && objects.last().is_some_and(is_elsewhere) {
+                    end_batch(std::mem::take(&mut objects));
                 }
                 objects.push(Object {
                     key,
@@ -44,11 +72,8 @@ impl Bucket {
                     tag: meta.e_tag,
                 });
             }
-            objects.sort_by(|a, b| a.key.cmp(&b.key));
-            if folder_objects::remove(&mut objects, folder) {
-                self.shared.lists_folders.store(true, Ordering::Relaxed);
-            }
-            Ok(objects)
+            end_batch(objects);
+            Ok(())
         })
         .await
     }

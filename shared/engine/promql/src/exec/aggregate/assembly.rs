@@ -23,6 +23,11 @@ impl Assembly {
         Ok(Self { columns: VecDeque::new(), index: HashMap::new(), count, hold: run.hold(0, 0)? })
     }
 
+    /// Sorts the complete result by labels.
+    pub(super) fn sort(&mut self) {
+        self.columns.make_contiguous().sort_by(|a, b| a[0].1.labels().cmp(b[0].1.labels()));
+    }
+
     /// Adds the result of the segment that begins at step `first`.
     pub(super) fn add(&mut self, run: &Run<'_>, segment: &mut dyn Operator, first: usize) -> Result<(), Error> {
         while let Some(batch) = segment.next(run)? {

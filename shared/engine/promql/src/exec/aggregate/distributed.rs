@@ -1,71 +1,109 @@
-//! Aggregations that other endpoints evaluate for some or all steps, so that only results are transferred.
+//! Aggregations and filters that other endpoints evaluate for some or all steps, so that only results are transferred.
 //!
 //! [`parts`] combines results for different parts of the data. The source must guarantee that no series belongs to two
 //! parts. If any result cannot be used, in particular after a warning, all steps are evaluated locally.
 
 use super::assembly::Assembly;
-use super::offer::{self, Offer};
 use super::parts::{self, Merge, Plan, Rewritten};
-use super::{build_here, rollup};
+use super::{build_here, left_out, offer, rollup};
 use crate::annotations::Severity;
 use crate::answer::Series;
 use crate::ast::*;
-use crate::distribute::PartAnswer;
-use crate::divide::{Division, Placement, Segment};
+use crate::distribute::{Distributable, PartAnswer};
+use crate::divide::{Division, Fragment, Placement, Segment};
 use crate::error::Error;
 use crate::exec::packed::batch_len;
-use crate::exec::{Column, Grid, Op, Operator, Ready};
+use crate::exec::{Column, Grid, Op, Operator, Ready, binary};
 use crate::plan;
 use crate::run::{Hold, Run};
 use crate::tally::Scope;
 use farview_model::time::rfc3339;
 use std::sync::atomic::Ordering;
 
-/// Offers an aggregation to the source. Returns `None` if it must be evaluated locally.
-pub(super) fn build<'a>(
+/// An operation that leaves may evaluate.
+#[derive(Clone, Copy)]
+pub(in crate::exec) enum Operation<'a> {
+    Aggregate(&'a Aggregate),
+    Binary(&'a Binary),
+}
+
+impl<'a> Operation<'a> {
+    fn build_here(self, run: &Run<'_>, expr: &'a Expr, grid: Grid) -> Result<Op<'a>, Error> {
+        match self {
+            Self::Aggregate(aggregate) => build_here(run, expr, aggregate, grid),
+            Self::Binary(binary) => binary::build(run, expr.span, binary, grid),
+        }
+    }
+}
+
+/// Builds an operation. It is evaluated remotely if the source supports that for this expression.
+pub(in crate::exec) fn build<'a>(
     run: &Run<'_>,
     expr: &'a Expr,
-    aggregate: &'a Aggregate,
+    operation: Operation<'a>,
     grid: Grid,
-) -> Result<Option<Op<'a>>, Error> {
+) -> Result<Op<'a>, Error> {
+    match offer(run, expr, operation, grid)? {
+        Some(op) => Ok(op),
+        None => operation.build_here(run, expr, grid),
+    }
+}
+
+/// Offers an operation to the source. Returns `None` if it must be evaluated locally.
+fn offer<'a>(run: &Run<'_>, expr: &'a Expr, operation: Operation<'a>, grid: Grid) -> Result<Option<Op<'a>>, Error> {
     let Some(text) = run.text.filter(|_| grid.count > 0) else { return Ok(None) };
     let locally = |reason: &str| {
         run.profile.place(|| vec![placement(grid, &Segment { steps: 0..grid.count, leaves: Err(reason.to_owned()) })]);
         Ok(None)
     };
-    let Offer { divisible, plans } = match offer::describe(run, text, (expr, aggregate), grid)? {
-        Ok(offer) => offer,
+    let plans = match operation {
+        Operation::Aggregate(aggregate) => parts::plans(text, expr, aggregate),
+        Operation::Binary(binary) => Vec::from_iter(parts::filter_plan(text, expr, binary)),
+    };
+    if plans.is_empty() {
+        return Ok(None);
+    }
+    let divisible = match offer::describe(run, expr, &plans, grid)? {
+        Ok(divisible) => divisible,
         Err(reason) => return locally(reason),
     };
-    // A query service uses the steps of the whole query, so the aggregation must have the same steps.
-    let division = if grid == run.outer
-        && let Some(distributed) = run.source.distribute(&divisible.aggregation)?
-    {
-        for place in distributed.places() {
-            let entered = run.profile.enter(|| format!("[remote] {place}"));
-            run.profile.leave(entered, Box::new(Ready(None)));
-        }
-        Division { segments: vec![Segment { steps: 0..grid.count, leaves: Ok(distributed) }], ..Division::default() }
-    } else {
+    let selects = &divisible.aggregation.selects;
+    if let Operation::Aggregate(aggregate) = operation {
         if let Some(op) = rollup::build(run, expr, aggregate, grid)? {
             return Ok(Some(op));
         }
         if rollup::is_within(run, &aggregate.expr, grid) {
             return locally("an aggregation within it may use roll-ups");
         }
-        if let Some(reason) = obstacle_to_leaves(run, expr) {
-            return locally(reason);
-        }
-        let division = run.source.divide(&divisible)?;
-        run.profile.place(|| division.segments.iter().map(|segment| placement(grid, segment)).collect());
-        // An explanation has the operators below the aggregation, wherever they run.
-        if run.profile.is_recording() || division.segments.iter().all(|segment| segment.leaves.is_err()) {
-            return Ok(None);
-        }
-        division
-    };
-    let (scope, division) = (run.tally.scope(), Some(division));
-    Ok(Some(Box::new(DistributedAggregate { expr, aggregate, grid, plans, scope, division, op: None })))
+    } else if selects.iter().any(|select| select.resolutions != selects[0].resolutions) {
+        return locally("the selectors read different resolutions");
+    }
+    if let Some(reason) = obstacle_to_leaves(run, expr) {
+        return locally(reason);
+    }
+    let division = run.source.divide(&divisible)?;
+    run.profile.place(|| division.segments.iter().map(|segment| placement(grid, segment)).collect());
+    let leaves = division.segments.iter().flat_map(|segment| &segment.leaves).filter(|_| division.shows_remotes);
+    for place in leaves.flat_map(|leaves| leaves.places()) {
+        let entered = run.profile.enter(|| format!("[remote] {place}"));
+        run.profile.leave(entered, Box::new(Ready(None)));
+    }
+    // An explanation has the operators below the aggregation, wherever they run.
+    if run.profile.is_recording() || division.segments.iter().all(|segment| segment.leaves.is_err()) {
+        return Ok(None);
+    }
+    let offered = divisible.aggregation;
+    let scope = run.tally.scope();
+    Ok(Some(Box::new(DistributedAggregate {
+        expr,
+        operation,
+        offered,
+        grid,
+        plans,
+        scope,
+        division: Some(division),
+        op: None,
+    })))
 }
 
 /// Returns the reason why a leaf would not return everything that the query needs.
@@ -94,7 +132,8 @@ fn placement(grid: Grid, segment: &Segment) -> Placement {
 
 struct DistributedAggregate<'a> {
     expr: &'a Expr,
-    aggregate: &'a Aggregate,
+    operation: Operation<'a>,
+    offered: Distributable,
     grid: Grid,
     plans: Vec<Plan>,
     scope: Scope,
@@ -129,7 +168,7 @@ struct Remarks {
 
 impl<'a> DistributedAggregate<'a> {
     fn local(&self, run: &Run<'_>, grid: Grid) -> Result<Op<'a>, Error> {
-        run.tally.within(|| build_here(run, self.expr, self.aggregate, grid), |_| self.scope)
+        run.tally.within(|| self.operation.build_here(run, self.expr, grid), |_| self.scope)
     }
 
     /// Returns the result for all steps, or `None` if they must be evaluated locally.
@@ -139,15 +178,26 @@ impl<'a> DistributedAggregate<'a> {
         let mut result = Assembly::new(run, self.grid.count)?;
         // No series are requested before all leaves have answered. A refusal thus leaves no warnings about parts of the time range,
         // and no unread stream occupies a store while its leaf waits.
-        let (mut local, grid_of) = (Vec::new(), |steps: &_| self.grid.part(steps, division.margin));
+        let grid_of = |steps: &_| self.grid.part(steps, division.margin);
+        let mut local = Vec::new();
+        let mut answered = Vec::new();
         for Segment { steps, leaves } in division.segments {
             let Ok(leaves) = leaves else {
                 local.push(steps);
                 continue;
             };
             let plan = &self.plans[leaves.variant()];
-            let Some(parts) = leaves.answers()?.filter(|parts| remarks.add(plan, parts)) else { return Ok(None) };
-            let Some(mut op) = self.joined(run, plan.merge, grid_of(&steps), parts)? else { return Ok(None) };
+            let Some(answers) = leaves.answers()?.filter(|all| remarks.add(plan, &all.parts)) else { return Ok(None) };
+            answered.push((steps, plan, answers));
+        }
+        for (steps, plan, mut answers) in answered {
+            let Distributable { start, end, step, .. } = self.offered;
+            let fragment = Fragment { query: plan.variant().query, start, end, step, grid: grid_of(&steps) };
+            let evaluate = |matchers: &Vec<_>| left_out::evaluate(run, &fragment, self.offered.resolutions(), matchers);
+            let own: Option<Vec<_>> = answers.left_out.iter().map(evaluate).collect();
+            let Some(own) = own.filter(|own| remarks.add(plan, own)) else { return Ok(None) };
+            answers.parts.extend(own);
+            let Some(mut op) = self.joined(run, plan.merge, fragment.grid, answers.parts)? else { return Ok(None) };
             result.add(run, &mut *op, steps.start)?;
         }
         let opened = local.iter().map(|steps| self.local(run, grid_of(steps)));
@@ -159,6 +209,9 @@ impl<'a> DistributedAggregate<'a> {
             return Ok(None);
         }
         remarks.apply(run, self.scope);
+        if matches!(self.operation, Operation::Binary(_)) {
+            result.sort();
+        }
         Ok(Some(result))
     }
 
@@ -171,13 +224,11 @@ impl<'a> DistributedAggregate<'a> {
         if merge != Merge::None {
             series.sort_by(|a, b| a.labels.cmp(&b.labels));
         }
-        parts::join(
-            run,
-            (self.expr, self.aggregate),
-            grid,
-            merge,
-            Box::new(Answers { series: series.into_iter(), grid, hold }),
-        )
+        let input = Box::new(Answers { series: series.into_iter(), grid, hold });
+        match self.operation {
+            Operation::Aggregate(aggregate) => parts::join(run, (self.expr, aggregate), grid, merge, input),
+            Operation::Binary(_) => Ok(Some(input)),
+        }
     }
 }
 

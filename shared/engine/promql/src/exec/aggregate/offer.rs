@@ -1,6 +1,6 @@
 //! Describes an aggregation for a source that may have it evaluated elsewhere.
 
-use super::parts::{self, Plan};
+use super::parts::Plan;
 use crate::ast::*;
 use crate::distribute::Distributable;
 use crate::divide::{Divisible, Reach};
@@ -12,20 +12,13 @@ use crate::run::Run;
 use crate::source::Select;
 use farview_model::TimeRange;
 
-/// An aggregation that has the same meaning on another endpoint.
-pub(super) struct Offer {
-    pub(super) divisible: Divisible,
-    /// The plan of each variant.
-    pub(super) plans: Vec<Plan>,
-}
-
-/// Describes an aggregation, or returns the reason why it must be evaluated locally.
+/// Describes an aggregation or a filter, or returns the reason why it must be evaluated locally.
 pub(super) fn describe(
     run: &Run<'_>,
-    text: &str,
-    (expr, aggregate): (&Expr, &Aggregate),
+    expr: &Expr,
+    plans: &[Plan],
     grid: Grid,
-) -> Result<Result<Offer, &'static str>, Error> {
+) -> Result<Result<Divisible, &'static str>, Error> {
     if run.options().delayed_name_removal {
         return Ok(Err("the feature promql-delayed-name-removal is enabled"));
     }
@@ -35,7 +28,6 @@ pub(super) fn describe(
     if let Some(obstacle) = obstacle.or(selects.is_empty().then_some("the aggregation selects no series")) {
         return Ok(Err(obstacle));
     }
-    let plans = parts::plans(text, expr, aggregate);
     let aggregation = Distributable {
         variants: plans.iter().map(Plan::variant).collect(),
         start: run.outer.start,
@@ -44,7 +36,7 @@ pub(super) fn describe(
         lookback: run.lookback,
         selects,
     };
-    Ok(Ok(Offer { divisible: Divisible { aggregation, grid, reaches }, plans }))
+    Ok(Ok(Divisible { aggregation, grid, reaches }))
 }
 
 /// The selectors of an expression.

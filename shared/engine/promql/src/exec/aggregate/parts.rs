@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::exec::scalar::Params;
 use crate::exec::{Column, Grid, Op, Ready, collect};
 use crate::run::Run;
-use farview_model::{FloatHistogram, Labels};
+use farview_model::{FloatHistogram, Labels, metric_of};
 use hashbrown::HashMap;
 use std::sync::Arc;
 
@@ -98,6 +98,33 @@ pub(super) fn plans(query: &str, expr: &Expr, aggregate: &Aggregate) -> Vec<Plan
     };
     plans.push(Plan { merge, text, apart_in: Some(below) });
     plans
+}
+
+/// Returns the query that evaluates a filter such as `x > 5` remotely. Other operators would return as many series as they read.
+pub(super) fn filter_plan(query: &str, expr: &Expr, binary: &Binary) -> Option<Plan> {
+    let mut below = Vec::new();
+    let is_filter = binary.op.is_comparison() && !binary.return_bool && is_sorted(expr) && groupings(expr, &mut below);
+    is_filter.then(|| Plan {
+        merge: Merge::None,
+        text: Rewritten::new(query, [(None, expr.span)]),
+        apart_in: Some(below),
+    })
+}
+
+/// Returns whether the series of an expression are in the order of their labels, so that the results of parts can be put in that order.
+fn is_sorted(expr: &Expr) -> bool {
+    let keeps_order = match &expr.node {
+        Node::Vector(selector) => metric_of(&selector.matchers).is_some(),
+        Node::Matrix(matrix) => metric_of(&matrix.selector.matchers).is_some(),
+        Node::Aggregate(_) => false,
+        Node::Binary(binary) => {
+            binary.op != BinaryOp::Or
+                && binary.matching.iter().all(|matching| !matching.on && matching.labels.is_empty())
+        }
+        Node::Call(call) => !["sort", "label_", "histogram_"].iter().any(|start| call.func.name.starts_with(start)),
+        _ => true,
+    };
+    keeps_order && expr.operands().into_iter().all(is_sorted)
 }
 
 /// Functions whose result for a series depends on other series.

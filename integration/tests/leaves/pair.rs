@@ -1,0 +1,91 @@
+//! Tests that the first replica evaluates only those targets alone for which it lacks nothing.
+
+use super::fleet::scrape;
+use super::stage::{Stage, graph, instant};
+use farview_integration::scrapes::Scrapes;
+use farview_model::Labels;
+use farview_testkit::prometheus::Version;
+use rand::rngs::StdRng;
+use rand::{Rng, SeedableRng};
+use std::collections::BTreeMap;
+
+fn labels(name: &str, instance: &str, job: &str, code: &str) -> Labels {
+    Labels::from_pairs([("__name__", name), ("code", code), ("instance", instance), ("job", job)])
+}
+
+/// Returns the scrapes of a replica, with the series that Prometheus adds for each target.
+fn with_targets(replica: i64) -> Scrapes {
+    let mut all = Scrapes::new();
+    let mut sizes: BTreeMap<(String, String), BTreeMap<i64, f64>> = BTreeMap::new();
+    for (own, samples) in scrape(replica, 30_000).into_iter().filter(|(own, _)| own.metric_name() == "requests_total") {
+        let [instance, job, code] = ["instance", "job", "code"].map(|name| own.get(name).unwrap());
+        // One target has fewer series in the first replica.
+        for copy in 0..if replica == 0 && instance == "10.0.0.41:80" { 4 } else { 5 } {
+            all.insert(labels("requests_total", instance, job, &format!("{code}{copy}")), samples.clone());
+            let sizes = sizes.entry((instance.to_owned(), job.to_owned())).or_default();
+            samples.iter().for_each(|(time, value)| *sizes.entry(*time).or_default() += f64::from(!value.is_nan()));
+        }
+        // These series belong to no target.
+        if replica == 1 && instance == "10.0.0.42:80" {
+            all.extend(
+                [instance, "", "batch"]
+                    .map(|instance| (labels("requests_total", instance, "pushed", code), samples.clone())),
+            );
+        }
+    }
+    for ((instance, job), sizes) in sizes {
+        all.insert(
+            labels("up", &instance, &job, ""),
+            sizes.iter().map(|(time, size)| (*time, size.min(1.0))).collect(),
+        );
+        all.insert(labels("scrape_samples_post_metric_relabeling", &instance, &job, ""), sizes.into_iter().collect());
+    }
+    all
+}
+
+/// Compares random queries, and returns the number of those that a leaf has answered. `config` is for the first replica.
+async fn compare(config: &str, count: usize) -> usize {
+    let stage = Stage::new();
+    let scrapes = [0, 1].map(with_targets);
+    let (first, second) = tokio::join!(
+        stage.prometheus((Version::Three, "a"), &scrapes[0], config),
+        stage.prometheus((Version::Three, "b"), &scrapes[1], "")
+    );
+    let sidecars = [stage.beside(&first, &[]).await, stage.beside(&second, &[]).await];
+    let twins = stage.twins(&sidecars.each_ref(), &[]).await;
+    let mut random = StdRng::seed_from_u64(farview_testkit::seed());
+    for _ in 0..count {
+        let mut pick = |all: &[&'static str]| all[random.random_range(0..all.len())];
+        let selector = pick(&["requests_total", "requests_total{job='db'}", "requests_total{code!='2000'}"]);
+        let inner = pick(&[
+            "@",
+            "rate(@[5m])",
+            "count_over_time(@[3m])",
+            "increase(@[10m] offset 5m)",
+            "timestamp(@)",
+            "@ > 900",
+        ]);
+        let op = pick(&["sum", "avg", "max", "count"]);
+        let text = format!(
+            "{op} {} ({})",
+            pick(&["", "by (job)", "by (code)", "without (code)"]),
+            inner.replace('@', selector)
+        );
+        let minute = random.random_range(20..119);
+        let question = if random.random() { instant(&text, minute) } else { graph(&text, minute - 9..minute) };
+        assert!(twins.same(&question, &[]).await.is_complete(), "{question}");
+    }
+    twins.counts().await.0
+}
+
+#[tokio::test]
+async fn other_targets_missed_scrapes_and_pushed_series_are_read_from_both_replicas() {
+    let answers = compare("", 60).await;
+    assert!(answers > 15, "{answers}");
+}
+
+#[tokio::test]
+async fn a_replica_with_other_relabelling_does_not_answer_alone() {
+    let config = "scrape_configs: [{job_name: db, metric_relabel_configs: [{action: labeldrop, regex: id}]}]";
+    assert_eq!(compare(config, 10).await, 0);
+}

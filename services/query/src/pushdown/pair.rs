@@ -1,0 +1,177 @@
+//! Finds the series of a pair of Prometheus servers that the first replica can evaluate alone.
+//!
+//! Deduplication takes the samples of the first replica, and uses the second one only for gaps. Reading all series of both to find the gaps
+//! costs ten times as much as one server needs for the whole query. But series have their gaps together with their target, and `up` shows them.
+//!
+//! For example, the first replica has missed one scrape of `10.0.0.7:80`. Its sidecar then evaluates the aggregation for
+//! `instance!~"|10.0.0.7:80"`. The query service reads the series of that target, and those without any, from both replicas.
+//!
+//! The invariant: a target is left to the first replica only if that has all its [scrapes](scrapes), and makes the same series from them. So only
+//! a series that begins or ends between the scrapes of the two replicas can lack a sample.
+
+mod scrapes;
+
+use crate::call::{Kind, Target};
+use crate::endpoints::Endpoint;
+use crate::request::QueryRun;
+use crate::select::Fanout;
+use farview_leaf::Settings;
+use farview_model::{ErrorKind, METRIC_NAME, MatchOp, Matcher, TimeRange, metric_of};
+use farview_promql::divide::Divisible;
+use farview_series::DedupFunc;
+use farview_storeapi::{Frame, LabelsRequest, SelectRequest, StoreClient, StoreError, inventory};
+use futures::TryStreamExt;
+use futures::future::try_join_all;
+use scrapes::Scrapes;
+use std::collections::BTreeSet;
+use std::ops::Range;
+use std::sync::Arc;
+
+/// The label by which the series are divided.
+pub(super) const INSTANCE: &str = "instance";
+/// Maximum number of instances in a matcher.
+const MAX_INSTANCES: usize = 5_000;
+/// Minimum number of series for each target from which the comparison costs less than it saves.
+const MIN_SERIES: f64 = 8.0;
+
+/// Reports whether all selectors may be for scraped metrics. The results of rules have gaps of their own.
+pub(super) fn may_suit(divisible: &Divisible, settings: &Settings) -> bool {
+    let is_scraped = |name: &str| !name.contains(':') && !name.starts_with("ALERTS") && !scrapes::is_about_scrape(name);
+    settings.dedup == DedupFunc::Fill
+        && !settings.replica_labels.iter().any(|name| [INSTANCE, "job"].contains(&name.as_str()))
+        && divisible.aggregation.selects.iter().all(|select| metric_of(&select.matchers).is_some_and(is_scraped))
+}
+
+/// The replicas of a group, and the samples that some steps read from them.
+pub(super) struct Pair {
+    /// The preferred one is the first.
+    replicas: Vec<Endpoint>,
+    selectors: Vec<Vec<Matcher>>,
+    range: TimeRange,
+}
+
+/// What one replica has for the selectors.
+#[derive(Default)]
+struct Replica {
+    /// See [`inventory::SCRAPING_PATH`].
+    settings: Option<u64>,
+    scrapes: Scrapes,
+    /// The instances of each selector.
+    instances: Vec<BTreeSet<String>>,
+    /// The instances of the series whose job has no target, such as those of a Pushgateway.
+    unscraped: BTreeSet<String>,
+}
+
+fn any_of<'a>(name: &str, values: impl IntoIterator<Item = &'a str>) -> Result<Matcher, StoreError> {
+    let pattern = Vec::from_iter(values.into_iter().map(regex::escape)).join("|");
+    Matcher::new(MatchOp::Regex, name, pattern)
+        .map_err(|error| StoreError::new(ErrorKind::LimitExceeded, error.to_string()))
+}
+
+impl Pair {
+    /// Returns `None` without replicas. `margins` are those before and after the steps, in ms.
+    pub(super) fn new(
+        replicas: Vec<Endpoint>,
+        divisible: &Divisible,
+        steps: &Range<usize>,
+        margins: [i64; 2],
+    ) -> Option<Self> {
+        replicas.first()?;
+        let windows = divisible.reaches.iter().map(|reach| {
+            let at = |time: i64, step: usize| time.saturating_add(reach.stride.saturating_mul(step as i64));
+            let mint = at(reach.first.mint, steps.start).saturating_sub(margins[0]);
+            TimeRange::new(mint, at(reach.first.maxt, steps.end - 1).saturating_add(margins[1]))
+        });
+        let mut selectors = Vec::from_iter(divisible.aggregation.selects.iter().map(|select| select.matchers.clone()));
+        selectors.dedup();
+        Some(Self { replicas, selectors, range: windows.reduce(TimeRange::union)? })
+    }
+
+    /// Returns a matcher for the series that have to be read from all replicas, or `None` if that is better for all series.
+    pub(super) async fn needs_both(
+        &self,
+        fanout: &Fanout,
+        run: &Arc<QueryRun>,
+        group: &[Matcher],
+    ) -> Result<Option<Matcher>, StoreError> {
+        let is_for_targets = |matcher: &&Matcher| {
+            [INSTANCE, "job"].contains(&matcher.name()) && self.selectors.iter().all(|all| all.contains(matcher))
+        };
+        let targets = Vec::from_iter(self.selectors[0].iter().filter(is_for_targets).chain(group).cloned());
+        if !fanout.sizes.may_exceed(&self.selectors, &targets, MIN_SERIES) {
+            return Ok(None);
+        }
+        let kind = Kind::Optional(fanout.calls.timing.patience(run.remaining()), "an eighth of the timeouts");
+        let targets = &targets;
+        let reads = self.replicas.chunks(1).enumerate().map(|(rank, endpoint)| async move {
+            let mut call = fanout.calls.to(endpoint, run, kind);
+            call.send(|to| self.read(to, run, targets, rank == 0)).await.map(|(replica, _)| replica)
+        });
+        let replicas = try_join_all(Vec::from_iter(reads)).await?;
+        fanout.sizes.record(targets, self.range, replicas.iter().map(|one| one.scrapes.chunks).sum(), false);
+        let [first, others @ ..] = &replicas[..] else { return Ok(None) };
+        if first.settings.is_none() || others.iter().any(|other| other.settings != first.settings) {
+            return Ok(None);
+        }
+        let range = TimeRange::new(self.range.mint, self.range.maxt.min(run.began));
+        let mut of_both = BTreeSet::from([""]);
+        for other in others {
+            of_both.extend(other.unscraped.iter().map(String::as_str));
+            for (own, theirs) in first.instances.iter().zip(&other.instances) {
+                let lacks = |instance: &&String| {
+                    !own.contains(*instance) || !first.scrapes.has_all_of(&other.scrapes, instance, range)
+                };
+                of_both.extend(theirs.iter().filter(lacks).map(String::as_str));
+            }
+        }
+        let saves_something = first.instances.iter().flatten().any(|instance| !of_both.contains(instance.as_str()));
+        (saves_something && of_both.len() <= MAX_INSTANCES).then(|| any_of(INSTANCE, of_both)).transpose()
+    }
+
+    async fn read(
+        &self,
+        to: Target<'_>,
+        run: &QueryRun,
+        targets: &[Matcher],
+        is_first: bool,
+    ) -> Result<Replica, StoreError> {
+        let metrics = Vec::from_iter(self.selectors.iter().filter_map(|matchers| metric_of(matchers)));
+        let settings = farview_bootstrap::call_json(
+            to.channel.clone(),
+            inventory::SCRAPING_PATH,
+            serde_json::json!(metrics).to_string(),
+        )
+        .await?;
+        let mut replica = Replica { settings, ..Replica::default() };
+        if settings.is_none() {
+            return Ok(replica);
+        }
+        let client = StoreClient::new(to.channel);
+        let incomplete = || StoreError::new(ErrorKind::Unavailable, "a replica has a warning");
+        let mut held = run.budget.reserve(0)?;
+        for metric in scrapes::METRICS {
+            let all = SelectRequest::new(self.range, [targets, &[Matcher::equal(METRIC_NAME, metric)]].concat());
+            let request =
+                SelectRequest { without_replica_labels: run.replica_labels.clone(), takes_infos: true, ..all };
+            let mut frames = std::pin::pin!(client.select(&request, &to.options).await?);
+            while let Some(frame) = frames.try_next().await? {
+                held.grow(frame.bytes as u64)?;
+                match frame.frame {
+                    Frame::Series(all) => all.into_iter().for_each(|series| replica.scrapes.add(series)),
+                    Frame::Warning(_) => return Err(incomplete()),
+                    Frame::Hints(_) => {}
+                }
+            }
+        }
+        let other_jobs = any_of("job", replica.scrapes.jobs())?.negated();
+        for selector in &self.selectors {
+            let mut request = LabelsRequest::values(INSTANCE, self.range, selector.clone());
+            replica.instances.push(client.label_values(&request, &to.options).await?.values.into_iter().collect());
+            if !is_first {
+                request.matchers.push(other_jobs.clone());
+                replica.unscraped.extend(client.label_values(&request, &to.options).await?.values);
+            }
+        }
+        Ok(replica)
+    }
+}

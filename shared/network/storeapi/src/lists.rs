@@ -1,0 +1,33 @@
+//! The lists of Prometheus' HTTP API for which Thanos has no gRPC API. Their entries travel as JSON.
+
+use farview_proto::thanos::LabelMatcher;
+
+/// The name of the gRPC service.
+pub const SERVICE: &str = "farview.Lists";
+/// Its method. The response is a JSON array with the entries and the warnings.
+pub const PATH: &str = "/farview.Lists/Get";
+
+/// The list of the URLs to which alerts are sent.
+pub const ALERTMANAGERS: &str = "alertmanagers";
+/// The list of the metadata of each target.
+pub const TARGET_METADATA: &str = "targets/metadata";
+
+/// A request for a list.
+#[derive(Clone, prost::Message)]
+pub struct ListRequest {
+    /// [`ALERTMANAGERS`] or [`TARGET_METADATA`].
+    #[prost(string, tag = 1)]
+    pub list: String,
+    /// The tenant.
+    #[prost(string, tag = 2)]
+    pub tenant: String,
+    /// The matchers for targets.
+    #[prost(message, repeated, tag = 3)]
+    pub targets: Vec<LabelMatcher>,
+    /// The name of a metric, or empty for all.
+    #[prost(string, tag = 4)]
+    pub metric: String,
+    /// Maximum number of entries.
+    #[prost(uint32, tag = 5)]
+    pub limit: u32,
+}
