@@ -18,6 +18,7 @@ mod encodings;
 mod faults;
 mod gateway;
 mod global_view;
+mod guides;
 mod healing;
 mod history;
 mod image;
