@@ -109,7 +109,8 @@ async fn series_that_a_store_has_not_announced_are_not_counted_twice() {
     });
     loaded.await.unwrap();
     twins.same(&rates(), &[]).await;
-    assert_eq!(twins.counts().await, (0, 1));
+    // The store of the other cluster keeps its part.
+    assert_eq!(twins.counts().await, (1, 1));
 }
 
 #[tokio::test]

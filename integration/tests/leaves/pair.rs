@@ -1,10 +1,10 @@
 //! Tests that the first replica evaluates only those targets alone for which it lacks nothing.
 
-use super::fleet::scrape;
+use super::fleet::{minutes, scrape};
 use super::stage::{Stage, graph, instant};
-use farview_integration::scrapes::Scrapes;
+use farview_integration::scrapes::{self, RECEIVER, Scrapes};
 use farview_model::Labels;
-use farview_testkit::prometheus::Version;
+use farview_testkit::prometheus::{Prometheus, Version};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use std::collections::BTreeMap;
@@ -43,14 +43,17 @@ fn with_targets(replica: i64) -> Scrapes {
     all
 }
 
-/// Compares random queries, and returns the number of those that a leaf has answered. `config` is for the first replica.
-async fn compare(config: &str, count: usize) -> usize {
+/// Compares random queries, and returns the number of those that a leaf has answered. Each replica has one of `configs`.
+async fn compare(configs: [&str; 2], flags: &[&str], count: usize) -> usize {
     let stage = Stage::new();
-    let scrapes = [0, 1].map(with_targets);
-    let (first, second) = tokio::join!(
-        stage.prometheus((Version::Three, "a"), &scrapes[0], config),
-        stage.prometheus((Version::Three, "b"), &scrapes[1], "")
-    );
+    let start = async |replica: usize| {
+        let block = scrapes::block(&stage.folder(), &with_targets(replica as i64), minutes(0..120)).unwrap();
+        let config =
+            format!("global: {{external_labels: {{cluster: east, replica: r{replica}}}}}\n{}", configs[replica]);
+        let builder = Prometheus::builder().version(Version::Three).config(&config).blocks(&block);
+        flags.iter().fold(builder, |builder, flag| builder.arg(flag)).start().await.unwrap()
+    };
+    let (first, second) = tokio::join!(start(0), start(1));
     let sidecars = [stage.beside(&first, &[]).await, stage.beside(&second, &[]).await];
     let twins = stage.twins(&sidecars.each_ref(), &[]).await;
     let mut random = StdRng::seed_from_u64(farview_testkit::seed());
@@ -80,12 +83,26 @@ async fn compare(config: &str, count: usize) -> usize {
 
 #[tokio::test]
 async fn other_targets_missed_scrapes_and_pushed_series_are_read_from_both_replicas() {
-    let answers = compare("", 60).await;
+    let answers = compare(["scrape_configs: [{job_name: other, honor_labels: true}]"; 2], &[], 60).await;
     assert!(answers > 15, "{answers}");
 }
 
 #[tokio::test]
 async fn a_replica_with_other_relabelling_does_not_answer_alone() {
     let config = "scrape_configs: [{job_name: db, metric_relabel_configs: [{action: labeldrop, regex: id}]}]";
-    assert_eq!(compare(config, 10).await, 0);
+    assert_eq!(compare([config, ""], &[], 5).await, 0);
+}
+
+#[tokio::test]
+async fn a_replica_does_not_answer_alone_if_up_does_not_account_for_its_series() {
+    // The first replica lacks a target of this job.
+    for (settings, flags) in [
+        ("honor_labels: true", &[][..]),
+        ("metric_relabel_configs: [{source_labels: [host], target_label: instance}]", &[]),
+        ("", &[RECEIVER]),
+        ("", &["--web.enable-admin-api"]),
+    ] {
+        let config = format!("scrape_configs: [{{job_name: api, {settings}}}]");
+        assert_eq!(compare([&config; 2], flags, 4).await, 0, "{settings} {flags:?}");
+    }
 }

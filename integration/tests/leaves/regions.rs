@@ -51,14 +51,14 @@ async fn a_query_needs_one_round_trip_for_any_number_of_aggregations() {
 #[tokio::test]
 async fn an_outage_gives_the_same_results_and_notices_as_without_leaves() {
     let stage = Stage::new();
-    let start = async |seed, labels| stage.store(&[&stage.block(seed, labels, 0..120)], &[]).await;
-    let mut stores = [start(1, EAST_A).await, start(2, EAST_B).await, start(3, WEST).await];
-    let east = regional(&stage, &[&stores[0], &stores[1]]).await;
-    let west = regional(&stage, &[&stores[2]]).await;
+    let start = async |seed, labels| stage.sidecar(labels, &[&stage.block(seed, labels, 0..120)], "").await;
+    let mut sidecars = [start(1, EAST_A).await, start(2, EAST_B).await, start(3, WEST).await];
+    let east = regional(&stage, &[&sidecars[0].0, &sidecars[1].0]).await;
+    let west = regional(&stage, &[&sidecars[2].0]).await;
     let twins = stage.twins(&[&east, &west], &[]).await;
     for (lost, is_complete) in [(0, true), (1, false)] {
-        stores[lost].kill().await.unwrap();
-        let address = stores[lost].grpc.to_string();
+        sidecars[lost].0.kill().await.unwrap();
+        let address = sidecars[lost].0.grpc.to_string();
         let is_noticed = |answer: &Answer| {
             [answer.infos(), answer.warnings()]
                 .concat()

@@ -36,7 +36,7 @@ async fn random_queries_over_a_pair_and_its_store_have_the_same_answers() {
         tokio::join!(stage.sidecar(("east", "a"), &blocks_a, ""), stage.sidecar(("east", "b"), &blocks_b, ""));
     let store = stage.store(&[&a_old, &b_old], &[]).await;
     let twins = stage.twins(&[&a, &b, &store], &[]).await;
-    twins.expect_plan(&graph("sum(level)", 0..120), &[(25, &[&store]), (95, &[])]).await;
+    twins.expect_plan(&graph("sum(level)", 0..120), &[(25, &[&store]), (15, &[]), (80, &[&a])]).await;
     twins.same_with_seed(9).await;
 }
 
@@ -86,7 +86,13 @@ async fn replicas_that_fail_within_their_answers_are_reported() {
     let question = graph("sum by (job) (rate(requests_total[5m]))", 90..119);
     // A replica stops after some frames, or before the first one.
     for (faulty, limit) in [(0, "series=150"), (1, "series=150"), (1, "samples=1")] {
-        let limited = stage.beside([&first, &second][faulty], &[&format!("--store.limits.request-{limit}")]).await;
+        // Both queries must be cut off at the same series, so the head cache must not begin to answer between them.
+        let limited = stage
+            .beside(
+                [&first, &second][faulty],
+                &[&format!("--store.limits.request-{limit}"), "--store.head-cache-size=0"],
+            )
+            .await;
         let twins = stage.twins(&[&limited, [&b, &a][faulty]], &[]).await;
         let (with, without) =
             tokio::join!(ask(&twins.with, "", &question, &[]), ask(&twins.without, "", &question, &[]));

@@ -50,6 +50,8 @@ pub(crate) struct Subject {
     /// The greatest difference from the answers of the reference.
     pub(crate) tolerance: f64,
     pub(crate) has_native_histograms: bool,
+    /// Whether a replica may be down.
+    pub(crate) lacks_replica: bool,
 }
 
 impl Subject {
@@ -57,7 +59,16 @@ impl Subject {
     pub(crate) fn new<'a>(column: Column, processes: impl IntoIterator<Item = &'a Farview>) -> Self {
         let processes: Vec<_> = processes.into_iter().collect();
         let (url, pids) = (processes[0].url(), processes.iter().filter_map(|process| process.pid()).collect());
-        Self { column, url, pids, params: Vec::new(), tenant: None, tolerance: ROUNDING, has_native_histograms: true }
+        Self {
+            column,
+            url,
+            pids,
+            params: Vec::new(),
+            tenant: None,
+            tolerance: ROUNDING,
+            has_native_histograms: true,
+            lacks_replica: false,
+        }
     }
 
     pub(crate) fn victoria(process: &Farview) -> Self {
@@ -88,7 +99,12 @@ impl Subject {
             && response.headers().get("x-farview-complete").is_some_and(|value| value != "true");
         let body: Vec<u8> = response.bytes().await?.into();
         let end = String::from_utf8_lossy(&body[body.len().saturating_sub(500)..]);
-        ensure!(!is_partial, "{}: the answer is not complete: {end}", self.describe(request));
+        let replica_answers = end.contains("its replica answers") && !end.contains("\"warnings\"");
+        ensure!(
+            !is_partial || replica_answers && self.lacks_replica,
+            "{}: the answer is not complete: {end}",
+            self.describe(request)
+        );
         Ok(body)
     }
 

@@ -50,11 +50,21 @@ pub(super) struct Pair {
     range: TimeRange,
 }
 
+/// The way in which a Prometheus turns scrapes into series. The module `scraping` of the sidecar describes the fields.
+#[derive(serde::Deserialize)]
+struct Scraping {
+    digest: u64,
+    since: i64,
+    proxy_jobs: BTreeSet<String>,
+}
+
 /// What one replica has for the selectors.
 #[derive(Default)]
 struct Replica {
-    /// See [`inventory::SCRAPING_PATH`].
-    settings: Option<u64>,
+    /// `None` if the settings for the requested times are unknown.
+    digest: Option<u64>,
+    /// The jobs whose series may have the labels of other targets.
+    proxy_jobs: BTreeSet<String>,
     scrapes: Scrapes,
     /// The instances of each selector.
     instances: Vec<BTreeSet<String>>,
@@ -105,17 +115,25 @@ impl Pair {
         let targets = &targets;
         let reads = self.replicas.chunks(1).enumerate().map(|(rank, endpoint)| async move {
             let mut call = fanout.calls.to(endpoint, run, kind);
-            call.send(|to| self.read(to, run, targets, rank == 0)).await.map(|(replica, _)| replica)
+            call.send(|to| self.read(to, run, targets, group, rank == 0)).await.map(|(replica, _)| replica)
         });
         let replicas = try_join_all(Vec::from_iter(reads)).await?;
         fanout.sizes.record(targets, self.range, replicas.iter().map(|one| one.scrapes.chunks).sum(), false);
         let [first, others @ ..] = &replicas[..] else { return Ok(None) };
-        if first.settings.is_none() || others.iter().any(|other| other.settings != first.settings) {
+        if first.digest.is_none() || others.iter().any(|other| other.digest != first.digest) {
             return Ok(None);
         }
         let range = TimeRange::new(self.range.mint, self.range.maxt.min(run.began));
         let mut of_both = BTreeSet::from([""]);
         for other in others {
+            // Nothing tells which series such a target has.
+            if other
+                .scrapes
+                .scraped_instances(&other.proxy_jobs, range)
+                .any(|instance| !first.scrapes.has_all_of(&other.scrapes, instance, range))
+            {
+                return Ok(None);
+            }
             of_both.extend(other.unscraped.iter().map(String::as_str));
             for (own, theirs) in first.instances.iter().zip(&other.instances) {
                 let lacks = |instance: &&String| {
@@ -133,19 +151,22 @@ impl Pair {
         to: Target<'_>,
         run: &QueryRun,
         targets: &[Matcher],
+        group: &[Matcher],
         is_first: bool,
     ) -> Result<Replica, StoreError> {
         let metrics = Vec::from_iter(self.selectors.iter().filter_map(|matchers| metric_of(matchers)));
-        let settings = farview_bootstrap::call_json(
+        let settings: Option<Scraping> = farview_bootstrap::call_json(
             to.channel.clone(),
             inventory::SCRAPING_PATH,
             serde_json::json!(metrics).to_string(),
         )
         .await?;
-        let mut replica = Replica { settings, ..Replica::default() };
-        if settings.is_none() {
-            return Ok(replica);
-        }
+        let Some(Scraping { digest, proxy_jobs, .. }) = settings.filter(|settings| settings.since <= self.range.mint)
+        else {
+            return Ok(Replica::default());
+        };
+        let targets = if proxy_jobs.is_empty() { targets } else { group };
+        let mut replica = Replica { digest: Some(digest), proxy_jobs, ..Replica::default() };
         let client = StoreClient::new(to.channel);
         let incomplete = || StoreError::new(ErrorKind::Unavailable, "a replica has a warning");
         let mut held = run.budget.reserve(0)?;

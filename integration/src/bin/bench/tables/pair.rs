@@ -4,13 +4,16 @@ use crate::data::{self, Replica};
 use crate::questions::Question;
 use crate::subject::{Request, Subject};
 use crate::table::{Column, Table};
-use crate::{Run, answers, questions, servers, usage};
+use crate::{Run, questions, servers, usage};
 use farview_workload::{DAY, MINUTE, Mesh};
 use serde_json::json;
 use std::path::Path;
 
 /// The time for which Prometheus has samples, in ms.
 const RECENT: i64 = 7 * MINUTE;
+
+/// A window has only five samples, and Thanos chooses other ones.
+const TOLERANCE: f64 = 0.1;
 
 pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
     let tenth = Mesh { workloads: (run.size.large.workloads / 10).max(2), ..run.size.large };
@@ -27,12 +30,14 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
             let sidecars = [servers::sidecar(build, dir, &first).await?, servers::sidecar(build, dir, &second).await?];
             let query = servers::query(build, dir, &sidecars.each_ref(), &[]).await?;
             let processes = [&query, &first.process, &second.process].into_iter().chain(&sidecars);
-            let subject = Subject::new(build.column(), processes).within(answers::REPLICAS);
+            let subject = Subject::new(build.column(), processes).within(TOLERANCE);
+            // The sidecars begin to load their head caches after a moment.
+            tokio::time::sleep(std::time::Duration::from_secs(4)).await;
             usage::idle(&subject.pids).await?;
             subjects.push(subject);
             running.push((query, sidecars));
         }
-        subjects.push(Subject::new(peer.clone(), [&first.process]).within(answers::REPLICAS));
+        subjects.push(Subject::new(peer.clone(), [&first.process]).within(TOLERANCE));
         let request = Request::instant(&questions::p99("5m"), range.maxt);
         // A query service learns the size of a query from its first answer.
         subjects[0].ask(&request).await?;

@@ -70,7 +70,8 @@ async fn of_build(build: &Build, dir: &Path, pair: &[Prometheus; 2], range: Time
     } else {
         servers::query_and_ruler(build, dir, &[], &[&endpoint], &[]).await?.into()
     };
-    let subject = Subject::new(build.column(), &global);
+    let mut subject = Subject::new(build.column(), &global);
+    subject.lacks_replica = true;
     let ask = async |request: &Request| {
         let began = Instant::now();
         let before = traffic([&regional])?;

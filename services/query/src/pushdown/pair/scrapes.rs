@@ -36,6 +36,18 @@ impl Scrapes {
         self.targets.values().flat_map(BTreeMap::keys).map(|labels| labels.get("job").unwrap_or_default()).collect()
     }
 
+    /// Returns the instances of these jobs that have a successful scrape.
+    pub(super) fn scraped_instances(&self, jobs: &BTreeSet<String>, range: TimeRange) -> impl Iterator<Item = &str> {
+        let is_scraped = move |(labels, [up, _]): (&Labels, &Target)| {
+            jobs.contains(labels.get("job").unwrap_or_default())
+                && decode(up, range).is_none_or(|up| up.values.contains(&1.0))
+        };
+        self.targets
+            .iter()
+            .filter(move |(_, targets)| targets.iter().any(is_scraped))
+            .map(|(instance, _)| instance.as_str())
+    }
+
     /// Reports whether this replica lacks nothing that the other one has scraped from an instance.
     pub(super) fn has_all_of(&self, other: &Self, instance: &str, range: TimeRange) -> bool {
         let Some((own, theirs)) = self.targets.get(instance).zip(other.targets.get(instance)) else { return false };
