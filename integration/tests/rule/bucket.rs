@@ -221,3 +221,38 @@ async fn series_with_their_own_cluster_are_missing_with_their_sender() {
     assert!(answer.warnings().iter().any(|text| text.contains("logs")), "{answer:?}");
     all.until("search_health{cluster='other'}", &[], "no warning", |answer| answer.is_complete()).await.unwrap();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
+    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let ruler = async |number: usize, rule: &str| {
+        let dir = dirs[number].path();
+        let mut args = rule_arguments(dir, &format!("groups: [{{name: only, rules: [{rule}]}}]"), &inbox);
+        args.extend([
+            format!("--query={}", of_query.0),
+            format!("--data-dir={}/data", dir.display()),
+            format!("--label=ruler=\"{number}\""),
+        ]);
+        start(dir, "rule", addresses(), &args).await
+    };
+    let mut rulers = [
+        ruler(0, "{record: level, expr: vector(1)}").await,
+        ruler(1, "{record: total, expr: sum(level)}").await,
+        ruler(2, "{alert: High, expr: total > 0}").await,
+    ];
+    let query =
+        start(dirs[0].path(), "query", of_query, &rulers.each_ref().map(|one| format!("--endpoint={}", one.grpc)))
+            .await;
+    arrival(&inbox, "High", 0, Received::is_firing).await;
+    rulers[0].kill().await.unwrap();
+    query.until("total", &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
+    arrival(&inbox, "High", now(), |alert| alert.annotations["missing_data"].is_string()).await;
+    rulers[0].restart().unwrap();
+    query
+        .until("total", &[], "the end of the warning", farview_integration::process::Answer::is_complete)
+        .await
+        .unwrap();
+    assert!(inbox.named("High").iter().all(Received::is_firing));
+}

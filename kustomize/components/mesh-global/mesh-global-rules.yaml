@@ -4,7 +4,7 @@
 groups:
   - name: mesh-global-sli
     interval: 30s
-    query_offset: 1m
+    query_offset: 90s
     rules:
       - record: global:mesh_requests:rate5m
         expr: |
@@ -38,7 +38,7 @@ groups:
         expr: avg_over_time(global:mesh_requests:rate5m[1h])
   - name: mesh-global-sli-long
     interval: 2m
-    query_offset: 1m
+    query_offset: 90s
     rules:
       - record: slo:sli_error:ratio_rate1d
         expr: sum_over_time(global:mesh_request_errors:rate5m[1d]) / (sum_over_time(global:mesh_requests:rate5m[1d]) > 0)
@@ -51,7 +51,7 @@ groups:
         labels: {sloth_window: 30d}
   - name: mesh-global-objectives
     interval: 30s
-    query_offset: 1m
+    query_offset: 90s
     rules:
       # If the clusters have different objectives for a service, the highest one counts.
       - record: slo:objective:ratio

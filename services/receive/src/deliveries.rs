@@ -526,4 +526,19 @@ mod tests {
         let expected = Labels::from_pairs([("cluster", "east"), ("job", "argo"), ("tenant_id", "t")]);
         assert_eq!(announced(&deliveries(), &head, 40 * MINUTE).unwrap().other_labels, [expected]);
     }
+
+    #[test]
+    fn a_sender_stays_steady_after_an_outage() {
+        let head = Head::new(0);
+        add(&head, "up", (0..=30).chain(40..=46).map(|minute| minute * MINUTE), 1.0);
+        assert!(announced(&deliveries(), &head, 50 * MINUTE).unwrap().is_steady);
+    }
+
+    #[test]
+    fn a_target_between_two_scrapes_has_not_stopped_with_another_sender() {
+        let head = Head::new(0);
+        add_series(&head, ["a", "east", "up", "node"], (0..=31).map(|minute| minute * MINUTE), 1.0);
+        add(&head, "up", (0..=30).map(|minute| minute * MINUTE), 1.0);
+        assert_eq!(announced(&deliveries(), &head, 31 * MINUTE + 55_000).unwrap().other_labels, []);
+    }
 }

@@ -18,8 +18,8 @@ const SCRAPE_SPREAD: i64 = 60_000;
 /// A target is live if it has a sample within this time before the last one of its tenant, in ms.
 const LIVE_FOR: i64 = 90_000;
 
-/// The values of `job`, `instance` and `pod`. The last one is set only without an instance.
-type Target<'a> = [&'a str; 3];
+/// The values of `job`, `instance`, `pod` and `cluster`. The pod is set only without an instance.
+type Target<'a> = [&'a str; 4];
 
 /// Series that have grown.
 #[derive(Debug, PartialEq)]
@@ -40,7 +40,7 @@ struct Parts<'a> {
 fn target(series: SeriesRef<'_>) -> Target<'_> {
     let value = |name| series.get(name).unwrap_or_default();
     let instance = value("instance");
-    [value("job"), instance, if instance.is_empty() { value("pod") } else { "" }]
+    [value("job"), instance, if instance.is_empty() { value("pod") } else { "" }, value("cluster")]
 }
 
 fn median(mut sizes: Vec<usize>) -> Option<usize> {
@@ -104,9 +104,10 @@ pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> 
         let new = grown.into_iter().flat_map(|(_, parts)| parts.new).collect();
         return Vec::from_iter(Parts { old, new }.cause(Vec::new()));
     }
-    let cause = |([job, instance, pod], parts): (Target<'a>, Parts<'a>)| {
+    let cause = |([job, instance, pod, cluster], parts): (Target<'a>, Parts<'a>)| {
         let pod = instance.is_empty().then_some(("pod", pod));
-        parts.cause([("job", job), ("instance", instance)].into_iter().chain(pod).collect())
+        let cluster = (!cluster.is_empty()).then_some(("cluster", cluster));
+        parts.cause([("job", job), ("instance", instance)].into_iter().chain(pod).chain(cluster).collect())
     };
     grown.into_iter().filter_map(cause).collect()
 }

@@ -28,7 +28,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
@@ -166,6 +166,8 @@ pub(crate) struct Client {
     pub(crate) ruler: Labels,
     /// The value of [`METRICS_HEADER`]; 0 before the rules are loaded.
     pub(crate) metrics: AtomicU64,
+    /// The metrics that its rules write. It knows itself which of their results wait.
+    pub(crate) written: Mutex<BTreeSet<String>>,
     method: Method,
     only_prometheus_params: bool,
     timeout: Duration,
@@ -192,6 +194,7 @@ impl Client {
             local: None,
             ruler: Labels::empty(),
             metrics: AtomicU64::new(0),
+            written: Mutex::default(),
             method: if flags.method == "GET" { Method::GET } else { Method::POST },
             only_prometheus_params: flags.only_prometheus_params,
             timeout: flags.timeout.get(),
@@ -220,7 +223,8 @@ impl Client {
         let late = || Failure::Unavailable(format!("no answer within {limit:?} (--farview.rule-query-timeout)"));
         // The future is large, and each group would have room for several.
         let mut answer = Box::pin(answer).await.map_err(|_| late())??;
-        answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler));
+        let is_own = |metric: &str| self.written.lock().contains(metric);
+        answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler) && !lack.waiting_metric().is_some_and(is_own));
         Ok(answer)
     }
 

@@ -147,7 +147,11 @@ impl Metrics {
                 "Time of the last successful reload",
             ),
             queries: new(r, "farview_rule_queries", "Number of queries by their purpose"),
-            caught_up: new(r, "farview_rule_evaluations_made_up", "Number of missed evaluations that were made up"),
+            caught_up: new(
+                r,
+                "farview_rule_evaluations_made_up",
+                "Number of missed evaluations that were repeated later",
+            ),
             incomplete_rules: new(r, "farview_rule_incomplete_rules", "Number of rules that lack data"),
             members: new(r, "farview_rule_members", "Number of members that divide the groups, including this one"),
             written_samples: new(r, "farview_rule_samples_written", "Number of results that were stored"),

@@ -5,7 +5,7 @@
 
 use super::{EndpointCriteria, Ledger, Missing};
 use farview_model::time::{rfc3339_seconds, unix_millis};
-use farview_model::{Labels, TimeRange};
+use farview_model::{Labels, METRIC_NAME, TimeRange, metric_of};
 use farview_storeapi::SenderInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -121,6 +121,12 @@ impl Ledger {
         let now = unix_millis(now);
         let missing = |(name, sender): (&String, &Sender)| {
             let (arrived, problem) = sender.behind(now)?;
+            // These are the results of a ruler. Rules without a metric name would wait for each other.
+            if let Some(metric) = sender.labels.get(METRIC_NAME)
+                && metric_of(criteria.matchers) != Some(metric)
+            {
+                return None;
+            }
             // The other targets, and the other shards of its queue, may not have got that far.
             let margin = sender.interval.saturating_add((now.saturating_sub(arrived) / 4).clamp(0, NORMAL_DELAY));
             let complete = arrived.saturating_sub(margin).max(0);

@@ -2,6 +2,7 @@
 //!
 //! For example, Argo CD in the cluster `west` exports series with `cluster="east"`. They stop when `west` is silent.
 
+use super::scrapes::was_due;
 use super::targets::{Key, Target, Targets};
 use farview_model::{Labels, Matcher, Slots, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -32,7 +33,10 @@ impl<'a> Origins<'a> {
         let Some(theirs) = self.senders.get(named) else { return true };
         if let Some(all) = theirs.get(&name) {
             return all.iter().any(|(key, target)| {
-                !self.late.contains(*key) && !target.series.has_ended() && stopped.contains(target.last())
+                !self.late.contains(*key)
+                    && !target.series.has_ended()
+                    && stopped.contains(target.last())
+                    && was_due(target, stopped.maxt)
             });
         }
         if self.senders.get(silent).is_some_and(|own| own.contains_key(&name)) {

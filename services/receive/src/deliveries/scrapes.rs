@@ -96,6 +96,7 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     let predecessor = earlier.min_by_key(|target| target.first()).and_then(Rhythm::of);
     let all = Vec::from_iter(going.iter().filter_map(Rhythm::of));
     info.is_steady = all.iter().chain(&predecessor).any(|one| one.is_steady);
+    info.is_steady = info.is_steady || !all.is_empty() && going.iter().any(was_steady);
     info.backlog_after = stuck_at.filter(|_| info.is_steady);
     info.interval = all.iter().filter_map(|one| one.interval).min().unwrap_or(0);
     // After an outage, the newest scrape may overtake the backlog.
@@ -109,6 +110,27 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     info
 }
 
+fn times_of(Target { stream, series, .. }: &Target<'_>, range: TimeRange) -> Vec<i64> {
+    let mut samples = Samples::default();
+    for chunk in stream.chunks(&series.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
+        // Queries report a chunk that cannot be decoded.
+        let _ = chunk.decode(range, &mut samples);
+    }
+    samples.timestamps
+}
+
+/// Reports whether a target was steady before an earlier outage.
+fn was_steady(target: &Target<'_>) -> bool {
+    times_of(target, TimeRange::ALL)
+        .chunk_by(|a, b| b - a <= MAX_INTERVAL)
+        .any(|run| run[run.len() - 1] - run[0] >= STEADY_AFTER)
+}
+
+/// Reports whether the next scrape of a target was due at a time, in ms.
+pub(super) fn was_due(target: &Target<'_>, time: i64) -> bool {
+    Rhythm::of(target).is_some_and(|rhythm| time - target.last() >= rhythm.interval.unwrap_or(0))
+}
+
 /// The recent scrapes of a target.
 struct Rhythm {
     /// In ms.
@@ -119,15 +141,10 @@ struct Rhythm {
 }
 
 impl Rhythm {
-    fn of(Target { stream, series, .. }: &Target<'_>) -> Option<Self> {
-        let whole = series.range();
+    fn of(target: &Target<'_>) -> Option<Self> {
+        let whole = target.series.range();
         let range = TimeRange::new(whole.maxt - STEADY_AFTER - MAX_INTERVAL, whole.maxt);
-        let mut samples = Samples::default();
-        for chunk in stream.chunks(&series.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
-            // Queries report a chunk that cannot be decoded.
-            let _ = chunk.decode(range, &mut samples);
-        }
-        let mut times = samples.timestamps;
+        let mut times = times_of(target, range);
         let run = times.chunk_by(|a, b| b - a <= MAX_INTERVAL).next_back()?;
         let is_steady = run[run.len() - 1] - run[0] >= STEADY_AFTER;
         let mut distances = Vec::from_iter(run.array_windows().map(|[a, b]| b - a));

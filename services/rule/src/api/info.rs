@@ -1,12 +1,13 @@
 //! The Info API: announces the rules and their results.
 
 use crate::results::history::written_names;
-use crate::status::Board;
+use crate::status::{Board, Health};
 use farview_journal::{Journal, JournalTimeline, window_of};
-use farview_model::{Labels, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
+use farview_rules::Strategy;
 use farview_shards::Shards;
-use farview_storeapi::{EndpointInfo, StoreInfo, TsdbInfo};
+use farview_storeapi::{EndpointInfo, SenderInfo, StoreInfo, TsdbInfo};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -19,6 +20,9 @@ use tonic::{Request, Response, Status, async_trait};
 const MAX_NAMES: usize = 2_000;
 /// Interval at which the names of the series in memory are collected.
 const NAMES_INTERVAL: Duration = Duration::from_secs(30);
+
+/// Time after which results that wait are announced, in ms.
+const WAITING_AFTER: i64 = 20_000;
 
 pub(crate) struct RulerInfo {
     /// `None` with remote write.
@@ -37,6 +41,36 @@ pub(crate) struct RulerInfo {
 }
 
 impl RulerInfo {
+    /// Announces the recorded series that wait for missing data, as senders with a backlog. They need not have the labels of these data, so
+    /// their readers would otherwise take them for ended.
+    fn waiting_results(&self, board: &Board) -> Vec<SenderInfo> {
+        let mut all = Vec::new();
+        for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
+            let entry = &board.book.rules[number];
+            let group = &board.book.groups[entry.group];
+            let Health::Incomplete(cause) = status.lock().health.clone() else { continue };
+            if entry.rule.alerting.is_some()
+                || group.strategy == Strategy::Warn
+                || crate::clock::now() - cause.since < WAITING_AFTER
+            {
+                continue;
+            }
+            let metric = Labels::from_pairs([(METRIC_NAME, &*entry.rule.name)]);
+            let is_kept =
+                |name: &str| cause.is_evaluated && entry.kept.keeps(name) && self.external.get(name).is_none();
+            let sets: BTreeSet<_> =
+                cause.lacks.iter().map(|lack| lack.pattern.labels.only(is_kept).with(&metric)).collect();
+            all.extend(sets.into_iter().map(|labels| SenderInfo {
+                name: format!("ruler@{:08x}", labels.hash64() as u32),
+                labels,
+                backlog_after: Some(cause.since - group.query_offset - 1),
+                ..SenderInfo::default()
+            }));
+        }
+        all.truncate(MAX_NAMES);
+        all
+    }
+
     /// Returns the names of all metrics that the rules write or that are in memory, so that a query for others does not miss this ruler.
     fn metric_names(&self, journal: &Journal, board: &Board) -> Vec<String> {
         let (mut stored, slots) = (self.stored_names.lock(), journal.slots());
@@ -65,6 +99,7 @@ impl Info for RulerInfo {
             label_sets: vec![self.external.clone()],
             component: "rule".to_owned(),
             rules: true,
+            senders: self.waiting_results(&self.board.borrow()),
             instance_id: self.instance_id.clone(),
             bucket_id: self.bucket_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),

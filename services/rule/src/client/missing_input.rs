@@ -45,6 +45,7 @@ impl MissingInput {
         let labels = labels.without(|name| is_replica(name) || name == farview_model::METRIC_NAME);
         let source = match (&endpoint, notice.origin()) {
             _ if notice::quotes_journal_behind(&notice.text) => BUCKET.to_owned(),
+            (Some(data), _) if data.labels.get(farview_model::METRIC_NAME).is_some() => RESULTS.to_owned(),
             (None, Some(address)) => format!("endpoint {address}"),
             (None, None) => QUERY_SERVICE.to_owned(),
             (Some(data), _) if data.component.is_empty() && labels.is_empty() => format!("endpoint {}", data.endpoint),
@@ -66,6 +67,11 @@ impl MissingInput {
         let is_ruler = self.endpoint.as_ref().is_some_and(|data| Role::of(&data.component) == Role::Rule);
         let is_behind = &*self.pattern.source == BUCKET && !labels.is_empty();
         (is_ruler || is_behind) && own.with(labels) == *own
+    }
+
+    /// Returns the metric, if it is about the results for which a ruler waits.
+    pub(crate) fn waiting_metric(&self) -> Option<&str> {
+        self.endpoint.as_ref()?.labels.get(farview_model::METRIC_NAME)
     }
 
     /// Returns the time up to which a sender has delivered, in ms.

@@ -23,7 +23,7 @@ use std::sync::Arc;
 /// service answers.
 pub(super) async fn outages(scope: &Scope) -> Option<Vec<MissingInput>> {
     let mut lacks =
-        match scope.shared.client.query(Query::instant("probe", "up{job='farview-rule-probe'}", now())).await {
+        match scope.shared.client.query(Query::instant("probe", "up{instance='farview-rule-probe'}", now())).await {
             Ok(answer) => answer.missing,
             Err(Failure::Unavailable(_)) => return None,
             Err(Failure::Rejected(_)) => Vec::new(),
