@@ -1,7 +1,8 @@
 //! Marks, unmarks and deletes blocks. All functions take the [folder](crate::BlockKind::folder) of the block.
 
 use crate::inventory::garbage::{Garbage, Reason};
-use crate::{BlockId, DeletionMark, MarkFile};
+use crate::inventory::provenance::is_tombstone;
+use crate::{BlockId, BlockMeta, DeletionMark, MarkFile};
 use bytes::Bytes;
 use farview_objstore::{Bucket, BucketError, Object};
 use futures::FutureExt as _;
@@ -63,7 +64,14 @@ pub fn unmark(folder: &Bucket, id: BlockId) -> BoxFuture<'_, Result<(), BucketEr
     async move { folder.delete(&mark_key(id)).await }.boxed()
 }
 
-/// Deletes garbage. Returns `false` if the block stays, because its mark has been removed since the listing.
+async fn has_tombstone(folder: &impl Objects, key: &str) -> Result<bool, BucketError> {
+    match folder.get(key).await {
+        Err(error) if error.is_not_found() => Ok(false),
+        read => Ok(BlockMeta::parse(&read?, key).is_ok_and(|meta| is_tombstone(&meta))),
+    }
+}
+
+/// Deletes garbage. Returns `false` if the block stays, because its mark has been removed or its upload finished since the listing.
 ///
 /// `meta.json` is deleted first, so that no reader starts to read the block. The deletion mark is deleted last, so that an incomplete deletion
 /// can be recognised.
@@ -77,6 +85,7 @@ pub async fn delete(folder: &impl Objects, garbage: &Garbage) -> Result<bool, Bu
     let mut keys: Vec<String> = folder.list(&name).await?.into_iter().map(|object| object.key).collect();
     match garbage.reason {
         Reason::Marked(_) | Reason::InterruptedDeletion if !keys.contains(&mark) => return Ok(keys.is_empty()),
+        Reason::AbandonedUpload(_) if keys.contains(&meta) && !has_tombstone(folder, &meta).await? => return Ok(false),
         // A compactor puts a tombstone there before it deletes the files.
         Reason::AbandonedUpload(_) | Reason::BesideTombstone => keys.retain(|key| *key != meta && *key != mark),
         _ => keys.sort_by_key(|key| (*key != meta, *key == mark)),

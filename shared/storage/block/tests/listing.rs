@@ -73,3 +73,18 @@ async fn other_folders_are_not_listed_to_their_end() {
     std::fs::rename(folder.join("farview"), folder.join("00")).unwrap();
     check().await;
 }
+
+#[tokio::test]
+async fn an_upload_that_has_finished_since_the_listing_is_not_deleted() {
+    use farview_block::inventory::garbage::Policy;
+    let dir = tempfile::tempdir().unwrap();
+    let bucket = open(&format!("type: FILESYSTEM\nconfig: {{directory: {}}}", dir.path().display()));
+    let id = farview_block::BlockId::generate();
+    bucket.put(&format!("{id}/index"), "x".into()).await.unwrap();
+    let policy =
+        Policy { now: bucket.now() + 100 * 3_600_000, delete_delay: 0, consistency_delay: 0, is_expired: &|_| false };
+    let plan = farview_block::Inventory::read(&bucket).await.unwrap().garbage(farview_block::BlockKind::Series, policy);
+    bucket.put(&format!("{id}/meta.json"), "{}".into()).await.unwrap();
+    assert!(!farview_block::change::delete(&bucket, &plan.garbage[0]).await.unwrap());
+    assert_eq!(bucket.list(&id.to_string()).await.unwrap().len(), 2);
+}

@@ -6,7 +6,9 @@ use async_trait::async_trait;
 use farview_config::Error;
 use farview_config::tls::{Clients, TlsClientSection};
 use object_store::ClientOptions;
-use object_store::client::{HttpClient, HttpConnector, HttpError, HttpRequest, HttpResponse, HttpService};
+use object_store::client::{
+    HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpResponse, HttpService,
+};
 use serde::Deserialize;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -130,6 +132,7 @@ impl HttpConnector for Connector {
 impl HttpService for Connector {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
         crate::folder_objects::restore_slash(&mut request);
+        let is_listing = request.uri().query().is_some_and(|query| query.contains("list-type=2"));
         // The turn ends when the headers have arrived: a caller may read one body while it waits for another response.
         let turn = self.pace.turn().await;
         let response = self.standstill.send(&self.clients.current(), request).await?;
@@ -149,8 +152,21 @@ impl HttpService for Connector {
         } else {
             turn.accepted();
         }
-        Ok(response)
+        if is_listing { whole_page(response).await } else { Ok(response) }
     }
+}
+
+/// Refuses a page of a listing that has further objects and no token for them. `object_store` would take it for the last page.
+async fn whole_page(response: HttpResponse) -> Result<HttpResponse, HttpError> {
+    let (head, body) = response.into_parts();
+    let body = body.bytes().await?;
+    let text = String::from_utf8_lossy(&body);
+    let has_token = text.split_once("<NextContinuationToken>").is_some_and(|(_, token)| !token.starts_with("</"));
+    if text.contains("<IsTruncated>true<") && !has_token {
+        let reason = "the listing is truncated and has no continuation token; the server must support ListObjectsV2";
+        return Err(HttpError::new(HttpErrorKind::Decode, std::io::Error::other(reason)));
+    }
+    Ok(HttpResponse::from_parts(head, body.into()))
 }
 
 #[cfg(test)]
@@ -170,5 +186,16 @@ mod tests {
         clock.observe(&date(now + jiff::SignedDuration::from_secs(20)));
         clock.observe("yesterday");
         assert!(far(clock.now()));
+    }
+
+    #[tokio::test]
+    async fn a_truncated_listing_needs_a_token() {
+        for (is_truncated, token, is_whole) in
+            [(false, None, true), (true, Some("a"), true), (true, Some(""), false), (true, None, false)]
+        {
+            let token = token.map(|token| format!("<NextContinuationToken>{token}</NextContinuationToken>"));
+            let page = format!("<IsTruncated>{is_truncated}</IsTruncated>{}", token.unwrap_or_default());
+            assert_eq!(whole_page(HttpResponse::new(page.clone().into())).await.is_ok(), is_whole, "{page}");
+        }
     }
 }
