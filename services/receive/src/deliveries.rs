@@ -9,6 +9,7 @@
 
 mod origins;
 mod outage;
+mod rulers;
 mod scrapes;
 mod targets;
 mod times;
@@ -184,7 +185,8 @@ impl Deliveries {
             info.backlog_after = Some(backlog.arrived_until.min(info.backlog_after.unwrap_or(i64::MAX)));
         }
         drop(backlogs);
-        *self.announced.lock() = (senders.into_values().collect(), slots);
+        let results = streams.iter().flat_map(|stream| rulers::waiting_results(stream, slots, now)).take(MAX_SENDERS);
+        *self.announced.lock() = (senders.into_values().chain(results).collect(), slots);
     }
 
     fn targets<'a>(&self, found: &'a [ScrapeSeries<'_>]) -> Targets<'a> {
@@ -540,5 +542,28 @@ mod tests {
         add_series(&head, ["a", "east", "up", "node"], (0..=31).map(|minute| minute * MINUTE), 1.0);
         add(&head, "up", (0..=30).map(|minute| minute * MINUTE), 1.0);
         assert_eq!(announced(&deliveries(), &head, 31 * MINUTE + 55_000).unwrap().other_labels, []);
+    }
+
+    #[test]
+    fn the_results_of_a_ruler_wait_until_its_mark_has_ended() {
+        let head = Head::new(0);
+        let mark = [
+            (METRIC_NAME, "farview_rule_evaluated_timestamp_seconds"),
+            ("rule", "total"),
+            ("missing_labels", r#"{cluster="west"}"#),
+        ];
+        let write = |time, value| {
+            let mut points = Vec::new();
+            point::put_sample(&mut points, time, 0, value);
+            let mut out = RecordWriter::new(&Labels::empty());
+            out.series(&record::key(&Labels::from_pairs(mark)), &points);
+            head.add(0, &out.finish(), Slots::ALL).unwrap();
+            announced(&deliveries(), &head, time).map(|info| (info.labels, info.backlog_after))
+        };
+        assert_eq!(
+            write(2 * MINUTE, 60.0),
+            Some((Labels::from_pairs([(METRIC_NAME, "total"), ("cluster", "west")]), Some(MINUTE)))
+        );
+        assert_eq!(write(3 * MINUTE, f64::from_bits(STALE_NAN_BITS)), None);
     }
 }

@@ -2,6 +2,7 @@
 
 use super::targets::Target;
 use super::times::{MAX_INTERVAL, MIN_PAUSE};
+use farview_head::{SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
 use std::collections::{BTreeMap, BTreeSet};
@@ -110,13 +111,17 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     info
 }
 
-fn times_of(Target { stream, series, .. }: &Target<'_>, range: TimeRange) -> Vec<i64> {
+fn times_of(target: &Target<'_>, range: TimeRange) -> Vec<i64> {
+    samples_of(target.stream, target.series, range).timestamps
+}
+
+pub(super) fn samples_of(stream: &Stream, series: SeriesRef<'_>, range: TimeRange) -> Samples {
     let mut samples = Samples::default();
     for chunk in stream.chunks(&series.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
         // Queries report a chunk that cannot be decoded.
         let _ = chunk.decode(range, &mut samples);
     }
-    samples.timestamps
+    samples
 }
 
 /// Reports whether a target was steady before an earlier outage.

@@ -1,0 +1,34 @@
+//! Finds the recorded series for which a ruler with remote write waits.
+//!
+//! Such a ruler need not be an endpoint of the query services, so it may be unable to announce them itself. But it writes its progress
+//! beside its results, with a series for each rule that lacks data.
+
+use farview_head::{SeriesRef, Stream};
+use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
+use farview_storeapi::SenderInfo;
+use farview_storeapi::notice::take_labels;
+
+const PROGRESS: &str = "farview_rule_evaluated_timestamp_seconds";
+/// Maximum age of the progress of a ruler that still runs, in ms.
+const MAX_AGE: i64 = 5 * 60_000;
+/// Time after which results that wait are announced, in ms.
+const WAITING_AFTER: i64 = 20_000;
+
+/// Returns these series as senders with a backlog.
+pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<SenderInfo> {
+    let recent = TimeRange::new(now - MAX_AGE, i64::MAX);
+    let marks = stream.select(&[Matcher::equal(METRIC_NAME, PROGRESS)], recent, slots);
+    let describe = |mark: SeriesRef<'_>| {
+        let metric = Labels::from_pairs([(METRIC_NAME, mark.get("rule")?)]);
+        let affected = mark.get("missing_labels").and_then(take_labels).unwrap_or_default().0;
+        let labels = affected.with(stream.external()).with(&metric);
+        let complete = (super::scrapes::samples_of(stream, mark, recent).values.last()? * 1_000.0) as i64;
+        (!mark.has_ended() && now.saturating_sub(complete) >= WAITING_AFTER).then(|| SenderInfo {
+            name: format!("ruler@{:08x}", labels.hash64() as u32),
+            labels,
+            backlog_after: Some(complete),
+            ..SenderInfo::default()
+        })
+    };
+    marks.iter().filter_map(describe).collect()
+}
