@@ -25,6 +25,11 @@ fn with_targets(replica: i64) -> Scrapes {
             let sizes = sizes.entry((instance.to_owned(), job.to_owned())).or_default();
             samples.iter().for_each(|(time, value)| *sizes.entry(*time).or_default() += f64::from(!value.is_nan()));
         }
+        // This target sets timestamps that are 20 minutes old. The first replica misses some of its scrapes.
+        if instance == "10.0.0.4:80" {
+            let earlier = samples.iter().map(|(time, value)| (time - 1_200_000, *value));
+            all.insert(labels("requests_total", instance, job, code), earlier.collect());
+        }
         // These series belong to no target.
         if replica == 1 && instance == "10.0.0.42:80" {
             all.extend(
@@ -56,6 +61,7 @@ async fn compare(configs: [&str; 2], flags: &[&str], count: usize) -> usize {
     let (first, second) = tokio::join!(start(0), start(1));
     let sidecars = [stage.beside(&first, &[]).await, stage.beside(&second, &[]).await];
     let twins = stage.twins(&sidecars.each_ref(), &[]).await;
+    twins.same(&instant("sum(count_over_time(requests_total[3m]))", 42), &[]).await;
     let mut random = StdRng::seed_from_u64(farview_testkit::seed());
     for _ in 0..count {
         let mut pick = |all: &[&'static str]| all[random.random_range(0..all.len())];

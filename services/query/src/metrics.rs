@@ -120,7 +120,7 @@ impl Metrics {
         );
         registry.register(
             "farview_query_pair_spared_series",
-            "Always 0, because all replicas are read",
+            "Always 0, because the series of a spared replica are not counted",
             Counter::<u64>::default(),
         );
         metrics

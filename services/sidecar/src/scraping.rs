@@ -102,16 +102,33 @@ impl ScrapingMethod {
     }
 
     async fn settings(&self) -> Result<Option<Settings>, StoreError> {
+        let since = self.last_reload().await?;
         let mut known = self.settings.lock().await;
-        if let Some((settings, _)) = known.as_ref().filter(|(_, time)| time.elapsed() < MAX_AGE) {
+        if let Some((settings, _)) = known.as_ref().filter(|(_, time)| time.elapsed() < MAX_AGE)
+            && settings.as_ref().is_none_or(|settings| settings.since == since)
+        {
             return Ok(settings.clone());
         }
-        let settings = self.read_settings().await?;
+        let settings = self.read_settings(since).await?;
         *known = Some((settings.clone(), Instant::now()));
         Ok(settings)
     }
 
-    async fn read_settings(&self) -> Result<Option<Settings>, StoreError> {
+    /// Returns the value of [`Settings::since`].
+    async fn last_reload(&self) -> Result<i64, StoreError> {
+        let runtime: Runtime =
+            self.store.prometheus.get("/api/v1/status/runtimeinfo", &[], self.store.limits.timeout).await?.0;
+        let [Ok(start), Ok(loaded)] =
+            [runtime.start_time, runtime.last_config_time].map(|time| time.parse::<Timestamp>())
+        else {
+            return Ok(i64::MAX);
+        };
+        let is_reloaded = loaded > self.started || loaded.duration_since(start) > MAX_START;
+        // Prometheus reports whole seconds.
+        Ok(if is_reloaded { loaded.as_millisecond() + 1_000 } else { i64::MIN })
+    }
+
+    async fn read_settings(&self, since: i64) -> Result<Option<Settings>, StoreError> {
         let PrometheusStore { prometheus, limits, .. } = &*self.store;
         let configuration: Configuration = prometheus.configuration(limits.timeout).await?;
         let flags = prometheus.flags(limits.timeout).await?;
@@ -125,15 +142,6 @@ impl ScrapingMethod {
             proxy_jobs.insert(pool.to_owned());
             proxy_jobs.extend(targets.active_targets.into_iter().filter_map(|mut target| target.labels.remove("job")));
         }
-        let runtime: Runtime = prometheus.get("/api/v1/status/runtimeinfo", &[], limits.timeout).await?.0;
-        let [Ok(start), Ok(loaded)] =
-            [runtime.start_time, runtime.last_config_time].map(|time| time.parse::<Timestamp>())
-        else {
-            return Ok(None);
-        };
-        let is_reloaded = loaded > self.started || loaded.duration_since(start) > MAX_START;
-        // Prometheus reports whole seconds.
-        let since = if is_reloaded { loaded.as_millisecond() + 1_000 } else { i64::MIN };
         // Version 3 writes the label `le` in another way.
         let is_version_3 = self.store.ready()?.supports_utf8_names;
         Ok(Some(Settings {

@@ -31,6 +31,8 @@ use std::sync::Arc;
 pub(super) const INSTANCE: &str = "instance";
 /// Maximum number of instances in a matcher.
 const MAX_INSTANCES: usize = 5_000;
+/// Maximum age of a sample with its own timestamp that Prometheus accepts in a scrape, in ms.
+const MAX_SAMPLE_AGE: i64 = 3_600_000;
 /// Minimum number of series for each target from which the comparison costs less than it saves.
 const MIN_SERIES: f64 = 8.0;
 
@@ -129,7 +131,7 @@ impl Pair {
             // Nothing tells which series such a target has.
             if other
                 .scrapes
-                .scraped_instances(&other.proxy_jobs, range)
+                .scraped_instances(&other.proxy_jobs, TimeRange::new(range.mint, i64::MAX))
                 .any(|instance| !first.scrapes.has_all_of(&other.scrapes, instance, range))
             {
                 return Ok(None);
@@ -170,8 +172,9 @@ impl Pair {
         let client = StoreClient::new(to.channel);
         let incomplete = || StoreError::new(ErrorKind::Unavailable, "a replica has a warning");
         let mut held = run.budget.reserve(0)?;
+        let scraped = TimeRange::new(self.range.mint, self.range.maxt.saturating_add(MAX_SAMPLE_AGE));
         for metric in scrapes::METRICS {
-            let all = SelectRequest::new(self.range, [targets, &[Matcher::equal(METRIC_NAME, metric)]].concat());
+            let all = SelectRequest::new(scraped, [targets, &[Matcher::equal(METRIC_NAME, metric)]].concat());
             let request =
                 SelectRequest { without_replica_labels: run.replica_labels.clone(), takes_infos: true, ..all };
             let mut frames = std::pin::pin!(client.select(&request, &to.options).await?);

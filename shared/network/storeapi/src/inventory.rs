@@ -8,8 +8,8 @@ use std::collections::BTreeSet;
 /// The gRPC method that returns the digest, as a JSON number.
 pub const DIGEST_PATH: &str = "/farview.Inventory/Digest";
 
-/// The gRPC method that takes a JSON list of metric names. It returns a number that is equal for servers that make the same series from the
-/// same scrape, or null if a rule writes one of the metrics.
+/// The gRPC method that takes a JSON list of metric names. It describes how the server makes series from its scrapes, or returns null if
+/// scrapes do not account for all samples of the metrics.
 pub const SCRAPING_PATH: &str = "/farview.Scraping/Digest";
 
 /// Maximum age of a target's last sample, ms. Older targets are ignored.

@@ -64,6 +64,9 @@ fn decode(chunks: &[AggrChunk], range: TimeRange) -> Option<Samples> {
 }
 
 fn compare(own: &Target, theirs: &Target, range: TimeRange) -> Option<bool> {
+    // A later scrape can bring samples for these times, because targets may set timestamps.
+    let last = decode(&theirs[0], TimeRange::new(range.maxt, i64::MAX))?.timestamps.last().copied();
+    let range = TimeRange::new(range.mint, last.unwrap_or(range.maxt));
     let up = decode(&own[0], range)?;
     let is_complete = up.values.iter().all(|value| *value == 1.0)
         && has_no_gap(&up.timestamps, &decode(&theirs[0], range)?.timestamps, range)?;
