@@ -328,3 +328,12 @@ async fn federate() {
     terminal.replacements.insert("scrape_interval: 30s", "scrape_interval: 2s".to_owned());
     terminal.follow("clients.md", "Federation").await;
 }
+
+#[test]
+fn the_error_of_a_query_hides_the_password() {
+    let url = format!("--url=http://user:hunter2@{}", ports::free().unwrap());
+    let output =
+        Command::new(farview_integration::binary().unwrap()).args(["promql", "query", "up", &url]).output().unwrap();
+    let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+    assert!(said.contains("cannot query") && !said.contains("hunter2"), "{said}");
+}

@@ -114,6 +114,7 @@ fn ask(matches: &ArgMatches, query: &str, url: &str) -> anyhow::Result<Printed> 
         let answer = reqwest::Client::new().post(&url).form(&form).send().await?;
         Ok::<_, reqwest::Error>((answer.status(), answer.text().await?))
     });
+    let url = farview_config::redact_url(&url);
     let (status, text) = text.with_context(|| format!("cannot query {url}"))?;
     let mut answer: Json = serde_json::from_str(&text)
         .with_context(|| format!("{url} answered {status} without valid JSON: {text:.200}"))?;
