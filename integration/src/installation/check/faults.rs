@@ -63,16 +63,22 @@ fn never_resolved(installation: &Installation, alert: &str, since: i64) -> anyho
     Ok(())
 }
 
+/// Writes `up` of a further job of `edge` for each tenant.
+async fn push_earlier_job(installation: &Installation, timestamps: Vec<i64>, value: f64) -> anyhow::Result<()> {
+    let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("cluster", "edge"), ("job", "earlier")]);
+    let series = [Series { labels, values: vec![value; timestamps.len()], timestamps, ..Series::default() }];
+    for (tenant, _) in TENANTS {
+        remote_write::post(&installation.write_url, &[("THANOS-TENANT", tenant)], Request::new(&series)).await?;
+    }
+    Ok(())
+}
+
 /// Cuts off the agents of `edge`, restarts the rulers meanwhile, and checks that the alerts of that cluster go on.
 pub(super) async fn pushing_cluster(installation: &mut Installation) -> anyhow::Result<()> {
     let began = unix_millis(SystemTime::now());
     // A sender is expected after 15 minutes, so each tenant gets such a past.
-    for (tenant, _) in TENANTS {
-        let labels = Labels::from_pairs([(METRIC_NAME, "up"), ("cluster", "edge"), ("job", "earlier")]);
-        let timestamps = Vec::from_iter((began - 16 * farview_workload::MINUTE..began).step_by(15_000));
-        let series = Series { labels, values: vec![1.0; timestamps.len()], timestamps, ..Series::default() };
-        remote_write::post(&installation.write_url, &[("THANOS-TENANT", tenant)], Request::new(&[series])).await?;
-    }
+    push_earlier_job(installation, (began - 16 * farview_workload::MINUTE..began).step_by(15_000).collect(), 1.0)
+        .await?;
     println!("cutting off the agents of edge for two minutes");
     installation.uplink.cut(Cut::Refusal).await;
     let is_empty = |answer: &Answer| answer.status == 200 && answer.vector().is_empty();
@@ -86,6 +92,8 @@ pub(super) async fn pushing_cluster(installation: &mut Installation) -> anyhow::
     installation.global().until("up{cluster='east'}", &[], "a complete answer for east", Answer::is_complete).await?;
     restart_rulers(installation, "EdgeHasPods").await?;
     installation.uplink.heal()?;
+    // Receivers would wait two minutes for the rest of a series that has not ended.
+    push_earlier_job(installation, vec![began - 14_000], f64::from_bits(farview_model::STALE_NAN_BITS)).await?;
     catch_up(installation.global()).await?;
     never_resolved(installation, "EdgeHasPods", began)?;
     println!(

@@ -32,12 +32,19 @@ impl<'a> Origins<'a> {
     pub(super) fn may_be_from(&mut self, silent: &Labels, stopped: TimeRange, named: &Labels, name: [&str; 2]) -> bool {
         let Some(theirs) = self.senders.get(named) else { return true };
         if let Some(all) = theirs.get(&name) {
+            // A sender that has stopped as a whole is judged by itself.
+            let goes_on = || {
+                theirs
+                    .values()
+                    .flatten()
+                    .any(|(_, target)| target.last() > stopped.maxt || !was_due(target, stopped.maxt))
+            };
             return all.iter().any(|(key, target)| {
                 !self.late.contains(*key)
                     && !target.series.has_ended()
                     && stopped.contains(target.last())
                     && was_due(target, stopped.maxt)
-            });
+            }) && goes_on();
         }
         if self.senders.get(silent).is_some_and(|own| own.contains_key(&name)) {
             return true;
