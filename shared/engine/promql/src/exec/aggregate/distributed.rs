@@ -159,6 +159,7 @@ impl Operator for DistributedAggregate<'_> {
 /// Statistics and infos of the remote evaluations. They count only if all results are used.
 #[derive(Default)]
 struct Remarks {
+    is_for_filter: bool,
     infos: Vec<(Span, String)>,
     total_samples: u64,
     samples_read: u64,
@@ -174,7 +175,8 @@ impl<'a> DistributedAggregate<'a> {
     /// Returns the result for all steps, or `None` if they must be evaluated locally.
     fn evaluate(&self, run: &Run<'_>, division: Division) -> Result<Option<Assembly>, Error> {
         let series_before = run.counters.series.load(Ordering::Relaxed);
-        let mut remarks = Remarks::default();
+        let mut remarks =
+            Remarks { is_for_filter: matches!(self.operation, Operation::Binary(_)), ..Remarks::default() };
         let mut result = Assembly::new(run, self.grid.count)?;
         // No series are requested before all leaves have answered. A refusal thus leaves no warnings about parts of the time range,
         // and no unread stream occupies a store while its leaf waits.
@@ -255,6 +257,10 @@ impl Remarks {
         let copies = if plan.merge == Merge::Mean { 2 } else { 1 };
         for PartAnswer { notes, stats, .. } in parts {
             for note in notes {
+                // Such an info may be about the filter itself, or about a subquery, which has no position.
+                if self.is_for_filter && note.ends_with("(1:1)") {
+                    return false;
+                }
                 let Some((span, text)) = info(&plan.text, note) else { return false };
                 self.infos.push((span, text.to_owned()));
             }
