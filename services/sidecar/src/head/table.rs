@@ -257,14 +257,14 @@ mod tests {
     #[test]
     fn small_and_requested_metrics_stay_within_the_limit() {
         let fill = |demand| {
-            let mut table = Table::new(0, 0, 100_000, demand);
+            let mut table = Table::new(0, 0, 120_000, demand);
             let names = [("small", 10), ("medium", 100), ("large", 150)];
             for (number, name) in (0..).zip(names.into_iter().flat_map(|(name, count)| vec![name; count])) {
                 add(&mut table, number, name, &number.to_string());
             }
             for (t, number) in (0..250).flat_map(|t| (0..260).map(move |number| (t, number))) {
                 table.apply(Sample(number, t, Some(1.0)));
-                assert!(table.bytes() <= 100_000);
+                assert!(table.bytes() <= 120_000);
             }
             (names.map(|(name, _)| table.series_of(name).is_some()), table)
         };
