@@ -41,7 +41,8 @@ pub(super) fn until(
         let served = stores.map(|store| store.range().maxt).max().unwrap_or(i64::MIN);
         (served < newest).then(|| TimeRange::new(served + 1, in_blocks.maxt))
     });
-    let inherited = announced().filter(|member| criteria.may_select(&member.metric_names)).filter_map(|member| {
+    // The volume of a ruler may have the results of rules that no longer exist, so its metric names do not count.
+    let inherited = announced().filter_map(|member| {
         let inherited = member.shards.as_ref()?.inherited.as_ref()?;
         inherited.label_sets.iter().find(|set| criteria.may_match(set))?;
         (!announced().any(|other| inherited.is_served_by(other, member.bucket_id))).then_some(inherited.times)
