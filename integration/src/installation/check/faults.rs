@@ -94,6 +94,12 @@ pub(super) async fn pushing_cluster(installation: &mut Installation) -> anyhow::
     installation.uplink.heal()?;
     // Receivers would wait two minutes for the rest of a series that has not ended.
     push_earlier_job(installation, vec![began - 14_000], f64::from_bits(farview_model::STALE_NAN_BITS)).await?;
+    // The earlier faults have left series without stale markers. Receivers wait two minutes for those, which is longer than one attempt.
+    for _ in 0..3 {
+        if catch_up(installation.global()).await.is_ok() {
+            break;
+        }
+    }
     catch_up(installation.global()).await?;
     never_resolved(installation, "EdgeHasPods", began)?;
     println!(
