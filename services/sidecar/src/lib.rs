@@ -29,6 +29,7 @@ mod scraping;
 mod siblings;
 mod state;
 mod store;
+mod targets;
 mod timeline;
 mod upload;
 

@@ -61,11 +61,6 @@ impl Restart {
     /// intervals and new ones do not count after that.
     pub(crate) async fn is_over(&self, prometheus: &Prometheus, timeout: Duration) -> anyhow::Result<bool> {
         #[derive(Deserialize)]
-        #[serde(rename_all = "camelCase")]
-        struct Targets {
-            active_targets: Vec<Target>,
-        }
-        #[derive(Deserialize)]
         struct Target {
             health: TargetHealth,
         }
@@ -73,9 +68,8 @@ impl Restart {
         if earlier.is_some_and(|scraped| scraped > self.started) {
             return Ok(true);
         }
-        let (targets, _): (Targets, _) =
-            prometheus.get("/api/v1/targets", &[("state", "active".to_owned())], timeout).await?;
-        Ok(match &targets.active_targets[..] {
+        let targets: Vec<Target> = crate::targets::active(prometheus, None, timeout).await?;
+        Ok(match &targets[..] {
             [] => self.noticed.elapsed() > DISCOVERY_TIME,
             all => all.iter().all(|target| target.health != TargetHealth::Unknown),
         })

@@ -38,12 +38,6 @@ struct Runtime {
 }
 
 #[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Targets {
-    active_targets: Vec<Target>,
-}
-
-#[derive(Deserialize)]
 struct Target {
     labels: BTreeMap<String, String>,
 }
@@ -137,10 +131,9 @@ impl ScrapingMethod {
         }
         let mut proxy_jobs = BTreeSet::new();
         for pool in configuration.proxy_pools() {
-            let params = [("state", "active".to_owned()), ("scrapePool", pool.to_owned())];
-            let targets: Targets = prometheus.get("/api/v1/targets", &params, limits.timeout).await?.0;
+            let targets: Vec<Target> = crate::targets::active(prometheus, Some(pool), limits.timeout).await?;
             proxy_jobs.insert(pool.to_owned());
-            proxy_jobs.extend(targets.active_targets.into_iter().filter_map(|mut target| target.labels.remove("job")));
+            proxy_jobs.extend(targets.into_iter().filter_map(|mut target| target.labels.remove("job")));
         }
         // Version 3 writes the label `le` in another way.
         let is_version_3 = self.store.ready()?.supports_utf8_names;
