@@ -60,7 +60,7 @@ struct Scraping {
     proxy_jobs: BTreeSet<String>,
 }
 
-/// What one replica has for the selectors.
+/// The settings, scrapes and matching instances of one replica.
 #[derive(Default)]
 struct Replica {
     /// `None` if the settings for the requested times are unknown.
