@@ -1,23 +1,36 @@
 //! `farview promql query`: evaluates a query over blocks in local folders or on a server.
 
 use anyhow::Context;
-use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
+use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
+use farview_config::{PairSpec, PathOrContent, redact_url};
 use farview_localblock::LocalBlock;
 use farview_localquery::{LocalBlocks, LocalBlocksConfig};
 use farview_model::{Labels, Warnings};
 use farview_promql::annotations::Severity;
 use farview_promql::answer_json::push_value;
 use farview_promql::engine::{Answer, Engine, EngineOptions, QueryContext};
+use farview_tools::{HttpClient, HttpClientConfig};
+use reqwest::{Method, StatusCode, Url};
 use serde_json::{Value as Json, json};
 use std::io::{self, Write};
 use std::path::PathBuf;
+
+/// `--http-client`
+struct HttpClientFlag;
+
+impl PairSpec for HttpClientFlag {
+    const NAME: &'static str = "http-client";
+    const ABOUT: &'static str = "YAML with credentials, headers and TLS settings for --url, as in Prometheus";
+    const GROUP: &'static str = "Server";
+}
 
 /// Returns the command.
 pub(super) fn command() -> Command {
     let seconds = |name: &'static str, about: &'static str| {
         Arg::new(name).long(name).value_name("SECONDS").value_parser(value_parser!(f64)).help(about)
     };
-    Command::new("query")
+    PathOrContent::<HttpClientFlag>::augment_args(Command::new("query"))
+        .mut_args(|client| client.conflicts_with("block"))
         .about("Evaluates a query over blocks in local folders or on a server")
         .arg(Arg::new("query").value_name("QUERY").required(true))
         .arg(
@@ -109,13 +122,15 @@ fn ask(matches: &ArgMatches, query: &str, url: &str) -> anyhow::Result<Printed> 
     }
     let path = if matches.contains_id("start") { "query_range" } else { "query" };
     let url = format!("{}/api/v1/{path}", url.trim_end_matches('/'));
+    let settings = PathOrContent::<HttpClientFlag>::from_arg_matches(matches)?.parse()?.unwrap_or_default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let text = runtime.block_on(async {
-        let answer = reqwest::Client::new().post(&url).form(&form).send().await?;
-        Ok::<_, reqwest::Error>((answer.status(), answer.text().await?))
-    });
-    let url = farview_config::redact_url(&url);
-    let (status, text) = text.with_context(|| format!("cannot query {url}"))?;
+    let response = runtime.block_on(post(&url, settings, &form));
+    let url = redact_url(&url);
+    let (status, text) = response.with_context(|| format!("cannot query {url}"))?;
+    anyhow::ensure!(
+        status != StatusCode::UNAUTHORIZED,
+        "{url} answered {status}: give a valid token or password with --http-client-file, such as 'bearer_token: TOKEN'"
+    );
     let mut answer: Json = serde_json::from_str(&text)
         .with_context(|| format!("{url} answered {status} without valid JSON: {text:.200}"))?;
     if let Some(error) = answer["error"].as_str() {
@@ -127,6 +142,14 @@ fn ask(matches: &ArgMatches, query: &str, url: &str) -> anyhow::Result<Printed> 
     };
     let (warnings, infos) = (texts("warnings"), texts("infos"));
     Ok(Printed { warnings, infos, data: answer["data"].take() })
+}
+
+/// Sends a form, and returns the status and the body of the response.
+async fn post(url: &str, settings: HttpClientConfig, form: &[(&str, String)]) -> anyhow::Result<(StatusCode, String)> {
+    let mut url = Url::parse(url)?;
+    let client = HttpClient::new(settings.with_user_of(&mut url))?;
+    let response = client.send(client.request(Method::POST, url).form(form)).await.map_err(anyhow::Error::msg)?;
+    Ok((response.status(), response.text().await?))
 }
 
 /// Converts a result of the engine. `missing` has warnings about data missing from the blocks.
