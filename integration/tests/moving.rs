@@ -266,6 +266,35 @@ async fn an_import_repeats_a_failed_request_and_compares_a_window_before_it_skip
     }
 }
 
+#[tokio::test]
+async fn an_import_warns_of_earlier_samples_unless_they_are_deleted() {
+    let jane = "--match={user=\"jane\"}";
+    for (deletion, is_warned) in [
+        (&["--match={cluster=\"east\"}"][..], false),
+        (&[jane], false),
+        (&["--match={user=\"joe\"}"], true),
+        (&[jane, "--max-time=2023-11-15T00:00:30Z"], true),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let bucket = dir.path().join("bucket");
+        let warns = async |users: &[&str], value: u32| {
+            let line = |user, time| format!("logins{{user=\"{user}\"}} {value} {}\n", time / 1_000);
+            let text: String = users.iter().map(|user| line(user, START) + &line(user, START + MINUTE)).collect();
+            std::fs::write(dir.path().join("history.om"), text + "# EOF\n").unwrap();
+            let args = ["import", "--from-openmetrics=history.om", "--label=cluster=\"east\""];
+            let (is_done, said) = tools(&bucket, &args).await;
+            assert!(is_done && said.contains("blocks: 1 imported"), "{said}");
+            said.contains("warning: ")
+        };
+        assert!(!warns(&["jane", "joe"], 1).await);
+        let (is_done, said) = tools(&bucket, &[&["bucket", "delete-series"], deletion].concat()).await;
+        assert!(is_done, "{said}");
+        assert_eq!(warns(&["jane"], 2).await, is_warned, "{deletion:?}");
+        // The deletion does not apply to the second import.
+        assert!(warns(&["jane"], 3).await, "{deletion:?}");
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn prometheus_federates_native_histograms() {
     let dir = tempfile::tempdir().unwrap();

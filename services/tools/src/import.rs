@@ -4,6 +4,7 @@
 //! the windows that are done. The samples of a server can change, so it is read again and compared by content. If other flags make windows
 //! overlap, their equal samples count once.
 
+mod earlier;
 mod folder;
 mod openmetrics;
 mod remote_read;
@@ -14,11 +15,12 @@ mod writer;
 use crate::bucket::{BucketFlags, fetch, label};
 use anyhow::{Context, ensure};
 use clap::Args;
+use earlier::EarlierBlocks;
 use farview_block::{Backfiller, BlockId, BlockKind, BlockMeta, Inventory, is_filtered, lineage};
 use farview_bootstrap::{Tool, progress};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
 use farview_model::time::{rfc3339, rfc3339_seconds};
-use farview_model::{Labels, Matcher, TimeRange};
+use farview_model::{Labels, Matcher, TimeRange, backoff};
 use farview_promql::parse::parse_selector;
 use farview_telemetry::logs::LogFlags;
 use futures::{StreamExt, TryStreamExt, stream};
@@ -162,6 +164,7 @@ struct Job {
     known: Mutex<HashSet<BlockId>>,
     /// The sources that the bucket has only in downsampled blocks.
     downsampled: HashSet<BlockId>,
+    earlier: EarlierBlocks,
     /// Whether a window has failed. The others are not tried again then.
     has_failed: AtomicBool,
 }
@@ -224,7 +227,7 @@ impl Job {
                     if error.is::<Transient>() && attempt < ATTEMPTS && !self.has_failed.load(Ordering::Relaxed) =>
                 {
                     tracing::warn!(%error, attempt, "cannot read from the source, trying again");
-                    std::thread::sleep(Duration::from_secs(1 << (attempt - 1)));
+                    std::thread::sleep(backoff(Duration::from_secs(1), attempt - 1, Duration::MAX));
                     attempt += 1;
                 }
                 read => return read.and_then(|()| writer.finish()).map(|()| imported),
@@ -373,6 +376,7 @@ impl Tool for Import {
         let known = sources_in(&inventory, |_| true);
         let downsampled = &known - &sources_in(&inventory, |resolution| resolution == 0);
         let scratch = self.scratch.clone();
+        let earlier = EarlierBlocks::new(blocks_of(&inventory, &external), &inventory.deletions);
         let job = Job {
             origin,
             matchers,
@@ -382,11 +386,12 @@ impl Tool for Import {
             again: self.again,
             known: known.into(),
             downsampled,
+            earlier,
             has_failed: AtomicBool::new(false),
         };
         let job = Arc::new(job);
         let (done, open): (Vec<_>, Vec<_>) = self.windows(range)?.into_iter().partition(|window| job.is_done(*window));
-        let Imported { blocks, counts, skipped } = job.run(open, self.concurrency.get()).await?;
+        let Imported { blocks, counts, skipped, may_conflict } = job.run(open, self.concurrency.get()).await?;
         let skipped = skipped + done.len();
         let spool::Counts { read, repeated } = counts;
 
@@ -398,17 +403,17 @@ impl Tool for Import {
             out,
             "samples: {read} read, {in_bucket} in the new blocks, {repeated} with the series and time of another one"
         )?;
-        let earlier = || blocks_of(&inventory, &job.external);
-        let mut new = blocks.iter().filter_map(|id| stored.get(id));
-        if new.any(|block| earlier().any(|other| other.range().overlaps(block.meta.range()))) {
+        if may_conflict {
             writeln!(
                 out,
-                "warning: the bucket already has samples with these labels and times. Of two values for one series and time, either may \
-                 count; to correct values, run 'farview tools bucket delete-series' before the import"
+                "warning: the bucket already has blocks with these external labels and times. If they have the same series, either \
+                 value may count; to correct values, run 'farview tools bucket delete-series' before the import"
             )?;
         }
         let has_lost_series = |meta: &BlockMeta| is_filtered(meta) || lineage::former_sources(meta).next().is_some();
-        if skipped > 0 && earlier().any(|meta| meta.range().overlaps(range) && has_lost_series(meta)) {
+        if skipped > 0
+            && blocks_of(&inventory, &job.external).any(|meta| meta.range().overlaps(range) && has_lost_series(meta))
+        {
             writeln!(
                 out,
                 "a retention by metric or a rewrite has removed series from these times; --again imports them once more"

@@ -140,8 +140,13 @@ impl Spool {
         Ok(())
     }
 
-    /// Writes the samples within `window` as a block to `folder`, if there are any.
-    pub(super) fn write(&self, window: TimeRange, folder: &Path) -> anyhow::Result<(Option<BlockSummary>, Counts)> {
+    /// Writes the samples within `window` as a block to `folder`, if there are any. `on_series` gets the labels and times of each series.
+    pub(super) fn write(
+        &self,
+        window: TimeRange,
+        folder: &Path,
+        mut on_series: impl FnMut(&Labels, TimeRange),
+    ) -> anyhow::Result<(Option<BlockSummary>, Counts)> {
         let mut series: Vec<_> =
             self.series.iter().filter(|(_, pieces)| pieces.iter().any(|piece| piece.range.overlaps(window))).collect();
         let (text, mut is_used) = (|number: &u32| &*self.texts[*number as usize], vec![false; self.texts.len()]);
@@ -166,10 +171,12 @@ impl Spool {
                 chunks = merge_overlaps(&chunks)?;
                 counts.repeated += read - count(&chunks)?;
             }
-            if !chunks.is_empty() {
+            if let (Some(first), Some(last)) = (chunks.first(), chunks.last()) {
                 let labels =
                     Labels::from_sorted(key.as_chunks().0.iter().map(|[name, value]| (text(name), text(value))));
-                writer.add_series(&labels.context("the labels of a series are not sorted")?, &chunks)?;
+                let labels = labels.context("the labels of a series are not sorted")?;
+                on_series(&labels, TimeRange::new(first.mint, last.maxt));
+                writer.add_series(&labels, &chunks)?;
             }
         }
         Ok((if counts.read > 0 { Some(writer.finish()?) } else { None }, counts))

@@ -20,6 +20,8 @@ pub(super) struct Imported {
     pub(super) counts: Counts,
     /// The number of blocks that the bucket already had.
     pub(super) skipped: usize,
+    /// Whether the bucket may have other values for samples of `blocks`.
+    pub(super) may_conflict: bool,
 }
 
 impl Imported {
@@ -28,6 +30,7 @@ impl Imported {
         self.counts.read += other.counts.read;
         self.counts.repeated += other.counts.repeated;
         self.skipped += other.skipped;
+        self.may_conflict |= other.may_conflict;
     }
 }
 
@@ -67,7 +70,10 @@ pub(super) fn upload(
     imported: &mut Imported,
 ) -> anyhow::Result<()> {
     let folder = tempfile::tempdir_in(&job.scratch)?;
-    let (summary, counts) = spool.write(window, folder.path())?;
+    let mut may_conflict = false;
+    let (summary, counts) = spool.write(window, folder.path(), |labels, range| {
+        may_conflict = may_conflict || job.earlier.may_have(labels, &job.external, range);
+    })?;
     let Some(summary) = summary else { return Ok(()) };
     let hashes: Vec<_> = describe(folder.path(), true)?.into_iter().map(|file| file.hash).collect();
     let identity = format!("{} {}{}", serde_json::to_string(&hashes)?, job.external, job.backfiller.epoch(window));
@@ -83,6 +89,6 @@ pub(super) fn upload(
         [content].into_iter().chain(is_last.then(|| job.source(window))).filter(is_new).collect();
     let block = Handle::current().block_on(job.backfiller.upload(folder.path(), summary, sources.clone()))?;
     job.known.lock().extend(sources);
-    imported.add(Imported { blocks: vec![block], counts, skipped: 0 });
+    imported.add(Imported { blocks: vec![block], counts, skipped: 0, may_conflict });
     Ok(())
 }
