@@ -36,6 +36,23 @@ async fn wrong_arguments_and_addresses_are_explained() {
 }
 
 #[tokio::test]
+async fn a_refused_doctor_names_the_credentials_that_it_needs() {
+    let stage = Stage::new();
+    let users = "users: [{name: operator, token: right, query_all: true}, {name: shop, token: limited, query: [shop]}]";
+    let mut query = stage.query(&[], &[&format!("--farview.access-file={}", stage.file("access.yml", users))]);
+    query.ready().await.unwrap();
+    let url = format!("--url={}", query.url());
+    for client in ["{}", "bearer_token: wrong", "bearer_token: limited"] {
+        let (code, text) = run(&[&url, &format!("--http-client={client}")]).await;
+        let fix = text.split_once("Fix:").unwrap().1;
+        assert!(code == 1 && fix.contains("bearer_token") && fix.contains("query_all"), "{client}: {text}");
+        assert!(!fix.contains("Start the query service"), "{client}: {text}");
+    }
+    let (_, text) = run(&[&url, "--http-client=bearer_token: right"]).await;
+    assert!(text.contains(" found in 1 service") && !text.contains("[no-answer]"), "{text}");
+}
+
+#[tokio::test]
 async fn tenants_get_no_findings() {
     let stage = Stage::new();
     let mut query = stage.query(&[], &["--query.enforce-tenancy"]);

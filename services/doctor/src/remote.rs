@@ -24,6 +24,16 @@ struct Envelope {
     error: String,
 }
 
+/// A service runs, and does not give its facts to this client.
+#[derive(Debug)]
+struct Refused(String);
+
+impl std::fmt::Display for Refused {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str(&self.0)
+    }
+}
+
 /// Parses a value of `--url`. The scheme may be left out.
 pub(crate) fn parse_url(text: &str) -> Result<Url, Error> {
     let url = Url::parse(&if text.contains("://") { text.to_owned() } else { format!("http://{text}") });
@@ -67,7 +77,11 @@ async fn fetch(base: &Url, settings: HttpClientConfig) -> anyhow::Result<Report>
     }
     match (status.as_u16(), serde_json::from_slice::<Envelope>(&body)) {
         (200, Ok(Envelope { data: Some(report), .. })) if !report.services.is_empty() => Ok(report),
-        (401 | 403, _) => bail!("{status}; put user and password into the URL, or set --http-client-file"),
+        (401 | 403, _) => bail!(Refused(status.to_string())),
+        // A query service answers so if the user may read only some tenants.
+        (400, Ok(Envelope { error, .. })) if error.contains("query_all") => {
+            bail!(Refused(format!("{status}: {error}")))
+        }
         (200 | 404, _) => {
             bail!(
                 "it is not a query service, a ruler or a compactor of this version of Farview, or it has a route prefix"
@@ -78,11 +92,17 @@ async fn fetch(base: &Url, settings: HttpClientConfig) -> anyhow::Result<Report>
 }
 
 fn no_answer(url: &Url, error: &anyhow::Error) -> Finding {
+    let fix = if error.is::<Refused>() {
+        "Give the doctor valid credentials with `--http-client-file`, such as `bearer_token: TOKEN`. User and password may also be in the URL. \
+         In `--farview.access-file`, this user needs `query_all: true`."
+    } else {
+        "Start the query service, or name its HTTP address with `--url=http://HOST:10902`. Use `--check FILE…` if nothing runs yet."
+    };
     let finding = Finding::new(
         Severity::Critical,
         format!("The doctor gets no facts: {error:#}."),
         "Nothing behind this address was examined.",
-        "Start the query service, or name its HTTP address with `--url=http://HOST:10902`. Use `--check FILE…` if nothing runs yet.",
+        fix,
     );
     Finding { check: "no-answer", places: vec![Place { name: url.to_string(), address: String::new() }], ..finding }
 }
