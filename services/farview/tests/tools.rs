@@ -194,6 +194,20 @@ fn faults_of_blocks_are_found() {
 }
 
 #[test]
+fn a_fault_names_the_block_and_its_file() {
+    let world = World::new();
+    let id = world.upload().remove(0);
+    let path = world.path("bucket").join(&id).join("chunks/000001");
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[40] ^= 1;
+    std::fs::write(path, bytes).unwrap();
+    let (_, out, _) = world.run(&["verify"]);
+    assert!(out.starts_with(&format!("{id}: chunks/000001 is corrupt: ")), "{out}");
+    let (_, out, _) = world.run(&["verify", "--repair"]);
+    assert!(out.contains("; not repaired: chunks/000001 is corrupt: "), "{out}");
+}
+
+#[test]
 fn blocks_are_repaired_after_a_backup() {
     let world = World::new();
     world.found(&["upload-blocks", &format!("--path={}", world.path("data").display()), "--label=cluster=\"east\""]);

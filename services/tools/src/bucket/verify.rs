@@ -170,8 +170,13 @@ async fn read(folder: &Path, bucket: &Bucket, block: &FetchedBlock) -> anyhow::R
     match content.and_then(|content| content.compare(&block.meta)) {
         // Reading all series needs only one of the posting lists.
         Ok(()) => Ok(checksums::find_fault(bucket, block).await?),
-        Err(error) => Ok(Some(error.to_string())),
+        Err(error) => Ok(Some(relative_to(folder, &error.to_string()))),
     }
+}
+
+/// Names the files in a message by their paths within the block. `folder` has a temporary copy, which is gone when the message is read.
+fn relative_to(folder: &Path, message: &str) -> String {
+    message.replace(&format!("{}/", folder.display()), "")
 }
 
 fn temporary_folder() -> anyhow::Result<tempfile::TempDir> {
@@ -298,7 +303,11 @@ impl Repairs<'_> {
         let paths = [&from, &into].map(|folder| folder.path().to_owned());
         let old = Arc::clone(&block.meta);
         let repair = move || Rewrite { from: &paths[0], into: &paths[1], old: &old }.repair();
-        let new = tokio::task::spawn_blocking(repair).await??;
+        let new = tokio::task::spawn_blocking(repair).await?.map_err(|error| {
+            let message = relative_to(from.path(), &error.to_string());
+            // The paths of the new block stay, because they show which disk is full.
+            anyhow::Error::msg(message)
+        })?;
         upload(&folder, into.path(), &new, FILES_AT_ONCE, &BlockObjects::default()).await?;
         self.retire(kind, block, Some(new.ulid)).await?;
         Ok(new.ulid)
