@@ -5,11 +5,14 @@
 //!   It must succeed, unless it has the line `# (exit code 1)`.
 //! - A block that only asks a service is repeated until it has that output. All others run once.
 //! - Each port is replaced by a free one of 127.0.0.1, whatever its host. `ULID` is the last ID that began an output.
+//!
+//! The guides for Helm need charts and a cluster. Their tests only cover the values, and the flags and commands of Farview.
 
-use farview_integration::kubernetes::{repository, tool};
+use farview_integration::kubernetes::{Manifests, repository, tool};
 use farview_testkit::prometheus::Version;
 use farview_testkit::{poll, ports};
 use regex::{Captures, Regex};
+use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::os::unix::process::CommandExt;
@@ -56,9 +59,13 @@ const BLOCKS: &str = "promtool tsdb create-blocks-from openmetrics --max-block-d
 const EXPIRE_RAW_DATA: &str = "farview compact --objstore.config-file=bucket.yml --data-dir=compact \
     --http-address=compact:10908 --consistency-delay=0s --delete-delay=0s --retention.resolution-raw=30d";
 
+fn guide(page: &str) -> String {
+    std::fs::read_to_string(repository().join("docs/guides").join(page)).unwrap()
+}
+
 /// Returns the blocks of code between a heading and the next one. Each begins with its language.
 fn blocks(page: &str, heading: &str) -> Vec<String> {
-    let text = std::fs::read_to_string(repository().join("docs/guides").join(page)).unwrap();
+    let text = guide(page);
     let (_, rest) = text.split_once(&format!("## {heading}\n")).unwrap_or_else(|| panic!("{page} lacks {heading}"));
     let section = rest.split("\n##").next().unwrap();
     assert!(section.contains("```sh"), "{page} has no commands under {heading}");
@@ -327,6 +334,62 @@ async fn federate() {
     let mut terminal = Terminal::after(&[SIDECAR, QUERY]).await;
     terminal.replacements.insert("scrape_interval: 30s", "scrape_interval: 2s".to_owned());
     terminal.follow("clients.md", "Federation").await;
+}
+
+#[tokio::test]
+async fn the_doctor_checks_containers_with_the_image_of_the_values_for_helm() {
+    let page = guide("kubernetes.md");
+    let steps = blocks("kubernetes.md", "Charts of Thanos");
+    let (_, check) = steps.iter().find_map(|block| block.split_once("| ")).unwrap();
+    let mut terminal = Terminal::new();
+    for (chart, key) in [("Thanos community", "/global/image"), ("Bitnami", "/image")] {
+        let row = page.lines().find_map(|line| line.strip_prefix(&format!("| {chart} | `"))).unwrap();
+        let values: Value = serde_saphyr::from_str(row.trim_end_matches("` |")).unwrap();
+        let field = |name: &str| values.pointer(key).unwrap()[name].as_str().unwrap();
+        assert_eq!(field("tag"), env!("CARGO_PKG_VERSION"));
+        let image = format!("{}/{}:{}", field("registry"), field("repository"), field("tag"));
+        // Stands in for the output of `helm template`.
+        let template = |flag: &str| {
+            let container = json!({"name": "query", "image": image, "args": ["query", flag]});
+            let spec = json!({"template": {"spec": {"containers": [container]}}});
+            json!({"apiVersion": "apps/v1", "kind": "Deployment", "metadata": {"name": "thanos-query"}, "spec": spec})
+        };
+        terminal.run(&format!("echo '{}' | {check}", template("--query.replica-label=replica"))).await;
+        let said = terminal.attempt(&format!("echo '{}' | {check}", template("--misspelt"))).unwrap_err();
+        assert!(said.contains("unknown flag --misspelt"), "{said}");
+    }
+}
+
+#[test]
+fn the_values_for_kube_prometheus_stack_fit_the_manifests_of_the_example() {
+    let folder = repository().join("kustomize/examples/kube-prometheus-stack");
+    let values: Value = serde_saphyr::from_str(&std::fs::read_to_string(folder.join("values.yaml")).unwrap()).unwrap();
+    let spec = &values["prometheus"]["prometheusSpec"];
+    let manifests = Manifests::render(&folder).unwrap();
+    let query = manifests.pods().into_iter().find(|pod| pod.name.starts_with("query")).unwrap();
+    let container = &query.containers()[0];
+    assert_eq!(spec["thanos"]["image"], container["image"]);
+    assert_eq!(spec["externalLabels"]["cluster"], query.environment(container, &manifests)["CLUSTER"]);
+}
+
+#[test]
+fn the_services_know_the_flags_of_the_move_from_thanos() {
+    let is_known = |flag: &str| {
+        ["query", "query-frontend", "receive", "store", "rule"].into_iter().any(|service| {
+            // The last flag keeps the service from starting.
+            let args = [service, &format!("{flag}=1"), "--unknown"];
+            let output = Command::new(farview_integration::binary().unwrap()).args(args).output().unwrap();
+            !String::from_utf8_lossy(&output.stderr).contains(&format!("unknown flag {flag}"))
+        })
+    };
+    let page = guide("moving.md");
+    let section = page.split("\n## ").find(|section| section.starts_with("From Thanos")).unwrap();
+    let quoted = Regex::new("`(--[a-z.-]*[a-z])[`=]").unwrap();
+    // `--time` is a flag of `promql query`.
+    let flags: Vec<_> =
+        quoted.captures_iter(section).map(|found| found[1].to_owned()).filter(|flag| flag != "--time").collect();
+    let unknown: Vec<_> = flags.iter().filter(|flag| !is_known(flag)).collect();
+    assert!(flags.len() > 30 && unknown.is_empty() && !is_known("--misspelt"), "{unknown:?}");
 }
 
 #[test]
