@@ -7,7 +7,7 @@ use crate::lock;
 use crate::members::{self, Members};
 use crate::metrics::Metrics;
 use crate::plan::{Rules, ranges};
-use crate::schedule::{Compactor, Pace, Parts};
+use crate::schedule::{Compactor, CompactorParts, Pace};
 use crate::service::{BucketCompactor, Service};
 use crate::status::Status;
 use crate::storage::BucketStorage;
@@ -144,7 +144,7 @@ fn compactor(
         spill: folder,
         part_size: (memory / 16).clamp(SMALLEST_PART, LARGEST_PART),
     };
-    Ok(Compactor::new(Parts {
+    Ok(Compactor::new(CompactorParts {
         storage,
         worker: BlockWorker { bucket, options },
         owner: config.sharing.name.clone().unwrap_or(host),

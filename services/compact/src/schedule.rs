@@ -105,22 +105,22 @@ impl Round {
     }
 }
 
-/// A compactor: its [parts](Parts), and its state between rounds.
+/// A compactor: its [parts](CompactorParts), and its state between rounds.
 pub(crate) struct Compactor<S, W> {
-    parts: Parts<S, W>,
+    parts: CompactorParts<S, W>,
     state: State,
 }
 
 impl<S, W> Deref for Compactor<S, W> {
-    type Target = Parts<S, W>;
+    type Target = CompactorParts<S, W>;
 
-    fn deref(&self) -> &Parts<S, W> {
+    fn deref(&self) -> &CompactorParts<S, W> {
         &self.parts
     }
 }
 
 /// The settings of a [`Compactor`], and the objects that it works with.
-pub(crate) struct Parts<S, W> {
+pub(crate) struct CompactorParts<S, W> {
     pub(crate) storage: S,
     pub(crate) worker: W,
     pub(crate) owner: String,
@@ -134,7 +134,7 @@ pub(crate) struct Parts<S, W> {
 }
 
 impl<S: Storage, W: Worker> Compactor<S, W> {
-    pub(crate) fn new(parts: Parts<S, W>) -> Self {
+    pub(crate) fn new(parts: CompactorParts<S, W>) -> Self {
         parts.metrics.delete_delay.set(parts.pace.delete_delay / 1_000);
         parts.metrics.consistency_delay.set(parts.rules.consistency_delay / 1_000);
         Self { parts, state: State::default() }

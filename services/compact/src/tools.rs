@@ -10,7 +10,7 @@ use crate::config::SourceFlags;
 use crate::members::Members;
 use crate::metrics::Metrics;
 use crate::plan::Rules;
-use crate::schedule::{Compactor, Pace, Parts};
+use crate::schedule::{Compactor, CompactorParts, Pace};
 use crate::status::Status;
 use crate::storage::BucketStorage;
 use crate::worker::BlockWorker;
@@ -60,7 +60,7 @@ fn compactor(
 ) -> anyhow::Result<Compactor<BucketStorage, BlockWorker>> {
     let Settings { rules, options, downsamplings, reads } = settings;
     let fetcher = MetaFetcher::new(bucket.purpose(Purpose::Sync), None, reads);
-    Ok(Compactor::new(Parts {
+    Ok(Compactor::new(CompactorParts {
         storage: BucketStorage::new(bucket.clone(), fetcher),
         worker: BlockWorker { bucket, options },
         owner: format!("{}, process {}", host_name()?, std::process::id()),

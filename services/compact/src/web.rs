@@ -5,7 +5,7 @@ use crate::config::{PageFlags, WebFlags};
 use crate::group::{is_live, is_tombstone};
 use crate::metrics::MarkReason;
 use crate::overview::Overview;
-use crate::schedule::{Compactor, Parts};
+use crate::schedule::{Compactor, CompactorParts};
 use crate::storage::Storage;
 use crate::work::Worker;
 use axum::extract::rejection::FormRejection;
@@ -101,7 +101,7 @@ async fn blocks<S: Storage, W: Worker>(
 /// Responds with everything that the Blocks page shows.
 async fn overview<S: Storage, W: Worker>(State(api): State<Arc<Api<S, W>>>) -> Response {
     api.refresh();
-    let Parts { status, owner, pace, .. } = &**api.compactor;
+    let CompactorParts { status, owner, pace, .. } = &**api.compactor;
     let notes = status.notes();
     let trouble = notes.trouble.map(|why| format!("The bucket cannot be listed: {why}"));
     let warnings: Vec<String> = trouble.into_iter().chain(notes.paused).chain(notes.kept).collect();

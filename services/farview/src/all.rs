@@ -4,7 +4,7 @@
 
 use clap::parser::ValueSource;
 use clap::{ArgMatches, Args, Command, FromArgMatches};
-use farview_bootstrap::{CancellationToken, EmbeddedService, Parts, Process, ServiceFlags};
+use farview_bootstrap::{CancellationToken, EmbeddedService, EmbeddedServices, Process, ServiceFlags};
 use farview_config::{Error, Flags, parse};
 
 /// A service that runs as a part of this process.
@@ -305,14 +305,14 @@ fn values(matches: &ArgMatches, name: &str) -> Vec<String> {
 }
 
 /// The services of the process, built but not serving yet.
-pub(crate) struct App(Parts);
+pub(crate) struct App(EmbeddedServices);
 
 #[async_trait::async_trait]
 impl farview_bootstrap::App for App {
     type Config = Config;
 
     async fn build(config: Config, process: Process) -> anyhow::Result<Self> {
-        let parts = Parts::build(config.parts, &config.service, process).await?;
+        let parts = EmbeddedServices::build(config.parts, &config.service, process).await?;
         tracing::info!("the web UI is at http://localhost:{}", parts.http_address().port());
         Ok(Self(parts))
     }

@@ -1,6 +1,7 @@
 //! Ascending references to series, in about one byte each. A block of 14 days can have tens of millions for one metric.
 
 use bytes::Bytes;
+use farview_model::varint;
 use farview_tsdb::index::SeriesRef;
 
 /// The differences between the references, as LEB128 numbers. This is also their form in caches. Cheap to clone.
@@ -45,16 +46,13 @@ impl Iterator for Iter {
 
     #[inline]
     fn next(&mut self) -> Option<SeriesRef> {
-        let mut shift = 0u32;
-        loop {
-            let byte = *self.bytes.get(self.at)?;
-            self.at += 1;
-            self.last = self.last.saturating_add(u32::from(byte & 0x7f).unbounded_shl(shift));
-            if byte < 0x80 {
-                return Some(SeriesRef(self.last));
-            }
-            shift = shift.saturating_add(7);
-        }
+        let rest = self.bytes.get(self.at..)?;
+        // A number with more than 64 bits still counts in `Refs::len`.
+        let too_large = || Some((u64::MAX, rest.iter().position(|byte| *byte < 0x80)? + 1));
+        let (difference, len) = varint::decode(rest.iter().copied()).or_else(too_large)?;
+        self.at += len;
+        self.last = self.last.saturating_add(u32::try_from(difference).unwrap_or(u32::MAX));
+        Some(SeriesRef(self.last))
     }
 }
 
@@ -69,12 +67,7 @@ pub(crate) struct RefsBuilder {
 impl RefsBuilder {
     #[inline]
     pub(crate) fn push(&mut self, reference: u32) {
-        let mut rest = reference.wrapping_sub(self.last);
-        while rest >= 0x80 {
-            self.bytes.push(rest as u8 | 0x80);
-            rest >>= 7;
-        }
-        self.bytes.push(rest as u8);
+        varint::encode(reference.wrapping_sub(self.last).into(), |byte| self.bytes.push(byte));
         self.last = reference;
         self.len += 1;
     }

@@ -9,7 +9,7 @@ use crate::group::{DAY, HOUR, groups, is_tombstone};
 use crate::members::Members;
 use crate::metrics::Metrics;
 use crate::plan::{Kind, Plan, Rules, ranges};
-use crate::schedule::{Compactor, Pace, Parts, Round};
+use crate::schedule::{Compactor, CompactorParts, Pace, Round};
 use crate::status::Status;
 use crate::testing::{id, labelled, planner, rules};
 use crate::view::Selection;
@@ -166,7 +166,7 @@ impl World {
     /// Starts a compactor as the service does.
     fn start(&mut self, number: usize) {
         static METRICS: LazyLock<Metrics> = LazyLock::new(|| Metrics::register(&mut Registry::default()));
-        let compactor = Compactor::new(Parts {
+        let compactor = Compactor::new(CompactorParts {
             storage: self.bucket(number),
             worker: SimulatedWorker(self.bucket(number)),
             owner: format!("compact-{number}"),

@@ -88,7 +88,7 @@ impl Run {
 }
 
 fn compress(data: &[u8], conflicts: &mut u64) -> Result<Vec<u8>, RecordError> {
-    let mut parts = Parts::of(data, TimeRange::ALL)?;
+    let mut parts = PointsInRange::of(data, TimeRange::ALL)?;
     let mut markers: Vec<Sample> = parts.samples.extract_if(.., |sample| is_stale_nan(sample.value)).collect();
     sort(&mut markers);
     let (mut chunks, mut samples) = parts.split(Rewrite::Unfilled)?;
@@ -148,11 +148,14 @@ pub fn count_samples(data: &[u8]) -> Result<u64, RecordError> {
 }
 
 fn merge(data: &[u8], range: TimeRange, rewrite: Rewrite) -> Result<Vec<AggrChunk>, RecordError> {
-    let parts = Parts::of(data, range)?;
+    let parts = PointsInRange::of(data, range)?;
     let may_interrupt = parts.samples.iter().any(|sample| is_stale_nan(sample.value) && sample.time < parts.last);
     // The samples around a marker decide whether it stays, also if they are outside of the range.
-    let (mut chunks, mut samples) =
-        if may_interrupt { Parts::of(data, TimeRange::ALL)?.split(Rewrite::All)? } else { parts.split(rewrite)? };
+    let (mut chunks, mut samples) = if may_interrupt {
+        PointsInRange::of(data, TimeRange::ALL)?.split(Rewrite::All)?
+    } else {
+        parts.split(rewrite)?
+    };
     sort(&mut samples);
     if may_interrupt {
         let needless =
@@ -175,14 +178,14 @@ enum Rewrite {
 }
 
 /// The points that overlap a time range.
-struct Parts {
+struct PointsInRange {
     stored: Vec<(TimeRange, Chunk)>,
     samples: Vec<Sample>,
     /// The time of the last sample, which may be outside of the range.
     last: i64,
 }
 
-impl Parts {
+impl PointsInRange {
     fn of(data: &[u8], range: TimeRange) -> Result<Self, RecordError> {
         let (mut stored, mut samples, mut last) = (Vec::new(), Vec::with_capacity(MIN_LOOSE.into()), i64::MIN);
         for point in points(data) {

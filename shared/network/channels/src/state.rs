@@ -298,7 +298,7 @@ impl Machine {
         let proven = self.healthy_since.take().map(|since| now.duration_since(since));
         let backoff = match (self.last_backoff, proven) {
             (Some(last), Some(proven)) if proven >= last => self.config.backoff_first,
-            (Some(last), _) => (last * 2).min(self.config.backoff_last),
+            (Some(last), _) => farview_model::backoff(last, 1, self.config.backoff_last),
             (None, _) => self.config.backoff_first,
         };
         // Refused attempts are cheap, so the backoff stays short, and a restarted process is found quickly.

@@ -15,7 +15,7 @@
 //!
 //! A second signal ends the process immediately.
 //!
-//! [`Parts`] runs several services in one process.
+//! [`EmbeddedServices`] runs several services in one process.
 //!
 //! Only this crate installs signal handlers, a log subscriber, a panic hook or a runtime.
 
@@ -47,7 +47,7 @@ pub use http::{
 };
 pub use json_call::{JsonMethod, JsonServer, call_json};
 pub use memory::{fit_memory, memory_share};
-pub use parts::{EmbeddedService, Parts};
+pub use parts::{EmbeddedService, EmbeddedServices};
 pub use process::{Process, SharedRoutes};
 pub use run::{App, Tool, ToolCall, ToolCommand, print, refuse, run, run_tool, version};
 pub use servers::Servers;

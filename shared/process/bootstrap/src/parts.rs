@@ -96,12 +96,12 @@ impl SharedListeners {
 }
 
 /// The services of a process, which are built, but not serving yet.
-pub struct Parts {
+pub struct EmbeddedServices {
     servers: Servers,
     parts: Vec<(&'static str, Run)>,
 }
 
-impl Parts {
+impl EmbeddedServices {
     /// Binds the HTTP listener and builds the services in the given order. `flags` are those of the process.
     ///
     /// # Errors
@@ -188,8 +188,8 @@ async fn for_all(routes: Router, services: Vec<&'static str>, request: Request) 
     })
 }
 
-impl std::fmt::Debug for Parts {
+impl std::fmt::Debug for EmbeddedServices {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Parts").field("servers", &self.servers).finish_non_exhaustive()
+        f.debug_struct("EmbeddedServices").field("servers", &self.servers).finish_non_exhaustive()
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use tokio::sync::{Mutex, Notify, watch};
 
 /// The parts from which a member is built.
-pub struct Parts {
+pub struct JournalParts {
     /// The unique name of the member.
     pub name: String,
     /// The catalog of its journal.
@@ -50,7 +50,7 @@ pub struct Journal {
 
 impl Journal {
     /// Creates a member that holds no slots yet.
-    pub fn new(Parts { name, catalog, peers, blocks, head, timing, metrics }: Parts) -> Self {
+    pub fn new(JournalParts { name, catalog, peers, blocks, head, timing, metrics }: JournalParts) -> Self {
         Self {
             opening: Opening::new(catalog.storage.now()),
             name,

@@ -45,7 +45,7 @@ pub use compute::compute;
 pub use error::JournalError;
 pub use eviction::{Explosion, Growth};
 pub use grpc::{GrpcPeers, JournalService};
-pub use journal::{Journal, Parts};
+pub use journal::{Journal, JournalParts};
 pub use metrics::JournalMetrics;
 pub use peers::{Export, Peers, Recent};
 pub use segment::{is_damaged, read_any};

@@ -9,7 +9,7 @@ mod world;
 
 use crate::segment::end_marker;
 use crate::storage::{CATALOG, key, log_folder};
-use crate::{BLOCK_DURATION, Batch, Catalog, Journal, JournalMetrics, Parts, Timing, window_of};
+use crate::{BLOCK_DURATION, Batch, Catalog, Journal, JournalMetrics, JournalParts, Timing, window_of};
 use farview_head::record::{self, RecordWriter, records};
 use farview_head::{Head, point};
 use farview_model::{Labels, Slots, TimeRange};
@@ -73,7 +73,7 @@ fn start(world: &Arc<World>, member: usize, slots: Slots) -> Process {
                 break catalog;
             }
         };
-        let journal = Arc::new(Journal::new(Parts {
+        let journal = Arc::new(Journal::new(JournalParts {
             name: member.to_string(),
             catalog,
             peers: access.clone(),

@@ -6,8 +6,8 @@ use anyhow::Context;
 use farview_bootstrap::{GrpcFlags, GrpcServerBuilder, Process, host_name};
 use farview_head::Head;
 use farview_journal::{
-    BucketBlocks, BucketStorage, Catalog, GrpcPeers, Journal, JournalMetrics, JournalService, JournalStore,
-    JournalTimeline, Parts, Timing,
+    BucketBlocks, BucketStorage, Catalog, GrpcPeers, Journal, JournalMetrics, JournalParts, JournalService,
+    JournalStore, JournalTimeline, Timing,
 };
 use farview_leaf::{LeafLimits, LeafService};
 use farview_model::{Budget, Slots};
@@ -195,7 +195,7 @@ pub async fn join(
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: Arc::clone(&id) });
     let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));
     let timing = settings.timing;
-    let journal = Arc::new(Journal::new(Parts { name, catalog, peers, blocks, head, timing, metrics }));
+    let journal = Arc::new(Journal::new(JournalParts { name, catalog, peers, blocks, head, timing, metrics }));
     let watched = Arc::clone(&journal);
     step_aside.add(move || {
         let storage = Arc::clone(&storage);

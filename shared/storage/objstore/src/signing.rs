@@ -5,6 +5,7 @@ use crate::client::Connector;
 use async_trait::async_trait;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use farview_model::backoff;
 use futures::StreamExt;
 use http::header::{HeaderMap, HeaderName, HeaderValue};
 use http::{Method, StatusCode, Uri};
@@ -147,9 +148,8 @@ impl Signer {
 
     /// Determines the region of the bucket.
     async fn locate(&self) -> Result<String, HttpError> {
-        let mut wait = Duration::from_millis(100);
         let mut last = String::new();
-        for _ in 0..ATTEMPTS {
+        for attempt in 0..ATTEMPTS {
             match self.find_region().await {
                 Ok(region) => {
                     tracing::debug!(region, bucket = self.signing.bucket_url, "found the region of the bucket");
@@ -157,8 +157,7 @@ impl Signer {
                 }
                 Err(error) => last = crate::bucket::causes(&error),
             }
-            tokio::time::sleep(wait).await;
-            wait *= 2;
+            tokio::time::sleep(backoff(Duration::from_millis(100), attempt, Duration::MAX)).await;
         }
         Err(SigningError::Region(last).into())
     }

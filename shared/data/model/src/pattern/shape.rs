@@ -17,7 +17,7 @@ pub(crate) enum Shape {
     /// `a|b|c`: these strings, sorted.
     Set(Vec<String>),
     /// Literals with arbitrary text between them: `prefix.*part.*suffix`.
-    Parts(Parts),
+    Glob(Glob),
     /// One of several shapes: `a.*|b.*`.
     OneOf(Vec<Shape>),
     /// Any other pattern, with its literal prefix and suffix.
@@ -31,7 +31,7 @@ pub(crate) enum Shape {
 
 /// Literals in this order, with arbitrary text between them but not elsewhere.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(crate) struct Parts {
+pub(crate) struct Glob {
     prefix: String,
     middle: Vec<String>,
     suffix: String,
@@ -136,7 +136,7 @@ impl Shape {
         let suffix = texts.pop().unwrap_or_default();
         let mut texts = texts.into_iter();
         let prefix = texts.next().unwrap_or_default();
-        Self::Parts(Parts { prefix, middle: texts.collect(), suffix, filled })
+        Self::Glob(Glob { prefix, middle: texts.collect(), suffix, filled })
     }
 
     fn other(hirs: &[Hir]) -> Self {
@@ -162,7 +162,7 @@ impl Shape {
                 few if few.len() <= 8 => few.iter().any(|have| have == value),
                 _ => set.binary_search_by(|have| have.as_str().cmp(value)).is_ok(),
             },
-            Self::Parts(parts) => parts.is_match(value),
+            Self::Glob(glob) => glob.is_match(value),
             Self::OneOf(shapes) => shapes.iter().any(|shape| shape.may_match(value)),
             Self::Other { prefix, suffix } => value.starts_with(prefix.as_str()) && value.ends_with(suffix.as_str()),
         }
@@ -183,7 +183,7 @@ impl Shape {
             Self::Set(set) => {
                 set.split_first().map_or("", |(first, rest)| rest.last().map_or(first, |last| shared(first, last)))
             }
-            Self::Parts(parts) => &parts.prefix,
+            Self::Glob(glob) => &glob.prefix,
             Self::OneOf(shapes) => {
                 let mut prefixes = shapes.iter().map(Self::prefix);
                 let first = prefixes.next().unwrap_or("");
@@ -194,7 +194,7 @@ impl Shape {
     }
 }
 
-impl Parts {
+impl Glob {
     fn is_match(&self, value: &str) -> bool {
         let Some(rest) = value.strip_prefix(self.prefix.as_str()) else { return false };
         let Some(mut rest) = rest.strip_suffix(self.suffix.as_str()) else { return false };

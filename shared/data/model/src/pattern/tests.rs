@@ -149,7 +149,7 @@ fn shapes_are_recognised() {
     assert_eq!(shape("(?:a|b(c|d)?)"), Shape::Set(["a", "b", "bc", "bd"].map(str::to_owned).to_vec()));
     assert_eq!(shape("").set().unwrap(), [""]);
     for parts in ["a.*", ".*a", "a.+b", ".*a.*", "a.*b.*c", "(a).*(b.*)?c"] {
-        assert_eq!(matches!(shape(parts), Shape::Parts(_)), !parts.contains('?'), "{parts}");
+        assert_eq!(matches!(shape(parts), Shape::Glob(_)), !parts.contains('?'), "{parts}");
     }
     assert!(matches!(shape("a.*|.*b|c"), Shape::OneOf(_)));
     assert_eq!(shape("ab[0-9]+cd"), Shape::Other { prefix: "ab".into(), suffix: "cd".into() });

@@ -27,6 +27,8 @@ fn sum_of_bytes(word: u64) -> usize {
 }
 
 /// Removes the first number from `bytes`. One that is too large becomes a reference that no symbol has.
+///
+/// The numbers are [varints](farview_model::varint). This runs for each label of each series, so the usual lengths have no loop.
 #[inline(always)]
 fn take(bytes: &mut &[u8]) -> u32 {
     let (value, len) = match **bytes {

@@ -3,6 +3,7 @@
 use super::Bucket;
 use crate::BucketError;
 use bytes::Bytes;
+use farview_model::backoff;
 use futures::future::join_all;
 use object_store::{PutMode, PutOptions};
 use std::time::Duration;
@@ -23,7 +24,6 @@ impl Bucket {
     /// # Errors
     /// [`BucketError`] if the outcome is unknown or the bucket does not support conditional writes. The object may still be created later.
     pub async fn create(&self, key: &str, bytes: Bytes) -> Result<bool, BucketError> {
-        let mut wait = FIRST_WAIT;
         for attempt in 1.. {
             let Err(error) = self.create_once(key, bytes.clone()).await? else { return Ok(true) };
             let exists = matches!(error, object_store::Error::AlreadyExists { .. });
@@ -31,8 +31,7 @@ impl Bucket {
                 Ok(found) => return Ok(found == bytes),
                 Err(BucketError::TooLarge { .. }) => return Ok(false),
                 Err(BucketError::NotFound { .. }) if exists && attempt < ATTEMPTS => {
-                    tokio::time::sleep(wait).await;
-                    wait *= 2;
+                    tokio::time::sleep(backoff(FIRST_WAIT, attempt - 1, Duration::MAX)).await;
                 }
                 Err(BucketError::NotFound { .. }) => return Err(self.error("create", key, error)),
                 Err(unreadable) => return Err(unreadable),

@@ -1,7 +1,7 @@
 //! The values that a roll-up, or a series with detail labels, adds to the slots of its group.
 
 use super::form::{Form, Function};
-use super::slots::{self, Parts, Slots};
+use super::slots::{self, SlotValues, Slots};
 use crate::ast::AggregateOp;
 use crate::error::Error;
 use crate::exec::Column;
@@ -22,11 +22,11 @@ pub(super) const TOLERANCE: f64 = 0.01;
 /// The contribution of one series.
 #[derive(Default)]
 pub(super) struct Contribution {
-    pub(super) values: Parts,
+    pub(super) values: SlotValues,
     /// The numbers of values, for `avg`.
-    pub(super) counts: Parts,
+    pub(super) counts: SlotValues,
     /// The growth across gaps, by step.
-    pub(super) gaps: Parts,
+    pub(super) gaps: SlotValues,
     /// See [`rollup::Column::Start`].
     pub(super) starts: Vec<Growth<f64>>,
     /// The windows in which a roll-up has values.

@@ -54,7 +54,7 @@ fn push<V: CounterValue>(out: &mut Vec<(usize, V)>, how: Combine, slot: usize, v
 
 /// The values that one series adds to slots.
 #[derive(Default)]
-pub(super) struct Parts {
+pub(super) struct SlotValues {
     pub(super) floats: Vec<(usize, f64)>,
     pub(super) histograms: Vec<(usize, Histogram)>,
 }
@@ -219,7 +219,7 @@ impl Table {
     }
 
     /// Adds the values of a series to a group. Returns the additional memory, in bytes.
-    pub(super) fn add(&mut self, group: &Labels, parts: &Parts) -> u64 {
+    pub(super) fn add(&mut self, group: &Labels, parts: &SlotValues) -> u64 {
         let (len, how, mut bytes) = (self.len, self.how, 0);
         let groups = self.floats.len() + self.histograms.len();
         if !parts.floats.is_empty() {
@@ -274,7 +274,7 @@ mod tests {
             // Histograms take the general way.
             let ways = [(Function::Increase, Combine::Sum, true), (Function::Increase, Combine::Sum, false), (Function::OverTime, Combine::Max, false)];
             for (function, how, is_general) in ways {
-                let (slots, mut parts) = (Slots::new(windows, function), Parts::default());
+                let (slots, mut parts) = (Slots::new(windows, function), SlotValues::default());
                 let (times, floats): (Vec<_>, Vec<_>) = points().unzip();
                 match is_general {
                     true => slots.windows(points(), how, &mut parts.floats),

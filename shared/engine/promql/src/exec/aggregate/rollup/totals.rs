@@ -2,7 +2,7 @@
 
 use super::contribution::Contribution;
 use super::form::{Form, Function};
-use super::slots::{self, Parts, Slots, Table};
+use super::slots::{self, SlotValues, Slots, Table};
 use crate::distribute::Grouping;
 use crate::error::Error;
 use crate::exec::scan;
@@ -79,7 +79,7 @@ impl Totals {
             let before = present.iter().take_while(|windows| windows.mint <= latest).last()?;
             Some(Growth { from: before.maxt.min(latest), ..*start })
         };
-        let mut parts = Parts::default();
+        let mut parts = SlotValues::default();
         slots::across_gaps(form.windows, starts.iter().filter_map(gap), &mut parts.floats);
         let bytes = self.uncertain.add(&self.group(form, labels), &parts);
         self.hold.grow(run, bytes, 0)
