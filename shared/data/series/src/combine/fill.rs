@@ -1,6 +1,6 @@
 //! Chooses the samples of the first source, and fills its gaps with samples of the next ones.
 
-use super::lane::{Lane, Position};
+use super::lane::{Lane, Position, is_scrape_due};
 use farview_model::TimeRange;
 use farview_tsdb::ChunkError;
 use std::ops::Range;
@@ -61,7 +61,9 @@ impl Filling<'_, '_> {
             let is_gap = !markers.is_empty()
                 || match (last, next) {
                     (Some(last), Some(_)) => lane.is_gap(last, end)?,
-                    (Some(only), None) | (None, Some(only)) => lane.is_edge_gap(only, end.saturating_sub(begin))?,
+                    (Some(only), None) | (None, Some(only)) => {
+                        self.is_edge_gap(number, only, end.saturating_sub(begin))?
+                    }
                     (None, None) => true,
                 };
             if is_gap {
@@ -72,6 +74,26 @@ impl Filling<'_, '_> {
             last = Some(Position { at: run.end - 1, ..position });
             self.append_run(number, run);
         }
+    }
+
+    /// Returns whether source `number` may lack a scrape between one of its samples and an end of the range.
+    ///
+    /// The next scrape may be a little late, so a replica with other scrape times has to wait for it. A source with a sample at the same time is
+    /// a copy, such as a second receiver. Its next sample is that scrape.
+    fn is_edge_gap(&mut self, number: usize, nearest: Position, distance: i64) -> Result<bool, ChunkError> {
+        let lane = &mut self.lanes[number];
+        if lane.is_edge_gap(nearest, distance)? {
+            return Ok(true);
+        }
+        let t = lane.columns.time(nearest.at);
+        if is_scrape_due(distance, lane.interval(nearest)?) {
+            for other in &mut self.lanes[number + 1..] {
+                if !other.slices(t, t)?.is_empty() {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
     }
 
     /// Fills a gap between two samples of source `number` from the other sources. Keeps its stale markers where no

@@ -345,6 +345,11 @@ pub(super) fn is_edge_gap(distance: i64, interval: i64) -> bool {
     distance > interval.saturating_add(interval / 20)
 }
 
+/// Returns whether the next scrape is about due at an end of the requested range. A copy of the source may have it.
+pub(super) fn is_scrape_due(distance: i64, interval: i64) -> bool {
+    distance >= interval - interval / 10
+}
+
 /// Returns the shortest distance between `times`, if they are enough to show the scrape interval.
 pub(super) fn shortest_distance(times: &[i64]) -> Option<i64> {
     (times.len() > MAX_DISTANCES).then(|| {

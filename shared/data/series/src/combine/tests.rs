@@ -190,6 +190,24 @@ fn a_replica_fills_a_gap_at_an_end_of_the_range() {
 }
 
 #[test]
+fn copies_that_begin_and_end_at_different_times_give_every_sample_of_any_range() {
+    let all = scrapes(0, &[]);
+    let of_two = vec![chunk(&all[20..60], source("a", 0)), chunk(&all, source("b", 0))];
+    let of_three = [&of_two[..], &[chunk(&all[20..60], source("aa", 0))]].concat();
+    for mut chunks in [of_two, of_three] {
+        chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+        for shift in (0..30_000).step_by(100) {
+            for range in [TimeRange::new(300_000, 585_000 + shift), TimeRange::new(175_000 + shift, 500_000)] {
+                let mut out = Samples::default();
+                combine_chunks(&order::lists(chunks.iter()), true, range, &mut out).unwrap();
+                let expected = Vec::from_iter(all.iter().copied().filter(|(t, _)| range.contains(t * 1_000)));
+                assert_eq!(pairs(&out), expected, "{range:?}");
+            }
+        }
+    }
+}
+
+#[test]
 fn irregular_replicas_give_the_same_samples_in_any_range() {
     // cAdvisor exposes the times of its measurements, which are 10 to 20 s apart.
     let next = |t: &i64| Some(t + 10 + t * t * 7_919 % 1_009 % 11).filter(|t| *t < 7_200);
