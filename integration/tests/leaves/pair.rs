@@ -17,6 +17,7 @@ fn labels(name: &str, instance: &str, job: &str, code: &str) -> Labels {
 fn with_targets(replica: i64) -> Scrapes {
     let mut all = Scrapes::new();
     let mut sizes: BTreeMap<(String, String), BTreeMap<i64, f64>> = BTreeMap::new();
+    let mut added = sizes.clone();
     for (own, samples) in scrape(replica, 30_000).into_iter().filter(|(own, _)| own.metric_name() == "requests_total") {
         let [instance, job, code] = ["instance", "job", "code"].map(|name| own.get(name).unwrap());
         // One target has fewer series in the first replica.
@@ -30,6 +31,17 @@ fn with_targets(replica: i64) -> Scrapes {
             let earlier = samples.iter().map(|(time, value)| (time - 1_200_000, *value));
             all.insert(labels("requests_total", instance, job, code), earlier.collect());
         }
+        // These targets are load balancers. The first one keeps each replica on another pod, and the second one swaps the pods.
+        for (instance, swapped) in [("10.0.0.43:80", i64::MAX), ("10.0.0.44:80", minutes(0..70 + 4 * replica).maxt)] {
+            for (time, value) in samples.iter().filter(|_| own.get("instance") == Some(instance)) {
+                let pod = format!("{code}-pod-{}", (replica + i64::from(*time > swapped)) % 2);
+                let series = all.entry(labels("requests_total", instance, job, &pod)).or_default();
+                let is_new = series.is_empty();
+                series.push((*time, *value));
+                *added.entry((instance.to_owned(), job.to_owned())).or_default().entry(*time).or_default() +=
+                    f64::from(is_new);
+            }
+        }
         // These series belong to no target.
         if replica == 1 && instance == "10.0.0.42:80" {
             all.extend(
@@ -37,6 +49,9 @@ fn with_targets(replica: i64) -> Scrapes {
                     .map(|instance| (labels("requests_total", instance, "pushed", code), samples.clone())),
             );
         }
+    }
+    for ((instance, job), added) in added {
+        all.insert(labels("scrape_series_added", &instance, &job, ""), added.into_iter().collect());
     }
     for ((instance, job), sizes) in sizes {
         all.insert(
@@ -49,19 +64,27 @@ fn with_targets(replica: i64) -> Scrapes {
 }
 
 /// Compares random queries, and returns the number of those that a leaf has answered. Each replica has one of `configs`.
+/// With the flag [`RECEIVER`], it has the later samples in memory.
 async fn compare(configs: [&str; 2], flags: &[&str], count: usize) -> usize {
     let stage = Stage::new();
     let start = async |replica: usize| {
-        let block = scrapes::block(&stage.folder(), &with_targets(replica as i64), minutes(0..120)).unwrap();
+        let all = with_targets(replica as i64);
+        let in_block = if flags.contains(&RECEIVER) { 50 } else { 120 };
+        let block = scrapes::block(&stage.folder(), &all, minutes(0..in_block)).unwrap();
         let config =
             format!("global: {{external_labels: {{cluster: east, replica: r{replica}}}}}\n{}", configs[replica]);
         let builder = Prometheus::builder().version(Version::Three).config(&config).blocks(&block);
-        flags.iter().fold(builder, |builder, flag| builder.arg(flag)).start().await.unwrap()
+        let prometheus = flags.iter().fold(builder, |builder, flag| builder.arg(flag)).start().await.unwrap();
+        scrapes::push(&prometheus.url(), &all, minutes(in_block..120)).await.unwrap();
+        prometheus
     };
     let (first, second) = tokio::join!(start(0), start(1));
     let sidecars = [stage.beside(&first, &[]).await, stage.beside(&second, &[]).await];
     let twins = stage.twins(&sidecars.each_ref(), &[]).await;
     twins.same(&instant("sum(count_over_time(requests_total[3m]))", 42), &[]).await;
+    for minute in [50, 72, 77, 110] {
+        twins.same(&instant("sum by (code) (count_over_time(requests_total[10m]))", minute), &[]).await;
+    }
     let mut random = StdRng::seed_from_u64(farview_testkit::seed());
     for _ in 0..count {
         let mut pick = |all: &[&'static str]| all[random.random_range(0..all.len())];
@@ -91,6 +114,12 @@ async fn compare(configs: [&str; 2], flags: &[&str], count: usize) -> usize {
 async fn other_targets_missed_scrapes_and_pushed_series_are_read_from_both_replicas() {
     let answers = compare(["scrape_configs: [{job_name: other, honor_labels: true}]"; 2], &[], 60).await;
     assert!(answers > 15, "{answers}");
+}
+
+#[tokio::test]
+async fn other_series_of_a_target_are_also_found_in_the_memory_of_the_replicas() {
+    let answers = compare([""; 2], &[RECEIVER], 40).await;
+    assert!(answers > 10, "{answers}");
 }
 
 #[tokio::test]

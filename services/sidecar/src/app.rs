@@ -8,6 +8,7 @@ use crate::info::SidecarInfo;
 use crate::metrics::{Metrics, ReloaderMetrics};
 use crate::proxy::Proxy;
 use crate::reloader::Reloader;
+use crate::scraping::{ScrapingMethod, TargetSeries};
 use crate::siblings::{LocalSidecar, Siblings};
 use crate::state::CurrentSnapshot;
 use crate::store::{Limits, PrometheusStore};
@@ -166,11 +167,12 @@ impl farview_bootstrap::App for App {
             request_bytes: store.limits.request_bytes,
             timeout,
         };
+        let series = TargetSeries::new(Arc::clone(&store.timeline), store.head.folder.clone());
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(LeafService::server(Arc::<PrometheusStore>::clone(&store), limits))
             .add_service(farview_bootstrap::JsonServer(crate::inventory::DigestMethod(Arc::clone(&store))))
             .add_service(farview_bootstrap::JsonServer(crate::lists::ListsMethod(Arc::clone(&store))))
-            .add_service(farview_bootstrap::JsonServer(crate::scraping::ScrapingMethod::new(Arc::clone(&store))))
+            .add_service(farview_bootstrap::JsonServer(ScrapingMethod::new(Arc::clone(&store), series)))
             .add_service(StoreServer::new(store))
             .add_service(InfoServer::new(info.clone()))
             .add_service(fingerprints::server(Arc::new(info)))

@@ -6,6 +6,7 @@
 //! - [`store`] implements StoreAPI. It evaluates matchers on external labels itself, and reads finished blocks from the [`disk`] and newer
 //!   samples from Prometheus over remote read. Its `relay` adds the external labels to the result in sorted order.
 //! - [`aggregate`] lets Prometheus evaluate simple instant aggregations.
+//! - [`scraping`] describes the series of each target, so that query services can compare the replicas of a pair.
 //! - [`proxy`] serves the other gRPC APIs from Prometheus' HTTP API, and [`info`] announces what the sidecar serves.
 //! - [`siblings`] detects other sidecars that announce the same labels.
 //! - [`upload`] ships finished blocks to a bucket.

@@ -1,12 +1,16 @@
-//! Tells query services how Prometheus turns a scrape into series, so that they know whether one replica can answer for the other.
+//! Tells query services which series Prometheus has made from its scrapes, so that they know whether one replica can answer for the other.
+
+mod series;
 
 use crate::store::PrometheusStore;
 use farview_bootstrap::JsonMethod;
+use farview_model::TimeRange;
+use farview_storeapi::StoreError;
 use farview_storeapi::fingerprints::hash;
-use farview_storeapi::{StoreError, inventory};
-use jiff::{SignedDuration, Timestamp};
+use farview_storeapi::inventory::{self, TargetDigest};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+pub(crate) use series::TargetSeries;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -16,25 +20,20 @@ use tonic::Status;
 /// Time for which the settings are reused. Reading them costs as much as a query of some thousand series.
 const MAX_AGE: Duration = Duration::from_secs(5);
 
-/// Maximum time from the start of Prometheus until it first loads its configuration.
-const MAX_START: SignedDuration = SignedDuration::from_mins(10);
-
 /// The answer to a query service.
-#[derive(Clone, Serialize)]
-pub(crate) struct Settings {
-    /// It is equal for servers that make the same series from the same scrape.
-    digest: u64,
-    /// The time of the last reload, in ms. Earlier scrapes may have had other settings.
-    since: i64,
-    /// The jobs whose series may have the labels of other targets.
-    proxy_jobs: BTreeSet<String>,
+#[derive(Serialize)]
+pub(crate) struct Scraping {
+    #[serde(flatten)]
+    settings: Settings,
+    targets: Vec<TargetDigest>,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Runtime {
-    start_time: String,
-    last_config_time: String,
+#[derive(Clone, Serialize)]
+struct Settings {
+    /// It is equal for servers that make the same samples from the same scrape.
+    digest: u64,
+    /// The jobs whose series may have the labels of other targets.
+    proxy_jobs: BTreeSet<String>,
 }
 
 #[derive(Deserialize)]
@@ -86,43 +85,26 @@ type Reading = (Option<Settings>, Instant);
 #[derive(Clone)]
 pub(crate) struct ScrapingMethod {
     store: Arc<PrometheusStore>,
-    started: Timestamp,
+    series: Arc<TargetSeries>,
     settings: Arc<Mutex<Option<Reading>>>,
 }
 
 impl ScrapingMethod {
-    pub(crate) fn new(store: Arc<PrometheusStore>) -> Self {
-        Self { store, started: Timestamp::now(), settings: Arc::default() }
+    pub(crate) fn new(store: Arc<PrometheusStore>, series: TargetSeries) -> Self {
+        Self { store, series: Arc::new(series), settings: Arc::default() }
     }
 
     async fn settings(&self) -> Result<Option<Settings>, StoreError> {
-        let since = self.last_reload().await?;
         let mut known = self.settings.lock().await;
-        if let Some((settings, _)) = known.as_ref().filter(|(_, time)| time.elapsed() < MAX_AGE)
-            && settings.as_ref().is_none_or(|settings| settings.since == since)
-        {
+        if let Some((settings, _)) = known.as_ref().filter(|(_, time)| time.elapsed() < MAX_AGE) {
             return Ok(settings.clone());
         }
-        let settings = self.read_settings(since).await?;
+        let settings = self.read_settings().await?;
         *known = Some((settings.clone(), Instant::now()));
         Ok(settings)
     }
 
-    /// Returns the value of [`Settings::since`].
-    async fn last_reload(&self) -> Result<i64, StoreError> {
-        let runtime: Runtime =
-            self.store.prometheus.get("/api/v1/status/runtimeinfo", &[], self.store.limits.timeout).await?.0;
-        let [Ok(start), Ok(loaded)] =
-            [runtime.start_time, runtime.last_config_time].map(|time| time.parse::<Timestamp>())
-        else {
-            return Ok(i64::MAX);
-        };
-        let is_reloaded = loaded > self.started || loaded.duration_since(start) > MAX_START;
-        // Prometheus reports whole seconds.
-        Ok(if is_reloaded { loaded.as_millisecond() + 1_000 } else { i64::MIN })
-    }
-
-    async fn read_settings(&self, since: i64) -> Result<Option<Settings>, StoreError> {
+    async fn read_settings(&self) -> Result<Option<Settings>, StoreError> {
         let PrometheusStore { prometheus, limits, .. } = &*self.store;
         let configuration: Configuration = prometheus.configuration(limits.timeout).await?;
         let flags = prometheus.flags(limits.timeout).await?;
@@ -135,13 +117,7 @@ impl ScrapingMethod {
             proxy_jobs.insert(pool.to_owned());
             proxy_jobs.extend(targets.into_iter().filter_map(|mut target| target.labels.remove("job")));
         }
-        // Version 3 writes the label `le` in another way.
-        let is_version_3 = self.store.ready()?.supports_utf8_names;
-        Ok(Some(Settings {
-            digest: hash((configuration.digest(), flags.get("enable-feature"), is_version_3)),
-            since,
-            proxy_jobs,
-        }))
+        Ok(Some(Settings { digest: hash((configuration.digest(), flags.get("enable-feature"))), proxy_jobs }))
     }
 
     async fn records_any(&self, metrics: &[String]) -> Result<bool, StoreError> {
@@ -159,11 +135,16 @@ impl JsonMethod for ScrapingMethod {
     const SERVICE: &'static str = "farview.Scraping";
     const PATH: &'static str = inventory::SCRAPING_PATH;
     type Request = String;
-    type Response = Option<Settings>;
+    type Response = Option<Scraping>;
 
-    async fn call(&self, metrics: String) -> Result<Option<Settings>, Status> {
-        let metrics: Vec<String> =
-            serde_json::from_str(&metrics).map_err(|error| Status::invalid_argument(error.to_string()))?;
-        Ok(if self.records_any(&metrics).await? { None } else { self.settings().await? })
+    async fn call(&self, request: String) -> Result<Option<Scraping>, Status> {
+        let (metrics, mint, maxt): (Vec<String>, i64, i64) =
+            serde_json::from_str(&request).map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let Some(settings) = self.settings().await? else { return Ok(None) };
+        if self.records_any(&metrics).await? {
+            return Ok(None);
+        }
+        let targets = self.series.digests(metrics, TimeRange::new(mint, maxt)).await;
+        Ok(targets.map(|targets| Scraping { settings, targets }))
     }
 }

@@ -6,7 +6,7 @@
 //! For example, the first replica has missed one scrape of `10.0.0.7:80`. Its sidecar then evaluates the aggregation for
 //! `instance!~"|10.0.0.7:80"`. The query service reads the series of that target, and those without any, from both replicas.
 //!
-//! The invariant: a target is left to the first replica only if that has all its [scrapes](scrapes), and makes the same series from them. So only
+//! The invariant: a target is left to the first replica only if that has all its [scrapes](scrapes), and the same digest of its series. So only
 //! a series that begins or ends between the scrapes of the two replicas can lack a sample.
 
 mod scrapes;
@@ -19,11 +19,12 @@ use farview_leaf::Settings;
 use farview_model::{ErrorKind, METRIC_NAME, MatchOp, Matcher, TimeRange, metric_of};
 use farview_promql::divide::Divisible;
 use farview_series::DedupFunc;
-use farview_storeapi::{Frame, LabelsRequest, SelectRequest, StoreClient, StoreError, inventory};
+use farview_storeapi::inventory::{self, TargetDigest};
+use farview_storeapi::{Frame, SelectRequest, StoreClient, StoreError};
 use futures::TryStreamExt;
 use futures::future::try_join_all;
 use scrapes::Scrapes;
-use std::collections::BTreeSet;
+use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -31,8 +32,6 @@ use std::sync::Arc;
 pub(super) const INSTANCE: &str = "instance";
 /// Maximum number of instances in a matcher.
 const MAX_INSTANCES: usize = 5_000;
-/// Maximum age of a sample with its own timestamp that Prometheus accepts in a scrape, in ms.
-const MAX_SAMPLE_AGE: i64 = 3_600_000;
 /// Minimum number of series for each target from which the comparison costs less than it saves.
 const MIN_SERIES: f64 = 8.0;
 
@@ -56,22 +55,20 @@ pub(super) struct Pair {
 #[derive(serde::Deserialize)]
 struct Scraping {
     digest: u64,
-    since: i64,
     proxy_jobs: BTreeSet<String>,
+    targets: HashSet<TargetDigest>,
 }
 
-/// The settings, scrapes and matching instances of one replica.
+/// The settings, scrapes and series of one replica.
 #[derive(Default)]
 struct Replica {
-    /// `None` if the settings for the requested times are unknown.
+    /// `None` if the replica cannot be compared.
     digest: Option<u64>,
     /// The jobs whose series may have the labels of other targets.
     proxy_jobs: BTreeSet<String>,
     scrapes: Scrapes,
-    /// The instances of each selector.
-    instances: Vec<BTreeSet<String>>,
-    /// The instances of the series whose job has no target, such as those of a Pushgateway.
-    unscraped: BTreeSet<String>,
+    /// The targets that have series of the metrics.
+    targets: HashSet<TargetDigest>,
 }
 
 fn any_of<'a>(name: &str, values: impl IntoIterator<Item = &'a str>) -> Result<Matcher, StoreError> {
@@ -115,9 +112,9 @@ impl Pair {
         }
         let kind = Kind::Optional(fanout.calls.timing.patience(run.remaining()), "an eighth of the timeouts");
         let targets = &targets;
-        let reads = self.replicas.chunks(1).enumerate().map(|(rank, endpoint)| async move {
+        let reads = self.replicas.chunks(1).map(|endpoint| async move {
             let mut call = fanout.calls.to(endpoint, run, kind);
-            call.send(|to| self.read(to, run, targets, group, rank == 0)).await.map(|(replica, _)| replica)
+            call.send(|to| self.read(to, run, targets, group)).await.map(|(replica, _)| replica)
         });
         let replicas = try_join_all(Vec::from_iter(reads)).await?;
         fanout.sizes.record(targets, self.range, replicas.iter().map(|one| one.scrapes.chunks).sum(), false);
@@ -136,15 +133,16 @@ impl Pair {
             {
                 return Ok(None);
             }
-            of_both.extend(other.unscraped.iter().map(String::as_str));
-            for (own, theirs) in first.instances.iter().zip(&other.instances) {
-                let lacks = |instance: &&String| {
-                    !own.contains(*instance) || !first.scrapes.has_all_of(&other.scrapes, instance, range)
-                };
-                of_both.extend(theirs.iter().filter(lacks).map(String::as_str));
-            }
+            let scraped_jobs = other.scrapes.jobs();
+            // The series of a job without targets, such as those of a Pushgateway, have gaps of their own.
+            let lacks = |target @ (job, instance, _): &&TargetDigest| {
+                !first.targets.contains(*target)
+                    || !scraped_jobs.contains(job.as_str())
+                    || !first.scrapes.has_all_of(&other.scrapes, instance, range)
+            };
+            of_both.extend(other.targets.iter().filter(lacks).map(|(_, instance, _)| instance.as_str()));
         }
-        let saves_something = first.instances.iter().flatten().any(|instance| !of_both.contains(instance.as_str()));
+        let saves_something = first.targets.iter().any(|(_, instance, _)| !of_both.contains(instance.as_str()));
         (saves_something && of_both.len() <= MAX_INSTANCES).then(|| any_of(INSTANCE, of_both)).transpose()
     }
 
@@ -154,26 +152,22 @@ impl Pair {
         run: &QueryRun,
         targets: &[Matcher],
         group: &[Matcher],
-        is_first: bool,
     ) -> Result<Replica, StoreError> {
         let metrics = Vec::from_iter(self.selectors.iter().filter_map(|matchers| metric_of(matchers)));
-        let settings: Option<Scraping> = farview_bootstrap::call_json(
-            to.channel.clone(),
-            inventory::SCRAPING_PATH,
-            serde_json::json!(metrics).to_string(),
-        )
-        .await?;
-        let Some(Scraping { digest, proxy_jobs, .. }) = settings.filter(|settings| settings.since <= self.range.mint)
-        else {
+        let request = serde_json::json!((metrics, self.range.mint, self.range.maxt)).to_string();
+        let scraping = farview_bootstrap::call_json(to.channel.clone(), inventory::SCRAPING_PATH, request).await?;
+        let Some(Scraping { digest, proxy_jobs, targets: mut digests }) = scraping else {
             return Ok(Replica::default());
         };
+        let matches = |name: &str, value: &str| targets.iter().all(|one| one.name() != name || one.matches(value));
+        digests.retain(|(job, instance, _)| matches("job", job) && matches(INSTANCE, instance));
         let targets = if proxy_jobs.is_empty() { targets } else { group };
-        let mut replica = Replica { digest: Some(digest), proxy_jobs, ..Replica::default() };
+        let mut replica = Replica { digest: Some(digest), proxy_jobs, targets: digests, scrapes: Scrapes::default() };
         let client = StoreClient::new(to.channel);
         let incomplete = || StoreError::new(ErrorKind::Unavailable, "a replica has a warning");
         let mut held = run.budget.reserve(0)?;
-        let scraped = TimeRange::new(self.range.mint, self.range.maxt.saturating_add(MAX_SAMPLE_AGE));
-        for metric in scrapes::METRICS {
+        for (metric, reach) in scrapes::METRICS {
+            let scraped = TimeRange::new(self.range.mint, self.range.maxt.saturating_add(reach));
             let all = SelectRequest::new(scraped, [targets, &[Matcher::equal(METRIC_NAME, metric)]].concat());
             let request =
                 SelectRequest { without_replica_labels: run.replica_labels.clone(), takes_infos: true, ..all };
@@ -185,15 +179,6 @@ impl Pair {
                     Frame::Warning(_) => return Err(incomplete()),
                     Frame::Hints(_) => {}
                 }
-            }
-        }
-        let other_jobs = any_of("job", replica.scrapes.jobs())?.negated();
-        for selector in &self.selectors {
-            let mut request = LabelsRequest::values(INSTANCE, self.range, selector.clone());
-            replica.instances.push(client.label_values(&request, &to.options).await?.values.into_iter().collect());
-            if !is_first {
-                request.matchers.push(other_jobs.clone());
-                replica.unscraped.extend(client.label_values(&request, &to.options).await?.values);
             }
         }
         Ok(replica)

@@ -8,9 +8,12 @@ use std::collections::BTreeSet;
 /// The gRPC method that returns the digest, as a JSON number.
 pub const DIGEST_PATH: &str = "/farview.Inventory/Digest";
 
-/// The gRPC method that takes a JSON list of metric names. It describes how the server makes series from its scrapes, or returns null if
-/// scrapes do not account for all samples of the metrics.
+/// The gRPC method that takes a JSON list of metric names, a start and an end in ms. It describes the series that the server has made from
+/// its scrapes, or returns null if scrapes do not account for all samples of the metrics.
 pub const SCRAPING_PATH: &str = "/farview.Scraping/Digest";
+
+/// A job, an instance, and a value that is equal for replicas with the same series of this target.
+pub type TargetDigest = (String, String, u64);
 
 /// Maximum age of a target's last sample, ms. Older targets are ignored.
 const TARGET_MAX_AGE: i64 = 300_000;

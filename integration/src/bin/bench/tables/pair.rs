@@ -39,8 +39,11 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
         }
         subjects.push(Subject::new(peer.clone(), [&first.process]).within(TOLERANCE));
         let request = Request::instant(&questions::p99("5m"), range.maxt);
-        // A query service learns the size of a query from its first answer.
-        subjects[0].ask(&request).await?;
+        // A query service learns the size of a query from its first answer. For the second one, the sidecars read the series in their logs.
+        for _ in 0..2 {
+            subjects[0].ask(&request).await?;
+        }
+        usage::idle(&subjects[0].pids).await?;
         let (figures, _) = questions::measure_one(run, &subjects, &Question::new("p99", request)).await?;
         table.row(&format!("{}, {state}", data::active_series(mesh, range.maxt)), figures.iter().map(|[cpu, ..]| *cpu));
     }

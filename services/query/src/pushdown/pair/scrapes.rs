@@ -4,8 +4,18 @@ use farview_model::{Labels, METRIC_NAME, Samples, TimeRange};
 use farview_series::{AggrChunk, ChunkSeries};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// The metrics that tell whether a scrape has succeeded, and how many samples it has stored.
-pub(super) const METRICS: [&str; 2] = ["up", "scrape_samples_post_metric_relabeling"];
+/// Maximum age of a sample with its own timestamp that Prometheus accepts in a scrape, in ms.
+const MAX_SAMPLE_AGE: i64 = 3_600_000;
+/// Maximum time after the end of a query whose series can be in a digest, in ms. Prometheus has this time in memory.
+const DIGEST_REACH: i64 = 3 * 3_600_000;
+
+/// The metrics that tell whether a scrape has succeeded, how many samples it has stored, and how many of its series were new. Each has the
+/// time after the end of a query for which it is compared, in ms.
+pub(super) const METRICS: [(&str, i64); 3] = [
+    ("up", MAX_SAMPLE_AGE),
+    ("scrape_samples_post_metric_relabeling", MAX_SAMPLE_AGE),
+    ("scrape_series_added", DIGEST_REACH),
+];
 
 /// Reports whether a metric has samples for failed scrapes too.
 pub(super) fn is_about_scrape(metric: &str) -> bool {
@@ -13,7 +23,7 @@ pub(super) fn is_about_scrape(metric: &str) -> bool {
 }
 
 /// The chunks of each of the [`METRICS`].
-type Target = [Vec<AggrChunk>; 2];
+type Target = [Vec<AggrChunk>; 3];
 
 /// The scrapes of one replica.
 #[derive(Default)]
@@ -26,10 +36,10 @@ pub(super) struct Scrapes {
 
 impl Scrapes {
     pub(super) fn add(&mut self, ChunkSeries { labels, chunks }: ChunkSeries) {
-        let is_up = labels.metric_name() == METRICS[0];
-        self.chunks += if is_up { chunks.len() as u64 } else { 0 };
+        let Some(metric) = METRICS.iter().position(|(name, _)| *name == labels.metric_name()) else { return };
+        self.chunks += if metric == 0 { chunks.len() as u64 } else { 0 };
         let targets = self.targets.entry(labels.get("instance").unwrap_or_default().to_owned()).or_default();
-        targets.entry(labels.without(|name| name == METRIC_NAME)).or_default()[usize::from(!is_up)].extend(chunks);
+        targets.entry(labels.without(|name| name == METRIC_NAME)).or_default()[metric].extend(chunks);
     }
 
     pub(super) fn jobs(&self) -> BTreeSet<&str> {
@@ -38,7 +48,7 @@ impl Scrapes {
 
     /// Returns the instances of these jobs that have a successful scrape.
     pub(super) fn scraped_instances(&self, jobs: &BTreeSet<String>, range: TimeRange) -> impl Iterator<Item = &str> {
-        let is_scraped = move |(labels, [up, _]): (&Labels, &Target)| {
+        let is_scraped = move |(labels, [up, ..]): (&Labels, &Target)| {
             jobs.contains(labels.get("job").unwrap_or_default())
                 && decode(up, range).is_none_or(|up| up.values.contains(&1.0))
         };
@@ -70,7 +80,12 @@ fn compare(own: &Target, theirs: &Target, range: TimeRange) -> Option<bool> {
     let up = decode(&own[0], range)?;
     let is_complete = up.values.iter().all(|value| *value == 1.0)
         && has_no_gap(&up.timestamps, &decode(&theirs[0], range)?.timestamps, range)?;
-    Some(is_complete && has_same_sizes(&decode(&own[1], range)?, &decode(&theirs[1], range)?))
+    let onwards = TimeRange::new(range.mint, i64::MAX);
+    Some(
+        is_complete
+            && has_same_sizes(&decode(&own[1], range)?, &decode(&theirs[1], range)?)
+            && has_same_changes(&decode(&own[2], onwards)?, &decode(&theirs[2], onwards)?),
+    )
 }
 
 /// Reports whether the scrapes fill the range evenly, and the other replica does not scrape faster.
@@ -87,13 +102,22 @@ fn has_no_gap(own: &[i64], theirs: &[i64], range: TimeRange) -> Option<bool> {
     )
 }
 
+/// Calls `check` for each positive value of the other replica, with the own values before and after it. Reports whether all pass.
+fn all_pass(own: &Samples, theirs: &Samples, check: impl Fn(&[f64], f64) -> bool) -> bool {
+    theirs.timestamps.iter().zip(&theirs.values).filter(|(_, value)| **value > 0.0).all(|(time, value)| {
+        let next = own.timestamps.partition_point(|own| own < time);
+        check(&own.values[next.saturating_sub(1)..own.values.len().min(next + 1)], *value)
+    })
+}
+
 /// Reports whether each scrape of the other replica has as many samples as an own one before or after it, or a number in between.
 fn has_same_sizes(own: &Samples, theirs: &Samples) -> bool {
-    theirs.timestamps.iter().zip(&theirs.values).filter(|(_, size)| **size > 0.0).all(|(time, size)| {
-        let next = own.timestamps.partition_point(|own| own < time);
-        let near = &own.values[next.saturating_sub(1)..own.values.len().min(next + 1)];
-        near.iter().any(|own| own <= size) && near.iter().any(|own| own >= size)
-    })
+    all_pass(own, theirs, |near, size| near.iter().any(|own| *own <= size) && near.iter().any(|own| *own >= size))
+}
+
+/// Reports whether this replica has got new series whenever the other one has. Otherwise they may have the same series at different times.
+fn has_same_changes(own: &Samples, theirs: &Samples) -> bool {
+    all_pass(own, theirs, |near, _| near.iter().any(|added| *added > 0.0))
 }
 
 #[cfg(test)]
