@@ -9,6 +9,7 @@ use farview_integration::process::http;
 use farview_integration::{Farview, blocks, remote_write};
 use farview_model::time::unix_millis;
 use farview_model::{FloatHistogram, Labels, Series, Span, TimeRange};
+use farview_testkit::link::Link;
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::until;
 use farview_workload::Mesh;
@@ -18,7 +19,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{Rng, SeedableRng};
 use std::cell::Cell;
 use std::path::PathBuf;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 const RATES: &str = PANELS[0];
 /// Length of the requested ranges. The cache keeps a list only for four whole blocks of two hours that no Prometheus can change any more.
@@ -113,7 +114,9 @@ struct World {
 /// The query services.
 struct Services {
     query: Farview,
+    /// It is too far from `query` to wait for timelines.
     global: Farview,
+    _link: Link,
     /// It uses neither leaves nor a cache.
     plain: Farview,
 }
@@ -176,7 +179,10 @@ impl World {
         let query = stage.query(&endpoints, &FLAGS).await;
         let plain =
             stage.query(&endpoints, &[&FLAGS[..], &["--query.leaves=false", "--query.cache-size=0"]].concat()).await;
-        let services = Services { global: stage.query(&[&query], &FLAGS).await, query, plain };
+        let link = Link::distant(query.grpc, Duration::from_millis(30)).unwrap();
+        let endpoint = format!("--endpoint={}", link.address);
+        let global = stage.query(&[], &[&FLAGS[..], &[&endpoint]].concat()).await;
+        let services = Services { global, _link: link, query, plain };
         let (rng, _journals) = (StdRng::seed_from_u64(seed), [receiver, ruler]);
         (Self { stage, rng, now, on_disk, head, servers, sidecars, store, push, _journals }, services)
     }

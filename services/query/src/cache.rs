@@ -112,7 +112,10 @@ impl Cache {
     /// # Errors
     /// The reason why the state is unknown.
     async fn timeline(&self, run: &Arc<QueryRun>, request: &FingerprintsRequest) -> Result<Timeline, &'static str> {
-        earlier::current(&self.engine.fanout, run, request).await
+        let began = tokio::time::Instant::now();
+        let timeline = earlier::current(&self.engine.fanout, run, request).await?;
+        self.earlier.record(&timeline, began.elapsed());
+        Ok(timeline)
     }
 
     /// Returns a function that makes the keys of the entries for a question. The keys contain no text from users.

@@ -4,6 +4,7 @@ use super::entry::{Entry, cut};
 use super::parts::{CachedSteps, Steps, outside};
 use super::storage::Storage;
 use super::{Cache, Status, earlier};
+use crate::endpoints::Endpoint;
 use crate::endpoints::timeline::Timeline;
 use crate::evaluate::QueryError;
 use crate::evaluate::evaluated::Evaluated;
@@ -176,7 +177,10 @@ impl Cache {
             Ok(scope) => scope,
             Err(reason) => return self.without_cache(run, query, Status::Bypass(reason)).await,
         };
-        if self.engine.fanout.endpoints.announcements().iter().any(|info| info.role() == Role::Query) {
+        let endpoints = self.engine.fanout.endpoints.all();
+        let is_query =
+            |endpoint: &&Endpoint| endpoint.live.as_ref().is_some_and(|live| live.identity.role() == Role::Query);
+        if !self.earlier.are_near(endpoints.iter().filter(is_query).map(|endpoint| endpoint.address.as_str())) {
             return Box::pin(self.in_one_round_trip(storage, run, query, scope)).await;
         }
         let timeline = self.timeline(run, &scope.request).await;

@@ -86,6 +86,11 @@ impl Timeline {
         this
     }
 
+    /// Returns the addresses of the endpoints that have answered.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = &str> {
+        self.answers.iter().filter(|(_, answer)| answer.is_some()).map(|(address, _)| address.as_str())
+    }
+
     fn add(&mut self, endpoint: &Endpoint, info: &EndpointInfo, answer: &Fingerprints) {
         self.is_current &= answer.data_version == info.data_version;
         for (labels, all) in &answer.sets {
