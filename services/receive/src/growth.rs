@@ -57,7 +57,8 @@ fn start_of_newest(series: &[SeriesRef<'_>]) -> Option<i64> {
 
 /// Returns the number of series whose targets still send samples. Those that a rollout has left without stale markers do not count.
 ///
-/// It takes some time to see that a target has ended. New targets may therefore be the successors of the others, and only the larger part counts.
+/// It takes some time to see that a target has ended. New targets may therefore be the successors of the others of their job, and only the
+/// larger part of each job counts.
 pub(crate) fn count_live(series: &[SeriesRef<'_>]) -> usize {
     let mut targets: HashMap<Target<'_>, (usize, TimeRange)> = HashMap::new();
     for one in series {
@@ -67,11 +68,11 @@ pub(crate) fn count_live(series: &[SeriesRef<'_>]) -> usize {
     }
     let newest = targets.values().map(|(_, times)| times.maxt).max().unwrap_or(0);
     let is_recent = |time: i64| newest.saturating_sub(time) <= LIVE_FOR;
-    let count = |is_new: bool| -> usize {
-        let own = targets.values().filter(|(_, times)| is_recent(times.maxt) && is_recent(times.mint) == is_new);
-        own.map(|(count, _)| count).sum()
-    };
-    count(true).max(count(false))
+    let mut jobs: HashMap<[&str; 2], [usize; 2]> = HashMap::new();
+    for ([job, .., cluster], (count, times)) in targets.into_iter().filter(|(_, (_, times))| is_recent(times.maxt)) {
+        jobs.entry([job, cluster]).or_default()[usize::from(is_recent(times.mint))] += count;
+    }
+    jobs.into_values().map(|[old, new]| old.max(new)).sum()
 }
 
 /// Returns the targets that have grown most, if they have added at least `min_growth` series together.
@@ -102,7 +103,7 @@ pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> 
     if grown.len() > MAX_TARGETS {
         let old = series.iter().copied().filter(|one| one.range().mint < since).collect();
         let new = grown.into_iter().flat_map(|(_, parts)| parts.new).collect();
-        return Vec::from_iter(Parts { old, new }.cause(Vec::new()));
+        return Vec::from_iter(Parts { old, new }.common_cause());
     }
     let cause = |([job, instance, pod, cluster], parts): (Target<'a>, Parts<'a>)| {
         let pod = instance.is_empty().then_some(("pod", pod));
@@ -116,10 +117,21 @@ pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> 
 pub(crate) fn of_all_targets<'a>(series: &[SeriesRef<'a>]) -> Option<Cause<'a>> {
     let since = start_of_newest(series)?;
     let (old, new) = series.iter().partition(|one| one.range().mint < since);
-    Parts { old, new }.cause(Vec::new())
+    Parts { old, new }.common_cause()
 }
 
 impl<'a> Parts<'a> {
+    /// Describes the new series of many targets. If one job has most of them, for example with an ID in `instance`, the others are spared.
+    fn common_cause(mut self) -> Option<Cause<'a>> {
+        let mut counts: HashMap<&'a str, usize> = HashMap::new();
+        self.new.iter().filter_map(|one| one.get("job")).for_each(|job| *counts.entry(job).or_default() += 1);
+        let job = counts.into_iter().find(|(_, count)| count * 2 > self.new.len()).map(|(job, _)| job);
+        for part in [&mut self.old, &mut self.new] {
+            part.retain(|one| job.is_none() || one.get("job") == job);
+        }
+        self.cause(Vec::from_iter(job.map(|job| ("job", job))))
+    }
+
     /// Describes the new series as narrowly as possible: as those of one metric, as those of new metrics, or as all.
     fn cause(&self, target: Vec<(&'a str, &'a str)>) -> Option<Cause<'a>> {
         let mut metrics: HashMap<&str, Vec<SeriesRef<'a>>> = HashMap::new();
@@ -221,5 +233,18 @@ mod tests {
         let all = select(&[pods(0..300, 0..10, 0, requests), pods(0..300, 10..400, LATER, requests)]);
         let causes = grown_targets(&Vec::from_iter(all.iter()), 100);
         assert_eq!((causes.len(), causes[0].target.len(), &*causes[0].label.1), (1, 0, "id"));
+    }
+
+    #[test]
+    fn an_id_in_the_instances_of_a_job_counts_at_once_and_spares_the_other_jobs() {
+        let of_job = |job: &'static str, instances: usize, time: i64| {
+            let labels =
+                |at: usize| [(METRIC_NAME, "m".to_owned()), ("job", job.to_owned()), ("instance", at.to_string())];
+            Vec::from_iter((0..instances).map(|at| (Labels::from_pairs(labels(at)), time)))
+        };
+        let all = select(&[of_job("good", 600, 0), of_job("good", 600, LATER), of_job("bad", 450, LATER)]);
+        let all = Vec::from_iter(all.iter());
+        let cause = of_all_targets(&all).unwrap();
+        assert_eq!((count_live(&all), cause.target, &*cause.label.1), (1_050, vec![("job", "bad")], "instance"));
     }
 }
