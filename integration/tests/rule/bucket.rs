@@ -256,3 +256,46 @@ async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
         .unwrap();
     assert!(inbox.named("High").iter().all(Received::is_firing));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_without_an_offset_lacks_data_as_soon_as_its_sender_is_late() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "groups: [{name: a, rules: [{alert: Down, expr: 'last_over_time(up[45s]) == 0'}]}]";
+    let mut args = rule_arguments(dir, rules, &inbox);
+    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
+    args.push("--label=ruler=\"global\"".to_owned());
+    let _ruler = start(dir, "rule", addresses(), &args).await;
+    let last = now();
+    push_zeros(&url, &[("up", "west")], Vec::from_iter((0..240).rev().map(|scrape| last - scrape * 5_000))).await;
+    let names = |text: &'static str| {
+        move |alert: &Received| alert.annotations["missing_data"].as_str().is_some_and(|all| all.contains(text))
+    };
+    arrival(&inbox, "Down", last, names("west")).await;
+    all.until("up", &[], "a warning about the sender", |answer| !answer.warnings().is_empty()).await.unwrap();
+    arrival(&inbox, "Down", now(), Received::is_firing).await;
+    assert!(inbox.named("Down").iter().all(Received::is_firing));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn alerts_on_recorded_series_end_without_the_bucket_in_one_process_without_labels() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = empty_bucket(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let prometheus = farview_testkit::prometheus::Prometheus::builder().start().await.unwrap();
+    let mut args = rule_arguments(dir, RULES, &inbox);
+    args.extend([
+        format!("--prometheus.url={}", prometheus.url()),
+        format!("--tsdb.path={}/data", prometheus.dir().display()),
+        format!("--data-dir={}/data", dir.display()),
+        format!("--objstore.config={}", server.yaml("bucket")),
+    ]);
+    let all = start(dir, "all", addresses(), &args).await;
+    next_tick(&inbox).await;
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    all.until("own:time", &[], "a warning about the bucket", |answer| !answer.is_complete()).await.unwrap();
+    next_tick(&inbox).await;
+}

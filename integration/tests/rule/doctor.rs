@@ -58,3 +58,19 @@ async fn results_that_are_lost_on_their_way_are_found() {
     let unstored: &[&[&str]] = &[&[&writes]];
     tokio::join!(expect(&[&[]], false, &["results-not-visible"]), expect(unstored, true, &["results-not-stored"]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_with_remote_write_that_is_no_endpoint_is_found() {
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (all, url) = crate::receive::start_all(dir.path(), &["--no-farview.compaction"]).await;
+    let mut args = rule_arguments(dir.path(), RULES, &inbox);
+    args.push(format!("--query={}", all.url()));
+    args.push(format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"));
+    let _ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let is_found = async || {
+        let findings = all.get("/api/v1/doctor", &[("max_age", "0")]).await.unwrap();
+        findings.json.to_string().contains("ruler-not-an-endpoint")
+    };
+    farview_testkit::until("the finding", is_found).await;
+}

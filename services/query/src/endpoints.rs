@@ -433,7 +433,10 @@ impl Endpoints {
         // While a receiver is away, it is unknown how far the senders have got.
         let has_receivers = missing.iter().all(|one| one.replica_answers || Role::of(&one.component) != Role::Receive);
         let asks_receivers = criteria.api == Api::Store && criteria.store_matchers.is_empty();
+        let mut delayed = Vec::new();
         if has_receivers && asks_receivers {
+            delayed = ledger.delayed_senders(criteria, farview_host::now());
+            delayed.retain(|sender| self.selector.keeps(&sender.labels));
             missing.extend(ledger.late_senders(criteria, farview_host::now()));
         }
         drop(ledger);
@@ -478,7 +481,7 @@ impl Endpoints {
         }
         let stale =
             self.targets().into_iter().filter(|target| target.stale).map(|target| target.target.to_string()).collect();
-        Matching { chosen, spares, missing, skipped, known, stale, unserved, lost_label, second_addresses }
+        Matching { chosen, spares, missing, delayed, skipped, known, stale, unserved, lost_label, second_addresses }
     }
 
     /// Fills in the reason why each source is missing: its last error, or the addresses that its DNS name has now.
@@ -537,6 +540,8 @@ pub(crate) struct Matching {
     pub(crate) spares: Vec<Endpoint>,
     /// Data that are expected and unavailable.
     pub(crate) missing: Vec<Missing>,
+    /// Senders whose delay is unusual, but too short for a warning.
+    pub(crate) delayed: Vec<Missing>,
     /// Endpoints that are not queried, with the reasons.
     pub(crate) skipped: Vec<(String, &'static str)>,
     /// Total number of endpoints.

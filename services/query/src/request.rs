@@ -253,9 +253,9 @@ impl QueryRun {
         self.report.lock().add(Notice::warning(text));
     }
 
-    /// Adds a [hint](Notice::is_hint).
-    pub(crate) fn add_hint(&self, hint: Notice) {
-        self.report.lock().add(hint);
+    /// Adds an info of this service.
+    pub(crate) fn add_info(&self, info: Notice) {
+        self.report.lock().add(info);
     }
 
     /// Records an unavailable source: as an info if a replica answers for it, otherwise as a warning.

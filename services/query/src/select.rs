@@ -153,6 +153,9 @@ impl Fanout {
                 missing.gaps.iter().for_each(|gap| run.add_gap(&missing.address, *gap, criteria.range));
             }
         }
+        for sender in &matching.delayed {
+            run.add_info(farview_storeapi::notice::delayed(sender.into()));
+        }
         if let Some(until) = matching.unserved.filter(|_| run.is_outermost) {
             let text = format!(
                 "pushed samples until {} are only in the bucket, and no endpoint serves their blocks; wait until the stores have listed \
@@ -178,7 +181,7 @@ impl Fanout {
         }
         run.add_skipped(&matching.skipped);
         for address in &matching.second_addresses {
-            run.add_hint(farview_storeapi::notice::second_address(address));
+            run.add_info(farview_storeapi::notice::second_address(address));
         }
         for name in &matching.stale {
             run.warn(format!("the addresses of {name} have not been confirmed by DNS for over an hour"));

@@ -244,7 +244,7 @@ impl farview_bootstrap::App for App {
         let buffer = fit_memory("--farview.rule-buffer", results.buffer.get(), 25) as usize;
         let external_url = external_url(&config, &process)?;
         let shared = Arc::new(Shared {
-            client,
+            client: Arc::clone(&client),
             engine: Arc::new(Engine::new(options).context("start the engine")?),
             history,
             checkpoint: Checkpoint::open(&results.data_dir),
@@ -317,6 +317,9 @@ impl farview_bootstrap::App for App {
             grpc = farview_member::serve(grpc, store, shards);
         }
         let grpc = grpc.bind(&service.grpc, &process).await?;
+        if client.local.is_some() {
+            client.address.get_or_init(|| grpc.address().to_string());
+        }
         let http = HttpServer::bind(&service.http, routes(&config, api, journal, &process)?, &process).await?;
         Ok(Self { servers: Servers::new(process, service, http, Some(grpc)), manager, reloads })
     }

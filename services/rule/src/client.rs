@@ -13,7 +13,7 @@ use crate::client::missing_input::MissingInput;
 use crate::config::QueryFlags;
 use crate::servers::Servers;
 use farview_channels::{Channel, ServicePeers};
-use farview_facts::ruler::{METRICS_HEADER, READY_HEADER, UNSEEN_HEADER};
+use farview_facts::ruler::{METRICS_HEADER, READY_HEADER};
 use farview_httpclient::{describe, root_cause};
 use farview_model::Labels;
 use farview_model::number::push_time;
@@ -29,8 +29,8 @@ use prometheus_client::metrics::family::Family;
 use reqwest::header::HeaderValue;
 use reqwest::{Method, RequestBuilder, Response, StatusCode};
 use std::collections::{BTreeSet, HashMap};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep, timeout};
@@ -59,8 +59,8 @@ pub(crate) struct Query<'a> {
     pub(crate) resolution: Option<i64>,
     /// Maximum size of the answer in bytes, in addition to `--farview.rule-max-answer`.
     pub(crate) max_bytes: usize,
-    /// The name of this ruler if it does not find its results. The query service tells the doctor.
-    pub(crate) unseen_ruler: Option<&'a str>,
+    /// A header, and the name of this ruler as its value. The query service tells the doctor.
+    pub(crate) ruler: Option<(&'static str, &'a str)>,
     /// The value of [`attached::PARAMETER`].
     pub(crate) attached: Option<&'a str>,
 }
@@ -76,7 +76,7 @@ impl<'a> Query<'a> {
             lookback: 0,
             resolution: None,
             max_bytes: usize::MAX,
-            unseen_ruler: None,
+            ruler: None,
             attached: None,
         }
     }
@@ -119,11 +119,21 @@ impl Answer {
         let mut notice = Notice::parse(&text, crate::clock::now());
         meaning.inspect(|meaning| notice.decode_meaning(meaning));
         // Refused series never arrive, so waiting for them would only stop the rules.
-        let is_note = notice.is_info
+        let is_note = notice.is_info && !notice.is_about_delay()
             || text.starts_with("PromQL ")
             || matches!(notice.cause, Cause::NothingMatched | Cause::Refused)
             || text.ends_with(" annotations omitted");
         if is_note { self.notes.push(text) } else { self.missing.push(MissingInput::new(notice, replica_labels)) }
+    }
+
+    /// Adds an info. Only that about a late sender means missing data.
+    fn add_info(&mut self, text: String, meaning: Option<&str>, replica_labels: Option<&str>) {
+        let mut notice = Notice::info(&text);
+        meaning.inspect(|meaning| notice.decode_meaning(meaning));
+        match notice.is_about_delay() {
+            true => self.missing.push(MissingInput::new(notice, replica_labels)),
+            false => self.notes.push(text),
+        }
     }
 
     pub(crate) fn has_promql_warnings(&self) -> bool {
@@ -164,6 +174,8 @@ pub(crate) struct Client {
     pub(crate) local: Option<Local>,
     /// The external labels of this ruler. The results of its replicas never count as missing.
     pub(crate) ruler: Labels,
+    /// Its gRPC address, if the query service is in the same process.
+    pub(crate) address: OnceLock<String>,
     /// The value of [`METRICS_HEADER`]; 0 before the rules are loaded.
     pub(crate) metrics: AtomicU64,
     /// The metrics that its rules write. It knows itself which of their results wait.
@@ -193,6 +205,7 @@ impl Client {
             grpc,
             local: None,
             ruler: Labels::empty(),
+            address: OnceLock::new(),
             metrics: AtomicU64::new(0),
             written: Mutex::default(),
             method: if flags.method == "GET" { Method::GET } else { Method::POST },
@@ -398,8 +411,8 @@ impl Client {
         // Compression would cost more CPU time than the query.
         let request = request.header("accept-encoding", "identity").header("cache-control", caching);
         let request = request.header(METRICS_HEADER, self.metrics.load(Ordering::Relaxed));
-        let name = query.unseen_ruler.and_then(|name| HeaderValue::from_str(name).ok());
-        let request = name.into_iter().fold(request, |request, name| request.header(UNSEEN_HEADER, name));
+        let name = query.ruler.and_then(|(header, name)| Some((header, HeaderValue::from_str(name).ok()?)));
+        let request = name.into_iter().fold(request, |request, (header, name)| request.header(header, name));
         let parameters = self.parameters(query);
         if self.method(query) == Method::GET { request.query(&parameters) } else { request.form(&parameters) }
     }

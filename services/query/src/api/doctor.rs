@@ -9,7 +9,7 @@ use axum::extract::State;
 use axum::http::HeaderMap;
 use axum::response::Response;
 use farview_facts::query::Metrics;
-use farview_facts::ruler::{UNSEEN_HEADER, VISIBILITY_INTERVAL};
+use farview_facts::ruler::{NAME_HEADER, UNSEEN_HEADER, VISIBILITY_INTERVAL};
 use farview_facts::{Report, Reporter, Request};
 use farview_model::ErrorKind;
 use serde_json::json;
@@ -24,16 +24,16 @@ const MAX_AGE: i64 = 15_000;
 /// Time for which the largest metrics are reported again.
 const METRICS_MAX_AGE: Duration = Duration::from_secs(3_600);
 
-/// Maximum number of rulers in [`Doctor::unseen_rulers`].
+/// Maximum number of rulers in [`Doctor::rulers`].
 const MAX_RULERS: usize = 20;
 
 /// Makes one report at a time, and keeps the last one.
 pub(crate) struct Doctor {
     reporter: Reporter,
     last: Mutex<Last>,
-    /// The rulers that do not find their results in this service, with the time of their last query. They are usually no endpoints, so the doctor
-    /// cannot ask them.
-    unseen_rulers: parking_lot::Mutex<BTreeMap<String, Instant>>,
+    /// The rulers that use this service, with the time of their last query and whether they find their results. The doctor cannot ask those
+    /// that are no endpoints.
+    rulers: parking_lot::Mutex<BTreeMap<String, (Instant, bool)>>,
 }
 
 #[derive(Default)]
@@ -45,22 +45,23 @@ struct Last {
 
 impl Doctor {
     pub(crate) fn new(reporter: Reporter) -> Self {
-        Self { reporter, last: Mutex::default(), unseen_rulers: parking_lot::Mutex::default() }
+        Self { reporter, last: Mutex::default(), rulers: parking_lot::Mutex::default() }
     }
 
     /// Records the ruler that the headers of a query name, if they name one.
     pub(super) fn note_ruler(&self, headers: &HeaderMap) {
-        let Some(name) = headers.get(UNSEEN_HEADER).and_then(|value| value.to_str().ok()) else { return };
+        let unseen = headers.get(UNSEEN_HEADER);
+        let Some(name) = unseen.or(headers.get(NAME_HEADER)).and_then(|value| value.to_str().ok()) else { return };
         let mut rulers = self.recent_rulers();
         if rulers.len() < MAX_RULERS || rulers.contains_key(name) {
-            rulers.insert(name.to_owned(), Instant::now());
+            rulers.insert(name.to_owned(), (Instant::now(), unseen.is_none()));
         }
     }
 
-    fn recent_rulers(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, Instant>> {
-        let mut rulers = self.unseen_rulers.lock();
+    fn recent_rulers(&self) -> parking_lot::MutexGuard<'_, BTreeMap<String, (Instant, bool)>> {
+        let mut rulers = self.rulers.lock();
         // A ruler divides its queries among the query services.
-        rulers.retain(|_, last| last.elapsed() < 6 * VISIBILITY_INTERVAL);
+        rulers.retain(|_, (last, _)| last.elapsed() < 6 * VISIBILITY_INTERVAL);
         rulers
     }
 }
@@ -91,7 +92,10 @@ async fn report(api: Arc<Api>, params: &Params, max_age: Duration, complete: boo
         };
         let (mut report, metrics) = tokio::join!(api.doctor.reporter.full_report(request), metrics);
         let own = &mut report.services[0];
-        own.query.get_or_insert_default().unseen_rulers = api.doctor.recent_rulers().keys().cloned().collect();
+        let query = own.query.get_or_insert_default();
+        for (name, (_, finds_results)) in api.doctor.recent_rulers().iter() {
+            if *finds_results { &mut query.rulers } else { &mut query.unseen_rulers }.push(name.clone());
+        }
         match metrics.1.clone() {
             Ok(metrics) => own.query.get_or_insert_default().metrics = Some(metrics),
             Err(error) => own.unknown.push(format!("the largest metrics: {error}")),

@@ -225,7 +225,7 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
             end.push_str(&format!(",\"analysis\":{analysis}"));
         }
         if run.ruler_metrics.is_some() && !run.is_complete() {
-            let meanings = run.notices(false).into_iter().map(|notice| (notice.text.clone(), notice.encode_meaning()));
+            let meanings = run.notices(true).into_iter().map(|notice| (notice.text.clone(), notice.encode_meaning()));
             end.push_str(&format!(",\"notices\":{}", json!(BTreeMap::from_iter(meanings))));
         }
         if completeness {

@@ -2,6 +2,9 @@
 //!
 //! Each receiver announces what the series in its slots show. The ledger takes the furthest progress, and remembers a steady sender after
 //! its series have left the receivers.
+//!
+//! A delay of under a minute causes no warning. But `rate(x[1m])` is empty by then, and would end an alert. A delay that is unusual for a
+//! sender is therefore reported at once as an info, which rulers treat as missing data.
 
 use super::{EndpointCriteria, Ledger, Missing};
 use farview_model::time::{rfc3339_seconds, unix_millis};
@@ -15,6 +18,8 @@ use std::time::{Duration, SystemTime};
 const NORMAL_DELAY: i64 = 60_000;
 /// A sender that was behind has caught up at this delay beyond its scrape interval, or after [`NORMAL_DELAY`]. In ms.
 const CAUGHT_UP_AT: i64 = 15_000;
+/// A delay is unusual if it exceeds the longest one of an earlier minute by this time, in ms.
+const UNUSUAL_BY: i64 = 10_000;
 /// Time after which a silent sender is forgotten, in ms. By default, rulers make up missed evaluations for this time.
 const EXPECTED_FOR: i64 = 36 * 3_600_000;
 
@@ -33,6 +38,12 @@ pub(super) struct Sender {
     behind_at: Option<i64>,
     #[serde(skip)]
     backlog_after: Option<i64>,
+    /// The start of the current minute, and the longest delays in the last three minutes. The current one is the last.
+    #[serde(skip)]
+    delays: Option<(i64, [i64; 3])>,
+    /// Whether its delay was unusual at the last announcement.
+    #[serde(skip)]
+    is_delayed: bool,
 }
 
 fn as_map<S: serde::Serializer>(labels: &Labels, out: S) -> Result<S::Ok, S::Error> {
@@ -58,9 +69,10 @@ impl Sender {
         if self.delay(now) > NORMAL_DELAY {
             self.behind_at = Some(now);
         }
+        self.is_delayed = self.record_delay(now);
         // The series of a silent sender leave the receivers after some hours.
         let others = Vec::from_iter(announced.iter().flat_map(|info| &info.other_labels));
-        if self.behind(now).is_none() {
+        if self.behind(now).is_none() && !self.is_delayed {
             self.other_labels.clear();
         }
         let owned = |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
@@ -71,6 +83,25 @@ impl Sender {
         self.last_scrape.map_or(0, |last| now.saturating_sub(last).saturating_sub(self.interval))
     }
 
+    /// Returns whether the current delay is unusual.
+    fn record_delay(&mut self, now: i64) -> bool {
+        let delay = self.delay(now).max(0);
+        // The delay of an outage must not become the usual one.
+        let usual = if self.behind(now).is_some() { 0 } else { delay };
+        let (began, longest) = self.delays.get_or_insert((now, [usual; 3]));
+        if !(0..NORMAL_DELAY).contains(&(now - *began)) {
+            *began = now;
+            *longest = [longest[1], longest[2], 0];
+        }
+        longest[2] = longest[2].max(usual);
+        delay > longest[0] + UNUSUAL_BY
+    }
+
+    fn last_arrival(&self) -> Option<(i64, String)> {
+        let last = self.last_scrape?;
+        Some((last, format!("its last scrape that has arrived is that of {}", rfc3339_seconds(last))))
+    }
+
     /// Returns the time up to which its samples have arrived and the reason for the delay, unless that delay is normal.
     fn behind(&self, now: i64) -> Option<(i64, String)> {
         if let Some(time) = self.backlog_after {
@@ -79,8 +110,7 @@ impl Sender {
         }
         let was_behind = self.behind_at.is_some_and(|time| now - time < NORMAL_DELAY);
         let limit = if was_behind { CAUGHT_UP_AT } else { NORMAL_DELAY };
-        let last = self.last_scrape.filter(|_| self.delay(now) > limit)?;
-        Some((last, format!("its last scrape that has arrived is that of {}", rfc3339_seconds(last))))
+        (self.delay(now) > limit).then(|| self.last_arrival())?
     }
 }
 
@@ -119,8 +149,26 @@ impl Ledger {
     /// Returns the senders whose outstanding samples may match a request.
     pub(crate) fn late_senders(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
         let now = unix_millis(now);
+        self.senders_with(criteria, now, |sender| sender.behind(now))
+    }
+
+    /// Returns the other senders that may match a request and have an unusual delay.
+    pub(crate) fn delayed_senders(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
+        let now = unix_millis(now);
+        let progress =
+            |sender: &Sender| (sender.is_delayed && sender.behind(now).is_none()).then(|| sender.last_arrival())?;
+        self.senders_with(criteria, now, progress)
+    }
+
+    /// Describes the senders for which `progress` returns the time up to which they have delivered, and a reason.
+    fn senders_with(
+        &self,
+        criteria: &EndpointCriteria<'_>,
+        now: i64,
+        progress: impl Fn(&Sender) -> Option<(i64, String)>,
+    ) -> Vec<Missing> {
         let missing = |(name, sender): (&String, &Sender)| {
-            let (arrived, problem) = sender.behind(now)?;
+            let (arrived, problem) = progress(sender)?;
             // These are the results of a ruler. Rules without a metric name would wait for each other.
             if let Some(metric) = sender.labels.get(METRIC_NAME)
                 && metric_of(criteria.matchers) != Some(metric)
@@ -216,5 +264,22 @@ mod tests {
         ledger.forget("west", at(131)).unwrap();
         assert!(!is_missing(&mut ledger, 132, Some([Some(120), Some(101)])));
         assert!(is_missing(&mut ledger, 150, Some([Some(140), Some(101)])));
+    }
+
+    #[test]
+    fn a_delay_of_under_a_minute_is_reported_only_if_it_is_unusual() {
+        for (usual, batch) in [(0, 5), (40, 5), (0, 60)] {
+            let mut sender = Sender::default();
+            let mut is_delayed = |second: i64, last: i64| {
+                let last_scrape = Some((last - last % batch - usual) * 1_000);
+                let info = SenderInfo { last_scrape, interval: 15_000, is_steady: true, ..SenderInfo::default() };
+                sender.update(&[&info], second * 1_000);
+                sender.is_delayed || sender.behind(second * 1_000).is_some()
+            };
+            let reported = Vec::from_iter((600..=1_200).step_by(5).filter(|second| is_delayed(*second, *second)));
+            assert!(reported.iter().all(|second| *second < 720), "{usual} {batch}: {reported:?}");
+            let silence = Vec::from_iter((5..300).step_by(5).filter(|seconds| !is_delayed(1_200 + seconds, 1_200)));
+            assert!(silence.iter().all(|seconds| *seconds <= 25.max(batch + 5)), "{usual} {batch}: {silence:?}");
+        }
     }
 }

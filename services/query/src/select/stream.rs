@@ -115,7 +115,7 @@ impl EndpointTask {
         deletions
             .iter()
             .filter_map(|one| one.remark_about(call.endpoint))
-            .for_each(|text| self.run.add_hint(Notice::info(text)));
+            .for_each(|text| self.run.add_info(Notice::info(text)));
         let mut next = first;
         while let Some(frame) = next {
             self.record_frame(call, &frame)?;

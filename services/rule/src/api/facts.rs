@@ -4,7 +4,7 @@ use crate::clock::now;
 use crate::group::Shared;
 use crate::results::probe::{Probe, Sighting};
 use crate::status::{Board, Files};
-use farview_facts::ruler::{Ruler, VISIBILITY_INTERVAL};
+use farview_facts::ruler::{NAME_HEADER, Ruler, UNSEEN_HEADER, VISIBILITY_INTERVAL};
 use farview_facts::{Inquiry, Reporter};
 use farview_model::Labels;
 use parking_lot::Mutex;
@@ -75,8 +75,8 @@ impl Facts {
             }
             sleep(VISIBILITY_INTERVAL).await;
             let Some(probe) = probe else { continue };
-            let name = self.unseen_since.lock().map(|_| self.name.as_str());
-            match probe.ask(&shared.client, false, name).await {
+            let header = if self.unseen_since.lock().is_some() { UNSEEN_HEADER } else { NAME_HEADER };
+            match probe.ask(&shared.client, false, Some((header, &self.name))).await {
                 // A query service may need some time to discover a new ruler.
                 Sighting::Absent if absent_since.is_none() => absent_since = Some(now()),
                 Sighting::Absent => *self.unseen_since.lock() = absent_since,

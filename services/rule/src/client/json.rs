@@ -27,7 +27,7 @@ struct Data {
     #[serde(rename = "resultType")]
     kind: String,
     result: Option<Items>,
-    /// The causes of the warnings, by their texts.
+    /// The causes of the warnings and infos, by their texts.
     #[serde(default)]
     notices: HashMap<String, String>,
 }
@@ -155,10 +155,13 @@ pub(super) fn answer(
         has_rebuilt_histograms: problem.is_some() || samples.iter().any(|sample| sample.histogram.is_some()),
         lost_histogram: problem,
         samples,
-        notes: envelope.infos.unwrap_or_default(),
         is_from_farview: is_complete.is_some(),
         ..Answer::default()
     };
+    for text in envelope.infos.into_iter().flatten() {
+        let meaning = data.notices.get(&text).map(String::as_str);
+        answer.add_info(text, meaning, replica_labels);
+    }
     // An incomplete answer without a warning has only infos, for example about a replica. A request that accepts no partial answer gets it too.
     for text in envelope.warnings.into_iter().flatten() {
         let meaning = data.notices.get(&text).map(String::as_str);

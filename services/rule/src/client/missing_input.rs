@@ -61,11 +61,13 @@ impl MissingInput {
         Self { pattern, text: notice.text, endpoint, complete_until }
     }
 
-    /// Returns whether it is about the stored results of the ruler with the labels `own`.
-    pub(crate) fn is_of_journal(&self, own: &Labels) -> bool {
+    /// Returns whether it is about the stored results of the ruler with the labels `own`. That of `farview all` may have none, and is
+    /// recognised by its `address`.
+    pub(crate) fn is_of_journal(&self, own: &Labels, address: Option<&String>) -> bool {
         let labels = self.endpoint.as_ref().map_or(&self.pattern.labels, |data| &data.labels);
         let is_ruler = self.endpoint.as_ref().is_some_and(|data| Role::of(&data.component) == Role::Rule);
-        let is_behind = &*self.pattern.source == BUCKET && !labels.is_empty();
+        let is_from_address = address.is_some_and(|address| self.text.starts_with(&format!("{address}: ")));
+        let is_behind = &*self.pattern.source == BUCKET && (!labels.is_empty() || is_from_address);
         (is_ruler || is_behind) && own.with(labels) == *own
     }
 

@@ -76,8 +76,9 @@ impl Inputs {
                     && lack.endpoint.is_none()
                     && scope.shared.history.journal_error().is_none()
             };
-            let own = &scope.shared.external;
-            answer.missing.retain(|lack| !(lack.is_of_journal(own) && (self.replace_stored || has_earlier(lack))));
+            let is_own =
+                |lack: &MissingInput| lack.is_of_journal(&scope.shared.external, scope.shared.client.address.get());
+            answer.missing.retain(|lack| !(is_own(lack) && (self.replace_stored || has_earlier(lack))));
         }
     }
 }

@@ -63,8 +63,13 @@ impl Probe {
     }
 
     /// Asks a query service. A remote write endpoint may change labels, so the metric name alone is tried after a while, or at once with `is_relabelled`.
-    /// `ruler` is for [`Query::unseen_ruler`].
-    pub(crate) async fn ask(&self, client: &Client, is_relabelled: bool, ruler: Option<&str>) -> Sighting {
+    /// `ruler` is for [`Query::ruler`].
+    pub(crate) async fn ask(
+        &self,
+        client: &Client,
+        is_relabelled: bool,
+        ruler: Option<(&'static str, &str)>,
+    ) -> Sighting {
         let is_late = self.created.elapsed() > MAX_SPREAD;
         let mut sighting = Sighting::Absent;
         for only_name in
@@ -77,7 +82,7 @@ impl Probe {
             let fresh = fresh.map(|selector| format!("timestamp({selector}) > {}", (self.t as f64 - 0.5) / 1_000.0));
             let terms = fresh.chain(self.stale.iter().map(|labels| format!("absent({})", selector(labels))));
             let text = terms.map(|term| format!("(count({term}) or vector(0))")).collect::<Vec<_>>().join(" + ");
-            let query = Query { unseen_ruler: ruler, ..Query::instant("probe", &text, self.t) };
+            let query = Query { ruler, ..Query::instant("probe", &text, self.t) };
             let Ok(answer) = client.query(query).await else { return Sighting::Unknown };
             let found = answer.samples.first().map_or(0.0, |sample| sample.value);
             // Another rule may have taken over a series with a stale marker.

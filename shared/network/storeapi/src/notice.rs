@@ -97,6 +97,11 @@ impl Notice {
         self.is_info && self.text.ends_with(SECOND_ADDRESS)
     }
 
+    /// Returns whether it is a notice of [`delayed`].
+    pub fn is_about_delay(&self) -> bool {
+        self.is_info && matches!(&self.cause, Cause::Missing(data) if !data.replica_answers)
+    }
+
     /// Returns whether the message says that some times have only downsampled data or roll-ups.
     pub fn lacks_raw_data(&self) -> bool {
         matches!(self.cause, Cause::Coarser(_)) || farview_model::rollup::is_about_expiry(&self.text)
@@ -165,6 +170,13 @@ pub fn missing(data: &MissingData, is_known: bool, now: i64) -> String {
         (true, false) => format!("with {labels} is missing for {seconds}s, its data are not in this answer"),
     };
     format!("{} {endpoint} {state}: {problem}", if component.is_empty() { "endpoint" } else { component })
+}
+
+/// Returns the info about a sender whose delay is unusual, but too short for a warning.
+pub fn delayed(data: MissingData) -> Notice {
+    let MissingData { component, endpoint, labels, problem, .. } = &data;
+    let text = format!("{component} {endpoint} with {labels} is late, its newest samples may be missing: {problem}");
+    Notice { is_info: true, ..Notice::about(data, text) }
 }
 
 /// Returns the message about an endpoint with the label sets `sets` that has failed during a request.

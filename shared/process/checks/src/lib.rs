@@ -74,6 +74,7 @@ mod prometheus {
 mod rules {
     pub(crate) mod failing;
     pub(crate) mod files;
+    pub(crate) mod no_endpoint;
     pub(crate) mod queries;
     pub(crate) mod stalled;
     pub(crate) mod twice;
@@ -124,6 +125,7 @@ pub const CHECKS: &[Check] = &[
     rules::queries::CHECK,
     rules::unstored::CHECK,
     rules::unseen::CHECK,
+    rules::no_endpoint::CHECK,
     labels::duplicate::CHECK,
     labels::shared_name::CHECK,
     labels::not_replicas::CHECK,

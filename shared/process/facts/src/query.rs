@@ -19,6 +19,8 @@ pub struct Query {
     pub metrics: Option<Metrics>,
     /// The names of the rulers that do not find their results in it. Only the query service that the doctor asks directly reports them.
     pub unseen_rulers: Vec<String>,
+    /// The same for the rulers that find their results.
+    pub rulers: Vec<String>,
 }
 
 /// A DNS name with the result of a lookup for this report.

@@ -8,6 +8,8 @@ use std::time::Duration;
 pub const VISIBILITY_INTERVAL: Duration = Duration::from_secs(10);
 /// Header with the name of a ruler that does not find its results. The query service reports it to the doctor.
 pub const UNSEEN_HEADER: &str = "x-farview-unseen-ruler";
+/// Header with the name of a ruler that finds its results. The query service reports it to the doctor.
+pub const NAME_HEADER: &str = "x-farview-ruler";
 /// Header with a hash of the external labels of a ruler and the metric names that it writes. It confirms an equal announcement, so that
 /// the query service need not ask the ruler for other metrics.
 pub const METRICS_HEADER: &str = "x-farview-ruler-metrics";

@@ -39,7 +39,8 @@ const byImportance = (a: MissingData, b: MissingData): number =>
 export function verdictOf(response: Messages, lacks: MissingData[] = []): Verdict {
   const { missing, replicas } = splitMessages(response);
   // An incomplete response without any message is treated as missing data, not as a replica that is down.
-  const state = response.complete ? "complete" : missing.length || !replicas.length ? "missing" : "replica";
+  const hasReplicas = !missing.length && replicas.length > 0 && lacks.every((one) => one.replicaAnswers);
+  const state = response.complete ? "complete" : hasReplicas ? "replica" : "missing";
   return { state, missing: lacks.toSorted(byImportance), messages: [...missing, ...replicas] };
 }
 
