@@ -3,6 +3,7 @@
 use crate::receive::{COUNT, blocks, now, push, start, start_all, wait_for_pushes};
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::http;
+use farview_integration::receivers::Receivers;
 use farview_integration::scrapes::{self, RECEIVER, Scrapes};
 use farview_model::{Labels, TimeRange};
 use farview_testkit::ports::free;
@@ -201,6 +202,32 @@ async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the
     let query = start(dir.path(), "query", &[format!("--endpoint={}", store.grpc)]).await;
     wait_for_pushes(&query, 1).await;
     assert_eq!(query.query("sum_over_time(logged[1h])", &[]).await.unwrap().vector()[0].1, "300");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn receivers_on_volumes_of_thanos_write_all_samples_to_blocks_if_they_stop_together() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let time = now() - 600_000;
+    let earlier = Scrapes::from([(Labels::from_pairs([("__name__", "earlier")]), vec![(time, 1.0)])]);
+    for member in 0..3 {
+        scrapes::block(&dir.join(format!("receive-{member}/default-tenant")), &earlier, TimeRange::new(time, time))
+            .unwrap();
+    }
+    let dns = farview_testkit::dns::DnsServer::start().await.unwrap();
+    let bucket = folder_bucket(&dir.join("bucket"));
+    let binary = farview_integration::binary().unwrap();
+    let mut receivers = Receivers::start(&binary, dir, &dns, &bucket, &[]).await.unwrap();
+    receivers.settled().await.unwrap();
+    push(&receivers.url, now()).await;
+    let stop = receivers.members.iter_mut().map(async |member| {
+        member.signal("TERM").await?;
+        member.ended().await
+    });
+    futures::future::try_join_all(stop).await.unwrap();
+    let flags = [format!("--objstore.config={bucket}"), format!("--data-dir={}/store", dir.display())];
+    let store = start(dir, "store", &flags).await;
+    wait_for_pushes(&start(dir, "query", &[format!("--endpoint={}", store.grpc)]).await, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

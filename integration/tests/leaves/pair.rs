@@ -31,6 +31,21 @@ fn with_targets(replica: i64) -> Scrapes {
             let earlier = samples.iter().map(|(time, value)| (time - 1_200_000, *value));
             all.insert(labels("requests_total", instance, job, code), earlier.collect());
         }
+        // The timestamps of this target stand still for a while in the first replica.
+        if instance == "10.0.0.45:80" {
+            let fresh = samples.iter().filter(|(time, _)| replica > 0 || !minutes(64..69).contains(*time));
+            all.insert(
+                labels("requests_total", instance, job, code),
+                fresh.map(|(time, value)| (time - 7, *value)).collect(),
+            );
+        }
+        // This target takes turns between two pods, in another order for each replica.
+        for (scrape, (time, value)) in (replica..).zip(&samples).filter(|_| instance == "10.0.0.46:80") {
+            let pod = format!("{code}-pod-{}", scrape / 6 % 2);
+            all.entry(labels("requests_total", instance, job, &pod)).or_default().push((*time, *value));
+            *added.entry((instance.to_owned(), job.to_owned())).or_default().entry(*time).or_default() +=
+                f64::from(scrape % 6 == 0);
+        }
         // These targets are load balancers. The first one keeps each replica on another pod, and the second one swaps the pods.
         for (instance, swapped) in [("10.0.0.43:80", i64::MAX), ("10.0.0.44:80", minutes(0..70 + 4 * replica).maxt)] {
             for (time, value) in samples.iter().filter(|_| own.get("instance") == Some(instance)) {

@@ -299,3 +299,27 @@ async fn alerts_on_recorded_series_end_without_the_bucket_in_one_process_without
     all.until("own:time", &[], "a warning about the bucket", |answer| !answer.is_complete()).await.unwrap();
     next_tick(&inbox).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "groups: [{name: a, rules: [{alert: Incident, expr: 'last_over_time(flag[2s]) == 0'},
+        {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
+    let mut args = rule_arguments(dir, rules, &inbox);
+    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
+    args.push("--label=ruler=\"global\"".to_owned());
+    let _ruler = start(dir, "rule", addresses(), &args).await;
+    next_tick(&inbox).await;
+    let incident = now();
+    next_tick(&inbox).await;
+    assert!(inbox.named("Incident").is_empty());
+
+    push_zeros(&url, &[("flag", "west")], vec![incident]).await;
+    let backlog = Vec::from_iter((-10..5).map(|minutes| incident + minutes * 60_000));
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
+    let alert = arrival(&inbox, "Incident", 0, |alert| !alert.is_firing()).await;
+    assert!((incident..incident + 2_000).contains(&alert.starts_at), "{alert:?}");
+}

@@ -55,7 +55,7 @@ impl World {
             }
             8 => {
                 server.relabel();
-                self.doubts.add_relabelled(&server.record.replica, self.site.clock.uptime());
+                self.recent_faults.add_relabelled(&server.record.replica, self.site.clock.uptime());
                 "gets other external labels"
             }
             9..15 if !server.accepts_late => return None,
@@ -147,16 +147,16 @@ impl World {
             &self.services.receivers
         };
         let new = members.last().unwrap();
-        self.doubts.add(subject, new, self.site.clock.uptime());
+        self.recent_faults.add(subject, new, self.site.clock.uptime());
         format!("{name} {} {}", if change == 0 { "is joined by" } else { "restarts as" }, new.address())
     }
 
     fn note_departure(&mut self, subject: Subject, member: &Service) {
         let uptime = self.site.clock.uptime();
-        if self.doubts.has(&subject, uptime) || self.doubts.has_other(&subject, member, uptime) {
-            self.doubts.undeclared.push((subject.clone(), member.address()));
+        if self.recent_faults.has(&subject, uptime) || self.recent_faults.has_other(&subject, member, uptime) {
+            self.recent_faults.undeclared.push((subject.clone(), member.address()));
         }
-        self.doubts.add(subject, member, uptime);
+        self.recent_faults.add(subject, member, uptime);
     }
 
     async fn change_queries(&mut self, duration: i64) -> anyhow::Result<String> {
@@ -179,7 +179,7 @@ impl World {
         self.services.add_query().await;
         let new = self.services.queries.last().unwrap();
         let text = format!("query service {} starts", new.address());
-        self.doubts.add(Subject::Queries, new, self.site.clock.uptime());
+        self.recent_faults.add(Subject::Queries, new, self.site.clock.uptime());
         self.settle().await?;
         if self.services.queries.len() > 2 || self.random.random() {
             let old = self.services.queries.remove(0);
@@ -206,8 +206,8 @@ impl World {
                 server.undeclared.extend(is_postponed(&address).await?.then_some(address));
             }
         }
-        for (subject, address) in std::mem::take(&mut self.doubts.undeclared) {
-            self.doubts.undeclared.extend(is_postponed(&address).await?.then_some((subject, address)));
+        for (subject, address) in std::mem::take(&mut self.recent_faults.undeclared) {
+            self.recent_faults.undeclared.extend(is_postponed(&address).await?.then_some((subject, address)));
         }
         Ok(())
     }

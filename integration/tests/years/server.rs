@@ -136,7 +136,7 @@ impl Server {
     }
 
     /// Returns whether query services cannot know all of its samples.
-    pub(crate) fn is_in_doubt(&self) -> bool {
+    pub(crate) fn has_recent_fault(&self) -> bool {
         !self.undeclared.is_empty() || !self.is_removed() && !self.is_reachable()
     }
 

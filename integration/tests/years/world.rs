@@ -5,9 +5,9 @@ use crate::check::Comparison;
 use crate::clock::millis;
 use crate::compactors::{Compactors, choose_retention};
 use crate::deletions::Mistake;
-use crate::doubts::Doubts;
 use crate::notices::{self, History, Subject};
 use crate::query::{Answer, Request};
+use crate::recent_faults::RecentFaults;
 use crate::samples::{EPOCH, Pods};
 use crate::sender::{self, Sender};
 use crate::server::Server;
@@ -56,7 +56,7 @@ pub(crate) struct World {
     pub(crate) servers: Vec<Server>,
     pub(crate) compactors: Compactors,
     pub(crate) services: Services,
-    pub(crate) doubts: Doubts,
+    pub(crate) recent_faults: RecentFaults,
     /// Time before which no compactor runs.
     pub(crate) compactors_from: i64,
     /// Time at which the events end. Their faults end at most a day later.
@@ -85,7 +85,7 @@ impl World {
             servers,
             compactors: Compactors::new(&site, choose_retention(&mut random), random.random_bool(0.25)),
             services: Services::start(&site, random.random()).await,
-            doubts: Doubts::default(),
+            recent_faults: RecentFaults::default(),
             compactors_from: now + delay,
             end: now + duration,
             tally: Tally::default(),
@@ -174,7 +174,10 @@ impl World {
         let mut receivers: Vec<&Service> = self.services.receivers.iter().filter(|it| !it.is_impaired()).collect();
         receivers.shuffle(&mut self.random);
         if let Some(refusal) = self.sender.push(&self.site, &receivers).await? {
-            ensure!(self.doubts.has(&Subject::Receivers, self.site.clock.uptime()), "samples are refused: {refusal}");
+            ensure!(
+                self.recent_faults.has(&Subject::Receivers, self.site.clock.uptime()),
+                "samples are refused: {refusal}"
+            );
         }
         self.settle().await
     }
@@ -247,7 +250,7 @@ impl World {
         let comparison = Comparison::new(request, answer, records, &self.site.pods, kept_from)?;
         comparison.check_losses(&notices)?;
         for warning in notices.iter().filter(|notice| notice.is_warning) {
-            let is_founded = self.is_doubtful(warning, request.range) || comparison.confirms(warning);
+            let is_founded = self.may_be_missing(warning, request.range) || comparison.confirms(warning);
             ensure!(is_founded, "a warning is about complete data: {}", warning.text);
         }
         Ok(())

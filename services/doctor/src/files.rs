@@ -55,7 +55,10 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
         files.push(file);
     }
     // A command that fails in a pipe leaves an empty input.
-    anyhow::ensure!(has_content, "the input is empty: check the command or the files that --check reads");
+    anyhow::ensure!(
+        has_content,
+        "the input is empty or has only comments: check the command or the files that --check reads"
+    );
     let mut containers = containers::all::<S>(&manifests);
     links::connect(&manifests, &mut containers);
     let (services, now) =

@@ -518,6 +518,26 @@ mod tests {
     }
 
     #[test]
+    fn a_queue_is_stuck_when_the_others_are_well_ahead_of_it() {
+        let head = Head::new(0);
+        let scrapes = |until: i64| (0..=20 * MINUTE + until).step_by(15_000);
+        add(&head, "scrape_series_added", scrapes(0), 1.0);
+        let backlog = |ahead: i64| {
+            add(&head, "up", scrapes(ahead), 1.0);
+            announced(&deliveries(), &head, 20 * MINUTE + ahead + 5_000).unwrap().backlog_after
+        };
+        assert_eq!([15_000, 45_000].map(backlog), [None, Some(20 * MINUTE)]);
+    }
+
+    #[test]
+    fn a_longer_interval_is_known_after_two_scrapes() {
+        let head = Head::new(0);
+        add(&head, "up", (0..=20 * MINUTE).step_by(15_000).chain([22 * MINUTE, 24 * MINUTE]), 1.0);
+        let info = first_sender(&head, 24);
+        assert_eq!((info.interval, info.last_scrape), (2 * MINUTE, Some(24 * MINUTE)));
+    }
+
+    #[test]
     fn a_job_that_names_a_running_cluster_and_stops_with_a_sender_is_its_own() {
         let head = Head::new(0);
         add(&head, "up", minutes(0..=30), 1.0);

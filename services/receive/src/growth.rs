@@ -32,7 +32,7 @@ pub(crate) struct Cause<'a> {
 }
 
 #[derive(Default)]
-struct Parts<'a> {
+struct SeriesByAge<'a> {
     old: Vec<SeriesRef<'a>>,
     new: Vec<SeriesRef<'a>>,
 }
@@ -79,7 +79,7 @@ pub(crate) fn count_live(series: &[SeriesRef<'_>]) -> usize {
 pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> Vec<Cause<'a>> {
     let oldest = series.iter().map(|one| one.range().mint).min().unwrap_or(0);
     let since = start_of_newest(series).unwrap_or(0).max(oldest.saturating_add(SCRAPE_SPREAD));
-    let mut targets: BTreeMap<Target<'a>, Parts<'a>> = BTreeMap::new();
+    let mut targets: BTreeMap<Target<'a>, SeriesByAge<'a>> = BTreeMap::new();
     for one in series {
         let parts = targets.entry(target(*one)).or_default();
         if one.range().mint < since { &mut parts.old } else { &mut parts.new }.push(*one);
@@ -90,7 +90,7 @@ pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> 
     }
     let of_tenant = median(sizes.values().flatten().copied().collect()).unwrap_or(0);
     let usual: HashMap<&str, usize> = sizes.into_iter().filter_map(|(job, all)| Some((job, median(all)?))).collect();
-    let has_grown = |([job, ..], parts): &(Target<'a>, Parts<'a>)| match parts.old.len() {
+    let has_grown = |([job, ..], parts): &(Target<'a>, SeriesByAge<'a>)| match parts.old.len() {
         0 => parts.new.len() > 2 * usual.get(job).unwrap_or(&of_tenant),
         old => parts.new.len() > old / 4,
     };
@@ -103,9 +103,9 @@ pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> 
     if grown.len() > MAX_TARGETS {
         let old = series.iter().copied().filter(|one| one.range().mint < since).collect();
         let new = grown.into_iter().flat_map(|(_, parts)| parts.new).collect();
-        return Vec::from_iter(Parts { old, new }.common_cause());
+        return Vec::from_iter(SeriesByAge { old, new }.common_cause());
     }
-    let cause = |([job, instance, pod, cluster], parts): (Target<'a>, Parts<'a>)| {
+    let cause = |([job, instance, pod, cluster], parts): (Target<'a>, SeriesByAge<'a>)| {
         let pod = instance.is_empty().then_some(("pod", pod));
         let cluster = (!cluster.is_empty()).then_some(("cluster", cluster));
         parts.cause([("job", job), ("instance", instance)].into_iter().chain(pod).chain(cluster).collect())
@@ -117,10 +117,10 @@ pub(crate) fn grown_targets<'a>(series: &[SeriesRef<'a>], min_growth: usize) -> 
 pub(crate) fn of_all_targets<'a>(series: &[SeriesRef<'a>]) -> Option<Cause<'a>> {
     let since = start_of_newest(series)?;
     let (old, new) = series.iter().partition(|one| one.range().mint < since);
-    Parts { old, new }.common_cause()
+    SeriesByAge { old, new }.common_cause()
 }
 
-impl<'a> Parts<'a> {
+impl<'a> SeriesByAge<'a> {
     /// Describes the new series of many targets. If one job has most of them, for example with an ID in `instance`, the others are spared.
     fn common_cause(mut self) -> Option<Cause<'a>> {
         let mut counts: HashMap<&'a str, usize> = HashMap::new();

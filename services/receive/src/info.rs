@@ -2,7 +2,7 @@
 
 use crate::members::CommonLabels;
 use crate::receiver::Receiver;
-use farview_journal::{JournalTimeline, window_of};
+use farview_journal::{Journal, JournalTimeline, window_of};
 use farview_model::{Labels, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
@@ -21,6 +21,16 @@ pub(crate) struct ReceiverInfo {
     pub(crate) bucket_id: u64,
     /// See [`farview_member::Membership::inherited`].
     pub(crate) inherited: farview_member::Inheritance,
+}
+
+/// Returns the time before which a new journal has no samples, in ms. The bucket may have earlier ones from the receivers of Thanos.
+fn first_sample(journal: &Journal) -> i64 {
+    if journal.dropped().is_some() {
+        return i64::MIN;
+    }
+    let streams = journal.head().streams();
+    let times = streams.iter().flat_map(|stream| stream.versions(TimeRange::ALL));
+    times.map(|(times, _)| times.mint).min().unwrap_or(i64::MIN)
 }
 
 #[async_trait]
@@ -49,7 +59,7 @@ impl Info for ReceiverInfo {
         let range = TimeRange::new(journal.oldest_window().unwrap_or(oldest).min(oldest), i64::MAX);
         let streams: Vec<Labels> = journal.head().streams().iter().map(|stream| stream.external().clone()).collect();
         // If a store is missing, query services rely on the receivers for this range.
-        let held = TimeRange::new(journal.complete_from(), i64::MAX);
+        let held = TimeRange::new(journal.complete_from().max(first_sample(journal)), i64::MAX);
         let tsdbs = streams.iter().map(|labels| TsdbInfo { labels: labels.clone(), range: held }).collect();
         let info = EndpointInfo {
             label_sets: [self.labels.own.clone()].into_iter().chain(streams).collect(),

@@ -11,3 +11,8 @@ pub(crate) fn now() -> i64 {
 pub(crate) fn duration(millis: i64) -> Duration {
     Duration::from_millis(millis.max(0).unsigned_abs())
 }
+
+/// Returns the next delay of a backoff.
+pub(crate) fn doubled(delay: i64, longest: i64) -> i64 {
+    farview_model::backoff(duration(delay), 1, duration(longest)).as_millis() as i64
+}

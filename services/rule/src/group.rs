@@ -22,7 +22,7 @@ pub(crate) use rule::RuleRun;
 pub(crate) use scope::{Scope, Shared};
 
 use crate::client::missing_input::{MissingInput, RESULTS};
-use crate::clock::{duration, now};
+use crate::clock::{doubled, duration, now};
 use crate::results::history::Unreadable;
 use catch_up::{CatchUpOutcome, MAX_STEPS};
 use farview_rules::Sample;
@@ -147,7 +147,7 @@ impl GroupRun {
                 .iter_mut()
                 .for_each(|rule| rule.set_incomplete(vec![MissingInput::of(RESULTS, &text)], began, false));
             sleep(duration(delay)).await;
-            delay = (2 * delay).min((interval / 3).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1));
+            delay = doubled(delay, (interval / 3).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1));
         }
         // The stored results are newer than the file if another member has had the group.
         self.scope.shared.checkpoint.take(self.scope.group());
@@ -223,7 +223,7 @@ impl GroupRun {
                 break;
             }
             sleep(duration(delay)).await;
-            delay = (2 * delay).min(longest);
+            delay = doubled(delay, longest);
         }
         self.rules.iter_mut().for_each(|rule| rule.end_interval(&self.scope, t));
         self.write_progress();

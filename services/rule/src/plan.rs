@@ -163,7 +163,7 @@ impl Plan {
         let is_small = parts.iter().map(Vec::len).sum::<usize>() <= MAX_SERIES_IN_TASK;
         let (engine, remainder) = (Arc::clone(engine), Arc::clone(&self.split.remainder));
         // The splitter has limited the height of the remainder.
-        let evaluate = move || engine.instant_in_place(&Parts(parts, t), &remainder, t);
+        let evaluate = move || engine.instant_in_place(&Placeholders(parts, t), &remainder, t);
         let answer = if is_small { evaluate() } else { farview_host::blocking(evaluate).await };
         // After an error, the rule's own query gets the message, which refers to its text.
         let answer = answer.map_err(|_| Unusable::Separately)?;
@@ -172,9 +172,9 @@ impl Plan {
 }
 
 /// The series of the placeholders in a remainder, and their time.
-struct Parts(Vec<Vec<Sample>>, i64);
+struct Placeholders(Vec<Vec<Sample>>, i64);
 
-impl Queryable for Parts {
+impl Queryable for Placeholders {
     fn select(&self, select: &Select) -> Result<Box<dyn SeriesStream>, SourceError> {
         let number = select.matchers.first().and_then(|name| name.value().strip_prefix('p')?.parse().ok());
         let rows = number.and_then(|number: usize| self.0.get(number)).into_iter().flatten();

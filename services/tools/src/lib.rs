@@ -7,9 +7,6 @@ mod bucket;
 mod import;
 mod rules_check;
 
-/// The client of `--http-client`, which `farview promql query` has too.
-pub use farview_httpclient::{HttpClient, HttpClientConfig};
-
 use clap::Command;
 use farview_bootstrap::ToolCommand;
 use farview_config::nearest;

@@ -3,13 +3,13 @@
 use anyhow::Context;
 use clap::{Arg, ArgAction, ArgMatches, Args, Command, FromArgMatches, value_parser};
 use farview_config::{PairSpec, PathOrContent, redact_url};
+use farview_httpclient::{HttpClient, HttpClientConfig};
 use farview_localblock::LocalBlock;
 use farview_localquery::{LocalBlocks, LocalBlocksConfig};
 use farview_model::{Labels, Warnings};
 use farview_promql::annotations::Severity;
 use farview_promql::answer_json::push_value;
 use farview_promql::engine::{Answer, Engine, EngineOptions, QueryContext};
-use farview_tools::{HttpClient, HttpClientConfig};
 use reqwest::{Method, StatusCode, Url};
 use serde_json::{Value as Json, json};
 use std::io::{self, Write};

@@ -3,6 +3,7 @@
 //! Data are not missing if other endpoints announce the same labels for the whole time range of a request. A sidecar
 //! therefore does not replace the store that holds its older blocks. A store that identifies its data replaces another
 //! one only if both had the same blocks recently: stores may announce the same labels and times for different blocks.
+//! Receivers replace a store only for their own labels, and only for the times after the blocks that they have taken over from Thanos.
 //! A store does not replace a Prometheus that accepts late samples, because these reach the bucket after the block of their time.
 
 use super::record::{CLOCK_TOLERANCE, Record, State, ranges};
@@ -49,12 +50,21 @@ impl<'a> Announcements<'a> {
     /// Returns the endpoints by their label sets without the labels `ignored`.
     fn by_labels(&self, ignored: &[String]) -> HashMap<Labels, Vec<Holder<'a>>> {
         let mut holders: HashMap<Labels, Vec<Holder<'a>>> = HashMap::new();
+        let mut inherited_until: HashMap<&str, i64> = HashMap::new();
+        for shards in self.all.iter().filter_map(|(_, info)| info.shards.as_ref()) {
+            if let Some(inherited) = shards.inherited.as_ref().filter(|inherited| !inherited.times.is_empty()) {
+                let until = inherited_until.entry(&shards.group).or_insert(i64::MIN);
+                *until = inherited.times.maxt.max(*until);
+            }
+        }
         for endpoint in self.all.iter().filter(|(_, info)| self.api.offered_by(info)) {
             let info = &endpoint.1;
             let held = match &info.store {
                 // Its label sets and its time range include data that it would accept, but does not have.
                 Some(store) if is_receiver(&info.component, &info.shards) => {
-                    store.tsdbs.iter().map(|tsdb| (&tsdb.labels, tsdb.range)).collect()
+                    let until = info.shards.as_ref().and_then(|shards| inherited_until.get(shards.group.as_str()));
+                    let own = TimeRange::new(until.map_or(i64::MIN, |until| until.saturating_add(1)), i64::MAX);
+                    store.tsdbs.iter().map(|tsdb| (&tsdb.labels, tsdb.range.intersect(own))).collect()
                 }
                 _ => ranges(info, &info.label_sets),
             };
@@ -108,7 +118,9 @@ impl Ledger {
                     continue;
                 }
                 let common = without(labels, criteria.replica_labels);
-                let others = || replicas.get(&common).into_iter().flatten();
+                let is_replica =
+                    |((_, info), _): &&Holder<'_>| !record.is_store() || !is_receiver(&info.component, &info.shards);
+                let others = || replicas.get(&common).into_iter().flatten().filter(is_replica);
                 // A receiver of Thanos has a share of the series. Nothing tells whether another one has a copy of each.
                 let replica_answers = common.len() < labels.len()
                     && record.role() != Role::Receive

@@ -530,6 +530,25 @@ fn a_receiver_of_thanos_is_replaced_when_a_store_serves_the_blocks_of_its_volume
 }
 
 #[test]
+fn a_receiver_does_not_answer_for_a_store_with_the_blocks_of_thanos() {
+    let times = TimeRange::new(START - DAY, START - MINUTE);
+    for (set, has_volume) in [("edge/0", false), ("edge", true)] {
+        let blocks = info("store", &[set], times.mint, times.maxt);
+        let inherited = farview_storeapi::Inherited { label_sets: blocks.label_sets.clone(), times, uploaded: 0 };
+        let inherited = has_volume.then_some(inherited);
+        let mut receiver = info("receive", &["edge"], START - DAY, i64::MAX);
+        receiver.shards =
+            Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, inherited, ..ShardsInfo::default() });
+        let range = TimeRange::new(START - 2 * HOUR, i64::MAX);
+        let held = farview_storeapi::TsdbInfo { labels: receiver.label_sets[0].clone(), range };
+        receiver.store.as_mut().unwrap().tsdbs.push(held);
+        let mut service = Service::new();
+        service.set("stores", [up("s", blocks)]).set("receivers", [up("new", receiver)]);
+        assert_eq!(service.set("stores", [down("s")]).between(START - HOUR, START), ["s"], "{set}");
+    }
+}
+
+#[test]
 fn a_new_address_has_the_role_of_the_others_behind_its_name() {
     let mut service = Service::new();
     service

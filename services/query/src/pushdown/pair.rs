@@ -32,6 +32,8 @@ use std::sync::Arc;
 pub(super) const INSTANCE: &str = "instance";
 /// Maximum number of instances in a matcher.
 const MAX_INSTANCES: usize = 5_000;
+/// Maximum age of a sample with its own timestamp that Prometheus accepts in a scrape, in ms.
+const MAX_SAMPLE_AGE: i64 = 3_600_000;
 /// Minimum number of series for each target from which the comparison costs less than it saves.
 const MIN_SERIES: f64 = 8.0;
 
@@ -135,8 +137,9 @@ impl Pair {
             }
             let scraped_jobs = other.scrapes.jobs();
             // The series of a job without targets, such as those of a Pushgateway, have gaps of their own.
-            let lacks = |target @ (job, instance, _): &&TargetDigest| {
-                !first.targets.contains(*target)
+            let lacks = |target @ (job, instance, digest): &&TargetDigest| {
+                digest.is_none()
+                    || !first.targets.contains(*target)
                     || !scraped_jobs.contains(job.as_str())
                     || !first.scrapes.has_all_of(&other.scrapes, instance, range)
             };
@@ -166,8 +169,8 @@ impl Pair {
         let client = StoreClient::new(to.channel);
         let incomplete = || StoreError::new(ErrorKind::Unavailable, "a replica has a warning");
         let mut held = run.budget.reserve(0)?;
-        for (metric, reach) in scrapes::METRICS {
-            let scraped = TimeRange::new(self.range.mint, self.range.maxt.saturating_add(reach));
+        let scraped = TimeRange::new(self.range.mint, self.range.maxt.saturating_add(MAX_SAMPLE_AGE));
+        for metric in scrapes::METRICS {
             let all = SelectRequest::new(scraped, [targets, &[Matcher::equal(METRIC_NAME, metric)]].concat());
             let request =
                 SelectRequest { without_replica_labels: run.replica_labels.clone(), takes_infos: true, ..all };

@@ -1,7 +1,7 @@
 //! Describes the progress of a sender by the scrapes of its targets.
 
 use super::targets::Target;
-use super::times::{MAX_INTERVAL, MIN_PAUSE};
+use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
 use farview_head::{SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
@@ -50,7 +50,9 @@ fn end_of_queue(targets: &[&Target<'_>], now: i64) -> Option<i64> {
         .min_by_key(|(_, behind)| behind.range().maxt)?;
     let end = behind.range().maxt;
     // The series of one scrape arrive some seconds apart.
-    let is_late = now - end > Rhythm::of(target)?.interval? + MIN_PAUSE;
+    let interval = Rhythm::of(target)?.interval?;
+    let newest = targets.iter().map(|target| target.last()).max()?.min(now);
+    let is_late = now - end > interval + MIN_PAUSE || newest - end > interval + QUEUE_SPREAD;
     let goes_on = || {
         let name = [Matcher::equal(METRIC_NAME, behind.metric_name())];
         let later = target.stream.select(&name, TimeRange::new(now - MAX_INTERVAL, now), Slots::ALL);
@@ -153,8 +155,10 @@ impl Rhythm {
         let run = times.chunk_by(|a, b| b - a <= MAX_INTERVAL).next_back()?;
         let is_steady = run[run.len() - 1] - run[0] >= STEADY_AFTER;
         let mut distances = Vec::from_iter(run.array_windows().map(|[a, b]| b - a));
+        // Two equal distances at the end show that the interval was changed.
+        let latest = distances.last_chunk().filter(|[a, b]| a.abs_diff(*b) <= b.unsigned_abs() / 20).map(|[_, b]| *b);
         distances.sort_unstable();
-        let interval = distances.get(distances.len() / 2).copied();
+        let interval = distances.get(distances.len() / 2).copied().max(latest);
         if whole.mint < range.mint {
             times.insert(0, range.mint);
         }

@@ -4,7 +4,7 @@
 //! over the slots of the receivers. So a member sees most targets although it has only some slots, and a series that is behind the others
 //! shows a queue that is stuck.
 
-use super::times::MIN_PAUSE;
+use super::times::QUEUE_SPREAD;
 use farview_head::{Selection, SeriesRef, Stream};
 use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
@@ -86,7 +86,7 @@ impl<'a> ScrapeSeries<'a> {
         by_labels.into_values().map(move |[oldest, newest]| Target {
             stream: self.stream,
             series: newest,
-            behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > MIN_PAUSE),
+            behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
             is_probe: probing_jobs.contains(&newest.get("job")),
         })
     }

@@ -12,11 +12,12 @@
 use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
+use crate::client::missing_input::MISSED;
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::status::gaps::Gap;
 use farview_model::is_stale_nan;
-use farview_rules::{AffectedResults, RuleState, Strategy, Unknown};
+use farview_rules::{AffectedResults, Notification, RuleState, Strategy, Unknown};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -138,6 +139,29 @@ impl RuleRun {
         self.wanted_gaps(scope).find(|gap| !self.affected_by_inputs(scope, gap.first).covers(&gap.affected))
     }
 
+    /// Sends the alerts that began or ended at a time in a gap, unless the rule knew them. `affected` are the results that still lack data.
+    fn send_late(
+        &self,
+        scope: &Scope,
+        mut alerts: Vec<Notification>,
+        time: i64,
+        gap: &Gap,
+        affected: &AffectedResults,
+    ) {
+        // Another member may have evaluated the times that this one has missed.
+        let sources = gap.affected.patterns().iter().filter(|pattern| &*pattern.source != MISSED);
+        let unseen: AffectedResults = sources.cloned().collect();
+        alerts.retain(|alert| {
+            let changed = if alert.resolved { alert.ends_at } else { alert.starts_at };
+            changed == time
+                && unseen.affects(&alert.labels)
+                && !affected.affects(&alert.labels)
+                && !self.state.has_fired_since(&alert.labels, time)
+        });
+        let period = scope.group().schedule.interval.max(scope.shared.resend_delay);
+        scope.shared.notifier.push(alerts, &self.state.rule().query, period);
+    }
+
     /// Fills the times up to `last` of [`Self::ready_gap`].
     pub(super) async fn fill(&mut self, scope: &Scope, last: i64) {
         let Some(gap) = self.ready_gap(scope).filter(|gap| gap.first <= last).cloned() else { return };
@@ -180,6 +204,9 @@ impl RuleRun {
             let output = answer
                 .ok()
                 .and_then(|answer| state.evaluate_partly(&cx, answer.samples, &affected, &mut |_| Ok(Vec::new())).ok());
+            if !is_recording {
+                self.send_late(scope, state.notifications(&cx), time, &gap, &affected);
+            }
             let mut samples = output.filter(|_| is_recording && time >= first).unwrap_or_default().samples;
             samples
                 .retain(|sample| gap.affected.affects(&sample.labels) && (time <= until || is_stale_nan(sample.value)));

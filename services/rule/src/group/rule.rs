@@ -431,13 +431,13 @@ impl RuleRun {
         }
     }
 
-    /// Returns the age up to which gaps are filled, in ms. Those of an alerting rule only tell since when its alerts have been active.
+    /// Returns the age up to which gaps are filled, in ms. Those of an alerting rule tell since when its alerts have been active, and which
+    /// ones have fired meanwhile.
     fn memory(&self, scope: &Scope) -> i64 {
         let (catch_up, interval) = (scope.shared.catch_up, scope.group().schedule.interval);
         match self.state.rule().alerting.as_ref().map(|alerting| alerting.hold) {
             None => catch_up,
-            Some(0) => 0,
-            Some(hold) => catch_up.min(hold.saturating_add(2 * interval)),
+            Some(hold) => catch_up.min(hold.saturating_add(MAX_IN_ORDER.max(2 * interval))),
         }
     }
 

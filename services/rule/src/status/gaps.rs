@@ -1,5 +1,6 @@
 //! The past times for which a rule has not stored all of its results. All times are evaluation times in ms.
 
+use crate::clock::doubled;
 use farview_rules::AffectedResults;
 
 /// Maximum number of gaps of a rule. Beyond it, the oldest ones are joined.
@@ -94,7 +95,7 @@ impl Gaps {
     pub(crate) fn fill(&mut self, gap: &Gap, left: Vec<(i64, AffectedResults)>, interval: i64, now: i64) {
         let Some(&(until, _)) = left.last() else { return };
         self.0.retain(|other| other.first != gap.first);
-        let delay = gap.retry.1.saturating_mul(2).max(interval).min(MAX_DELAY);
+        let delay = doubled(gap.retry.1, MAX_DELAY).max(interval.min(MAX_DELAY));
         for (t, affected) in left {
             self.add(Gap { first: t, last: t, affected, retry: (now + delay, delay), ..*gap }, interval);
         }

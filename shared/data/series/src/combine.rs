@@ -57,7 +57,7 @@ pub(crate) fn combine_chunks(
         && let Some(ends) = read_floats(first, out)?
     {
         let is_filled = match &lists[1..] {
-            others if patch::may_have_longer_copy(&out.timestamps, others, range)? => false,
+            others if patch::may_have_due_scrape(&out.timestamps, others, range)? => false,
             [second] => patch::fill_gaps(out, &ends, second, range, counter)?,
             _ => lane::is_complete(out, range),
         };

@@ -228,6 +228,11 @@ impl Shards {
         self.0.assignment.lock().is_aside = is_aside;
     }
 
+    /// Takes all slots, because no other member stays. It lasts until the next [`Self::update`].
+    pub fn hold_all(&self) {
+        self.0.held.send_replace(Some(Slots::ALL));
+    }
+
     /// Returns whether members that stay still have to load slots that only leaving members serve.
     pub fn is_needed(&self) -> bool {
         let assignment = self.0.assignment.lock();

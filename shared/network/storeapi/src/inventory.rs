@@ -12,8 +12,9 @@ pub const DIGEST_PATH: &str = "/farview.Inventory/Digest";
 /// its scrapes, or returns null if scrapes do not account for all samples of the metrics.
 pub const SCRAPING_PATH: &str = "/farview.Scraping/Digest";
 
-/// A job, an instance, and a value that is equal for replicas with the same series of this target.
-pub type TargetDigest = (String, String, u64);
+/// A job, an instance, and a value that is equal for replicas with the same series of this target. The value is `None` if the scrapes do
+/// not tell when the series have samples.
+pub type TargetDigest = (String, String, Option<u64>);
 
 /// Maximum age of a target's last sample, ms. Older targets are ignored.
 const TARGET_MAX_AGE: i64 = 300_000;

@@ -28,6 +28,8 @@ const OWNERS: usize = 2;
 pub const FOLDER_INTERVAL: Duration = Duration::from_millis(50);
 /// Time in which query services learn of new slots of a member.
 const ANNOUNCEMENT_DELAY: Duration = Duration::from_secs(10);
+/// Time in which the other members notice that one is leaving. It is a little more than the interval of their probes.
+const LEAVE_DELAY: Duration = Duration::from_secs(7);
 /// Time for which a starting member waits for its bucket before it goes on without it.
 const OPEN_WAIT: Duration = Duration::from_secs(5);
 /// Time between two attempts to open the journal.
@@ -133,6 +135,7 @@ impl Membership {
     /// time, it may turn out that the other owner of a slot leaves too.
     pub async fn hand_over(self, drain: Duration) {
         self.shards.leave();
+        let drain = if self.members.siblings().is_empty() { drain } else { drain.max(LEAVE_DELAY) };
         let (mut end, mut is_logged) = (Instant::now() + drain, false);
         loop {
             if self.shards.is_needed() {
@@ -225,6 +228,7 @@ pub async fn join(
             stop.cancelled().await;
             // The next process on this volume may be Thanos again, which reads only blocks.
             if replaces_thanos && others.siblings().iter().all(|sibling| sibling.shards.is_leaving) {
+                slots.hold_all();
                 let result = tokio::time::timeout(FLUSH_TIMEOUT, member.flush()).await;
                 if !matches!(result, Ok(Ok(()))) {
                     tracing::error!(?result, "the newest samples are only in the journal, which Thanos does not read");

@@ -4,18 +4,8 @@ use farview_model::{Labels, METRIC_NAME, Samples, TimeRange};
 use farview_series::{AggrChunk, ChunkSeries};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// Maximum age of a sample with its own timestamp that Prometheus accepts in a scrape, in ms.
-const MAX_SAMPLE_AGE: i64 = 3_600_000;
-/// Maximum time after the end of a query whose series can be in a digest, in ms. Prometheus has this time in memory.
-const DIGEST_REACH: i64 = 3 * 3_600_000;
-
-/// The metrics that tell whether a scrape has succeeded, how many samples it has stored, and how many of its series were new. Each has the
-/// time after the end of a query for which it is compared, in ms.
-pub(super) const METRICS: [(&str, i64); 3] = [
-    ("up", MAX_SAMPLE_AGE),
-    ("scrape_samples_post_metric_relabeling", MAX_SAMPLE_AGE),
-    ("scrape_series_added", DIGEST_REACH),
-];
+/// The metrics that tell whether a scrape has succeeded, how many samples it has stored, and how many of its series were new.
+pub(super) const METRICS: [&str; 3] = ["up", "scrape_samples_post_metric_relabeling", "scrape_series_added"];
 
 /// Reports whether a metric has samples for failed scrapes too.
 pub(super) fn is_about_scrape(metric: &str) -> bool {
@@ -36,7 +26,7 @@ pub(super) struct Scrapes {
 
 impl Scrapes {
     pub(super) fn add(&mut self, ChunkSeries { labels, chunks }: ChunkSeries) {
-        let Some(metric) = METRICS.iter().position(|(name, _)| *name == labels.metric_name()) else { return };
+        let Some(metric) = METRICS.iter().position(|name| *name == labels.metric_name()) else { return };
         self.chunks += if metric == 0 { chunks.len() as u64 } else { 0 };
         let targets = self.targets.entry(labels.get("instance").unwrap_or_default().to_owned()).or_default();
         targets.entry(labels.without(|name| name == METRIC_NAME)).or_default()[metric].extend(chunks);
@@ -80,11 +70,16 @@ fn compare(own: &Target, theirs: &Target, range: TimeRange) -> Option<bool> {
     let up = decode(&own[0], range)?;
     let is_complete = up.values.iter().all(|value| *value == 1.0)
         && has_no_gap(&up.timestamps, &decode(&theirs[0], range)?.timestamps, range)?;
-    let onwards = TimeRange::new(range.mint, i64::MAX);
+    let sizes = decode(&theirs[1], range)?;
+    let added = decode(&theirs[2], range)?;
+    let growth = sizes.values.last().zip(sizes.values.first()).map_or(0.0, |(last, first)| last - first);
+    // A series that takes the place of another one, as behind a load balancer, can have other times in each replica.
+    let has_replaced = added.values.iter().sum::<f64>() > growth.max(0.0);
     Some(
         is_complete
-            && has_same_sizes(&decode(&own[1], range)?, &decode(&theirs[1], range)?)
-            && has_same_changes(&decode(&own[2], onwards)?, &decode(&theirs[2], onwards)?),
+            && !has_replaced
+            && has_same_sizes(&decode(&own[1], range)?, &sizes)
+            && has_same_changes(&decode(&own[2], range)?, &added),
     )
 }
 

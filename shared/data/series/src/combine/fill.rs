@@ -1,6 +1,6 @@
 //! Chooses the samples of the first source, and fills its gaps with samples of the next ones.
 
-use super::lane::{Lane, Position, is_scrape_due};
+use super::lane::{Lane, Position, between_scrapes, due_after};
 use farview_model::TimeRange;
 use farview_tsdb::ChunkError;
 use std::ops::Range;
@@ -78,22 +78,26 @@ impl Filling<'_, '_> {
 
     /// Returns whether source `number` may lack a scrape between one of its samples and an end of the range.
     ///
-    /// The next scrape may be a little late, so a replica with other scrape times has to wait for it. A source with a sample at the same time is
-    /// a copy, such as a second receiver. Its next sample is that scrape.
+    /// The next scrape may be a little late, so a replica with other scrape times has to wait for it. A source without samples between the
+    /// scrapes is a copy or a continuation, such as another receiver. Its next sample is that scrape.
     fn is_edge_gap(&mut self, number: usize, nearest: Position, distance: i64) -> Result<bool, ChunkError> {
         let lane = &mut self.lanes[number];
         if lane.is_edge_gap(nearest, distance)? {
             return Ok(true);
         }
         let t = lane.columns.time(nearest.at);
-        if is_scrape_due(distance, lane.interval(nearest)?) {
-            for other in &mut self.lanes[number + 1..] {
-                if !other.slices(t, t)?.is_empty() {
-                    return Ok(true);
+        let interval = lane.interval(nearest)?;
+        if distance < due_after(interval) {
+            return Ok(false);
+        }
+        for other in &mut self.lanes[number + 1..] {
+            for between in between_scrapes(t, interval) {
+                if !other.slices(between.mint, between.maxt)?.is_empty() {
+                    return Ok(false);
                 }
             }
         }
-        Ok(false)
+        Ok(true)
     }
 
     /// Fills a gap between two samples of source `number` from the other sources. Keeps its stale markers where no

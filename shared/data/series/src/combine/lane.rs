@@ -345,9 +345,18 @@ pub(super) fn is_edge_gap(distance: i64, interval: i64) -> bool {
     distance > interval.saturating_add(interval / 20)
 }
 
-/// Returns whether the next scrape is about due at an end of the requested range. A copy of the source may have it.
-pub(super) fn is_scrape_due(distance: i64, interval: i64) -> bool {
-    distance >= interval - interval / 10
+/// Returns the distance from a sample at which the next scrape is about due, in ms.
+pub(super) fn due_after(interval: i64) -> i64 {
+    interval - interval / 10
+}
+
+/// Returns the times around a sample at which a source with the same scrapes has no other sample.
+pub(super) fn between_scrapes(t: i64, interval: i64) -> [TimeRange; 2] {
+    let reach = due_after(interval) - 1;
+    [
+        TimeRange::new(t.saturating_sub(reach), t.saturating_sub(1)),
+        TimeRange::new(t.saturating_add(1), t.saturating_add(reach)),
+    ]
 }
 
 /// Returns the shortest distance between `times`, if they are enough to show the scrape interval.

@@ -2,7 +2,7 @@
 //!
 //! Replicas usually miss only few scrapes. The general way ([`super::fill`]) copies all samples and takes several times as long.
 
-use super::lane::{are_finite, is_edge_gap, is_scrape_due, min_distance_if_even, shortest_distance};
+use super::lane::{are_finite, between_scrapes, due_after, is_edge_gap, min_distance_if_even, shortest_distance};
 use super::list::List;
 use super::nearby::{self, is_gap};
 use super::steps::MAX_DISTANCE;
@@ -63,8 +63,8 @@ impl Floats<'_> {
     }
 }
 
-/// Returns whether a scrape is due at an end of `range`, and one of the `others` is a copy that may have it. `times` are those of the source.
-pub(super) fn may_have_longer_copy(times: &[i64], others: &[List<'_>], range: TimeRange) -> Result<bool, ChunkError> {
+/// Returns whether a scrape is due at an end of `range`, and one of the `others` may have it. `times` are those of the source.
+pub(super) fn may_have_due_scrape(times: &[i64], others: &[List<'_>], range: TimeRange) -> Result<bool, ChunkError> {
     let Some((&first, &last)) = times.first().zip(times.last()) else { return Ok(false) };
     let ends = [
         (0, TimeRange::new(range.mint, first.saturating_sub(1))),
@@ -73,13 +73,18 @@ pub(super) fn may_have_longer_copy(times: &[i64], others: &[List<'_>], range: Ti
     for (at, beyond) in ends.into_iter().filter(|(_, beyond)| !beyond.is_empty()) {
         let chunks = || others.iter().flat_map(|list| &list.chunks);
         let distance = beyond.maxt.saturating_sub(beyond.mint).saturating_add(1);
-        let is_due = || nearby::interval(times, at).is_none_or(|interval| is_scrape_due(distance, interval));
-        if chunks().any(|chunk| chunk.range().overlaps(beyond)) && is_due() {
-            let mut same = Samples::default();
-            for chunk in chunks().filter(|chunk| chunk.range().contains(times[at])) {
-                Reading::Average.read(chunk, TimeRange::new(times[at], times[at]), &mut same)?;
+        if !chunks().any(|chunk| chunk.range().overlaps(beyond)) {
+            continue;
+        }
+        let Some(interval) = nearby::interval(times, at) else { return Ok(true) };
+        if distance >= due_after(interval) {
+            let [before, after] = between_scrapes(times[at], interval);
+            let around = before.union(after);
+            let mut found = Samples::default();
+            for chunk in chunks().filter(|chunk| chunk.range().overlaps(around)) {
+                Reading::Average.read(chunk, around, &mut found)?;
             }
-            if !same.is_empty() {
+            if found.timestamps.iter().all(|t| *t == times[at]) {
                 return Ok(true);
             }
         }

@@ -194,7 +194,9 @@ fn copies_that_begin_and_end_at_different_times_give_every_sample_of_any_range()
     let all = scrapes(0, &[]);
     let of_two = vec![chunk(&all[20..60], source("a", 0)), chunk(&all, source("b", 0))];
     let of_three = [&of_two[..], &[chunk(&all[20..60], source("aa", 0))]].concat();
-    for mut chunks in [of_two, of_three] {
+    let outside = [chunk(&all[..20], source("b", 0)), chunk(&all[60..], source("b", 0))];
+    let in_turns = [&of_two[..1], &outside].concat();
+    for mut chunks in [of_two, of_three, in_turns] {
         chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
         for shift in (0..30_000).step_by(100) {
             for range in [TimeRange::new(300_000, 585_000 + shift), TimeRange::new(175_000 + shift, 500_000)] {

@@ -8,6 +8,8 @@ use farview_tsdb::{Chunk, Encoding};
 
 /// Maximum size of a frame, in bytes. Prometheus' default is 1 MiB.
 const MAX_FRAME_BYTES: u64 = 64 << 20;
+/// Maximum size of the length before a frame, in bytes.
+const MAX_LENGTH_BYTES: usize = 9;
 
 /// Decodes a `prometheus.ChunkedReadResponse` field by field. Chunk data are slices of the frame and are not copied. Returns `None` if a
 /// chunk has an unknown encoding.
@@ -54,19 +56,13 @@ fn read_chunk(mut cursor: Cursor<'_>) -> Result<Option<AggrChunk>, FrameError> {
 /// Takes a complete frame from the buffer: length as LEB128, CRC-32C in big-endian order, content. Returns `None` if more bytes are needed,
 /// and a description of the fault if the frame is malformed.
 pub(super) fn take_frame(buffer: &mut BytesMut) -> Result<Option<Bytes>, String> {
-    let mut len = 0u64;
-    let mut head = 0;
-    loop {
-        let Some(byte) = buffer.get(head) else { return Ok(None) };
-        if head == 9 {
-            return Err("the length of a frame does not end".to_owned());
-        }
-        len |= u64::from(byte & 0x7f) << (7 * head);
-        head += 1;
-        if byte < &0x80 {
-            break;
-        }
-    }
+    let Some((len, head)) = farview_model::varint::decode(buffer.iter().copied().take(MAX_LENGTH_BYTES)) else {
+        return if buffer.len() > MAX_LENGTH_BYTES {
+            Err("the length of a frame does not end".to_owned())
+        } else {
+            Ok(None)
+        };
+    };
     if len > MAX_FRAME_BYTES {
         return Err(format!("a frame of {len} bytes is larger than {MAX_FRAME_BYTES}"));
     }

@@ -12,16 +12,16 @@ const RECOVERY: i64 = 30_000;
 
 /// The faults that a query service may still know of.
 #[derive(Default)]
-pub(crate) struct Doubts {
-    /// The uptime at which each subject was last in doubt.
+pub(crate) struct RecentFaults {
+    /// The uptime at which each subject last had a fault.
     subjects: BTreeMap<Subject, i64>,
     /// The uptime at which each store, receiver or query service was last starting, stopping, slow or cut off.
     machines: BTreeMap<IpAddr, (Subject, i64)>,
-    /// Addresses that have left while their subject was in doubt. A query service cannot know that others have their data.
+    /// Addresses that have left while their subject had a fault. A query service cannot know that others have their data.
     pub(crate) undeclared: Vec<(Subject, String)>,
 }
 
-impl Doubts {
+impl RecentFaults {
     /// Records that a service is impaired at present.
     pub(crate) fn add(&mut self, subject: Subject, service: &Service, uptime: i64) {
         self.machines.insert(service.ip, (subject, uptime));
@@ -50,31 +50,33 @@ impl Doubts {
 impl World {
     /// Records the present faults.
     pub(crate) fn note_faults(&mut self) {
-        let (uptime, doubts, services) = (self.site.clock.uptime(), &mut self.doubts, &self.services);
-        for server in self.servers.iter().filter(|server| server.is_in_doubt()) {
-            doubts.subjects.insert(Subject::Sidecar(server.record.replica.clone()), uptime);
+        let (uptime, recent_faults, services) = (self.site.clock.uptime(), &mut self.recent_faults, &self.services);
+        for server in self.servers.iter().filter(|server| server.has_recent_fault()) {
+            recent_faults.subjects.insert(Subject::Sidecar(server.record.replica.clone()), uptime);
         }
         let groups = [Subject::Stores, Subject::Receivers, Subject::Queries];
         for (subject, members) in groups.into_iter().zip([&services.stores, &services.receivers, &services.queries]) {
-            members.iter().filter(|it| it.is_impaired()).for_each(|it| doubts.add(subject.clone(), it, uptime));
-            let impaired = doubts.machines.values().filter(|(of, last)| *of == subject && uptime - last <= RECOVERY);
-            // All data are in two members. After both were impaired, the doubt lasts until both are back.
-            let enough = if doubts.has(&subject, uptime) && members.iter().any(Service::is_impaired) { 1 } else { 2 };
+            members.iter().filter(|it| it.is_impaired()).for_each(|it| recent_faults.add(subject.clone(), it, uptime));
+            let impaired =
+                recent_faults.machines.values().filter(|(of, last)| *of == subject && uptime - last <= RECOVERY);
+            // All data are in two members. After both were impaired, the fault counts until both are back.
+            let enough =
+                if recent_faults.has(&subject, uptime) && members.iter().any(Service::is_impaired) { 1 } else { 2 };
             if impaired.count() >= members.len().min(enough)
                 || members.iter().any(|member| member.line.fault().is_some())
-                || doubts.undeclared.iter().any(|(of, _)| *of == subject)
+                || recent_faults.undeclared.iter().any(|(of, _)| *of == subject)
             {
-                doubts.subjects.insert(subject, uptime);
+                recent_faults.subjects.insert(subject, uptime);
             }
         }
     }
 
     /// Returns whether a query service cannot know that it has all data that a warning names in the requested range.
-    pub(crate) fn is_doubtful(&self, warning: &Notice<'_>, requested: TimeRange) -> bool {
+    pub(crate) fn may_be_missing(&self, warning: &Notice<'_>, requested: TimeRange) -> bool {
         let uptime = self.site.clock.uptime();
-        let has = |subject: &Subject| self.doubts.has(subject, uptime);
+        let has = |subject: &Subject| self.recent_faults.has(subject, uptime);
         match &warning.subject {
-            Subject::Unknown => self.doubts.has_machines(uptime) || self.doubts.subjects.keys().any(has),
+            Subject::Unknown => self.recent_faults.has_machines(uptime) || self.recent_faults.subjects.keys().any(has),
             // Retention and a loss look the same.
             Subject::Stores if warning.text.contains("no longer announces") => self.compactors.kept_from(2) > 0,
             Subject::Sidecar(replica) if !has(&Subject::Stores) && warning.text.contains(" is missing for ") => {
