@@ -2,11 +2,11 @@
 //!
 //! Replicas usually miss only few scrapes. The general way ([`super::fill`]) copies all samples and takes several times as long.
 
-use super::lane::{are_finite, between_scrapes, due_after, is_edge_gap, min_distance_if_even, shortest_distance};
+use super::lane::{are_finite, between_scrapes, is_edge_gap, min_distance_if_even, shortest_distance};
 use super::list::List;
 use super::nearby::{self, is_gap};
 use super::steps::MAX_DISTANCE;
-use crate::{ChunkData, Reading};
+use crate::{AggrChunk, ChunkData, Reading};
 use farview_model::{Samples, TimeRange};
 use farview_tsdb::ChunkError;
 use smallvec::SmallVec;
@@ -72,14 +72,17 @@ pub(super) fn may_have_due_scrape(times: &[i64], others: &[List<'_>], range: Tim
     ];
     for (at, beyond) in ends.into_iter().filter(|(_, beyond)| !beyond.is_empty()) {
         let chunks = || others.iter().flat_map(|list| &list.chunks);
-        let distance = beyond.maxt.saturating_sub(beyond.mint).saturating_add(1);
         if !chunks().any(|chunk| chunk.range().overlaps(beyond)) {
             continue;
         }
         let Some(interval) = nearby::interval(times, at) else { return Ok(true) };
-        if distance >= due_after(interval) {
-            let [before, after] = between_scrapes(times[at], interval);
-            let around = before.union(after);
+        let [before, after] = between_scrapes(times[at], interval);
+        let around = before.union(after);
+        let is_due = |chunk: &&AggrChunk| {
+            let outside = chunk.range().intersect(beyond);
+            !outside.is_empty() && outside.intersect(around) != outside
+        };
+        if chunks().any(is_due) {
             let mut found = Samples::default();
             for chunk in chunks().filter(|chunk| chunk.range().overlaps(around)) {
                 Reading::Average.read(chunk, around, &mut found)?;
