@@ -39,6 +39,11 @@ fn with_targets(replica: i64) -> Scrapes {
                 fresh.map(|(time, value)| (time - 7, *value)).collect(),
             );
         }
+        // One series of this target pauses in the first replica, although its scrapes keep their size.
+        if instance == "10.0.0.47:80" {
+            let kept = samples.iter().filter(|(time, _)| replica > 0 || !minutes(64..69).contains(*time));
+            all.insert(labels("requests_total", instance, job, code), kept.copied().collect());
+        }
         // This target takes turns between two pods, in another order for each replica.
         for (scrape, (time, value)) in (replica..).zip(&samples).filter(|_| instance == "10.0.0.46:80") {
             let pod = format!("{code}-pod-{}", scrape / 6 % 2);

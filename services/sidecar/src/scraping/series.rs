@@ -2,9 +2,9 @@
 //!
 //! Two replicas can get different series from the same address, for example from two pods behind a load balancer. Listing the series would
 //! show that, but costs Prometheus more than the query. The sidecar therefore reads them from the files: from the indexes of the blocks, and
-//! from the write-ahead log. It reads the log when the first request needs it, and keeps 32 bytes for each series.
+//! from the write-ahead log. It reads the log when the first request needs it, and keeps 40 bytes for each series.
 //!
-//! A target has no digest unless each of its series has a sample at the time of its last `up`. Otherwise a series has ended or has its own
+//! A target has no digest unless each of its series has the samples of its `up`. Otherwise a series has begun, paused or ended, or has its own
 //! timestamps, as those of cAdvisor do. Its gaps then differ from those of `up`.
 //!
 //! The invariant: a digest covers at least the series with a sample in the time range. A further series only makes a query read both replicas.
@@ -26,6 +26,8 @@ const LOG_WAIT: Duration = Duration::from_secs(1);
 const PAGE: u64 = 64;
 /// Number of series that are read from a block at once.
 const BATCH: usize = 1_024;
+/// Maximum time by which a block is longer than the query, in ms. Counting the samples of a longer one costs more than it saves.
+const MAX_EXCESS: i64 = 6 * 3_600_000;
 /// Time for which a log that cannot be read is left alone.
 const RETRY_AFTER: Duration = Duration::from_mins(5);
 
@@ -33,15 +35,14 @@ const RETRY_AFTER: Duration = Duration::from_mins(5);
 #[derive(Clone, Default)]
 struct Target {
     hashes: Vec<u64>,
-    /// Whether one of them lacks a sample at the last scrape.
+    /// Whether one of them has other sample times than `up`.
     is_irregular: bool,
 }
 
 impl Target {
-    /// Adds a series with the time of its last sample. `scrapes` are those of the series `up` with its job and instance.
-    fn add(&mut self, hash: u64, last: i64, scrapes: &[i64]) {
+    fn add(&mut self, hash: u64, is_regular: bool) {
         self.hashes.push(hash);
-        self.is_irregular |= !scrapes.contains(&last);
+        self.is_irregular |= !is_regular;
     }
 
     fn remove_duplicates(&mut self) {
@@ -61,6 +62,31 @@ struct Series {
     target: u32,
     /// The time of its last sample that is no stale marker, in ms.
     last: i64,
+    /// The distance between its last two samples in ms, or 0.
+    distance: u32,
+    /// The time of its first sample, or of the last one at which the distance has changed. In ms.
+    changed: i64,
+}
+
+/// Reports whether two distances between samples differ by less than a missed scrape.
+fn are_alike(a: u32, b: u32) -> bool {
+    a.abs_diff(b) <= a.min(b) / 2
+}
+
+impl Series {
+    fn add_sample(&mut self, t: i64) {
+        let distance = u32::try_from(t.saturating_sub(self.last)).unwrap_or(0);
+        if distance == 0 || self.distance > 0 && !are_alike(distance, self.distance) {
+            self.changed = self.last.max(t);
+        }
+        self.distance = distance;
+        self.last = self.last.max(t);
+    }
+
+    /// Reports whether it has a sample for each scrape since a time in ms.
+    fn follows(&self, up: &Self, since: i64) -> bool {
+        self.changed < since && self.last == up.last && are_alike(self.distance, up.distance)
+    }
 }
 
 /// The position of a metric in [`Index::series`], and that of a series within the metric.
@@ -107,19 +133,15 @@ impl Index {
         let of_metric = &mut self.series[metric as usize];
         let page = self.places.entry(number / PAGE).or_insert_with(|| Box::new([UNKNOWN; _]));
         page[(number % PAGE) as usize] = [metric, of_metric.len() as u32];
-        of_metric.push(Series {
-            hash: labels.hash64(),
-            target,
-            last: self.unnamed.remove(&number).unwrap_or(i64::MIN),
-        });
+        let last = self.unnamed.remove(&number).unwrap_or(i64::MIN);
+        of_metric.push(Series { hash: labels.hash64(), target, last, distance: 0, changed: last });
     }
 
     fn add_sample(&mut self, number: u64, t: i64) {
-        let last = match self.places.get(&(number / PAGE)).map_or(UNKNOWN, |page| page[(number % PAGE) as usize]) {
-            UNKNOWN => self.unnamed.entry(number).or_insert(t),
-            [metric, at] => &mut self.series[metric as usize][at as usize].last,
-        };
-        *last = t.max(*last);
+        match self.places.get(&(number / PAGE)).map_or(UNKNOWN, |page| page[(number % PAGE) as usize]) {
+            UNKNOWN => _ = self.unnamed.entry(number).and_modify(|last| *last = t.max(*last)).or_insert(t),
+            [metric, at] => self.series[metric as usize][at as usize].add_sample(t),
+        }
     }
 
     /// Returns the series of some metrics that have a sample since a time in ms, unless the log lacks the labels of such a series.
@@ -132,10 +154,11 @@ impl Index {
             all.filter(move |series| series.last >= since)
         };
         let mut scrapes = vec![Vec::new(); self.targets.len()];
-        of_metric("up").for_each(|up| scrapes[up.target as usize].push(up.last));
+        of_metric("up").for_each(|up| scrapes[up.target as usize].push(up));
         let mut targets = vec![Target::default(); self.targets.len()];
-        for Series { hash, target, last } in metrics.iter().flat_map(|name| of_metric(name)) {
-            targets[*target as usize].add(*hash, *last, &scrapes[*target as usize]);
+        for series in metrics.iter().flat_map(|name| of_metric(name)) {
+            let is_regular = scrapes[series.target as usize].iter().any(|up| series.follows(up, since));
+            targets[series.target as usize].add(series.hash, is_regular);
         }
         let found = self.targets.iter().zip(targets).filter(|(_, target)| !target.hashes.is_empty());
         Some(found.map(|(name, target)| (name.clone(), target)).collect())
@@ -212,14 +235,16 @@ impl TargetSeries {
 
 fn add_blocks(targets: &mut Targets, view: &View, metrics: &[String], range: TimeRange) -> anyhow::Result<()> {
     for block in view.blocks_before(i64::MAX).filter(|block| block.range.overlaps(range)) {
+        let excess = block.range.maxt.saturating_sub(block.range.mint) - range.maxt.saturating_sub(range.mint).max(0);
+        anyhow::ensure!(excess <= MAX_EXCESS, "the block is much longer than the query");
         let block = block.open()?;
-        let mut scrapes: HashMap<[String; 2], Vec<i64>> = HashMap::new();
-        each_series(&block, "up", range, |labels, last| scrapes.entry(target_of(labels)).or_default().push(last))?;
+        let mut scrapes: HashMap<[String; 2], Vec<Extent>> = HashMap::new();
+        each_series(&block, "up", range, |labels, own| scrapes.entry(target_of(labels)).or_default().push(own))?;
         for metric in metrics {
-            each_series(&block, metric, range, |labels, last| {
+            each_series(&block, metric, range, |labels, own| {
                 let name = target_of(labels);
-                let scrapes = scrapes.get(&name).map_or(&[][..], Vec::as_slice);
-                targets.entry(name).or_default().add(labels.hash64(), last, scrapes);
+                let is_regular = scrapes.get(&name).is_some_and(|all| all.contains(&own));
+                targets.entry(name).or_default().add(labels.hash64(), is_regular);
             })?;
         }
         // Most series are in every block.
@@ -228,19 +253,30 @@ fn add_blocks(targets: &mut Targets, view: &View, metrics: &[String], range: Tim
     Ok(())
 }
 
-/// Calls `each` for the series of a metric that have a chunk in a time range, with the time of their last sample in the block.
+/// The times of the first and the last sample of a series in a block, and the number of its samples.
+type Extent = (TimeRange, usize);
+
+/// Calls `each` for the series of a metric whose samples begin before the end of a time range, and end after its start.
 fn each_series(
     block: &LocalBlock,
     metric: &str,
     range: TimeRange,
-    mut each: impl FnMut(&Labels, i64),
+    mut each: impl FnMut(&Labels, Extent),
 ) -> anyhow::Result<()> {
     for references in block.matching(&[Matcher::equal(METRIC_NAME, metric)])?.chunks(BATCH) {
-        for series in block.series_at(references, TimeRange::new(range.mint, i64::MAX), BATCH)? {
-            if let Some((first, last)) = series.chunks.first().zip(series.chunks.last())
-                && first.mint <= range.maxt
-            {
-                each(&series.labels, last.maxt);
+        let all = block.series_at(references, TimeRange::ALL, BATCH)?;
+        let batch = block.batch(references, TimeRange::ALL)?;
+        anyhow::ensure!(batch.counts.len() == all.len(), "series were deleted");
+        let mut chunks = batch.chunks.iter();
+        for (series, count) in all.iter().zip(&batch.counts) {
+            let mut times = TimeRange::EMPTY;
+            let mut samples = 0;
+            for chunk in chunks.by_ref().take(*count) {
+                times = times.union(chunk.range());
+                samples += chunk.num_samples()?;
+            }
+            if times.overlaps(range) {
+                each(&series.labels, (times, samples));
             }
         }
     }
@@ -265,25 +301,26 @@ mod tests {
         Some(index.targets(&["m".to_owned()], since)?.into_iter().map(digest).collect())
     }
 
-    /// Returns the index of a replica that has scraped a pod after one minute, and another one after two.
-    fn scraped(pods: [&str; 2], age: i64) -> Index {
+    /// Returns the digest of minutes 3 to 9 for a target whose series has samples at these times, in seconds.
+    fn digest_of(pod: &str, seconds: impl IntoIterator<Item = i64>) -> Option<u64> {
         let mut index = Index::default();
         add_series(&mut index, 0, "up", "all");
-        for (number, pod) in (1..).zip(pods) {
-            add_series(&mut index, number, "m", pod);
-            index.apply(WalEntry::Sample(number, number as i64 * 60_000 - age, Some(1.0)));
-            index.apply(WalEntry::Sample(0, number as i64 * 60_000, Some(1.0)));
-        }
-        index.apply(WalEntry::Sample(1, 120_000, Some(f64::from_bits(farview_model::STALE_NAN_BITS))));
-        index
+        add_series(&mut index, 1, "m", pod);
+        (0..10).for_each(|minute| index.apply(WalEntry::Sample(0, minute * 60_000, Some(1.0))));
+        seconds.into_iter().for_each(|second| index.apply(WalEntry::Sample(1, second * 1_000, Some(1.0))));
+        digests(&index, 180_000).unwrap()[0].2
     }
 
     #[test]
-    fn a_target_has_a_digest_only_if_all_its_series_are_in_its_last_scrape() {
-        let digest = |pods, age, since| digests(&scraped(pods, age), since).unwrap()[0].2;
-        assert_eq!([digest(["a", "b"], 0, 60_000), digest(["a", "b"], 5, 61_000)], [None, None]);
-        assert_eq!(digest(["a", "b"], 0, 61_000).unwrap(), digest(["c", "b"], 0, 61_000).unwrap());
-        assert_ne!(digest(["a", "b"], 0, 61_000).unwrap(), digest(["b", "a"], 0, 61_000).unwrap());
+    fn a_target_has_a_digest_only_if_its_series_are_in_all_its_scrapes() {
+        let all = || (0..10).map(|minute| minute * 60);
+        assert_eq!(digest_of("a", all()).unwrap(), digest_of("a", all().skip(2)).unwrap());
+        assert_ne!(digest_of("a", all()).unwrap(), digest_of("b", all()).unwrap());
+        assert_eq!(digest_of("a", all().skip(5)), None, "it begins");
+        assert_eq!(digest_of("a", all().take(8)), None, "it ends");
+        assert_eq!(digest_of("a", all().filter(|second| *second != 300)), None, "it pauses");
+        assert_eq!(digest_of("a", all().skip(1).step_by(2)), None, "it is in every second scrape");
+        assert_eq!(digest_of("a", all().map(|second| second - 1)), None, "it has its own timestamps");
     }
 
     #[test]
