@@ -314,12 +314,15 @@ async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late() {
     let _ruler = start(dir, "rule", addresses(), &args).await;
     next_tick(&inbox).await;
     let incident = now();
-    next_tick(&inbox).await;
+    arrival(&inbox, "Tick", incident, |alert| alert.starts_at > incident + 32_000).await;
     assert!(inbox.named("Incident").is_empty());
 
     push_zeros(&url, &[("flag", "west")], vec![incident]).await;
     let backlog = Vec::from_iter((-10..5).map(|minutes| incident + minutes * 60_000));
     push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
-    let alert = arrival(&inbox, "Incident", 0, |alert| !alert.is_firing()).await;
+    farview_testkit::until("its start and its end are sent", async || inbox.named("Incident").len() > 1).await;
+    // Alertmanager notifies nobody of an alert that is resolved at once.
+    let [alert, end, ..] = &inbox.named("Incident")[..] else { unreachable!() };
+    assert!(end.ends_at >= alert.ends_at, "{end:?}");
     assert!((incident..incident + 2_000).contains(&alert.starts_at), "{alert:?}");
 }

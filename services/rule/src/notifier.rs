@@ -28,6 +28,8 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
+/// The default time for which Alertmanager waits before it notifies, in ms.
+const GROUP_WAIT: i64 = 30_000;
 /// Maximum number of alerts in a request.
 const MAX_BATCH: usize = 256;
 /// Time for which a resolved alert waits for an Alertmanager, in ms.
@@ -54,6 +56,9 @@ struct Set {
 struct Inner {
     sets: Vec<Arc<Set>>,
     queue: Mutex<Queue>,
+    /// The alerts that were sent late, by their labels and start. They are not resolved before this time in ms, because Alertmanager
+    /// notifies nobody of an alert that is resolved at once.
+    late: Mutex<HashMap<(Labels, i64), i64>>,
     pushed: watch::Sender<()>,
     capacity: usize,
     external: Labels,
@@ -135,6 +140,7 @@ impl Notifier {
         let inner = Arc::new(Inner {
             sets: sets(flags, finder, process)?,
             queue: Mutex::default(),
+            late: Mutex::default(),
             pushed: watch::Sender::new(()),
             capacity: flags.queue.get(),
             external,
@@ -164,11 +170,22 @@ impl Notifier {
         }
         let path = this.query_template.expand_fields(&[("Expr", &query_escape(query))]).unwrap_or_default();
         let (link, now) = (format!("{}{path}", this.query_url), now());
+        let mut late = this.late.lock();
+        late.retain(|_, until| *until > now);
         let message = |alert: Notification| {
             let labels = self.labels(&alert.labels)?;
             // An alert of an evaluation that is late must last until the next one too.
             let is_late = !alert.resolved && alert.ends_at < now.saturating_add(period.saturating_mul(3));
-            let ends_at = if is_late { now.saturating_add(period.saturating_mul(4)) } else { alert.ends_at };
+            let key = (labels.clone(), alert.starts_at);
+            let ends_at = if is_late {
+                let until = now.saturating_add(period.saturating_mul(4));
+                if until.saturating_sub(alert.ends_at) > GROUP_WAIT {
+                    late.entry(key).or_insert(until);
+                }
+                until
+            } else {
+                late.get(&key).map_or(alert.ends_at, |until| alert.ends_at.max(*until))
+            };
             let json = json!({
                 "labels": labels.iter().collect::<BTreeMap<_, _>>(),
                 "annotations": alert.annotations,
@@ -180,6 +197,7 @@ impl Notifier {
             Some(Message { key: (labels, alert.starts_at, alert.resolved), json: json.to_string(), expires })
         };
         let messages: Vec<Message> = alerts.into_iter().filter_map(message).collect();
+        drop(late);
         this.metrics.alerts.pushed.inc_by(messages.len() as u64);
         let mut queue = this.queue.lock();
         messages.into_iter().for_each(|message| queue.push(message));
