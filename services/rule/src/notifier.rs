@@ -179,7 +179,8 @@ impl Notifier {
             let key = (labels.clone(), alert.starts_at);
             let ends_at = if is_late {
                 let until = now.saturating_add(period.saturating_mul(4));
-                if until.saturating_sub(alert.ends_at) > GROUP_WAIT {
+                // The ruler's own alerts have no end, and are never late.
+                if alert.ends_at > alert.starts_at && until.saturating_sub(alert.ends_at) > GROUP_WAIT {
                     late.entry(key).or_insert(until);
                 }
                 until
