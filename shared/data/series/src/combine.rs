@@ -14,6 +14,7 @@ mod nearby;
 pub(crate) mod order;
 mod patch;
 mod schedule;
+mod shares;
 mod steps;
 mod stored;
 mod unknown;

@@ -23,6 +23,7 @@ pub(crate) struct Opened {
     files: Files,
     toc: Toc,
     replica: usize,
+    label_count: usize,
     resolution: i64,
     tombstones: Tombstones,
 }
@@ -51,7 +52,8 @@ impl Opened {
             Err(error) if error.is_not_found() => Tombstones::default(),
             Err(error) => return Err(unreadable(error)),
         };
-        Ok(Self { files, toc, replica: input.replica, resolution: input.meta.resolution(), tombstones })
+        let label_count = input.meta.external_labels().labels().len();
+        Ok(Self { files, toc, replica: input.replica, label_count, resolution: input.meta.resolution(), tombstones })
     }
 
     /// Starts reading symbols, series and chunks. Chunks are read in windows of `window` bytes.
@@ -66,6 +68,7 @@ impl Opened {
         BlockReader {
             block: self.files.block,
             replica: self.replica,
+            label_count: self.label_count,
             resolution: self.resolution,
             index,
             at: series.start,
@@ -136,6 +139,8 @@ impl Piece {
 pub(crate) struct BlockReader {
     pub(crate) block: BlockId,
     pub(crate) replica: usize,
+    /// Number of its external labels.
+    pub(crate) label_count: usize,
     /// Resolution of the block, in ms.
     pub(crate) resolution: i64,
     pub(crate) index: FileReader,

@@ -19,9 +19,13 @@ pub(crate) struct Joiner {
 
 impl Joiner {
     pub(crate) fn new(inputs: &[BlockReader], overlap: Overlap) -> Self {
+        let fewest_labels = inputs.iter().map(|input| input.label_count).min();
         let source = |input: &BlockReader| {
             // Replicas are preferred in the order of their numbers.
-            let replica = Labels::from_pairs([("replica", format!("{:020}", input.replica))]);
+            let number = ("replica", format!("{:020}", input.replica));
+            // Only sources with different numbers of labels can be shares of one series, as those of receivers are.
+            let further = (Some(input.label_count) > fewest_labels).then(|| ("with_more_labels", "true".to_owned()));
+            let replica = Labels::from_pairs(std::iter::once(number).chain(further));
             Arc::new(Source { replica, resolution: input.resolution, endpoint: String::new() })
         };
         Self {

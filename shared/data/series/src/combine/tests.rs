@@ -510,3 +510,41 @@ fn replicas_mixed_by_a_compactor_cause_no_false_reset() {
     let young: Vec<_> = scrapes(0, &[]).into_iter().map(|(t, _)| (t, if t < 50 { t } else { t - 20 } as f64)).collect();
     assert_eq!(pairs(&read(young.chunks(20).map(|part| chunk(part, None)).collect(), "resets")), young);
 }
+
+/// Returns the times in seconds that a query and the compactor give for sources with these replica labels.
+fn read_and_stored(sources: &[(&str, Vec<(i64, f64)>)]) -> [Vec<i64>; 2] {
+    let mut chunks: Vec<AggrChunk> = sources.iter().map(|(name, all)| chunk(all, source(name, 0))).collect();
+    chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+    let mut read = Samples::default();
+    combine_chunks(&order::lists(chunks.iter()), true, TimeRange::new(0, 1_000_000), &mut read).unwrap();
+    let mut stored = Samples::default();
+    for chunk in combine_replicas(&chunks, DedupFunc::Fill).unwrap() {
+        chunk.raw().unwrap().decode(TimeRange::ALL, &mut stored).unwrap();
+    }
+    [read, stored].map(|samples| pairs(&samples).into_iter().map(|(t, _)| t).collect())
+}
+
+#[test]
+fn samples_that_receivers_of_thanos_and_farview_have_divided_are_all_kept() {
+    let all: Vec<i64> = scrapes(0, &[]).into_iter().map(|(t, _)| t).collect();
+    for seed in 0..300_u64 {
+        // Each bit tells which receiver got one of the scrapes from 30 to 69. The first pattern alternates.
+        let pattern = 0x5555_5555_5555_5555 ^ seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 24;
+        let is_old = |scrape: &i64| *scrape < 30 || *scrape < 70 && pattern >> (scrape - 30) & 1 == 1;
+        let (old, new): (Vec<i64>, Vec<i64>) = (0..100).partition(is_old);
+        let mut sources = vec![("", scrapes(0, &old)), ("r-1", scrapes(0, &new))];
+        assert_eq!(read_and_stored(&sources), [all.clone(), all.clone()], "{seed}");
+        sources.push(("r-0", scrapes(0, &new)));
+        assert_eq!(read_and_stored(&sources), [all.clone(), all.clone()], "with replication, {seed}");
+    }
+}
+
+#[test]
+fn another_server_without_a_replica_label_is_no_share() {
+    for phase in 1..10 {
+        let sources = [("a", scrapes(0, &[])), ("", scrapes(phase, &[]))];
+        for times in read_and_stored(&sources) {
+            assert_eq!(times.iter().filter(|t| **t <= 990).count(), 100, "{phase}");
+        }
+    }
+}
