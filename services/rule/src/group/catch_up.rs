@@ -12,7 +12,6 @@
 use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
-use crate::client::missing_input::MISSED;
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::status::gaps::Gap;
@@ -148,9 +147,7 @@ impl RuleRun {
         gap: &Gap,
         affected: &AffectedResults,
     ) {
-        // Another member may have evaluated the times that this one has missed.
-        let sources = gap.affected.patterns().iter().filter(|pattern| &*pattern.source != MISSED);
-        let unseen: AffectedResults = sources.cloned().collect();
+        let unseen = gap.unseen();
         alerts.retain(|alert| {
             let changed = if alert.resolved { alert.ends_at } else { alert.starts_at };
             changed == time

@@ -431,14 +431,11 @@ impl RuleRun {
         }
     }
 
-    /// Returns the age up to which gaps are filled, in ms. Those of an alerting rule tell since when its alerts have been active, and which
-    /// ones have fired meanwhile.
+    /// Returns the age up to which gaps are filled, in ms.
     fn memory(&self, scope: &Scope) -> i64 {
         let (catch_up, interval) = (scope.shared.catch_up, scope.group().schedule.interval);
-        match self.state.rule().alerting.as_ref().map(|alerting| alerting.hold) {
-            None => catch_up,
-            Some(hold) => catch_up.min(hold.saturating_add(MAX_IN_ORDER.max(2 * interval))),
-        }
+        let alerting = self.state.rule().alerting.as_ref();
+        alerting.map_or(catch_up, |alerting| catch_up.min(alert_memory(&self.gaps, alerting.hold, interval)))
     }
 
     pub(super) fn add_gap(&mut self, scope: &Scope, gap: Gap) {
@@ -507,5 +504,32 @@ impl RuleRun {
             scope.metrics.evaluations.inc();
             scope.metrics.failures.inc();
         }
+    }
+}
+
+/// Returns the age up to which an alerting rule needs its gaps, in ms. They tell since when its alerts have been active. If a source was
+/// missing, they also tell which alerts have fired without being sent.
+fn alert_memory(gaps: &Gaps, hold: i64, interval: i64) -> i64 {
+    if gaps.iter().any(|gap| !gap.unseen().is_empty()) {
+        return i64::MAX;
+    }
+    hold.saturating_add(MAX_IN_ORDER.max(2 * interval))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_alerting_rule_keeps_all_times_of_a_missing_source() {
+        const DAY: i64 = 24 * MAX_IN_ORDER;
+        let first_kept = |source: &str| {
+            let mut gaps = Gaps::default();
+            gaps.add(Gap::new(0, DAY, AffectedResults::total(source)), 10_000);
+            gaps.expire(DAY - alert_memory(&gaps, 60_000, 10_000));
+            gaps.iter().next().unwrap().first
+        };
+        assert_eq!(first_kept("west"), 0);
+        assert_eq!(first_kept(MISSED), DAY - MAX_IN_ORDER - 60_000);
     }
 }

@@ -1,5 +1,6 @@
 //! The past times for which a rule has not stored all of its results. All times are evaluation times in ms.
 
+use crate::client::missing_input::MISSED;
 use crate::clock::doubled;
 use farview_rules::AffectedResults;
 
@@ -23,6 +24,11 @@ pub(crate) struct Gap {
 impl Gap {
     pub(crate) fn new(first: i64, last: i64, affected: AffectedResults) -> Self {
         Self { first, last, affected, is_skipped: false, retry: (0, 0) }
+    }
+
+    /// Returns the results whose data were missing. Another member may have evaluated those that this one has only missed.
+    pub(crate) fn unseen(&self) -> AffectedResults {
+        self.affected.patterns().iter().filter(|pattern| &*pattern.source != MISSED).cloned().collect()
     }
 
     fn join(&mut self, later: &Self) {
