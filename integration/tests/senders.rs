@@ -320,8 +320,9 @@ async fn a_query_over_three_members_has_all_of_a_request_or_nothing() {
         }
     };
     let has_all = |answer: &Answer| {
-        assert!(count(answer).is_multiple_of(SERIES), "{answer:?}");
-        count(answer) == 60 * SERIES
+        let names_a_part = answer.infos().iter().any(|text| text.contains("included only in part"));
+        assert!(count(answer).is_multiple_of(SERIES) || names_a_part, "{answer:?}");
+        count(answer) == 60 * SERIES && !names_a_part
     };
     // The first one is evaluated in the members, and the second one in the query service.
     let of_series = "sum(count_over_time(pushed[1d]) and pushed)";

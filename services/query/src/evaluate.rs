@@ -205,7 +205,7 @@ impl QueryEngine {
             max_samples: options.max_samples,
             max_series: self.fanout.max_series,
             max_bytes: self.query_bytes,
-            began: Some(run.began),
+            began: Some(run.view_time()),
         };
         let mut leaves = self.leaves_with(run, settings);
         if !run.attached.is_empty() {

@@ -48,7 +48,7 @@ pub(crate) struct QueryRun {
     pub(crate) ruler_metrics: Option<u64>,
     /// The series that a ruler has sent along with its query.
     pub(crate) attached: Arc<[Series]>,
-    /// The time at which the evaluation began, in Unix ms. All of its selectors see the writes to receivers up to this time.
+    /// The time at which the evaluation began, in Unix ms.
     pub(crate) began: i64,
     /// Start of the time in which the evaluation only waits for endpoints. `None` while it computes.
     waiting_since: Mutex<Option<Instant>>,
@@ -164,6 +164,13 @@ impl EndpointStatsHandle {
 }
 
 impl QueryRun {
+    /// Returns the time up to which a selector sees the writes to receivers, in Unix ms. It is the same for all selectors of the first seconds.
+    pub(crate) fn view_time(&self) -> i64 {
+        // Receivers remember their writes for a few seconds. Each would replace an older time by one of its own.
+        const MAX_AGE: i64 = 3_000;
+        self.began.max(unix_millis(farview_host::now()) - MAX_AGE)
+    }
+
     /// Creates the state of a new request.
     pub(crate) fn new(
         partial_response: PartialResponse,

@@ -233,7 +233,7 @@ impl Fanout {
         deletions: &[Hidden],
     ) -> Result<BatchReceiver, StoreError> {
         request.matchers.extend(run.tenant.enforced.clone());
-        request.began.get_or_insert(run.began);
+        request.began.get_or_insert_with(|| run.view_time());
         let (out, batches) = mpsc::channel(BATCHES_AHEAD);
         if !take_matchers(&self.selector_labels, &mut request.matchers) {
             return Ok(batches);

@@ -15,7 +15,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 /// Time within which every member that answers without waiting has added an acknowledged write, in ms.
 const ADDED_WITHIN: i64 = 2_000;
 /// Maximum age of a [`View`] when it is created, in ms.
-const MAX_AGE: i64 = 3_000;
+const MAX_AGE: i64 = 5_000;
 /// Time for which a write is remembered, in ms. A member may wait two seconds before it uses a view.
 const REMEMBERED_FOR: i64 = ADDED_WITHIN + MAX_AGE + 2_000;
 
@@ -55,8 +55,23 @@ impl View {
         Self { began: began.clamp(now - MAX_AGE, now + ADDED_WITHIN), is_alone }
     }
 
+    /// Returns the time up to which the query sees all acknowledged writes, in Unix ms.
+    pub fn acknowledged_until(self) -> i64 {
+        self.began - ADDED_WITHIN
+    }
+
+    /// Returns whether the writes that it hides are still remembered at the time `now`, in Unix ms.
+    pub fn is_remembered(self, now: i64) -> bool {
+        now - self.acknowledged_until() <= REMEMBERED_FOR
+    }
+
+    /// Returns whether it is the view of a query that began at this time, in Unix ms. That of a much older query is replaced.
+    pub fn is_of(self, began: i64) -> bool {
+        self.began == began
+    }
+
     fn hides(self, write: &Write) -> bool {
-        write.acknowledged > self.began - ADDED_WITHIN
+        write.acknowledged > self.acknowledged_until()
             && (!self.is_alone || write.added.load(Ordering::Acquire) > self.began)
     }
 }
@@ -166,7 +181,7 @@ mod tests {
             add(&head, 14_000, 13_900, 0..20);
             assert_eq!([12_999, 13_000, 14_000].map(|began| count(&head, began, false)), [20, 40, 60]);
             assert_eq!([12_499, 12_500].map(|began| count(&head, began, true)), [20, 60]);
-            assert_eq!([16_999, 17_000].map(|now| head.streams()[0].unsettled(now).len()), [1, 0]);
+            assert_eq!([18_999, 19_000].map(|now| head.streams()[0].unsettled(now).len()), [1, 0]);
         }
     }
 }

@@ -8,6 +8,7 @@ use crate::{Blocks, Catalog, JournalMetrics, Peers, Storage, Timing};
 use farview_head::Head;
 use farview_model::Slots;
 use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 use tokio::sync::{Mutex, Notify, watch};
 
 /// The parts from which a member is built.
@@ -46,6 +47,8 @@ pub struct Journal {
     /// Held while the blocks of a cut are written.
     pub(crate) cutting: Mutex<()>,
     pub(crate) opening: Opening,
+    /// The last time at which records were added that no [view](farview_head::View) can hide, in Unix ms.
+    pub(crate) added_unhidden: AtomicI64,
 }
 
 impl Journal {
@@ -66,6 +69,7 @@ impl Journal {
             progress: watch::Sender::default(),
             round_wanted: Notify::new(),
             cutting: Mutex::default(),
+            added_unhidden: AtomicI64::new(i64::MIN),
         }
     }
 

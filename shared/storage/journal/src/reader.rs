@@ -13,6 +13,7 @@ use farview_model::Slots;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
@@ -132,6 +133,9 @@ impl Journal {
     pub(crate) async fn add(&self, cut: u64, records: Bytes, slots: Slots, acknowledged: Option<i64>) -> Result<()> {
         let head = Arc::clone(&self.head);
         let write = acknowledged.filter(|_| self.timing.isolates_writes).map(Write::new);
+        if write.is_none() {
+            self.added_unhidden.store(local_now(), Ordering::Release);
+        }
         let add = move || {
             let conflicts = head.add_write(cut, &records, slots, write.as_ref());
             write.inspect(|write| write.finish(local_now()));
@@ -278,15 +282,8 @@ impl LogReader<'_> {
 
     /// Adds the records of a segment. Returns false for the end marker.
     async fn add_object(&self, object: Bytes) -> Result<bool, String> {
-        let (head, cut, slots) = (Arc::clone(&self.journal.head), self.cut.number, self.slots);
-        let conflicts = self.journal.metrics.conflicts.clone();
-        let add = move || match segment::decode(&object)? {
-            Segment::Records(records) => {
-                conflicts.inc_by(head.add(cut, &records, slots).map_err(|error| error.to_string())?);
-                Ok(true)
-            }
-            Segment::End => Ok(false),
-        };
-        compute(add).await
+        let Segment::Records(records) = compute(move || segment::decode(&object)).await? else { return Ok(false) };
+        let added = self.journal.add(self.cut.number, records.into(), self.slots, None).await;
+        added.map(|()| true).map_err(|error| error.to_string())
     }
 }

@@ -11,9 +11,10 @@ use crate::segment::end_marker;
 use crate::storage::{CATALOG, key, log_folder};
 use crate::{BLOCK_DURATION, Batch, Catalog, Journal, JournalMetrics, JournalParts, Timing, window_of};
 use farview_head::record::{self, RecordWriter, records};
-use farview_head::{Head, point};
+use farview_head::{Head, View, point};
 use farview_model::{Labels, Slots, TimeRange};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
@@ -258,6 +259,23 @@ async fn old_objects_are_deleted_and_new_members_do_without_them() {
     let (entries, in_logs): (Vec<_>, Vec<_>) = state.objects.iter().partition(|(key, _)| key.starts_with(CATALOG));
     assert_eq!(entries.len(), 5, "the first entry and those of the last cut");
     assert_eq!(in_logs.iter().map(|(_, (object, _))| object).collect::<Vec<_>>(), [&end_marker()]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_member_knows_when_it_shows_other_writes_than_the_view_has() {
+    let (world, _process) = single().await;
+    sleep(Duration::from_secs(2)).await;
+    let member = world.member(0).unwrap();
+    // These members do not isolate writes, so their records are like those from the bucket.
+    let added = member.added_unhidden.load(Ordering::Acquire);
+    let is_exact = |began, now| member.shows_exactly(View::new(began, began, false), &member.progress(), now);
+    assert!(!is_exact(added + 1_999, added + 1_999), "it cannot hide the last write");
+    assert!(is_exact(added + 2_000, added + 2_000));
+    assert!(!is_exact(added + 2_000, added + 20_000), "it has forgotten which writes to hide");
+    world.lock().is_away = true;
+    sleep(Duration::from_secs(4)).await;
+    assert_eq!(member.problems(), [""; 0], "the lag causes no warning yet");
+    assert!(!is_exact(added + 6_000, added + 6_000), "it may lack a write");
 }
 
 #[tokio::test(start_paused = true)]

@@ -19,6 +19,7 @@ use farview_storeapi::{
 use std::collections::{BTreeSet, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
@@ -39,6 +40,11 @@ const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 const SERIES_PER_FRAME: usize = 512;
 /// Maximum size of the points that a request copies during its search, in bytes. Larger answers can have late samples of later writes.
 const MAX_COPIED_BYTES: usize = 1 << 20;
+
+/// Maximum difference between two clocks that are read one after the other.
+const ROUNDING: Duration = Duration::from_millis(5);
+const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is \
+    slow, has just loaded samples from elsewhere, or has a wrong clock; repeat the query";
 
 /// The StoreAPI of a member.
 pub struct JournalStore {
@@ -145,6 +151,23 @@ impl Journal {
         }
         let is_settled = |progress: &Arc<Progress>| progress.error.is_some() || self.is_current(&progress.reader);
         let _ = timeout(limit, progress.wait_for(is_settled)).await;
+    }
+
+    /// Returns whether this member shows exactly the writes of a view at the time `now`, as each other one does.
+    pub(crate) fn shows_exactly(&self, view: View, progress: &Progress, now: i64) -> bool {
+        let until = view.acknowledged_until();
+        let lag = progress.reader.complete_until.map_or(Duration::MAX, |complete| complete.local.elapsed());
+        let has_earlier = lag <= elapsed(until, now) + ROUNDING;
+        has_earlier && self.added_unhidden.load(Ordering::Acquire) <= until && view.is_remembered(now)
+    }
+
+    /// Returns whether the answer to a request, together with those of other members, can have a part of a write request.
+    fn may_split_writes(&self, request: &SelectRequest, view: View, progress: &Progress) -> bool {
+        let now = local_now();
+        // Older samples change only while a sender is behind, which has its own notice.
+        let is_recent = elapsed(request.range.maxt, now) <= SENDER_DELAY;
+        let began = request.began.filter(|_| is_recent && self.timing.isolates_writes);
+        began.is_some_and(|began| !view.is_of(began) || !self.shows_exactly(view, progress, now))
     }
 
     fn missing(&self, Progress { reader, error, .. }: &Progress, range: TimeRange) -> Vec<Notice> {
@@ -413,6 +436,10 @@ impl Store for JournalStore {
             }
         }
         let found = self.sorted(&request, scope.slots, view).await?;
+        if !is_alone && scope.missing.is_empty() && self.journal.may_split_writes(&request, view, &scope.progress) {
+            // As a warning, it would hold up all rules for as long as a member is overloaded.
+            infos.push(Frame::Warning(Notice::info(PARTS_OF_WRITES)));
+        }
         let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
         let task = async move {
             if let Err(Stop::Failed(error)) = send(&journal, &request, (scope, infos), found, &mut answer).await {
