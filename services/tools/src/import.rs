@@ -426,9 +426,11 @@ impl Tool for Import {
             && wanted[1] > available.maxt
         {
             let end = rfc3339(available.maxt);
+            let next = rfc3339(available.maxt.saturating_add(1));
             writeln!(
                 out,
-                "The samples after {end} are not in blocks yet. Import them with --from-remote-read, or set --max-time={end}."
+                "The samples after {end} are not in blocks yet. Import them with --from-remote-read and --min-time={next}, \
+                 or set --max-time={end}."
             )?;
             return Ok(false);
         }

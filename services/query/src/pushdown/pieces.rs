@@ -30,7 +30,7 @@ pub(super) enum Known<'a> {
 }
 
 /// The data of a holder with the same external labels in one time range.
-pub(super) struct Piece<'a> {
+pub(super) struct HeldRange<'a> {
     pub(super) holder: &'a Holder<'a>,
     pub(super) labels: Labels,
     /// The external labels without the replica labels.
@@ -43,10 +43,10 @@ pub(super) struct Piece<'a> {
     /// Whether the query may read downsampled data from it.
     pub(super) is_downsampled: bool,
     /// Blocks of sidecars for which this piece of a store stands in.
-    pub(super) copies: Vec<Piece<'a>>,
+    pub(super) copies: Vec<HeldRange<'a>>,
 }
 
-impl Piece<'_> {
+impl HeldRange<'_> {
     pub(super) fn is_read_in(&self, steps: &Range<usize>) -> bool {
         self.steps.iter().any(|own| own.start < steps.end && steps.start < own.end)
     }
@@ -113,7 +113,7 @@ pub(super) fn list<'a>(
     divisible: &Divisible,
     replica_labels: &[String],
     max_resolution: i64,
-) -> Vec<Piece<'a>> {
+) -> Vec<HeldRange<'a>> {
     let (mut pieces, margin) = (Vec::new(), Grid::margin(max_resolution));
     for holder in holders {
         let has_extents = holder.has_extents();
@@ -137,7 +137,7 @@ pub(super) fn list<'a>(
                     let (labels, group) = (labels.clone(), group.clone());
                     let slots =
                         holder.slots.map(|all| if has_extents { [extent.slot].into_iter().collect() } else { all });
-                    pieces.push(Piece {
+                    pieces.push(HeldRange {
                         holder,
                         labels,
                         group,
@@ -162,7 +162,7 @@ fn widened(range: TimeRange, margin: i64) -> TimeRange {
 }
 
 /// Moves the finished blocks of sidecars into the pieces of stores that cover them.
-fn without_copies(pieces: Vec<Piece<'_>>) -> Vec<Piece<'_>> {
+fn without_copies(pieces: Vec<HeldRange<'_>>) -> Vec<HeldRange<'_>> {
     // Raw data of a sidecar take precedence over downsampled data, so a store cannot stand in for them.
     let downsampled = pieces.iter().filter(|piece| piece.is_downsampled);
     let mut times: BTreeMap<Labels, TimeSet> = BTreeMap::new();
@@ -170,9 +170,9 @@ fn without_copies(pieces: Vec<Piece<'_>>) -> Vec<Piece<'_>> {
     let (blocks, others): (Vec<_>, Vec<_>) = pieces.into_iter().partition(|piece| {
         !piece.extent.sources.is_empty() && !times.get(&piece.group).is_some_and(|all| all.overlaps(piece.extent.range))
     });
-    let mut streams: BTreeMap<Labels, Vec<Piece<'_>>> = BTreeMap::new();
+    let mut streams: BTreeMap<Labels, Vec<HeldRange<'_>>> = BTreeMap::new();
     others.into_iter().for_each(|piece| streams.entry(piece.labels.clone()).or_default().push(piece));
-    let mut uncovered: Vec<Piece<'_>> = Vec::new();
+    let mut uncovered: Vec<HeldRange<'_>> = Vec::new();
     for block in blocks {
         match streams.get_mut(&block.labels).into_iter().flatten().find(|piece| piece.covers(&block)) {
             Some(piece) => piece.copies.push(block),

@@ -1,6 +1,6 @@
 //! Assigns the steps of an aggregation to leaves.
 
-use super::pieces::Piece;
+use super::pieces::HeldRange;
 use farview_model::{Labels, Slots};
 use farview_promql::distribute::{Grouping, Variant};
 use farview_promql::divide::Divisible;
@@ -70,7 +70,7 @@ pub(super) fn from_series(divisible: &Divisible, reason: &str) -> Vec<Stretch> {
 }
 
 /// Divides all steps into stretches.
-pub(super) fn plan(pieces: &[Piece<'_>], divisible: &Divisible, rules: Rules<'_>) -> Vec<Stretch> {
+pub(super) fn plan(pieces: &[HeldRange<'_>], divisible: &Divisible, rules: Rules<'_>) -> Vec<Stretch> {
     if pieces.is_empty() {
         return from_series(divisible, "no endpoint has matching data");
     }
@@ -127,7 +127,7 @@ fn worthwhile(mut stretches: Vec<Stretch>, divisible: &Divisible) -> Vec<Stretch
 }
 
 /// Fills in [`Partition::required`].
-fn with_required(mut stretches: Vec<Stretch>, pieces: &[Piece<'_>]) -> Vec<Stretch> {
+fn with_required(mut stretches: Vec<Stretch>, pieces: &[HeldRange<'_>]) -> Vec<Stretch> {
     for Stretch { steps, assignment } in &mut stretches {
         for part in assignment.iter_mut().flat_map(|assignment| &mut assignment.parts) {
             let required = pieces.iter().filter(|piece| part.groups.contains(&piece.group)).map(|piece| {
@@ -142,12 +142,12 @@ fn with_required(mut stretches: Vec<Stretch>, pieces: &[Piece<'_>]) -> Vec<Stret
 
 /// Finds a leaf for each group that some steps read, or returns the reason why there is none.
 fn assign(
-    pieces: &[Piece<'_>],
+    pieces: &[HeldRange<'_>],
     steps: &Range<usize>,
     variants: &[Variant],
     rules: Rules<'_>,
 ) -> Result<Assignment, String> {
-    let mut groups: BTreeMap<&Labels, Vec<&Piece<'_>>> = BTreeMap::new();
+    let mut groups: BTreeMap<&Labels, Vec<&HeldRange<'_>>> = BTreeMap::new();
     for piece in pieces.iter().filter(|piece| piece.is_read_in(steps)) {
         if piece.holder.leaves.is_empty() {
             return Err(format!("{} is not a leaf", piece.holder.address));
@@ -203,11 +203,11 @@ fn assign(
 
 /// Returns the addresses of the sidecars that have the replicas of a group, in the order in which deduplication prefers them. Returns `None` if
 /// other endpoints have samples too, or if blocks overlap, as after a backfill.
-fn sidecars(pieces: &[&Piece<'_>]) -> Option<Vec<String>> {
-    let mut replicas: BTreeMap<&Labels, Vec<&Piece<'_>>> = BTreeMap::new();
+fn sidecars(pieces: &[&HeldRange<'_>]) -> Option<Vec<String>> {
+    let mut replicas: BTreeMap<&Labels, Vec<&HeldRange<'_>>> = BTreeMap::new();
     for piece in pieces {
         let known = replicas.entry(&piece.labels).or_default();
-        let clashes = |other: &&Piece<'_>| {
+        let clashes = |other: &&HeldRange<'_>| {
             other.holder.address != piece.holder.address || other.extent.range.overlaps(piece.extent.range)
         };
         if piece.holder.info.role() != Role::Sidecar || piece.holder.leaves.len() != 1 || known.iter().any(clashes) {
@@ -221,16 +221,16 @@ fn sidecars(pieces: &[&Piece<'_>]) -> Option<Vec<String>> {
 }
 
 /// Reports whether the members of one journal divide the series of a group. The replicas of a series are in different slots.
-fn are_shares(pieces: &[&Piece<'_>]) -> bool {
-    fn journal<'a>(piece: &Piece<'a>) -> Option<&'a str> {
+fn are_shares(pieces: &[&HeldRange<'_>]) -> bool {
+    fn journal<'a>(piece: &HeldRange<'a>) -> Option<&'a str> {
         piece.holder.info.shards.as_ref().filter(|_| piece.holder.info.is_journal_member()).map(|shards| &*shards.group)
     }
     let is_share =
-        |piece: &&Piece<'_>| piece.labels == piece.group && piece.slots.is_some() && journal(piece).is_some();
+        |piece: &&HeldRange<'_>| piece.labels == piece.group && piece.slots.is_some() && journal(piece).is_some();
     pieces.iter().all(|piece| is_share(piece) && journal(piece) == journal(pieces[0]))
 }
 
-fn add_share(parts: &mut Vec<Partition>, piece: &Piece<'_>) {
+fn add_share(parts: &mut Vec<Partition>, piece: &HeldRange<'_>) {
     match parts.iter_mut().find(|part| part.is_share && part.slots == piece.slots && part.leaves == piece.holder.leaves)
     {
         Some(part) if part.groups.contains(&piece.group) => {}
@@ -244,7 +244,7 @@ fn add_share(parts: &mut Vec<Partition>, piece: &Piece<'_>) {
 }
 
 /// Returns the leaves that have all pieces of a group.
-fn common_leaves<'a>(pieces: &[&Piece<'a>]) -> Result<Vec<&'a str>, String> {
+fn common_leaves<'a>(pieces: &[&HeldRange<'a>]) -> Result<Vec<&'a str>, String> {
     let first = pieces[0];
     let mut leaves = first.holder.leaves.clone();
     for piece in pieces {

@@ -17,13 +17,13 @@ const RECENT: i64 = 2 * HOUR;
 const MAX_BYTES: usize = 4 << 20;
 
 /// The start, which is excluded, and the end of a piece in ms.
-type Piece = (i64, i64);
+type Subrange = (i64, i64);
 type Values = BTreeMap<Labels, f64>;
 
 /// A function of the series of one selector, with the last result for the middle piece.
 struct Total {
     function: &'static str,
-    middle: Option<(Piece, Arc<Values>)>,
+    middle: Option<(Subrange, Arc<Values>)>,
 }
 
 pub(super) struct Long {
@@ -91,7 +91,7 @@ impl Long {
         &self,
         client: &Client,
         function: &str,
-        (start, end): Piece,
+        (start, end): Subrange,
         resolution: Option<i64>,
     ) -> Result<Values, Unusable> {
         let text = format!("{function}_over_time({}[{}ms])", self.range.selector, end - start);

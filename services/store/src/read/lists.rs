@@ -20,7 +20,7 @@ pub(crate) const BUFFER: u64 = 24 << 20;
 const MAX_CACHED: u64 = 32 << 20;
 
 /// A list, or a part of a long one.
-struct Piece {
+struct ListSlice {
     /// The position of the list among the wanted ones.
     list: usize,
     range: Range<u64>,
@@ -28,7 +28,7 @@ struct Piece {
     is_last: bool,
 }
 
-impl Piece {
+impl ListSlice {
     /// Returns its key in the cache. No list begins one byte after another one.
     fn key(&self) -> u64 {
         self.range.start + u64::from(!self.is_first || !self.is_last)
@@ -70,7 +70,7 @@ pub(crate) async fn read(
         let end = whole.end.min(index_size).max(whole.start + 1);
         for start in (whole.start..end).step_by(PIECE as usize) {
             let range = start..end.min(start + PIECE);
-            pieces.push(Piece { list, is_first: start == whole.start, is_last: range.end == end, range });
+            pieces.push(ListSlice { list, is_first: start == whole.start, is_last: range.end == end, range });
         }
     }
     let parts = ranges::join(&Vec::from_iter(pieces.iter().map(|piece| piece.range.clone())));
@@ -96,10 +96,10 @@ pub(crate) async fn read(
 }
 
 /// Returns the bytes of neighbouring pieces, each with whether it was read from the bucket. That takes at most one request.
-async fn fetch(block: &Block, pieces: &[Piece], source: Source) -> Result<Vec<(Bytes, bool)>, ReadError> {
+async fn fetch(block: &Block, pieces: &[ListSlice], source: Source) -> Result<Vec<(Bytes, bool)>, ReadError> {
     let cached = match source {
         Source::CacheFirst => {
-            block.cache().postings(block.content(), &Vec::from_iter(pieces.iter().map(Piece::key))).await
+            block.cache().postings(block.content(), &Vec::from_iter(pieces.iter().map(ListSlice::key))).await
         }
         Source::Bucket => vec![None; pieces.len()],
     };
@@ -110,7 +110,7 @@ async fn fetch(block: &Block, pieces: &[Piece], source: Source) -> Result<Vec<(B
         false => block.read(Purpose::Postings, File::Index, hull.clone(), Source::Bucket).await?,
     };
     let within = |offset: u64| ((offset - hull.start) as usize).min(read.len());
-    let bytes = |(piece, cached): (&Piece, Option<Bytes>)| match cached {
+    let bytes = |(piece, cached): (&ListSlice, Option<Bytes>)| match cached {
         Some(bytes) => (bytes, false),
         None => (read.slice(within(piece.range.start)..within(piece.range.end)), true),
     };

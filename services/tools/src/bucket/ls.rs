@@ -80,11 +80,11 @@ enum Format {
     Name,
     Wide,
     Json,
-    Template(Vec<Piece>),
+    Template(Vec<Token>),
 }
 
 #[derive(Debug)]
-enum Piece {
+enum Token {
     Text(String),
     /// A field path from the outermost to the innermost name.
     Field(Vec<String>),
@@ -120,12 +120,12 @@ impl Format {
                 out.write_all(&meta.to_json())?;
                 writeln!(out)?;
             }
-            Self::Template(pieces) => {
+            Self::Template(tokens) => {
                 let whole = serde_json::to_value(meta)?;
-                for piece in pieces {
-                    match piece {
-                        Piece::Text(text) => write!(out, "{text}")?,
-                        Piece::Field(path) => write!(out, "{}", field(&whole, path)?)?,
+                for token in tokens {
+                    match token {
+                        Token::Text(text) => write!(out, "{text}")?,
+                        Token::Field(path) => write!(out, "{}", field(&whole, path)?)?,
                     }
                 }
                 writeln!(out)?;
@@ -145,11 +145,11 @@ fn plain(name: &str) -> String {
 }
 
 /// Parses the subset of Go's templates that refers to fields.
-fn template(text: &str) -> Result<Vec<Piece>, String> {
+fn template(text: &str) -> Result<Vec<Token>, String> {
     if !text.contains("{{") {
         return Err("expected json, wide, or a template with a field such as {{.ULID}}".to_owned());
     }
-    let mut pieces = Vec::new();
+    let mut tokens = Vec::new();
     let mut rest = text;
     while let Some((before, inside)) = rest.split_once("{{") {
         let (inside, after) = inside.split_once("}}").ok_or("{{ is not closed")?;
@@ -164,11 +164,11 @@ fn template(text: &str) -> Result<Vec<Piece>, String> {
         if !FIELDS.iter().any(|field| plain(field) == plain(&names[0])) {
             return Err(format!("unknown field .{}, expected one of .{}", names[0], FIELDS.join(" .")));
         }
-        pieces.extend([Piece::Text(before.to_owned()), Piece::Field(names)]);
+        tokens.extend([Token::Text(before.to_owned()), Token::Field(names)]);
         rest = after;
     }
-    pieces.push(Piece::Text(rest.to_owned()));
-    Ok(pieces)
+    tokens.push(Token::Text(rest.to_owned()));
+    Ok(tokens)
 }
 
 fn field(whole: &Value, path: &[String]) -> anyhow::Result<String> {

@@ -136,11 +136,11 @@ impl Tool for Restore {
                 format!("deletion {id} is not finished, so its series stay hidden; if it is a mistake, run 'farview tools bucket delete-series --cancel={id}'")
             }));
             let earlier = states.times.iter().filter(|time| **time < state.time).count();
-            writeln!(
-                out,
-                "this is the state of {}; --state chooses one of {earlier} earlier ones",
-                rfc3339(state.time)
-            )?;
+            write!(out, "this is the state of {}", rfc3339(state.time))?;
+            if earlier > 0 {
+                write!(out, "; --state chooses one of {earlier} earlier ones")?;
+            }
+            writeln!(out)?;
         }
         problems.iter().try_for_each(|problem| writeln!(out, "{problem}"))?;
         Ok(problems.is_empty())

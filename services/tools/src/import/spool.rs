@@ -26,7 +26,7 @@ pub(super) struct Counts {
 }
 
 /// Chunks of one series that follow each other in the file.
-struct Piece {
+struct ChunkRun {
     range: TimeRange,
     offset: u64,
     len: usize,
@@ -41,7 +41,7 @@ pub(super) struct Spool {
     texts: Vec<Arc<str>>,
     numbers: HashMap<Arc<str>, u32>,
     /// By the numbers of the names and values of their labels.
-    series: HashMap<Box<[u32]>, Vec<Piece>>,
+    series: HashMap<Box<[u32]>, Vec<ChunkRun>>,
 }
 
 fn count(chunks: &[AggrChunk]) -> anyhow::Result<u64> {
@@ -91,7 +91,7 @@ impl Spool {
             self.buffer.put_slice(&raw.data);
             range = range.union(chunk.range());
         }
-        let piece = Piece { range, offset: self.written + start as u64, len: self.buffer.len() - start };
+        let piece = ChunkRun { range, offset: self.written + start as u64, len: self.buffer.len() - start };
         self.series.entry(key.into()).or_insert_with(|| Vec::with_capacity(1)).push(piece);
         if self.buffer.len() >= BUFFER_BYTES {
             self.file.write_all(&self.buffer).context("cannot write to --data-dir")?;
@@ -113,7 +113,7 @@ impl Spool {
     }
 
     /// Appends the samples of a piece that are within `window`.
-    fn read(&self, piece: &Piece, window: TimeRange, out: &mut Vec<AggrChunk>) -> anyhow::Result<()> {
+    fn read(&self, piece: &ChunkRun, window: TimeRange, out: &mut Vec<AggrChunk>) -> anyhow::Result<()> {
         let mut data = vec![0; piece.len];
         match piece.offset.checked_sub(self.written) {
             Some(start) => data.copy_from_slice(&self.buffer[start as usize..][..piece.len]),

@@ -1,6 +1,6 @@
 //! Downsampling of a block.
 
-use crate::input::{BlockReader, Piece};
+use crate::input::{BlockReader, InputChunk};
 use crate::join::Joiner;
 use crate::output::BlockWriter;
 use crate::twins::Twins;
@@ -60,7 +60,7 @@ fn series(
             joiner.join(&mut pieces)?;
             let coarse = twins.result(&pieces, || {
                 let coarse = coarser(&pieces, from, resolution, &mut samples)?;
-                let size = coarse.iter().map(|piece| size_of::<Piece>() + piece.chunk.stored().len()).sum();
+                let size = coarse.iter().map(|piece| size_of::<InputChunk>() + piece.chunk.stored().len()).sum();
                 Ok::<_, ChunkError>((coarse, size))
             });
             output.add(&input.labels, coarse.map_err(|error| joiner.culprit(&pieces, &error.to_string()))?)?;
@@ -70,8 +70,13 @@ fn series(
     Ok(())
 }
 
-fn coarser(pieces: &[Piece], from: i64, resolution: i64, samples: &mut Samples) -> Result<Vec<Piece>, ChunkError> {
-    let chunks = pieces.iter().map(Piece::open).collect::<Result<Vec<_>, _>>()?;
+fn coarser(
+    pieces: &[InputChunk],
+    from: i64,
+    resolution: i64,
+    samples: &mut Samples,
+) -> Result<Vec<InputChunk>, ChunkError> {
+    let chunks = pieces.iter().map(InputChunk::open).collect::<Result<Vec<_>, _>>()?;
     let coarse = if from > 0 {
         downsample_aggregates(&chunks, from, resolution)?
     } else {
@@ -79,5 +84,5 @@ fn coarser(pieces: &[Piece], from: i64, resolution: i64, samples: &mut Samples) 
         Chunk::decode_all(chunks.iter().filter_map(AggrChunk::raw), TimeRange::ALL, samples)?;
         downsample_raw(samples, resolution)?
     };
-    Ok(coarse.into_iter().map(|chunk| Piece::new(chunk, 0)).collect())
+    Ok(coarse.into_iter().map(|chunk| InputChunk::new(chunk, 0)).collect())
 }

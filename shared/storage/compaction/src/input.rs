@@ -110,7 +110,7 @@ async fn sizes(bucket: &Bucket, input: &Input) -> Result<Vec<u64>, BucketError> 
 
 /// A chunk of an input.
 #[derive(Debug, Clone)]
-pub(crate) struct Piece {
+pub(crate) struct InputChunk {
     pub(crate) mint: i64,
     pub(crate) maxt: i64,
     pub(crate) chunk: SegmentChunk,
@@ -118,7 +118,7 @@ pub(crate) struct Piece {
     pub(crate) input: usize,
 }
 
-impl Piece {
+impl InputChunk {
     /// Converts the chunk, so that it can be decoded.
     pub(crate) fn open(&self) -> Result<AggrChunk, ChunkError> {
         let data = ChunkData::from(self.chunk.open()?);
@@ -212,7 +212,7 @@ impl BlockReader {
     }
 
     /// Appends the chunks of the current series, without deleted samples.
-    pub(crate) fn read_chunks(&mut self, input: usize, out: &mut Vec<Piece>) -> Result<(), CompactionError> {
+    pub(crate) fn read_chunks(&mut self, input: usize, out: &mut Vec<InputChunk>) -> Result<(), CompactionError> {
         // Chunks are read in file order, which can differ from the order of time.
         self.entry.chunks.sort_by_key(|meta| meta.reference);
         let deleted = self.tombstones.of(self.reference);
@@ -224,14 +224,14 @@ impl BlockReader {
             let bytes = self.chunks.item(file, at, segment::encoded_len)?;
             let files = &self.chunks.files;
             let chunk = SegmentChunk::decode(bytes).map_err(|error| files.corrupt(file, error.at_base(at)))?;
-            let piece = Piece { mint, maxt, chunk, input };
+            let piece = InputChunk { mint, maxt, chunk, input };
             if !deleted.iter().any(|deleted| deleted.overlaps(TimeRange::new(mint, maxt))) {
                 out.push(piece);
                 continue;
             }
             let corrupt = |error: ChunkError| files.corrupt(file, format!("at byte {at}: {error}"));
             let left = piece.open().and_then(|chunk| chunk.without(deleted)).map_err(corrupt)?;
-            out.extend(left.into_iter().map(|chunk| Piece::new(chunk, input)));
+            out.extend(left.into_iter().map(|chunk| InputChunk::new(chunk, input)));
         }
         Ok(())
     }

@@ -1,6 +1,6 @@
 //! Combines the chunks of a series from several blocks, so that they do not overlap.
 
-use crate::input::{BlockReader, Piece};
+use crate::input::{BlockReader, InputChunk};
 use crate::{CompactionError, Overlap};
 use farview_block::BlockId;
 use farview_model::{Labels, Samples, TimeRange};
@@ -46,8 +46,8 @@ impl Joiner {
     }
 
     /// Sorts the chunks of a series and combines those that overlap. Duplicate chunks are dropped.
-    pub(crate) fn join(&self, pieces: &mut Vec<Piece>) -> Result<(), CompactionError> {
-        let key = |piece: &Piece| (piece.mint, piece.maxt);
+    pub(crate) fn join(&self, pieces: &mut Vec<InputChunk>) -> Result<(), CompactionError> {
+        let key = |piece: &InputChunk| (piece.mint, piece.maxt);
         if !pieces.is_sorted_by(|a, b| key(a) < key(b)) {
             pieces.sort_by_key(|piece| (key(piece), piece.input));
             drop_equal(pieces);
@@ -70,11 +70,11 @@ impl Joiner {
         });
         if let Some((at, _)) = overlap
             && let Some((_, other)) = end
-            && pieces.iter().any(Piece::is_downsampled)
+            && pieces.iter().any(InputChunk::is_downsampled)
         {
             return Err(self.overlap(other, pieces[at].input));
         }
-        if func == DedupFunc::Chain && overlap.is_none() || pieces.iter().any(Piece::is_downsampled) {
+        if func == DedupFunc::Chain && overlap.is_none() || pieces.iter().any(InputChunk::is_downsampled) {
             return Ok(());
         }
         let joined = self.open(pieces).and_then(|chunks| match func {
@@ -83,13 +83,13 @@ impl Joiner {
         });
         let joined = joined.map_err(|error| self.culprit(pieces, &error.to_string()))?;
         pieces.clear();
-        pieces.extend(joined.into_iter().map(|chunk| Piece::new(chunk, 0)));
+        pieces.extend(joined.into_iter().map(|chunk| InputChunk::new(chunk, 0)));
         Ok(())
     }
 
     /// Converts chunks, so that a [`SeriesReader`](farview_series::SeriesReader) can tell their replicas apart. The result is sorted by time.
-    pub(crate) fn open(&self, pieces: &[Piece]) -> Result<Vec<AggrChunk>, ChunkError> {
-        let open = |piece: &Piece| {
+    pub(crate) fn open(&self, pieces: &[InputChunk]) -> Result<Vec<AggrChunk>, ChunkError> {
+        let open = |piece: &InputChunk| {
             let source = Some(Arc::clone(&self.sources[piece.input]));
             piece.open().map(|chunk| AggrChunk { source, ..chunk })
         };
@@ -103,8 +103,8 @@ impl Joiner {
     }
 
     /// Creates an error that names the block whose chunk cannot be decoded.
-    pub(crate) fn culprit(&self, pieces: &[Piece], reason: &str) -> CompactionError {
-        let is_broken = |piece: &&Piece| {
+    pub(crate) fn culprit(&self, pieces: &[InputChunk], reason: &str) -> CompactionError {
+        let is_broken = |piece: &&InputChunk| {
             let raw = piece.open().map(|chunk| match chunk.data {
                 ChunkData::Raw(raw) => raw.decode(TimeRange::ALL, &mut Samples::default()),
                 ChunkData::Aggregated(_) => Ok(()),
@@ -123,8 +123,8 @@ impl Joiner {
 }
 
 /// Drops duplicate chunks, which have equal time ranges.
-fn drop_equal(pieces: &mut Vec<Piece>) {
-    let mut kept: Vec<Piece> = Vec::with_capacity(pieces.len());
+fn drop_equal(pieces: &mut Vec<InputChunk>) {
+    let mut kept: Vec<InputChunk> = Vec::with_capacity(pieces.len());
     for piece in pieces.drain(..) {
         let mut same = kept.iter().rev().take_while(|other| (other.mint, other.maxt) == (piece.mint, piece.maxt));
         if !same.any(|other| other.chunk == piece.chunk) {

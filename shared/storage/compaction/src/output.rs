@@ -1,7 +1,7 @@
 //! Writes a block and uploads its files at the same time.
 
 use crate::estimate::Budget;
-use crate::input::Piece;
+use crate::input::InputChunk;
 use crate::spool::{Spool, temporary_file};
 use crate::{CompactionError, Progress, Written};
 use bytes::Bytes;
@@ -196,7 +196,7 @@ impl Unstarted {
 
 impl BlockWriter {
     /// Adds a series with its chunks, which must be sorted and must not overlap. A series without chunks is omitted.
-    pub(crate) fn add(&mut self, labels: &[(u32, u32)], chunks: &[Piece]) -> Result<(), CompactionError> {
+    pub(crate) fn add(&mut self, labels: &[(u32, u32)], chunks: &[InputChunk]) -> Result<(), CompactionError> {
         let (Some(first), Some(last)) = (chunks.first(), chunks.last()) else { return Ok(()) };
         self.range = TimeRange::new(self.range.mint.min(first.mint), self.range.maxt.max(last.maxt));
         let places = self.segments.write(chunks.iter().map(|piece| &piece.chunk))?;

@@ -1,7 +1,7 @@
 //! Reads the series of several blocks in the order of their labels.
 
 use crate::CompactionError;
-use crate::input::{BlockReader, Piece};
+use crate::input::{BlockReader, InputChunk};
 use farview_model::TimeRange;
 
 /// The inputs, sorted by their current series. A pod is in few of them, so comparing all for each series would take much longer.
@@ -23,7 +23,7 @@ impl<'a> Queue<'a> {
         &mut self,
         range: TimeRange,
         labels: &mut Vec<(u32, u32)>,
-        pieces: &mut Vec<Piece>,
+        pieces: &mut Vec<InputChunk>,
     ) -> Result<bool, CompactionError> {
         let Self { inputs, order, moved } = self;
         for number in moved.drain(..).rev().filter(|number| !inputs[*number].is_done) {

@@ -2,7 +2,7 @@
 //!
 //! [`examine`] reads only the index. If it finds something, [`remove`] writes the block again without these samples and their symbols.
 
-use crate::input::{BlockReader, Piece};
+use crate::input::{BlockReader, InputChunk};
 use crate::job::{self, Reading};
 use crate::output::Unstarted;
 use crate::spool::{Numbers, Spool};
@@ -243,7 +243,11 @@ pub async fn remove(
 }
 
 /// Reads the chunks of the current series into `pieces`, without the `deleted` times.
-fn kept_chunks(input: &mut BlockReader, deleted: &TimeSet, pieces: &mut Vec<Piece>) -> Result<(), CompactionError> {
+fn kept_chunks(
+    input: &mut BlockReader,
+    deleted: &TimeSet,
+    pieces: &mut Vec<InputChunk>,
+) -> Result<(), CompactionError> {
     input.read_chunks(0, pieces)?;
     let joiner = crate::join::Joiner::new(std::slice::from_ref(input), crate::Overlap::Merge);
     joiner.join(pieces)?;
@@ -251,7 +255,7 @@ fn kept_chunks(input: &mut BlockReader, deleted: &TimeSet, pieces: &mut Vec<Piec
         let parts =
             pieces.iter().map(|piece| cut(piece.open()?, deleted, input.resolution)).collect::<Result<Vec<_>, _>>();
         let parts = parts.map_err(|error| joiner.culprit(pieces, &error.to_string()))?;
-        *pieces = parts.into_iter().flatten().map(|chunk| Piece::new(chunk, 0)).collect();
+        *pieces = parts.into_iter().flatten().map(|chunk| InputChunk::new(chunk, 0)).collect();
     }
     Ok(())
 }

@@ -9,7 +9,7 @@ mod runs;
 mod texts;
 mod totals;
 
-use crate::input::Piece;
+use crate::input::InputChunk;
 use crate::job::{self, Reading};
 use crate::join::Joiner;
 use crate::queue::Queue;
@@ -156,7 +156,7 @@ fn add_up(
     let mut labels = Key::new();
     let mut pieces = Vec::new();
     let mut queue = Queue::new(inputs);
-    let mut add = |labels: &Key, replica_labels: &BTreeSet<u32>, pieces: &[Piece], joiner: &Joiner| {
+    let mut add = |labels: &Key, replica_labels: &BTreeSet<u32>, pieces: &[InputChunk], joiner: &Joiner| {
         groups.add(labels, replica_labels, pieces, joiner)?;
         if groups.size > memory { add_run(groups.take()?) } else { Ok(()) }
     };

@@ -1,6 +1,6 @@
 //! Reuses the result of a recent series with the same chunks. Most buckets of a histogram are empty, or equal to another one.
 
-use crate::input::Piece;
+use crate::input::InputChunk;
 use std::collections::VecDeque;
 
 /// Maximum number of series that are kept. The buckets of one pod are this close to each other.
@@ -32,11 +32,11 @@ impl<T> Twins<T> {
     /// Returns the result for the chunks of a series. `compute` returns it with its size in bytes, and is called unless it is known.
     pub(crate) fn result<E>(
         &mut self,
-        pieces: &[Piece],
+        pieces: &[InputChunk],
         compute: impl FnOnce() -> Result<(T, usize), E>,
     ) -> Result<&T, E> {
         self.chunks.clear();
-        for Piece { mint, maxt, chunk, input } in pieces {
+        for InputChunk { mint, maxt, chunk, input } in pieces {
             self.chunks.extend_from_slice([*mint, *maxt, *input as i64].map(i64::to_ne_bytes).as_flattened());
             self.chunks.extend_from_slice(chunk.stored());
         }
@@ -67,7 +67,7 @@ mod tests {
         let series =
             [(b"a", 0, 1), (b"b", 0, 1), (b"a", 0, 1), (b"a", 1, 1), (b"c", 0, MAX_BYTES), (b"c", 0, 1), (b"a", 0, 1)];
         let results = series.into_iter().zip(0..).map(|((data, input, size), number)| {
-            let piece = Piece { mint: 0, maxt: 1, chunk: SegmentChunk::new(1, data), input };
+            let piece = InputChunk { mint: 0, maxt: 1, chunk: SegmentChunk::new(1, data), input };
             *twins.result(&[piece], || Ok::<_, ()>((number, size))).unwrap()
         });
         assert_eq!(Vec::from_iter(results), [0, 1, 0, 3, 4, 4, 6]);

@@ -1,7 +1,7 @@
 //! Assigns series to the groups of a roll-up.
 
 use super::totals::{Scratchpad, Totals};
-use crate::input::Piece;
+use crate::input::InputChunk;
 use crate::join::Joiner;
 use crate::spool::Spool;
 use crate::{CompactionError, symbols};
@@ -64,7 +64,7 @@ impl<'a> Groups<'a> {
         &mut self,
         labels: &Key,
         replica_labels: &BTreeSet<u32>,
-        pieces: &[Piece],
+        pieces: &[InputChunk],
         joiner: &Joiner,
     ) -> Result<(), CompactionError> {
         // A query reads roll-ups only by the name of a metric.

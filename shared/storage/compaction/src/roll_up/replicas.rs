@@ -9,7 +9,7 @@
 use super::groups::Key;
 use super::runs::{put_pieces, take_pieces};
 use crate::CompactionError;
-use crate::input::Piece;
+use crate::input::InputChunk;
 use crate::join::Joiner;
 use crate::spool::Spool;
 use farview_tsdb::index::Scratch;
@@ -29,7 +29,7 @@ pub(super) struct United {
     pub(super) labels: Key,
     /// The symbols of the names of its replica labels.
     pub(super) replica_labels: BTreeSet<u32>,
-    pub(super) pieces: Vec<Piece>,
+    pub(super) pieces: Vec<InputChunk>,
 }
 
 /// The series whose labels have the same beginning.
@@ -84,7 +84,7 @@ impl Replicas {
     pub(super) fn hold(
         &mut self,
         labels: &Key,
-        pieces: &mut [Piece],
+        pieces: &mut [InputChunk],
         joiner: &mut Joiner,
     ) -> Result<(), CompactionError> {
         let (replica, others): (Key, Key) = labels.iter().partition(|(name, _)| self.names.contains(name));

@@ -3,7 +3,7 @@
 use super::texts::{Positions, Texts};
 use super::totals::Totals;
 use crate::estimate::Budget;
-use crate::input::Piece;
+use crate::input::InputChunk;
 use crate::output::Unstarted;
 use crate::spool::Spool;
 use crate::{CompactionError, Written};
@@ -40,13 +40,17 @@ fn internal(error: impl Display) -> CompactionError {
 }
 
 /// Encodes the floats or the histograms of a column.
-fn pack(samples: &Samples) -> Result<Vec<Piece>, CompactionError> {
+fn pack(samples: &Samples) -> Result<Vec<InputChunk>, CompactionError> {
     if !samples.histograms.is_empty() {
-        return Ok(AggrChunk::pack(samples).map_err(internal)?.into_iter().map(|chunk| Piece::new(chunk, 0)).collect());
+        return Ok(AggrChunk::pack(samples)
+            .map_err(internal)?
+            .into_iter()
+            .map(|chunk| InputChunk::new(chunk, 0))
+            .collect());
     }
     let piece = |(times, values): (&[i64], &[f64])| {
         let chunk = ChunkData::Raw(Chunk::encode_xor_tight(times, values)).to_stored();
-        Piece { mint: times[0], maxt: times[times.len() - 1], chunk, input: 0 }
+        InputChunk { mint: times[0], maxt: times[times.len() - 1], chunk, input: 0 }
     };
     Ok(samples.timestamps.chunks(CHUNK_WINDOWS).zip(samples.values.chunks(CHUNK_WINDOWS)).map(piece).collect())
 }
@@ -62,7 +66,7 @@ fn take_bytes(from: &mut Bytes) -> Bytes {
 }
 
 /// Appends chunks to a record.
-pub(super) fn put_pieces(out: &mut Vec<u8>, pieces: &[Piece]) {
+pub(super) fn put_pieces(out: &mut Vec<u8>, pieces: &[InputChunk]) {
     for piece in pieces {
         out.put_i64(piece.mint);
         out.put_i64(piece.maxt);
@@ -72,9 +76,9 @@ pub(super) fn put_pieces(out: &mut Vec<u8>, pieces: &[Piece]) {
 }
 
 /// Appends the chunks that [`put_pieces`] has written to `out`.
-pub(super) fn take_pieces(mut from: Bytes, out: &mut Vec<Piece>) -> Result<(), CompactionError> {
+pub(super) fn take_pieces(mut from: Bytes, out: &mut Vec<InputChunk>) -> Result<(), CompactionError> {
     while from.has_remaining() {
-        out.push(Piece {
+        out.push(InputChunk {
             mint: from.get_i64(),
             maxt: from.get_i64(),
             input: from.get_u32() as usize,
@@ -108,7 +112,7 @@ impl Runs {
     }
 
     /// Adds a series to the current run, whose series must be sorted.
-    pub(super) fn push(&mut self, labels: &Labels, pieces: &[Piece]) -> Result<(), CompactionError> {
+    pub(super) fn push(&mut self, labels: &Labels, pieces: &[InputChunk]) -> Result<(), CompactionError> {
         let mut record = Vec::new();
         record.put_u32(labels.len() as u32);
         for text in labels.iter().flat_map(|(name, value)| [name, value]) {
@@ -176,7 +180,7 @@ impl Runs {
 }
 
 /// Combines the parts of a series from several runs.
-fn combine(labels: &Labels, pieces: &[Piece]) -> Result<Vec<Piece>, CompactionError> {
+fn combine(labels: &Labels, pieces: &[InputChunk]) -> Result<Vec<InputChunk>, CompactionError> {
     let column = Column::of(labels).unwrap_or(Column::Sum);
     let mut totals = Totals::new(TimeRange::ALL);
     for piece in pieces {

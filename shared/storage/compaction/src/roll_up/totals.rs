@@ -1,6 +1,6 @@
 //! The totals of one group.
 
-use crate::input::Piece;
+use crate::input::InputChunk;
 use crate::join::Joiner;
 use crate::twins::Twins;
 use farview_block::rollups::with_margin;
@@ -139,7 +139,7 @@ impl Totals {
     pub(super) fn add(
         &mut self,
         metric: &str,
-        pieces: &[Piece],
+        pieces: &[InputChunk],
         joiner: &Joiner,
         pad: &mut Scratchpad,
     ) -> Result<(), ChunkError> {
