@@ -15,6 +15,7 @@ mod rebuild;
 mod resume;
 mod rule;
 mod scope;
+mod sent;
 mod visibility;
 
 pub(crate) use overlap::shared_progress;

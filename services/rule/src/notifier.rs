@@ -30,6 +30,8 @@ use tokio::time::{Instant, sleep};
 
 /// The default time for which Alertmanager waits before it notifies, in ms.
 const GROUP_WAIT: i64 = 30_000;
+/// Minimum time for which an alert fires that is sent late, in ms. By default, Alertmanager notifies a group every 5 minutes.
+const LATE_ALERT_LASTS: i64 = 6 * 60_000;
 /// Maximum number of alerts in a request.
 const MAX_BATCH: usize = 256;
 /// Time for which a resolved alert waits for an Alertmanager, in ms.
@@ -122,6 +124,19 @@ fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Resul
     configs.into_iter().enumerate().map(start).collect::<Result<_, _>>().context("--alertmanagers.config")
 }
 
+/// Returns the time at which an alert ends for Alertmanager, in ms, and whether it must not be resolved before that.
+fn end_of(alert: &Notification, period: i64, now: i64) -> (i64, bool) {
+    if alert.resolved || alert.ends_at >= now.saturating_add(period.saturating_mul(3)) {
+        return (alert.ends_at, false);
+    }
+    // An alert of an evaluation that is late must last until the next one too.
+    let until = now.saturating_add(period.saturating_mul(4));
+    // The ruler's own alerts have no end, and are never late.
+    let is_first = (1..=period.saturating_mul(4)).contains(&alert.ends_at.saturating_sub(alert.starts_at));
+    let is_held = is_first && until.saturating_sub(alert.ends_at) > GROUP_WAIT;
+    (if is_held { until.max(now + LATE_ALERT_LASTS) } else { until }, is_held)
+}
+
 impl Notifier {
     /// Returns the URLs to which alerts are sent.
     pub(crate) fn urls(&self) -> impl Iterator<Item = String> {
@@ -174,19 +189,12 @@ impl Notifier {
         late.retain(|_, until| *until > now);
         let message = |alert: Notification| {
             let labels = self.labels(&alert.labels)?;
-            // An alert of an evaluation that is late must last until the next one too.
-            let is_late = !alert.resolved && alert.ends_at < now.saturating_add(period.saturating_mul(3));
             let key = (labels.clone(), alert.starts_at);
-            let ends_at = if is_late {
-                let until = now.saturating_add(period.saturating_mul(4));
-                // The ruler's own alerts have no end, and are never late.
-                if alert.ends_at > alert.starts_at && until.saturating_sub(alert.ends_at) > GROUP_WAIT {
-                    late.entry(key).or_insert(until);
-                }
-                until
-            } else {
-                late.get(&key).map_or(alert.ends_at, |until| alert.ends_at.max(*until))
-            };
+            let (ends_at, is_held) = end_of(&alert, period, now);
+            if is_held {
+                late.entry(key.clone()).or_insert(ends_at);
+            }
+            let ends_at = late.get(&key).map_or(ends_at, |until| ends_at.max(*until));
             let json = json!({
                 "labels": labels.iter().collect::<BTreeMap<_, _>>(),
                 "annotations": alert.annotations,
@@ -346,5 +354,29 @@ impl Inner {
             self.queue.lock().mark_read(&key, until);
             delay = RETRY_DELAYS.0;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_an_alert_that_begins_late_outlasts_the_interval_of_its_group() {
+        const MINUTE: i64 = 60_000;
+        let end = |evaluated: i64, now: i64| {
+            let ends_at = evaluated + 4 * MINUTE;
+            let alert = Notification {
+                labels: Labels::empty(),
+                annotations: BTreeMap::new(),
+                starts_at: 0,
+                ends_at,
+                resolved: false,
+            };
+            end_of(&alert, MINUTE, now)
+        };
+        assert_eq!(end(0, 1_000), (4 * MINUTE, false));
+        assert_eq!(end(0, 60 * MINUTE), (66 * MINUTE, true));
+        assert_eq!(end(10 * MINUTE, 60 * MINUTE), (64 * MINUTE, false));
     }
 }

@@ -12,6 +12,7 @@
 use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
+use super::sent::changed_at;
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::status::gaps::Gap;
@@ -140,7 +141,7 @@ impl RuleRun {
 
     /// Sends the alerts that began or ended at a time in a gap, unless the rule knew them. `affected` are the results that still lack data.
     fn send_late(
-        &self,
+        &mut self,
         scope: &Scope,
         mut alerts: Vec<Notification>,
         time: i64,
@@ -149,12 +150,13 @@ impl RuleRun {
     ) {
         let unseen = gap.unseen();
         alerts.retain(|alert| {
-            let changed = if alert.resolved { alert.ends_at } else { alert.starts_at };
-            changed == time
+            changed_at(alert) == time
+                && !self.sent.covers(alert)
                 && unseen.affects(&alert.labels)
                 && !affected.affects(&alert.labels)
                 && !self.state.has_fired_since(&alert.labels, time)
         });
+        self.sent.add(&alerts);
         let period = scope.group().schedule.interval.max(scope.shared.resend_delay);
         scope.shared.notifier.push(alerts, &self.state.rule().query, period);
     }

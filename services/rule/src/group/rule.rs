@@ -2,6 +2,7 @@
 
 use super::inputs::{self, Inputs, LOOKBACK};
 use super::scope::Scope;
+use super::sent::SentAlerts;
 use super::visibility::Visibility;
 use crate::book::RuleEntry;
 use crate::client::missing_input::{MISSED, MissingInput, QUERY_SERVICE};
@@ -55,6 +56,7 @@ pub(crate) struct RuleRun {
     pub(crate) plan: Option<Plan>,
     pub(crate) status: Arc<Mutex<RuleStatus>>,
     pub(super) gaps: Gaps,
+    pub(super) sent: SentAlerts,
     /// The results that may be wrong in the last evaluation.
     pub(super) affected: AffectedResults,
     /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
@@ -90,6 +92,7 @@ impl RuleRun {
             plan: None,
             status: Arc::default(),
             gaps: Gaps::default(),
+            sent: SentAlerts::default(),
             affected: AffectedResults::default(),
             affected_by_query: AffectedResults::default(),
             delivered_until: None,
@@ -369,6 +372,9 @@ impl RuleRun {
             tracing::warn!(group = scope.group().id, rule = entry.rule.name, error, "a template has failed");
         }
         let mut notifications = self.state.notifications(&scope.context(t));
+        if !self.gaps.is_empty() {
+            self.sent.add(&notifications);
+        }
         // Of the past, only changes are sent. The alerts that still fire are sent when the rule has reached the present.
         let is_over = is_over();
         notifications.retain(|alert| !is_sent && (!is_over || alert.resolved || alert.starts_at >= t));
@@ -475,6 +481,7 @@ impl RuleRun {
         }
         let has_lost = self.add_lost_results(scope);
         let expired = self.gaps.expire(schedule.next(t - self.memory(scope) - 1));
+        self.sent.forget_before(self.gaps.iter().next().map_or(i64::MAX, |gap| gap.first));
         for (first, last) in expired.iter().filter(|_| self.state.rule().alerting.is_none()) {
             scope.metrics.missed(*first, schedule.latest(*last), schedule.interval);
         }

@@ -1,0 +1,60 @@
+//! Remembers the alerts that a rule has sent while it has gaps.
+//!
+//! A gap can be evaluated several times, and also for results that were complete. The state of a rule forgets resolved alerts after 15
+//! minutes, so each of these evaluations would send them again.
+
+use farview_model::Labels;
+use farview_rules::Notification;
+use std::collections::HashMap;
+
+/// The time of the last change of each alert that was sent, in ms.
+#[derive(Debug, Default)]
+pub(super) struct SentAlerts(HashMap<Labels, i64>);
+
+/// Returns the time at which an alert has begun or ended, in ms.
+pub(super) fn changed_at(alert: &Notification) -> i64 {
+    if alert.resolved { alert.ends_at } else { alert.starts_at }
+}
+
+impl SentAlerts {
+    pub(super) fn add(&mut self, alerts: &[Notification]) {
+        for alert in alerts {
+            let changed = self.0.entry(alert.labels.clone()).or_insert(i64::MIN);
+            *changed = changed_at(alert).max(*changed);
+        }
+    }
+
+    /// Returns whether this change of an alert, or a later one, was sent.
+    pub(super) fn covers(&self, alert: &Notification) -> bool {
+        self.0.get(&alert.labels).is_some_and(|changed| *changed >= changed_at(alert))
+    }
+
+    /// Forgets the changes before a time in ms.
+    pub(super) fn forget_before(&mut self, time: i64) {
+        self.0.retain(|_, changed| *changed >= time);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_change_of_an_alert_is_sent_once() {
+        let change = |starts_at, ends_at, resolved| Notification {
+            labels: Labels::from_pairs([("alertname", "A")]),
+            annotations: Default::default(),
+            starts_at,
+            ends_at,
+            resolved,
+        };
+        let changes = [change(10, 50, false), change(10, 20, true), change(30, 70, false)];
+        let mut sent = SentAlerts::default();
+        sent.add(&changes[..1]);
+        assert_eq!(changes.each_ref().map(|one| sent.covers(one)), [true, false, false]);
+        sent.add(&changes[1..2]);
+        assert_eq!(changes.each_ref().map(|one| sent.covers(one)), [true, true, false]);
+        sent.forget_before(21);
+        assert!(!sent.covers(&changes[0]));
+    }
+}
