@@ -1,10 +1,11 @@
 //! Tests of compatibility with Thanos: its sidecars as endpoints, and its query services and rulers as clients.
 
-use crate::stage::{Query, RunningStore, answers, encoded, eventually, info, query, series, store};
-use farview_model::{Labels, Matcher, TimeRange};
+use crate::stage::{Query, RunningStore, TIMES, answers, encoded, eventually, info, query, series, store};
+use farview_model::{Labels, Matcher, Samples, TimeRange};
 use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_client::InfoClient};
 use farview_proto::thanos::{self, store_client::StoreClient};
+use farview_series::{AggrChunk, ChunkSeries};
 use farview_storeapi::info::labels_to_proto;
 use farview_storeapi::{Component, EndpointInfo, Frame, PartialResponse, SelectRequest};
 use futures::stream::{self, BoxStream, StreamExt};
@@ -415,4 +416,28 @@ async fn the_version_and_the_default_step_are_as_clients_expect() {
     assert_eq!(version, query.get("/api/v1/status/buildinfo").await.json()["data"]);
     let answer = query.get("/api/v1/query_range?query=1&start=0&end=2500").await.json();
     assert_eq!(answer["data"]["result"][0]["values"].as_array().unwrap().len(), 251);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn replicas_within_the_series_of_thanos_count_once() {
+    let of_sender = |labels: &[(&str, &str)], offset: i64| {
+        let times = TIMES.map(|time| time + offset);
+        let samples = Samples { timestamps: times.to_vec(), values: vec![1.0; 10], ..Samples::default() };
+        ChunkSeries { chunks: AggrChunk::pack(&samples).unwrap(), ..series(labels, 1.0) }
+    };
+    let flags = ["--query.replica-label=replica", "--query.replica-label=sender"];
+    let stripped = [0, 4_000].map(|offset| of_sender(&[("__name__", "up")], offset));
+    let chunks = stripped.iter().flat_map(|one| one.chunks.clone()).collect();
+    let joined = ChunkSeries { chunks, ..stripped[0].clone() };
+    let labelled = [("a", 0), ("b", 4_000)]
+        .map(|(sender, offset)| of_sender(&[("__name__", "up"), ("replica", "r"), ("sender", sender)], offset));
+    for (component, all) in [("sidecar", stripped.to_vec()), ("store", vec![joined]), ("receive", labelled.to_vec())] {
+        let announced = EndpointInfo { component: component.to_owned(), ..info(&[("replica", "r")]) };
+        let thanos = store(announced, answers(vec![Frame::Series(all)])).await;
+        let query = query(&[&thanos], &flags).await;
+        let answer = query.get("/api/v1/query?query=count_over_time(up%5B5m%5D)&time=1095").await;
+        assert_eq!(answer.json()["data"]["result"][0]["value"][1], "10", "{component}: {answer:?}");
+        let keeps_labels = thanos.fake.requests.lock().iter().any(|one| one.without_replica_labels.is_empty());
+        assert!(keeps_labels || component != "receive");
+    }
 }

@@ -24,6 +24,15 @@ pub(crate) struct Subrequest {
     replica: Option<Labels>,
 }
 
+impl Subrequest {
+    /// Reports whether its series may have replica labels besides the external ones that it stands for.
+    pub(crate) fn may_have_several_replicas(&self, request: &SelectRequest) -> bool {
+        let lacks_one =
+            |replica: &Labels| request.without_replica_labels.iter().any(|name| replica.get(name).is_none());
+        self.replica.as_ref().is_some_and(lacks_one)
+    }
+}
+
 /// Splits a request to an endpoint into one part for each replica. Together, the parts have all series.
 pub(crate) fn split_by_replica(info: &EndpointInfo, request: &SelectRequest) -> Vec<Subrequest> {
     if !info.version.is_empty() || request.skip_chunks || !request.sources {
@@ -75,11 +84,33 @@ pub(crate) struct SourceTagger<'a> {
     /// Replica labels that the series still have, because the endpoint cannot remove them.
     remaining_labels: &'a [String],
     known: Vec<Arc<Source>>,
+    /// The last series, and the end of its raw chunks in ms. It is set only if overlapping chunks are different replicas.
+    previous: Option<(Labels, i64)>,
 }
 
 impl<'a> SourceTagger<'a> {
     pub(crate) fn new(endpoint: &'a str, part: &'a Subrequest, remaining_labels: &'a [String]) -> Self {
-        Self { endpoint, part, remaining_labels, known: Vec::new() }
+        Self { endpoint, part, remaining_labels, known: Vec::new(), previous: None }
+    }
+
+    /// Leaves the origin of overlapping chunks unknown, so that their scrape times tell the replicas apart. As one source, all would count.
+    pub(crate) fn expect_several_replicas(&mut self) {
+        self.previous = Some((Labels::empty(), i64::MIN));
+    }
+
+    /// Reports whether a series has several replicas, or is another replica of the previous one.
+    fn is_of_several_replicas(&mut self, series: &ChunkSeries) -> bool {
+        let Some((labels, end)) = &mut self.previous else { return false };
+        if *labels != series.labels {
+            labels.clone_from(&series.labels);
+            *end = i64::MIN;
+        }
+        let mut overlaps = false;
+        for chunk in series.chunks.iter().filter(|chunk| !chunk.is_downsampled()) {
+            overlaps |= chunk.mint <= *end;
+            *end = chunk.maxt.max(*end);
+        }
+        overlaps
     }
 
     pub(crate) fn tag(&mut self, series: &mut [ChunkSeries]) {
@@ -87,7 +118,7 @@ impl<'a> SourceTagger<'a> {
         let mut last: Option<(Arc<Source>, Arc<Source>)> = None;
         for one in series {
             let replica = match self.remaining_labels {
-                [] => self.part.replica.clone(),
+                [] => self.part.replica.clone().filter(|_| !self.is_of_several_replicas(one)),
                 names => Some(one.labels.only(|name| names.iter().any(|label| label == name))),
             };
             for chunk in &mut one.chunks {

@@ -72,7 +72,10 @@ impl EndpointTask {
     /// Calls an endpoint and waits for its first frame.
     async fn open(&self, to: Target<'_>) -> Result<OpenStream, StoreError> {
         let store = to.endpoint.live.as_ref().and_then(|live| live.identity.store.as_ref());
-        let strips = store.is_some_and(|store| store.supports_without_replica_labels);
+        // The senders of a receiver are often replicas. Thanos would remove their labels without telling which chunk had which.
+        let is_receiver = to.endpoint.live.as_ref().is_some_and(|live| live.identity.role() == Role::Receive);
+        let hides_senders = is_receiver && self.part.may_have_several_replicas(&self.request);
+        let strips = store.is_some_and(|store| store.supports_without_replica_labels) && !hides_senders;
         let mut request = SelectRequest::clone(&self.request);
         request.matchers.extend(to.endpoint.extra_matchers.iter().cloned());
         request.matchers.extend(self.part.matchers.iter().cloned());
@@ -109,6 +112,9 @@ impl EndpointTask {
         let remaining_labels = if strip_locally { &self.request.without_replica_labels[..] } else { &[] };
         let name = self.source_name();
         let mut tagger = SourceTagger::new(&name, &self.part, remaining_labels);
+        if !strip_locally && self.part.may_have_several_replicas(&self.request) {
+            tagger.expect_several_replicas();
+        }
         let mut stripped = Vec::new();
         let mut stripped_held = self.run.budget.reserve(0)?;
         let deletions = Vec::from_iter(self.deletions.iter().filter(|one| one.applies_to(call.endpoint)));
