@@ -30,9 +30,32 @@ fn count_below(times: &[i64], limit: i64) -> usize {
     times.array_windows().map(|[a, b]| ((b - a).wrapping_sub(limit) as u64 >> 63) as usize).sum()
 }
 
-/// Returns the median of the distances near the sample at the index `at`, in ms; `None` if there are too few.
+/// Returns the deviation of a distance from the nearest multiple of the interval, in ms.
+pub(super) fn phase_difference(distance: i64, interval: i64) -> i64 {
+    let rest = distance.rem_euclid(interval.max(1));
+    rest.min(interval - rest)
+}
+
+/// Returns the scrape interval near the sample at the index `at`, in ms; `None` if there are too few samples.
 pub(super) fn interval(times: &[i64], at: usize) -> Option<i64> {
     let near = near(times, at)?;
+    let median = median(near);
+    Some(interval_of_sparse(near, median).unwrap_or(median))
+}
+
+/// Returns the scrape interval of a source that lacks many scrapes, if `distance` is a gap for it. Its shortest distance then alternates with
+/// multiples of it. An interval that was changed does not alternate, and irregular timestamps are no multiples.
+fn interval_of_sparse(near: &[i64], distance: i64) -> Option<i64> {
+    let distances = || near.array_windows().map(|[a, b]| b - a);
+    let shortest = distances().min().filter(|shortest| is_gap(distance, *shortest))?;
+    let are_multiples = distances().all(|distance| phase_difference(distance, shortest) <= shortest / 50);
+    let is_long = || distances().map(|distance| is_gap(distance, shortest));
+    let changes = is_long().zip(is_long().skip(1)).filter(|(a, b)| a != b).count();
+    (are_multiples && changes > 1).then_some(shortest)
+}
+
+/// Returns the lower median of the distances between `near`, in ms.
+fn median(near: &[i64]) -> i64 {
     // Counting has no branches, and is faster than sorting so few values. Each count narrows the range of the median.
     let (middle, mut median, mut beyond) = ((near.len() - 2) / 2, -1, i64::MAX);
     for distance in near.array_windows().map(|[a, b]| b - a) {
@@ -41,12 +64,14 @@ pub(super) fn interval(times: &[i64], at: usize) -> Option<i64> {
                 if count_below(near, distance) <= middle { (distance, beyond) } else { (median, distance) };
         }
     }
-    Some(median)
+    median
 }
 
 /// Returns whether `distance` is a gap for the [`interval`] at the index `at`. This is faster than finding the interval.
 pub(super) fn is_gap_at(times: &[i64], at: usize, distance: i64) -> Option<bool> {
-    near(times, at).map(|near| 2 * count_below(near, distance - distance / 3) >= near.len() - 1)
+    let near = near(times, at)?;
+    let shorter = count_below(near, distance - distance / 3);
+    Some(2 * shorter >= near.len() - 1 || shorter > 0 && interval_of_sparse(near, distance).is_some())
 }
 
 /// Returns whether a distance between two samples is a gap: more than 1.5 scrape intervals.
@@ -59,13 +84,26 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
+    #[test]
+    fn a_source_that_lacks_most_scrapes_has_their_interval() {
+        let of = |distances: &[i64]| {
+            let times =
+                Vec::from_iter((0..=distances.len()).map(|count| distances[..count].iter().sum::<i64>() * 1_000));
+            (interval(&times, 2), is_gap_at(&times, 2, 30_000))
+        };
+        assert_eq!(of(&[30, 15, 30, 45, 15, 30, 30]), (Some(15_000), Some(true)));
+        assert_eq!(of(&[15, 15, 30, 30, 30, 30, 30]), (Some(30_000), Some(false)), "the interval was changed");
+        assert_eq!(of(&[30, 14, 30, 37, 19, 30, 30]), (Some(30_000), Some(false)), "the timestamps are irregular");
+    }
+
     proptest! {
         #[test]
-        fn the_interval_is_the_lower_median(mut distances in prop::collection::vec(1..9i64, 4..17), distance in 0..15i64) {
+        fn the_interval_is_the_lower_median_unless_the_source_is_sparse(mut distances in prop::collection::vec(1..9i64, 4..17), distance in 0..15i64) {
             let times = Vec::from_iter((0..=distances.len()).map(|count| distances[..count].iter().sum::<i64>()));
             distances.sort_unstable();
             let median = distances[(distances.len() - 1) / 2];
-            prop_assert_eq!((interval(&times, 0), is_gap_at(&times, 0, distance)), (Some(median), Some(is_gap(distance, median))));
+            let usual = interval_of_sparse(&times, median).unwrap_or(median);
+            prop_assert_eq!((interval(&times, 0), is_gap_at(&times, 0, distance)), (Some(usual), Some(is_gap(distance, usual))));
         }
 
         #[test]

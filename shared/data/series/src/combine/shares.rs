@@ -1,74 +1,106 @@
 //! Unites sources that have divided the samples of one series between them.
 //!
-//! Receivers of Thanos add a replica label of their own, and those of Farview do not. While both kinds run, each request of a sender can
-//! reach either. For example, one source then has the scrapes 1, 2 and 5, and the other one 3, 4 and 6. As replicas, they would look like
-//! two servers with a longer interval, and the result would lack samples.
+//! A receiver of Thanos adds a replica label of its own. Without a hashring, or beside receivers of Farview, each request of a sender can
+//! reach another one. For example, one source then has the scrapes 1, 2 and 5, and the other one 3, 4 and 6. As replicas, they would look
+//! like two servers with a longer interval, and the result would lack samples.
 //!
-//! Replicas have the same number of replica labels, so only other sources are compared. They are shares if their samples together keep
-//! one scrape interval. The scrapes of two servers never do that: every second distance between them is at most half an interval.
+//! Sources are shares if their samples together keep one scrape interval. The scrapes of two servers never do that: every second distance
+//! between them is at most half an interval. Sources with the same number of replica labels are usually such servers. They are decoded
+//! and compared only if their scrapes have the same offset within a second, and they must keep the interval exactly.
 
 use super::list::List;
+use super::nearby::phase_difference;
 use crate::AggrChunk;
 use farview_model::{Samples, TimeRange};
 use smallvec::SmallVec;
 
 /// Number of changes between two sources after which they can be told to be different servers.
 const ENOUGH_CHANGES: usize = 8;
+/// Maximum usual delay of a scrape, in ms.
+const JITTER: i64 = 10;
+
+/// The time of a sample in ms, and the bits of its value or count.
+type Sample = (i64, u64);
 
 /// The places in the samples of two sources at which one that only the first has is next to one that only the second has.
 #[derive(Debug, Clone, Copy, Default)]
 struct Changes {
     all: usize,
-    /// Those with much less than a scrape interval between the two samples. In shares, they come from late scrapes.
-    close: usize,
+    /// Those whose distance does not fit the scrape interval. In shares, they come from late scrapes.
+    irregular: usize,
 }
 
 impl Changes {
     fn keep_one_interval(self) -> bool {
-        self.close * 4 < self.all
+        self.irregular * 4 < self.all
     }
 
-    fn add(&mut self, first: &[i64], second: &[i64]) {
+    /// Adds the changes between two chunks. Returns `None` if they have different values at one time.
+    fn add(&mut self, first: &[Sample], second: &[Sample], is_strict: bool) -> Option<()> {
         let interval = usual_interval(first).into_iter().chain(usual_interval(second)).min();
-        let Some(interval) = interval else { return };
-        let mut times: Vec<(i64, bool)> = first.iter().map(|time| (*time, true)).collect();
-        times.extend(second.iter().map(|time| (*time, false)));
-        times.sort_unstable();
-        let by_time: Vec<&[(i64, bool)]> = times.chunk_by(|a, b| a.0 == b.0).collect();
+        let mut all: Vec<(Sample, bool)> = first.iter().map(|sample| (*sample, true)).collect();
+        all.extend(second.iter().map(|sample| (*sample, false)));
+        all.sort_unstable();
+        let by_time: Vec<&[(Sample, bool)]> = all.chunk_by(|(a, _), (b, _)| a.0 == b.0).collect();
+        if by_time.iter().any(|same| same.iter().any(|(sample, _)| *sample != same[0].0)) {
+            return None;
+        }
         for pair in by_time.windows(2) {
-            if let [[earlier], [later]] = pair
-                && earlier.1 != later.1
+            if let [[(earlier, is_first)], [(later, is_first_too)]] = pair
+                && is_first != is_first_too
+                && let Some(interval) = interval
             {
+                let distance = later.0.saturating_sub(earlier.0);
+                let is_off = is_strict && phase_difference(distance, interval) > interval / 50;
                 self.all += 1;
-                self.close += usize::from(later.0.saturating_sub(earlier.0) <= interval / 5 * 3);
+                self.irregular += usize::from(is_off || distance <= interval / 5 * 3);
             }
         }
+        Some(())
     }
 }
 
-/// Returns the lower quartile of the distances, in ms. A share lacks so many scrapes that its median can be two intervals.
-fn usual_interval(times: &[i64]) -> Option<i64> {
-    let mut distances: Vec<i64> = times.windows(2).map(|pair| pair[1].saturating_sub(pair[0])).collect();
+/// Returns one of the shortest distances, in ms. A share lacks so many scrapes that its median can be several intervals.
+fn usual_interval(samples: &[Sample]) -> Option<i64> {
+    let mut distances: Vec<i64> = samples.windows(2).map(|pair| pair[1].0.saturating_sub(pair[0].0)).collect();
     distances.sort_unstable();
-    distances.get(distances.len() / 4).copied()
+    distances.get(distances.len() / 8).copied()
 }
 
 /// Returns `None` for a damaged chunk. Reading it reports the error.
-fn times(chunk: &AggrChunk) -> Option<Vec<i64>> {
-    let mut samples = Samples::default();
-    chunk.raw()?.decode(TimeRange::ALL, &mut samples).ok()?;
-    samples.timestamps.append(&mut samples.histogram_timestamps);
-    Some(samples.timestamps)
+fn samples(chunk: &AggrChunk) -> Option<Vec<Sample>> {
+    let mut all = Samples::default();
+    chunk.raw()?.decode(TimeRange::ALL, &mut all).ok()?;
+    let floats = all.timestamps.iter().zip(&all.values).map(|(time, value)| (*time, value.to_bits()));
+    let histograms = all.histogram_timestamps.iter().zip(&all.histograms);
+    Some(floats.chain(histograms.map(|(time, histogram)| (*time, histogram.count.to_bits()))).collect())
 }
 
-fn are_shares(first: &List<'_>, second: &List<'_>) -> bool {
+/// Reports whether two chunks look like all scrapes of one server, without decoding them.
+fn are_copies(first: &AggrChunk, second: &AggrChunk) -> bool {
+    let interval = first.interval().filter(|interval| second.interval() == Some(*interval));
+    interval.is_some_and(|interval| phase_difference(first.mint.saturating_sub(second.mint), interval) <= JITTER)
+}
+
+fn have_one_offset(first: &AggrChunk, second: &AggrChunk) -> bool {
+    let distances = [first.mint.saturating_sub(second.mint), first.maxt.saturating_sub(second.maxt)];
+    distances.into_iter().any(|distance| phase_difference(distance, 1_000) <= JITTER)
+}
+
+fn are_shares(first: &List<'_>, second: &List<'_>, is_strict: bool) -> bool {
     let mut changes = Changes::default();
     for own in &first.chunks {
         let later = &second.chunks[second.chunks.partition_point(|other| other.maxt < own.mint)..];
         for other in later.iter().take_while(|other| other.mint <= own.maxt) {
-            let Some((own, other)) = times(own).zip(times(other)) else { return false };
-            changes.add(&own, &other);
-            if changes.all >= ENOUGH_CHANGES && !changes.keep_one_interval() {
+            if is_strict && changes.all == 0 && !have_one_offset(own, other) {
+                return false;
+            }
+            if are_copies(own, other) {
+                continue;
+            }
+            let both = samples(own).zip(samples(other));
+            let added = both.and_then(|(own, other)| changes.add(&own, &other, is_strict));
+            if added.is_none() || changes.all >= ENOUGH_CHANGES && !changes.keep_one_interval() {
                 return false;
             }
         }
@@ -76,17 +108,22 @@ fn are_shares(first: &List<'_>, second: &List<'_>) -> bool {
     changes.keep_one_interval()
 }
 
-/// Moves the chunks of a source to each source with more replica labels that has another share of its samples.
+/// Moves the chunks of a source to each source that has another share of its samples, and at least as many replica labels.
 pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
     let label_count = |list: &List<'_>| list.source.filter(|_| list.resolution == 0).map(|source| source.replica.len());
     for at in (0..lists.len()).rev() {
-        let Some(count) = label_count(&lists[at]) else { continue };
-        let is_share = |other: &List<'_>| label_count(other) > Some(count) && are_shares(&lists[at], other);
+        let own = &lists[at];
+        let Some(count) = label_count(own) else { continue };
+        let is_share = |other: &List<'_>| {
+            let is_strict = label_count(other) == Some(count);
+            let takes_it = if is_strict { other.source < own.source } else { label_count(other) > Some(count) };
+            takes_it && are_shares(own, other, is_strict)
+        };
         let others: SmallVec<[usize; 4]> = (0..lists.len()).filter(|other| is_share(&lists[*other])).collect();
         if others.is_empty() {
             continue;
         }
-        let chunks = lists[at].chunks.clone();
+        let chunks = own.chunks.clone();
         for other in others {
             lists[other].chunks.extend_from_slice(&chunks);
             lists[other].chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));

@@ -548,3 +548,19 @@ fn another_server_without_a_replica_label_is_no_share() {
         }
     }
 }
+
+#[test]
+fn samples_that_several_receivers_of_thanos_have_divided_are_all_kept() {
+    let all: Vec<i64> = scrapes(0, &[]).into_iter().map(|(t, _)| t).collect();
+    for names in [&["r-0", "r-1"][..], &["r-0", "r-1", "r-2"], &["r-1", "r-0", ""]] {
+        for seed in 1..100_u64 {
+            let receiver = |scrape: i64| {
+                let mixed = (seed << 32 | scrape as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+                ((mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 33) as usize % names.len()
+            };
+            let share = |at: usize| scrapes(0, &Vec::from_iter((0..100).filter(|scrape| receiver(*scrape) != at)));
+            let sources = Vec::from_iter(names.iter().enumerate().map(|(at, name)| (*name, share(at))));
+            assert_eq!(read_and_stored(&sources), [all.clone(), all.clone()], "{names:?}, {seed}");
+        }
+    }
+}

@@ -5,6 +5,7 @@
 use super::columns::{is_stale_marker, without_hint};
 use super::lane::{Lane, Position};
 use super::list::List;
+use super::nearby::phase_difference;
 use super::schedule::Schedule;
 use super::steps::max_lag;
 use crate::{AggrChunk, Reading};
@@ -67,12 +68,6 @@ fn times(chunk: &AggrChunk) -> Vec<i64> {
         Ok(()) => samples.timestamps,
         Err(_) => Vec::new(),
     }
-}
-
-/// Returns the deviation of a distance from the nearest multiple of the interval, in ms.
-fn phase_difference(distance: i64, interval: i64) -> i64 {
-    let rest = distance.rem_euclid(interval.max(1));
-    rest.min(interval - rest)
 }
 
 /// Repeats the previous value of a counter where it decreases slightly because the list changes from one replica to
