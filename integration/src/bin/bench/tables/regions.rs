@@ -15,7 +15,7 @@ use serde_json::json;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-/// It is so long that the time for the evaluation does not change the count.
+/// It is so long that variations of the time for the evaluation do not change the count.
 const ROUND_TRIP: Duration = Duration::from_millis(500);
 const IDLE: Duration = Duration::from_secs(30);
 const MONTH: Duration = Duration::from_hours(30 * 24);
@@ -76,12 +76,25 @@ async fn of_build(build: &Build, dir: &Path, pair: &[Prometheus; 2], range: Time
         let began = Instant::now();
         let before = traffic([&regional])?;
         ensure!(!subject.ask(request).await?.is_empty(), "{}: the answer is empty", subject.describe(request));
-        Ok((began.elapsed().div_duration_f64(ROUND_TRIP).floor(), (traffic([&regional])? - before) / 1e6))
+        Ok((began.elapsed(), (traffic([&regional])? - before) / 1e6))
+    };
+    let mut nearby = Subject::new(build.column(), [&regional]);
+    nearby.lacks_replica = true;
+    let round_trips = async |request: &Request| {
+        // For the first queries, the sidecars read the series in their logs.
+        let mut evaluation = Duration::MAX;
+        for _ in 0..3 {
+            let began = Instant::now();
+            nearby.ask(request).await?;
+            evaluation = evaluation.min(began.elapsed());
+        }
+        let (took, _) = ask(request).await?;
+        anyhow::Ok((took.saturating_sub(evaluation) + ROUND_TRIP / 4).div_duration_f64(ROUND_TRIP).floor())
     };
     let graph = |text: &str| Request::range(text, range.mint, range.maxt, MINUTE);
     let sums = [2, 3, 4, 5].map(|minutes| format!("sum(rate({REQUESTS}[{minutes}m]))"));
-    let (for_range, _) = ask(&graph(&sums[0])).await?;
-    let (for_sums, _) = ask(&Request::instant(&sums.join(" + "), range.maxt)).await?;
+    let for_range = round_trips(&graph(&sums[0])).await?;
+    let for_sums = round_trips(&Request::instant(&sums.join(" + "), range.maxt)).await?;
     let (_, healthy) = ask(&graph(&questions::p99("5m"))).await?;
     tokio::time::sleep(NOTICE).await;
     let before = traffic([&first, &second])?;

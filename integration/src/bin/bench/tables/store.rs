@@ -20,8 +20,10 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
 
     let (mut subjects, mut running) = (Vec::new(), Vec::new());
     for build in &run.builds {
-        let buckets =
-            [(&one, build.column(), answers::ROUNDING), (&two, build.variant("two replicas"), answers::REPLICAS)];
+        let buckets = [
+            (&one, build.column(), answers::ROUNDING),
+            (&two, build.variant("two replicas"), build.replica_tolerance()),
+        ];
         for (bucket, column, tolerance) in buckets {
             let store = servers::store(build, dir, bucket).await?;
             let query = servers::query(build, dir, &[&store], &[]).await?;
