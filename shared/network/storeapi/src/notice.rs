@@ -24,6 +24,8 @@ const UNITS: [(&str, i64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), 
 const EVICTED: &str = "; they are missing until a store has loaded the block that was uploaded at ";
 const SECOND_ADDRESS: &str = "has never answered. It counts as a second address of a server that answers with the other IP version. If it is \
      a server of its own, its data are missing";
+const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is slow, has \
+     just loaded samples from elsewhere, or has a wrong clock; repeat the query";
 
 /// Words of the message about series that a limit refuses.
 const REFUSED: &str = "has too many values, so ";
@@ -94,7 +96,7 @@ impl Notice {
 
     /// Returns whether the answer is complete despite this message, as far as anyone can tell.
     pub fn is_hint(&self) -> bool {
-        self.is_info && self.text.ends_with(SECOND_ADDRESS)
+        self.is_info && [SECOND_ADDRESS, PARTS_OF_WRITES].iter().any(|end| self.text.ends_with(end))
     }
 
     /// Returns whether it is a notice of [`delayed`].
@@ -240,6 +242,12 @@ pub fn refused(label: &str, effect: &str) -> Notice {
 /// Returns the notice of a member that cannot use its bucket. `rest` begins with the times of the samples, such as "after …".
 pub fn journal_behind(since: Option<i64>, rest: &str) -> Notice {
     Notice { cause: Cause::JournalBehind(since), ..Notice::warning(format!("{JOURNAL_BEHIND}{rest}")) }
+}
+
+/// Returns the notice of a receiver that may show other writes than its peers. It is a hint, because a complete answer may lack the samples of the
+/// last seconds. As a warning, it would hold up all rules for as long as a receiver is overloaded.
+pub fn parts_of_writes() -> Notice {
+    Notice::info(PARTS_OF_WRITES)
 }
 
 /// Returns whether a message or an error quotes one of [`journal_behind`].

@@ -43,8 +43,6 @@ const MAX_COPIED_BYTES: usize = 1 << 20;
 
 /// Maximum difference between two clocks that are read one after the other.
 const ROUNDING: Duration = Duration::from_millis(5);
-const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is \
-    slow, has just loaded samples from elsewhere, or has a wrong clock; repeat the query";
 
 /// The StoreAPI of a member.
 pub struct JournalStore {
@@ -437,8 +435,7 @@ impl Store for JournalStore {
         }
         let found = self.sorted(&request, scope.slots, view).await?;
         if !is_alone && scope.missing.is_empty() && self.journal.may_split_writes(&request, view, &scope.progress) {
-            // As a warning, it would hold up all rules for as long as a member is overloaded.
-            infos.push(Frame::Warning(Notice::info(PARTS_OF_WRITES)));
+            infos.push(Frame::Warning(notice::parts_of_writes()));
         }
         let (journal, (mut answer, frames)) = (Arc::clone(&self.journal), AnswerWriter::new(&request, self.limits));
         let task = async move {
