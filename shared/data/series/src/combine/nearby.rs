@@ -51,7 +51,9 @@ fn interval_of_sparse(near: &[i64], distance: i64) -> Option<i64> {
     let are_multiples = distances().all(|distance| phase_difference(distance, shortest) <= shortest / 50);
     let is_long = || distances().map(|distance| is_gap(distance, shortest));
     let changes = is_long().zip(is_long().skip(1)).filter(|(a, b)| a != b).count();
-    (are_multiples && changes > 1).then_some(shortest)
+    // A target with its own regular timestamps can have one and two of its intervals between the scrapes, but never also three.
+    let lacks_two = distances().any(|distance| distance / 5 > shortest / 2);
+    (are_multiples && changes > 1 && lacks_two).then_some(shortest)
 }
 
 /// Returns the lower median of the distances between `near`, in ms.
@@ -93,6 +95,7 @@ mod tests {
         };
         assert_eq!(of(&[30, 15, 30, 45, 15, 30, 30]), (Some(15_000), Some(true)));
         assert_eq!(of(&[15, 15, 30, 30, 30, 30, 30]), (Some(30_000), Some(false)), "the interval was changed");
+        assert_eq!(of(&[30, 15, 30, 30, 15, 30, 30]), (Some(30_000), Some(false)), "the target has its own timestamps");
         assert_eq!(of(&[30, 14, 30, 37, 19, 30, 30]), (Some(30_000), Some(false)), "the timestamps are irregular");
     }
 

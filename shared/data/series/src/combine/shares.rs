@@ -45,6 +45,12 @@ impl Changes {
         if by_time.iter().any(|same| same.iter().any(|(sample, _)| *sample != same[0].0)) {
             return None;
         }
+        if is_strict {
+            // Servers that share their scrape times can alternate after a change of the interval.
+            let common = by_time.iter().filter(|same| same.len() > 1).count();
+            self.all += common;
+            self.irregular += common;
+        }
         for pair in by_time.windows(2) {
             if let [[(earlier, is_first)], [(later, is_first_too)]] = pair
                 && is_first != is_first_too

@@ -564,3 +564,14 @@ fn samples_that_several_receivers_of_thanos_have_divided_are_all_kept() {
         }
     }
 }
+
+#[test]
+fn replicas_that_alternate_after_a_change_of_the_interval_are_no_shares() {
+    let replica = |first: i64| {
+        let times = (0..400).step_by(10).chain((first..1_000).step_by(20));
+        Vec::from_iter(times.map(|t| (t, t as f64)))
+    };
+    for times in read_and_stored(&[("a", replica(400)), ("b", replica(410))]) {
+        assert_eq!(times.iter().filter(|t| (600..900).contains(*t)).count(), 15);
+    }
+}
