@@ -326,3 +326,39 @@ async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late() {
     assert!(end.ends_at >= alert.ends_at, "{end:?}");
     assert!((incident..incident + 2_000).contains(&alert.starts_at), "{alert:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_late_alert_is_not_cut_short_by_a_second_incident_or_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "groups: [{name: a, rules: [
+        {alert: Twice, expr: 'last_over_time(flag[2s]) or last_over_time(again[1h]) unless last_over_time(over[1h])'},
+        {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
+    let mut args = rule_arguments(dir, rules, &inbox);
+    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
+    args.push("--label=ruler=\"global\"".to_owned());
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    next_tick(&inbox).await;
+    let incident = now();
+    arrival(&inbox, "Tick", incident, |alert| alert.starts_at > incident + 32_000).await;
+
+    push_zeros(&url, &[("flag", "west")], vec![incident]).await;
+    let backlog = Vec::from_iter((-10..10).map(|minutes| incident + minutes * 60_000));
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
+    arrival(&inbox, "Twice", incident, Received::is_firing).await;
+    push_zeros(&url, &[("again", "west")], vec![now()]).await;
+    arrival(&inbox, "Twice", incident, |alert| alert.starts_at > incident + 10_000).await;
+    next_tick(&inbox).await;
+    next_tick(&inbox).await;
+    ruler.kill().await.unwrap();
+    ruler.restart().unwrap();
+    arrival(&inbox, "Twice", now(), Received::is_firing).await;
+    push_zeros(&url, &[("over", "west")], vec![now()]).await;
+    let has_ended = async || !ruler.get("/api/v1/alerts", &[]).await.unwrap().json.to_string().contains("Twice");
+    farview_testkit::until("the alert has ended", has_ended).await;
+    next_tick(&inbox).await;
+    let received = inbox.named("Twice");
+    assert!(received.iter().all(|alert| alert.ends_at >= incident + 6 * 60_000), "{received:#?}");
+}

@@ -58,9 +58,9 @@ struct Set {
 struct Inner {
     sets: Vec<Arc<Set>>,
     queue: Mutex<Queue>,
-    /// The alerts that were sent late, by their labels and start. They are not resolved before this time in ms, because Alertmanager
-    /// notifies nobody of an alert that is resolved at once.
-    late: Mutex<HashMap<(Labels, i64), i64>>,
+    /// The alerts that were sent late, by their labels. They are not resolved before this time in ms, not even by the end of a later incident.
+    /// Alertmanager notifies nobody of an alert that is resolved at once.
+    late: Mutex<HashMap<Labels, i64>>,
     pushed: watch::Sender<()>,
     capacity: usize,
     external: Labels,
@@ -124,6 +124,11 @@ fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Resul
     configs.into_iter().enumerate().map(start).collect::<Result<_, _>>().context("--alertmanagers.config")
 }
 
+/// Returns the time until which an alert fires that was sent late at a time. `period` is that of [`Notifier::push`]. All are in ms.
+pub(crate) fn held_until(sent: i64, period: i64) -> i64 {
+    sent.saturating_add(period.saturating_mul(4).max(LATE_ALERT_LASTS))
+}
+
 /// Returns the time at which an alert ends for Alertmanager, in ms, and whether it must not be resolved before that.
 fn end_of(alert: &Notification, period: i64, now: i64) -> (i64, bool) {
     if alert.resolved || alert.ends_at >= now.saturating_add(period.saturating_mul(3)) {
@@ -134,7 +139,7 @@ fn end_of(alert: &Notification, period: i64, now: i64) -> (i64, bool) {
     // The ruler's own alerts have no end, and are never late.
     let is_first = (1..=period.saturating_mul(4)).contains(&alert.ends_at.saturating_sub(alert.starts_at));
     let is_held = is_first && until.saturating_sub(alert.ends_at) > GROUP_WAIT;
-    (if is_held { until.max(now + LATE_ALERT_LASTS) } else { until }, is_held)
+    (if is_held { held_until(now, period) } else { until }, is_held)
 }
 
 impl Notifier {
@@ -178,23 +183,25 @@ impl Notifier {
     }
 
     /// Queues the alerts of a rule with the expression `query`. `period` is the time in ms after which firing ones are sent again.
-    pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) {
+    /// Returns the current time in ms if one of them begins late.
+    pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) -> Option<i64> {
         let this = &self.0;
         if alerts.is_empty() || this.sets.is_empty() {
-            return;
+            return None;
         }
         let path = this.query_template.expand_fields(&[("Expr", &query_escape(query))]).unwrap_or_default();
         let (link, now) = (format!("{}{path}", this.query_url), now());
         let mut late = this.late.lock();
         late.retain(|_, until| *until > now);
+        let mut sent_late = None;
         let message = |alert: Notification| {
             let labels = self.labels(&alert.labels)?;
-            let key = (labels.clone(), alert.starts_at);
             let (ends_at, is_held) = end_of(&alert, period, now);
             if is_held {
-                late.entry(key.clone()).or_insert(ends_at);
+                late.insert(labels.clone(), ends_at);
+                sent_late = Some(now);
             }
-            let ends_at = late.get(&key).map_or(ends_at, |until| ends_at.max(*until));
+            let ends_at = late.get(&labels).map_or(ends_at, |until| ends_at.max(*until));
             let json = json!({
                 "labels": labels.iter().collect::<BTreeMap<_, _>>(),
                 "annotations": alert.annotations,
@@ -214,6 +221,12 @@ impl Notifier {
             this.metrics.alerts.overflowed.inc_by(queue.pop().into());
         }
         this.pushed.send_replace(());
+        sent_late
+    }
+
+    /// Keeps an alert from being resolved before a time in ms, because another process may have sent it late.
+    pub(crate) fn hold(&self, labels: &Labels, until: i64) {
+        self.0.late.lock().extend(self.labels(labels).map(|labels| (labels, until)));
     }
 
     /// Returns the labels with which an alert is sent, unless it is dropped.

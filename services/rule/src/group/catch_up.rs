@@ -158,7 +158,7 @@ impl RuleRun {
         });
         self.sent.add(&alerts);
         let period = scope.group().schedule.interval.max(scope.shared.resend_delay);
-        scope.shared.notifier.push(alerts, &self.state.rule().query, period);
+        self.sent_late = scope.shared.notifier.push(alerts, &self.state.rule().query, period).or(self.sent_late);
     }
 
     /// Fills the times up to `last` of [`Self::ready_gap`].

@@ -5,7 +5,8 @@ use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
 use crate::client::missing_input::MISSED;
 use crate::clock::now;
-use crate::results::history::{Past, gap_labels, progress_labels};
+use crate::notifier::held_until;
+use crate::results::history::{Past, gap_labels, late_alerts_of, progress_labels};
 use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::Labels;
@@ -56,8 +57,20 @@ impl RuleRun {
                 (evaluated.is_some() && !has_skipped, affected.clone(), affected);
             schedule.next(self.cursor().unwrap_or(cursor))
         };
-        self.marks.extend(past.marks.iter().filter(|labels| labels.get("rule") == Some(&rule.name)).cloned());
+        let late_alerts = late_alerts_of(&rule.name);
+        let is_own = |labels: &&Labels| labels.get("rule").is_some_and(|name| name == rule.name || name == late_alerts);
+        self.marks.extend(past.marks.iter().filter(is_own).cloned());
         self.resume_alerts(scope, &past.alerts, next);
+        self.sent_late = self.sent_late.max(past.behind.get(&late_alerts).copied());
+        if let Some(until) = self.alerts_held_until(scope) {
+            self.state.alerts().for_each(|alert| scope.shared.notifier.hold(&alert.labels, until));
+        }
+    }
+
+    /// Returns the time until which the alerts that were sent late must fire, unless it is over. In ms.
+    fn alerts_held_until(&self, scope: &Scope) -> Option<i64> {
+        let period = scope.group().schedule.interval.max(scope.shared.resend_delay);
+        self.sent_late.map(|sent| held_until(sent, period)).filter(|until| *until > now())
     }
 
     /// Takes over the alerts of another process. `next` is the first evaluation time of this one.
@@ -139,7 +152,9 @@ impl RuleRun {
             let before = Some(group.schedule.previous(gap.first));
             gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
         });
-        let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
+        let late_alerts =
+            self.alerts_held_until(scope).map(|_| (progress_labels(&group.id, &late_alerts_of(name)), self.sent_late));
+        let mut marks: Vec<_> = behind.into_iter().chain(gaps).chain(late_alerts).collect();
         let before = std::mem::replace(&mut self.marks, marks.iter().map(|(labels, _)| labels.clone()).collect());
         marks.extend(before.into_iter().map(|labels| (labels, None)));
         marks

@@ -57,6 +57,8 @@ pub(crate) struct RuleRun {
     pub(crate) status: Arc<Mutex<RuleStatus>>,
     pub(super) gaps: Gaps,
     pub(super) sent: SentAlerts,
+    /// The last time at which it has sent an alert late, in ms.
+    pub(super) sent_late: Option<i64>,
     /// The results that may be wrong in the last evaluation.
     pub(super) affected: AffectedResults,
     /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
@@ -93,6 +95,7 @@ impl RuleRun {
             status: Arc::default(),
             gaps: Gaps::default(),
             sent: SentAlerts::default(),
+            sent_late: None,
             affected: AffectedResults::default(),
             affected_by_query: AffectedResults::default(),
             delivered_until: None,
@@ -378,7 +381,8 @@ impl RuleRun {
         // Of the past, only changes are sent. The alerts that still fire are sent when the rule has reached the present.
         let is_over = is_over();
         notifications.retain(|alert| !is_sent && (!is_over || alert.resolved || alert.starts_at >= t));
-        shared.notifier.push(notifications, &entry.rule.query, schedule.interval.max(shared.resend_delay));
+        let period = schedule.interval.max(shared.resend_delay);
+        self.sent_late = shared.notifier.push(notifications, &entry.rule.query, period).or(self.sent_late);
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));
         if entry.is_read && entry.rule.alerting.is_none() && !affected.is_empty() {

@@ -35,6 +35,12 @@ pub(crate) fn gap_labels(group: &str, rule: &str, pattern: &Pattern) -> Labels {
     progress_labels(group, rule).with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values)))
 }
 
+/// Returns the value of the label `rule` in the series of [`EVALUATED`] that has the time at which a rule has sent an alert late. Earlier
+/// versions take it for a rule that they do not have.
+pub(crate) fn late_alerts_of(rule: &str) -> String {
+    format!("{rule} (late alerts)")
+}
+
 fn progress_matchers(group: &GroupEntry) -> [Matcher; 2] {
     [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule_group", &group.id)]
 }
