@@ -11,6 +11,12 @@ pub(crate) const ROUNDING: f64 = 1e-9;
 pub(crate) const NATIVE: f64 = 1e-4;
 /// The same if a second replica fills the gaps of the first one.
 pub(crate) const REPLICAS: f64 = 0.02;
+
+/// Returns the tolerance for the answers of a build over two replicas. After a gap, Thanos leaves out further samples.
+pub(crate) fn for_replicas(build: &crate::builds::Build) -> f64 {
+    if build.is_thanos() { 0.1 } else { REPLICAS }
+}
+
 /// The same for VictoriaMetrics, whose `rate` does not extrapolate, and reads the sample before its window. That moves the quantiles of
 /// services with few requests.
 pub(crate) const VICTORIA: f64 = 0.25;

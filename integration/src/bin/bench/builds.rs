@@ -18,11 +18,6 @@ impl Build {
         self.name == "Thanos"
     }
 
-    /// Returns the tolerance for its answers over two replicas. After a gap, Thanos leaves out further samples.
-    pub(crate) fn replica_tolerance(&self) -> f64 {
-        if self.is_thanos() { 0.1 } else { crate::answers::REPLICAS }
-    }
-
     /// Returns the column of the basic arrangement of a table.
     pub(crate) fn column(&self) -> Column {
         if self.name == FARVIEW {

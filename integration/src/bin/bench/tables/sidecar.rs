@@ -3,7 +3,7 @@
 use crate::data::{self, Replica};
 use crate::subject::Subject;
 use crate::table::{Column, Table};
-use crate::{Run, questions, servers};
+use crate::{Run, answers, questions, servers};
 use farview_workload::{HOUR, MINUTE};
 use serde_json::json;
 use std::path::Path;
@@ -27,7 +27,7 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
         let pair = servers::query(build, dir, &sidecars.each_ref(), &[]).await?;
         subjects.push(Subject::new(build.column(), [&single, &sidecars[0], &first.process]));
         let processes = [&pair, &first.process, &second.process].into_iter().chain(&sidecars);
-        subjects.push(Subject::new(build.variant("pair"), processes).within(build.replica_tolerance()));
+        subjects.push(Subject::new(build.variant("pair"), processes).within(answers::for_replicas(build)));
         running.extend([single, pair].into_iter().chain(sidecars));
     }
     subjects.push(Subject::new(Column::peer("Prometheus"), [&first.process]));

@@ -22,7 +22,7 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
     for build in &run.builds {
         let buckets = [
             (&one, build.column(), answers::ROUNDING),
-            (&two, build.variant("two replicas"), build.replica_tolerance()),
+            (&two, build.variant("two replicas"), answers::for_replicas(build)),
         ];
         for (bucket, column, tolerance) in buckets {
             let store = servers::store(build, dir, bucket).await?;

@@ -41,7 +41,7 @@ pub(super) async fn measure(run: &Run, dir: &Path) -> anyhow::Result<Table> {
         let rollups = has_rollups.then(|| ("5m", build.variant("roll-ups"), answers::DOWNSAMPLED, &bucket));
         // Each resolution has its own store and query service, so that their memory can be compared.
         let columns = [
-            ("0s", build.column(), build.replica_tolerance(), &plain),
+            ("0s", build.column(), answers::for_replicas(build), &plain),
             ("5m", build.variant("5m"), answers::DOWNSAMPLED, &plain),
             ("1h", build.variant("1h"), answers::DOWNSAMPLED, &plain),
         ];
