@@ -157,7 +157,7 @@ impl RuleRun {
                 && !self.state.has_fired_since(&alert.labels, time)
         });
         self.sent.add(&alerts);
-        let period = scope.group().schedule.interval.max(scope.shared.resend_delay);
+        let period = scope.resend_period();
         self.sent_late = scope.shared.notifier.push(alerts, &self.state.rule().query, period).or(self.sent_late);
     }
 

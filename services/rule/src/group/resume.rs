@@ -69,8 +69,7 @@ impl RuleRun {
 
     /// Returns the time until which the alerts that were sent late must fire, unless it is over. In ms.
     fn alerts_held_until(&self, scope: &Scope) -> Option<i64> {
-        let period = scope.group().schedule.interval.max(scope.shared.resend_delay);
-        self.sent_late.map(|sent| held_until(sent, period)).filter(|until| *until > now())
+        self.sent_late.map(|sent| held_until(sent, scope.resend_period())).filter(|until| *until > now())
     }
 
     /// Takes over the alerts of another process. `next` is the first evaluation time of this one.
@@ -94,14 +93,12 @@ impl RuleRun {
 
     /// Shows and sends the alerts, even if the rule cannot be evaluated yet.
     pub(super) fn publish_restored(&mut self, scope: &Scope) {
-        let schedule = scope.group().schedule;
         self.publish(scope);
         let mut status = self.status.lock();
         status.alerts = self.state.alerts().cloned().collect();
         if self.first_time.is_none() {
             // The first evaluation gets some time, because the previous member may have resolved an alert without storing that.
-            (status.health, status.resend_at) =
-                (Health::Unknown, now().saturating_add(schedule.interval.max(scope.shared.resend_delay)));
+            (status.health, status.resend_at) = (Health::Unknown, now().saturating_add(scope.resend_period()));
         }
     }
 

@@ -285,7 +285,7 @@ impl RuleRun {
     /// The result of a time that is already over is held back for a moment. Another member may have resolved the alert during a handover.
     fn plan_resend(&mut self, scope: &Scope, t: i64, is_applied: bool, is_late: bool) {
         let (interval, now) = (scope.group().schedule.interval, now());
-        let (period, is_over) = (interval.max(scope.shared.resend_delay), now - t >= interval);
+        let (period, is_over) = (scope.resend_period(), now - t >= interval);
         let was_held = std::mem::replace(&mut self.holds_alerts, is_over);
         let mut status = self.status.lock();
         status.resend_at = if !is_applied {
@@ -381,7 +381,7 @@ impl RuleRun {
         // Of the past, only changes are sent. The alerts that still fire are sent when the rule has reached the present.
         let is_over = is_over();
         notifications.retain(|alert| !is_sent && (!is_over || alert.resolved || alert.starts_at >= t));
-        let period = schedule.interval.max(shared.resend_delay);
+        let period = scope.resend_period();
         self.sent_late = shared.notifier.push(notifications, &entry.rule.query, period).or(self.sent_late);
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));

@@ -65,6 +65,11 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
+    /// Returns the time after which the firing alerts of the group are sent again, in ms.
+    pub(super) fn resend_period(&self) -> i64 {
+        self.group().schedule.interval.max(self.shared.resend_delay)
+    }
+
     pub(super) fn group(&self) -> &GroupEntry {
         &self.board.book.groups[self.number]
     }
