@@ -12,6 +12,7 @@ pub(crate) mod lane;
 pub(crate) mod list;
 mod nearby;
 pub(crate) mod order;
+mod other_scrapes;
 mod patch;
 mod schedule;
 mod shares;
@@ -20,7 +21,7 @@ mod stored;
 mod unknown;
 pub(crate) mod windows;
 
-use crate::{AggrChunk, ChunkData, Reading};
+use crate::{AggrChunk, ChunkData};
 use columns::Columns;
 use farview_model::{Samples, TimeRange};
 use farview_tsdb::{Chunk, ChunkError, MAX_SAMPLES};
@@ -72,7 +73,7 @@ pub(crate) fn combine_chunks(
     }
     let unknown = lists.iter().filter(|list| list.source.is_none()).count();
     for list in &lists[lanes.len()..] {
-        let mut lane = Lane::of_chunks(&list.chunks, Reading::Average, default_interval);
+        let mut lane = list.lane(default_interval);
         if counter && list.source.is_none() {
             unknown::smooth(&mut lane, unknown > 1)?;
         }

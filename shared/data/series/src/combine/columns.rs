@@ -97,6 +97,17 @@ impl Columns {
         }
     }
 
+    /// Keeps only the samples whose times `is_wanted` accepts.
+    pub(super) fn retain(&mut self, is_wanted: impl Fn(i64) -> bool) {
+        let all = std::mem::take(self);
+        for at in (0..all.len()).filter(|at| is_wanted(all.time(*at))) {
+            self.push(&all, at);
+            if at > 0 && !is_wanted(all.time(at - 1)) {
+                self.forget_reset(self.len() - 1);
+            }
+        }
+    }
+
     /// Merges lists by time and appends the result. Of several samples with the same timestamp, the one with the greatest
     /// [`rank`] is used. A stale marker that [interrupts](interrupts) the samples of another list is left out.
     pub(super) fn merge(&mut self, lists: &[Self]) {

@@ -2,6 +2,7 @@
 
 use super::columns::{Columns, is_stale_marker};
 use super::nearby::{self, MAX_DISTANCES, MIN_DISTANCES, Times, is_gap};
+use super::other_scrapes;
 use crate::{AggrChunk, Reading};
 use farview_model::{Samples, TimeRange, vectorized};
 use farview_tsdb::ChunkError;
@@ -20,6 +21,8 @@ pub(crate) struct Lane<'a> {
     /// Whether chunks are decoded only up to the time that is needed. Otherwise they are decoded completely, to
     /// determine the scrape interval.
     pub(super) decode_partially: bool,
+    /// Whether its chunks with fewer replica labels may have [other scrapes](other_scrapes).
+    pub(super) has_shares: bool,
 }
 
 /// A chunk, or several overlapping ones. Segments do not overlap.
@@ -66,7 +69,14 @@ impl<'a> Lane<'a> {
                 None => segments.push(Segment { mint, maxt, chunks: smallvec![*chunk], read: None }),
             }
         }
-        Self { segments, columns: Columns::default(), reading, default_interval, decode_partially: false }
+        Self {
+            segments,
+            columns: Columns::default(),
+            reading,
+            default_interval,
+            decode_partially: false,
+            has_shares: false,
+        }
     }
 
     /// Creates a lane from decoded samples. `ends` are the indices at which chunks end.
@@ -124,7 +134,7 @@ impl<'a> Lane<'a> {
 
     /// Decodes a segment up to a point in time.
     fn read(&mut self, segment: usize, until: i64) -> Result<&mut Decoded, ChunkError> {
-        let until = if self.decode_partially { until } else { i64::MAX };
+        let until = if self.decode_partially && !self.has_shares { until } else { i64::MAX };
         let Segment { maxt, chunks, read, .. } = &mut self.segments[segment];
         if read.as_ref().is_none_or(|read| read.until < until.min(*maxt)) {
             let begin = self.columns.len();
@@ -141,6 +151,9 @@ impl<'a> Lane<'a> {
                     self.reading.read(chunk, range, &mut columns.samples)?;
                     columns.settle();
                     lists.push(columns);
+                }
+                if self.has_shares {
+                    other_scrapes::remove(chunks, &mut lists);
                 }
                 self.columns.merge(&lists);
             }

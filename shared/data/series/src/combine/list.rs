@@ -1,7 +1,8 @@
 //! The chunks of one source.
 
+use super::lane::Lane;
 use super::schedule::Schedule;
-use crate::{AggrChunk, Source};
+use crate::{AggrChunk, Reading, Source};
 use smallvec::SmallVec;
 
 /// Chunks of one source, sorted by mint.
@@ -16,13 +17,30 @@ pub(crate) struct List<'a> {
     pub(super) interval: Option<i64>,
     /// Whether the source is scraped less often than others with the same resolution.
     pub(super) is_slow: bool,
+    /// Whether it has the chunks of a source with fewer replica labels too, as a [share](super::shares).
+    pub(super) has_shares: bool,
     /// The scrape times of chunks of unknown origin, if replicas have to be distinguished by them.
     pub(super) schedule: Option<Schedule>,
 }
 
 impl<'a> List<'a> {
     pub(super) fn new(source: Option<&'a Source>, resolution: i64) -> Self {
-        Self { chunks: SmallVec::new(), source, resolution, interval: None, is_slow: false, schedule: None }
+        Self {
+            chunks: SmallVec::new(),
+            source,
+            resolution,
+            interval: None,
+            is_slow: false,
+            has_shares: false,
+            schedule: None,
+        }
+    }
+
+    /// Returns a lane with its raw samples. `default_interval` applies where they are too few to show the scrape interval, in ms.
+    pub(super) fn lane(&self, default_interval: i64) -> Lane<'a> {
+        let mut lane = Lane::of_chunks(&self.chunks, Reading::Average, default_interval);
+        lane.has_shares = self.has_shares;
+        lane
     }
 
     /// Returns whether a chunk begins after the end of the list.

@@ -28,16 +28,19 @@ struct Changes {
     all: usize,
     /// Those whose distance does not fit the scrape interval. In shares, they come from late scrapes.
     irregular: usize,
+    /// Those whose distance is a multiple of the interval of the second source, if the first has fewer replica labels.
+    exact: usize,
 }
 
 impl Changes {
     fn keep_one_interval(self) -> bool {
-        self.irregular * 4 < self.all
+        self.irregular * 4 < self.all || self.exact * 8 > self.all
     }
 
     /// Adds the changes between two chunks. Returns `None` if they have different values at one time.
     fn add(&mut self, first: &[Sample], second: &[Sample], is_strict: bool) -> Option<()> {
-        let interval = usual_interval(first).into_iter().chain(usual_interval(second)).min();
+        let of_second = usual_interval(second);
+        let interval = usual_interval(first).into_iter().chain(of_second).min();
         let mut all: Vec<(Sample, bool)> = first.iter().map(|sample| (*sample, true)).collect();
         all.extend(second.iter().map(|sample| (*sample, false)));
         all.sort_unstable();
@@ -60,6 +63,8 @@ impl Changes {
                 let is_off = is_strict && phase_difference(distance, interval) > interval / 50;
                 self.all += 1;
                 self.irregular += usize::from(is_off || distance <= interval / 5 * 3);
+                let is_multiple = |of: i64| distance > of / 2 && phase_difference(distance, of) <= of / 50;
+                self.exact += usize::from(!is_strict && of_second.is_some_and(is_multiple));
             }
         }
         Some(())
@@ -130,7 +135,9 @@ pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
             continue;
         }
         let chunks = own.chunks.clone();
+        let has_shares = own.has_shares;
         for other in others {
+            lists[other].has_shares |= has_shares || label_count(&lists[other]) > Some(count);
             lists[other].chunks.extend_from_slice(&chunks);
             lists[other].chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
         }

@@ -55,7 +55,7 @@ pub fn combine_replicas(chunks: &[AggrChunk], func: DedupFunc) -> Result<Vec<Agg
 
 fn penalty(chunks: &[AggrChunk]) -> Result<Vec<AggrChunk>, ChunkError> {
     let samples = |list: &List<'_>| {
-        let mut lane = Lane::of_chunks(&list.chunks, Reading::Average, i64::MAX / 4);
+        let mut lane = list.lane(i64::MAX / 4);
         lane.read_all()?;
         let (columns, mut samples) = (&mut lane.columns, Samples::default());
         match columns.histograms.is_empty() {
@@ -88,8 +88,7 @@ fn floats<'a>(list: &List<'a>) -> Option<Replica<'a>> {
 fn fill(chunks: &[AggrChunk]) -> Result<Vec<AggrChunk>, ChunkError> {
     let lists = lists(chunks.iter());
     let usual = shortest_interval(&lists);
-    let mut lanes: Vec<Lane<'_>> =
-        lists.iter().map(|list| Lane::of_chunks(&list.chunks, Reading::Average, usual)).collect();
+    let mut lanes: Vec<Lane<'_>> = lists.iter().map(|list| list.lane(usual)).collect();
     let runs = choose(&mut lanes, TimeRange::ALL)?;
     let counter = may_step_back(&lanes, &runs) && is_counter(&mut lanes)?;
     let mut samples = Samples::default();

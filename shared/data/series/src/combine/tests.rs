@@ -151,7 +151,7 @@ fn single_gaps_are_filled_like_others() {
         let (mut out, mut general) = (Samples::default(), Samples::default());
         combine_chunks(&lists, counter, range, &mut out).unwrap();
         let usual = order::shortest_interval(&lists);
-        let lanes = lists.iter().map(|list| Lane::of_chunks(&list.chunks, Reading::Average, usual)).collect();
+        let lanes = lists.iter().map(|list| list.lane(usual)).collect();
         join(lanes, range, counter, &mut general).unwrap();
         assert_eq!(pairs(&out), pairs(&general), "{range:?}, counter: {counter}");
 
@@ -573,5 +573,39 @@ fn replicas_that_alternate_after_a_change_of_the_interval_are_no_shares() {
     };
     for times in read_and_stored(&[("a", replica(400)), ("b", replica(410))]) {
         assert_eq!(times.iter().filter(|t| (600..900).contains(*t)).count(), 15);
+    }
+}
+
+#[test]
+fn divided_samples_of_two_senders_are_kept_after_the_compactor_has_merged_those_of_farview() {
+    for seed in 0..600_u64 {
+        let random = |number: i64| {
+            let mixed = (seed << 32 | number as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+            ((mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 33) as i64
+        };
+        let jitter = [1, 100][seed as usize % 2];
+        let sixths_of_thanos = [1, 3, 5][seed as usize % 3];
+        // Returns the chunks of both senders with the scrapes for which `receivers` has whether they have reached Thanos.
+        let senders = |receivers: &[bool]| {
+            [(0, "a"), (1_000, "b")].map(|(sender, name)| {
+                let is_of_thanos =
+                    |scrape: i64| scrape < 40 || scrape < 80 && random(sender + scrape) % 6 < sixths_of_thanos;
+                let offset = random(sender + 200) % 15_000;
+                let time = |scrape: i64| scrape * 15_000 + offset + random(sender + 300 + scrape) % jitter;
+                let timestamps =
+                    Vec::from_iter((0..120).filter(|scrape| receivers.contains(&is_of_thanos(*scrape))).map(time));
+                let values = Vec::from_iter(timestamps.iter().map(|time| *time as f64));
+                let data = ChunkData::Raw(Chunk::encode_xor(&timestamps, &values));
+                AggrChunk { mint: timestamps[0], maxt: timestamps[timestamps.len() - 1], data, source: source(name, 0) }
+            })
+        };
+        // Farview stores the label of a sender as an external one, which the compactor removes. Thanos keeps it in the series.
+        let mut of_farview = senders(&[false]);
+        of_farview.sort_by_key(|chunk| chunk.mint);
+        let merged = combine_replicas(&of_farview, DedupFunc::Fill).unwrap();
+        let merged = merged.into_iter().map(|chunk| AggrChunk { source: source("", 0), ..chunk });
+        let found = read(merged.chain(senders(&[true])).collect(), "count_over_time");
+        let expected = read(senders(&[true, false]).into(), "count_over_time");
+        assert_eq!(found.timestamps, expected.timestamps, "{seed}");
     }
 }

@@ -1,0 +1,32 @@
+//! Removes the scrapes of another server from a [share](super::shares) of a series.
+//!
+//! Thanos keeps the replica label of a sender in the series, where it survives compaction. Farview makes it an external label, so the
+//! compactor fills the share of one sender from that of the other. The result has fewer replica labels than the shares in Thanos' blocks.
+//!
+//! For example, Thanos has the scrapes of the sender `a` at 15 s and 45 s. Farview's block has those at 0 s and 30 s, and one of `b` at 19 s.
+//! That one stands for the scrape at 15 s, and is removed.
+
+use super::columns::Columns;
+use crate::AggrChunk;
+
+/// Removes the samples from the chunks with fewer replica labels that stand for a scrape which the other chunks have. `lists` are the
+/// samples of each chunk.
+pub(super) fn remove(chunks: &[&AggrChunk], lists: &mut [Columns]) {
+    let label_count = |chunk: &AggrChunk| chunk.source.as_ref().map(|source| source.replica.len());
+    let most = chunks.iter().map(|chunk| label_count(chunk)).max().flatten();
+    let own = chunks.iter().zip(&*lists).filter(|(chunk, _)| label_count(chunk) == most);
+    let mut times = Vec::from_iter(own.flat_map(|(_, columns)| &columns.samples.timestamps).copied());
+    times.sort_unstable();
+    times.dedup();
+    let shortest = times.array_windows().map(|[a, b]| b.saturating_sub(*a)).min();
+    for (chunk, columns) in chunks.iter().zip(lists).filter(|(chunk, _)| label_count(chunk) < most) {
+        // Either share may lack so many scrapes that it does not show the interval.
+        let mean = chunk.maxt.saturating_sub(chunk.mint).checked_div(columns.len().saturating_sub(1) as i64);
+        let Some(interval) = shortest.into_iter().chain(mean).min() else { continue };
+        let near = interval / 5 * 3;
+        columns.retain(|t| {
+            let next = times.get(times.partition_point(|time| *time < t.saturating_sub(near)));
+            next.is_none_or(|next| *next == t || *next > t.saturating_add(near))
+        });
+    }
+}
