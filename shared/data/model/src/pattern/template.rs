@@ -2,10 +2,10 @@
 
 /// A replacement: literals and groups of the match.
 #[derive(Debug, Clone)]
-pub struct Template(Vec<Piece>);
+pub struct Template(Vec<Token>);
 
 #[derive(Debug, Clone)]
-enum Piece {
+enum Token {
     Text(String),
     Group(usize),
 }
@@ -13,13 +13,13 @@ enum Piece {
 impl Template {
     /// Parses a replacement for matches of `regex`. A group that `regex` does not have is replaced by nothing.
     pub fn parse(text: &str, regex: &regex::Regex) -> Self {
-        let mut pieces = Vec::new();
+        let mut tokens = Vec::new();
         let mut rest = text;
         while let Some(at) = rest.find('$') {
-            pieces.push(Piece::Text(rest[..at].to_owned()));
+            tokens.push(Token::Text(rest[..at].to_owned()));
             rest = &rest[at + 1..];
             if let Some(tail) = rest.strip_prefix('$') {
-                pieces.push(Piece::Text("$".to_owned()));
+                tokens.push(Token::Text("$".to_owned()));
                 rest = tail;
                 continue;
             }
@@ -31,7 +31,7 @@ impl Template {
                 }
             };
             if name.is_empty() || !name.chars().all(|c| c.is_alphanumeric() || c == '_') {
-                pieces.push(Piece::Text("$".to_owned()));
+                tokens.push(Token::Text("$".to_owned()));
                 continue;
             }
             rest = tail;
@@ -39,19 +39,19 @@ impl Template {
                 Ok(number) => Some(number).filter(|number| *number < regex.captures_len()),
                 Err(_) => regex.capture_names().position(|group| group == Some(name)),
             };
-            pieces.extend(group.map(Piece::Group));
+            tokens.extend(group.map(Token::Group));
         }
-        pieces.push(Piece::Text(rest.to_owned()));
-        Self(pieces)
+        tokens.push(Token::Text(rest.to_owned()));
+        Self(tokens)
     }
 
     /// Returns the replacement for a match.
     pub fn expand(&self, found: &regex::Captures<'_>) -> String {
         let mut out = String::new();
-        for piece in &self.0 {
-            match piece {
-                Piece::Text(text) => out.push_str(text),
-                Piece::Group(group) => out.push_str(found.get(*group).map_or("", |group| group.as_str())),
+        for token in &self.0 {
+            match token {
+                Token::Text(text) => out.push_str(text),
+                Token::Group(group) => out.push_str(found.get(*group).map_or("", |group| group.as_str())),
             }
         }
         out

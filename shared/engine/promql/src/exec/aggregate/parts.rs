@@ -197,12 +197,12 @@ fn is_plain(expr: &Expr) -> bool {
 #[derive(Debug)]
 pub(super) struct Rewritten {
     text: String,
-    pieces: Vec<Piece>,
+    mappings: Vec<Mapping>,
 }
 
-/// Start of a piece, and the part of the query that it copies or replaces.
+/// A position in the new text, and the part of the query that the text from there on copies or replaces.
 #[derive(Debug)]
-struct Piece {
+struct Mapping {
     at: usize,
     span: Span,
     verbatim: bool,
@@ -211,9 +211,9 @@ struct Piece {
 impl Rewritten {
     /// Concatenates parts of the query. Each part is copied, or replaced by the given text.
     pub(super) fn new<'w>(query: &str, parts: impl IntoIterator<Item = (Option<&'w str>, Span)>) -> Self {
-        let mut rewritten = Self { text: String::new(), pieces: Vec::new() };
+        let mut rewritten = Self { text: String::new(), mappings: Vec::new() };
         for (word, span) in parts {
-            rewritten.pieces.push(Piece { at: rewritten.text.len(), span, verbatim: word.is_none() });
+            rewritten.mappings.push(Mapping { at: rewritten.text.len(), span, verbatim: word.is_none() });
             rewritten.text.push_str(word.unwrap_or(&query[span.start as usize..span.end as usize]));
         }
         rewritten
@@ -223,9 +223,9 @@ impl Rewritten {
     pub(super) fn origin(&self, line: usize, column: usize) -> Option<Span> {
         let before: usize = self.text.split_inclusive('\n').take(line.checked_sub(1)?).map(str::len).sum();
         let at = before + column.checked_sub(1)?;
-        let piece = self.pieces.iter().rfind(|piece| piece.at <= at)?;
-        let start = piece.span.start + if piece.verbatim { u32::try_from(at - piece.at).ok()? } else { 0 };
-        (start < piece.span.end).then_some(Span { start, end: start + 1 })
+        let mapping = self.mappings.iter().rfind(|mapping| mapping.at <= at)?;
+        let start = mapping.span.start + if mapping.verbatim { u32::try_from(at - mapping.at).ok()? } else { 0 };
+        (start < mapping.span.end).then_some(Span { start, end: start + 1 })
     }
 }
 
