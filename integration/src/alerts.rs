@@ -19,16 +19,16 @@ use tokio::task::JoinHandle;
 /// # Errors
 /// If it is not installed, or cannot be started.
 pub async fn start_alertmanager(dir: &Path) -> anyhow::Result<Farview> {
-    start_alertmanager_with(dir, "").await
+    start_alertmanager_with(dir, "route: {receiver: nobody}").await
 }
 
-/// Like [`start_alertmanager`], with further keys of its configuration.
+/// Like [`start_alertmanager`], with all keys of its configuration except for the receiver `nobody`.
 ///
 /// # Errors
 /// If it is not installed, or cannot be started.
 pub async fn start_alertmanager_with(dir: &Path, keys: &str) -> anyhow::Result<Farview> {
     let config = dir.join("alertmanager.yml");
-    std::fs::write(&config, format!("route: {{receiver: nobody}}\nreceivers: [{{name: nobody}}]\n{keys}"))?;
+    std::fs::write(&config, format!("receivers: [{{name: nobody}}]\n{keys}"))?;
     let address = free()?;
     let program = tool("alertmanager/usr/bin/prometheus-alertmanager")?;
     let share = program.ancestors().nth(2).context("unexpected folders of the package")?.join("share");

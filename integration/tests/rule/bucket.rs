@@ -1,7 +1,8 @@
 //! Tests that rules and alerts go on without the bucket.
 
 use super::{addresses, arrival, assert_each_second, now, rule_arguments, start};
-use farview_integration::alerts::{Inbox, Received};
+use farview_integration::Farview;
+use farview_integration::alerts::{Inbox, Received, start_alertmanager_with};
 use farview_model::{Labels, Series};
 use farview_testkit::s3::{Fault, S3Server};
 use farview_workload::remote_write::Request;
@@ -99,12 +100,20 @@ async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Vec<i64>) {
 }
 
 /// Starts receivers and a query service over them. The cluster `west` sent its last samples ten minutes ago. Returns them with the URL for remote write.
-async fn silent_cluster(dir: &std::path::Path) -> (farview_integration::Farview, String) {
+async fn silent_cluster(dir: &std::path::Path) -> (Farview, String) {
     let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
     let timestamps = Vec::from_iter((10..40).rev().map(|minutes| now() - minutes * 60_000));
     push_zeros(&url, &[("search_health", "logs"), ("up", "west")], timestamps).await;
     all.until("up", &[], "a warning about the sender", |answer| !answer.warnings().is_empty()).await.unwrap();
     (all, url)
+}
+
+/// Starts a ruler with its journal in a folder.
+async fn ruler_over(query: &Farview, dir: &std::path::Path, rules: &str, inbox: &Inbox) -> Farview {
+    let mut args = rule_arguments(dir, rules, inbox);
+    args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", dir.display())]);
+    args.push("--label=ruler=\"global\"".to_owned());
+    start(dir, "rule", addresses(), &args).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -142,6 +151,7 @@ async fn a_ruler_with_remote_write_keeps_the_tenant_of_an_alert_whose_data_are_m
             rule_arguments(dir, &format!("groups: [{{name: a, rules: [{{alert: Down, expr: '{expr}'}}]}}]"), &inbox);
         args.extend([
             format!("--query={}", all.url()),
+            format!("--data-dir={}", tempfile::tempdir_in(dir).unwrap().keep().display()),
             format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"),
             "--restore-ignored-label=tenant_id".to_owned(),
             "--label=ruler=\"global\"".to_owned(),
@@ -264,10 +274,7 @@ async fn an_alert_without_an_offset_lacks_data_as_soon_as_its_sender_is_late() {
     let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
     let inbox = Inbox::start(None).await.unwrap();
     let rules = "groups: [{name: a, rules: [{alert: Down, expr: 'last_over_time(up[45s]) == 0'}]}]";
-    let mut args = rule_arguments(dir, rules, &inbox);
-    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
-    args.push("--label=ruler=\"global\"".to_owned());
-    let _ruler = start(dir, "rule", addresses(), &args).await;
+    let _ruler = ruler_over(&all, dir, rules, &inbox).await;
     let last = now();
     push_zeros(&url, &[("up", "west")], Vec::from_iter((0..240).rev().map(|scrape| last - scrape * 5_000))).await;
     let names = |text: &'static str| {
@@ -308,10 +315,7 @@ async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late() {
     let inbox = Inbox::start(None).await.unwrap();
     let rules = "groups: [{name: a, rules: [{alert: Incident, expr: 'last_over_time(flag[2s]) == 0'},
         {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
-    let mut args = rule_arguments(dir, rules, &inbox);
-    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
-    args.push("--label=ruler=\"global\"".to_owned());
-    let _ruler = start(dir, "rule", addresses(), &args).await;
+    let _ruler = ruler_over(&all, dir, rules, &inbox).await;
     next_tick(&inbox).await;
     let incident = now();
     arrival(&inbox, "Tick", incident, |alert| alert.starts_at > incident + 32_000).await;
@@ -336,10 +340,7 @@ async fn a_late_alert_is_not_cut_short_by_a_second_incident_or_a_restart() {
     let rules = "groups: [{name: a, rules: [
         {alert: Twice, expr: 'last_over_time(flag[2s]) or last_over_time(again[1h]) unless last_over_time(over[1h])'},
         {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
-    let mut args = rule_arguments(dir, rules, &inbox);
-    args.extend([format!("--query={}", all.url()), format!("--data-dir={}/ruler", dir.display())]);
-    args.push("--label=ruler=\"global\"".to_owned());
-    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    let mut ruler = ruler_over(&all, dir, rules, &inbox).await;
     next_tick(&inbox).await;
     let incident = now();
     arrival(&inbox, "Tick", incident, |alert| alert.starts_at > incident + 32_000).await;
@@ -361,4 +362,49 @@ async fn a_late_alert_is_not_cut_short_by_a_second_incident_or_a_restart() {
     next_tick(&inbox).await;
     let received = inbox.named("Twice");
     assert!(received.iter().all(|alert| alert.ends_at >= incident + 6 * 60_000), "{received:#?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_incident_is_held_although_its_alert_began_before_the_data_were_complete() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules =
+        "groups: [{name: a, rules: [{alert: Old, expr: 'last_over_time(flag[1h]) unless last_over_time(over[1h])'},
+        {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
+    let ruler = ruler_over(&all, dir, rules, &inbox).await;
+    next_tick(&inbox).await;
+    let incident = now();
+    arrival(&inbox, "Tick", incident, |alert| alert.starts_at > incident + 33_000).await;
+
+    push_zeros(&url, &[("flag", "west")], vec![incident]).await;
+    let provisional = arrival(&inbox, "Old", incident, Received::is_firing).await;
+    assert!(provisional.starts_at > incident + 32_000, "{provisional:?}");
+    let backlog = Vec::from_iter((-10..10).map(|minutes| incident + minutes * 60_000));
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
+    let late = arrival(&inbox, "Old", incident, |alert| alert.starts_at < incident + 2_000).await;
+    push_zeros(&url, &[("over", "west")], vec![now()]).await;
+    let has_ended = async || !ruler.get("/api/v1/alerts", &[]).await.unwrap().json.to_string().contains("Old");
+    farview_testkit::until("the alert has ended", has_ended).await;
+    next_tick(&inbox).await;
+    let last = inbox.named("Old").pop().unwrap();
+    assert!(last.ends_at > late.arrived + 5 * 60_000, "{last:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_ruler_reads_how_long_alertmanager_waits() {
+    let dir = tempfile::tempdir().unwrap();
+    let route = "route: {receiver: nobody, routes: [{matchers: ['team=\"shop\"'], group_interval: 90m}]}";
+    let alertmanager = start_alertmanager_with(dir.path(), route).await.unwrap();
+    let args = [
+        format!("--alertmanagers.url={}", alertmanager.url()),
+        format!("--query={}", addresses().0),
+        format!("--data-dir={}/data", dir.path().display()),
+    ];
+    let ruler = Farview::start(&farview_integration::binary().unwrap(), dir.path(), "rule", "rule", addresses(), &args)
+        .unwrap();
+    let has_read =
+        async || ruler.log().lines().any(|line| line.contains("longest_wait_seconds") && line.contains("5400"));
+    farview_testkit::until("the ruler logs the interval", has_read).await;
 }

@@ -10,7 +10,8 @@ use serde_json::{Value, json};
 async fn a_missing_receiver_inhibits_the_absent_alerts_of_its_ruler() {
     let dir = tempfile::tempdir().unwrap();
     let rules = std::fs::read_to_string(repository().join("kustomize/examples/agents/inhibit-rules.yaml")).unwrap();
-    let alertmanager = start_alertmanager_with(dir.path(), &rules).await.unwrap();
+    let keys = format!("route: {{receiver: nobody}}\n{rules}");
+    let alertmanager = start_alertmanager_with(dir.path(), &keys).await.unwrap();
     let url = format!("{}/api/v2/alerts", alertmanager.url());
     let send = async |labels: Value| http().post(&url).json(&json!([{"labels": labels}])).send().await.unwrap();
     for name in ["KubeAPIDown", "KubeletDown", "KubeSchedulerDown", "KubeControllerManagerDown", "DiskFull"] {

@@ -30,6 +30,7 @@ async fn alerts_read_results_that_are_stored_under_other_labels() {
         }]});
         let mut args = rule_arguments(dir.path(), &rules.to_string(), &inbox);
         args.extend([format!("--query={}", prometheus.url()), format!("--remote-write.config={writes}")]);
+        args.push(format!("--data-dir={}", dir.path().display()));
         args.push(format!("--label={label}=\"central\""));
         let _ruler = start(dir.path(), "rule", addresses(), &args).await;
         arrival(&inbox, "Errors", 0, Received::is_firing).await;
@@ -58,6 +59,9 @@ async fn an_alert_on_a_recorded_series_survives_restarts_and_changed_labels() {
     let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
     let query = start(dir.path(), "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
     arrival(&inbox, "Recorded", 0, Received::is_firing).await;
+    // An alert that is sent late is stored with the next evaluation. Before that, the next process would find a later start.
+    let stored = "ALERTS{alertname='Recorded', alertstate='firing'}";
+    query.until(stored, &[], "the stored alert", |answer| !answer.vector().is_empty()).await.unwrap();
     ruler.signal("TERM").await.unwrap();
     ruler.ended().await.unwrap();
     ruler.restart().unwrap();
@@ -148,4 +152,29 @@ async fn an_alert_keeps_its_start_if_the_ruler_stops_during_its_first_evaluation
     let since = now();
     ruler.restart().unwrap();
     assert_eq!(arrival(&inbox, "Firing", since, Received::is_firing).await.starts_at, first.starts_at);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_is_repeated_if_its_answer_may_have_a_part_of_a_write_request() {
+    let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
+    let asked = std::sync::Arc::new(parking_lot::Mutex::new(std::collections::HashSet::new()));
+    // At every second time, the first answer has the info.
+    let answer = async move |Form(form): Form<HashMap<String, String>>| {
+        let time = form.get("time").map(|text| text.parse::<f64>().unwrap());
+        let second = time.map(|time| time as i64).filter(|second| form["query"] == "latency" && second % 2 == 0);
+        let is_first = second.is_some_and(|second| asked.lock().insert(second));
+        let sample = second.map(|_| json!({"metric": {"first": is_first.to_string()}, "value": [time, "1"]}));
+        let infos = Vec::from_iter(is_first.then(|| farview_storeapi::notice::parts_of_writes().text));
+        let kind = if time.is_some() { "vector" } else { "matrix" };
+        Json(
+            json!({"status": "success", "infos": infos, "data": {"resultType": kind, "result": Vec::from_iter(sample)}}),
+        )
+    };
+    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
+    let mut args = rule_arguments(dir.path(), "groups: [{name: a, rules: [{alert: Slow, expr: latency}]}]", &inbox);
+    args.push(format!("--query={}", listener.local_addr().unwrap()));
+    args.push(format!("--data-dir={}", dir.path().display()));
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
+    let _ruler = start(dir.path(), "rule", addresses(), &args).await;
+    arrival(&inbox, "Slow", 0, |alert| alert.labels["first"] == "false").await;
 }

@@ -14,12 +14,13 @@ use crate::config::QueryFlags;
 use crate::servers::Servers;
 use farview_channels::{Channel, ServicePeers};
 use farview_facts::ruler::{METRICS_HEADER, READY_HEADER};
+use farview_host::hedge::hedged;
 use farview_httpclient::{describe, root_cause};
 use farview_model::Labels;
 use farview_model::number::push_time;
 use farview_rules::Sample;
 use farview_siblings::{Kind, Need};
-use farview_storeapi::{Cause, Notice, attached};
+use farview_storeapi::{Cause, Notice, attached, notice};
 use futures::StreamExt;
 use futures::future::join_all;
 use futures::stream::FuturesUnordered;
@@ -134,6 +135,11 @@ impl Answer {
             true => self.missing.push(MissingInput::new(notice, replica_labels)),
             false => self.notes.push(text),
         }
+    }
+
+    /// Returns the info that the answer may have only a part of a write request.
+    pub(crate) fn parts_of_writes(&self) -> Option<&String> {
+        self.notes.iter().find(|note| notice::quotes_parts_of_writes(note))
     }
 
     pub(crate) fn has_promql_warnings(&self) -> bool {
@@ -322,43 +328,40 @@ impl Client {
         routes
     }
 
+    /// Asks one query service after the other until one answers. If that is slow, a second attempt goes on with the next ones.
     async fn first_answer(&self, routes: Vec<(String, Route<'_>)>, query: Query<'_>) -> Result<Answer, Failure> {
-        let (mut waiting, mut running) = (routes.iter(), FuturesUnordered::new());
-        let mut problem = "no query service was found".to_owned();
-        let mut latest = None;
-        let mut incomplete = None;
-        loop {
-            if running.len() < 2
-                && let Some((address, route)) = waiting.next()
-            {
-                latest = Some(address);
-                running.push(async move { (address, self.ask(address, route, query).await) });
-            }
-            let slow = tokio::select! {
-                ended = running.next() => match ended {
-                    None => {
-                        self.has_failed.store(true, Ordering::Relaxed);
-                        return incomplete.ok_or(Failure::Unavailable(problem));
-                    }
-                    Some((address, Err(Failure::Unavailable(text)))) => {
-                        problem = format!("the query service {address} failed: {text}");
+        let started = AtomicUsize::new(0);
+        let problem = Mutex::new("no query service was found".to_owned());
+        let incomplete = Mutex::new(None);
+        let avoid = |address: &str| _ = self.failed.lock().insert(address.to_owned(), Instant::now());
+        let attempt = || async {
+            while let Some((address, route)) = routes.get(started.fetch_add(1, Ordering::Relaxed)) {
+                match self.ask(address, route, query).await {
+                    Err(Failure::Unavailable(text)) => {
+                        *problem.lock() = format!("the query service {address} failed: {text}");
                         self.http.iter().for_each(Servers::refresh);
-                        Some(address)
                     }
                     // A query service that has stepped aside knows of a sibling with more data.
-                    Some((address, Ok(answer))) if answer.is_from_unready && !answer.missing.is_empty() => {
-                        incomplete = Some(answer);
-                        Some(address)
+                    Ok(answer) if answer.is_from_unready && !answer.missing.is_empty() => {
+                        *incomplete.lock() = Some(answer)
                     }
-                    Some((_, answer)) => return answer,
-                },
-                () = sleep(HEDGE_AFTER) => {
-                    self.has_failed.store(true, Ordering::Relaxed);
-                    latest.take()
+                    answer => return Ok(answer),
                 }
-            };
-            self.failed.lock().extend(slow.map(|address| (address.clone(), Instant::now())));
-        }
+                avoid(address);
+            }
+            Err(())
+        };
+        let stuck = async {
+            sleep(HEDGE_AFTER).await;
+            self.has_failed.store(true, Ordering::Relaxed);
+            if let Some((slow, _)) = routes.iter().take(started.load(Ordering::Relaxed)).next_back() {
+                avoid(slow);
+            }
+        };
+        hedged(attempt, stuck).await.unwrap_or_else(|()| {
+            self.has_failed.store(true, Ordering::Relaxed);
+            incomplete.into_inner().ok_or_else(|| Failure::Unavailable(problem.into_inner()))
+        })
     }
 
     async fn ask(&self, address: &str, route: &Route<'_>, query: Query<'_>) -> Result<Answer, Failure> {

@@ -1,5 +1,6 @@
 //! Sends alerts to all Alertmanagers, and repeats what one of them has not accepted.
 
+pub(crate) mod late;
 mod queue;
 
 use crate::clock::now;
@@ -9,13 +10,14 @@ use crate::servers::{Finder, Servers, ServersConfig};
 use anyhow::{Context, bail};
 use farview_bootstrap::Process;
 use farview_facts::Problem;
-use farview_httpclient::describe;
+use farview_httpclient::{describe, small_body};
 use farview_model::time::rfc3339;
 use farview_model::{Labels, RelabelConfig, relabel};
-use farview_rules::{Notification, Template, query_escape};
+use farview_rules::{Alert, Notification, Template, query_escape};
 use farview_siblings::{Kind, Need};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use late::LateAlerts;
 use parking_lot::Mutex;
 use queue::{Message, Queue};
 use reqwest::Method;
@@ -28,17 +30,17 @@ use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{Instant, sleep};
 
-/// The default time for which Alertmanager waits before it notifies, in ms.
-const GROUP_WAIT: i64 = 30_000;
-/// Minimum time for which an alert fires that is sent late, in ms. By default, Alertmanager notifies a group every 5 minutes.
-const LATE_ALERT_LASTS: i64 = 6 * 60_000;
 /// Maximum number of alerts in a request.
 const MAX_BATCH: usize = 256;
+/// Maximum size of the status of an Alertmanager, which has its whole configuration.
+const MAX_STATUS_BYTES: usize = 16 << 20;
 /// Time for which a resolved alert waits for an Alertmanager, in ms.
 const RESOLVED_WAIT: i64 = 3_600_000;
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// Interval at which the addresses of the Alertmanagers are compared with those in use.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Interval at which the routes of an Alertmanager are read.
+const ROUTES_INTERVAL: Duration = Duration::from_mins(1);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -58,9 +60,7 @@ struct Set {
 struct Inner {
     sets: Vec<Arc<Set>>,
     queue: Mutex<Queue>,
-    /// The alerts that were sent late, by their labels. They are not resolved before this time in ms, not even by the end of a later incident.
-    /// Alertmanager notifies nobody of an alert that is resolved at once.
-    late: Mutex<HashMap<Labels, i64>>,
+    late: Mutex<LateAlerts>,
     pushed: watch::Sender<()>,
     capacity: usize,
     external: Labels,
@@ -95,6 +95,13 @@ impl Set {
         Err(problem)
     }
 
+    /// Returns the [`late::longest_delay`] of an Alertmanager, if it shows its configuration.
+    async fn delay(&self, base: &str) -> Option<i64> {
+        let request = self.servers.http.request(Method::GET, format!("{base}/api/v2/status")).timeout(self.timeout);
+        let response = self.servers.http.send(request).await.ok()?;
+        late::longest_delay(&small_body(response, MAX_STATUS_BYTES).await.ok()?)
+    }
+
     /// Sends a JSON list of alerts. The error tells whether they were refused for their content.
     async fn send(&self, base: &str, body: String) -> Result<(), (bool, String)> {
         let request = self.servers.http.request(Method::POST, format!("{base}{}", self.path));
@@ -122,24 +129,6 @@ fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Resul
         Ok(Arc::new(Set { number, servers: Servers::start(config, finder, &process.tasks)?, path, timeout }))
     };
     configs.into_iter().enumerate().map(start).collect::<Result<_, _>>().context("--alertmanagers.config")
-}
-
-/// Returns the time until which an alert fires that was sent late at a time. `period` is that of [`Notifier::push`]. All are in ms.
-pub(crate) fn held_until(sent: i64, period: i64) -> i64 {
-    sent.saturating_add(period.saturating_mul(4).max(LATE_ALERT_LASTS))
-}
-
-/// Returns the time at which an alert ends for Alertmanager, in ms, and whether it must not be resolved before that.
-fn end_of(alert: &Notification, period: i64, now: i64) -> (i64, bool) {
-    if alert.resolved || alert.ends_at >= now.saturating_add(period.saturating_mul(3)) {
-        return (alert.ends_at, false);
-    }
-    // An alert of an evaluation that is late must last until the next one too.
-    let until = now.saturating_add(period.saturating_mul(4));
-    // The ruler's own alerts have no end, and are never late.
-    let is_first = (1..=period.saturating_mul(4)).contains(&alert.ends_at.saturating_sub(alert.starts_at));
-    let is_held = is_first && until.saturating_sub(alert.ends_at) > GROUP_WAIT;
-    (if is_held { held_until(now, period) } else { until }, is_held)
 }
 
 impl Notifier {
@@ -192,16 +181,14 @@ impl Notifier {
         let path = this.query_template.expand_fields(&[("Expr", &query_escape(query))]).unwrap_or_default();
         let (link, now) = (format!("{}{path}", this.query_url), now());
         let mut late = this.late.lock();
-        late.retain(|_, until| *until > now);
+        late.trim(period, now);
         let mut sent_late = None;
         let message = |alert: Notification| {
             let labels = self.labels(&alert.labels)?;
-            let (ends_at, is_held) = end_of(&alert, period, now);
-            if is_held {
-                late.insert(labels.clone(), ends_at);
+            let (ends_at, begins_late) = late.end_of(&labels, &alert, period, now);
+            if begins_late {
                 sent_late = Some(now);
             }
-            let ends_at = late.get(&labels).map_or(ends_at, |until| ends_at.max(*until));
             let json = json!({
                 "labels": labels.iter().collect::<BTreeMap<_, _>>(),
                 "annotations": alert.annotations,
@@ -209,7 +196,7 @@ impl Notifier {
                 "endsAt": rfc3339(ends_at),
                 "generatorURL": link,
             });
-            let expires = if alert.resolved { now + RESOLVED_WAIT } else { ends_at };
+            let expires = if alert.resolved { ends_at.max(now + RESOLVED_WAIT) } else { ends_at };
             Some(Message { key: (labels, alert.starts_at, alert.resolved), json: json.to_string(), expires })
         };
         let messages: Vec<Message> = alerts.into_iter().filter_map(message).collect();
@@ -224,9 +211,16 @@ impl Notifier {
         sent_late
     }
 
-    /// Keeps an alert from being resolved before a time in ms, because another process may have sent it late.
-    pub(crate) fn hold(&self, labels: &Labels, until: i64) {
-        self.0.late.lock().extend(self.labels(labels).map(|labels| (labels, until)));
+    /// Keeps an alert from being resolved early, because another process may have sent it late at the time `sent`, in ms.
+    pub(crate) fn hold(&self, alert: &Alert, sent: i64, period: i64) {
+        if let Some(labels) = self.labels(&alert.labels) {
+            self.0.late.lock().hold(labels, alert.active_at, sent, period);
+        }
+    }
+
+    /// Returns the time for which a late alert fires whose incident had this duration. All are in ms.
+    pub(crate) fn hold_time(&self, duration: i64, period: i64) -> i64 {
+        self.0.late.lock().hold_time(duration, period)
     }
 
     /// Returns the labels with which an alert is sent, unless it is dropped.
@@ -299,6 +293,7 @@ impl Inner {
             for (key, (url, task)) in running.extract_if(|key, _| !current.contains_key(key)) {
                 task.abort();
                 self.problems.lock().remove(&key);
+                self.late.lock().delays.remove(&key);
                 if current.values().all(|(other, _)| *other != url) {
                     let labels = [("alertmanager", url)];
                     self.metrics.alerts.sent.remove(&labels);
@@ -326,9 +321,28 @@ impl Inner {
     }
 
     async fn serve(self: Arc<Self>, set: Arc<Set>, base: String) {
-        let (metrics, labels) = (&self.metrics.alerts, [("alertmanager", base.clone())]);
+        tokio::join!(self.send_alerts(&set, &base), self.read_routes(&set, &base));
+    }
+
+    async fn read_routes(&self, set: &Set, base: &str) {
+        loop {
+            if let Some(delay) = set.delay(base).await
+                && self.late.lock().delays.insert(set.key(base), delay) != Some(delay)
+            {
+                tracing::info!(
+                    alertmanager = base,
+                    longest_wait_seconds = delay / 1_000,
+                    "read the routes of Alertmanager"
+                );
+            }
+            sleep(ROUTES_INTERVAL).await;
+        }
+    }
+
+    async fn send_alerts(&self, set: &Set, base: &str) {
+        let (metrics, labels) = (&self.metrics.alerts, [("alertmanager", base.to_owned())]);
         let (sent, errors) = (metrics.sent.get_or_create_owned(&labels), metrics.errors.get_or_create_owned(&labels));
-        let key = set.key(&base);
+        let key = set.key(base);
         let (mut pushed, mut delay) = (self.pushed.subscribe(), RETRY_DELAYS.0);
         loop {
             pushed.mark_unchanged();
@@ -343,7 +357,7 @@ impl Inner {
             }
             let body = format!("[{}]", batch.iter().map(|message| message.json.as_str()).collect::<Vec<_>>().join(","));
             let began = Instant::now();
-            let failure = set.send(&base, body).await.err();
+            let failure = set.send(base, body).await.err();
             let error = failure.as_ref().map(|(_, error)| error.clone());
             Problem::update(self.problems.lock().entry(key.clone()).or_default(), error, now());
             metrics.latency.get_or_create(&labels).observe(began.elapsed().as_secs_f64());
@@ -367,29 +381,5 @@ impl Inner {
             self.queue.lock().mark_read(&key, until);
             delay = RETRY_DELAYS.0;
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn only_an_alert_that_begins_late_outlasts_the_interval_of_its_group() {
-        const MINUTE: i64 = 60_000;
-        let end = |evaluated: i64, now: i64| {
-            let ends_at = evaluated + 4 * MINUTE;
-            let alert = Notification {
-                labels: Labels::empty(),
-                annotations: BTreeMap::new(),
-                starts_at: 0,
-                ends_at,
-                resolved: false,
-            };
-            end_of(&alert, MINUTE, now)
-        };
-        assert_eq!(end(0, 1_000), (4 * MINUTE, false));
-        assert_eq!(end(0, 60 * MINUTE), (66 * MINUTE, true));
-        assert_eq!(end(10 * MINUTE, 60 * MINUTE), (64 * MINUTE, false));
     }
 }

@@ -45,7 +45,7 @@ pub(crate) enum Unusable {
 
 /// Refuses incomplete answers. The missing data may concern only some of the rules.
 fn is_plain(answer: &Answer) -> Result<(), Unusable> {
-    if answer.missing.is_empty() { Ok(()) } else { Err(Unusable::Separately) }
+    if answer.missing.is_empty() && answer.parts_of_writes().is_none() { Ok(()) } else { Err(Unusable::Separately) }
 }
 
 /// Rules can share a query if they have the same circle.

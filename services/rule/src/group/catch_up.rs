@@ -15,9 +15,10 @@ use super::scope::Scope;
 use super::sent::changed_at;
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
+use crate::notifier::late::GROUP_WAIT;
 use crate::status::gaps::Gap;
 use farview_model::is_stale_nan;
-use farview_rules::{AffectedResults, Notification, RuleState, Strategy, Unknown};
+use farview_rules::{AffectedResults, Alert, Notification, RuleState, Strategy, Unknown};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -149,15 +150,24 @@ impl RuleRun {
         affected: &AffectedResults,
     ) {
         let unseen = gap.unseen();
+        let period = scope.resend_period();
+        // An alert that began only when its data returned may end before Alertmanager has notified anybody.
+        let was_brief = |known: &Alert| {
+            let fired_at = known.fired_at.unwrap_or(time);
+            let duration = known.resolved_at.unwrap_or_else(now) - fired_at;
+            fired_at - time > GROUP_WAIT && duration < scope.shared.notifier.hold_time(fired_at - time, period)
+        };
+        let is_new = |alert: &Notification| match self.state.fired_since(&alert.labels, time) {
+            Some(known) => !alert.resolved && was_brief(known),
+            None => !self.sent.covers(alert),
+        };
         alerts.retain(|alert| {
             changed_at(alert) == time
-                && !self.sent.covers(alert)
                 && unseen.affects(&alert.labels)
                 && !affected.affects(&alert.labels)
-                && !self.state.has_fired_since(&alert.labels, time)
+                && is_new(alert)
         });
         self.sent.add(&alerts);
-        let period = scope.resend_period();
         self.sent_late = scope.shared.notifier.push(alerts, &self.state.rule().query, period).or(self.sent_late);
     }
 

@@ -5,7 +5,6 @@ use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
 use crate::client::missing_input::MISSED;
 use crate::clock::now;
-use crate::notifier::held_until;
 use crate::results::history::{Past, gap_labels, late_alerts_of, progress_labels};
 use crate::status::Health;
 use crate::status::gaps::Gap;
@@ -62,14 +61,14 @@ impl RuleRun {
         self.marks.extend(past.marks.iter().filter(is_own).cloned());
         self.resume_alerts(scope, &past.alerts, next);
         self.sent_late = self.sent_late.max(past.behind.get(&late_alerts).copied());
-        if let Some(until) = self.alerts_held_until(scope) {
-            self.state.alerts().for_each(|alert| scope.shared.notifier.hold(&alert.labels, until));
+        if let Some(sent) = self.recently_sent_late(scope) {
+            self.state.alerts().for_each(|alert| scope.shared.notifier.hold(alert, sent, scope.resend_period()));
         }
     }
 
-    /// Returns the time until which the alerts that were sent late must fire, unless it is over. In ms.
-    fn alerts_held_until(&self, scope: &Scope) -> Option<i64> {
-        self.sent_late.map(|sent| held_until(sent, scope.resend_period())).filter(|until| *until > now())
+    /// Returns the last time at which an alert was sent late, as long as that alert may have to fire. In ms.
+    fn recently_sent_late(&self, scope: &Scope) -> Option<i64> {
+        self.sent_late.filter(|sent| now() - sent < scope.shared.notifier.hold_time(i64::MAX, scope.resend_period()))
     }
 
     /// Takes over the alerts of another process. `next` is the first evaluation time of this one.
@@ -150,7 +149,7 @@ impl RuleRun {
             gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
         });
         let late_alerts =
-            self.alerts_held_until(scope).map(|_| (progress_labels(&group.id, &late_alerts_of(name)), self.sent_late));
+            self.recently_sent_late(scope).map(|sent| (progress_labels(&group.id, &late_alerts_of(name)), Some(sent)));
         let mut marks: Vec<_> = behind.into_iter().chain(gaps).chain(late_alerts).collect();
         let before = std::mem::replace(&mut self.marks, marks.iter().map(|(labels, _)| labels.clone()).collect());
         marks.extend(before.into_iter().map(|labels| (labels, None)));

@@ -84,6 +84,8 @@ pub(crate) struct RuleRun {
     pub(super) marks: Vec<Labels>,
     pub(super) visibility: Visibility,
     is_slow: bool,
+    /// Whether the last answer that it has used may have had a part of a write request. It does not wait again while that lasts.
+    had_parts_of_writes: bool,
 }
 
 impl RuleRun {
@@ -110,6 +112,7 @@ impl RuleRun {
             marks: Vec::new(),
             visibility: Visibility::default(),
             is_slow: false,
+            had_parts_of_writes: false,
         }
     }
 
@@ -232,6 +235,12 @@ impl RuleRun {
             }
             Err(Failure::Rejected(text)) => (Err(text), Vec::new(), false),
             Ok(answer) => {
+                // A part of a request can give any quantile. After the loss of a receiver, that is over within seconds.
+                let parts = answer.parts_of_writes();
+                if let Some(text) = parts.filter(|_| pass.is_patient && !self.had_parts_of_writes) {
+                    return Err(vec![MissingInput::of(QUERY_SERVICE, text)]);
+                }
+                self.had_parts_of_writes = parts.is_some();
                 let has_warnings = !answer.missing.is_empty() || answer.has_promql_warnings();
                 (Ok(answer.samples), answer.missing, has_warnings)
             }

@@ -41,6 +41,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
+    /// Returns the time after which the firing alerts of a group are sent again, in ms.
+    pub(crate) fn resend_period(&self, group: &GroupEntry) -> i64 {
+        group.schedule.interval.max(self.resend_delay)
+    }
+
     pub(super) fn context(&self, group: &GroupEntry, t: i64) -> Context<'_> {
         Context {
             t,
@@ -65,9 +70,8 @@ pub(crate) struct Scope {
 }
 
 impl Scope {
-    /// Returns the time after which the firing alerts of the group are sent again, in ms.
     pub(super) fn resend_period(&self) -> i64 {
-        self.group().schedule.interval.max(self.shared.resend_delay)
+        self.shared.resend_period(self.group())
     }
 
     pub(super) fn group(&self) -> &GroupEntry {

@@ -26,7 +26,8 @@ pub(super) async fn resend(shared: &Shared, board: &Board, now: i64) {
 
 async fn resend_group(shared: &Shared, board: &Board, number: usize, now: i64) {
     let group = &board.book.groups[number];
-    let (interval, period) = (group.schedule.interval, group.schedule.interval.max(shared.resend_delay));
+    let interval = group.schedule.interval;
+    let period = shared.resend_period(group);
     let is_outdated = |status: &RuleStatus| is_due(status, now) && status.cursor < Some(group.schedule.latest(now));
     let may_overlap = board.rules_of(number).any(|(_, status)| is_outdated(&status.lock()));
     let past = if may_overlap { shared_progress(&shared.history, group).await } else { Past::default() };

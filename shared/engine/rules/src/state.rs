@@ -98,10 +98,10 @@ impl RuleState {
         self.alerts.values().filter(|alert| alert.is_active())
     }
 
-    /// Returns whether an alert is firing, or was resolved at or after a time in ms. Resolved alerts are forgotten after a while.
-    pub fn has_fired_since(&self, labels: &Labels, time: i64) -> bool {
+    /// Returns an alert if it is firing, or was resolved at or after a time in ms. Resolved alerts are forgotten after a while.
+    pub fn fired_since(&self, labels: &Labels, time: i64) -> Option<&Alert> {
         let alert = self.alerts.get(labels).filter(|alert| alert.fired_at.is_some());
-        alert.is_some_and(|alert| alert.resolved_at.is_none_or(|resolved| resolved >= time))
+        alert.filter(|alert| alert.resolved_at.is_none_or(|resolved| resolved >= time))
     }
 
     /// Returns the most severe state of the alerts.

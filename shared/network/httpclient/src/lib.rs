@@ -23,6 +23,8 @@ use std::time::Duration;
 const IDLE_PER_HOST: usize = 2;
 /// Maximum duration of a request for a token or for temporary keys.
 const TOKEN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Maximum size of the answer to such a request.
+const MAX_TOKEN_BYTES: usize = 1 << 20;
 
 /// An HTTP client with its credentials. It notices when its TLS files change.
 #[derive(Debug)]
@@ -158,17 +160,19 @@ pub async fn describe(mut response: Response) -> String {
     format!("{}: {}", response.status(), String::from_utf8_lossy(&chunk[..chunk.len().min(300)]).trim())
 }
 
-/// Returns the body of a successful response from a server that issues credentials.
-async fn small_body(mut response: Response) -> Result<Vec<u8>, String> {
-    const MAX_BYTES: usize = 1 << 20;
+/// Returns the body of a successful response.
+///
+/// # Errors
+/// If the status is no success, or the body cannot be read or is larger than `max_bytes`.
+pub async fn small_body(mut response: Response, max_bytes: usize) -> Result<Vec<u8>, String> {
     if !response.status().is_success() {
         return Err(describe(response).await);
     }
     let mut body = Vec::new();
     while let Some(chunk) = response.chunk().await.map_err(|error| root_cause(&error))? {
         body.extend_from_slice(&chunk);
-        if body.len() > MAX_BYTES {
-            return Err(format!("the response exceeds {MAX_BYTES} bytes"));
+        if body.len() > max_bytes {
+            return Err(format!("the response exceeds {max_bytes} bytes"));
         }
     }
     Ok(body)

@@ -1,7 +1,7 @@
 //! Access tokens from the client credentials grant of OAuth 2.0 (RFC 6749, section 4.4).
 
 use crate::config::{OAuth2Config, secret};
-use crate::{HttpClient, TOKEN_TIMEOUT, root_cause, small_body};
+use crate::{HttpClient, MAX_TOKEN_BYTES, TOKEN_TIMEOUT, root_cause, small_body};
 use farview_config::{Error, Secret};
 use reqwest::Method;
 use serde_json::Value;
@@ -70,7 +70,7 @@ impl OAuth2 {
             form.extend([("client_id", config.client_id.as_str()), ("client_secret", password.expose())]);
             response = begin().form(&form).send().await.map_err(unsent)?;
         }
-        let answer: Value = serde_json::from_slice(&small_body(response).await?).unwrap_or_default();
+        let answer: Value = serde_json::from_slice(&small_body(response, MAX_TOKEN_BYTES).await?).unwrap_or_default();
         let token = answer["access_token"].as_str().ok_or("the response has no access_token")?;
         let seconds = answer["expires_in"].as_u64().or_else(|| answer["expires_in"].as_str()?.parse().ok());
         Ok((Secret::new(token), Duration::from_secs(seconds.unwrap_or(MAX_LIFETIME).min(MAX_LIFETIME))))

@@ -1,6 +1,6 @@
 //! Signs requests for Amazon Managed Service for Prometheus.
 
-use crate::{HttpClient, HttpClientConfig, TOKEN_TIMEOUT, root_cause, small_body};
+use crate::{HttpClient, HttpClientConfig, MAX_TOKEN_BYTES, TOKEN_TIMEOUT, root_cause, small_body};
 use farview_config::{Error, Secret};
 use farview_objstore::aws::{AwsKeys, AwsSigner};
 use reqwest::{Method, RequestBuilder};
@@ -107,7 +107,7 @@ impl SigV4 {
         let client = HttpClient::new(settings).map_err(|error| error.to_string())?;
         let request = self.signed(&self.own, client.request(Method::POST, url).form(&form), "sts").await?;
         let response = request.timeout(TOKEN_TIMEOUT).send().await.map_err(|error| root_cause(&error.without_url()))?;
-        let body = small_body(response).await?;
+        let body = small_body(response, MAX_TOKEN_BYTES).await?;
         let answer: AssumeRoleResponse =
             quick_xml::de::from_reader(&body[..]).map_err(|_| "the response has no keys")?;
         let Credentials { access_key_id: id, secret_access_key, session_token } = answer.assume_role_result.credentials;

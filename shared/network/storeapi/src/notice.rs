@@ -250,6 +250,11 @@ pub fn parts_of_writes() -> Notice {
     Notice::info(PARTS_OF_WRITES)
 }
 
+/// Returns whether a message quotes that of [`parts_of_writes`].
+pub fn quotes_parts_of_writes(text: &str) -> bool {
+    text.ends_with(PARTS_OF_WRITES)
+}
+
 /// Returns whether a message or an error quotes one of [`journal_behind`].
 pub fn quotes_journal_behind(text: &str) -> bool {
     text.contains(JOURNAL_BEHIND)

@@ -2,6 +2,7 @@
 
 use parking_lot::Mutex;
 use std::future::Future;
+use std::pin::pin;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -36,6 +37,25 @@ impl Default for HedgeConfig {
     }
 }
 
+/// Runs `call`, and a second time concurrently if `stuck` ends before it. The first success is returned and the other attempt is dropped.
+/// An error is returned only if the other attempt has failed, too, or was not started.
+pub async fn hedged<T, E, F: Future<Output = Result<T, E>>>(
+    call: impl Fn() -> F,
+    stuck: impl Future<Output = ()>,
+) -> Result<T, E> {
+    let mut first = pin!(call());
+    tokio::select! {
+        biased;
+        result = &mut first => return result,
+        () = stuck => {}
+    }
+    let mut second = pin!(call());
+    tokio::select! {
+        result = &mut first => if result.is_ok() { result } else { second.await.or(result) },
+        result = &mut second => if result.is_ok() { result } else { first.await.or(result) },
+    }
+}
+
 /// Number of recent calls whose durations are considered.
 const WINDOW: usize = 256;
 
@@ -59,15 +79,11 @@ impl Hedge {
         Self { config, stats: Mutex::default() }
     }
 
-    /// Runs `call`, and a second time concurrently if it is slow and the budget allows it. The first success is
-    /// returned and the other attempt is dropped. An error is returned only if the other attempt has failed, too, or
-    /// was not started.
+    /// Runs `call` as in [`hedged`]. The second attempt starts if the first is slow and the budget allows it.
     ///
     /// For a stream, `call` should return when the first frame has arrived.
     pub async fn run<T, E, F: Future<Output = Result<T, E>>>(&self, call: impl Fn() -> F) -> Result<T, E> {
         let started = Instant::now();
-        let first = call();
-        tokio::pin!(first);
         let stuck = async {
             // Most calls end before this, and need no quantile.
             tokio::time::sleep(self.config.after).await;
@@ -82,22 +98,7 @@ impl Hedge {
                 }
             }
         };
-        let first_result = tokio::select! {
-            biased;
-            result = &mut first => Some(result),
-            () = stuck => None,
-        };
-        let result = match first_result {
-            Some(result) => result,
-            None => {
-                let second = call();
-                tokio::pin!(second);
-                tokio::select! {
-                    result = &mut first => if result.is_ok() { result } else { second.await.or(result) },
-                    result = &mut second => if result.is_ok() { result } else { first.await.or(result) },
-                }
-            }
-        };
+        let result = hedged(call, stuck).await;
         self.record(started.elapsed());
         result
     }
