@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::post;
 use farview_block::deletions::Request;
 use farview_model::TimeRange;
+use farview_model::error::with_causes;
 use farview_objstore::Bucket;
 use url::form_urlencoded;
 
@@ -39,7 +40,7 @@ async fn delete(
         bucket.now(),
     ) {
         Ok(requests) => requests,
-        Err(error) => return refuse(StatusCode::BAD_REQUEST, &format!("{error:#}")),
+        Err(error) => return refuse(StatusCode::BAD_REQUEST, &with_causes(error.as_ref())),
     };
     for request in requests {
         if let Err(error) = request.write(&bucket).await {

@@ -6,6 +6,7 @@ use crate::storage::{BucketStorage, Storage};
 use crate::worker::BlockWorker;
 use anyhow::bail;
 use farview_block::change::Objects as _;
+use farview_model::error::with_causes;
 use serde_json::json;
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ pub(crate) async fn exclusively<F: Future<Output = anyhow::Result<()>>>(
     loop {
         pause = farview_model::backoff(pause, 1, RETRY);
         let error = match attempt(compactor, work()).await {
-            Err(error) if waits => format!("{error:#}"),
+            Err(error) if waits => with_causes(error.as_ref()),
             result => return result,
         };
         if !compactor.stop.is_cancelled() {

@@ -16,6 +16,7 @@ use farview_block::deletions::{self, OPEN, Request};
 use farview_block::inventory::provenance::{Filter, Removed};
 use farview_block::{BlockId, FetchedBlock, Provenance};
 use farview_compaction::{Findings, Removal, examine};
+use farview_model::error::with_causes;
 use farview_model::{Deletion, Matcher, TimeRange};
 use farview_objstore::Bucket;
 use serde_json::json;
@@ -171,7 +172,7 @@ impl Compactor<BucketStorage, BlockWorker> {
                 Some(Ok(findings)) if findings.is_any() => self.work_once(view, &pending.plan(key, block, findings, due), &mut taken).await,
                 Some(Ok(_)) => Round { done: 1, ..Round::default() },
                 Some(Err(error)) => {
-                    tracing::warn!(block = %block.meta.ulid, error = format!("{error:#}"), "cannot search the block for deleted or expired series");
+                    tracing::warn!(block = %block.meta.ulid, error = with_causes(error.as_ref()), "cannot search the block for deleted or expired series");
                     Round { failed: 1, ..Round::default() }
                 }
             });

@@ -15,6 +15,7 @@ use farview_block::inventory::garbage::Kept;
 use farview_block::{BlockId, BlockKind, Inventory, NoCompactMark};
 use farview_bootstrap::CancellationToken;
 use farview_model::Slots;
+use farview_model::error::with_causes;
 use futures::{StreamExt, stream};
 use std::collections::BTreeSet;
 use std::ops::Deref;
@@ -605,7 +606,7 @@ impl<S: Storage, W: Worker> Compactor<S, W> {
                 Err(_) if self.stop.is_cancelled() => return,
                 Err(error) => {
                     self.metrics.retries.inc();
-                    tracing::warn!(error = format!("{error:#}"), "cannot compact; trying again");
+                    tracing::warn!(error = with_causes(error.as_ref()), "cannot compact; trying again");
                 }
             }
             tokio::select! {

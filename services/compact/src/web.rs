@@ -14,6 +14,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Json, Response};
 use axum::{Router, routing::get, routing::post};
 use farview_block::{BlockId, DeletionMark, FetchedBlock, MarkFile, NoCompactMark, NoDownsampleMark};
+use farview_model::error::with_causes;
 use farview_webui::Pages;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
@@ -151,7 +152,7 @@ impl<S: Storage, W: Worker> Api<S, W> {
         let compactor = Arc::clone(&self.compactor);
         tokio::spawn(async move {
             if let Err(error) = compactor.view().await {
-                tracing::warn!(error = format!("{error:#}"), "cannot list the bucket for the Blocks page");
+                tracing::warn!(error = with_causes(error.as_ref()), "cannot list the bucket for the Blocks page");
             }
         });
     }

@@ -43,3 +43,9 @@ fn promql_test_runs_rule_tests_and_scripts_together() {
         pending:  {alertname=\"Down\"}\nbad.yml: 0 of 1 passed\nall: 0 of 1 passed\n";
     assert_eq!(run(&files, &["promql", "test", "bad.yml"]), (1, failed.to_owned()));
 }
+
+#[test]
+fn an_error_names_its_cause_once() {
+    let (code, output) = run(&[], &["promql", "query", "up", "--block=missing"]);
+    assert_eq!((code, output.matches("No such file or directory").count()), (1, 1), "{output}");
+}

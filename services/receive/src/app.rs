@@ -19,6 +19,7 @@ use farview_channels::ClientTlsConfig;
 use farview_config::tls::TlsServerFiles;
 use farview_journal::{Journal, JournalStore, Timing};
 use farview_member::{FOLDER_INTERVAL, JournalSettings, MemberSettings, Membership};
+use farview_model::error::with_causes;
 use farview_objstore::BucketConfig;
 use farview_proto::thanos::exemplars_server::ExemplarsServer;
 use farview_proto::thanos::info::info_server::InfoServer;
@@ -197,7 +198,7 @@ async fn router(config: Config, rules: Arc<Rules>, access: Option<Access>, proce
     let follower = siblings(&config)?.follower(&service.grpc, &process)?;
     let follow = move |endpoint: &String| {
         let targets = farview_siblings::parse_services(std::slice::from_ref(endpoint), "--receive.hashrings");
-        targets.inspect_err(|error| tracing::error!("{error:#}")).ok().map(&follower)
+        targets.inspect_err(|error| tracing::error!("{}", with_causes(error.as_ref()))).ok().map(&follower)
     };
     let forwarder = Arc::new(Forwarder { rules: Arc::clone(&rules), receivers: parking_lot::Mutex::default() });
     let handler = post(forward).with_state(Arc::clone(&forwarder));

@@ -12,6 +12,7 @@ use crate::timeline::{HeadState, Timeline, View};
 use anyhow::ensure;
 use farview_bootstrap::CancellationToken;
 use farview_host::blocking;
+use farview_model::error::with_causes;
 use farview_model::time::unix_millis;
 use farview_model::{Budget, Labels, METRIC_NAME, Matcher, Samples, TimeRange, metric_of};
 use farview_prometheus::{Prometheus, ReadRequest, WalTail};
@@ -159,7 +160,7 @@ impl HeadCache {
                 backoff = match self.load(state, demand.clone(), stop.clone()).await {
                     Ok(()) => POLL_INTERVAL,
                     Err(error) => {
-                        let error = format!("{error:#}");
+                        let error = with_causes(error.as_ref());
                         // The first attempts usually fail while Prometheus starts.
                         if (MAX_BACKOFF / 32..MAX_BACKOFF / 16).contains(&backoff) {
                             tracing::info!(error, "the head cache cannot be loaded, using remote read instead");

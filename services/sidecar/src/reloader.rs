@@ -11,6 +11,7 @@ use crate::config::{ReloadMethod, ReloaderFlags};
 use crate::metrics::ReloaderMetrics;
 use anyhow::{Context, bail};
 use farview_bootstrap::CancellationToken;
+use farview_model::error::with_causes;
 use farview_prometheus::Prometheus;
 use jiff::{SignedDuration, Timestamp};
 use nix::sys::signal::{Signal, kill};
@@ -75,7 +76,7 @@ impl Reloader {
                 Ok(()) if self.watch_interval.is_zero() => return Ok(()),
                 Ok(()) => self.watch_interval,
                 Err(error) => {
-                    tracing::error!(error = format!("{error:#}"), "cannot apply the configuration, retrying");
+                    tracing::error!(error = with_causes(error.as_ref()), "cannot apply the configuration, retrying");
                     self.retry_interval
                 }
             };

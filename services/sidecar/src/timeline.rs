@@ -12,6 +12,7 @@ mod view;
 use arc_swap::ArcSwap;
 use farview_bootstrap::CancellationToken;
 use farview_host::blocking;
+use farview_model::error::with_causes;
 use farview_model::{METRIC_NAME, Matcher, TimeRange};
 use farview_prometheus::Prometheus;
 use folder::{Folder, Report};
@@ -115,9 +116,14 @@ impl Timeline {
                 if checked.is_none_or(|at| at.elapsed() >= pause) {
                     (checked, backoff) = (Some(Instant::now()), MAX_BACKOFF.min(backoff + POLL_INTERVAL / 2));
                     if let Err(error) = self.confirm(&mut late).await {
-                        tracing::debug!(error = format!("{error:#}"), "Prometheus has not confirmed --tsdb.path");
-                        self.with_folder(move |folder| _ = folder.log_problem.get_or_insert(format!("{error:#}")))
-                            .await;
+                        tracing::debug!(
+                            error = with_causes(error.as_ref()),
+                            "Prometheus has not confirmed --tsdb.path"
+                        );
+                        self.with_folder(move |folder| {
+                            _ = folder.log_problem.get_or_insert(with_causes(error.as_ref()))
+                        })
+                        .await;
                     }
                 }
                 let view = self.recent();

@@ -6,6 +6,7 @@ use anyhow::Context;
 use farview_block::Shipper;
 use farview_bootstrap::CancellationToken;
 use farview_facts::prometheus::waits_for_upload;
+use farview_model::error::with_causes;
 use farview_prometheus::Prometheus;
 use farview_storeapi::StoreError;
 use farview_telemetry::Readiness;
@@ -139,7 +140,7 @@ impl Upload {
             Ok(blocks) => tracing::info!(blocks, "uploaded the samples that were only in the memory of Prometheus"),
             Err(error) => {
                 tracing::error!(
-                    error = format!("{error:#}"),
+                    error = with_causes(error.as_ref()),
                     "cannot upload the samples that are only in the memory of Prometheus"
                 );
             }

@@ -9,6 +9,7 @@ use crate::storage::Storage;
 use farview_block::deletions::Outcome;
 use farview_block::inventory::garbage::{Garbage, Policy};
 use farview_block::{BlockId, BlockKind, checksums};
+use farview_model::error::with_causes;
 use std::collections::BTreeMap;
 
 /// Time for which an outcome is kept, ms. A job that has begun before a cancellation must end within this time.
@@ -96,7 +97,11 @@ impl Service {
                     return Round { done: 1, ..round };
                 }
                 Err(error) => {
-                    tracing::error!("{error:#}; to give up the cancellation, remove {}", Outcome::key(id));
+                    tracing::error!(
+                        "{}; to give up the cancellation, remove {}",
+                        with_causes(error.as_ref()),
+                        Outcome::key(id)
+                    );
                     round.failed += 1;
                 }
             }

@@ -10,6 +10,7 @@ use crate::worker::BlockWorker;
 use clap::Args;
 use farview_bootstrap::{App, CancellationToken, HttpServer, Process, Servers, ServiceFlags};
 use farview_config::{Error, Flags, PromDuration};
+use farview_model::error::with_causes;
 use farview_objstore::{BucketMetrics, Purpose};
 use std::sync::Arc;
 use std::time::Duration;
@@ -97,7 +98,7 @@ impl App for Web {
             while !compactor.stop.is_cancelled() {
                 match tokio::time::timeout(timeout, compactor.view()).await {
                     Ok(Ok(_)) => {}
-                    Ok(Err(error)) => tracing::warn!(error = format!("{error:#}"), "cannot list the bucket"),
+                    Ok(Err(error)) => tracing::warn!(error = with_causes(error.as_ref()), "cannot list the bucket"),
                     Err(_) => tracing::warn!(?timeout, "listing the bucket takes too long"),
                 }
                 tokio::select! {

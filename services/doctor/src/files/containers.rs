@@ -8,6 +8,7 @@ use farview_bootstrap::flag_facts;
 use farview_config::{ByteSize, expand_env};
 use farview_facts::Service;
 use farview_facts::prometheus::Prometheus;
+use farview_model::error::with_causes;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -168,7 +169,7 @@ fn beside(
         Some(Ok(found)) => found,
         failed => {
             match failed {
-                Some(Err(error)) => service.invalid.push(format!("{error:#}")),
+                Some(Err(error)) => service.invalid.push(with_causes(error.as_ref())),
                 _ => service
                     .unknown
                     .push(format!("{}: the configuration of Prometheus is not in the files", pod.workload)),

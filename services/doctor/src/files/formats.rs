@@ -6,6 +6,7 @@ use farview_config::{PathOrContent, expand_env, yaml};
 use farview_discovery::{EndpointFile, Target, TargetGroup};
 use farview_facts::Service;
 use farview_model::RelabelConfig;
+use farview_model::error::with_causes;
 use farview_objstore::{BucketConfig, BucketMetrics};
 use farview_promql::parse::Options;
 use farview_telemetry::{TracingError, TracingFlags};
@@ -103,7 +104,7 @@ impl Format {
                 .map_err(Into::into)
                 .and_then(|text| self.check::<S>(&text, origin)),
         };
-        service.invalid.extend(result.err().map(|error| format!("{error:#}")));
+        service.invalid.extend(result.err().map(|error| with_causes(error.as_ref())));
     }
 
     fn check<S: Services>(self, text: &str, origin: &str) -> anyhow::Result<()> {

@@ -6,6 +6,7 @@ use farview_config::{PairSpec, PathOrContent, redact_url};
 use farview_httpclient::{HttpClient, HttpClientConfig};
 use farview_localblock::LocalBlock;
 use farview_localquery::{LocalBlocks, LocalBlocksConfig};
+use farview_model::error::with_causes;
 use farview_model::{Labels, Warnings};
 use farview_promql::annotations::Severity;
 use farview_promql::answer_json::push_value;
@@ -107,7 +108,7 @@ pub(super) fn run(matches: &ArgMatches, out: &mut dyn Write) -> io::Result<bool>
             writeln!(out, "{all}").map(|()| true)
         }
         Ok(printed) => print(&printed, out).map(|()| true),
-        Err(error) => writeln!(out, "error: {error:#}").map(|()| false),
+        Err(error) => writeln!(out, "error: {}", with_causes(error.as_ref())).map(|()| false),
     }
 }
 

@@ -10,6 +10,7 @@ use farview_discovery::{
     Address, ClientConfig, Compression, Discovery, EndpointEntry, EndpointFile, FileSd, FileStatus,
 };
 use farview_discovery::{Scheme, Target, TlsConfig, WatchedFiles};
+use farview_model::error::with_causes;
 use parking_lot::{Mutex, RwLock};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -159,7 +160,7 @@ impl ConfiguredEndpoints {
                 let Some(this) = changed.then(|| this.upgrade()).flatten() else { return };
                 if let Err(error) = this.apply() {
                     tracing::warn!(
-                        error = format!("{error:#}"),
+                        error = with_causes(error.as_ref()),
                         "the endpoint file is invalid, the previous endpoints stay in use"
                     );
                 }

@@ -2,6 +2,7 @@
 
 use super::PrometheusStore;
 use crate::disk::DiskStream;
+use farview_model::error::with_causes;
 use farview_model::{ErrorKind, Labels, Reservation};
 use farview_prometheus::ReadStream;
 use farview_series::{ChunkSeries, LabelRewriteError, LabelRewriter, Merge};
@@ -130,7 +131,7 @@ impl Relay {
                 }
                 Err(StopReason::Unreadable(error)) => {
                     tracing::warn!(
-                        error = format!("{error:#}"),
+                        error = with_causes(error.as_ref()),
                         "cannot read a block, Prometheus continues the response"
                     );
                     reads_disk = false;

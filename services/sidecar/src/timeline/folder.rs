@@ -6,6 +6,7 @@ use super::view::{HeadState, View};
 use anyhow::{Context, bail, ensure};
 use farview_block::BlockId;
 use farview_model::TimeRange;
+use farview_model::error::with_causes;
 use farview_model::time::unix_millis;
 use farview_prometheus::Storage;
 use farview_storeapi::fingerprints::{Fingerprint, UNSETTLED};
@@ -130,7 +131,8 @@ impl Folder {
         }
         let modified = self.modified();
         if modified.is_none() || modified != self.listed {
-            self.error = self.list().err().map(|error| format!("{}: {error:#}", self.path.display()));
+            self.error =
+                self.list().err().map(|error| format!("{}: {}", self.path.display(), with_causes(error.as_ref())));
             self.listed = modified.filter(|modified| *modified + FILE_CLOCK < now && self.error.is_none());
             self.confirmed.take_if(|_| self.error.is_some());
         }

@@ -10,6 +10,7 @@ use farview_block::{
 };
 use farview_bootstrap::{App, CancellationToken, HttpServer, Process, Servers, ServiceFlags};
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration, TimeOrDuration};
+use farview_model::error::with_causes;
 use farview_model::time::unix_millis;
 use farview_model::{Matcher, TimeRange};
 use farview_objstore::{Bucket, BucketConfig, BucketFlag, BucketMetrics, Purpose};
@@ -174,7 +175,7 @@ impl App for Replicate {
                     return result;
                 }
                 if let Err(error) = result {
-                    tracing::error!(error = format!("{error:#}"), "cannot copy all blocks; trying again");
+                    tracing::error!(error = with_causes(error.as_ref()), "cannot copy all blocks; trying again");
                 }
                 tokio::time::sleep(INTERVAL).await;
             }

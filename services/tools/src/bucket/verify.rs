@@ -14,6 +14,7 @@ use farview_bootstrap::Tool;
 use farview_bootstrap::progress;
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration};
 use farview_model::Labels;
+use farview_model::error::with_causes;
 use farview_objstore::Bucket;
 use farview_telemetry::logs::LogFlags;
 use std::collections::BTreeMap;
@@ -240,7 +241,10 @@ impl Verify {
                         {
                             checksums::mark_damaged(&folder, block.meta.ulid, &fault).await?;
                         }
-                        format!("not repaired: {error:#}; 'farview tools bucket restore --id' takes it from a backup")
+                        format!(
+                            "not repaired: {}; 'farview tools bucket restore --id' takes it from a backup",
+                            with_causes(error.as_ref())
+                        )
                     }
                 },
             });

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use farview_config::{Error, Flags, Loaded, Schema, load};
+use farview_model::error::with_causes;
 use farview_telemetry::logs::{self, LogFlags};
 use farview_telemetry::{BuildInfo, TracingError};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
@@ -102,7 +103,7 @@ pub fn run<A: App>(argv: impl IntoIterator<Item = OsString>, build: BuildInfo) -
         Err(error) => {
             // Kubernetes shows the last log line as the reason for a restart.
             tracing::error!(
-                error = format!("{error:#}"),
+                error = with_causes(error.as_ref()),
                 "farview {} failed",
                 farview_config::command_words(A::Config::SERVICE)
             );
@@ -150,7 +151,7 @@ pub fn run_tool<T: Tool>(argv: impl IntoIterator<Item = OsString>) -> ExitCode {
             ExitCode::SUCCESS
         }
         Err(error) => {
-            print_error(&format!("farview {name}: error: {error:#}"));
+            print_error(&format!("farview {name}: error: {}", with_causes(error.as_ref())));
             ExitCode::from(FAILED)
         }
     }

@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::flags::ServiceFlags;
 use crate::{GrpcServer, HttpServer, Process};
+use farview_model::error::with_causes;
 
 /// Maximum time for background tasks to finish after the servers have stopped. It is long enough for a last upload.
 const TASKS_TIMEOUT: Duration = Duration::from_secs(120);
@@ -120,7 +121,7 @@ impl Servers {
             process.readiness.shut_down();
             match &failure {
                 None => tracing::info!(?drain_delay, component, "shutting down"),
-                Some(error) => tracing::error!(error = format!("{error:#}"), component, "shutting down"),
+                Some(error) => tracing::error!(error = with_causes(error.as_ref()), component, "shutting down"),
             }
             let handover = tokio::time::timeout(HANDOVER_TIMEOUT, OptionFuture::from(handover));
             tokio::select! {

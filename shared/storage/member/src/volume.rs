@@ -7,6 +7,7 @@ mod wal;
 
 use farview_block::{BlockId, BlockMeta, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::Process;
+use farview_model::error::with_causes;
 use farview_model::{Labels, TimeRange};
 use farview_objstore::Bucket;
 use farview_storeapi::Inherited;
@@ -42,7 +43,7 @@ fn recover(folder: &Path) -> Option<TimeRange> {
     if let Err(error) = wal::recover(folder, in_order.map(|meta| meta.max_time).max().unwrap_or(i64::MIN)) {
         tracing::error!(
             folder = %folder.display(),
-            error = format!("{error:#}"),
+            error = with_causes(error.as_ref()),
             "some samples in the write-ahead log of Thanos cannot be taken over; they stay on the volume, and are missing from answers"
         );
     }

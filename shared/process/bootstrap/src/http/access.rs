@@ -8,6 +8,7 @@ use axum::http::{HeaderName, HeaderValue, StatusCode, header};
 use axum::middleware::{Next, from_fn};
 use axum::response::{IntoResponse, Response};
 use farview_config::{Secret, read_text, yaml};
+use farview_model::error::with_causes;
 use parking_lot::Mutex;
 use serde::Deserialize;
 use sha2::{Digest, Sha256};
@@ -162,7 +163,10 @@ impl Access {
                 match text.map_err(anyhow::Error::from).and_then(|text| Parsed::new(&text, &self.path)) {
                     Ok(parsed) => loaded.parsed = Arc::new(parsed),
                     Err(error) => {
-                        tracing::error!(error = format!("{error:#}"), "invalid access file, keeping the previous users")
+                        tracing::error!(
+                            error = with_causes(error.as_ref()),
+                            "invalid access file, keeping the previous users"
+                        )
                     }
                 }
             }

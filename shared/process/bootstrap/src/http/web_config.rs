@@ -15,6 +15,7 @@ use axum::middleware::Next;
 use axum::response::IntoResponse;
 use farview_config::tls::{Reloading, TlsServerFiles};
 use farview_config::{read_text, yaml};
+use farview_model::error::with_causes;
 use farview_telemetry::TlsMetrics;
 use parking_lot::Mutex;
 use rustls::ServerConfig;
@@ -111,7 +112,7 @@ impl WebConfig {
                     self.parsed.store(Arc::new(parsed));
                     None
                 }
-                Err(error) => Some(format!("{error:#}")),
+                Err(error) => Some(with_causes(error.as_ref())),
             };
             if let Some(error) = problem.as_ref().filter(|t| last_check.1.as_ref() != Some(t)) {
                 tracing::error!(path = %self.path.display(), error, "invalid web configuration, keeping the previous one");
