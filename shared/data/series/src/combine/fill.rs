@@ -1,6 +1,6 @@
 //! Chooses the samples of the first source, and fills its gaps with samples of the next ones.
 
-use super::lane::{Lane, Position, between_scrapes, due_after};
+use super::lane::{Lane, Position, between_scrapes, due_after, is_edge_gap};
 use farview_model::TimeRange;
 use farview_tsdb::ChunkError;
 use std::ops::Range;
@@ -86,7 +86,10 @@ impl Filling<'_, '_> {
             return Ok(true);
         }
         let t = lane.columns.time(nearest.at);
-        let interval = lane.interval(nearest)?;
+        let interval = self.interval(number, nearest)?;
+        if is_edge_gap(distance, interval) {
+            return Ok(true);
+        }
         if distance < due_after(interval) {
             return Ok(false);
         }
@@ -141,16 +144,21 @@ impl Filling<'_, '_> {
             Err(least) => least,
         };
         let t = self.lanes[number].columns.time(position.at);
+        let mut least_of_others = i64::MAX;
         for lane in &mut self.lanes[number + 1..] {
             let nearest = match lane.before(t)? {
                 None => lane.next(None)?.1,
                 before => before,
             };
-            if let Some(Ok(interval)) = nearest.map(|nearest| lane.own_interval(nearest)).transpose()? {
-                return Ok(interval.min(least));
+            match nearest.map(|nearest| lane.own_interval(nearest)).transpose()? {
+                Some(Ok(interval)) => return Ok(interval.min(least)),
+                Some(Err(shortest)) => least_of_others = least_of_others.min(shortest),
+                None => {}
             }
         }
-        self.lanes[number].interval(position)
+        let interval = self.lanes[number].interval(position)?;
+        // A single sample has no distance. Without an interval, it would hide all samples of the others.
+        Ok(if least == i64::MAX { interval.min(least_of_others) } else { interval })
     }
 
     /// Returns whether the sources from `number` on still have the target at `t`: their last sample is recent and not a

@@ -98,6 +98,13 @@ fn have_one_offset(first: &AggrChunk, second: &AggrChunk) -> bool {
     distances.into_iter().any(|distance| phase_difference(distance, 1_000) <= JITTER)
 }
 
+/// Reports whether a source has taken over from one with more replica labels. Its samples may be too few or too irregular for an interval.
+fn continues(list: &List<'_>, earlier: &List<'_>) -> bool {
+    let begin = list.chunks.iter().map(|chunk| chunk.mint).min();
+    let has_one_time = |list: &List<'_>| list.chunks.iter().all(|chunk| chunk.maxt == list.chunks[0].mint);
+    earlier.chunks.iter().all(|chunk| Some(chunk.maxt) < begin) || has_one_time(list) && has_one_time(earlier)
+}
+
 fn are_shares(first: &List<'_>, second: &List<'_>, is_strict: bool) -> bool {
     let mut changes = Changes::default();
     for own in &first.chunks {
@@ -124,11 +131,17 @@ pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
     let label_count = |list: &List<'_>| list.source.filter(|_| list.resolution == 0).map(|source| source.replica.len());
     for at in (0..lists.len()).rev() {
         let own = &lists[at];
-        let Some(count) = label_count(own) else { continue };
+        let Some((count, source)) = label_count(own).zip(own.source) else { continue };
+        let mut replicas =
+            lists.iter().filter(|other| label_count(other) == Some(count)).filter_map(|other| other.source);
+        let is_only = replicas.all(|other| other.replica == source.replica);
         let is_share = |other: &List<'_>| {
-            let is_strict = label_count(other) == Some(count);
-            let takes_it = if is_strict { other.source < own.source } else { label_count(other) > Some(count) };
-            takes_it && are_shares(own, other, is_strict)
+            if label_count(other) == Some(count) {
+                return other.source < own.source && are_shares(own, other, true);
+            }
+            // The two servers of a pair must not end up in one source, even if they scrape at the same times.
+            let fits = is_only || other.source.is_some_and(|other| other.replica.includes(&source.replica));
+            label_count(other) > Some(count) && fits && (continues(own, other) || are_shares(own, other, false))
         };
         let others: SmallVec<[usize; 4]> = (0..lists.len()).filter(|other| is_share(&lists[*other])).collect();
         if others.is_empty() {

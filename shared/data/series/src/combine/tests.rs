@@ -609,3 +609,49 @@ fn divided_samples_of_two_senders_are_kept_after_the_compactor_has_merged_those_
         assert_eq!(found.timestamps, expected.timestamps, "{seed}");
     }
 }
+
+#[test]
+fn a_source_with_one_sample_hides_no_later_ones() {
+    let at = |times: &[i64]| Vec::from_iter(times.iter().map(|t| (*t, *t as f64)));
+    for count in 1..8 {
+        let all = Vec::from_iter((0..=count).map(|scrape| 100 + scrape * 15));
+        let taken_over = [("r-0", at(&all[..1])), ("", at(&all[1..]))];
+        assert_eq!(read_and_stored(&taken_over), [all.clone(), all.clone()]);
+        let changed_back = [("", at(&all[..1])), ("r-0", at(&all[1..]))];
+        assert_eq!(read_and_stored(&changed_back)[0], all, "{count}");
+        // One sample of each replica may be the same scrape.
+        if count > 1 {
+            let pair = [("a", at(&all[..1])), ("b", at(&all[1..]))];
+            assert_eq!(read_and_stored(&pair), [all.clone(), all.clone()]);
+        }
+    }
+}
+
+#[test]
+fn an_irregular_sample_just_after_a_takeover_is_kept() {
+    let all = scrapes(0, &[]);
+    let later = Vec::from_iter(all[50..].iter().map(|(t, value)| (t - 8, *value)));
+    for times in read_and_stored(&[("r-0", all[..50].to_vec()), ("", later)]) {
+        assert_eq!(times.len(), 100);
+    }
+}
+
+#[test]
+fn senders_that_scrape_at_nearly_the_same_times_count_once_after_a_takeover() {
+    let share = |pairs: &[(&str, &str)], offset: i64, scrapes: &dyn Fn(&i64) -> bool| {
+        let timestamps = Vec::from_iter((0..120).filter(scrapes).map(|scrape| scrape * 15_000 + offset));
+        let data = ChunkData::Raw(Chunk::encode_xor(&timestamps, &vec![1.0; timestamps.len()]));
+        let source =
+            Source { replica: Labels::from_pairs(pairs.iter().copied()), resolution: 0, endpoint: String::new() };
+        AggrChunk { mint: timestamps[0], maxt: timestamps[timestamps.len() - 1], data, source: Some(Arc::new(source)) }
+    };
+    for divided_until in [40, 80] {
+        let of_thanos = |scrape: &i64| *scrape < 40 || *scrape < divided_until && scrape % 3 == 1;
+        let sender = |(name, offset)| {
+            let old = share(&[("receiver", "r-0"), ("sender", name)], offset, &of_thanos);
+            [old, share(&[("sender", name)], offset, &|scrape| !of_thanos(scrape))]
+        };
+        let chunks = [("a", 0), ("b", 100)].into_iter().flat_map(sender).collect();
+        assert_eq!(read(chunks, "count_over_time").len(), 120);
+    }
+}
