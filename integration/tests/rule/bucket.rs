@@ -338,7 +338,7 @@ async fn a_late_alert_is_not_cut_short_by_a_second_incident_or_a_restart() {
     let (all, url) = silent_cluster(dir).await;
     let inbox = Inbox::start(None).await.unwrap();
     let rules = "groups: [{name: a, rules: [
-        {alert: Twice, expr: 'last_over_time(flag[2s]) or last_over_time(again[1h]) unless last_over_time(over[1h])'},
+        {alert: Twice, expr: 'last_over_time(flag[2s]) or last_over_time(again[1h]) unless on () last_over_time(over[1h])'},
         {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
     let mut ruler = ruler_over(&all, dir, rules, &inbox).await;
     next_tick(&inbox).await;
@@ -349,7 +349,7 @@ async fn a_late_alert_is_not_cut_short_by_a_second_incident_or_a_restart() {
     let backlog = Vec::from_iter((-10..10).map(|minutes| incident + minutes * 60_000));
     push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
     arrival(&inbox, "Twice", incident, Received::is_firing).await;
-    push_zeros(&url, &[("again", "west")], vec![now()]).await;
+    push_zeros(&url, &[("again", "west"), ("again", "east")], vec![now()]).await;
     arrival(&inbox, "Twice", incident, |alert| alert.starts_at > incident + 10_000).await;
     next_tick(&inbox).await;
     next_tick(&inbox).await;
@@ -360,7 +360,10 @@ async fn a_late_alert_is_not_cut_short_by_a_second_incident_or_a_restart() {
     let has_ended = async || !ruler.get("/api/v1/alerts", &[]).await.unwrap().json.to_string().contains("Twice");
     farview_testkit::until("the alert has ended", has_ended).await;
     next_tick(&inbox).await;
-    let received = inbox.named("Twice");
+    // The alert of the other cluster was on time.
+    arrival(&inbox, "Twice", incident, |alert| alert.labels["cluster"] == "east" && !alert.is_firing()).await;
+    let mut received = inbox.named("Twice");
+    received.retain(|alert| alert.labels["cluster"] == "west");
     assert!(received.iter().all(|alert| alert.ends_at >= incident + 6 * 60_000), "{received:#?}");
 }
 
@@ -407,4 +410,31 @@ async fn the_ruler_reads_how_long_alertmanager_waits() {
     let has_read =
         async || ruler.log().lines().any(|line| line.contains("longest_wait_seconds") && line.contains("5400"));
     farview_testkit::until("the ruler logs the interval", has_read).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_does_not_end_while_the_query_in_its_label_lacks_data() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let ruler = async |number: usize, rules: &str| {
+        let dir = dirs[number].path();
+        let mut args = rule_arguments(dir, &format!("groups: [{{name: only, rules: [{rules}]}}]"), &inbox);
+        args.extend([
+            format!("--query={}", of_query.0),
+            format!("--data-dir={}/data", dir.display()),
+            format!("--label=ruler=\"{number}\""),
+        ]);
+        start(dir, "rule", addresses(), &args).await
+    };
+    let alerts =
+        r#"{alert: Owned, expr: vector(1), labels: {team: '{{ range query "owner" }}{{ .Labels.team }}{{ end }}'}}"#;
+    let mut rulers = [ruler(0, "{record: owner, expr: vector(1), labels: {team: db}}").await, ruler(1, alerts).await];
+    let endpoints = rulers.each_ref().map(|one| format!("--endpoint={}", one.grpc));
+    let _query = start(dirs[0].path(), "query", of_query, &endpoints).await;
+    let is_owned = |alert: &Received| alert.labels["team"] == "db";
+    arrival(&inbox, "Owned", 0, is_owned).await;
+    rulers[0].kill().await.unwrap();
+    arrival(&inbox, "Owned", now(), |alert| is_owned(alert) && alert.annotations["missing_data"].is_string()).await;
+    assert!(inbox.named("Owned").iter().filter(|alert| is_owned(alert)).all(Received::is_firing));
 }

@@ -17,6 +17,7 @@ use crate::results::checkpoint::Checkpoint;
 use crate::results::history::{History, progress_labels};
 use crate::results::output::{Destination, Output, RemoteWrite, RemoteWriteFile};
 use crate::results::recent::Recent;
+use crate::results::volume::Volume;
 use crate::servers::{Finder, ServersConfig};
 use anyhow::Context;
 use axum::Router;
@@ -225,6 +226,7 @@ impl farview_bootstrap::App for App {
         let stored = destinations.iter().find_map(|(_, destination)| destination.stored_labels(&progress));
         let history = History {
             recent: journal.clone().zip(store.clone()).map(recent),
+            volume: membership.inherited.clone().map(|state| Volume { folder: config.results.data_dir.clone(), state }),
             client: Arc::clone(&client),
             external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
             added: Default::default(),

@@ -13,11 +13,11 @@ use farview_facts::Problem;
 use farview_httpclient::{describe, small_body};
 use farview_model::time::rfc3339;
 use farview_model::{Labels, RelabelConfig, relabel};
-use farview_rules::{Alert, Notification, Template, query_escape};
+use farview_rules::{Notification, Template, query_escape};
 use farview_siblings::{Kind, Need};
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use late::LateAlerts;
+use late::{AlertId, LateAlerts};
 use parking_lot::Mutex;
 use queue::{Message, Queue};
 use reqwest::Method;
@@ -172,32 +172,39 @@ impl Notifier {
     }
 
     /// Queues the alerts of a rule with the expression `query`. `period` is the time in ms after which firing ones are sent again.
-    /// Returns the current time in ms if one of them begins late.
-    pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) -> Option<i64> {
+    /// Returns those that are [held](late).
+    pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) -> Vec<AlertId> {
         let this = &self.0;
+        let mut held = Vec::new();
         if alerts.is_empty() || this.sets.is_empty() {
-            return None;
+            return held;
         }
         let path = this.query_template.expand_fields(&[("Expr", &query_escape(query))]).unwrap_or_default();
         let (link, now) = (format!("{}{path}", this.query_url), now());
         let mut late = this.late.lock();
-        late.trim(period, now);
-        let mut sent_late = None;
+        late.trim(now);
         let message = |alert: Notification| {
             let labels = self.labels(&alert.labels)?;
-            let (ends_at, begins_late) = late.end_of(&labels, &alert, period, now);
-            if begins_late {
-                sent_late = Some(now);
-            }
+            let id = labels.hash64();
+            late.observe(id, &alert, period, now);
+            let is_current = alert.resolved || alert.ends_at >= now.saturating_add(period.saturating_mul(3));
+            // An alert of an evaluation that is late must last until the next one too.
+            let ends_at = if is_current { alert.ends_at } else { now.saturating_add(period.saturating_mul(4)) };
+            let until = late.until(id).inspect(|_| held.push(id)).filter(|until| *until >= ends_at);
             let json = json!({
                 "labels": labels.iter().collect::<BTreeMap<_, _>>(),
                 "annotations": alert.annotations,
                 "startsAt": rfc3339(alert.starts_at),
-                "endsAt": rfc3339(ends_at),
                 "generatorURL": link,
             });
-            let expires = if alert.resolved { ends_at.max(now + RESOLVED_WAIT) } else { ends_at };
-            Some(Message { key: (labels, alert.starts_at, alert.resolved), json: json.to_string(), expires })
+            let ends_at = until.unwrap_or(ends_at);
+            Some(Message {
+                key: (labels, alert.starts_at, alert.resolved),
+                json: json.to_string(),
+                ends_at,
+                held_since: until.map(|_| now),
+                expires: if alert.resolved || until.is_some() { ends_at.max(now + RESOLVED_WAIT) } else { ends_at },
+            })
         };
         let messages: Vec<Message> = alerts.into_iter().filter_map(message).collect();
         drop(late);
@@ -208,14 +215,24 @@ impl Notifier {
             this.metrics.alerts.overflowed.inc_by(queue.pop().into());
         }
         this.pushed.send_replace(());
-        sent_late
+        held
     }
 
-    /// Keeps an alert from being resolved early, because another process may have sent it late at the time `sent`, in ms.
-    pub(crate) fn hold(&self, alert: &Alert, sent: i64, period: i64) {
-        if let Some(labels) = self.labels(&alert.labels) {
-            self.0.late.lock().hold(labels, alert.active_at, sent, period);
-        }
+    /// Extends the hold of an alert that has still been firing at a past evaluation. Returns whether it has to be sent again for that.
+    pub(crate) fn extend_hold(&self, alert: &Notification, period: i64) -> bool {
+        let Some(id) = self.labels(&alert.labels).map(|labels| labels.hash64()) else { return false };
+        let mut late = self.0.late.lock();
+        late.until(id).is_some() && late.observe(id, alert, period, now())
+    }
+
+    /// Keeps an alert from being resolved before a time in ms, because another process has sent it late.
+    pub(crate) fn hold(&self, id: AlertId, until: i64) {
+        self.0.late.lock().hold(id, until);
+    }
+
+    /// Returns the time until which an alert is held, unless that is over. In ms.
+    pub(crate) fn held_until(&self, id: AlertId) -> Option<i64> {
+        self.0.late.lock().until(id).filter(|until| *until > now())
     }
 
     /// Returns the time for which a late alert fires whose incident had this duration. All are in ms.
@@ -355,7 +372,9 @@ impl Inner {
                 let _ = pushed.changed().await;
                 continue;
             }
-            let body = format!("[{}]", batch.iter().map(|message| message.json.as_str()).collect::<Vec<_>>().join(","));
+            let first_delivery = (!self.queue.lock().is_sent()).then(now);
+            let body =
+                format!("[{}]", Vec::from_iter(batch.iter().map(|message| message.text(first_delivery))).join(","));
             let began = Instant::now();
             let failure = set.send(base, body).await.err();
             let error = failure.as_ref().map(|(_, error)| error.clone());

@@ -1,10 +1,11 @@
 //! The results of rules, on their way to storage and back.
 //!
 //! [`output`] stores them. [`recent`] reads them from the journal, and a [`probe`] looks for them in a query service. [`history`] derives from
-//! them where a group has stopped.
+//! them, and from the [`volume`] of Thanos, where a group has stopped.
 
 pub(crate) mod checkpoint;
 pub(crate) mod history;
 pub(crate) mod output;
 pub(crate) mod probe;
 pub(crate) mod recent;
+pub(crate) mod volume;

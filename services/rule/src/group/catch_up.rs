@@ -168,7 +168,7 @@ impl RuleRun {
                 && is_new(alert)
         });
         self.sent.add(&alerts);
-        self.sent_late = scope.shared.notifier.push(alerts, &self.state.rule().query, period).or(self.sent_late);
+        self.held.extend(scope.shared.notifier.push(alerts, &self.state.rule().query, period));
     }
 
     /// Fills the times up to `last` of [`Self::ready_gap`].
@@ -210,9 +210,10 @@ impl RuleRun {
                 .as_ref()
                 .map_or(AffectedResults::default(), |answer| affected.union(&self.affected_by(scope, &answer.missing)));
             let cx = scope.context(time);
-            let output = answer
-                .ok()
-                .and_then(|answer| state.evaluate_partly(&cx, answer.samples, &affected, &mut |_| Ok(Vec::new())).ok());
+            let output = match answer {
+                Ok(answer) => Self::evaluate(&mut state, scope, time, answer.samples, &affected).await.ok(),
+                Err(_) => None,
+            };
             if !is_recording {
                 self.send_late(scope, state.notifications(&cx), time, &gap, &affected);
             }
@@ -222,6 +223,10 @@ impl RuleRun {
             results.extend((time >= first).then_some((time, samples)));
             left.extend((first..=until).contains(&time).then(|| (time, gap.affected.intersection(&affected))));
         }
+        // An incident that lasts beyond these times may never get an end here.
+        let mut firing = state.firing(&scope.context(until));
+        firing.retain(|alert| scope.shared.notifier.extend_hold(alert, scope.resend_period()));
+        scope.shared.notifier.push(firing, &rule.query, scope.resend_period());
         scope.shared.metrics.caught_up.inc_by(left.len() as u64);
         self.gaps.fill(&gap, left, schedule.interval, now());
         self.replay = None;

@@ -94,8 +94,13 @@ impl RuleRun {
             let has_begun =
                 |lack: &&MissingInput| is_alerting && lack.complete_until < Some(time - scope.group().query_offset);
             let affected = self.affected_by(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
-            let context = scope.context(time);
-            let output = rebuild.state.evaluate_partly(&context, answer.samples, &affected, &mut |_| Ok(Vec::new()));
+            // The annotations come from the next evaluation, but the labels tell which alert it is.
+            let output = match self.state.rule().has_label_queries() {
+                true => Self::evaluate(&mut rebuild.state, scope, time, answer.samples, &affected).await,
+                false => rebuild
+                    .state
+                    .evaluate_partly(&scope.context(time), answer.samples, &affected, &mut |_| Ok(Vec::new())),
+            };
             if let Some(output) = output.ok().filter(|_| !is_alerting) {
                 self.status.lock().kept.add(time, output.samples, true);
             }

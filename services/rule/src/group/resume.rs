@@ -5,7 +5,7 @@ use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
 use crate::client::missing_input::MISSED;
 use crate::clock::now;
-use crate::results::history::{Past, gap_labels, late_alerts_of, progress_labels};
+use crate::results::history::{Past, gap_labels, hold_labels, progress_labels, rule_of};
 use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::Labels;
@@ -56,19 +56,12 @@ impl RuleRun {
                 (evaluated.is_some() && !has_skipped, affected.clone(), affected);
             schedule.next(self.cursor().unwrap_or(cursor))
         };
-        let late_alerts = late_alerts_of(&rule.name);
-        let is_own = |labels: &&Labels| labels.get("rule").is_some_and(|name| name == rule.name || name == late_alerts);
-        self.marks.extend(past.marks.iter().filter(is_own).cloned());
-        self.resume_alerts(scope, &past.alerts, next);
-        self.sent_late = self.sent_late.max(past.behind.get(&late_alerts).copied());
-        if let Some(sent) = self.recently_sent_late(scope) {
-            self.state.alerts().for_each(|alert| scope.shared.notifier.hold(alert, sent, scope.resend_period()));
+        self.marks.extend(past.marks.iter().filter(|mark| rule_of(mark) == Some(&rule.name)).cloned());
+        for (_, id, until) in past.held.iter().filter(|(name, ..)| *name == rule.name) {
+            scope.shared.notifier.hold(*id, *until);
+            self.held.insert(*id);
         }
-    }
-
-    /// Returns the last time at which an alert was sent late, as long as that alert may have to fire. In ms.
-    fn recently_sent_late(&self, scope: &Scope) -> Option<i64> {
-        self.sent_late.filter(|sent| now() - sent < scope.shared.notifier.hold_time(i64::MAX, scope.resend_period()))
+        self.resume_alerts(scope, &past.alerts, next);
     }
 
     /// Takes over the alerts of another process. `next` is the first evaluation time of this one.
@@ -148,9 +141,12 @@ impl RuleRun {
             let before = Some(group.schedule.previous(gap.first));
             gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
         });
-        let late_alerts =
-            self.recently_sent_late(scope).map(|sent| (progress_labels(&group.id, &late_alerts_of(name)), Some(sent)));
-        let mut marks: Vec<_> = behind.into_iter().chain(gaps).chain(late_alerts).collect();
+        let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
+        self.held.retain(|id| {
+            let until = scope.shared.notifier.held_until(*id);
+            marks.extend(until.map(|until| (hold_labels(&group.id, name, *id), Some(until))));
+            until.is_some()
+        });
         let before = std::mem::replace(&mut self.marks, marks.iter().map(|(labels, _)| labels.clone()).collect());
         marks.extend(before.into_iter().map(|labels| (labels, None)));
         marks

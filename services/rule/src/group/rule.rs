@@ -8,18 +8,23 @@ use crate::book::RuleEntry;
 use crate::client::missing_input::{MISSED, MissingInput, QUERY_SERVICE};
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
+use crate::notifier::late::AlertId;
 use crate::plan::{Plan, Unusable};
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
 use farview_model::{Labels, is_stale_nan};
 use farview_rules::{AffectedResults, EvalError, Output, Rule, RuleState, Sample, Strategy};
 use parking_lot::Mutex;
+use std::cell::OnceCell;
 use std::collections::HashSet;
 use std::sync::Arc;
 use tokio::time::Instant;
 
 /// Maximum age of the missed times that are evaluated before the present, in ms. Older ones become a gap, and their alerts are not sent.
 pub(super) const MAX_IN_ORDER: i64 = 3_600_000;
+
+/// Maximum time for which a rule waits for an answer without parts of write requests, in ms. A receiver may stay overloaded.
+const MAX_WAIT_FOR_WRITES: i64 = 30_000;
 
 /// The circumstances of a pass over the rules.
 #[derive(Debug, Clone, Copy)]
@@ -57,8 +62,8 @@ pub(crate) struct RuleRun {
     pub(crate) status: Arc<Mutex<RuleStatus>>,
     pub(super) gaps: Gaps,
     pub(super) sent: SentAlerts,
-    /// The last time at which it has sent an alert late, in ms.
-    pub(super) sent_late: Option<i64>,
+    /// The alerts that it has sent late, and that must not be resolved yet.
+    pub(super) held: HashSet<AlertId>,
     /// The results that may be wrong in the last evaluation.
     pub(super) affected: AffectedResults,
     /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
@@ -84,8 +89,8 @@ pub(crate) struct RuleRun {
     pub(super) marks: Vec<Labels>,
     pub(super) visibility: Visibility,
     is_slow: bool,
-    /// Whether the last answer that it has used may have had a part of a write request. It does not wait again while that lasts.
-    had_parts_of_writes: bool,
+    /// The time since which each answer may have had a part of a write request, in ms.
+    parts_since: Option<i64>,
 }
 
 impl RuleRun {
@@ -97,7 +102,7 @@ impl RuleRun {
             status: Arc::default(),
             gaps: Gaps::default(),
             sent: SentAlerts::default(),
-            sent_late: None,
+            held: HashSet::new(),
             affected: AffectedResults::default(),
             affected_by_query: AffectedResults::default(),
             delivered_until: None,
@@ -112,7 +117,7 @@ impl RuleRun {
             marks: Vec::new(),
             visibility: Visibility::default(),
             is_slow: false,
-            had_parts_of_writes: false,
+            parts_since: None,
         }
     }
 
@@ -237,10 +242,10 @@ impl RuleRun {
             Ok(answer) => {
                 // A part of a request can give any quantile. After the loss of a receiver, that is over within seconds.
                 let parts = answer.parts_of_writes();
-                if let Some(text) = parts.filter(|_| pass.is_patient && !self.had_parts_of_writes) {
+                self.parts_since = parts.map(|_| self.parts_since.unwrap_or_else(now));
+                if let Some(text) = parts.filter(|_| self.parts_since > Some(now() - MAX_WAIT_FOR_WRITES)) {
                     return Err(vec![MissingInput::of(QUERY_SERVICE, text)]);
                 }
-                self.had_parts_of_writes = parts.is_some();
                 let has_warnings = !answer.missing.is_empty() || answer.has_promql_warnings();
                 (Ok(answer.samples), answer.missing, has_warnings)
             }
@@ -332,11 +337,30 @@ impl RuleRun {
         let (shared, board, number) = (Arc::clone(&scope.shared), Arc::clone(&scope.board), scope.number);
         let (mut copy, affected, runtime) = (state.clone(), affected.clone(), tokio::runtime::Handle::current());
         let evaluate = move || {
+            let context = shared.context(&board.book.groups[number], t);
+            let missing = OnceCell::new();
             let mut query = |text: &str| {
                 let answer = runtime.block_on(shared.client.query(Query::instant("template", text, t)));
+                let source = match &answer {
+                    Ok(answer) => answer.missing.first().map(|lack| Arc::clone(&lack.pattern.source)),
+                    Err(Failure::Unavailable(_)) => Some(QUERY_SERVICE.into()),
+                    Err(Failure::Rejected(_)) => None,
+                };
+                if let Some(source) = source {
+                    missing.get_or_init(|| source);
+                }
                 answer.map(|answer| answer.samples).map_err(|failure| failure.to_string())
             };
-            (copy.evaluate_partly(&shared.context(&board.book.groups[number], t), samples, &affected, &mut query), copy)
+            let before = copy.rule().has_label_queries().then(|| (copy.clone(), samples.clone()));
+            let output = copy.evaluate_partly(&context, samples, &affected, &mut query);
+            // Without its data, a label can get another value. The alert with the right one must not end.
+            match before.zip(missing.get()).filter(|_| board.book.groups[number].strategy != Strategy::Warn) {
+                Some(((mut state, samples), source)) => {
+                    let affected = affected.union(&AffectedResults::total(source));
+                    (state.evaluate_partly(&context, samples, &affected, &mut query), state)
+                }
+                None => (output, copy),
+            }
         };
         let output;
         (output, *state) = farview_host::blocking(evaluate).await;
@@ -391,7 +415,7 @@ impl RuleRun {
         let is_over = is_over();
         notifications.retain(|alert| !is_sent && (!is_over || alert.resolved || alert.starts_at >= t));
         let period = scope.resend_period();
-        self.sent_late = shared.notifier.push(notifications, &entry.rule.query, period).or(self.sent_late);
+        self.held.extend(shared.notifier.push(notifications, &entry.rule.query, period));
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));
         if entry.is_read && entry.rule.alerting.is_none() && !affected.is_empty() {

@@ -9,12 +9,11 @@
 //! The invariant: an alert fires as long as it would have on time, or long enough for each route of Alertmanager.
 
 use farview_config::{PromDuration, yaml};
-use farview_model::Labels;
 use farview_rules::Notification;
 use serde::Deserialize;
 use std::collections::HashMap;
 
-/// The default time for which Alertmanager waits before it notifies, in ms. An alert is late if it is sent later than this.
+/// The default time for which Alertmanager waits before it notifies, in ms. An alert that is later than this gets the full hold.
 pub(crate) const GROUP_WAIT: i64 = 30_000;
 /// The default time between two notifications of a group, in ms.
 const GROUP_INTERVAL: i64 = 5 * 60_000;
@@ -22,13 +21,17 @@ const GROUP_INTERVAL: i64 = 5 * 60_000;
 const UNKNOWN_DELAY: i64 = 3_600_000;
 /// Time for a notification itself, in ms.
 const MARGIN: i64 = 60_000;
+/// Maximum time between an evaluation and an alert that is on time, in ms.
+pub(super) const USUAL_LATENESS: i64 = 10_000;
+
+/// Identifies an alert, also in the next process: the hash of the labels with which it is sent.
+pub(crate) type AlertId = u64;
 
 /// An alert that was sent late. Times are in ms.
 #[derive(Debug, Clone, Copy)]
 struct Held {
-    /// The start of its incident, as long as that has no end.
-    began: Option<i64>,
-    sent: i64,
+    /// The start of the incident and the time at which it was sent, if its duration can extend the hold.
+    incident: Option<(i64, i64)>,
     /// It is not resolved before this time, not even by the end of a later incident.
     until: i64,
 }
@@ -36,9 +39,14 @@ struct Held {
 /// The alerts that were sent late. All times are in ms, and a `period` is the time after which firing alerts are sent again.
 #[derive(Debug, Default)]
 pub(super) struct LateAlerts {
-    held: HashMap<Labels, Held>,
+    held: HashMap<AlertId, Held>,
     /// The [`longest_delay`] of each Alertmanager that has shown its configuration.
     pub(super) delays: HashMap<String, i64>,
+}
+
+/// Returns the evaluation time of a notification, in ms. A firing alert expires four periods after it.
+fn evaluated_at(alert: &Notification, period: i64) -> i64 {
+    if alert.resolved { alert.ends_at } else { alert.ends_at.saturating_sub(period.saturating_mul(4)) }
 }
 
 impl LateAlerts {
@@ -48,36 +56,40 @@ impl LateAlerts {
         duration.min(delay.saturating_add(MARGIN)).max(GROUP_INTERVAL + MARGIN).max(period.saturating_mul(4))
     }
 
-    /// Records that an alert which began at one time was sent at a later one.
-    pub(super) fn hold(&mut self, labels: Labels, began: i64, sent: i64, period: i64) {
-        let until = sent.saturating_add(self.hold_time(0, period));
-        let until = self.held.get(&labels).map_or(until, |before| until.max(before.until));
-        self.held.insert(labels, Held { began: Some(began), sent, until });
+    /// Returns the time before which an alert must not be resolved.
+    pub(super) fn until(&self, id: AlertId) -> Option<i64> {
+        self.held.get(&id).map(|held| held.until)
+    }
+
+    /// Keeps an alert from being resolved before a time.
+    pub(super) fn hold(&mut self, id: AlertId, until: i64) {
+        let held = self.held.entry(id).or_insert(Held { incident: None, until });
+        held.until = held.until.max(until);
     }
 
     /// Forgets the alerts that may end at any time.
-    pub(super) fn trim(&mut self, period: i64, now: i64) {
-        let longest = self.hold_time(i64::MAX, period);
-        self.held.retain(|_, held| held.until > now || held.began.is_some() && now - held.sent < longest);
+    pub(super) fn trim(&mut self, now: i64) {
+        self.held.retain(|_, held| held.until > now);
     }
 
-    /// Returns the time at which an alert ends for Alertmanager, and whether it begins late. `labels` are those with which it is sent.
-    pub(super) fn end_of(&mut self, labels: &Labels, alert: &Notification, period: i64, now: i64) -> (i64, bool) {
-        let is_current = alert.resolved || alert.ends_at >= now.saturating_add(period.saturating_mul(3));
-        // An alert of an evaluation that is late must last until the next one too.
-        let ends_at = if is_current { alert.ends_at } else { now.saturating_add(period.saturating_mul(4)) };
-        // The ruler's own alerts have no end, and are never late.
-        let is_first = (1..=period.saturating_mul(4)).contains(&alert.ends_at.saturating_sub(alert.starts_at));
-        let begins_late = is_first && ends_at.saturating_sub(alert.ends_at) > GROUP_WAIT;
-        if begins_late {
-            self.hold(labels.clone(), alert.starts_at, now, period);
+    /// Holds an alert that begins late, or extends its hold by what a notification tells about its duration. Returns whether it has done that.
+    pub(super) fn observe(&mut self, id: AlertId, alert: &Notification, period: i64, now: i64) -> bool {
+        let before = self.until(id);
+        let evaluated = evaluated_at(alert, period);
+        let lateness = now.saturating_sub(evaluated);
+        if !alert.resolved && evaluated == alert.starts_at && lateness > USUAL_LATENESS {
+            // An incident that is only a little late must last as long as it would have.
+            let is_long = lateness > GROUP_WAIT;
+            self.hold(id, now.saturating_add(if is_long { self.hold_time(0, period) } else { lateness }));
+            if is_long {
+                self.held.entry(id).and_modify(|held| held.incident = Some((alert.starts_at, now)));
+            }
         }
-        let Some(mut held) = self.held.get(labels).copied() else { return (ends_at, false) };
-        if let Some(began) = held.began.take_if(|began| alert.resolved && *began < ends_at) {
-            held.until = held.until.max(held.sent.saturating_add(self.hold_time(ends_at - began, period)));
-            self.held.insert(labels.clone(), held);
+        let incident = self.held.get(&id).and_then(|held| held.incident);
+        if let Some((began, sent)) = incident.filter(|(began, _)| *began == alert.starts_at) {
+            self.hold(id, sent.saturating_add(self.hold_time(evaluated.saturating_sub(began), period)));
         }
-        (ends_at.max(held.until), begins_late)
+        self.until(id) != before
     }
 }
 
@@ -114,17 +126,20 @@ mod tests {
 
     const MINUTE: i64 = 60_000;
 
-    /// Sends a change of an alert, and returns the end for Alertmanager. All times are in minutes.
-    fn send(late: &mut LateAlerts, (starts_at, ends_at): (i64, i64), resolved: bool, now: i64) -> i64 {
+    const PERIOD: i64 = MINUTE;
+
+    /// Shows it the evaluation of an alert at a time, and returns the end of the hold. All times are in seconds.
+    fn observe(late: &mut LateAlerts, (starts_at, evaluated): (i64, i64), resolved: bool, now: i64) -> Option<i64> {
         let alert = Notification {
-            labels: Labels::empty(),
+            labels: farview_model::Labels::empty(),
             annotations: Default::default(),
-            starts_at: starts_at * MINUTE,
-            ends_at: ends_at * MINUTE,
+            starts_at: starts_at * 1_000,
+            ends_at: evaluated * 1_000 + if resolved { 0 } else { 4 * PERIOD },
             resolved,
         };
-        late.trim(MINUTE, now * MINUTE);
-        late.end_of(&alert.labels, &alert, MINUTE, now * MINUTE).0 / MINUTE
+        late.trim(now * 1_000);
+        late.observe(0, &alert, PERIOD, now * 1_000);
+        late.until(0).map(|until| until / 1_000)
     }
 
     fn with_delay(minutes: i64) -> LateAlerts {
@@ -132,30 +147,32 @@ mod tests {
     }
 
     #[test]
-    fn only_an_alert_that_begins_late_outlasts_the_interval_of_its_group() {
-        assert_eq!(send(&mut with_delay(5), (0, 4), false, 0), 4);
-        assert_eq!(send(&mut with_delay(5), (0, 4), false, 60), 66);
-        assert_eq!(send(&mut with_delay(5), (0, 14), false, 60), 64);
+    fn only_an_alert_that_begins_late_is_held() {
+        let until = |evaluated, now| observe(&mut with_delay(5), (0, evaluated), false, now);
+        assert_eq!([1, 20, 45, 3_600].map(|now| until(0, now)), [None, Some(40), Some(405), Some(3_960)]);
+        assert_eq!(until(600, 3_600), None);
     }
 
     #[test]
     fn a_past_incident_fires_for_its_duration_or_until_each_route_has_notified() {
-        let end = |mut late: LateAlerts, duration: i64| {
-            send(&mut late, (0, 4), false, 300);
-            send(&mut late, (0, duration), true, 300) - 300
-        };
-        assert_eq!([1, 20, 200].map(|duration| end(with_delay(5), duration)), [6, 6, 6]);
-        assert_eq!([1, 20, 200].map(|duration| end(with_delay(30), duration)), [6, 20, 31]);
-        assert_eq!([1, 20, 200].map(|duration| end(LateAlerts::default(), duration)), [6, 20, 61]);
+        for resolved in [false, true] {
+            let minutes = |mut late: LateAlerts, duration: i64| {
+                observe(&mut late, (0, 0), false, 18_000);
+                observe(&mut late, (0, duration * 60), resolved, 18_000).unwrap() / 60 - 300
+            };
+            assert_eq!([1, 20, 200].map(|duration| minutes(with_delay(5), duration)), [6, 6, 6]);
+            assert_eq!([1, 20, 200].map(|duration| minutes(with_delay(30), duration)), [6, 20, 31]);
+            assert_eq!([1, 20, 200].map(|duration| minutes(LateAlerts::default(), duration)), [6, 20, 61]);
+        }
     }
 
     #[test]
     fn a_later_incident_neither_shortens_nor_extends_a_past_one() {
         let mut late = with_delay(120);
-        send(&mut late, (0, 4), false, 300);
-        assert_eq!(send(&mut late, (0, 20), true, 300), 320);
-        assert_eq!(send(&mut late, (301, 302), true, 302), 320);
-        assert_eq!(send(&mut late, (330, 331), true, 331), 331);
+        observe(&mut late, (0, 0), false, 10_000);
+        assert_eq!(observe(&mut late, (0, 1_200), true, 10_000), Some(11_200));
+        assert_eq!(observe(&mut late, (10_060, 10_120), true, 10_120), Some(11_200));
+        assert_eq!(observe(&mut late, (12_000, 12_060), true, 12_060), None);
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! The alerts that some Alertmanager has not received yet. Each Alertmanager reads them in order, at its own speed.
 
+use super::late::USUAL_LATENESS;
 use farview_model::Labels;
+use farview_model::time::rfc3339;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
@@ -13,9 +15,24 @@ const FULL_BYTES: usize = 256 << 10;
 #[derive(Debug)]
 pub(super) struct Message {
     pub(super) key: Key,
+    /// A JSON object without `endsAt`.
     pub(super) json: String,
+    /// In ms.
+    pub(super) ends_at: i64,
+    /// The time at which it was queued, if its end is that of a [hold](super::late). In ms.
+    pub(super) held_since: Option<i64>,
     /// The time after which it is not sent, in ms. A firing alert that arrives after its end would be resolved.
     pub(super) expires: i64,
+}
+
+impl Message {
+    /// Returns the alert as JSON. `first_delivery` is the current time if no Alertmanager has it yet, in ms. A hold begins only then.
+    pub(super) fn text(&self, first_delivery: Option<i64>) -> String {
+        let waited = first_delivery.zip(self.held_since).map(|(now, queued)| now.saturating_sub(queued));
+        let waited = waited.filter(|waited| *waited > USUAL_LATENESS).unwrap_or(0);
+        let fields = self.json.strip_suffix('}').unwrap_or_default();
+        format!(r#"{fields},"endsAt":"{}"}}"#, rfc3339(self.ends_at.saturating_add(waited)))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -97,7 +114,13 @@ mod tests {
 
     fn push(queue: &mut Queue, name: &str, is_resolved: bool, expires: i64) {
         let key = (Labels::from_pairs([("alertname", name)]), 0, is_resolved);
-        queue.push(Message { key, json: format!("{name}{}", if is_resolved { "-" } else { "+" }), expires });
+        queue.push(Message {
+            key,
+            json: format!("{name}{}", if is_resolved { "-" } else { "+" }),
+            ends_at: 0,
+            held_since: None,
+            expires,
+        });
     }
 
     fn send(queue: &mut Queue, url: &str, now: i64) -> Vec<String> {
@@ -141,5 +164,17 @@ mod tests {
         assert_eq!((queue.trim(20), queue.is_sent()), ((1, 1), false));
         queue.set_readers(&["late".to_owned()]);
         assert_eq!(send(&mut queue, "late", 20), ["b+"]);
+    }
+
+    #[test]
+    fn a_hold_begins_when_the_first_alertmanager_takes_the_alert() {
+        let end = |held_since, first_delivery| {
+            let json = r#"{"labels":{}}"#.to_owned();
+            let message = Message { key: (Labels::empty(), 0, false), json, ends_at: 361_000, held_since, expires: 0 };
+            serde_json::from_str::<serde_json::Value>(&message.text(first_delivery)).unwrap()["endsAt"].clone()
+        };
+        assert_eq!(end(Some(1_000), Some(401_000)), rfc3339(761_000));
+        assert_eq!(end(Some(1_000), None), rfc3339(361_000));
+        assert_eq!(end(None, Some(401_000)), rfc3339(361_000));
     }
 }

@@ -3,6 +3,7 @@
 use crate::book::GroupEntry;
 use crate::client::{Client, Failure, Query};
 use crate::results::recent::Recent;
+use crate::results::volume::Volume;
 use crate::status::Board;
 use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_nan};
 use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Sample, Saved};
@@ -15,6 +16,9 @@ use std::sync::{Arc, OnceLock};
 pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
+/// The end of the label `rule` of [`EVALUATED`] for an alert that is held, and the label with its ID.
+const LATE_SUFFIX: &str = " (late alerts)";
+const ALERT_LABEL: &str = "late_alert";
 /// The beginning of the name under which the state of an alert has a label of `--restore-ignored-label`.
 const SAVED_PREFIX: &str = "farview_alert_";
 
@@ -35,10 +39,16 @@ pub(crate) fn gap_labels(group: &str, rule: &str, pattern: &Pattern) -> Labels {
     progress_labels(group, rule).with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values)))
 }
 
-/// Returns the value of the label `rule` in the series of [`EVALUATED`] that has the time at which a rule has sent an alert late. Earlier
-/// versions take it for a rule that they do not have.
-pub(crate) fn late_alerts_of(rule: &str) -> String {
-    format!("{rule} (late alerts)")
+/// Returns the labels of [`EVALUATED`] with the time until which a rule holds an alert that it has sent late. Earlier versions take the series
+/// for one of a rule that they do not have.
+pub(crate) fn hold_labels(group: &str, rule: &str, id: u64) -> Labels {
+    progress_labels(group, &format!("{rule}{LATE_SUFFIX}"))
+        .with(&Labels::from_pairs([(ALERT_LABEL, format!("{id:016x}"))]))
+}
+
+/// Returns the name of the rule that a series of [`EVALUATED`] describes.
+pub(crate) fn rule_of(mark: &Labels) -> Option<&str> {
+    mark.get("rule").map(|rule| rule.strip_suffix(LATE_SUFFIX).unwrap_or(rule))
 }
 
 fn progress_matchers(group: &GroupEntry) -> [Matcher; 2] {
@@ -48,6 +58,8 @@ fn progress_matchers(group: &GroupEntry) -> [Matcher; 2] {
 pub(crate) struct History {
     /// `None` with remote write.
     pub(crate) recent: Option<Recent>,
+    /// `None` unless Thanos has left results in `--data-dir`.
+    pub(crate) volume: Option<Volume>,
     pub(crate) client: Arc<Client>,
     /// The labels that the stored series of this ruler get.
     pub(crate) external: Labels,
@@ -72,6 +84,8 @@ pub(crate) struct Past {
     pub(crate) behind: HashMap<String, i64>,
     /// The rules with gaps, each with the results that it lacks and the last time before that.
     pub(crate) gaps: Vec<(String, Pattern, i64)>,
+    /// The alerts that were sent late, each with its rule, its ID and the time until which it must fire.
+    pub(crate) held: Vec<(String, u64, i64)>,
     /// The series that have these times.
     pub(crate) marks: Vec<Labels>,
     pub(crate) alerts: Saved,
@@ -162,6 +176,12 @@ impl History {
         let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
         let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
         past.alerts = self.alerts(journal, &names, range).await?;
+        if let Some(volume) = self.volume.as_ref().filter(|_| past.evaluated.is_none()) {
+            let states = volume.latest(vec![Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names], range).await;
+            let states =
+                states.ok_or_else(|| Unreadable::Loading("the write-ahead log of Thanos is being read".to_owned()))?;
+            past.alerts.states.extend(states.into_iter().map(|state| self.without_own_labels(state)));
+        }
         Ok(past)
     }
 
@@ -207,8 +227,13 @@ impl History {
     fn past_of(&self, marks: Vec<Sample>, until: i64) -> Past {
         let mut past = Past::default();
         for Sample { labels, value, .. } in marks.into_iter().map(|mark| self.without_own_labels(mark)) {
-            let time = ((value * 1_000.0).round() as i64).clamp(0, until);
+            let stored = (value * 1_000.0).round() as i64;
+            let time = stored.clamp(0, until);
+            let held = labels.get(ALERT_LABEL).and_then(|id| u64::from_str_radix(id, 16).ok());
             match (labels.get("rule"), GAP_LABELS.map(|name| labels.get(name))) {
+                _ if held.is_some() => {
+                    past.held.extend(rule_of(&labels).zip(held).map(|(rule, id)| (rule.to_owned(), id, stored)));
+                }
                 (None, _) => past.evaluated = past.evaluated.max(Some(time)),
                 (Some(rule), [Some(source), lacking]) => {
                     let labels = lacking.and_then(take_labels).unwrap_or_default().0;

@@ -92,6 +92,12 @@ impl Rule {
         self.alerting.iter().flat_map(|alerting| alerting.templates.values()).any(Template::has_queries)
     }
 
+    /// Returns whether a label uses the function `query`.
+    pub fn has_label_queries(&self) -> bool {
+        let template = |text: &String| self.alerting.as_ref()?.templates.get(text);
+        self.labels.values().filter_map(template).any(Template::has_queries)
+    }
+
     /// Returns whether an alert of this rule can have these labels. The names in `ignored` are not compared.
     pub(crate) fn may_have_alert(&self, labels: &Labels, ignored: &[String]) -> bool {
         let Some(alerting) = &self.alerting else { return false };

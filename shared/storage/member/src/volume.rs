@@ -50,7 +50,7 @@ fn recover(folder: &Path) -> Option<TimeRange> {
     blocks(folder).iter().map(BlockMeta::range).reduce(TimeRange::union)
 }
 
-/// Starts the uploads. Returns their state, if there are any blocks. The service is not ready during the first attempt.
+/// Starts the uploads. Returns their state, if there are any blocks. It first changes when the logs are in blocks. The service is not ready during the first attempt.
 pub(crate) fn take_over(
     tsdbs: &[Tsdb],
     bucket: &Bucket,
@@ -84,6 +84,7 @@ pub(crate) fn take_over(
         let recover_all =
             move || found.iter().filter_map(|(folder, _)| recover(folder)).fold(TimeRange::EMPTY, TimeRange::union);
         let times = farview_journal::compute(recover_all).await;
+        report.send_modify(|state| state.times = times);
         let mut uploaded = 0;
         while !left.is_empty() {
             for (mut shipper, labels) in std::mem::take(&mut left) {
@@ -102,10 +103,7 @@ pub(crate) fn take_over(
                     }
                 }
             }
-            report.send_modify(|state| {
-                state.times = times;
-                state.uploaded = if left.is_empty() { uploaded } else { i64::MAX };
-            });
+            report.send_modify(|state| state.uploaded = if left.is_empty() { uploaded } else { i64::MAX });
             ready.open();
             tokio::time::sleep(RETRY_INTERVAL).await;
         }
