@@ -1,10 +1,12 @@
 //! Tests Farview in the roles and on the volumes of Thanos, and the rights of users.
 
 use crate::receive::{COUNT, blocks, now, push, start, start_all, wait_for_pushes};
+use farview_integration::alerts::Inbox;
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::http;
 use farview_integration::receivers::Receivers;
 use farview_integration::scrapes::{self, RECEIVER, Scrapes};
+use farview_integration::{Farview, binary};
 use farview_model::{Labels, TimeRange};
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, Version};
@@ -273,4 +275,54 @@ async fn the_metadata_of_targets_and_the_alertmanagers_of_prometheus_are_listed(
         })
         .await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store() {
+    let dir = tempfile::tempdir().unwrap();
+    let time = now() - 10_000;
+    let active_at = (time - 2 * HOUR) / 1_000;
+    let mut thanos = Prometheus::builder().version(Version::Three).arg(RECEIVER).start().await.unwrap();
+    let state = |name| Labels::from_pairs([("__name__", "ALERTS_FOR_STATE"), ("alertname", name)]);
+    let logged = Scrapes::from([(state("Old"), [(time, active_at as f64)].into())]);
+    scrapes::push(&thanos.url(), &logged, TimeRange::new(time, time)).await.unwrap();
+    thanos.kill().await.unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = dir.path().join("rules");
+    std::fs::write(&rules, "groups: [{name: a, interval: 1s, rules: [{alert: Old, expr: vector(1), for: 1h}]}]")
+        .unwrap();
+    let source = Prometheus::builder().start().await.unwrap();
+    let flags = [
+        format!("--data-dir={}", thanos.dir().join("data").display()),
+        format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket"))),
+        format!("--rule-file={}", rules.display()),
+        format!("--query={}", source.url()),
+        format!("--alertmanagers.url={}", inbox.url),
+        "--label=ruler=\"global\"".to_owned(),
+    ];
+    let _ruler = start(dir.path(), "rule", &flags).await;
+    until("the alert is sent", async || !inbox.named("Old").is_empty()).await;
+    assert_eq!(inbox.named("Old")[0].starts_at / 1_000, active_at + HOUR / 1_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receiver_does_not_add_labels_that_thanos_has_ignored() {
+    let dir = tempfile::tempdir().unwrap();
+    std::fs::create_dir_all(dir.path().join("volume/eu-shop/wal")).unwrap();
+    let flags = |tenant: &str| {
+        let ring = json!({"tenants": [tenant], "tenant_matcher_type": "glob", "external_labels": {"region": "eu"}});
+        [
+            format!("--tsdb.path={}/volume", dir.path().display()),
+            format!("--remote-write.address={}", free().unwrap()),
+            format!("--receive.hashrings={}", json!([ring])),
+        ]
+    };
+    let addresses = (free().unwrap(), free().unwrap());
+    let mut refused =
+        Farview::start(&binary().unwrap(), dir.path(), "refused", "receive", addresses, &flags("eu-*")).unwrap();
+    refused.ended().await.unwrap();
+    assert!(refused.log().contains("lists by name"), "{}", refused.log());
+    start(dir.path(), "receive", &flags("eu-shop")).await.kill().await.unwrap();
+    // Once Farview has used the volume, a change of the labels is intended.
+    start(dir.path(), "receive", &flags("eu-*")).await;
 }

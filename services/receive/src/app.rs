@@ -114,7 +114,11 @@ async fn join(
     let settings = journal_settings(&config.journal, config.limits.max_exemplars)?;
     // The other services of `farview all` work without the bucket.
     let is_shared = process.shared_routes().is_some();
-    let tsdbs = if is_shared { Vec::new() } else { tenants.tsdbs(&config.journal.path) };
+    let mut tsdbs = Vec::new();
+    if !is_shared {
+        tenants.check_takeover(&config.journal.path)?;
+        tsdbs = tenants.tsdbs(&config.journal.path);
+    }
     let settings = JournalSettings { may_join_later: is_shared, tsdbs, ..settings };
     farview_member::join(settings, member, &config.as_ref().grpc, process).await
 }

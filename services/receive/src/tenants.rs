@@ -37,6 +37,8 @@ struct HashringFields {
 struct Hashring {
     /// Empty for all tenants.
     tenants: RegexSet,
+    /// The entries of `tenants` as they are written.
+    listed: Vec<String>,
     labels: Labels,
     /// The gRPC addresses of its receivers.
     endpoints: Vec<String>,
@@ -68,7 +70,12 @@ impl TryFrom<HashringFields> for Hashring {
         let tenants = tenants.map_err(|error| format!("invalid pattern in tenants: {error}"))?;
         let endpoints =
             fields.endpoints.iter().filter_map(|one| one.as_str().or(one["address"].as_str())).map(str::to_owned);
-        Ok(Self { tenants, labels: Labels::from_pairs(fields.external_labels), endpoints: endpoints.collect() })
+        Ok(Self {
+            tenants,
+            listed: fields.tenants,
+            labels: Labels::from_pairs(fields.external_labels),
+            endpoints: endpoints.collect(),
+        })
     }
 }
 
@@ -260,6 +267,29 @@ impl Tenants {
             Some((entry.path(), labels.with(&Labels::from_pairs(self.flags.labels.iter().cloned()))))
         };
         std::fs::read_dir(path).into_iter().flatten().flatten().filter_map(tsdb).collect()
+    }
+
+    /// Fails at the first start on a volume of Thanos if a tenant there would get labels from a hashring that Thanos has not given it.
+    pub(crate) fn check_takeover(&self, path: &std::path::Path) -> anyhow::Result<()> {
+        if farview_member::has_used(path) {
+            return Ok(());
+        }
+        let hashrings = self.hashrings.content.load();
+        let folders =
+            std::fs::read_dir(path).into_iter().flatten().flatten().filter(|entry| entry.path().join("wal").exists());
+        for tenant in folders.filter_map(|entry| entry.file_name().into_string().ok()) {
+            if let Some(ring) = hashrings.iter().find(|ring| ring.has(&tenant))
+                && !ring.labels.is_empty()
+                && !ring.listed.contains(&tenant)
+            {
+                anyhow::bail!(
+                    "the series of the tenant {tenant:?} would get the labels {}, and count twice: Thanos adds the external_labels of a \
+                     hashring only for the tenants that it lists by name; remove these labels from --receive.hashrings-file",
+                    ring.labels
+                );
+            }
+        }
+        Ok(())
     }
 
     /// Returns the endpoints of the hashring of a tenant.

@@ -152,6 +152,14 @@ impl Membership {
     }
 }
 
+/// The folder in which blocks are built.
+const SCRATCH: &str = "farview-cuts";
+
+/// Returns whether a member has been started with this [`JournalSettings::folder`] before.
+pub fn has_used(folder: &std::path::Path) -> bool {
+    folder.join(SCRATCH).exists()
+}
+
 /// Creates the clients for the buckets of the journal and of the blocks. Also returns [`Membership::inherited`].
 fn open(
     settings: &JournalSettings,
@@ -167,7 +175,7 @@ fn open(
     let storage = BucketStorage::new(own.as_ref().unwrap_or(&bucket), &settings.name);
 
     let (folder, flag) = &settings.folder;
-    let blocks = BucketBlocks::new(&bucket, folder.join("farview-cuts"), settings.source, metrics.clone());
+    let blocks = BucketBlocks::new(&bucket, folder.join(SCRATCH), settings.source, metrics.clone());
     let mut blocks = blocks.with_context(|| format!("{flag}={}", folder.display()))?;
     (blocks.start_timestamps, blocks.hash) = (settings.start_timestamps, settings.hash);
     Ok((Arc::new(storage), blocks, volume::take_over(&settings.tsdbs, &bucket, settings.source, process)))
