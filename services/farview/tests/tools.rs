@@ -443,3 +443,34 @@ fn tools_leave_tombstones_alone() {
     world.found(&["mark", "--marker=deletion-mark.json", "--details=aborted", "--id", id]);
     assert_eq!(world.found(&["cleanup", "--delete-delay=0s"]), "0 of 2 blocks deleted\n");
 }
+
+#[test]
+fn an_import_of_a_folder_says_where_the_samples_in_its_log_begin() {
+    let world = World::new();
+    std::fs::create_dir(world.path("data/wal")).unwrap();
+    std::fs::write(world.path("data/wal/00000000"), "samples").unwrap();
+    let output = Command::new(std::env::var("CARGO_BIN_EXE_farview").unwrap())
+        .args(["tools", "import", "--label=cluster=\"east\""])
+        .arg(format!("--from-folder={}", world.path("data").display()))
+        .arg(format!(
+            "--objstore.config={{type: FILESYSTEM, config: {{directory: {}}}}}",
+            world.path("bucket").display()
+        ))
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert_eq!(output.status.code(), Some(1), "{output:?}");
+    assert!(said.contains("--from-remote-read and --min-time=2026-01-01T03:59:00.001Z"), "{output:?}");
+}
+
+#[test]
+fn a_restore_offers_earlier_states_only_if_there_are_some() {
+    let world = World::new();
+    world.upload();
+    let backup = world.path("backup");
+    std::fs::create_dir(&backup).unwrap();
+    let backup = format!("--objstore-backup.config={{type: FILESYSTEM, config: {{directory: {}}}}}", backup.display());
+    world.found(&["backup", &backup]);
+    let said = world.found(&["restore", &backup]);
+    assert!(said.contains("this is the state of") && !said.contains("--state"), "{said}");
+}
