@@ -51,9 +51,10 @@ pub struct LabelRewriter {
     is_merged: bool,
     /// Names of external labels that also exist as own labels of series.
     own_names: Vec<String>,
-    /// Source for chunks of series without removed labels of their own; `None` if a chunk may contain samples of
-    /// several replicas.
-    source: Option<Arc<Source>>,
+    /// Source for chunks of series without removed labels of their own.
+    source: Arc<Source>,
+    /// Whether a chunk of such a series may contain samples of several replicas. It then has no source.
+    has_merged_replicas: bool,
     /// The most recently created source of a series with removed labels. The next series often has the same one.
     last_source: Option<Arc<Source>>,
     /// External labels that merged series which are not replicas.
@@ -125,11 +126,12 @@ impl LabelRewriter {
                 .filter(|name| has_label(name))
                 .map(str::to_owned)
                 .collect(),
-            source: Some(Arc::new(Source {
+            source: Arc::new(Source {
                 replica: external.only(|name| without.iter().any(|label| label == name)),
                 resolution: 0,
                 endpoint: String::new(),
-            })),
+            }),
+            has_merged_replicas: false,
             last_source: None,
             clashes: BTreeSet::new(),
         })
@@ -137,21 +139,24 @@ impl LabelRewriter {
 
     /// Marks the data as downsampled to windows of `resolution` ms.
     pub fn with_resolution(mut self, resolution: i64) -> Self {
-        self.source = self.source.map(|source| Arc::new(Source { resolution, ..Source::clone(&source) }));
+        self.source = Arc::new(Source { resolution, ..Source::clone(&self.source) });
         self
     }
 
     /// Gives the source of the chunks a name, in place of that of the endpoint.
     pub fn with_source_name(mut self, name: &str) -> Self {
-        self.source =
-            self.source.map(|source| Arc::new(Source { endpoint: name.to_owned(), ..Source::clone(&source) }));
+        self.source = Arc::new(Source { endpoint: name.to_owned(), ..Source::clone(&self.source) });
         self
     }
 
     /// Declares that a chunk may contain samples of several replicas, because they were already combined.
     pub fn of_several_replicas(mut self) -> Self {
-        self.source = None;
+        self.has_merged_replicas = true;
         self
+    }
+
+    fn common_source(&self) -> Option<Arc<Source>> {
+        (!self.has_merged_replicas).then(|| Arc::clone(&self.source))
     }
 
     /// Returns a message for each external label that merged series which are not replicas.
@@ -164,7 +169,7 @@ impl LabelRewriter {
 
     /// Returns the source of a series from which own labels were removed.
     fn source_of(&mut self, lost: &Labels) -> Option<Arc<Source>> {
-        let source = self.source.as_ref().filter(|_| !lost.is_empty())?;
+        let source = Some(&self.source).filter(|_| !lost.is_empty())?;
         let mut replica = LabelsBuilder::new(&source.replica);
         for (name, value) in lost.iter() {
             // Prometheus uses the same prefix for scraped labels that conflict with target labels.
@@ -217,7 +222,7 @@ impl LabelRewriter {
 
     /// Adds a series as Prometheus returned it. Appends the series that are certain to come next to `out`.
     pub fn push(&mut self, mut series: ChunkSeries, out: &mut Vec<ChunkSeries>) -> Result<(), LabelRewriteError> {
-        series.chunks.iter_mut().for_each(|chunk| chunk.source.clone_from(&self.source));
+        series.chunks.iter_mut().for_each(|chunk| chunk.source = self.common_source());
         if self.is_merged {
             if let Some(labels) = self.unbuffered_labels(&series.labels) {
                 out.push(ChunkSeries { labels, chunks: series.chunks });
@@ -276,7 +281,7 @@ impl LabelRewriter {
     /// Returns the labels to add and the source of all chunks, if nothing else changes. A reader can then do without the rewriter, if a
     /// [`NumberedMerge`](crate::numbered::NumberedMerge) restores the order.
     pub fn only_adds(&self) -> Option<(Labels, Option<Arc<Source>>)> {
-        matches!(self.order, Order::Kept | Order::Added).then(|| (self.external.clone(), self.source.clone()))
+        matches!(self.order, Order::Kept | Order::Added).then(|| (self.external.clone(), self.common_source()))
     }
 
     /// Appends the remaining buffered series.
@@ -303,6 +308,10 @@ impl LabelRewriter {
                         self.clashes.extend(self.own_names.iter().cloned());
                     }
                     last.chunks.extend(series.chunks);
+                    // Beside series that still have replica labels, the merged one may be a share of their samples. That needs a source.
+                    for chunk in last.chunks.iter_mut().filter(|chunk| chunk.source.is_none()) {
+                        chunk.source = Some(Arc::clone(&self.source));
+                    }
                     last.chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
                 }
                 _ => out.push(series),
@@ -425,5 +434,22 @@ mod tests {
         let set = Labels::from_pairs([("a", "b"), ("cluster", "own")]);
         let error = relabel.push(series(&set, 0), &mut Vec::new()).unwrap_err();
         assert!(matches!(error, LabelRewriteError::NewLabel(name) if name == "cluster"));
+    }
+
+    #[test]
+    fn replicas_within_a_merged_block_keep_their_sources() {
+        let sets = [&[("a", "1")][..], &[("a", "1"), ("replica", "x")], &[("a", "2")]]
+            .map(|pairs| Labels::from_pairs(pairs.iter().copied()));
+        let rewriter =
+            LabelRewriter::new(&Labels::empty(), &["replica".to_owned()], |_| true, &Budget::root("test", 0));
+        let mut rewriter = rewriter.unwrap().of_several_replicas();
+        let mut out = Vec::new();
+        for (n, set) in sets.iter().enumerate() {
+            rewriter.push(series(set, n as i64), &mut out).unwrap();
+        }
+        rewriter.finish(&mut out);
+        let chunks = out.iter().flat_map(|series| &series.chunks);
+        let counts = Vec::from_iter(chunks.map(|chunk| chunk.source.as_ref().map(|source| source.replica.len())));
+        assert_eq!(counts, [Some(0), Some(1), None]);
     }
 }

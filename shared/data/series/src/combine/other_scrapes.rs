@@ -7,17 +7,34 @@
 //! That one stands for the scrape at 15 s, and is removed.
 
 use super::columns::Columns;
+use super::nearby::is_gap;
 use crate::AggrChunk;
+
+/// Returns whether all samples are the scrapes of one server. Each share alone may lack so many of them that it does not show the interval.
+fn have_one_interval(lists: &[Columns]) -> bool {
+    let times = sorted_times(lists.iter());
+    let distances = || times.array_windows().map(|[a, b]| b.saturating_sub(*a));
+    let Some(shortest) = distances().min() else { return true };
+    distances().filter(|distance| is_gap(*distance, shortest)).count() * 4 <= times.len()
+}
+
+fn sorted_times<'a>(lists: impl Iterator<Item = &'a Columns>) -> Vec<i64> {
+    let mut times = Vec::from_iter(lists.flat_map(|columns| &columns.samples.timestamps).copied());
+    times.sort_unstable();
+    times.dedup();
+    times
+}
 
 /// Removes the samples from the chunks with fewer replica labels that stand for a scrape which the other chunks have. `lists` are the
 /// samples of each chunk.
 pub(super) fn remove(chunks: &[&AggrChunk], lists: &mut [Columns]) {
+    if have_one_interval(lists) {
+        return;
+    }
     let label_count = |chunk: &AggrChunk| chunk.source.as_ref().map(|source| source.replica.len());
     let most = chunks.iter().map(|chunk| label_count(chunk)).max().flatten();
     let own = chunks.iter().zip(&*lists).filter(|(chunk, _)| label_count(chunk) == most);
-    let mut times = Vec::from_iter(own.flat_map(|(_, columns)| &columns.samples.timestamps).copied());
-    times.sort_unstable();
-    times.dedup();
+    let times = sorted_times(own.map(|(_, columns)| columns));
     let shortest = times.array_windows().map(|[a, b]| b.saturating_sub(*a)).min();
     for (chunk, columns) in chunks.iter().zip(lists).filter(|(chunk, _)| label_count(chunk) < most) {
         // Either share may lack so many scrapes that it does not show the interval.

@@ -129,18 +129,21 @@ fn are_shares(first: &List<'_>, second: &List<'_>, is_strict: bool) -> bool {
 /// Moves the chunks of a source to each source that has another share of its samples, and at least as many replica labels.
 pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
     let label_count = |list: &List<'_>| list.source.filter(|_| list.resolution == 0).map(|source| source.replica.len());
+    let is_only = |own: &List<'_>| {
+        let replica = own.source.map(|source| &source.replica);
+        let mut peers = lists.iter().filter(|other| label_count(other) == label_count(own));
+        peers.all(|other| other.source.map(|source| &source.replica) == replica)
+    };
+    let are_only: SmallVec<[bool; 4]> = lists.iter().map(is_only).collect();
     for at in (0..lists.len()).rev() {
         let own = &lists[at];
         let Some((count, source)) = label_count(own).zip(own.source) else { continue };
-        let mut replicas =
-            lists.iter().filter(|other| label_count(other) == Some(count)).filter_map(|other| other.source);
-        let is_only = replicas.all(|other| other.replica == source.replica);
         let is_share = |other: &List<'_>| {
             if label_count(other) == Some(count) {
                 return other.source < own.source && are_shares(own, other, true);
             }
             // The two servers of a pair must not end up in one source, even if they scrape at the same times.
-            let fits = is_only || other.source.is_some_and(|other| other.replica.includes(&source.replica));
+            let fits = are_only[at] || other.source.is_some_and(|other| other.replica.includes(&source.replica));
             label_count(other) > Some(count) && fits && (continues(own, other) || are_shares(own, other, false))
         };
         let others: SmallVec<[usize; 4]> = (0..lists.len()).filter(|other| is_share(&lists[*other])).collect();

@@ -645,13 +645,22 @@ fn senders_that_scrape_at_nearly_the_same_times_count_once_after_a_takeover() {
             Source { replica: Labels::from_pairs(pairs.iter().copied()), resolution: 0, endpoint: String::new() };
         AggrChunk { mint: timestamps[0], maxt: timestamps[timestamps.len() - 1], data, source: Some(Arc::new(source)) }
     };
-    for divided_until in [40, 80] {
+    for (divided_until, later) in [(40, 0), (40, 1), (80, 0), (80, 1)] {
         let of_thanos = |scrape: &i64| *scrape < 40 || *scrape < divided_until && scrape % 3 == 1;
         let sender = |(name, offset)| {
             let old = share(&[("receiver", "r-0"), ("sender", name)], offset, &of_thanos);
             [old, share(&[("sender", name)], offset, &|scrape| !of_thanos(scrape))]
         };
-        let chunks = [("a", 0), ("b", 100)].into_iter().flat_map(sender).collect();
+        let chunks = [("a", 100 * later), ("b", 100 - 100 * later)].into_iter().flat_map(sender).collect();
         assert_eq!(read(chunks, "count_over_time").len(), 120);
     }
+}
+
+#[test]
+fn short_shares_that_both_lack_half_of_the_scrapes_lose_none() {
+    let at = |scrapes: &[i64]| Vec::from_iter(scrapes.iter().map(|scrape| (scrape * 60, *scrape as f64)));
+    let old = [0, 1, 2, 3, 5, 6, 8, 9, 10];
+    let mut chunks = vec![chunk(&at(&old), source("r-0", 0)), chunk(&at(&[4, 7]), source("", 0))];
+    chunks.extend([chunk(&at(&[11, 13]), source("r-0", 0)), chunk(&at(&[12, 14]), source("", 0))]);
+    assert_eq!(pairs(&read(chunks, "count_over_time")), at(&Vec::from_iter(0..15)));
 }
