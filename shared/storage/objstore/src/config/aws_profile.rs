@@ -26,16 +26,19 @@ pub(super) struct Profile {
 
 impl Profile {
     /// Returns the profile that the environment names, or the reason why it cannot be used. The names of the variables are in lower case.
-    pub(super) fn find(env: &BTreeMap<String, String>) -> Result<Option<Self>, String> {
+    /// With `is_sdk`, the configuration file counts too, as in the SDK of AWS.
+    pub(super) fn find(env: &BTreeMap<String, String>, is_sdk: bool) -> Result<Option<Self>, String> {
         let in_home = |file| std::env::var_os("HOME").map(|home| Path::new(&home).join(".aws").join(file));
         let file =
             |variable: &str, usual| env.get(variable).map(PathBuf::from).or_else(|| in_home(usual)).unwrap_or_default();
         let name = env.get("aws_profile").map_or("default", String::as_str).to_owned();
-        let path = file("aws_shared_credentials_file", "credentials");
-        if let Some(keys) = keys(&path, &name) {
-            return Ok(Some(Self { path, name, known: Mutex::new((Instant::now(), keys)) }));
+        let paths = [file("aws_shared_credentials_file", "credentials"), file("aws_config_file", "config")];
+        for path in paths.iter().take(if is_sdk { 2 } else { 1 }) {
+            if let Some(keys) = keys(path, &name) {
+                return Ok(Some(Self { path: path.clone(), name, known: Mutex::new((Instant::now(), keys)) }));
+            }
         }
-        for path in [path, file("aws_config_file", "config")].iter().filter(|_| env.contains_key("aws_profile")) {
+        for path in paths.iter().filter(|_| is_sdk || env.contains_key("aws_profile")) {
             if let Some(key) = section(path, &name).keys().find(|key| UNSUPPORTED.contains(&key.as_str())) {
                 let advice = "write keys into the credentials file, or use a web identity or the role of the machine";
                 return Err(format!(
@@ -95,7 +98,7 @@ mod tests {
         let path = file.path().to_str().unwrap();
         let find = |name| {
             let env = [("aws_shared_credentials_file", path), ("aws_config_file", path), ("aws_profile", name)];
-            Profile::find(&env.map(|(name, value)| (name.to_owned(), value.to_owned())).into())
+            Profile::find(&env.map(|(name, value)| (name.to_owned(), value.to_owned())).into(), false)
         };
         let text = "[other]\naws_access_key_id=no\n[profile role]\nrole_arn=x\n[default]\n# mine\naws_access_key_id = a\naws_secret_access_key = b=c\n";
         std::fs::write(path, text).unwrap();

@@ -140,6 +140,7 @@ impl S3 {
                 tracing::warn!("objstore: {key} has no effect: {instead}");
             }
         }
+        let env = &self.with_usual_names(env);
         let address = self.address(env)?;
         let mut builder = AmazonS3Builder::new();
         for (name, value) in env {
@@ -189,13 +190,31 @@ impl S3 {
             if !self.session_token.is_empty() {
                 builder = builder.with_token(self.session_token.expose());
             }
-        } else if !env.contains_key("aws_access_key_id")
-            && let Some(profile) =
-                super::aws_profile::Profile::find(env).map_err(|text| inconsistent("AWS_PROFILE", text))?
+        } else if !self.prefers_environment(env)
+            && let Some(profile) = super::aws_profile::Profile::find(env, self.aws_sdk_auth)
+                .map_err(|text| inconsistent("AWS_PROFILE", text))?
         {
             builder = builder.with_credentials(Arc::new(profile));
         }
         self.sse_config.apply(builder)
+    }
+
+    /// Returns whether the environment has credentials that come before those of a profile. A web identity does so only in the SDK of AWS.
+    fn prefers_environment(&self, env: &BTreeMap<String, String>) -> bool {
+        env.contains_key("aws_access_key_id") || self.aws_sdk_auth && env.contains_key("aws_web_identity_token_file")
+    }
+
+    /// Adds the usual variables for those that are set only with an older name.
+    fn with_usual_names(&self, env: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let mut all = env.clone();
+        let keys = [("aws_access_key", "aws_access_key_id"), ("aws_secret_key", "aws_secret_access_key")];
+        for (old, usual) in keys.into_iter().chain(self.aws_sdk_auth.then_some(("aws_default_profile", "aws_profile")))
+        {
+            if let Some(value) = env.get(old) {
+                all.entry(usual.to_owned()).or_insert_with(|| value.clone());
+            }
+        }
+        all
     }
 
     /// Returns the size of the parts of an uploaded file, in bytes.
@@ -357,6 +376,36 @@ mod tests {
 
     fn env(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
         pairs.iter().map(|(name, value)| (name.to_lowercase(), (*value).to_owned())).collect()
+    }
+
+    #[tokio::test]
+    async fn credentials_are_chosen_in_the_order_of_thanos() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = |name: &str, text: &str| {
+            std::fs::write(dir.path().join(name), text).unwrap();
+            dir.path().join(name).display().to_string()
+        };
+        let keys = |id: &str| format!("aws_access_key_id={id}\naws_secret_access_key=s\n");
+        let credentials = file("credentials", &format!("[default]\n{}[p]\n{}", keys("file"), keys("profile")));
+        let config = file("config", &format!("[profile k]\n{}", keys("config")));
+        let process = file("process", "[default]\ncredential_process=keys\n");
+        let builder = |is_sdk: bool, more: &[(&str, &str)]| {
+            let files = [("AWS_SHARED_CREDENTIALS_FILE", credentials.as_str()), ("AWS_CONFIG_FILE", &config)];
+            s3(&format!("aws_sdk_auth: {is_sdk}")).builder(&env(&[&files, more].concat()))
+        };
+        let key = async |is_sdk, more: &[(&str, &str)]| {
+            let store = builder(is_sdk, more).unwrap().build().unwrap();
+            store.credentials().get_credential().await.unwrap().key_id.clone()
+        };
+        assert_eq!(key(false, &[("AWS_ACCESS_KEY", "old"), ("AWS_SECRET_KEY", "s")]).await, "old");
+        assert_eq!(key(false, &[("AWS_DEFAULT_PROFILE", "p")]).await, "file");
+        assert_eq!(key(true, &[("AWS_DEFAULT_PROFILE", "p")]).await, "profile");
+        assert_eq!(key(true, &[("AWS_PROFILE", "k")]).await, "config");
+        assert!(builder(true, &[("AWS_SHARED_CREDENTIALS_FILE", &process)]).is_err());
+        let web = [("AWS_WEB_IDENTITY_TOKEN_FILE", "token"), ("AWS_ROLE_ARN", "arn")];
+        assert_eq!(key(false, &web).await, "file");
+        let provider = format!("{:?}", builder(true, &web).unwrap().build().unwrap().credentials());
+        assert!(provider.contains("WebIdentity"), "{provider}");
     }
 
     #[test]
