@@ -73,3 +73,42 @@ async fn services_of_neighbouring_steps_of_adding_tls_work_together() {
         poll("all endpoints are in use", uses_all).await.unwrap();
     }
 }
+
+#[tokio::test]
+async fn a_server_logs_why_it_refuses_the_certificate_of_a_client() {
+    let dir = tempfile::tempdir().unwrap();
+    let flag = |name: &str, text: String| {
+        std::fs::write(dir.path().join(name), text).unwrap();
+        format!("--grpc-{name}={}", dir.path().join(name).display())
+    };
+    let start = |name: &str, args: &[String]| {
+        let addresses = (free().unwrap(), free().unwrap());
+        Farview::start(&farview_integration::binary().unwrap(), dir.path(), name, "query", addresses, args).unwrap()
+    };
+    let own = Authority::new().unwrap();
+    let identity = own.issue("farview").unwrap();
+    let foreign = Authority::new().unwrap().issue("farview").unwrap();
+    let server = start(
+        "server",
+        &[
+            flag("server-tls-cert", identity.cert),
+            flag("server-tls-key", identity.key),
+            flag("server-tls-client-ca", own.pem()),
+        ],
+    );
+    let _client = start(
+        "client",
+        &[
+            format!("--endpoint={}", server.grpc),
+            "--grpc-client-tls-secure".to_owned(),
+            "--grpc-client-server-name=farview".to_owned(),
+            flag("client-tls-cert", foreign.cert),
+            flag("client-tls-key", foreign.key),
+            flag("client-tls-ca", own.pem()),
+        ],
+    );
+    farview_testkit::until("the refusal is logged", async || {
+        server.log().contains("refused the certificate of a client")
+    })
+    .await;
+}

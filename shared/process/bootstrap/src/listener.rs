@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use farview_config::tls::Reloading;
 use farview_host::Stream;
+use parking_lot::Mutex;
 use rustls::ServerConfig;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::TlsAcceptor;
@@ -63,5 +64,18 @@ pub(crate) async fn handshake<S: AsyncRead + AsyncWrite + Unpin>(
     stream: S,
 ) -> io::Result<TlsStream<S>> {
     let acceptor = TlsAcceptor::from(tls.current());
-    tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await?
+    tokio::time::timeout(HANDSHAKE_TIMEOUT, acceptor.accept(stream)).await?.inspect_err(log_refused_certificate)
+}
+
+/// Logs at most once a minute that the certificate of a client is invalid. The client learns only that the connection has failed.
+fn log_refused_certificate(error: &io::Error) {
+    static LOGGED: Mutex<Option<Instant>> = Mutex::new(None);
+    let Some(rustls::Error::InvalidCertificate(reason)) = error.get_ref().and_then(|cause| cause.downcast_ref()) else {
+        return;
+    };
+    let mut logged = LOGGED.lock();
+    if logged.is_none_or(|time| time.elapsed() >= Duration::from_mins(1)) {
+        *logged = Some(Instant::now());
+        tracing::warn!(%reason, "refused the certificate of a client");
+    }
 }
