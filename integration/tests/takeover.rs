@@ -3,7 +3,7 @@
 use crate::receive::{COUNT, blocks, now, push, start, start_all, wait_for_pushes};
 use farview_integration::alerts::Inbox;
 use farview_integration::blocks::folder_bucket;
-use farview_integration::process::http;
+use farview_integration::process::{Answer, http};
 use farview_integration::receivers::Receivers;
 use farview_integration::scrapes::{self, RECEIVER, Scrapes};
 use farview_integration::{Farview, binary};
@@ -284,7 +284,10 @@ async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store() {
     let active_at = (time - 2 * HOUR) / 1_000;
     let mut thanos = Prometheus::builder().version(Version::Three).arg(RECEIVER).start().await.unwrap();
     let state = |name| Labels::from_pairs([("__name__", "ALERTS_FOR_STATE"), ("alertname", name)]);
-    let logged = Scrapes::from([(state("Old"), [(time, active_at as f64)].into())]);
+    let logged = Scrapes::from([
+        (state("Old"), [(time, active_at as f64)].into()),
+        (Labels::from_pairs([("__name__", "former:rule")]), [(time, 1.0)].into()),
+    ]);
     scrapes::push(&thanos.url(), &logged, TimeRange::new(time, time)).await.unwrap();
     thanos.kill().await.unwrap();
     let inbox = Inbox::start(None).await.unwrap();
@@ -300,9 +303,15 @@ async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store() {
         format!("--alertmanagers.url={}", inbox.url),
         "--label=ruler=\"global\"".to_owned(),
     ];
-    let _ruler = start(dir.path(), "rule", &flags).await;
+    let ruler = start(dir.path(), "rule", &flags).await;
     until("the alert is sent", async || !inbox.named("Old").is_empty()).await;
     assert_eq!(inbox.named("Old")[0].starts_at / 1_000, active_at + HOUR / 1_000);
+
+    // Only the metrics on the volume are missing.
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", ruler.grpc)]).await;
+    let is_missed = |answer: &Answer| answer.warnings().concat().contains("only in the bucket");
+    query.until("former:rule", &[], "a warning", is_missed).await.unwrap();
+    query.until("up", &[], "a complete answer", Answer::is_complete).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -159,7 +159,7 @@ impl Fanout {
         if let Some(until) = matching.unserved.filter(|_| run.is_outermost) {
             let text = format!(
                 "pushed samples until {} are only in the bucket, and no endpoint serves their blocks; wait until the stores have listed \
-                 the bucket, or run 'farview store' without --max-time on the bucket of the receivers, whose --tsdb.retention has no effect",
+                 the bucket, or run 'farview store' without --max-time on the bucket of the receivers or rulers, whose --tsdb.retention has no effect",
                 farview_model::time::rfc3339_seconds(until)
             );
             if strict {

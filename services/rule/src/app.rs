@@ -224,9 +224,10 @@ impl farview_bootstrap::App for App {
         };
         // Relabelling may remove external labels, and add others.
         let stored = destinations.iter().find_map(|(_, destination)| destination.stored_labels(&progress));
+        let volume = membership.inherited.clone().map(|state| Volume::new(config.results.data_dir.clone(), state));
         let history = History {
             recent: journal.clone().zip(store.clone()).map(recent),
-            volume: membership.inherited.clone().map(|state| Volume { folder: config.results.data_dir.clone(), state }),
+            volume: volume.clone(),
             client: Arc::clone(&client),
             external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
             added: Default::default(),
@@ -277,7 +278,6 @@ impl farview_bootstrap::App for App {
         });
         let (files, shards) = (RuleFiles { patterns: rules.files.clone(), defaults }, membership.shards.clone());
         let bucket_id = membership.bucket_id;
-        let inherited = membership.inherited.clone();
         let manager = Manager::new(Arc::clone(&shared), files, membership).await?;
 
         let (board, files, name) = (manager.board(), manager.files_status(), shards.info().member);
@@ -302,7 +302,7 @@ impl farview_bootstrap::App for App {
             Api { board: manager.board(), reloads: requests, external: external.clone(), member: shards.info().member };
         let mut grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(InfoServer::new(RulerInfo {
-                inherited,
+                volume,
                 journal: journal.clone(),
                 shards: shards.clone(),
                 external,

@@ -5,7 +5,7 @@
 use super::Endpoint;
 use crate::ledger::{Api, EndpointCriteria, Ledger, Missing};
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{Component, EndpointInfo, Role};
+use farview_storeapi::{Component, EndpointInfo, Inherited, Role};
 
 /// Returns the time until which matching samples are not served, in ms.
 pub(super) fn until(
@@ -41,13 +41,27 @@ pub(super) fn until(
         let served = stores.map(|store| store.range().maxt).max().unwrap_or(i64::MIN);
         (served < newest).then(|| TimeRange::new(served + 1, in_blocks.maxt))
     });
-    // The volume of a ruler may have the results of rules that no longer exist, so its metric names do not count.
-    let inherited = announced().filter_map(|member| {
+    let inherited = announced().filter(|member| criteria.may_select(&member.metric_names)).filter_map(|member| {
         let inherited = member.shards.as_ref()?.inherited.as_ref()?;
         inherited.label_sets.iter().find(|set| criteria.may_match(set))?;
-        (!announced().any(|other| inherited.is_served_by(other, member.bucket_id))).then_some(inherited.times)
+        let is_served = announced().any(|other| inherited.is_served_by(other, member.bucket_id));
+        let mut live = all.iter().filter_map(|endpoint| Some(&endpoint.live.as_ref()?.identity));
+        let has_replica = member.role() == Role::Rule && live.any(|other| is_ruler_with(other, inherited, criteria));
+        (!is_served && !has_replica).then_some(inherited.times)
     });
     unserved.chain(inherited).filter(|range| range.overlaps(criteria.range)).map(|range| range.maxt).max()
+}
+
+/// Reports whether an endpoint is a ruler of Thanos that has, as a replica, the requested results on the volume of another one. With a
+/// warning, all of its rules would fail.
+fn is_ruler_with(endpoint: &EndpointInfo, inherited: &Inherited, criteria: &EndpointCriteria<'_>) -> bool {
+    let shared = |set: &Labels| set.without(|name| criteria.replica_labels.iter().any(|label| label == name));
+    let is_replica = |own: &Labels| endpoint.label_sets.iter().any(|set| shared(set) == shared(own));
+    let needed_from = criteria.range.mint.max(inherited.times.mint);
+    endpoint.role() == Role::Rule
+        && endpoint.version.is_empty()
+        && inherited.label_sets.iter().all(is_replica)
+        && endpoint.store.as_ref().is_some_and(|store| store.range.mint <= needed_from)
 }
 
 /// Returns a label that series had with Thanos and have lost at the takeover, if a request reads both times and does not join them.
@@ -94,4 +108,39 @@ fn may_be_of(block: &Labels, receiver: &EndpointInfo, common: &Labels) -> bool {
         |stream: &Labels| stream.iter().any(|(name, _)| common.get(name).is_none() && block.get(name).is_some());
     common.iter().all(|(name, value)| block.get(name).is_none_or(|own| own == value))
         && streams.next().is_none_or(has_tenant)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use farview_storeapi::StoreInfo;
+
+    #[test]
+    fn only_a_replica_with_the_requested_times_stands_in_for_the_volume_of_a_ruler() {
+        let labels = |ruler, replica| vec![Labels::from_pairs([("replica", replica), ("ruler", ruler)])];
+        let inherited = Inherited { label_sets: labels("global", "a"), times: TimeRange::new(0, 900), uploaded: 0 };
+        let replica_labels = ["replica".to_owned()];
+        let criteria = EndpointCriteria {
+            replica_labels: &replica_labels,
+            range: TimeRange::new(500, 1_000),
+            ..EndpointCriteria::ALL
+        };
+        let stands_in = |ruler, mint: Option<i64>| {
+            let store = mint.map(|mint| StoreInfo {
+                range: TimeRange::new(mint, i64::MAX),
+                supports_sharding: true,
+                supports_without_replica_labels: true,
+                tsdbs: Vec::new(),
+            });
+            let info = EndpointInfo {
+                component: "rule".to_owned(),
+                label_sets: labels(ruler, "b"),
+                store,
+                ..EndpointInfo::default()
+            };
+            is_ruler_with(&info, &inherited, &criteria)
+        };
+        assert!(stands_in("global", Some(500)));
+        assert!(!stands_in("global", Some(501)) && !stands_in("global", None) && !stands_in("other", Some(0)));
+    }
 }

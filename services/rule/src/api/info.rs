@@ -1,6 +1,7 @@
 //! The Info API: announces the rules and their results.
 
 use crate::results::history::written_names;
+use crate::results::volume::Volume;
 use crate::status::{Board, Health};
 use farview_journal::{Journal, JournalTimeline, window_of};
 use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
@@ -31,8 +32,8 @@ pub(crate) struct RulerInfo {
     pub(crate) external: Labels,
     pub(crate) instance_id: String,
     pub(crate) bucket_id: u64,
-    /// See [`farview_member::Membership::inherited`].
-    pub(crate) inherited: farview_member::Inheritance,
+    /// `None` unless Thanos has left results in `--data-dir`.
+    pub(crate) volume: Option<Volume>,
     /// `--farview.rule-catch-up`, in ms.
     pub(crate) catch_up: i64,
     pub(crate) board: watch::Receiver<Arc<Board>>,
@@ -71,7 +72,8 @@ impl RulerInfo {
         all
     }
 
-    /// Returns the names of all metrics that the rules write or that are in memory, so that a query for others does not miss this ruler.
+    /// Returns the names of all metrics that the rules write or that are in memory or on the volume, so that a query for others does not miss
+    /// this ruler.
     fn metric_names(&self, journal: &Journal, board: &Board) -> Vec<String> {
         let (mut stored, slots) = (self.stored_names.lock(), journal.slots());
         stored.take_if(|(time, known, _)| time.elapsed() > NAMES_INTERVAL || *known != slots);
@@ -83,6 +85,10 @@ impl RulerInfo {
         });
         let mut names = written_names(board);
         names.extend(stored.iter().map(String::as_str));
+        if let Some(volume) = &self.volume {
+            let Some(inherited) = volume.metric_names() else { return Vec::new() };
+            names.extend(inherited.iter().map(String::as_str));
+        }
         if names.len() > MAX_NAMES { Vec::new() } else { names.into_iter().map(str::to_owned).collect() }
     }
 }
@@ -93,7 +99,7 @@ impl Info for RulerInfo {
         let mut shards = self.shards.info();
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
-        shards.inherited = self.inherited.as_ref().map(|state| state.borrow().clone());
+        shards.inherited = self.volume.as_ref().map(Volume::state);
         let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {
             label_sets: vec![self.external.clone()],

@@ -2,30 +2,60 @@
 //! late for the firing alerts.
 
 use farview_localblock::{BlockMeta, LocalBlock};
-use farview_model::{Matcher, Samples, TimeRange};
+use farview_model::{METRIC_NAME, Matcher, Samples, TimeRange};
 use farview_rules::Sample;
 use farview_series::{DedupFunc, SeriesReader};
 use farview_storeapi::Inherited;
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
 use tokio::sync::watch;
 
+#[derive(Clone)]
 pub(crate) struct Volume {
-    pub(crate) folder: PathBuf,
+    folder: PathBuf,
     /// See [`farview_member::Membership::inherited`].
-    pub(crate) state: watch::Receiver<Inherited>,
+    state: watch::Receiver<Inherited>,
+    names: Arc<OnceLock<BTreeSet<String>>>,
 }
 
 impl Volume {
-    /// Returns the last sample in the range that each block has of a series. Returns `None` until the write-ahead log is in a block too.
+    pub(crate) fn new(folder: PathBuf, state: watch::Receiver<Inherited>) -> Self {
+        Self { folder, state, names: Arc::default() }
+    }
+
+    pub(crate) fn state(&self) -> Inherited {
+        self.state.borrow().clone()
+    }
+
+    /// Returns whether the write-ahead log is in a block too.
+    fn is_recovered(&self) -> bool {
+        self.state.has_changed().unwrap_or(true)
+    }
+
+    fn blocks(&self, range: TimeRange) -> impl Iterator<Item = PathBuf> {
+        let folders = std::fs::read_dir(&self.folder).into_iter().flatten().flatten().map(|entry| entry.path());
+        folders.filter(move |folder| BlockMeta::read(folder).is_ok_and(|meta| meta.range().overlaps(range)))
+    }
+
+    /// Returns the names of its metrics, which may be from rules that no longer exist. Returns `None` as long as they are unknown.
+    pub(crate) fn metric_names(&self) -> Option<&BTreeSet<String>> {
+        let read = || {
+            let mut names = BTreeSet::new();
+            for block in self.blocks(TimeRange::ALL).filter_map(|folder| LocalBlock::open_of_prometheus(&folder).ok()) {
+                names.extend(block.postings().values(METRIC_NAME).map(|entry| entry.value.to_owned()));
+            }
+            names
+        };
+        self.is_recovered().then(|| self.names.get_or_init(read))
+    }
+
+    /// Returns the last sample in the range that each block has of a series. Returns `None` as long as they are unknown.
     pub(crate) async fn latest(&self, matchers: Vec<Matcher>, range: TimeRange) -> Option<Vec<Sample>> {
-        if !self.state.has_changed().unwrap_or(true) {
-            return None;
-        }
-        let folder = self.folder.clone();
+        let this = self.is_recovered().then(|| self.clone())?;
         let read_all = move || {
             let mut found = Vec::new();
-            let blocks = std::fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.path());
-            for block in blocks.filter(|block| BlockMeta::read(block).is_ok_and(|meta| meta.range().overlaps(range))) {
+            for block in this.blocks(range) {
                 if let Err(error) = read(&block, &matchers, range, &mut found) {
                     tracing::error!(%error, "cannot restore the alerts in a block of Thanos");
                 }
