@@ -47,7 +47,7 @@ pub struct Journal {
     /// Held while the blocks of a cut are written.
     pub(crate) cutting: Mutex<()>,
     pub(crate) opening: Opening,
-    /// The last time at which records were added that no [view](farview_head::View) can hide, in Unix ms.
+    /// The latest acknowledgement of the records in memory that no [view](farview_head::View) can hide, in Unix ms.
     pub(crate) added_unhidden: AtomicI64,
 }
 

@@ -134,7 +134,9 @@ impl Journal {
         let head = Arc::clone(&self.head);
         let write = acknowledged.filter(|_| self.timing.isolates_writes).map(Write::new);
         if write.is_none() {
-            self.added_unhidden.store(local_now(), Ordering::Release);
+            // Other members date a write at the end of the second in which it is acknowledged, and that can be after this read.
+            const LATEST_ACKNOWLEDGEMENT: i64 = 2_000;
+            self.added_unhidden.store(local_now() + LATEST_ACKNOWLEDGEMENT, Ordering::Release);
         }
         let add = move || {
             let conflicts = head.add_write(cut, &records, slots, write.as_ref());

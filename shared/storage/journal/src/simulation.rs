@@ -263,6 +263,7 @@ async fn old_objects_are_deleted_and_new_members_do_without_them() {
 
 #[tokio::test(start_paused = true)]
 async fn a_member_knows_when_it_shows_other_writes_than_the_view_has() {
+    let before = crate::timing::local_now();
     let (world, _process) = single().await;
     sleep(Duration::from_secs(2)).await;
     let member = world.member(0).unwrap();
@@ -270,6 +271,7 @@ async fn a_member_knows_when_it_shows_other_writes_than_the_view_has() {
     let added = member.added_unhidden.load(Ordering::Acquire);
     let is_exact = |began, now| member.shows_exactly(View::new(began, began, false), &member.progress(), now);
     assert!(!is_exact(added + 1_999, added + 1_999), "it cannot hide the last write");
+    assert!(added >= before + 1_000, "the others hide a write until the end of its second");
     assert!(is_exact(added + 2_000, added + 2_000));
     assert!(!is_exact(added + 2_000, added + 20_000), "it has forgotten which writes to hide");
     world.lock().is_away = true;
