@@ -438,3 +438,33 @@ async fn an_alert_does_not_end_while_the_query_in_its_label_lacks_data() {
     arrival(&inbox, "Owned", now(), |alert| is_owned(alert) && alert.annotations["missing_data"].is_string()).await;
     assert!(inbox.named("Owned").iter().filter(|alert| is_owned(alert)).all(Received::is_firing));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_the_rules_during_an_outage_ends_no_alert_and_loses_no_incident() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = |team: &str, range: &str, name: &str| {
+        let down = serde_json::json!({"alert": "Down", "expr": format!("last_over_time(up[{range}]) == 0"), "labels": {"team": team}});
+        let incident = serde_json::json!({"alert": name, "expr": "last_over_time(flag[2s]) == 0"});
+        let tick = serde_json::json!({"alert": "Tick", "expr": "count_values('period', floor(vector(time()) / 4))"});
+        serde_json::json!({"groups": [{"name": "a", "rules": [down, incident, tick]}]}).to_string()
+    };
+    let ruler = ruler_over(&all, dir, &rules("old", "1h", "Incident"), &inbox).await;
+    arrival(&inbox, "Down", 0, Received::is_firing).await;
+    let incident = now();
+    next_tick(&inbox).await;
+    std::fs::write(dir.join("first.rules"), rules("new", "2m", "Renamed")).unwrap();
+    let reload = farview_integration::process::http().post(format!("{}/-/reload", ruler.url()));
+    reload.send().await.unwrap().error_for_status().unwrap();
+    next_tick(&inbox).await;
+    arrival(&inbox, "Down", now(), |alert| alert.is_firing() && alert.labels["team"] == "old").await;
+
+    push_zeros(&url, &[("flag", "west")], vec![incident]).await;
+    let backlog = Vec::from_iter((-10..10).map(|minutes| incident + minutes * 60_000));
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
+    arrival(&inbox, "Renamed", incident, |alert| alert.starts_at < incident + 2_000).await;
+    arrival(&inbox, "Down", incident, |alert| alert.is_firing() && alert.labels["team"] == "new").await;
+    arrival(&inbox, "Down", incident, |alert| !alert.is_firing() && alert.labels["team"] == "old").await;
+}

@@ -128,11 +128,17 @@ impl RuleRun {
         *self = Self { number, plan, status, ..Self::new(Arc::clone(self.state.rule())) };
     }
 
-    /// Takes the place of a rule with the same name and other labels. The old series end when the new ones begin.
+    /// Takes the place of a rule with the same name and other labels. The old series end when the new ones begin. So do the old alerts
+    /// whose data are missing, because the new ones cannot begin.
     pub(crate) fn replace(&mut self, old: &Self) {
         self.state.add_series(old.state.series().iter().cloned());
         if self.cursor().is_none() && old.cursor().is_some() {
             (self.status.lock().cursor, self.new_since) = (old.cursor(), None);
+            if self.state.rule().alerting.is_some() && old.state.rule().alerting.is_some() {
+                self.state.adopt(old.state.alerts().filter(|alert| old.affected.affects(&alert.labels)));
+                (self.gaps, self.affected) = (old.gaps.clone(), old.affected.clone());
+                self.affected_by_query = old.affected_by_query.clone();
+            }
         }
     }
 
@@ -272,6 +278,7 @@ impl RuleRun {
         self.forget(&returned);
         scope.metrics.with_warnings.inc_by(has_warnings.into());
         let is_late = !pass.may_catch_up || self.is_due(group.schedule.previous(t));
+        self.add_outage_so_far(scope, t, &lacks, &affected);
         let applied = self.apply(scope, t, result, &affected, false).await;
         self.plan_resend(scope, t, applied.is_ok(), is_late);
         let unseen = inputs::unseen(scope, self.number, t);
@@ -292,6 +299,18 @@ impl RuleRun {
             }
         }
         Ok(Step::Done(applied.unwrap_or(0)))
+    }
+
+    /// Gives a new alerting rule a gap for the times before `t` at which its data were already missing. It may be a rule that was renamed or
+    /// moved, whose incidents in the outage nobody else sends.
+    fn add_outage_so_far(&mut self, scope: &Scope, t: i64, lacks: &[MissingInput], affected: &AffectedResults) {
+        let is_new = self.first_time.is_none() && !self.is_taken_over && self.gaps.is_empty();
+        let since = lacks.iter().filter_map(|lack| Some(lack.endpoint.as_ref()?.since)).min();
+        if let Some(since) = since.filter(|_| is_new && self.state.rule().alerting.is_some()) {
+            let schedule = scope.group().schedule;
+            let first = schedule.next(since.max(t - scope.shared.catch_up));
+            self.add_gap(scope, Gap::new(first, schedule.previous(t), affected.clone()));
+        }
     }
 
     /// Sets the time at which the firing alerts are sent without an evaluation. `is_late` tells that times before `t` were missed.

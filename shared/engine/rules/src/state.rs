@@ -121,6 +121,12 @@ impl RuleState {
         self.series.dedup();
     }
 
+    /// Adds the firing ones of the alerts of another rule. They go on until an evaluation ends them.
+    pub fn adopt<'a>(&mut self, alerts: impl Iterator<Item = &'a Alert>) {
+        let firing = alerts.filter(|alert| alert.state == AlertState::Firing);
+        self.alerts.extend(firing.map(|alert| (alert.labels.clone(), alert.clone())));
+    }
+
     /// Applies the result of the rule's query. `query` evaluates the queries of templates, once for each text.
     ///
     /// # Errors
