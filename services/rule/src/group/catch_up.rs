@@ -96,8 +96,10 @@ impl RuleRun {
             if aborts && !lacks.is_empty() {
                 return CatchUpOutcome::Incomplete;
             }
+            let affected = self.affected_by(scope, &lacks);
+            self.add_outage_so_far(scope, time, &lacks, &affected);
             // The status shows only the error of the current time.
-            drop(self.apply(scope, time, result, &self.affected_by(scope, &lacks), true).await);
+            drop(self.apply(scope, time, result, &affected, true).await);
             scope.shared.metrics.caught_up.inc();
         }
         CatchUpOutcome::Done

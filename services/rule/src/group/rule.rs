@@ -134,9 +134,11 @@ impl RuleRun {
         self.state.add_series(old.state.series().iter().cloned());
         if self.cursor().is_none() && old.cursor().is_some() {
             (self.status.lock().cursor, self.new_since) = (old.cursor(), None);
+            // A recording rule would fill the gaps with new series, beside the old ones that are still visible.
             if self.state.rule().alerting.is_some() && old.state.rule().alerting.is_some() {
                 self.state.adopt(old.state.alerts().filter(|alert| old.affected.affects(&alert.labels)));
-                (self.gaps, self.affected) = (old.gaps.clone(), old.affected.clone());
+                self.gaps = old.gaps.clone();
+                self.affected = old.affected.clone();
                 self.affected_by_query = old.affected_by_query.clone();
             }
         }
@@ -301,11 +303,17 @@ impl RuleRun {
         Ok(Step::Done(applied.unwrap_or(0)))
     }
 
-    /// Gives a new alerting rule a gap for the times before `t` at which its data were already missing. It may be a rule that was renamed or
-    /// moved, whose incidents in the outage nobody else sends.
-    fn add_outage_so_far(&mut self, scope: &Scope, t: i64, lacks: &[MissingInput], affected: &AffectedResults) {
-        let is_new = self.first_time.is_none() && !self.is_taken_over && self.gaps.is_empty();
+    /// Gives an alerting rule at its first evaluation a gap for the times before `t` at which its data were already missing. It may be a rule
+    /// that was renamed or moved, whose incidents in the outage nobody else sends.
+    pub(super) fn add_outage_so_far(
+        &mut self,
+        scope: &Scope,
+        t: i64,
+        lacks: &[MissingInput],
+        affected: &AffectedResults,
+    ) {
         let since = lacks.iter().filter_map(|lack| Some(lack.endpoint.as_ref()?.since)).min();
+        let is_new = self.first_time.is_none() && self.gaps.is_empty();
         if let Some(since) = since.filter(|_| is_new && self.state.rule().alerting.is_some()) {
             let schedule = scope.group().schedule;
             let first = schedule.next(since.max(t - scope.shared.catch_up));
