@@ -109,7 +109,8 @@ impl RuleRun {
 
     /// Finds out what is not stored about the last evaluation of another process: the series that need stale markers, and the annotations of alerts.
     pub(super) async fn repeat_last_evaluation(&mut self, scope: &Scope) {
-        let (rule, cursor) = (Arc::clone(self.state.rule()), self.cursor().unwrap_or(0));
+        let rule = self.replaced.take().unwrap_or_else(|| Arc::clone(self.state.rule()));
+        let cursor = self.cursor().unwrap_or(0);
         let times = match &rule.alerting {
             None => [cursor].into(),
             Some(alerting) if alerting.annotations.is_empty() => [].into(),

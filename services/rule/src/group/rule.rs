@@ -80,6 +80,8 @@ pub(crate) struct RuleRun {
     pub(super) first_time: Option<i64>,
     /// Whether another process has made the last evaluation, so that the state lacks what is not stored.
     pub(super) is_taken_over: bool,
+    /// The recording rule whose place it has taken before that was evaluated. The last results of the other process have its labels.
+    pub(super) replaced: Option<Arc<Rule>>,
     /// Whether it has begun without the journal.
     pub(super) is_rebuilt: bool,
     pub(super) rebuild: Option<Box<Rebuild>>,
@@ -111,6 +113,7 @@ impl RuleRun {
             new_since: Some(now()),
             first_time: None,
             is_taken_over: false,
+            replaced: None,
             is_rebuilt: false,
             rebuild: None,
             holds_alerts: false,
@@ -132,6 +135,11 @@ impl RuleRun {
     /// whose data are missing, because the new ones cannot begin.
     pub(crate) fn replace(&mut self, old: &Self) {
         self.state.add_series(old.state.series().iter().cloned());
+        let is_recording = self.state.rule().alerting.is_none() && old.state.rule().alerting.is_none();
+        if is_recording && self.cursor().is_none() && old.first_time.is_none() {
+            self.replaced = old.replaced.clone().or_else(|| Some(Arc::clone(old.state.rule())));
+            self.is_taken_over = old.is_taken_over;
+        }
         if self.cursor().is_none() && old.cursor().is_some() {
             (self.status.lock().cursor, self.new_since) = (old.cursor(), None);
             // A recording rule would fill the gaps with new series, beside the old ones that are still visible.
