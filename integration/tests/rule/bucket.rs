@@ -108,6 +108,23 @@ async fn silent_cluster(dir: &std::path::Path) -> (Farview, String) {
     (all, url)
 }
 
+/// Starts one of several rulers that differ in their label `ruler`. `rules` are those of its only group.
+async fn numbered_ruler(
+    dir: &std::path::Path,
+    number: usize,
+    rules: &str,
+    query: std::net::SocketAddr,
+    inbox: &Inbox,
+) -> Farview {
+    let mut args = rule_arguments(dir, &format!("groups: [{{name: only, rules: [{rules}]}}]"), inbox);
+    args.extend([
+        format!("--query={query}"),
+        format!("--data-dir={}/data", dir.display()),
+        format!("--label=ruler=\"{number}\""),
+    ]);
+    start(dir, "rule", addresses(), &args).await
+}
+
 /// Starts a ruler with its journal in a folder.
 async fn ruler_over(query: &Farview, dir: &std::path::Path, rules: &str, inbox: &Inbox) -> Farview {
     let mut args = rule_arguments(dir, rules, inbox);
@@ -237,16 +254,8 @@ async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
     let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
     let inbox = Inbox::start(None).await.unwrap();
     let of_query = addresses();
-    let ruler = async |number: usize, rule: &str| {
-        let dir = dirs[number].path();
-        let mut args = rule_arguments(dir, &format!("groups: [{{name: only, rules: [{rule}]}}]"), &inbox);
-        args.extend([
-            format!("--query={}", of_query.0),
-            format!("--data-dir={}/data", dir.display()),
-            format!("--label=ruler=\"{number}\""),
-        ]);
-        start(dir, "rule", addresses(), &args).await
-    };
+    let ruler =
+        async |number: usize, rules: &str| numbered_ruler(dirs[number].path(), number, rules, of_query.0, &inbox).await;
     let mut rulers = [
         ruler(0, "{record: level, expr: vector(1)}").await,
         ruler(1, "{record: total, expr: sum(level)}").await,
@@ -417,16 +426,8 @@ async fn an_alert_does_not_end_while_the_query_in_its_label_lacks_data() {
     let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
     let inbox = Inbox::start(None).await.unwrap();
     let of_query = addresses();
-    let ruler = async |number: usize, rules: &str| {
-        let dir = dirs[number].path();
-        let mut args = rule_arguments(dir, &format!("groups: [{{name: only, rules: [{rules}]}}]"), &inbox);
-        args.extend([
-            format!("--query={}", of_query.0),
-            format!("--data-dir={}/data", dir.display()),
-            format!("--label=ruler=\"{number}\""),
-        ]);
-        start(dir, "rule", addresses(), &args).await
-    };
+    let ruler =
+        async |number: usize, rules: &str| numbered_ruler(dirs[number].path(), number, rules, of_query.0, &inbox).await;
     let alerts =
         r#"{alert: Owned, expr: vector(1), labels: {team: '{{ range query "owner" }}{{ .Labels.team }}{{ end }}'}}"#;
     let mut rulers = [ruler(0, "{record: owner, expr: vector(1), labels: {team: db}}").await, ruler(1, alerts).await];
