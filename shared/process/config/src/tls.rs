@@ -14,6 +14,7 @@
 
 mod files;
 mod reload;
+mod trusted;
 mod verify;
 
 pub use files::{ClientAuth, Pem, TlsClientFiles, TlsClientSection, TlsServerFiles, TlsVersion};

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use rustls::client::WebPkiServerVerifier;
 use rustls::crypto::{CryptoProvider, aws_lc_rs};
 use rustls::server::WebPkiClientVerifier;
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use serde::Deserialize;
 
-use super::verify::{ClientVerifier, ServerVerifier, Trusted};
+use super::trusted::{Trusted, parsed};
+use super::verify::{ClientVerifier, ServerVerifier};
 use crate::{Error, Secret};
 
 /// The minimum TLS version. TLS 1.0 and 1.1 are insecure and not supported; configurations that ask for them get 1.2.
@@ -253,8 +255,7 @@ impl TlsServerFiles {
                 names: self.client_names.clone(),
             })),
         };
-        let (chain, key) = pair(&self.cert, &self.key)?;
-        let mut config = builder.with_single_cert(chain, key).map_err(|e| tls(&self.cert, e))?;
+        let mut config = builder.with_cert_resolver(pair(&self.cert, &self.key)?);
         config.alpn_protocols.clone_from(&self.alpn);
         Ok(config)
     }
@@ -315,10 +316,7 @@ impl TlsClientFiles {
             ServerVerifier { provider, name: name.transpose()?, any_name: self.any_name, authorities, trusted };
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match (&self.cert, &self.key) {
-            (Some(cert), Some(key)) => {
-                let (chain, key) = pair(cert, key)?;
-                builder.with_client_auth_cert(chain, key).map_err(|e| tls(cert, e))?
-            }
+            (Some(cert), Some(key)) => builder.with_client_cert_resolver(pair(cert, key)?),
             (None, None) => builder.with_no_client_auth(),
             _ => return Err(Error::Inconsistent("a client certificate and its key must be given together".to_owned())),
         };
@@ -340,10 +338,16 @@ pub(super) fn tls(what: impl ToString, reason: impl ToString) -> Error {
     Error::Tls { what: what.to_string(), reason: reason.to_string() }
 }
 
-fn pair(cert: &Pem, key: &Pem) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), Error> {
+/// Reads a certificate and its key. rustls would compare them too, but it cannot read X.509 version 1.
+fn pair(cert: &Pem, key: &Pem) -> Result<Arc<SingleCertAndKey>, Error> {
     let chain = cert.certificates()?;
-    let key = PrivateKeyDer::from_pem_slice(&key.read()?).map_err(|e| tls(key, e))?;
-    Ok((chain, key))
+    let private = PrivateKeyDer::from_pem_slice(&key.read()?).map_err(|e| tls(key, e))?;
+    let signer = aws_lc_rs::sign::any_supported_type(&private).map_err(|e| tls(key, e))?;
+    let first = chain.first().map(parsed).transpose().map_err(|e| tls(cert, e))?;
+    if first.zip(signer.public_key()).is_some_and(|(first, public)| first.public_key().raw != public.as_ref()) {
+        return Err(tls(cert, rustls::Error::from(rustls::InconsistentKeys::KeyMismatch)));
+    }
+    Ok(Arc::new(CertifiedKey::new(chain, signer).into()))
 }
 
 fn roots(ca: &Pem, certificates: &[CertificateDer<'static>]) -> Result<RootCertStore, Error> {

@@ -1,7 +1,8 @@
 use std::path::Path;
 use std::sync::Arc;
 
-use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
+use base64::Engine;
+use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair, SigningKey};
 use rustls::{ClientConfig, ClientConnection, ServerConfig, ServerConnection};
 use rustls_pki_types::ServerName;
 use tempfile::TempDir;
@@ -158,6 +159,125 @@ fn explicitly_trusted_certificates_can_be_self_signed() {
     assert!(handshake_with("elsewhere", Arc::new(client), Arc::new(files)).unwrap_err().contains("elsewhere"));
     own("server", 2001);
     assert!(handshake_with_files(&trusts("server"), &mutual("client")).unwrap_err().to_lowercase().contains("expired"));
+}
+
+/// Returns a DER value with a tag.
+fn der(tag: u8, content: &[u8]) -> Vec<u8> {
+    let length = match u16::try_from(content.len()).unwrap().to_be_bytes() {
+        [0, short @ 0..128] => vec![short],
+        [0, low] => vec![0x81, low],
+        [high, low] => vec![0x82, high, low],
+    };
+    [&[tag], &length[..], content].concat()
+}
+
+/// Returns a certificate of X.509 version 1 in PEM. It names `issuer`, and has the signature of `signer`.
+fn of_version_1(key: &KeyPair, issuer: &Ca, signer: &Ca, year: i32) -> String {
+    const ECDSA_WITH_SHA256: &[u8] = b"\x30\x0a\x06\x08\x2a\x86\x48\xce\x3d\x04\x03\x02";
+    let model = CertificateParams::default().signed_by(key, issuer).unwrap();
+    let model = trusted::parsed(model.der()).unwrap();
+    let times = [der(0x17, b"000101000000Z"), der(0x17, format!("{:02}0101000000Z", year % 100).as_bytes())];
+    let validity = der(0x30, &times.concat());
+    let names = [model.issuer().as_raw(), &validity, model.subject().as_raw()].concat();
+    let signed = der(0x30, &[b"\x02\x01\x01", ECDSA_WITH_SHA256, &names, model.public_key().raw].concat());
+    let signature = der(0x03, &[vec![0], signer.key().sign(&signed).unwrap()].concat());
+    let certificate = der(0x30, &[&signed, ECDSA_WITH_SHA256, &signature].concat());
+    let text = base64::engine::general_purpose::STANDARD.encode(certificate);
+    format!("-----BEGIN CERTIFICATE-----\n{text}\n-----END CERTIFICATE-----\n")
+}
+
+/// Returns a certificate that `issuer` has signed. It is marked as an authority unless `change` says otherwise.
+fn authority(issuer: &Ca, change: impl Fn(&mut CertificateParams)) -> Ca {
+    let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    change(&mut params);
+    CertifiedIssuer::signed_by(params, KeyPair::generate().unwrap(), issuer).unwrap()
+}
+
+/// Returns whether a server that trusts `ca.crt` accepts a client, which must be the same in both versions of TLS.
+fn is_accepted(dir: &Path, chain: &str, key: &KeyPair) -> bool {
+    let text = |text: &str| Some(Pem::Text(crate::Secret::new(text)));
+    let client = TlsClientFiles {
+        cert: text(chain),
+        key: text(&key.serialize_pem()),
+        min_version: TlsVersion::V1_2,
+        ..client(dir)
+    };
+    let results = [false, true].map(|only_1_2| {
+        let client_ca = Some(dir.join("ca.crt").into());
+        let server = TlsServerFiles { client_ca, client_auth: ClientAuth::RequireAndVerify, only_1_2, ..server(dir) };
+        handshake_with_files(&client, &server)
+    });
+    assert_eq!(results[0].is_ok(), results[1].is_ok(), "{results:?}");
+    results[0].is_ok()
+}
+
+#[test]
+fn a_client_certificate_of_version_1_needs_a_valid_chain() {
+    let (dir, root) = setup();
+    let key = KeyPair::generate().unwrap();
+    let accepts = |chain: &str| is_accepted(dir.path(), chain, &key);
+    assert!(accepts(&of_version_1(&key, &root, &root, 2040)));
+    assert!(!accepts(&of_version_1(&key, &root, &root, 2001)));
+    assert!(!accepts(&of_version_1(&key, &root, &ca("first"), 2040)));
+
+    let accepts_below = |change: &dyn Fn(&mut CertificateParams)| {
+        let middle = authority(&root, change);
+        accepts(&(of_version_1(&key, &middle, &middle, 2040) + &middle.pem()))
+    };
+    assert!(accepts_below(&|_| {}));
+    assert!(!accepts_below(&|params| params.is_ca = IsCa::NoCa));
+    assert!(!accepts_below(&|params| params.is_ca = IsCa::ExplicitNoCa));
+    assert!(!accepts_below(&|params| params.not_after = rcgen::date_time_ymd(2001, 1, 1)));
+    assert!(!accepts_below(&|params| params.key_usages = vec![rcgen::KeyUsagePurpose::DigitalSignature]));
+    assert!(!accepts_below(&|params| {
+        let permitted_subtrees = vec![rcgen::GeneralSubtree::DnsName("example.com".to_owned())];
+        params.name_constraints = Some(rcgen::NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() });
+    }));
+
+    let last = authority(&root, |params| params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0)));
+    let middle = authority(&last, |_| {});
+    assert!(accepts(&(of_version_1(&key, &last, &last, 2040) + &last.pem())));
+    assert!(!accepts(&(of_version_1(&key, &middle, &middle, 2040) + &middle.pem() + &last.pem())));
+}
+
+#[test]
+fn a_client_needs_the_key_of_its_certificate_of_version_1() {
+    let (dir, root) = setup();
+    let dir = dir.path();
+    let cert = Pem::Text(crate::Secret::new(of_version_1(&KeyPair::generate().unwrap(), &root, &root, 2040)));
+    let key = Some(dir.join("client.key").into());
+    let files = TlsClientFiles { cert: Some(cert.clone()), key, min_version: TlsVersion::V1_2, ..client(dir) };
+    assert!(files.load().is_err());
+
+    let other = KeyPair::generate().unwrap().serialize_der().try_into().unwrap();
+    let signer = rustls::crypto::aws_lc_rs::sign::any_supported_type(&other).unwrap();
+    let mismatch = rustls::sign::CertifiedKey::new(cert.certificates().unwrap(), signer);
+    let mut config = TlsClientFiles { cert: None, key: None, ..files }.load().unwrap();
+    config.client_auth_cert_resolver = Arc::new(rustls::sign::SingleCertAndKey::from(mismatch));
+    for only_1_2 in [false, true] {
+        let client_ca = Some(dir.join("ca.crt").into());
+        let server = TlsServerFiles { client_ca, client_auth: ClientAuth::RequireAndVerify, only_1_2, ..server(dir) };
+        let error = handshake(Arc::new(config.clone()), Arc::new(server.load().unwrap())).unwrap_err();
+        assert!(error.starts_with("server: ") && error.contains("BadSignature"), "{error}");
+    }
+}
+
+#[test]
+fn a_signed_certificate_can_be_marked_as_an_authority() {
+    let (dir, root) = setup();
+    let dir = dir.path();
+    let accepts = |own: Ca| is_accepted(dir, &own.pem(), own.key());
+    assert!(accepts(authority(&root, |_| {})));
+    assert!(!accepts(authority(&ca("first"), |_| {})));
+    let for_servers =
+        authority(&root, |params| params.extended_key_usages = vec![rcgen::ExtendedKeyUsagePurpose::ServerAuth]);
+    std::fs::write(dir.join("server.crt"), for_servers.pem()).unwrap();
+    std::fs::write(dir.join("server.key"), for_servers.key().serialize_pem()).unwrap();
+    assert!(!accepts(for_servers));
+    let connect =
+        |name| handshake_with(name, Arc::new(client(dir).load().unwrap()), Arc::new(server(dir).load().unwrap()));
+    assert_eq!(["localhost", "elsewhere"].map(|name| connect(name).is_ok()), [true, false]);
 }
 
 #[test]

@@ -1,44 +1,20 @@
-//! Certificate verifiers that also accept explicitly trusted certificates.
-//!
-//! The verifiers of rustls reject a certificate that is its own CA, as created by `openssl req -x509`, even if the
-//! configuration lists it as trusted. Go, curl and OpenSSL accept it. These verifiers do the same: a certificate in the
-//! list of CAs is accepted if its name matches and it has not expired.
+//! The verifiers for the certificates of servers and clients. They accept what rustls or [`Trusted`] accepts.
 
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
-use rustls::crypto::{CryptoProvider, verify_tls12_signature, verify_tls13_signature};
+use rustls::crypto::{
+    CryptoProvider, verify_tls12_signature, verify_tls13_signature, verify_tls13_signature_with_raw_key,
+};
 use rustls::server::ParsedCertificate;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
 use x509_parser::extensions::GeneralName;
-use x509_parser::prelude::X509Certificate;
+use x509_parser::prelude::{X509Certificate, X509Version};
 
-/// Certificates that are trusted explicitly.
-#[derive(Debug, Default)]
-pub(super) struct Trusted(pub(super) Vec<CertificateDer<'static>>);
-
-impl Trusted {
-    /// Returns whether a certificate is in the list. Returns an error if it is, but has expired or is not valid yet.
-    fn has(&self, certificate: &CertificateDer<'_>, now: UnixTime) -> Result<bool, Error> {
-        if !self.0.iter().any(|trusted| trusted.as_ref() == certificate.as_ref()) {
-            return Ok(false);
-        }
-        let (now, parsed) = (i64::try_from(now.as_secs()).unwrap_or(i64::MAX), parsed(certificate)?);
-        match parsed.validity() {
-            validity if now < validity.not_before.timestamp() => Err(CertificateError::NotValidYet.into()),
-            validity if now > validity.not_after.timestamp() => Err(CertificateError::Expired.into()),
-            _ => Ok(true),
-        }
-    }
-}
-
-fn parsed<'a>(certificate: &'a CertificateDer<'_>) -> Result<X509Certificate<'a>, Error> {
-    let parsed = x509_parser::parse_x509_certificate(certificate).map_err(|_| CertificateError::BadEncoding)?;
-    Ok(parsed.1)
-}
+use super::trusted::{Peer, Trusted, is_signature_of, parsed};
 
 /// Verifies the certificate of a server. rustls checks separately that the peer owns the private key.
 #[derive(Debug)]
@@ -65,7 +41,7 @@ impl ServerCertVerifier for ServerVerifier {
         let Some(authorities) = &self.authorities else { return Ok(ServerCertVerified::assertion()) };
         let name = self.name.as_ref().unwrap_or(dialled);
         // rustls checks the name after the chain.
-        let verified = match self.trusted.has(certificate, now)? {
+        let verified = match self.trusted.accepts(Peer::Server, certificate, chain, now, &self.provider)? {
             true => verify_server_name(&ParsedCertificate::try_from(certificate)?, name),
             false => authorities.verify_server_cert(certificate, chain, name, ocsp, now).map(drop),
         };
@@ -130,7 +106,7 @@ impl ClientCertVerifier for ClientVerifier {
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
         if let Some(authorities) = &self.authorities
-            && !self.trusted.has(certificate, now)?
+            && !self.trusted.accepts(Peer::Client, certificate, chain, now, &self.provider)?
         {
             authorities.verify_client_cert(certificate, chain, now)?;
         }
@@ -146,7 +122,14 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, cert, signature, &self.provider.signature_verification_algorithms)
+        let supported = &self.provider.signature_verification_algorithms;
+        let Some(certificate) = of_version_1(cert) else {
+            return verify_tls12_signature(message, cert, signature, supported);
+        };
+        let mut of_scheme = supported.mapping.iter().filter(|(scheme, _)| *scheme == signature.scheme);
+        let is_valid =
+            of_scheme.any(|(_, algorithms)| is_signature_of(&certificate, algorithms, message, signature.signature()));
+        is_valid.then(HandshakeSignatureValid::assertion).ok_or(CertificateError::BadSignature.into())
     }
 
     fn verify_tls13_signature(
@@ -155,12 +138,23 @@ impl ClientCertVerifier for ClientVerifier {
         cert: &CertificateDer<'_>,
         signature: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, cert, signature, &self.provider.signature_verification_algorithms)
+        let supported = &self.provider.signature_verification_algorithms;
+        match of_version_1(cert) {
+            Some(old) => {
+                verify_tls13_signature_with_raw_key(message, &old.public_key().raw.into(), signature, supported)
+            }
+            None => verify_tls13_signature(message, cert, signature, supported),
+        }
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
         self.provider.signature_verification_algorithms.supported_schemes()
     }
+}
+
+/// Returns a certificate if it has X.509 version 1, which rustls cannot read.
+fn of_version_1<'a>(certificate: &'a CertificateDer<'_>) -> Option<X509Certificate<'a>> {
+    parsed(certificate).ok().filter(|parsed| parsed.version() == X509Version::V1)
 }
 
 /// Returns the subject alternative names of a certificate: DNS names, email addresses, IP addresses and URIs.
