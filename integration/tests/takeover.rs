@@ -197,6 +197,8 @@ async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the
         })
         .await
         .unwrap();
+    let findings = query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
+    assert!(findings.contains("Series have lost their label replica"), "{findings}");
 
     receiver.signal("TERM").await.unwrap();
     receiver.ended().await.unwrap();

@@ -409,6 +409,11 @@ impl Endpoints {
         self.matching(&criteria).missing
     }
 
+    /// See [`unserved::lost_label`].
+    pub(crate) fn lost_label(&self, replica_labels: &[String]) -> Option<String> {
+        unserved::lost_label(&self.all(), &EndpointCriteria { replica_labels, ..EndpointCriteria::ALL })
+    }
+
     /// Returns all data that are missing in this service and in the query services below it. Sends no requests.
     pub(crate) fn missing_data(&self, replica_labels: &[String]) -> Vec<MissingData> {
         let mut all: Vec<MissingData> = self.own_missing(replica_labels).iter().map(MissingData::from).collect();

@@ -72,7 +72,12 @@ fn own_facts(inquiry: &Inquiry, engine: &QueryEngine) {
         problem: one.problem,
         replica_answers: one.replica_answers,
     });
-    let query = facts::Query { missing: missing.collect(), costly: costly.collect(), ..facts::Query::default() };
+    let query = facts::Query {
+        missing: missing.collect(),
+        lost_label: endpoints.lost_label(&replica_labels),
+        costly: costly.collect(),
+        ..facts::Query::default()
+    };
     let files = endpoints.files().into_iter().filter_map(|(flag, status)| Some(format!("{flag}: {}", status.error?)));
     inquiry.own(|own| (own.query, own.invalid) = (Some(query), files.collect()));
 }

@@ -36,7 +36,16 @@ fn are_replicas(label: &str, a: Server<'_>, b: Server<'_>) -> bool {
 
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
-    for (query, _) in installation.queries() {
+    for (query, facts) in installation.queries() {
+        findings.extend(facts.lost_label.iter().map(|label| {
+            Finding::new(
+                Critical,
+                format!("Series have lost their label {label} when Farview replaced Thanos."),
+                "They count twice in the minutes after that. Queries over this time get a warning, or fail if they are strict.",
+                format!("Start the query service with `--query.replica-label={label}`."),
+            )
+            .in_flags_of(query)
+        }));
         let (known, mut groups) = (replica_labels(query), BTreeMap::<(String, Labels), Vec<Server<'_>>>::new());
         for server in installation.servers().filter(|(sidecar, _)| installation.reads(query, sidecar)) {
             let own = without(&server.1.labels, &known);
