@@ -134,7 +134,8 @@ pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
         let mut peers = lists.iter().filter(|other| label_count(other) == label_count(own));
         peers.all(|other| other.source.map(|source| &source.replica) == replica)
     };
-    let are_only: SmallVec<[bool; 4]> = lists.iter().map(is_only).collect();
+    let is_mixed = lists.windows(2).any(|pair| label_count(&pair[0]) != label_count(&pair[1]));
+    let are_only: SmallVec<[bool; 4]> = lists.iter().map(|own| is_mixed && is_only(own)).collect();
     for at in (0..lists.len()).rev() {
         let own = &lists[at];
         let Some((count, source)) = label_count(own).zip(own.source) else { continue };
