@@ -74,7 +74,12 @@ impl RulerInfo {
 
     /// Returns the names of all metrics that the rules write or that are in memory or on the volume, so that a query for others does not miss
     /// this ruler.
-    fn metric_names(&self, journal: &Journal, board: &Board) -> Vec<String> {
+    async fn metric_names(&self, journal: &Journal, board: &Board) -> Vec<String> {
+        let mut inherited = None;
+        if let Some(volume) = &self.volume {
+            let Some(names) = volume.metric_names().await else { return Vec::new() };
+            inherited = Some(names);
+        }
         let (mut stored, slots) = (self.stored_names.lock(), journal.slots());
         stored.take_if(|(time, known, _)| time.elapsed() > NAMES_INTERVAL || *known != slots);
         let (.., stored) = stored.get_or_insert_with(|| {
@@ -85,10 +90,7 @@ impl RulerInfo {
         });
         let mut names = written_names(board);
         names.extend(stored.iter().map(String::as_str));
-        if let Some(volume) = &self.volume {
-            let Some(inherited) = volume.metric_names() else { return Vec::new() };
-            names.extend(inherited.iter().map(String::as_str));
-        }
+        names.extend(inherited.into_iter().flatten().map(String::as_str));
         if names.len() > MAX_NAMES { Vec::new() } else { names.into_iter().map(str::to_owned).collect() }
     }
 }
@@ -118,7 +120,7 @@ impl Info for RulerInfo {
             info.label_sets
                 .extend(streams.iter().map(|stream| stream.external().clone()).filter(|l| *l != self.external));
             let board = Arc::clone(&self.board.borrow());
-            info.metric_names = self.metric_names(journal, &board);
+            info.metric_names = self.metric_names(journal, &board).await;
             let oldest = window_of(journal.now().saturating_sub(self.catch_up).saturating_sub(board.book.max_offset()));
             let range = TimeRange::new(journal.oldest_window().unwrap_or(oldest).min(oldest), i64::MAX);
             let held = TimeRange::new(journal.complete_from(), i64::MAX);

@@ -8,15 +8,15 @@ use farview_series::{DedupFunc, SeriesReader};
 use farview_storeapi::Inherited;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, OnceLock};
-use tokio::sync::watch;
+use std::sync::Arc;
+use tokio::sync::{OnceCell, watch};
 
 #[derive(Clone)]
 pub(crate) struct Volume {
     folder: PathBuf,
     /// See [`farview_member::Membership::inherited`].
     state: watch::Receiver<Inherited>,
-    names: Arc<OnceLock<BTreeSet<String>>>,
+    names: Arc<OnceCell<Option<BTreeSet<String>>>>,
 }
 
 impl Volume {
@@ -38,16 +38,18 @@ impl Volume {
         folders.filter(move |folder| BlockMeta::read(folder).is_ok_and(|meta| meta.range().overlaps(range)))
     }
 
-    /// Returns the names of its metrics, which may be from rules that no longer exist. Returns `None` as long as they are unknown.
-    pub(crate) fn metric_names(&self) -> Option<&BTreeSet<String>> {
-        let read = || {
+    /// Returns the names of its metrics, which may be from rules that no longer exist. Returns `None` if they are unknown.
+    pub(crate) async fn metric_names(&self) -> Option<&BTreeSet<String>> {
+        let this = self.is_recovered().then(|| self.clone())?;
+        let read = move || {
             let mut names = BTreeSet::new();
-            for block in self.blocks(TimeRange::ALL).filter_map(|folder| LocalBlock::open_of_prometheus(&folder).ok()) {
+            for folder in this.blocks(TimeRange::ALL) {
+                let block = LocalBlock::open_of_prometheus(&folder).ok()?;
                 names.extend(block.postings().values(METRIC_NAME).map(|entry| entry.value.to_owned()));
             }
-            names
+            Some(names)
         };
-        self.is_recovered().then(|| self.names.get_or_init(read))
+        self.names.get_or_init(|| farview_host::blocking(read)).await.as_ref()
     }
 
     /// Returns the last sample in the range that each block has of a series. Returns `None` as long as they are unknown.
