@@ -3,6 +3,7 @@
 use super::{addresses, arrival, assert_each_second, now, rule_arguments, start};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received, start_alertmanager_with};
+use farview_integration::process::Answer;
 use farview_model::{Labels, Series};
 use farview_testkit::s3::{Fault, S3Server};
 use farview_workload::remote_write::Request;
@@ -34,7 +35,7 @@ async fn empty_bucket(dir: &std::path::Path) -> S3Server {
 }
 
 /// Waits until an alert begins after now, and ends again.
-async fn next_tick(inbox: &Inbox) {
+pub(super) async fn next_tick(inbox: &Inbox) {
     let since = now();
     let began = arrival(inbox, "Tick", since, |alert| alert.starts_at > since).await;
     arrival(inbox, "Tick", since, |alert| alert.labels == began.labels && !alert.is_firing()).await;
@@ -89,7 +90,7 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
 }
 
 /// Sends a series for each pair of a metric and a cluster.
-async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Vec<i64>) {
+pub(super) async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Vec<i64>) {
     let series = names.iter().map(|(metric, cluster)| {
         let labels = Labels::from_pairs([("__name__", metric), ("cluster", cluster)]);
         Series { labels, values: vec![0.0; timestamps.len()], timestamps: timestamps.clone(), ..Series::default() }
@@ -100,7 +101,7 @@ async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Vec<i64>) {
 }
 
 /// Starts receivers and a query service over them. The cluster `west` sent its last samples ten minutes ago. Returns them with the URL for remote write.
-async fn silent_cluster(dir: &std::path::Path) -> (Farview, String) {
+pub(super) async fn silent_cluster(dir: &std::path::Path) -> (Farview, String) {
     let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
     let timestamps = Vec::from_iter((10..40).rev().map(|minutes| now() - minutes * 60_000));
     push_zeros(&url, &[("search_health", "logs"), ("up", "west")], timestamps).await;
@@ -126,7 +127,7 @@ async fn numbered_ruler(
 }
 
 /// Starts a ruler with its journal in a folder.
-async fn ruler_over(query: &Farview, dir: &std::path::Path, rules: &str, inbox: &Inbox) -> Farview {
+pub(super) async fn ruler_over(query: &Farview, dir: &std::path::Path, rules: &str, inbox: &Inbox) -> Farview {
     let mut args = rule_arguments(dir, rules, inbox);
     args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", dir.display())]);
     args.push("--label=ruler=\"global\"".to_owned());
@@ -224,7 +225,7 @@ async fn an_alert_on_pushed_samples_survives_a_restart_of_everything_without_the
         format!("--remote-write.address={address}"),
     ]);
     let mut all = start(dir, "all", addresses(), &args).await;
-    all.until("up", &[], "all services", farview_integration::process::Answer::is_complete).await.unwrap();
+    all.until("up", &[], "all services", Answer::is_complete).await.unwrap();
     push_zeros(&format!("http://{address}"), &[("up", "west")], vec![now()]).await;
     let before = arrival(&inbox, "Down", 0, Received::is_firing).await;
     let is_saved =
@@ -269,10 +270,7 @@ async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
     query.until("total", &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
     arrival(&inbox, "High", now(), |alert| alert.annotations["missing_data"].is_string()).await;
     rulers[0].restart().unwrap();
-    query
-        .until("total", &[], "the end of the warning", farview_integration::process::Answer::is_complete)
-        .await
-        .unwrap();
+    query.until("total", &[], "the end of the warning", Answer::is_complete).await.unwrap();
     assert!(inbox.named("High").iter().all(Received::is_firing));
 }
 
@@ -324,7 +322,7 @@ async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late() {
     let inbox = Inbox::start(None).await.unwrap();
     let rules = "groups: [{name: a, rules: [{alert: Incident, expr: 'last_over_time(flag[2s]) == 0'},
         {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
-    let _ruler = ruler_over(&all, dir, rules, &inbox).await;
+    let ruler = ruler_over(&all, dir, rules, &inbox).await;
     next_tick(&inbox).await;
     let incident = now();
     arrival(&inbox, "Tick", incident, |alert| alert.starts_at > incident + 32_000).await;
@@ -338,6 +336,11 @@ async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late() {
     let [alert, end, ..] = &inbox.named("Incident")[..] else { unreachable!() };
     assert!(end.ends_at >= alert.ends_at, "{end:?}");
     assert!((incident..incident + 2_000).contains(&alert.starts_at), "{alert:?}");
+
+    let query = start(dir, "query", addresses(), &[format!("--endpoint={}", ruler.grpc)]).await;
+    let seconds = "count_over_time(ALERTS{alertname='Incident', alertstate='firing'}[1h:1s])";
+    let is_complete = |answer: &Answer| answer.vector().first().is_some_and(|(_, count)| count == "2");
+    query.until(seconds, &[], "the incident in ALERTS", is_complete).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -438,34 +441,4 @@ async fn an_alert_does_not_end_while_the_query_in_its_label_lacks_data() {
     rulers[0].kill().await.unwrap();
     arrival(&inbox, "Owned", now(), |alert| is_owned(alert) && alert.annotations["missing_data"].is_string()).await;
     assert!(inbox.named("Owned").iter().filter(|alert| is_owned(alert)).all(Received::is_firing));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_change_of_the_rules_during_an_outage_ends_no_alert_and_loses_no_incident() {
-    let dir = tempfile::tempdir().unwrap();
-    let dir = dir.path();
-    let (all, url) = silent_cluster(dir).await;
-    let inbox = Inbox::start(None).await.unwrap();
-    let rules = |team: &str, range: &str, name: &str| {
-        let down = serde_json::json!({"alert": "Down", "expr": format!("last_over_time(up[{range}]) == 0"), "labels": {"team": team}});
-        let incident = serde_json::json!({"alert": name, "expr": "last_over_time(flag[2s]) == 0"});
-        let tick = serde_json::json!({"alert": "Tick", "expr": "count_values('period', floor(vector(time()) / 4))"});
-        serde_json::json!({"groups": [{"name": "a", "rules": [down, incident, tick]}]}).to_string()
-    };
-    let ruler = ruler_over(&all, dir, &rules("old", "1h", "Incident"), &inbox).await;
-    arrival(&inbox, "Down", 0, Received::is_firing).await;
-    let incident = now();
-    next_tick(&inbox).await;
-    std::fs::write(dir.join("first.rules"), rules("new", "2m", "Renamed")).unwrap();
-    let reload = farview_integration::process::http().post(format!("{}/-/reload", ruler.url()));
-    reload.send().await.unwrap().error_for_status().unwrap();
-    next_tick(&inbox).await;
-    arrival(&inbox, "Down", now(), |alert| alert.is_firing() && alert.labels["team"] == "old").await;
-
-    push_zeros(&url, &[("flag", "west")], vec![incident]).await;
-    let backlog = Vec::from_iter((-10..10).map(|minutes| incident + minutes * 60_000));
-    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
-    arrival(&inbox, "Renamed", incident, |alert| alert.starts_at < incident + 2_000).await;
-    arrival(&inbox, "Down", incident, |alert| alert.is_firing() && alert.labels["team"] == "new").await;
-    arrival(&inbox, "Down", incident, |alert| !alert.is_firing() && alert.labels["team"] == "old").await;
 }

@@ -59,6 +59,8 @@ async fn an_alert_on_a_recorded_series_survives_restarts_and_changed_labels() {
     let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
     let query = start(dir.path(), "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
     arrival(&inbox, "Recorded", 0, Received::is_firing).await;
+    let stored = "ALERTS{alertname='Recorded', alertstate='firing'}";
+    query.until(stored, &[], "the stored alert", |answer| !answer.vector().is_empty()).await.unwrap();
     ruler.signal("TERM").await.unwrap();
     ruler.ended().await.unwrap();
     ruler.restart().unwrap();

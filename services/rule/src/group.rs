@@ -9,6 +9,7 @@
 //! The task can be dropped at any point and started again with the same rules.
 
 mod catch_up;
+mod edits;
 mod inputs;
 mod overlap;
 mod rebuild;

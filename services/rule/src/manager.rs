@@ -16,7 +16,7 @@ use farview_bootstrap::CancellationToken;
 use farview_host::blocking;
 use farview_member::Membership;
 use farview_model::Slots;
-use farview_rules::{Rule, Sample, carry_over};
+use farview_rules::{Rule, Sample};
 use farview_storeapi::fingerprints::hash;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -265,7 +265,8 @@ impl Manager {
         found
     }
 
-    /// Hands the series of each remaining stopped rule to a rule with the same name, preferably a new one in the same group.
+    /// Hands the series of each remaining stopped rule to a rule with the same name, preferably a new one in the same group. An alerting
+    /// rule that lacks data may also go on as a new one with the same expression.
     fn replace_namesakes(&mut self, runs: &mut [Option<RuleRun>]) {
         let book = &self.book;
         let mut by_name: HashMap<&str, Vec<usize>> = HashMap::new();
@@ -279,7 +280,9 @@ impl Manager {
                     runs[*at].as_ref().is_some_and(|run| run.cursor().is_some()),
                 )
             };
-            let successor = namesakes.min_by_key(rank).and_then(|at| runs[at].as_mut());
+            let is_renamed = |run: &RuleRun| run.cursor().is_none() && old.run.may_be_renamed_to(run.state.rule());
+            let renamed = || runs.iter().position(|run| run.as_ref().is_some_and(is_renamed));
+            let successor = namesakes.min_by_key(rank).or_else(renamed).and_then(|at| runs[at].as_mut());
             successor.map(|run| run.replace(&old.run)).is_none()
         });
     }
@@ -291,8 +294,7 @@ impl Manager {
             if !slots.contains(book.groups[entry.group].slot) {
                 return None;
             }
-            let mut run = old.unwrap_or_else(|| RuleRun::new(Arc::clone(&entry.rule)));
-            run.state = carry_over(vec![run.state], std::slice::from_ref(&entry.rule)).0.pop()?;
+            let mut run = old.unwrap_or_else(|| RuleRun::new(Arc::clone(&entry.rule))).continue_as(&entry.rule)?;
             run.number = number;
             Some(run)
         });

@@ -66,6 +66,8 @@ pub(crate) struct Visible {
     pub(crate) is_slow: bool,
     /// Whether queries have not returned its stored results for a long time. Nobody waits for them any more.
     pub(crate) is_unseen: bool,
+    /// Whether it may yet get a gap for an outage that has begun before it was loaded.
+    pub(crate) is_new: bool,
 }
 
 #[derive(Debug, Default)]

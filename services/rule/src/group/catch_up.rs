@@ -17,8 +17,9 @@ use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::notifier::late::GROUP_WAIT;
 use crate::status::gaps::Gap;
-use farview_model::is_stale_nan;
-use farview_rules::{AffectedResults, Alert, Notification, RuleState, Strategy, Unknown};
+use farview_model::rules::AlertState;
+use farview_model::{Labels, METRIC_NAME, is_stale_nan};
+use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Alert, Notification, Sample, Strategy, Unknown};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -97,7 +98,7 @@ impl RuleRun {
                 return CatchUpOutcome::Incomplete;
             }
             let affected = self.affected_by(scope, &lacks);
-            self.add_outage_so_far(scope, time, &lacks, &affected);
+            self.add_outage_so_far(scope, time, &lacks, &affected).await;
             // The status shows only the error of the current time.
             drop(self.apply(scope, time, result, &affected, true).await);
             scope.shared.metrics.caught_up.inc();
@@ -139,7 +140,29 @@ impl RuleRun {
 
     /// Returns the first of [`Self::wanted_gaps`] that does not wait for other rules.
     pub(super) fn ready_gap(&self, scope: &Scope) -> Option<&Gap> {
-        self.wanted_gaps(scope).find(|gap| !self.affected_by_inputs(scope, gap.first).covers(&gap.affected))
+        self.wanted_gaps(scope).find(|gap| {
+            !self.affected_by_inputs(scope, gap.first).covers(&gap.affected)
+                && (gap.unseen().is_empty() || !inputs::reads_new_rule(scope, self.number))
+        })
+    }
+
+    /// Keeps the alerts that were active before the first gap, or else before the time `next`, at which one may begin. An alert that was
+    /// pending then may fire within the gap, and the present forgets it when the data return.
+    pub(super) fn keep_state_before_gap(&mut self, scope: &Scope, next: Option<i64>) {
+        let schedule = scope.group().schedule;
+        let kept = self.replay.as_deref().map(|(time, _)| schedule.next(*time));
+        if self.state.rule().alerting.is_some() && !self.gaps.iter().any(|gap| Some(gap.first) == kept) {
+            let first = self.gaps.iter().next().map(|gap| gap.first).or(next);
+            self.replay = first.map(|first| Box::new((schedule.previous(first), self.state.rewound(first))));
+        }
+    }
+
+    /// Returns whether a series is that of `ALERTS` for a firing alert, which did not fire when `time` was first evaluated.
+    fn is_late_alert(&self, series: &Labels, time: i64) -> bool {
+        let known = || self.state.fired_since(&series.without(|name| [METRIC_NAME, ALERT_STATE].contains(&name)), time);
+        series.metric_name() == ALERTS
+            && series.get(ALERT_STATE) == Some(AlertState::Firing.name())
+            && known().is_none_or(|alert| alert.fired_at > Some(time))
     }
 
     /// Sends the alerts that began or ended at a time in a gap, unless the rule knew them. `affected` are the results that still lack data.
@@ -198,7 +221,7 @@ impl RuleRun {
         // The times around the gap tell which series end at its first time, and after its last one.
         let before =
             (is_recording && earlier.is_none()).then(|| (schedule.previous(first), AffectedResults::default()));
-        let mut state = earlier.map_or_else(|| RuleState::new(Arc::clone(&rule)), |(_, state)| state.clone());
+        let mut state = earlier.map_or_else(|| self.state.rewound(first), |(_, state)| state.clone());
         steps.splice(..0, before);
         steps.extend((is_recording && ends_gap && until < cursor).then(|| with_affected(schedule.next(until))));
         let times: Vec<i64> = steps.iter().map(|(time, _)| *time).collect();
@@ -208,18 +231,31 @@ impl RuleRun {
         };
         let (mut left, mut results) = (Vec::new(), Vec::new());
         for ((time, affected), answer) in steps.into_iter().zip(answers) {
-            let affected = answer
+            let mut affected = answer
                 .as_ref()
                 .map_or(AffectedResults::default(), |answer| affected.union(&self.affected_by(scope, &answer.missing)));
             let cx = scope.context(time);
+            let outdated = self.outdated_at(time).filter(|_| !(first..=until).contains(&time));
             let output = match answer {
-                Ok(answer) => Self::evaluate(&mut state, scope, time, answer.samples, &affected).await.ok(),
+                Ok(answer) => Self::evaluate(&mut state, scope, time, answer.samples, &mut affected).await.ok(),
                 Err(_) => None,
             };
+            let mut samples = output.filter(|_| time >= first).unwrap_or_default().samples;
+            match outdated {
+                Some(old) if time < first => state.add_series(old.iter().cloned()),
+                Some(old) => {
+                    samples.retain(|sample| is_stale_nan(sample.value) || !old.contains(&sample.labels));
+                    samples.iter_mut().for_each(|sample| *sample = Sample::stale(sample.labels.clone(), sample.t));
+                }
+                None => {}
+            }
             if !is_recording {
                 self.send_late(scope, state.notifications(&cx), time, &gap, &affected);
+                let unseen = gap.unseen();
+                samples.retain(|Sample { labels, .. }| {
+                    unseen.affects(labels) && !affected.affects(labels) && self.is_late_alert(labels, time)
+                });
             }
-            let mut samples = output.filter(|_| is_recording && time >= first).unwrap_or_default().samples;
             samples
                 .retain(|sample| gap.affected.affects(&sample.labels) && (time <= until || is_stale_nan(sample.value)));
             results.extend((time >= first).then_some((time, samples)));
@@ -235,11 +271,18 @@ impl RuleRun {
         if !ends_gap {
             self.replay = Some(Box::new((until, state)));
         } else if !is_recording {
-            self.state.continue_from(
-                state,
-                schedule.next(until),
-                if until == cursor { Unknown::Offer } else { Unknown::Drop },
-            );
+            let next = schedule.next(until);
+            let unseen = gap.unseen();
+            let late =
+                state.series().iter().filter(|labels| unseen.affects(labels) && self.is_late_alert(labels, next));
+            let late = Vec::from_iter(late.cloned());
+            if until == cursor {
+                self.state.add_series(late);
+            } else {
+                let stale = late.into_iter().map(|labels| Sample::stale(labels, next - scope.group().query_offset));
+                results.push((next, stale.collect()));
+            }
+            self.state.continue_from(state, next, if until == cursor { Unknown::Offer } else { Unknown::Drop });
         } else if until == cursor {
             self.state.add_series(state.series().iter().filter(|labels| gap.affected.affects(labels)).cloned());
         }

@@ -8,7 +8,7 @@ use crate::status::{Health, RuleStatus};
 use farview_model::{Labels, Series, is_stale_nan};
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
-use parking_lot::MutexGuard;
+use parking_lot::{Mutex, MutexGuard};
 use std::collections::BTreeMap;
 
 /// Time by which the results of another group may be older than its previous evaluation time, in ms.
@@ -210,9 +210,24 @@ pub(super) fn awaits_other_group(scope: &Scope, reader: usize, t: i64) -> bool {
 
 /// Returns whether the rule `reader` reads a rule that has not [rebuilt](super::rebuild) its past up to the time `t` yet.
 pub(super) fn awaits_rebuild(scope: &Scope, reader: usize, t: i64) -> bool {
-    let producers = scope.board.book.rules[reader].producers.iter();
-    let mut all = producers.filter_map(|number| scope.board.rules[*number as usize].as_ref());
-    all.any(|status| status.lock().is_rebuilding) || awaits_other_group(scope, reader, t)
+    producers(scope, reader).any(|status| status.lock().is_rebuilding) || awaits_other_group(scope, reader, t)
+}
+
+/// Returns whether the rule `reader` reads a rule that is [new](crate::status::Visible::is_new).
+pub(super) fn reads_new_rule(scope: &Scope, reader: usize) -> bool {
+    producers(scope, reader).any(|status| status.lock().visible.is_new)
+}
+
+/// Returns the first time for which a rule that the rule `reader` reads waits for a source, in ms.
+pub(super) fn first_waiting(scope: &Scope, reader: usize) -> Option<i64> {
+    let first = |status: &Mutex<RuleStatus>| {
+        status.lock().visible.gaps.iter().find(|gap| !gap.unseen().is_empty()).map(|gap| gap.first)
+    };
+    producers(scope, reader).filter_map(first).min()
+}
+
+fn producers(scope: &Scope, reader: usize) -> impl Iterator<Item = &Mutex<RuleStatus>> {
+    scope.board.book.rules[reader].producers.iter().filter_map(|number| scope.board.rules[*number as usize].as_deref())
 }
 
 /// Describes the rules whose results the rule `reader` no longer waits for, because queries do not return them.

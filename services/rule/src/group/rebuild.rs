@@ -58,6 +58,7 @@ impl RuleRun {
         let complete = outages.iter().filter_map(|lack| lack.complete_until).fold(last, i64::min);
         let first = schedule.latest((complete - entry.needed_past).max(last - scope.shared.catch_up));
         self.is_rebuilt = true;
+        self.is_new = false;
         if first < last && (entry.is_read || entry.rule.alerting.is_some()) {
             self.add_gap(scope, Gap::new(first, last, AffectedResults::total(MISSED)));
             let state = RuleState::new(Arc::clone(self.state.rule()));
@@ -93,10 +94,11 @@ impl RuleRun {
             // Other warnings apply to all times. With them, no alert that has ever begun would end.
             let has_begun =
                 |lack: &&MissingInput| is_alerting && lack.complete_until < Some(time - scope.group().query_offset);
-            let affected = self.affected_by(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
+            let mut affected =
+                self.affected_by(scope, &Vec::from_iter(rebuild.outages.iter().filter(has_begun).cloned()));
             // The annotations come from the next evaluation, but the labels tell which alert it is.
             let output = match self.state.rule().has_label_queries() {
-                true => Self::evaluate(&mut rebuild.state, scope, time, answer.samples, &affected).await,
+                true => Self::evaluate(&mut rebuild.state, scope, time, answer.samples, &mut affected).await,
                 false => rebuild
                     .state
                     .evaluate_partly(&scope.context(time), answer.samples, &affected, &mut |_| Ok(Vec::new())),

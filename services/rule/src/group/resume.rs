@@ -42,6 +42,7 @@ impl RuleRun {
         let evaluated = past.cursor(&rule.name);
         let cursor = evaluated.unwrap_or(schedule.latest(began));
         let affected = self.resume_gaps(scope, past, cursor);
+        self.is_new &= affected.is_empty();
         let next = if let Some(first) = self.first_time {
             self.add_gap(
                 scope,
@@ -122,7 +123,7 @@ impl RuleRun {
             else {
                 break;
             };
-            drop(Self::evaluate(&mut then, scope, time, answer.samples, &AffectedResults::default()).await);
+            drop(Self::evaluate(&mut then, scope, time, answer.samples, &mut AffectedResults::default()).await);
             match rule.alerting {
                 None => self.state.add_series(then.series().iter().cloned()),
                 Some(_) => self.state.refresh(&then),

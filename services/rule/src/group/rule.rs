@@ -1,5 +1,6 @@
 //! One rule of a running group, and its evaluation for the current time.
 
+use super::edits::Outdated;
 use super::inputs::{self, Inputs, LOOKBACK};
 use super::scope::Scope;
 use super::sent::SentAlerts;
@@ -72,7 +73,7 @@ pub(crate) struct RuleRun {
     pub(super) delivered_until: Option<i64>,
     /// The last time whose results the destination has lost and that has become a gap, in ms.
     lost_until: i64,
-    /// The last time that was filled, with the state after it.
+    /// The last time before a gap, with the state after it.
     pub(super) replay: Option<Box<(i64, RuleState)>>,
     /// The time since which it waits for the state that another process has left, in ms.
     pub(super) new_since: Option<i64>,
@@ -82,6 +83,9 @@ pub(crate) struct RuleRun {
     pub(super) is_taken_over: bool,
     /// The recording rule whose place it has taken before that was evaluated. The last results of the other process have its labels.
     pub(super) replaced: Option<Arc<Rule>>,
+    pub(super) outdated: Option<Box<Outdated>>,
+    /// See [`Visible::is_new`].
+    pub(super) is_new: bool,
     /// Whether it has begun without the journal.
     pub(super) is_rebuilt: bool,
     pub(super) rebuild: Option<Box<Rebuild>>,
@@ -114,6 +118,8 @@ impl RuleRun {
             first_time: None,
             is_taken_over: false,
             replaced: None,
+            outdated: None,
+            is_new: true,
             is_rebuilt: false,
             rebuild: None,
             holds_alerts: false,
@@ -129,27 +135,6 @@ impl RuleRun {
         *self.status.lock() = RuleStatus::default();
         let (number, plan, status) = (self.number, self.plan.take(), Arc::clone(&self.status));
         *self = Self { number, plan, status, ..Self::new(Arc::clone(self.state.rule())) };
-    }
-
-    /// Takes the place of a rule with the same name and other labels. The old series end when the new ones begin. So do the old alerts
-    /// whose data are missing, because the new ones cannot begin.
-    pub(crate) fn replace(&mut self, old: &Self) {
-        self.state.add_series(old.state.series().iter().cloned());
-        let is_recording = self.state.rule().alerting.is_none() && old.state.rule().alerting.is_none();
-        if is_recording && self.cursor().is_none() && old.first_time.is_none() {
-            self.replaced = old.replaced.clone().or_else(|| Some(Arc::clone(old.state.rule())));
-            self.is_taken_over = old.is_taken_over;
-        }
-        if self.cursor().is_none() && old.cursor().is_some() {
-            (self.status.lock().cursor, self.new_since) = (old.cursor(), None);
-            // A recording rule would fill the gaps with new series, beside the old ones that are still visible.
-            if self.state.rule().alerting.is_some() && old.state.rule().alerting.is_some() {
-                self.state.adopt(old.state.alerts().filter(|alert| old.affected.affects(&alert.labels)));
-                self.gaps = old.gaps.clone();
-                self.affected = old.affected.clone();
-                self.affected_by_query = old.affected_by_query.clone();
-            }
-        }
     }
 
     pub(crate) fn cursor(&self) -> Option<i64> {
@@ -269,7 +254,11 @@ impl RuleRun {
         self.affected_by_query = self.affected_by(scope, &missing);
         self.delivered_until = missing.iter().map(MissingInput::delivered_until).min().flatten();
         lacks.splice(..0, missing);
-        let affected = self.affected_by(scope, &lacks);
+        let mut affected = self.affected_by(scope, &lacks);
+        // The outage seems to be over as long as a renamed input has no results.
+        if !self.affected.is_empty() && inputs::reads_new_rule(scope, self.number) {
+            affected = affected.union(&self.affected);
+        }
         // Waiting in each interval of a long outage would only delay the alerts.
         let waits = match group.strategy {
             Strategy::Auto => pass.is_patient && !self.affected.covers(&affected),
@@ -288,7 +277,7 @@ impl RuleRun {
         self.forget(&returned);
         scope.metrics.with_warnings.inc_by(has_warnings.into());
         let is_late = !pass.may_catch_up || self.is_due(group.schedule.previous(t));
-        self.add_outage_so_far(scope, t, &lacks, &affected);
+        self.add_outage_so_far(scope, t, &lacks, &affected).await;
         let applied = self.apply(scope, t, result, &affected, false).await;
         self.plan_resend(scope, t, applied.is_ok(), is_late);
         let unseen = inputs::unseen(scope, self.number, t);
@@ -309,24 +298,6 @@ impl RuleRun {
             }
         }
         Ok(Step::Done(applied.unwrap_or(0)))
-    }
-
-    /// Gives an alerting rule at its first evaluation a gap for the times before `t` at which its data were already missing. It may be a rule
-    /// that was renamed or moved, whose incidents in the outage nobody else sends.
-    pub(super) fn add_outage_so_far(
-        &mut self,
-        scope: &Scope,
-        t: i64,
-        lacks: &[MissingInput],
-        affected: &AffectedResults,
-    ) {
-        let since = lacks.iter().filter_map(|lack| Some(lack.endpoint.as_ref()?.since)).min();
-        let is_new = self.first_time.is_none() && self.gaps.is_empty();
-        if let Some(since) = since.filter(|_| is_new && self.state.rule().alerting.is_some()) {
-            let schedule = scope.group().schedule;
-            let first = schedule.next(since.max(t - scope.shared.catch_up));
-            self.add_gap(scope, Gap::new(first, schedule.previous(t), affected.clone()));
-        }
     }
 
     /// Sets the time at which the firing alerts are sent without an evaluation. `is_late` tells that times before `t` were missed.
@@ -358,19 +329,21 @@ impl RuleRun {
         }
     }
 
-    /// Applies the result of the query to `state`.
+    /// Applies the result of the query to `state`. If the query in a label lacks data, all results become `affected`.
     pub(super) async fn evaluate(
         state: &mut RuleState,
         scope: &Scope,
         t: i64,
         samples: Vec<Sample>,
-        affected: &AffectedResults,
+        affected: &mut AffectedResults,
     ) -> Result<Output, EvalError> {
         if samples.is_empty() || !state.rule().has_template_queries() {
             return state.evaluate_partly(&scope.context(t), samples, affected, &mut |_| Ok(Vec::new()));
         }
         let (shared, board, number) = (Arc::clone(&scope.shared), Arc::clone(&scope.board), scope.number);
-        let (mut copy, affected, runtime) = (state.clone(), affected.clone(), tokio::runtime::Handle::current());
+        let mut copy = state.clone();
+        let by_query = affected.clone();
+        let runtime = tokio::runtime::Handle::current();
         let evaluate = move || {
             let context = shared.context(&board.book.groups[number], t);
             let missing = OnceCell::new();
@@ -387,18 +360,18 @@ impl RuleRun {
                 answer.map(|answer| answer.samples).map_err(|failure| failure.to_string())
             };
             let before = copy.rule().has_label_queries().then(|| (copy.clone(), samples.clone()));
-            let output = copy.evaluate_partly(&context, samples, &affected, &mut query);
+            let output = copy.evaluate_partly(&context, samples, &by_query, &mut query);
             // Without its data, a label can get another value. The alert with the right one must not end.
             match before.zip(missing.get()).filter(|_| board.book.groups[number].strategy != Strategy::Warn) {
                 Some(((mut state, samples), source)) => {
-                    let affected = affected.union(&AffectedResults::total(source));
-                    (state.evaluate_partly(&context, samples, &affected, &mut query), state)
+                    let affected = by_query.union(&AffectedResults::total(source));
+                    (state.evaluate_partly(&context, samples, &affected, &mut query), state, affected)
                 }
-                None => (output, copy),
+                None => (output, copy, by_query),
             }
         };
         let output;
-        (output, *state) = farview_host::blocking(evaluate).await;
+        (output, *state, *affected) = farview_host::blocking(evaluate).await;
         output
     }
 
@@ -419,15 +392,21 @@ impl RuleRun {
         let is_sent = self.state.rule().alerting.is_some()
             && is_over()
             && scope.has_progress(|past| past.cursor(&self.state.rule().name) >= Some(t)).await;
+        self.keep_state_before_gap(scope, (!affected.is_empty() || self.state.rule().has_label_queries()).then_some(t));
+        let mut with_labels = affected.clone();
         let output = match result {
-            Ok(samples) => {
-                Self::evaluate(&mut self.state, scope, t, samples, affected).await.map_err(|error| error.to_string())
-            }
+            Ok(samples) => Self::evaluate(&mut self.state, scope, t, samples, &mut with_labels)
+                .await
+                .map_err(|error| error.to_string()),
             Err(error) => Err(error),
         };
+        if with_labels != *affected {
+            self.affected_by_query = self.affected_by_query.union(&with_labels);
+            self.delivered_until = None;
+        }
         let (shared, entry, schedule) = (&scope.shared, self.entry(scope), scope.group().schedule);
         self.skip(scope, schedule.previous(t), false);
-        self.add_gap(scope, Gap::new(t, t, affected.clone()));
+        self.add_gap(scope, Gap::new(t, t, with_labels));
         self.first_time.get_or_insert(t);
         scope.metrics.evaluations.inc();
         let mut status = self.status.lock();
@@ -505,7 +484,8 @@ impl RuleRun {
     pub(super) fn publish(&self, scope: &Scope) {
         if self.entry(scope).is_read && !self.visibility.is_pending() {
             let (mut status, gaps, is_unseen) = (self.status.lock(), self.gaps.clone(), self.visibility.is_unseen());
-            status.visible = Visible { until: status.cursor.unwrap_or(0), gaps, is_slow: self.is_slow, is_unseen };
+            let until = status.cursor.unwrap_or(0);
+            status.visible = Visible { until, gaps, is_slow: self.is_slow, is_unseen, is_new: self.is_new };
         }
     }
 
@@ -553,6 +533,7 @@ impl RuleRun {
         }
         let has_lost = self.add_lost_results(scope);
         let expired = self.gaps.expire(schedule.next(t - self.memory(scope) - 1));
+        self.outdated.take_if(|_| self.gaps.is_empty());
         self.sent.forget_before(self.gaps.iter().next().map_or(i64::MAX, |gap| gap.first));
         for (first, last) in expired.iter().filter(|_| self.state.rule().alerting.is_none()) {
             scope.metrics.missed(*first, schedule.latest(*last), schedule.interval);

@@ -131,7 +131,7 @@ fn loading(error: anyhow::Error) -> Unreadable {
     Unreadable::Loading(error.to_string())
 }
 
-fn selector(matchers: &[Matcher]) -> String {
+pub(crate) fn selector(matchers: &[Matcher]) -> String {
     format!("{{{}}}", matchers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }
 
@@ -267,7 +267,7 @@ impl History {
         Ok(Saved { states, foreign_states, values, fired, kept, unstored })
     }
 
-    fn is_ignored(&self, name: &str) -> bool {
+    pub(crate) fn is_ignored(&self, name: &str) -> bool {
         self.ignored.iter().any(|ignored| ignored == name)
     }
 

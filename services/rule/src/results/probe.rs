@@ -39,8 +39,7 @@ pub(crate) enum Sighting {
 }
 
 fn selector(labels: &Labels) -> String {
-    let matchers: Vec<String> = labels.iter().map(|(name, value)| Matcher::equal(name, value).to_string()).collect();
-    format!("{{{}}}", matchers.join(","))
+    super::history::selector(&Vec::from_iter(labels.iter().map(|(name, value)| Matcher::equal(name, value))))
 }
 
 impl Probe {

@@ -7,6 +7,8 @@ use std::collections::BTreeMap;
 
 /// The series that shows pending and firing alerts.
 pub const ALERTS: &str = "ALERTS";
+/// The label of [`ALERTS`] with the state of an alert.
+pub const ALERT_STATE: &str = "alertstate";
 /// The series whose value is the time at which an alert became active, in seconds.
 pub const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
 /// The series with the time at which an alert began to fire, in seconds. It exists only if that was not at the end of its `for` duration.
@@ -122,7 +124,7 @@ impl Alert {
         // Like Prometheus, this starts with the rule's labels. A template with an empty result therefore shows its own text.
         let mut labels = LabelsBuilder::new(&Labels::from_pairs(&rule.labels).with(&self.labels));
         let for_state = labels.set(METRIC_NAME, ALERTS_FOR_STATE).build();
-        let state = labels.set(METRIC_NAME, ALERTS).set("alertstate", self.state.name()).build();
+        let state = labels.set(METRIC_NAME, ALERTS).set(ALERT_STATE, self.state.name()).build();
         [Sample::float(state, t, 1.0), Sample::float(for_state, t, self.active_at.div_euclid(1_000) as f64)]
     }
 

@@ -151,6 +151,22 @@ impl RuleState {
         }
     }
 
+    /// Returns the state from which past times can be evaluated again, beginning with `first`. It has the alerts that were active before.
+    #[must_use]
+    pub fn rewound(&self, first: i64) -> Self {
+        let mut earlier = Self::new(Arc::clone(&self.rule));
+        earlier.unstored.clone_from(&self.unstored);
+        for mut alert in self.alerts().filter(|alert| alert.active_at < first).cloned() {
+            if alert.fired_at >= Some(first) {
+                alert.state = AlertState::Pending;
+                alert.fired_at = None;
+            }
+            alert.keep_firing_since.take_if(|since| *since >= first);
+            earlier.alerts.insert(alert.labels.clone(), alert);
+        }
+        earlier
+    }
+
     /// Continues the alerts of `earlier`, whose next evaluation would be at `next`. Alerts that have been active since then get the earlier start.
     pub fn continue_from(&mut self, mut earlier: Self, next: i64, unknown: Unknown) {
         earlier.identify_restored(self.alerts.keys());

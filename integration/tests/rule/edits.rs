@@ -1,0 +1,109 @@
+//! Tests that rules which are changed during an outage lose no alert and double no series.
+
+use super::bucket::{next_tick, push_zeros, ruler_over, silent_cluster};
+use super::{addresses, arrival, now, rule_arguments, start};
+use farview_integration::Farview;
+use farview_integration::alerts::{Inbox, Received};
+use farview_integration::process::http;
+use serde_json::{Value, json};
+use std::path::Path;
+
+fn tick() -> Value {
+    json!({"alert": "Tick", "expr": "count_values('period', floor(vector(time()) / 4))"})
+}
+
+async fn change_rules(ruler: &Farview, dir: &Path, rules: &str) {
+    std::fs::write(dir.join("first.rules"), rules).unwrap();
+    http().post(format!("{}/-/reload", ruler.url())).send().await.unwrap().error_for_status().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_change_of_the_rules_during_an_outage_ends_no_alert_and_loses_no_incident() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = |team: &str, range: &str, name: &str| {
+        let down =
+            json!({"alert": "Down", "expr": format!("last_over_time(up[{range}]) == 0"), "labels": {"team": team}});
+        let incident = json!({"alert": name, "expr": "last_over_time(flag[2s]) == 0"});
+        let lasting = json!({"alert": format!("Lasting{name}"), "expr": "last_over_time(up[2h]) == 0"});
+        json!({"groups": [{"name": "a", "rules": [down, incident, lasting, tick()]}]}).to_string()
+    };
+    let ruler = ruler_over(&all, dir, &rules("old", "1h", "Incident"), &inbox).await;
+    arrival(&inbox, "Down", 0, Received::is_firing).await;
+    let incident = now();
+    next_tick(&inbox).await;
+    change_rules(&ruler, dir, &rules("new", "2m", "Renamed")).await;
+    next_tick(&inbox).await;
+    arrival(&inbox, "Down", now(), |alert| alert.is_firing() && alert.labels["team"] == "old").await;
+    arrival(&inbox, "LastingIncident", now(), Received::is_firing).await;
+
+    push_zeros(&url, &[("flag", "west")], vec![incident]).await;
+    let backlog = Vec::from_iter((-10..10).map(|minutes| incident + minutes * 60_000));
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], backlog).await;
+    arrival(&inbox, "Renamed", incident, |alert| alert.starts_at < incident + 2_000).await;
+    arrival(&inbox, "Down", incident, |alert| alert.is_firing() && alert.labels["team"] == "new").await;
+    arrival(&inbox, "Down", incident, |alert| !alert.is_firing() && alert.labels["team"] == "old").await;
+    arrival(&inbox, "LastingIncident", incident, |alert| !alert.is_firing()).await;
+}
+
+/// Returns recording rules of which one has the version in its name, one in a label, and one in its expression.
+fn recording_rules(version: &str) -> String {
+    let incident = "last_over_time(flag[2s])";
+    let records = json!([
+        {"record": format!("flag:{version}"), "expr": incident},
+        {"record": "flag:labelled", "expr": incident, "labels": {"version": version}},
+        {"record": "up:labelled", "expr": "up", "labels": {"version": version}},
+        {"record": "up:computed", "expr": format!("label_replace(up, 'version', '{version}', '', '')")},
+    ]);
+    let alerts = json!([
+        {"alert": "OnName", "expr": format!("flag:{version} == 0")},
+        {"alert": format!("OnName_{version}"), "expr": format!("flag:{version} == 0")},
+        {"alert": "OnLabel", "expr": "flag:labelled == 0"},
+        {"alert": "Down", "expr": "up == 0"},
+        tick(),
+    ]);
+    json!({"groups": [{"name": "records", "interval": "2s", "rules": records}, {"name": "alerts", "rules": alerts}]})
+        .to_string()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn changed_recording_rules_cover_the_whole_outage_once() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let mut args = rule_arguments(dir, &recording_rules("old"), &inbox);
+    args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/ruler", dir.display())]);
+    args.push("--label=ruler=\"global\"".to_owned());
+    let ruler = start(dir, "rule", addresses(), &args).await;
+    let query = start(dir, "query", of_query, &[all.grpc, ruler.grpc].map(|grpc| format!("--endpoint={grpc}"))).await;
+    let scrapes = |from: i64, until: i64| Vec::from_iter((from / 5_000..=until / 5_000).map(|scrape| scrape * 5_000));
+    let began = now() - 1_200_000;
+    let is_recorded = async || {
+        push_zeros(&url, &[("up", "west")], scrapes(began, now())).await;
+        query.query("up:labelled and up:computed", &[]).await.is_ok_and(|answer| !answer.vector().is_empty())
+    };
+    farview_testkit::until("the old series are recorded", is_recorded).await;
+    let is_late = |alert: &Received| alert.annotations["missing_data"].as_str().is_some_and(|all| all.contains("west"));
+    arrival(&inbox, "Down", now(), is_late).await;
+    next_tick(&inbox).await;
+    let incident = now();
+    next_tick(&inbox).await;
+    change_rules(&ruler, dir, &recording_rules("new")).await;
+    next_tick(&inbox).await;
+
+    push_zeros(&url, &[("flag", "west")], vec![incident]).await;
+    push_zeros(&url, &[("up", "west")], scrapes(began, now() + 480_000)).await;
+    for name in ["OnName", "OnName_new", "OnLabel"] {
+        arrival(&inbox, name, incident, |alert| alert.starts_at < incident + 4_000).await;
+    }
+    for metric in ["up:labelled", "up:computed"] {
+        let earlier = format!("{metric}{{version='new'}} @ {}", incident / 1_000);
+        query.until(&earlier, &[], "the new series", |answer| !answer.vector().is_empty()).await.unwrap();
+        let most = query.query(&format!("max_over_time(count({metric})[10m:1s])"), &[]).await.unwrap();
+        assert_eq!(most.vector()[0].1, "1", "{metric}");
+    }
+}

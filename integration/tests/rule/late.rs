@@ -1,0 +1,70 @@
+//! Tests which alerts are sent late, with a query service whose outage lasts for exact evaluation times.
+
+use super::{addresses, arrival, rule_arguments, start};
+use axum::{Form, Json};
+use farview_integration::alerts::{Inbox, Received};
+use serde_json::{Value, json};
+use std::collections::HashMap;
+use std::sync::{Arc, OnceLock};
+
+/// The seconds of the outage. They count from the first evaluation.
+const OUTAGE: std::ops::Range<i64> = 3..15;
+
+/// Returns the labels of the result of a query at a second, if there is one.
+fn result(query: &str, second: i64) -> Option<Value> {
+    match query {
+        "early" => (second < 10).then(|| json!({})),
+        "reachable" => (5..8).contains(&second).then(|| json!({})),
+        "owner" => Some(json!({"team": "db"})),
+        _ => None,
+    }
+}
+
+/// Runs a ruler with one rule until `is_wanted` accepts an alert. Returns the second at which that has begun.
+async fn start_of_alert(rule: Value, is_wanted: impl Fn(&Received) -> bool) -> i64 {
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let origin = Arc::new(OnceLock::new());
+    let shared_origin = Arc::clone(&origin);
+    let answer = async move |Form(form): Form<HashMap<String, String>>| {
+        let time =
+            |names: [&str; 2]| names.iter().find_map(|name| form.get(*name)).unwrap().parse::<f64>().unwrap() as i64;
+        let query = form["query"].as_str();
+        let first = time(["time", "start"]);
+        let last = time(["time", "end"]);
+        let is_of_rule = ["early", "reachable", "owner"].contains(&query);
+        let origin = if is_of_rule { *shared_origin.get_or_init(|| first) } else { 0 };
+        let is_away = OUTAGE.contains(&(super::now() / 1_000 - origin)) && query != "reachable";
+        let lacks_data = is_away && last - origin >= OUTAGE.start;
+        let found = (first..=last).filter_map(|time| Some((result(query, time - origin)?, json!([time, "1"]))));
+        let (labels, values): (Vec<Value>, Vec<Value>) = found.filter(|_| !lacks_data).unzip();
+        let series = labels.first().map(|labels| match form.contains_key("time") {
+            true => json!({"metric": labels, "value": values[0]}),
+            false => json!({"metric": labels, "values": values}),
+        });
+        let kind = if form.contains_key("time") { "vector" } else { "matrix" };
+        let warnings = Vec::from_iter(lacks_data.then_some("a store is away"));
+        Json(
+            json!({"status": "success", "warnings": warnings, "data": {"resultType": kind, "result": Vec::from_iter(series)}}),
+        )
+    };
+    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
+    let mut args = rule_arguments(dir.path(), &json!({"groups": [{"name": "a", "rules": [rule]}]}).to_string(), &inbox);
+    args.push(format!("--query={}", listener.local_addr().unwrap()));
+    args.push(format!("--data-dir={}", dir.path().display()));
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
+    let _ruler = start(dir.path(), "rule", addresses(), &args).await;
+    arrival(&inbox, "Late", 0, is_wanted).await.starts_at / 1_000 - origin.get().unwrap()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_that_was_pending_before_an_outage_fires_within_it() {
+    assert_eq!(start_of_alert(json!({"alert": "Late", "expr": "early", "for": "8s"}), |_| true).await, 8);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_whose_label_lacked_data_is_sent_again_with_it() {
+    let labels = json!({"team": "{{ range query \"owner\" }}{{ .Labels.team }}{{ end }}"});
+    let rule = json!({"alert": "Late", "expr": "reachable", "labels": labels});
+    assert_eq!(start_of_alert(rule, |alert| alert.labels["team"] == "db").await, 5);
+}

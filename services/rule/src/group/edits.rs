@@ -1,0 +1,126 @@
+//! Continues a rule that is changed while its data are missing.
+//!
+//! The rules that are loaded evaluate the whole outage, also the times before a change. An alert and the recorded series that it reads
+//! then always fit together, and no rule has to be kept after its removal.
+//!
+//! For example, the cluster `west` is away from 12:00 to 13:00, and a recording rule gets another label at 12:30. The gap of the old rule
+//! goes to the new one. At 13:00, the old series of `west` get their stale markers for 12:00, and the new ones begin there. A rule with a new
+//! name has no predecessor, so it gets a gap for the outage so far.
+//!
+//! The invariant: for each time of an outage, a result is stored under its old labels or under its new ones, but not under both.
+
+use super::inputs;
+use super::rule::RuleRun;
+use super::scope::Scope;
+use crate::client::Query;
+use crate::client::missing_input::MissingInput;
+use crate::status::gaps::Gap;
+use farview_model::{Labels, METRIC_NAME, Matcher};
+use farview_rules::{AffectedResults, Rule, carry_over};
+use std::collections::HashSet;
+use std::sync::Arc;
+
+/// The series that a recording rule had when it was changed with gaps.
+pub(super) struct Outdated {
+    /// The last evaluation time before the change, in ms.
+    until: i64,
+    series: HashSet<Labels>,
+}
+
+impl RuleRun {
+    fn outdated(&self) -> Option<Box<Outdated>> {
+        let until = self.cursor().filter(|_| self.state.rule().alerting.is_none() && !self.gaps.is_empty())?;
+        let earlier = self.outdated.iter().flat_map(|outdated| &outdated.series);
+        Some(Box::new(Outdated { until, series: self.state.series().iter().chain(earlier).cloned().collect() }))
+    }
+
+    /// Returns the series that were stored for a time, if the rule was changed since. Its expression no longer tells them.
+    pub(super) fn outdated_at(&self, time: i64) -> Option<&HashSet<Labels>> {
+        self.outdated.as_deref().filter(|outdated| time <= outdated.until).map(|outdated| &outdated.series)
+    }
+
+    /// Goes on as a rule with the same name and labels.
+    pub(crate) fn continue_as(mut self, rule: &Arc<Rule>) -> Option<Self> {
+        if self.state.rule().expr != rule.expr {
+            self.outdated = self.outdated();
+        }
+        let continued = |state| carry_over(vec![state], std::slice::from_ref(rule)).0.pop();
+        self.replay = self.replay.take().and_then(|replay| Some(Box::new((replay.0, continued(replay.1)?))));
+        self.state = continued(self.state)?;
+        Some(self)
+    }
+
+    /// Returns whether it is an alerting rule that lacks data, and has the expression of another one.
+    pub(crate) fn may_be_renamed_to(&self, other: &Rule) -> bool {
+        let own = self.state.rule();
+        own.alerting.is_some() && other.alerting.is_some() && !self.affected.is_empty() && own.query == other.query
+    }
+
+    /// Takes the place of a rule with other labels, or of an alerting rule with another name. The old series end when the new ones begin.
+    /// So do the old alerts whose data are missing, because the new ones cannot begin.
+    pub(crate) fn replace(&mut self, old: &Self) {
+        self.state.add_series(old.state.series().iter().cloned());
+        let is_recording = self.state.rule().alerting.is_none();
+        let is_alike = is_recording == old.state.rule().alerting.is_none();
+        if is_recording && is_alike && self.cursor().is_none() && old.first_time.is_none() {
+            self.replaced = old.replaced.clone().or_else(|| Some(Arc::clone(old.state.rule())));
+            self.is_taken_over = old.is_taken_over;
+        }
+        if self.cursor().is_some() || old.cursor().is_none() {
+            return;
+        }
+        self.status.lock().cursor = old.cursor();
+        self.new_since = None;
+        if is_alike {
+            self.state.adopt(old.state.alerts().filter(|alert| old.affected.affects(&alert.labels)));
+            self.outdated = old.outdated();
+            self.gaps = old.gaps.clone();
+            self.marks.clone_from(&old.marks);
+            self.affected = old.affected.clone();
+            self.affected_by_query = old.affected_by_query.clone();
+            self.is_new = !is_recording && self.gaps.is_empty();
+        }
+    }
+
+    /// Gives a new rule a gap for the times before `t` at which its data were already missing. It may be a rule that was renamed or moved,
+    /// whose incidents in the outage nobody else sends.
+    pub(super) async fn add_outage_so_far(
+        &mut self,
+        scope: &Scope,
+        t: i64,
+        lacks: &[MissingInput],
+        affected: &AffectedResults,
+    ) {
+        if !self.is_new {
+            return;
+        }
+        let reads_new_rule = inputs::reads_new_rule(scope, self.number);
+        let schedule = scope.group().schedule;
+        let of_sources = lacks.iter().filter_map(|lack| Some(lack.endpoint.as_ref()?.since));
+        let since = of_sources.chain(inputs::first_waiting(scope, self.number).map(|first| first - 1)).min();
+        if let Some((since, pattern)) = since.zip(affected.patterns().first()) {
+            let first = schedule.next(since.max(t - scope.shared.catch_up));
+            let last = schedule.previous(t);
+            if self.state.rule().alerting.is_some() {
+                self.add_gap(scope, Gap::new(first, last, affected.clone()));
+            } else if self.entry(scope).is_read && first <= last && Box::pin(self.has_new_name(scope, first)).await {
+                // With only the missing results, a sum over these times would be too low.
+                let all = affected.union(&AffectedResults::total(&pattern.source));
+                self.add_gap(scope, Gap::new(first, last, all));
+            }
+        }
+        self.is_new = reads_new_rule;
+    }
+
+    /// Returns whether it is certain that no series had the name of the recording rule before the evaluation time `first`.
+    async fn has_new_name(&self, scope: &Scope, first: i64) -> bool {
+        let shared = &scope.shared;
+        let own = shared.external.iter().filter(|(name, _)| !shared.history.is_ignored(name));
+        let matchers =
+            own.chain([(METRIC_NAME, &*self.state.rule().name)]).map(|(name, value)| Matcher::equal(name, value));
+        let text = format!("count({})", crate::results::history::selector(&Vec::from_iter(matchers)));
+        let answer = shared.client.query(Query::instant("restore", &text, first - scope.group().query_offset)).await;
+        let is_own = |lack: &MissingInput| lack.is_of_journal(&shared.external, shared.client.address.get());
+        answer.is_ok_and(|answer| answer.samples.is_empty() && !answer.missing.iter().any(is_own))
+    }
+}
