@@ -64,7 +64,7 @@ async fn arrival(inbox: &Inbox, name: &str, since: i64, wanted: impl Fn(&Receive
 fn assert_uninterrupted(all: &[Received]) {
     for pair in all.windows(2) {
         let is_continued = pair[1].is_firing() && pair[1].arrived < pair[0].ends_at;
-        assert!(is_continued && pair[1].starts_at == pair[0].starts_at, "{pair:#?} in {all:?}");
+        assert!(is_continued && pair[1].starts_at == pair[0].starts_at, "{pair:#?}");
     }
 }
 

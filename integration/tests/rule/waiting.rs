@@ -80,6 +80,30 @@ async fn an_alert_on_a_recorded_series_survives_restarts_and_changed_labels() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_alert_survives_a_restart_before_the_query_service_knows_the_new_rules() {
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let mut args = rule_arguments(dir.path(), "groups: [{name: a, rules: [{record: first, expr: vector(1)}]}]", &inbox);
+    args.extend([format!("--query={}", of_query.0), format!("--data-dir={}", dir.path().display())]);
+    args.push("--label=ruler=\"global\"".to_owned());
+    let mut ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let query = start(dir.path(), "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    query.until("first", &[], "results", |answer| !answer.vector().is_empty()).await.unwrap();
+    std::fs::write(dir.path().join("first.rules"), rules(0, "1s")).unwrap();
+    assert_eq!(http().post(format!("{}/-/reload", ruler.url())).send().await.unwrap().status(), 200);
+    arrival(&inbox, "Recorded", 0, Received::is_firing).await;
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    // The query service notices that the ruler is away, and waits before it connects again.
+    query.until("first", &[], "a warning", |answer| !answer.warnings().is_empty()).await.unwrap();
+    let since = now();
+    ruler.restart().unwrap();
+    arrival(&inbox, "Recorded", since + 3_000, Received::is_firing).await;
+    assert_uninterrupted(&inbox.named("Recorded"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_process_needs_no_password_for_its_own_rules() {
     let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
     let web = dir.path().join("web.yml");

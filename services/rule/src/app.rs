@@ -230,6 +230,7 @@ impl farview_bootstrap::App for App {
             volume: volume.clone(),
             client: Arc::clone(&client),
             external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
+            is_reached: Default::default(),
             added: Default::default(),
             ignored: rules.ignored_labels.clone(),
             is_divided,

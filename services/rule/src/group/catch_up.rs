@@ -47,7 +47,7 @@ impl RuleRun {
         let Some((first, last)) = times.first().zip(times.last()) else { return Some(Vec::new()) };
         let inputs = inputs::of_past(scope, self.number, *first, *last);
         if times.len() > MAX_INSTANT_STEPS && !entry.needs_instant_queries {
-            let attached = inputs.attached(scope).await.ok()?;
+            let prepared = inputs.prepare(scope).await.ok()?;
             let query = Query::steps(
                 self.earlier(scope, times[0]).unwrap_or(&entry.rule.expr),
                 times[0] - group.query_offset,
@@ -55,9 +55,9 @@ impl RuleRun {
                 group.schedule.interval,
             );
             if let Ok(mut steps) =
-                scope.shared.client.query_steps(Query { attached: attached.as_deref(), ..query }).await
+                scope.shared.client.query_steps(Query { attached: prepared.attached.as_deref(), ..query }).await
             {
-                steps.iter_mut().for_each(|answer| inputs.correct(answer, scope));
+                steps.iter_mut().for_each(|answer| inputs.correct(answer, &prepared, scope));
                 return Some(steps.into_iter().map(Ok).collect());
             }
         }

@@ -12,10 +12,9 @@
 use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
-use crate::client::Query;
 use crate::client::missing_input::MissingInput;
 use crate::status::gaps::Gap;
-use farview_model::{Labels, METRIC_NAME, Matcher};
+use farview_model::Labels;
 use farview_rules::{AffectedResults, Rule, carry_over};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -101,26 +100,17 @@ impl RuleRun {
         if let Some((since, pattern)) = since.zip(affected.patterns().first()) {
             let first = schedule.next(since.max(t - scope.shared.catch_up));
             let last = schedule.previous(t);
-            if self.state.rule().alerting.is_some() {
+            let rule = Arc::clone(self.state.rule());
+            let has_new_name =
+                || Box::pin(scope.shared.history.lacked_metric(&rule.name, first - scope.group().query_offset));
+            if rule.alerting.is_some() {
                 self.add_gap(scope, Gap::new(first, last, affected.clone()));
-            } else if self.entry(scope).is_read && first <= last && Box::pin(self.has_new_name(scope, first)).await {
+            } else if self.entry(scope).is_read && first <= last && has_new_name().await {
                 // With only the missing results, a sum over these times would be too low.
                 let all = affected.union(&AffectedResults::total(&pattern.source));
                 self.add_gap(scope, Gap::new(first, last, all));
             }
         }
         self.is_new = reads_new_rule;
-    }
-
-    /// Returns whether it is certain that no series had the name of the recording rule before the evaluation time `first`.
-    async fn has_new_name(&self, scope: &Scope, first: i64) -> bool {
-        let shared = &scope.shared;
-        let own = shared.external.iter().filter(|(name, _)| !shared.history.is_ignored(name));
-        let matchers =
-            own.chain([(METRIC_NAME, &*self.state.rule().name)]).map(|(name, value)| Matcher::equal(name, value));
-        let text = format!("count({})", crate::results::history::selector(&Vec::from_iter(matchers)));
-        let answer = shared.client.query(Query::instant("restore", &text, first - scope.group().query_offset)).await;
-        let is_own = |lack: &MissingInput| lack.is_of_journal(&shared.external, shared.client.address.get());
-        answer.is_ok_and(|answer| answer.samples.is_empty() && !answer.missing.iter().any(is_own))
     }
 }

@@ -29,11 +29,25 @@ pub(super) struct Inputs {
     replace_unstored: bool,
     /// Whether they include all results that the query needs.
     replace_stored: bool,
+    /// Whether the query reads any results.
+    reads_results: bool,
+}
+
+/// What a query needs in view of its [`Inputs`].
+pub(super) struct Prepared {
+    /// The value of [`Query::attached`](crate::client::Query::attached).
+    pub(super) attached: Option<String>,
+    /// See [`History::unreached`](crate::results::history::History::unreached).
+    pub(super) unreached: Option<MissingInput>,
 }
 
 impl Inputs {
-    /// Returns the value of [`Query::attached`](crate::client::Query::attached).
-    pub(super) async fn attached(&self, scope: &Scope) -> Result<Option<String>, Failure> {
+    pub(super) async fn prepare(&self, scope: &Scope) -> Result<Prepared, Failure> {
+        let unreached = if self.reads_results { Box::pin(scope.shared.history.unreached()).await } else { None };
+        Ok(Prepared { attached: self.attached(scope).await?, unreached })
+    }
+
+    async fn attached(&self, scope: &Scope) -> Result<Option<String>, Failure> {
         if self.samples.is_empty() {
             return Ok(None);
         }
@@ -65,7 +79,11 @@ impl Inputs {
     }
 
     /// Corrects the missing data of an answer, in view of the attached results.
-    pub(super) fn correct(&self, answer: &mut Answer, scope: &Scope) {
+    pub(super) fn correct(&self, answer: &mut Answer, prepared: &Prepared, scope: &Scope) {
+        let is_own = |lack: &MissingInput| scope.shared.history.is_own(lack);
+        if !answer.missing.iter().any(is_own) {
+            answer.missing.extend(prepared.unreached.clone());
+        }
         if self.has_unstored && !answer.has_used_attached {
             let text = "results that the rule reads are not stored, and the query service takes no attached series";
             answer.missing.push(MissingInput::of(RESULTS, text));
@@ -76,8 +94,6 @@ impl Inputs {
                     && lack.endpoint.is_none()
                     && scope.shared.history.journal_error().is_none()
             };
-            let is_own =
-                |lack: &MissingInput| lack.is_of_journal(&scope.shared.external, scope.shared.client.address.get());
             answer.missing.retain(|lack| !(is_own(lack) && (self.replace_stored || has_earlier(lack))));
         }
     }
@@ -153,6 +169,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
     let is_output_behind = is_read && scope.shared.output.is_behind();
     let is_complete = is_output_behind && !entry.reads_unknown_rules;
     let mut found = Inputs { replace_unstored: is_complete, replace_stored: is_complete, ..Inputs::default() };
+    found.reads_results = is_read;
     let Inputs { lacks, samples, has_unstored, replace_stored, .. } = &mut found;
     for input in inputs(scope, reader, t, is_present) {
         let name = input.name;

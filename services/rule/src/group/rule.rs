@@ -179,8 +179,9 @@ impl RuleRun {
         let shared = &scope.shared;
         let earlier = self.earlier(scope, t);
         let t = t - scope.group().query_offset;
-        let attached = inputs.attached(scope).await?;
-        if let Some(plan) = self.plan.as_ref().filter(|_| earlier.is_none() && attached.is_none()) {
+        let prepared = inputs.prepare(scope).await?;
+        let is_plain = earlier.is_none() && prepared.attached.is_none() && prepared.unreached.is_none();
+        if let Some(plan) = self.plan.as_ref().filter(|_| is_plain) {
             match plan.evaluate(&shared.client, &shared.engine, t).await {
                 Ok(samples) => return Ok(Answer { samples, ..Answer::default() }),
                 Err(Unusable::Unavailable(text)) => return Err(Failure::Unavailable(text)),
@@ -188,8 +189,8 @@ impl RuleRun {
             }
         }
         let query = Query::instant("rule", earlier.unwrap_or(&self.state.rule().expr), t);
-        let mut answer = shared.client.query(Query { attached: attached.as_deref(), ..query }).await?;
-        inputs.correct(&mut answer, scope);
+        let mut answer = shared.client.query(Query { attached: prepared.attached.as_deref(), ..query }).await?;
+        inputs.correct(&mut answer, &prepared, scope);
         Ok(answer)
     }
 

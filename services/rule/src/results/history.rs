@@ -1,6 +1,7 @@
 //! Reads what any member has written about a group before: how far it was evaluated, and the state of its alerts.
 
 use crate::book::GroupEntry;
+use crate::client::missing_input::MissingInput;
 use crate::client::{Client, Failure, Query};
 use crate::results::recent::Recent;
 use crate::results::volume::Volume;
@@ -9,6 +10,7 @@ use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_n
 use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Sample, Saved};
 use farview_storeapi::notice::take_labels;
 use std::collections::{BTreeSet, HashMap};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 /// The series whose value is the last evaluation time of a group in seconds. Rules that are behind their group, or have gaps, have further ones with
@@ -65,6 +67,8 @@ pub(crate) struct History {
     pub(crate) external: Labels,
     /// The result of [`Self::added_labels`].
     pub(crate) added: OnceLock<Labels>,
+    /// Whether a query service has reached the journal of this process.
+    pub(crate) is_reached: AtomicBool,
     /// `--restore-ignored-label`
     pub(crate) ignored: Vec<String>,
     /// Whether the ruler is one of several members.
@@ -190,6 +194,31 @@ impl History {
         self.recent.as_ref()?.journal.opening_error()
     }
 
+    /// Returns whether a warning is about the results in the journal.
+    pub(crate) fn is_own(&self, lack: &MissingInput) -> bool {
+        lack.is_of_journal(&self.external, self.client.address.get())
+    }
+
+    /// Returns the warning of a query service that has not reached this process yet. Queries for the results may not get it, because the
+    /// query service does not know the names of rules that the previous process has loaded in its last seconds.
+    pub(crate) async fn unreached(&self) -> Option<MissingInput> {
+        if self.recent.is_none() || self.is_reached.load(Ordering::Relaxed) {
+            return None;
+        }
+        let text = format!("count({})", selector(&self.own(&[Matcher::equal(METRIC_NAME, EVALUATED)])));
+        let answer = self.client.query(Query::instant("probe", &text, crate::clock::now())).await.ok()?;
+        let lack = answer.missing.into_iter().find(|lack| lack.endpoint.is_some() && self.is_own(lack));
+        self.is_reached.fetch_or(lack.is_none(), Ordering::Relaxed);
+        lack
+    }
+
+    /// Returns whether it is certain that this ruler had no series of a metric at a time in ms.
+    pub(crate) async fn lacked_metric(&self, name: &str, time: i64) -> bool {
+        let text = format!("count({})", selector(&self.own(&[Matcher::equal(METRIC_NAME, name)])));
+        let answer = self.client.query(Query::instant("restore", &text, time)).await;
+        answer.is_ok_and(|answer| answer.samples.is_empty() && !answer.missing.iter().any(|lack| self.is_own(lack)))
+    }
+
     /// Returns the labels that an endpoint of remote write adds to the results, such as that of its tenant.
     pub(crate) async fn added_labels(&self, group: &GroupEntry) -> Result<Labels, Failure> {
         if self.recent.is_some() {
@@ -267,7 +296,7 @@ impl History {
         Ok(Saved { states, foreign_states, values, fired, kept, unstored })
     }
 
-    pub(crate) fn is_ignored(&self, name: &str) -> bool {
+    fn is_ignored(&self, name: &str) -> bool {
         self.ignored.iter().any(|ignored| ignored == name)
     }
 
