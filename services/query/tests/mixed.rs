@@ -431,13 +431,19 @@ async fn replicas_within_the_series_of_thanos_count_once() {
     let joined = ChunkSeries { chunks, ..stripped[0].clone() };
     let labelled = [("a", 0), ("b", 4_000)]
         .map(|(sender, offset)| of_sender(&[("__name__", "up"), ("replica", "r"), ("sender", sender)], offset));
-    for (component, all) in [("sidecar", stripped.to_vec()), ("store", vec![joined]), ("receive", labelled.to_vec())] {
-        let announced = EndpointInfo { component: component.to_owned(), ..info(&[("replica", "r")]) };
+    for (component, tenant, all) in [
+        ("sidecar", "", stripped.to_vec()),
+        ("store", "", vec![joined]),
+        ("receive", "a", labelled.to_vec()),
+        ("store", "a", labelled.to_vec()),
+    ] {
+        let announced =
+            EndpointInfo { component: component.to_owned(), ..info(&[("replica", "r"), ("tenant_id", tenant)]) };
         let thanos = store(announced, answers(vec![Frame::Series(all)])).await;
         let query = query(&[&thanos], &flags).await;
         let answer = query.get("/api/v1/query?query=count_over_time(up%5B5m%5D)&time=1095").await;
         assert_eq!(answer.json()["data"]["result"][0]["value"][1], "10", "{component}: {answer:?}");
         let keeps_labels = thanos.fake.requests.lock().iter().any(|one| one.without_replica_labels.is_empty());
-        assert!(keeps_labels || component != "receive");
+        assert!(keeps_labels || tenant.is_empty());
     }
 }

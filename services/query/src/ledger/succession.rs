@@ -6,6 +6,7 @@ use super::record::{CLOCK_TOLERANCE, Record, State, is_open};
 use super::{Api, Ledger, ROLLOUT, elapsed, without};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, Slots, TimeRange};
+use farview_storeapi::Role;
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::time::SystemTime;
@@ -49,7 +50,11 @@ impl Ledger {
         let unreadable: HashSet<Labels> = lost_stores.flat_map(|store| store.data.keys().cloned()).collect();
         for record in absent.iter_mut().filter(|record| !matches!(record.state, State::Replaced | State::Gone)) {
             let is_replaced = match &record.shards {
-                Some((group, slots)) => live.serves(group, *slots) || self.is_regrouped(record, &live),
+                Some((group, slots)) => {
+                    live.serves(group, *slots)
+                        || self.is_regrouped(record, &live)
+                        || has_only_other_rulers(record, &holders)
+                }
                 None => {
                     self.remove_inherited_data(record)
                         || self.remove_held_data(record, &holders)
@@ -307,6 +312,15 @@ impl Ledger {
         let may_return = [labels, &group].into_iter().any(|set| holders.contains_key(set) || unreadable.contains(set));
         is_uploaded || has_expired && !may_return
     }
+}
+
+/// Reports whether a ruler was replaced by one of Thanos, and lacks only the labels of other rulers that are available. It has announced
+/// these because they shared its journal.
+fn has_only_other_rulers(record: &Record, holders: &Holders<'_>) -> bool {
+    let is_running = |(other, held): &(&Record, TimeRange)| other.role() == Role::Rule && is_open(*held);
+    record.role() == Role::Rule
+        && record.state == State::Withdrawn
+        && record.data.keys().all(|labels| holders.get(labels).into_iter().flatten().any(is_running))
 }
 
 fn is_same_process(a: &Record, b: &Record) -> bool {

@@ -293,6 +293,19 @@ fn a_store_is_replaced_by_its_replica_or_successor_but_not_by_one_with_other_blo
 }
 
 #[test]
+fn rulers_that_shared_a_journal_are_replaced_by_those_of_thanos() {
+    let of_farview = |address| {
+        let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
+        up(address, EndpointInfo { shards, ..info("rule", &["all/a", "all/b"], 0, i64::MAX) })
+    };
+    let of_thanos = |address, set| Member::up(address, Arc::new(info("rule", &[set], START, i64::MAX)));
+    let mut service = Service::new();
+    service.set("rulers", [of_farview("a"), of_farview("b")]).wait(MINUTE);
+    service.set("rulers", [of_thanos("a", "all/a"), of_farview("b")]).wait(MINUTE);
+    assert_eq!(service.set("rulers", [of_thanos("a", "all/a"), of_thanos("b", "all/b")]).named(), NOTHING);
+}
+
+#[test]
 fn slots_are_missing_until_a_store_has_loaded_them() {
     let half: Slots = (0..64).collect();
     let (first, rest) = (shard("a", "g", half), Slots::ALL.difference(half));

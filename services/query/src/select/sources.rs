@@ -4,7 +4,7 @@
 
 use farview_model::{Labels, MatchOp, Matcher, OpenDeletion, Samples, TimeRange};
 use farview_series::{AggrChunk, ChunkSeries, Source};
-use farview_storeapi::{EndpointInfo, SelectRequest};
+use farview_storeapi::{EndpointInfo, Role, SelectRequest};
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -31,6 +31,12 @@ impl Subrequest {
             |replica: &Labels| request.without_replica_labels.iter().any(|name| replica.get(name).is_none());
         self.replica.as_ref().is_some_and(lacks_one)
     }
+}
+
+/// Reports whether an endpoint is a receiver, or a store with the blocks of one.
+pub(crate) fn has_pushed_series(info: &EndpointInfo) -> bool {
+    let is_of_receiver = |labels: &Labels| labels.get("tenant_id").or(labels.get("receive_replica")).is_some();
+    info.role() == Role::Receive || info.role() == Role::Store && info.label_sets.iter().any(is_of_receiver)
 }
 
 /// Splits a request to an endpoint into one part for each replica. Together, the parts have all series.

@@ -1,6 +1,6 @@
 //! Queries one endpoint, or its replicas, and forwards the frames to the merge.
 
-use super::sources::{SourceTagger, Subrequest};
+use super::sources::{SourceTagger, Subrequest, has_pushed_series};
 use super::{Fanout, Message, StreamError, cancelled, size_bytes};
 use crate::call::{Attempt, Kind, Target};
 use crate::endpoints::{Endpoint, Hidden, unserved};
@@ -73,8 +73,8 @@ impl EndpointTask {
     async fn open(&self, to: Target<'_>) -> Result<OpenStream, StoreError> {
         let store = to.endpoint.live.as_ref().and_then(|live| live.identity.store.as_ref());
         // The senders of a receiver are often replicas. Thanos would remove their labels without telling which chunk had which.
-        let is_receiver = to.endpoint.live.as_ref().is_some_and(|live| live.identity.role() == Role::Receive);
-        let hides_senders = is_receiver && self.part.may_have_several_replicas(&self.request);
+        let has_senders = to.endpoint.live.as_ref().is_some_and(|live| has_pushed_series(&live.identity));
+        let hides_senders = has_senders && self.part.may_have_several_replicas(&self.request);
         let strips = store.is_some_and(|store| store.supports_without_replica_labels) && !hides_senders;
         let mut request = SelectRequest::clone(&self.request);
         request.matchers.extend(to.endpoint.extra_matchers.iter().cloned());

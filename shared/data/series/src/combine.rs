@@ -56,6 +56,7 @@ pub(crate) fn combine_chunks(
     let mut lanes = Vec::with_capacity(lists.len());
     if let [first, ..] = lists
         && out.is_empty()
+        && first.limits.is_empty()
         && let Some(ends) = read_floats(first, out)?
     {
         let is_filled = match &lists[1..] {

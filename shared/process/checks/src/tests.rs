@@ -57,6 +57,16 @@ fn a_prometheus_without_samples_is_reported_if_it_has_targets_and_had_time() {
 }
 
 #[test]
+fn replicas_among_endpoints_of_thanos_need_a_known_label() {
+    for (label, expected) in [("receive_replica", 1), ("replica", 0), ("tenant_id", 0)] {
+        let data =
+            ["a", "b"].map(|value| ([(label.to_owned(), value.to_owned())].into(), farview_facts::Range(0, NOW)));
+        let endpoint = Endpoint { data: data.into(), ..Endpoint::default() };
+        assert_eq!(findings("replica-label-unknown", &service("receive"), &endpoint).len(), expected, "{label}");
+    }
+}
+
+#[test]
 fn failing_reads_are_reported_unless_their_cause_is() {
     let endpoint = Endpoint { trial: Some(Err("the cause".to_owned())), ..Endpoint::default() };
     assert_eq!(findings("reads-failing", &service("sidecar"), &endpoint).len(), 1);

@@ -23,6 +23,8 @@ pub(crate) struct Lane<'a> {
     pub(super) decode_partially: bool,
     /// Whether its chunks with fewer replica labels may have [other scrapes](other_scrapes).
     pub(super) has_shares: bool,
+    /// See [`List::limits`](super::list::List::limits).
+    pub(super) limits: Vec<(TimeRange, i64)>,
 }
 
 /// A chunk, or several overlapping ones. Segments do not overlap.
@@ -76,6 +78,7 @@ impl<'a> Lane<'a> {
             default_interval,
             decode_partially: false,
             has_shares: false,
+            limits: Vec::new(),
         }
     }
 
@@ -192,19 +195,25 @@ impl<'a> Lane<'a> {
         Ok((times, at))
     }
 
+    /// Returns the longest possible scrape interval at a sample, in ms.
+    fn limit(&self, at: usize) -> i64 {
+        let current = self.limits.iter().filter(|(range, _)| range.contains(self.columns.time(at)));
+        current.map(|(_, limit)| *limit).min().unwrap_or(i64::MAX)
+    }
+
     /// Returns the scrape interval at a sample, in ms.
     pub(super) fn interval(&mut self, position: Position) -> Result<i64, ChunkError> {
         let (times, at) = self.around(position)?;
         // With so few distances, any of them may be a gap.
         let least = || times.windows(2).map(|pair| pair[1] - pair[0]).fold(self.default_interval, i64::min);
-        Ok(nearby::interval(&times, at).unwrap_or_else(least))
+        Ok(nearby::interval(&times, at).unwrap_or_else(least).min(self.limit(position.at)))
     }
 
     /// Returns the scrape interval at a sample if there are enough samples to show it, and otherwise their shortest distance, in ms.
     pub(super) fn own_interval(&mut self, position: Position) -> Result<Result<i64, i64>, ChunkError> {
         let (times, at) = self.around(position)?;
         let least = || times.windows(2).map(|pair| pair[1] - pair[0]).fold(i64::MAX, i64::min);
-        Ok(nearby::interval(&times, at).ok_or_else(least))
+        Ok(nearby::interval(&times, at).map(|interval| interval.min(self.limit(position.at))).ok_or_else(least))
     }
 
     /// Returns the scrape interval at `t`, in ms; `None` if the source begins later.
@@ -221,6 +230,9 @@ impl<'a> Lane<'a> {
     /// Returns whether the time from a sample until `end` is more than 1.5 scrape intervals.
     pub(super) fn is_gap(&mut self, position: Position, end: i64) -> Result<bool, ChunkError> {
         let distance = end.saturating_sub(self.columns.time(position.at));
+        if is_gap(distance, self.limit(position.at)) {
+            return Ok(true);
+        }
         let min_distance = self.read(position.segment, i64::MAX)?.min_distance;
         if min_distance.is_some_and(|least| !is_gap(distance, least)) {
             return Ok(false);
@@ -295,7 +307,7 @@ impl<'a> Lane<'a> {
         let (Range { start: begin, end }, is_even, shortest) =
             (read.range.clone(), read.min_distance.is_some(), read.shortest);
         let times = &self.columns.samples.timestamps[position.at..end];
-        if is_even {
+        if is_even && self.limits.is_empty() {
             let wanted = if times[times.len() - 1] <= to { times.len() } else { times.partition_point(|t| *t <= to) };
             return Ok(position.at..position.at + wanted);
         }
@@ -304,7 +316,9 @@ impl<'a> Lane<'a> {
             let (times, t) = (&self.columns.samples.timestamps[begin..end], self.columns.time(at));
             let (before, distance) = (at - 1 - begin, t - self.columns.time(at - 1));
             let is_inside = before >= MAX_DISTANCES && at + MAX_DISTANCES < end;
-            let ends_run = if shortest.is_some_and(|shortest| !is_gap(distance, shortest)) {
+            let ends_run = if is_gap(distance, self.limit(at - 1)) {
+                true
+            } else if shortest.is_some_and(|shortest| !is_gap(distance, shortest)) {
                 false
             } else if is_inside {
                 nearby::is_gap_at(times, before, distance) == Some(true)

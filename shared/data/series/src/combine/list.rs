@@ -3,6 +3,7 @@
 use super::lane::Lane;
 use super::schedule::Schedule;
 use crate::{AggrChunk, Reading, Source};
+use farview_model::TimeRange;
 use smallvec::SmallVec;
 
 /// Chunks of one source, sorted by mint.
@@ -19,6 +20,8 @@ pub(crate) struct List<'a> {
     pub(super) is_slow: bool,
     /// Whether it has the chunks of a source with fewer replica labels too, as a [share](super::shares).
     pub(super) has_shares: bool,
+    /// The times at which it may be a [share](super::shares::limit_intervals), each with the longest possible scrape interval in ms.
+    pub(super) limits: Vec<(TimeRange, i64)>,
     /// The scrape times of chunks of unknown origin, if replicas have to be distinguished by them.
     pub(super) schedule: Option<Schedule>,
 }
@@ -32,6 +35,7 @@ impl<'a> List<'a> {
             interval: None,
             is_slow: false,
             has_shares: false,
+            limits: Vec::new(),
             schedule: None,
         }
     }
@@ -40,6 +44,7 @@ impl<'a> List<'a> {
     pub(super) fn lane(&self, default_interval: i64) -> Lane<'a> {
         let mut lane = Lane::of_chunks(&self.chunks, Reading::Average, default_interval);
         lane.has_shares = self.has_shares;
+        lane.limits.clone_from(&self.limits);
         lane
     }
 

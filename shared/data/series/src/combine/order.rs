@@ -32,6 +32,7 @@ pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec
     lists.extend(unknown::lists(&unknown));
     if lists.len() > 1 {
         shares::unite(&mut lists);
+        shares::limit_intervals(&mut lists);
         sort(&mut lists);
     }
     lists

@@ -126,9 +126,13 @@ fn are_shares(first: &List<'_>, second: &List<'_>, is_strict: bool) -> bool {
     changes.keep_one_interval()
 }
 
+/// Returns the number of replica labels of a known source of raw samples.
+fn label_count(list: &List<'_>) -> Option<usize> {
+    list.source.filter(|_| list.resolution == 0).map(|source| source.replica.len())
+}
+
 /// Moves the chunks of a source to each source that has another share of its samples, and at least as many replica labels.
 pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
-    let label_count = |list: &List<'_>| list.source.filter(|_| list.resolution == 0).map(|source| source.replica.len());
     let is_only = |own: &List<'_>| {
         let replica = own.source.map(|source| &source.replica);
         let mut peers = lists.iter().filter(|other| label_count(other) == label_count(own));
@@ -159,5 +163,26 @@ pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
             lists[other].chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
         }
         lists.remove(at);
+    }
+}
+
+/// Gives a source the scrape interval of the chunks with fewer replica labels that the same endpoint has for the same time.
+///
+/// The compactor has merged these from the other shares of all senders, so they have the scrape times of another server and are not united.
+/// The share alone can lack so many scrapes that it looks complete, with a longer interval.
+pub(super) fn limit_intervals(lists: &mut [List<'_>]) {
+    for at in 0..lists.len() {
+        let own = &lists[at];
+        let is_merged = |other: &&List<'_>| {
+            label_count(other).is_some_and(|count| Some(count) < label_count(own))
+                && other.source.zip(own.source).is_some_and(|(other, own)| other.endpoint == own.endpoint)
+        };
+        let mut limits = Vec::new();
+        for merged in lists.iter().filter(is_merged).flat_map(|other| &other.chunks) {
+            let later = &own.chunks[own.chunks.partition_point(|chunk| chunk.maxt < merged.mint)..];
+            let overlapping = later.iter().take_while(|chunk| chunk.mint <= merged.maxt);
+            limits.extend(overlapping.filter_map(|chunk| Some((chunk.range(), merged.interval()?))));
+        }
+        lists[at].limits = limits;
     }
 }

@@ -611,6 +611,18 @@ fn divided_samples_of_two_senders_are_kept_after_the_compactor_has_merged_those_
 }
 
 #[test]
+fn a_sparse_share_is_filled_from_the_merged_shares_of_another_sender() {
+    let at = |offset: i64, scrapes: Vec<i64>| Vec::from_iter(scrapes.iter().map(|scrape| (scrape * 15 + offset, 1.0)));
+    for rest in
+        [&[46, 47, 49, 50, 51, 53, 55, 56, 58, 59, 60, 61, 65, 74, 76, 79, 83][..], &[45, 47, 49, 51, 53, 55, 57]]
+    {
+        let share = chunk(&at(7, (0..44).chain(rest.iter().copied()).collect()), source("b", 0));
+        let merged = chunk(&at(0, (40..112).collect()), source("", 0));
+        assert_eq!(read(vec![share, merged], "count_over_time").len(), 112);
+    }
+}
+
+#[test]
 fn a_source_with_one_sample_hides_no_later_ones() {
     let at = |times: &[i64]| Vec::from_iter(times.iter().map(|t| (*t, *t as f64)));
     for count in 1..8 {

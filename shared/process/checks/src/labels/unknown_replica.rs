@@ -4,6 +4,7 @@ use crate::Severity::Critical;
 use crate::installation::{Server, common_targets, have_other_targets, replica_labels, without};
 use crate::{Check, Finding, Installation};
 use farview_facts::Labels;
+use farview_facts::query::Query;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const CHECK: Check = Check { id: "replica-label-unknown", run };
@@ -34,6 +35,20 @@ fn are_replicas(label: &str, a: Server<'_>, b: Server<'_>) -> bool {
         }
 }
 
+/// Returns the labels with "replica" in their name in which alone endpoints of Thanos differ. These do not report their targets.
+fn of_thanos<'a>(facts: &'a Query, known: &BTreeSet<&str>) -> BTreeSet<&'a String> {
+    let mut values: BTreeMap<(&String, Labels), BTreeSet<&String>> = BTreeMap::new();
+    for (labels, _) in facts.endpoints.iter().filter(|one| one.instance.is_empty()).flat_map(|one| &one.data) {
+        let is_unknown = |name: &str| name.to_lowercase().contains("replica") && !known.contains(name);
+        for (name, value) in labels.iter().filter(|(name, _)| is_unknown(name)) {
+            let mut rest = without(labels, known);
+            rest.retain(|other, _| !is_unknown(other));
+            values.entry((name, rest)).or_default().insert(value);
+        }
+    }
+    values.into_iter().filter(|(_, values)| values.len() > 1).map(|((name, _), _)| name).collect()
+}
+
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (query, facts) in installation.queries() {
@@ -54,7 +69,9 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             }
         }
         groups.retain(|(label, _), servers| servers.iter().any(|other| are_replicas(label, servers[0], *other)));
-        findings.extend(groups.keys().map(|(label, _)| label).collect::<BTreeSet<_>>().into_iter().map(|label| {
+        let mut unknown = of_thanos(facts, &known);
+        unknown.extend(groups.keys().map(|(label, _)| label));
+        findings.extend(unknown.into_iter().map(|label| {
             Finding::new(
                 Critical,
                 format!(

@@ -239,6 +239,9 @@ fn a_client_certificate_of_version_1_needs_a_valid_chain() {
     let middle = authority(&last, |_| {});
     assert!(accepts(&(of_version_1(&key, &last, &last, 2040) + &last.pem())));
     assert!(!accepts(&(of_version_1(&key, &middle, &middle, 2040) + &middle.pem() + &last.pem())));
+    let upper = authority(&root, |params| params.distinguished_name.push(DnType::CommonName, "upper"));
+    let lower = authority(&upper, |_| {});
+    assert!(accepts(&(of_version_1(&key, &lower, &lower, 2040) + &upper.pem() + &lower.pem())), "in any order");
 }
 
 #[test]
@@ -261,6 +264,24 @@ fn a_client_needs_the_key_of_its_certificate_of_version_1() {
         let error = handshake(Arc::new(config.clone()), Arc::new(server.load().unwrap())).unwrap_err();
         assert!(error.starts_with("server: ") && error.contains("BadSignature"), "{error}");
     }
+}
+
+#[test]
+fn an_authority_must_be_valid_and_allowed_to_sign() {
+    let (dir, root) = setup();
+    let dir = dir.path();
+    let expired = authority(&ca("other"), |params| params.not_after = rcgen::date_time_ymd(2001, 1, 1));
+    std::fs::write(dir.join("ca.crt"), expired.pem() + &root.pem()).unwrap();
+    let accepts_below = |issuer: &Ca| {
+        let own = authority(issuer, |params| params.is_ca = IsCa::NoCa);
+        is_accepted(dir, &(own.pem() + &issuer.pem()), own.key())
+    };
+    assert!(accepts_below(&root) && !accepts_below(&expired));
+    for (usage, expected) in [(rcgen::KeyUsagePurpose::KeyCertSign, true), (rcgen::KeyUsagePurpose::CrlSign, false)] {
+        assert_eq!(accepts_below(&authority(&root, |params| params.key_usages = vec![usage])), expected);
+    }
+    issue(dir, "server", &expired, 2040);
+    assert!(handshake_with_files(&client(dir), &server(dir)).unwrap_err().starts_with("client: "));
 }
 
 #[test]

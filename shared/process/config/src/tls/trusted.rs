@@ -3,7 +3,8 @@
 //! These have X.509 version 1, or are marked as an authority. `openssl x509 -req` creates the first kind, and `openssl req -x509` the second.
 //! A query service of Thanos with such a certificate would leave out a server that refuses it, without a warning.
 //!
-//! All other certificates are left to rustls. So is a chain with anything that is not checked here, such as name constraints.
+//! All other certificates are left to rustls. So is a chain with anything that is not checked here, such as name constraints. In turn,
+//! rustls accepts two things that the others refuse: an expired root, and an authority that may not sign certificates.
 
 use rustls::crypto::CryptoProvider;
 use rustls::sign::public_key_to_spki;
@@ -54,11 +55,42 @@ impl Trusted {
             if roots.any(|root| is_issuer(&root) && allows(&root, peer) && check_times(&root, now).is_ok()) {
                 return Ok(true);
             }
-            let intermediate = chain.get(below).and_then(|next| parsed(next).ok());
-            let Some(issuer) = intermediate.filter(|issuer| issuer.is_ca() && is_issuer(issuer)) else { break };
+            let mut intermediates = chain.iter().take(MAX_INTERMEDIATES).flat_map(parsed);
+            let Some(issuer) = intermediates.find(|issuer| issuer.is_ca() && is_issuer(issuer)) else { break };
             current = issuer;
         }
         Ok(false)
+    }
+
+    /// Checks that a certificate does not depend on an authority that has expired or may not sign certificates. rustls must accept it too.
+    pub(super) fn check_authorities(
+        &self,
+        certificate: &CertificateDer<'_>,
+        chain: &[CertificateDer<'_>],
+        now: UnixTime,
+        provider: &CryptoProvider,
+    ) -> Result<(), Error> {
+        let roots = self.0.iter().flat_map(parsed).map(|root| (root, true));
+        let mut unused = Vec::from_iter(roots.chain(chain.iter().flat_map(parsed).map(|other| (other, false))));
+        let check = |issuer: &X509Certificate<'_>| match may_sign(issuer) {
+            true => check_times(issuer, now),
+            false => Err(CertificateError::InvalidPurpose.into()),
+        };
+        let Some(problem) = unused.iter().find_map(|(issuer, _)| check(issuer).err()).filter(|_| !self.0.is_empty())
+        else {
+            return Ok(());
+        };
+        unused.retain(|(issuer, _)| check(issuer).is_ok());
+        let mut reached = vec![parsed(certificate)?];
+        while let Some(current) = reached.pop() {
+            for (issuer, is_root) in unused.extract_if(.., |(issuer, _)| has_signed(issuer, &current, provider)) {
+                if is_root {
+                    return Ok(());
+                }
+                reached.push(issuer);
+            }
+        }
+        Err(problem)
     }
 }
 
@@ -102,7 +134,11 @@ fn may_issue(certificate: &X509Certificate<'_>, below: usize) -> bool {
         Ok(None) => certificate.version() == X509Version::V1,
         Err(_) => false,
     };
-    is_authority && certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
+    is_authority && may_sign(certificate)
+}
+
+fn may_sign(certificate: &X509Certificate<'_>) -> bool {
+    certificate.key_usage().is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()))
 }
 
 fn has_signed(issuer: &X509Certificate<'_>, certificate: &X509Certificate<'_>, provider: &CryptoProvider) -> bool {

@@ -43,7 +43,10 @@ impl ServerCertVerifier for ServerVerifier {
         // rustls checks the name after the chain.
         let verified = match self.trusted.accepts(Peer::Server, certificate, chain, now, &self.provider)? {
             true => verify_server_name(&ParsedCertificate::try_from(certificate)?, name),
-            false => authorities.verify_server_cert(certificate, chain, name, ocsp, now).map(drop),
+            false => {
+                self.trusted.check_authorities(certificate, chain, now, &self.provider)?;
+                authorities.verify_server_cert(certificate, chain, name, ocsp, now).map(drop)
+            }
         };
         match verified {
             Err(Error::InvalidCertificate(
@@ -109,6 +112,7 @@ impl ClientCertVerifier for ClientVerifier {
             && !self.trusted.accepts(Peer::Client, certificate, chain, now, &self.provider)?
         {
             authorities.verify_client_cert(certificate, chain, now)?;
+            self.trusted.check_authorities(certificate, chain, now, &self.provider)?;
         }
         if self.names.is_empty() || names(&parsed(certificate)?).iter().any(|name| self.names.contains(name)) {
             return Ok(ClientCertVerified::assertion());
