@@ -9,6 +9,9 @@ use farview_tsdb::ChunkError;
 use smallvec::{SmallVec, smallvec};
 use std::ops::Range;
 
+/// Maximum number of [`Lane::limits`] that count for one time.
+const MAX_LIMITS: usize = 8;
+
 /// The samples of one source.
 #[derive(Debug)]
 pub(crate) struct Lane<'a> {
@@ -197,7 +200,12 @@ impl<'a> Lane<'a> {
 
     /// Returns the longest possible scrape interval at a sample, in ms.
     fn limit(&self, at: usize) -> i64 {
-        let current = self.limits.iter().filter(|(range, _)| range.contains(self.columns.time(at)));
+        if self.limits.is_empty() {
+            return i64::MAX;
+        }
+        let t = self.columns.time(at);
+        let begun = &self.limits[..self.limits.partition_point(|(range, _)| range.mint <= t)];
+        let current = begun.iter().rev().take(MAX_LIMITS).filter(|(range, _)| range.contains(t));
         current.map(|(_, limit)| *limit).min().unwrap_or(i64::MAX)
     }
 

@@ -21,7 +21,10 @@ pub(crate) struct List<'a> {
     /// Whether it has the chunks of a source with fewer replica labels too, as a [share](super::shares).
     pub(super) has_shares: bool,
     /// The times at which it may be a [share](super::shares::limit_intervals), each with the longest possible scrape interval in ms.
+    /// They are sorted by their start.
     pub(super) limits: Vec<(TimeRange, i64)>,
+    /// Whether it overlaps such a share with gaps. It is then the more complete one, and comes first.
+    pub(super) is_merged: bool,
     /// The scrape times of chunks of unknown origin, if replicas have to be distinguished by them.
     pub(super) schedule: Option<Schedule>,
 }
@@ -36,6 +39,7 @@ impl<'a> List<'a> {
             is_slow: false,
             has_shares: false,
             limits: Vec::new(),
+            is_merged: false,
             schedule: None,
         }
     }

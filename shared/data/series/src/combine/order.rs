@@ -31,8 +31,8 @@ pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec
     }
     lists.extend(unknown::lists(&unknown));
     if lists.len() > 1 {
-        shares::unite(&mut lists);
         shares::limit_intervals(&mut lists);
+        shares::unite(&mut lists);
         sort(&mut lists);
     }
     lists
@@ -74,7 +74,7 @@ fn is_slower(interval: i64, shortest: Option<i64>) -> bool {
 }
 
 fn by_preference(a: &List<'_>, b: &List<'_>) -> Ordering {
-    let key = |list: &List<'_>| (list.resolution, list.is_slow, list.source.is_none());
+    let key = |list: &List<'_>| (list.resolution, !list.is_merged, list.is_slow, list.source.is_none());
     key(a).cmp(&key(b)).then_with(|| a.source.cmp(&b.source)).then_with(|| a.schedule.cmp(&b.schedule))
 }
 

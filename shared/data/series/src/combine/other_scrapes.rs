@@ -40,10 +40,33 @@ pub(super) fn remove(chunks: &[&AggrChunk], lists: &mut [Columns]) {
         // Either share may lack so many scrapes that it does not show the interval.
         let mean = chunk.maxt.saturating_sub(chunk.mint).checked_div(columns.len().saturating_sub(1) as i64);
         let Some(interval) = shortest.into_iter().chain(mean).min() else { continue };
-        let near = interval / 5 * 3;
-        columns.retain(|t| {
-            let next = times.get(times.partition_point(|time| *time < t.saturating_sub(near)));
-            next.is_none_or(|next| *next == t || *next > t.saturating_add(near))
-        });
+        let replaced = replaced(&times, &columns.samples.timestamps, interval);
+        columns.retain(|t| replaced.binary_search(&t).is_err());
     }
+}
+
+/// Returns those of the times `others` that stand for one of the scrapes `own`. All are sorted.
+fn replaced(own: &[i64], others: &[i64], interval: i64) -> Vec<i64> {
+    let jitter = interval / 50;
+    let mut replaced = Vec::new();
+    for (at, time) in own.iter().enumerate() {
+        let next = others.partition_point(|other| other < time);
+        let mut near = [next.checked_sub(1), Some(next)].into_iter().flatten().filter(|near| {
+            others.get(*near).is_some_and(|other| other.abs_diff(*time) <= (interval / 2 + jitter).unsigned_abs())
+        });
+        let (Some(first), second) = (near.next(), near.next()) else { continue };
+        // Of two samples that are half an interval away, one stays if it is needed between this scrape and the next sample beyond it.
+        let is_needed = |near: usize| {
+            let step = if others[near] < *time { -1 } else { 1 };
+            let beyond = |times: &[i64], at: usize| times.get(at.checked_add_signed(step)?).copied();
+            let mut next = [beyond(own, at), beyond(others, near)].into_iter().flatten();
+            next.all(|next| next.abs_diff(*time) > (interval + interval / 4).unsigned_abs())
+        };
+        let nearest =
+            second.filter(|second| others[*second].abs_diff(*time) < others[first].abs_diff(*time)).unwrap_or(first);
+        let gone = [Some(first), second].into_iter().flatten().filter(|near| *near == nearest || !is_needed(*near));
+        replaced.extend(gone.map(|near| others[near]).filter(|other| other != time));
+    }
+    replaced.sort_unstable();
+    replaced
 }

@@ -8,6 +8,7 @@
 //! between them is at most half an interval. Sources with the same number of replica labels are usually such servers. They are decoded
 //! and compared only if their scrapes have the same offset within a second, and they must keep the interval exactly.
 
+use super::lane::interval_of;
 use super::list::List;
 use super::nearby::phase_difference;
 use crate::AggrChunk;
@@ -105,22 +106,30 @@ fn continues(list: &List<'_>, earlier: &List<'_>) -> bool {
     earlier.chunks.iter().all(|chunk| Some(chunk.maxt) < begin) || has_one_time(list) && has_one_time(earlier)
 }
 
-fn are_shares(first: &List<'_>, second: &List<'_>, is_strict: bool) -> bool {
-    let mut changes = Changes::default();
-    for own in &first.chunks {
+/// Returns the pairs of chunks that overlap.
+fn overlaps<'l, 'a>(
+    first: &'l List<'a>,
+    second: &'l List<'a>,
+) -> impl Iterator<Item = (&'a AggrChunk, &'a AggrChunk)> + 'l {
+    first.chunks.iter().flat_map(|own| {
         let later = &second.chunks[second.chunks.partition_point(|other| other.maxt < own.mint)..];
-        for other in later.iter().take_while(|other| other.mint <= own.maxt) {
-            if is_strict && changes.all == 0 && !have_one_offset(own, other) {
-                return false;
-            }
-            if are_copies(own, other) {
-                continue;
-            }
-            let both = samples(own).zip(samples(other));
-            let added = both.and_then(|(own, other)| changes.add(&own, &other, is_strict));
-            if added.is_none() || changes.all >= ENOUGH_CHANGES && !changes.keep_one_interval() {
-                return false;
-            }
+        later.iter().take_while(|other| other.mint <= own.maxt).map(|other| (*own, *other))
+    })
+}
+
+fn are_shares<'a>(first: &List<'a>, second: &List<'a>, is_strict: bool) -> bool {
+    let mut changes = Changes::default();
+    for (own, other) in overlaps(first, second) {
+        if is_strict && changes.all == 0 && !have_one_offset(own, other) {
+            return false;
+        }
+        if are_copies(own, other) {
+            continue;
+        }
+        let both = samples(own).zip(samples(other));
+        let added = both.and_then(|(own, other)| changes.add(&own, &other, is_strict));
+        if added.is_none() || changes.all >= ENOUGH_CHANGES && !changes.keep_one_interval() {
+            return false;
         }
     }
     changes.keep_one_interval()
@@ -132,7 +141,7 @@ fn label_count(list: &List<'_>) -> Option<usize> {
 }
 
 /// Moves the chunks of a source to each source that has another share of its samples, and at least as many replica labels.
-pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
+pub(super) fn unite<'a>(lists: &mut SmallVec<[List<'a>; 4]>) {
     let is_only = |own: &List<'_>| {
         let replica = own.source.map(|source| &source.replica);
         let mut peers = lists.iter().filter(|other| label_count(other) == label_count(own));
@@ -143,7 +152,7 @@ pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
     for at in (0..lists.len()).rev() {
         let own = &lists[at];
         let Some((count, source)) = label_count(own).zip(own.source) else { continue };
-        let is_share = |other: &List<'_>| {
+        let is_share = |other: &List<'a>| {
             if label_count(other) == Some(count) {
                 return other.source < own.source && are_shares(own, other, true);
             }
@@ -166,23 +175,30 @@ pub(super) fn unite(lists: &mut SmallVec<[List<'_>; 4]>) {
     }
 }
 
-/// Gives a source the scrape interval of the chunks with fewer replica labels that the same endpoint has for the same time.
+/// Finds the chunks for which the same endpoint has others with fewer replica labels, and gives both the shorter of their scrape intervals.
 ///
-/// The compactor has merged these from the other shares of all senders, so they have the scrape times of another server and are not united.
-/// The share alone can lack so many scrapes that it looks complete, with a longer interval.
+/// The compactor has merged these from the other shares of all senders. They may have the scrape times of another server, and are then not
+/// united. A share alone can lack so many scrapes that it looks complete, with a longer interval.
 pub(super) fn limit_intervals(lists: &mut [List<'_>]) {
-    for at in 0..lists.len() {
-        let own = &lists[at];
-        let is_merged = |other: &&List<'_>| {
-            label_count(other).is_some_and(|count| Some(count) < label_count(own))
-                && other.source.zip(own.source).is_some_and(|(other, own)| other.endpoint == own.endpoint)
-        };
-        let mut limits = Vec::new();
-        for merged in lists.iter().filter(is_merged).flat_map(|other| &other.chunks) {
-            let later = &own.chunks[own.chunks.partition_point(|chunk| chunk.maxt < merged.mint)..];
-            let overlapping = later.iter().take_while(|chunk| chunk.mint <= merged.maxt);
-            limits.extend(overlapping.filter_map(|chunk| Some((chunk.range(), merged.interval()?))));
+    for (share, merged) in
+        (0..lists.len()).flat_map(|share| (0..share).flat_map(move |other| [(share, other), (other, share)]))
+    {
+        let endpoint = |at: usize| lists[at].source.map(|source| &source.endpoint);
+        let has_fewer = label_count(&lists[merged]).is_some_and(|count| Some(count) < label_count(&lists[share]));
+        if !has_fewer || endpoint(share) != endpoint(merged) {
+            continue;
         }
-        lists[at].limits = limits;
+        let mut limits = Vec::new();
+        let mut is_sparse = false;
+        for (own, other) in overlaps(&lists[share], &lists[merged]) {
+            let interval = [own, other].into_iter().filter_map(interval_of).min();
+            is_sparse |= own.interval().zip(interval).is_none_or(|(mean, usual)| mean > usual + usual / 50);
+            limits.extend(interval.map(|interval| (own.range().union(other.range()), interval)));
+        }
+        lists[merged].is_merged |= is_sparse && !limits.is_empty();
+        for at in [share, merged] {
+            lists[at].limits.extend(&limits);
+            lists[at].limits.sort_by_key(|(range, _)| range.mint);
+        }
     }
 }

@@ -617,9 +617,24 @@ fn a_sparse_share_is_filled_from_the_merged_shares_of_another_sender() {
         [&[46, 47, 49, 50, 51, 53, 55, 56, 58, 59, 60, 61, 65, 74, 76, 79, 83][..], &[45, 47, 49, 51, 53, 55, 57]]
     {
         let share = chunk(&at(7, (0..44).chain(rest.iter().copied()).collect()), source("b", 0));
-        let merged = chunk(&at(0, (40..112).collect()), source("", 0));
-        assert_eq!(read(vec![share, merged], "count_over_time").len(), 112);
+        let merged = at(0, (40..90).chain(110..130).collect());
+        let found = pairs(&read(vec![share, chunk(&merged, source("", 0))], "count_over_time"));
+        assert_eq!(found.len(), 110);
+        assert_eq!(found[40..], merged);
     }
+}
+
+#[test]
+fn a_share_replaces_one_merged_sample_of_another_sender_for_each_of_its_own() {
+    let at = |times: Vec<i64>| Vec::from_iter(times.iter().map(|t| (*t, 1.0)));
+    let is_of_thanos = |scrape: &i64| *scrape < 30 || *scrape < 90 && scrape % 3 == 0;
+    let share = (0..120).filter(is_of_thanos).map(|scrape| scrape * 15 + 7);
+    // The first sender is away for a while, so that the merged samples have both scrape times.
+    let is_away = |scrape: &i64| (45..65).contains(scrape);
+    let merged = (30..120).filter(|scrape| !is_away(scrape) || !is_of_thanos(scrape));
+    let merged = merged.map(|scrape| scrape * 15 + if is_away(&scrape) { 7 } else { 0 });
+    let chunks = vec![chunk(&at(share.collect()), source("b", 0)), chunk(&at(merged.collect()), source("", 0))];
+    assert_eq!(read(chunks, "count_over_time").len(), 120);
 }
 
 #[test]
