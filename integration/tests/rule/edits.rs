@@ -69,7 +69,16 @@ fn recording_rules(version: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn changed_recording_rules_cover_the_whole_outage_once() {
+async fn reloaded_recording_rules_cover_the_whole_outage_once() {
+    change_recording_rules(false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recording_rules_that_a_restart_changes_cover_the_whole_outage_once() {
+    change_recording_rules(true).await;
+}
+
+async fn change_recording_rules(restarts: bool) {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
@@ -78,7 +87,7 @@ async fn changed_recording_rules_cover_the_whole_outage_once() {
     let mut args = rule_arguments(dir, &recording_rules("old"), &inbox);
     args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/ruler", dir.display())]);
     args.push("--label=ruler=\"global\"".to_owned());
-    let ruler = start(dir, "rule", addresses(), &args).await;
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
     let query = start(dir, "query", of_query, &[all.grpc, ruler.grpc].map(|grpc| format!("--endpoint={grpc}"))).await;
     let scrapes = |from: i64, until: i64| Vec::from_iter((from / 5_000..=until / 5_000).map(|scrape| scrape * 5_000));
     let began = now() - 1_200_000;
@@ -92,7 +101,14 @@ async fn changed_recording_rules_cover_the_whole_outage_once() {
     next_tick(&inbox).await;
     let incident = now();
     next_tick(&inbox).await;
-    change_rules(&ruler, dir, &recording_rules("new")).await;
+    if restarts {
+        ruler.signal("TERM").await.unwrap();
+        ruler.ended().await.unwrap();
+        std::fs::write(dir.join("first.rules"), recording_rules("new")).unwrap();
+        ruler.restart().unwrap();
+    } else {
+        change_rules(&ruler, dir, &recording_rules("new")).await;
+    }
     next_tick(&inbox).await;
 
     push_zeros(&url, &[("flag", "west")], vec![incident]).await;

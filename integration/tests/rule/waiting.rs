@@ -104,6 +104,20 @@ async fn an_alert_survives_a_restart_before_the_query_service_knows_the_new_rule
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_an_alert_does_not_resolve_another_one_that_is_sent_with_the_same_labels() {
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules =
+        "groups: [{name: a, rules: [{alert: Same, expr: \"count_values('period', floor(vector(time()) / 2))\"}]}]";
+    let mut args = rule_arguments(dir.path(), rules, &inbox);
+    args.extend(["--alert.label-drop=period".to_owned(), format!("--data-dir={}", dir.path().display())]);
+    let _all = Farview::start(&binary().unwrap(), dir.path(), "all", "all", addresses(), &args).unwrap();
+    let first = arrival(&inbox, "Same", 0, Received::is_firing).await;
+    arrival(&inbox, "Same", 0, |alert| alert.starts_at > first.starts_at + 4_000).await;
+    assert!(inbox.named("Same").iter().all(Received::is_firing));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn one_process_needs_no_password_for_its_own_rules() {
     let (dir, inbox) = (tempfile::tempdir().unwrap(), Inbox::start(None).await.unwrap());
     let web = dir.path().join("web.yml");

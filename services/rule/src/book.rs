@@ -95,6 +95,8 @@ pub(crate) struct RuleEntry {
     pub(crate) needed_past: i64,
     /// The labels in which a result has to differ from a missing source to be independent of it.
     pub(crate) kept: KeptLabels,
+    /// Whether it is the only recording rule with its name.
+    pub(crate) is_sole_recorder: bool,
     /// Whether a step of a range query may have another value than an instant query.
     pub(crate) needs_instant_queries: bool,
     /// Whether any rule waits for its results, and whether one of its own group does.
@@ -146,6 +148,7 @@ impl Book {
                 reads_unknown_rules: false,
                 needed_past: 0,
                 kept: KeptLabels::none(),
+                is_sole_recorder: false,
                 needs_instant_queries: ["start()", "end()", "step()", "range()"].iter().any(|f| rule.query.contains(f)),
                 is_read: false,
                 is_read_in_group: false,
@@ -185,8 +188,14 @@ impl Book {
             for (selector, reach) in reaches(&expr) {
                 let metric = farview_model::metric_of(&selector.matchers);
                 entry.reads_unknown_rules |= matches!(metric, None | Some(ALERTS | ALERTS_FOR_STATE));
+                let names_alerts = |one: &Matcher| one.name() == "alertname" && !one.matches("");
                 let candidates = match metric {
-                    None | Some(ALERTS | ALERTS_FOR_STATE) => own.clone().collect(),
+                    // Waiting for all alerts would put all groups on one member, and keep an inhibiting alert firing in any outage.
+                    Some(ALERTS | ALERTS_FOR_STATE) if !selector.matchers.iter().any(names_alerts) => {
+                        own.clone().collect()
+                    }
+                    Some(ALERTS | ALERTS_FOR_STATE) => (0..rules.len()).collect(),
+                    None => (0..rules.len()).filter(|at| own.contains(at) || rules[*at].alerting.is_none()).collect(),
                     Some(name) => recorders.get(name).cloned().unwrap_or_default(),
                 };
                 for other in candidates.into_iter().filter(|other| may_write(&rules[*other], &selector.matchers)) {
@@ -207,6 +216,7 @@ impl Book {
                     && writes(&entry.followers, &selector.matchers)
                     && !writes(&entry.producers, &selector.matchers)
             });
+            entry.is_sole_recorder = recorders.get(&*entry.rule.name).is_some_and(|all| *all == [at]);
             entry.kept = kept_labels(&expr, &entry.rule, defaults);
             entry.split = defaults.sharing.then(|| splitter.split(expr)).flatten().map(Arc::new);
         }
@@ -346,6 +356,19 @@ pub(crate) mod tests {
         assert!(book.rules[4].followers == [4, 5] && book.rules[3].is_read && !book.rules[3].is_read_in_group);
         assert_eq!(book.groups[1].slot, book.groups[2].slot);
         assert_ne!(book.groups[0].slot, book.groups[1].slot);
+    }
+
+    #[test]
+    fn rules_wait_for_the_series_and_alerts_of_other_groups_that_they_select_by_name() {
+        let book = book(
+            r#"groups:
+             - {name: a, rules: [{record: r1, expr: x}, {record: r2, expr: x}, {record: s, expr: x}, {alert: A, expr: x}]}
+             - {name: b, rules: [{alert: B, expr: '{__name__=~"r.*"}'}]}
+             - {name: c, rules: [{alert: C, expr: 'ALERTS{alertname="A"}'}]}
+             - {name: d, rules: [{alert: D, expr: 'ALERTS{alertname!="D"}'}]}"#,
+        );
+        let producers: Vec<&[u32]> = book.rules[4..].iter().map(|entry| &entry.producers[..]).collect();
+        assert_eq!(producers, [&[0, 1][..], &[3], &[]]);
     }
 
     #[test]

@@ -294,7 +294,9 @@ impl Manager {
             if !slots.contains(book.groups[entry.group].slot) {
                 return None;
             }
-            let mut run = old.unwrap_or_else(|| RuleRun::new(Arc::clone(&entry.rule))).continue_as(&entry.rule)?;
+            let mut run = old
+                .unwrap_or_else(|| RuleRun::new(Arc::clone(&entry.rule)))
+                .continue_as(&entry.rule, &self.shared.external)?;
             run.number = number;
             Some(run)
         });

@@ -235,21 +235,19 @@ impl RuleRun {
                 .as_ref()
                 .map_or(AffectedResults::default(), |answer| affected.union(&self.affected_by(scope, &answer.missing)));
             let cx = scope.context(time);
-            let outdated = self.outdated_at(time).filter(|_| !(first..=until).contains(&time));
             let output = match answer {
                 Ok(answer) => Self::evaluate(&mut state, scope, time, answer.samples, &mut affected).await.ok(),
                 Err(_) => None,
             };
             let mut samples = output.filter(|_| time >= first).unwrap_or_default().samples;
-            match outdated {
-                Some(old) if time < first => state.add_series(old.iter().cloned()),
-                Some(old) => {
-                    samples.retain(|sample| is_stale_nan(sample.value) || !old.contains(&sample.labels));
-                    samples.iter_mut().for_each(|sample| *sample = Sample::stale(sample.labels.clone(), sample.t));
-                }
-                None => {}
+            if time < first {
+                state.add_series(self.outdated_before(first).into_iter().flatten().cloned());
+            } else if let Some(old) = self.outdated_after(until).filter(|_| time > until) {
+                samples.retain(|sample| is_stale_nan(sample.value) || !old.contains(&sample.labels));
+                samples.iter_mut().for_each(|sample| *sample = Sample::stale(sample.labels.clone(), sample.t));
             }
             if !is_recording {
+                self.state.refresh(&state);
                 self.send_late(scope, state.notifications(&cx), time, &gap, &affected);
                 let unseen = gap.unseen();
                 samples.retain(|Sample { labels, .. }| {

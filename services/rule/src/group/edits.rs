@@ -13,35 +13,56 @@ use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use crate::client::missing_input::MissingInput;
-use crate::status::gaps::Gap;
+use crate::results::history::Past;
+use crate::status::gaps::{Gap, Gaps};
 use farview_model::Labels;
 use farview_rules::{AffectedResults, Rule, carry_over};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// The series that a recording rule had when it was changed with gaps.
+/// The series that a recording rule had when it was changed with gaps. Its expression no longer tells them.
 pub(super) struct Outdated {
     /// The last evaluation time before the change, in ms.
     until: i64,
+    /// The gaps at that time.
+    gaps: Gaps,
     series: HashSet<Labels>,
 }
 
 impl RuleRun {
     fn outdated(&self) -> Option<Box<Outdated>> {
         let until = self.cursor().filter(|_| self.state.rule().alerting.is_none() && !self.gaps.is_empty())?;
+        let gaps = self.gaps.clone();
         let earlier = self.outdated.iter().flat_map(|outdated| &outdated.series);
-        Some(Box::new(Outdated { until, series: self.state.series().iter().chain(earlier).cloned().collect() }))
+        Some(Box::new(Outdated { until, gaps, series: self.state.series().iter().chain(earlier).cloned().collect() }))
     }
 
-    /// Returns the series that were stored for a time, if the rule was changed since. Its expression no longer tells them.
-    pub(super) fn outdated_at(&self, time: i64) -> Option<&HashSet<Labels>> {
-        self.outdated.as_deref().filter(|outdated| time <= outdated.until).map(|outdated| &outdated.series)
+    /// Returns the old series, if they may end at a time that the rule fills.
+    pub(super) fn outdated_before(&self, time: i64) -> Option<&HashSet<Labels>> {
+        let outdated = self.outdated.as_deref()?;
+        outdated.gaps.iter().any(|gap| (gap.first..=gap.last).contains(&time)).then_some(&outdated.series)
+    }
+
+    /// Returns the old series, if they go on after a time that the rule fills.
+    pub(super) fn outdated_after(&self, time: i64) -> Option<&HashSet<Labels>> {
+        let outdated = self.outdated.as_deref()?;
+        (time < outdated.until && outdated.gaps.iter().any(|gap| gap.last == time)).then_some(&outdated.series)
+    }
+
+    /// Takes over the series that another process has stored under the name of the rule. It may have had other labels or another expression.
+    pub(super) fn resume_series(&mut self, past: &Past) {
+        let name = &self.state.rule().name;
+        let own = Vec::from_iter(past.series.iter().filter(|labels| labels.metric_name() == name).cloned());
+        self.state.add_series(own);
+        self.outdated = self.outdated();
     }
 
     /// Goes on as a rule with the same name and labels.
-    pub(crate) fn continue_as(mut self, rule: &Arc<Rule>) -> Option<Self> {
+    pub(crate) fn continue_as(mut self, rule: &Arc<Rule>, external: &Labels) -> Option<Self> {
         if self.state.rule().expr != rule.expr {
             self.outdated = self.outdated();
+            self.state.change_expression(external);
+            self.replay.iter_mut().for_each(|replay| replay.1.change_expression(external));
         }
         let continued = |state| carry_over(vec![state], std::slice::from_ref(rule)).0.pop();
         self.replay = self.replay.take().and_then(|replay| Some(Box::new((replay.0, continued(replay.1)?))));
@@ -101,14 +122,16 @@ impl RuleRun {
             let first = schedule.next(since.max(t - scope.shared.catch_up));
             let last = schedule.previous(t);
             let rule = Arc::clone(self.state.rule());
+            // The gaps of its readers may begin before the source was found missing.
+            let earlier = schedule.previous(schedule.previous(first));
             let has_new_name =
-                || Box::pin(scope.shared.history.lacked_metric(&rule.name, first - scope.group().query_offset));
+                || Box::pin(scope.shared.history.lacked_metric(&rule.name, earlier - scope.group().query_offset));
             if rule.alerting.is_some() {
                 self.add_gap(scope, Gap::new(first, last, affected.clone()));
             } else if self.entry(scope).is_read && first <= last && has_new_name().await {
                 // With only the missing results, a sum over these times would be too low.
                 let all = affected.union(&AffectedResults::total(&pattern.source));
-                self.add_gap(scope, Gap::new(first, last, all));
+                self.add_gap(scope, Gap::new(earlier, last, all));
             }
         }
         self.is_new = reads_new_rule;

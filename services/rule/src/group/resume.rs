@@ -63,6 +63,9 @@ impl RuleRun {
             self.held.insert(*id);
         }
         self.resume_alerts(scope, &past.alerts, next);
+        if self.first_time.is_none() && self.entry(scope).is_sole_recorder {
+            self.resume_series(past);
+        }
     }
 
     /// Takes over the alerts of another process. `next` is the first evaluation time of this one.
@@ -71,14 +74,21 @@ impl RuleRun {
         if saved.states.iter().chain(&saved.foreign_states).any(|one| one.labels.get("alertname") == Some(&rule.name)) {
             let others = scope.board.book.rules.iter().enumerate().filter(|(number, _)| *number != self.number);
             let namesakes: Vec<&Rule> = others.map(|(_, other)| &*other.rule).filter(|o| o.name == rule.name).collect();
-            let restore =
-                |state: &mut RuleState| state.restore(&scope.context(next), saved, &namesakes, &scope.shared.restore);
+            let restore = |state: &mut RuleState, next| {
+                state.restore(&scope.context(next), saved, &namesakes, &scope.shared.restore);
+            };
+            // The times since the last evaluation do not count for the present, but they do when the gap is filled.
+            if let Some(first) = self.gaps.iter().next().map(|gap| gap.first) {
+                let mut earlier = RuleState::new(Arc::clone(&rule));
+                restore(&mut earlier, first);
+                self.replay = Some(Box::new((scope.group().schedule.previous(first), earlier.rewound(first))));
+            }
             if self.first_time.is_some() {
                 let mut earlier = RuleState::new(Arc::clone(&rule));
-                restore(&mut earlier);
+                restore(&mut earlier, next);
                 self.state.continue_from(earlier, next, Unknown::Keep);
             } else {
-                restore(&mut self.state);
+                restore(&mut self.state, next);
             }
         }
         self.publish_restored(scope);

@@ -423,6 +423,12 @@ impl RuleRun {
             tracing::warn!(group = scope.group().id, rule = entry.rule.name, error, "a template has failed");
         }
         let mut notifications = self.state.notifications(&scope.context(t));
+        if notifications.iter().any(|alert| alert.resolved) {
+            // External labels and relabelling can give two alerts the same labels. The end of one must not resolve the other.
+            let firing = self.state.alerts().filter(|alert| alert.fired_at.is_some());
+            let firing: HashSet<_> = firing.map(|alert| shared.notifier.labels(&alert.labels)).collect();
+            notifications.retain(|alert| !alert.resolved || !firing.contains(&shared.notifier.labels(&alert.labels)));
+        }
         if !self.gaps.is_empty() {
             self.sent.add(&notifications);
         }

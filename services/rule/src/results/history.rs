@@ -7,7 +7,7 @@ use crate::results::recent::Recent;
 use crate::results::volume::Volume;
 use crate::status::Board;
 use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_nan};
-use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Sample, Saved};
+use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Rule, Sample, Saved};
 use farview_storeapi::notice::take_labels;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,6 +23,9 @@ const LATE_SUFFIX: &str = " (late alerts)";
 const ALERT_LABEL: &str = "late_alert";
 /// The beginning of the name under which the state of an alert has a label of `--restore-ignored-label`.
 const SAVED_PREFIX: &str = "farview_alert_";
+
+/// Maximum number of gaps of a group before which the recorded series are read.
+const MAX_GAP_READS: usize = 4;
 
 /// Returns the names of all metrics that the rules write.
 pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
@@ -93,6 +96,8 @@ pub(crate) struct Past {
     /// The series that have these times.
     pub(crate) marks: Vec<Labels>,
     pub(crate) alerts: Saved,
+    /// The recorded series at the last evaluation and before the gaps, as far as they are known.
+    pub(crate) series: Vec<Labels>,
 }
 
 impl Past {
@@ -139,6 +144,13 @@ pub(crate) fn selector(matchers: &[Matcher]) -> String {
     format!("{{{}}}", matchers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }
 
+/// Returns a matcher for a label that has the name of some rules of a group, unless there are none.
+fn names_of(group: &GroupEntry, label: &str, is_wanted: impl Fn(&Rule) -> bool) -> Option<Matcher> {
+    let rules = group.group.rules.iter().filter(|rule| is_wanted(rule));
+    let names = rules.map(|rule| regex::escape(&rule.name)).collect::<Vec<_>>().join("|");
+    Matcher::new(MatchOp::Regex, label, &names).ok().filter(|_| !names.is_empty())
+}
+
 impl History {
     /// Reads the past of a group up to the time `until`.
     pub(crate) async fn read(&self, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
@@ -170,11 +182,8 @@ impl History {
             marks = self.latest(None, self.own(&progress), range).await?;
         }
         let mut past = self.past_of(marks, until);
-        let alerts = group.group.rules.iter().filter(|rule| rule.alerting.is_some());
-        let names = alerts.map(|rule| regex::escape(&rule.name)).collect::<Vec<_>>().join("|");
-        let Some(names) = Matcher::new(MatchOp::Regex, "alertname", &names).ok().filter(|_| !names.is_empty()) else {
-            return Ok(past);
-        };
+        past.series = self.recorded_series(group, &past).await;
+        let Some(names) = names_of(group, "alertname", |rule| rule.alerting.is_some()) else { return Ok(past) };
         let newest = past.evaluated.unwrap_or(until) - offset;
         let oldest = past.behind.values().copied().chain(past.evaluated).min().unwrap_or(until) - offset;
         let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
@@ -187,6 +196,22 @@ impl History {
             past.alerts.states.extend(states.into_iter().map(|state| self.without_own_labels(state)));
         }
         Ok(past)
+    }
+
+    /// Returns [`Past::series`]. At an endpoint of remote write, series with these names could be those of another sender.
+    async fn recorded_series(&self, group: &GroupEntry, past: &Past) -> Vec<Labels> {
+        let names = names_of(group, METRIC_NAME, |rule| rule.alerting.is_none());
+        let (Some(recent), Some(names)) = (&self.recent, names) else { return Vec::new() };
+        let times: BTreeSet<i64> = past.gaps.iter().map(|(.., before)| *before).collect();
+        let mut series = Vec::new();
+        for time in times.into_iter().take(MAX_GAP_READS).chain(past.evaluated) {
+            let time = time - group.query_offset;
+            let journal = Some(recent).filter(|recent| time > recent.journal.complete_from());
+            let range = TimeRange::new(time - group.schedule.interval, time);
+            let samples = self.latest(journal, self.own(std::slice::from_ref(&names)), range).await;
+            series.extend(samples.into_iter().flatten().map(|sample| self.without_own_labels(sample).labels));
+        }
+        series
     }
 
     /// Returns the reason why this member has not joined its journal.

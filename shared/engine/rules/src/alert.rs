@@ -11,7 +11,8 @@ pub const ALERTS: &str = "ALERTS";
 pub const ALERT_STATE: &str = "alertstate";
 /// The series whose value is the time at which an alert became active, in seconds.
 pub const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
-/// The series with the time at which an alert began to fire, in seconds. It exists only if that was not at the end of its `for` duration.
+/// The series with the time at which an alert began to fire, in seconds. It exists only if that was not at the end of its `for` duration. The
+/// value is infinite for an alert that is still pending after that, because its data are missing.
 pub const ALERT_FIRED: &str = "farview_rule_alert_fired_seconds";
 /// The series with the last value of an alert, from which its annotations are restored.
 pub const ALERT_VALUE: &str = "farview_rule_alert_value";
@@ -44,7 +45,7 @@ pub struct Alert {
     /// The time since which the alert only fires because of `keep_firing_for`.
     pub keep_firing_since: Option<i64>,
     last_sent_at: Option<i64>,
-    /// Whether the labels are from a stored series, which may lack some of them.
+    /// Whether the labels are from a stored series or another expression, and may differ in the external ones.
     pub(crate) is_restored: bool,
 }
 
@@ -136,7 +137,9 @@ impl Alert {
     /// Returns the samples of [`ALERT_VALUE`], [`ALERT_FIRED`] and [`ALERT_KEPT`], as far as a restore needs them.
     pub(crate) fn details(&self, rule: &Alerting, cx: &Context<'_>) -> impl Iterator<Item = Sample> {
         let (t, late) = (cx.t - cx.query_offset, self.fired_at.filter(|time| *time != self.due_at(rule, cx.interval)));
-        let fired = late.map(|time| (ALERT_FIRED, time as f64 / 1_000.0));
+        let is_overdue = self.state == AlertState::Pending && cx.t - self.active_at >= rule.hold;
+        let fired = late.map(|time| time as f64 / 1_000.0).or(is_overdue.then_some(f64::INFINITY));
+        let fired = fired.map(|seconds| (ALERT_FIRED, seconds));
         let value = (!rule.templates.is_empty() && !self.value.is_nan()).then_some((ALERT_VALUE, self.value));
         let kept = self.keep_firing_since.map(|since| (ALERT_KEPT, since as f64 / 1_000.0));
         let sample =

@@ -78,7 +78,8 @@ impl RuleState {
             let mut alert = Alert::pending(labels.clone(), annotations, value, active_at);
             alert.is_restored = true;
             let remaining = alerting.hold - (down_at - active_at);
-            if remaining <= 0 {
+            let is_overdue = fired.get(&labels).is_some_and(|one| one.t == sample.t && one.value.is_infinite());
+            if remaining <= 0 && !is_overdue {
                 let time = |all: &BTreeMap<Labels, &Sample>| {
                     let current = all.get(&labels).filter(|one| one.t == sample.t);
                     current.map(|one| ((one.value * 1_000.0).round() as i64).clamp(0, down_at))
@@ -98,6 +99,14 @@ impl RuleState {
             }
         }
         self.add_series([]);
+    }
+
+    /// Prepares the alerts for another expression. Its results have the `external` labels only if it reads recorded series.
+    pub fn change_expression(&mut self, external: &Labels) {
+        self.unstored.extend(external.iter().map(|(name, _)| name.to_owned()));
+        self.unstored.sort_unstable();
+        self.unstored.dedup();
+        self.alerts.values_mut().for_each(|alert| alert.is_restored = true);
     }
 
     fn stored_part(&self, labels: &Labels) -> Labels {
@@ -126,7 +135,8 @@ impl RuleState {
                 let before = alert.samples(&self.rule, 0).map(|sample| sample.labels);
                 let alert = renamed(alert);
                 self.series.retain(|series| !before.contains(series));
-                self.series.extend(alert.samples(&self.rule, 0).map(|sample| sample.labels));
+                let samples = alert.samples(&self.rule, 0).into_iter().filter(|_| alert.is_active());
+                self.series.extend(samples.map(|sample| sample.labels));
                 self.alerts.entry(labels.clone()).or_insert(alert);
             } else if let Some(alert) = self.candidates.remove(&old) {
                 self.candidates.insert(labels.clone(), renamed(alert));

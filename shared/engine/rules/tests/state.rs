@@ -293,3 +293,28 @@ fn a_restored_alert_keeps_its_start_if_an_evaluation_was_missed_at_the_end_of_it
     after.restore(&at(4), &Saved { fired: before.details(&at(3)), ..states(&saved) }, &[], &RESTORE);
     assert_eq!(after.firing(&at(4))[0].starts_at, at(3).t);
 }
+
+#[test]
+fn an_alert_that_is_pending_for_lack_of_data_is_restored_as_pending() {
+    let mut before = alert("for: 2m");
+    step_in(&mut before, 0, &["edge"], false);
+    let mut saved =
+        before.evaluate_partly(&at(5), Vec::new(), &AffectedResults::total("s"), &mut |_| Ok(Vec::new())).unwrap();
+    saved.samples.retain(|sample| sample.labels.metric_name() == ALERTS_FOR_STATE);
+    let mut after = alert("for: 2m");
+    after.restore(&at(6), &Saved { fired: before.details(&at(5)), ..states(&saved.samples) }, &[], &RESTORE);
+    assert_eq!(Vec::from_iter(after.alerts().map(|alert| (alert.state, alert.active_at))), [(Pending, START)]);
+}
+
+#[test]
+fn an_alert_goes_on_if_its_new_expression_has_the_external_labels() {
+    let mut state = alert("for: 2m");
+    let external = Labels::from_pairs([("ruler", "global")]);
+    (0..3).for_each(|minute| drop(step(&mut state, minute, true)));
+    state.change_expression(&external);
+    let recorded = Sample::float(result(true)[0].labels.with(&external), 0, 1.0);
+    let output = state.evaluate(&at(3), vec![recorded], &mut |_| Ok(Vec::new())).unwrap();
+    assert!(!output.samples.iter().any(|sample| is_stale_nan(sample.value)));
+    let sent = Vec::from_iter(state.notifications(&at(3)).iter().map(|alert| (alert.starts_at, alert.resolved)));
+    assert_eq!(sent, [(at(2).t, false)]);
+}
