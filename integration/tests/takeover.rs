@@ -337,3 +337,19 @@ async fn a_receiver_does_not_add_labels_that_thanos_has_ignored() {
     // Once Farview has used the volume, a change of the labels is intended.
     start(dir.path(), "receive", &flags("eu-*")).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_last_user_can_be_removed_and_the_doctor_reports_an_empty_access_file() {
+    let dir = tempfile::tempdir().unwrap();
+    let users = dir.path().join("users.yml");
+    std::fs::write(&users, "users: [{name: root, token: secret, query_all: true}]").unwrap();
+    let query = start(dir.path(), "query", &[format!("--farview.access-file={}", users.display())]).await;
+    let ask = async || {
+        http().get(format!("{}/api/v1/doctor?max_age=0s", query.url())).bearer_auth("secret").send().await.unwrap()
+    };
+    std::fs::write(&users, "").unwrap();
+    until("the doctor reports the file", async || ask().await.text().await.unwrap().contains("the file is empty"))
+        .await;
+    std::fs::write(&users, "users:\n").unwrap();
+    until("the token is refused", async || ask().await.status() == 401).await;
+}

@@ -103,6 +103,22 @@ async fn each_kind_of_file_is_checked_in_any_usual_spelling() {
 }
 
 #[tokio::test]
+async fn manifests_with_rules_or_unknown_commands_are_not_simply_healthy() {
+    let stage = Stage::new();
+    let script = "{template: {spec: {containers: [{image: farview, command: [sh, -c, farview query]}]}}}";
+    for (kind, spec, expected) in [
+        ("PrometheusRule", "{groups: [{name: a, rules: [{alert: A, expr: up == 0}]}]}", "No problems found"),
+        ("PrometheusRule", "{groups: [{name: a, rules: [{alert: A, expr: up ==}]}]}", "PrometheusRule default/a"),
+        ("ThanosRuler", "{image: farview}", "The check is incomplete"),
+        ("Deployment", script, "The check is incomplete"),
+    ] {
+        let object = format!("{{apiVersion: v1, kind: {kind}, metadata: {{name: a}}, spec: {spec}}}");
+        let (_, text) = check(&[&stage.file("object.yaml", object)]).await;
+        assert!(text.contains(expected), "{kind}: {text}");
+    }
+}
+
+#[tokio::test]
 async fn configurations_of_prometheus_are_compared_with_each_other() {
     let stage = Stage::new();
     for name in ["a.yml", "b.yml"] {

@@ -59,6 +59,7 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
         has_content,
         "the input is empty or has only comments: check the command or the files that --check reads"
     );
+    containers::check_others::<S>(&manifests, &mut files);
     let mut containers = containers::all::<S>(&manifests);
     links::connect(&manifests, &mut containers);
     let (services, now) =

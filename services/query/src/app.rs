@@ -50,6 +50,7 @@ fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<R
         .layer(CompressionLayer::new().gzip(true).quality(CompressionLevel::Fastest));
     if let Some(path) = &config.web.access_file {
         let access = Access::open(path, &config.web.tenant_header)?;
+        access.report_to(&process.facts);
         routes = access.protect(routes, api::right_for);
         process.change_other_routes(|others| {
             access

@@ -249,6 +249,7 @@ impl farview_bootstrap::App for App {
         let (service, instance_id) = (config.as_ref().clone(), ulid::Ulid::generate().to_string());
         let open = |path| Access::open(path, &config.tenants.header);
         let access = config.write.access_file.as_deref().map(open).transpose()?;
+        access.iter().for_each(|access| access.report_to(&process.facts));
         let metrics = process.registry.register(Metrics::register);
         let rules = rules(config.tenants.clone(), &config.write, &config.limits, &metrics)?;
         if process.shared_routes().is_none() && crate::members::is_router(&config).await? {

@@ -121,6 +121,7 @@ impl Receiver {
                 admission.verdict.load().refusing().map(|one| Problem { since: one.since, error: one.notice().text });
             (own.refused_samples, own.twin_senders) = (restricted.or(refusals.recent()), twins.recent());
             own.pushed_targets = senders::targets(journal.head());
+            own.slowest_pushed_job = senders::slowest_job(journal.head());
             own.pushed_replica_labels = senders::replica_labels(journal.head());
             let flag = Some("--farview.journal-memory".to_owned());
             own.memory.push(farview_facts::Memory { flag, used: journal.memory(), limit: max_series_memory });

@@ -6,7 +6,7 @@ use axum::http::StatusCode;
 use farview_bootstrap::Grant;
 use farview_head::Head;
 use farview_head::record::{self, SeriesId};
-use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -93,6 +93,9 @@ pub(crate) fn targets(head: &Head) -> Vec<(u32, farview_facts::Labels)> {
     let mut found = Vec::new();
     for stream in head.streams() {
         for series in stream.select(&[Matcher::equal(METRIC_NAME, "up")], recent, Slots::ALL).iter() {
+            if !farview_facts::prometheus::is_remote(series.get("instance").unwrap_or_default()) {
+                continue;
+            }
             let labels = series.labels().with(stream.external());
             found.push((labels.only(|name| ["job", "instance"].contains(&name)).hash64() as u32, labels));
         }
@@ -103,6 +106,28 @@ pub(crate) fn targets(head: &Head) -> Vec<(u32, farview_facts::Labels)> {
         .iter()
         .map(|(hash, labels)| (*hash, farview_facts::labels(&labels.without(|name| name == "instance"))))
         .collect()
+}
+
+/// Returns [`farview_facts::Service::slowest_pushed_job`]. It examines one target of each job.
+pub(crate) fn slowest_job(head: &Head) -> Option<(i64, String)> {
+    let recent = TimeRange::new(farview_facts::now() - 3 * 3_600_000, i64::MAX);
+    let mut slowest = None;
+    for stream in head.streams() {
+        let mut jobs = HashSet::new();
+        let all = stream.select(&[Matcher::equal(METRIC_NAME, "up")], recent, Slots::ALL);
+        for series in all.iter().filter(|series| jobs.insert(series.get("job"))) {
+            let mut samples = Samples::default();
+            for chunk in stream.chunks(&series.id(), recent).iter().flatten().filter_map(|chunk| chunk.raw()) {
+                drop(chunk.decode(recent, &mut samples));
+            }
+            // A single distance may be an outage.
+            let distances = samples.timestamps.windows(2).map(|pair| pair[1].saturating_sub(pair[0]));
+            let interval = distances.min().filter(|_| samples.timestamps.len() > 2);
+            slowest =
+                slowest.max(interval.map(|interval| (interval, series.get("job").unwrap_or_default().to_owned())));
+        }
+    }
+    slowest
 }
 
 /// Returns the labels in which replicas differ, and whether each one is an external label. Replicas have the same series `up`.

@@ -31,6 +31,29 @@ pub(super) fn all<S: Services>(manifests: &Manifests) -> Vec<Container<'_>> {
     containers.chain(manifests.of_kind("Prometheus").flat_map(operated)).collect()
 }
 
+/// Checks the rules of the Prometheus Operator, and names the objects whose flags are unknown. Adds the results to the first file.
+pub(super) fn check_others<S: Services>(manifests: &Manifests, files: &mut [Service]) {
+    let Some(file) = files.first_mut() else { return };
+    let name = |object: &Value| {
+        format!("{} {}/{}", text(&object["kind"]), namespace(object), text(&object["metadata"]["name"]))
+    };
+    for object in manifests.of_kind("PrometheusRule") {
+        Format::Rules.examine::<S>(&format!("{:#}", object["spec"]), &name(object), file);
+    }
+    let is_in_script = |container: &Value| {
+        let words = words(container, &Environment::default());
+        let has_other_program = !items(&container["command"]).is_empty() && !is_ours(&words[0]);
+        has_other_program && is_ours(&image(container).0)
+    };
+    let scripts = manifests.pods().into_iter().filter(|pod| pod.containers().any(is_in_script)).map(|pod| pod.workload);
+    let unknown = manifests.of_kind("ThanosRuler").map(name).chain(scripts);
+    file.unknown.extend(unknown.map(|object| format!("the command of {object}: {}", super::UNKNOWN_FORMAT)));
+}
+
+fn is_ours(name: &str) -> bool {
+    name.contains("farview") || name.contains("thanos")
+}
+
 /// Returns the port of an address or URL.
 pub(super) fn port(address: &str) -> Option<u16> {
     address.rsplit_once(':')?.1.split('/').next()?.parse().ok()
@@ -64,7 +87,6 @@ fn quantity(value: &Value) -> Option<u64> {
 fn farview<'a, S: Services>(pod: &Pod<'a>, container: &'a Value) -> Option<Container<'a>> {
     let environment = pod.environment(container);
     let mut words = words(container, &environment);
-    let is_ours = |name: &str| name.contains("farview") || name.contains("thanos");
     let has_program = !items(&container["command"]).is_empty();
     if !is_ours(&if has_program { words.remove(0) } else { image(container).0 }) {
         return None;

@@ -79,7 +79,10 @@ fn own_facts(inquiry: &Inquiry, engine: &QueryEngine) {
         ..facts::Query::default()
     };
     let files = endpoints.files().into_iter().filter_map(|(flag, status)| Some(format!("{flag}: {}", status.error?)));
-    inquiry.own(|own| (own.query, own.invalid) = (Some(query), files.collect()));
+    inquiry.own(|own| {
+        own.query = Some(query);
+        own.invalid.extend(files);
+    });
 }
 
 /// Looks up all names and asks all endpoints. Each result is added at once, so that it is not lost at the timeout.

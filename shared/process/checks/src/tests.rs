@@ -174,7 +174,11 @@ fn doubled_and_missing_data_are_reported() {
             stored,
             ..Default::default()
         });
+        let pushed_twice = ["old", if is_wrong { "new" } else { "old" }].map(|server| (7, label("prometheus", server)));
+        let slowest_pushed_job = slowest_job.clone();
         for (check, services) in [
+            ("targets-arrive-twice", vec![Service { pushed_targets: pushed_twice.into(), ..service("receive") }]),
+            ("scrapes-too-rare", vec![Service { slowest_pushed_job, ..service("receive") }]),
             ("targets-arrive-twice", vec![scraping.clone(), Service { pushed_targets, ..service("receive") }]),
             ("alerts-sent-twice", vec![alerting("a"), alerting("b")]),
             ("query-loop", vec![service(if is_wrong { "query" } else { "store" })]),

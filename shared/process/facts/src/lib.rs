@@ -146,6 +146,8 @@ pub struct Service {
     pub pushed_replica_labels: BTreeMap<String, bool>,
     /// For a receiver, the targets with the smallest [hashes](prometheus::Prometheus::targets), and their labels without `instance`.
     pub pushed_targets: Vec<(u32, Labels)>,
+    /// For a receiver, the longest interval of a pushed job in ms, with its name.
+    pub slowest_pushed_job: Option<(i64, String)>,
     /// The free bytes on the volumes of its data, by the flags that name them.
     pub free_space: BTreeMap<String, u64>,
     /// Descriptions of the facts that it could not determine.

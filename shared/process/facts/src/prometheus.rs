@@ -60,3 +60,8 @@ pub fn waits_for_upload(flags: &BTreeMap<String, String>, state_file: &str) -> b
     // The folder that relative paths start from is unknown.
     if a.is_absolute() == b.is_absolute() { parts(&a) == parts(b) } else { a.file_name() == b.file_name() }
 }
+
+/// Returns whether an `instance` names the same target for all servers. Each one has its own `localhost`.
+pub fn is_remote(instance: &str) -> bool {
+    !["localhost:", "127.0.0.1:", "[::1]:"].iter().any(|host| instance.starts_with(host))
+}

@@ -25,6 +25,7 @@ const ALL_TENANTS: &str = "*";
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Document {
+    #[serde(default)]
     users: Vec<User>,
 }
 
@@ -85,6 +86,8 @@ struct Parsed {
 
 impl Parsed {
     fn new(text: &str, path: &Path) -> anyhow::Result<Self> {
+        // A file that is being written can be empty, and senders drop the samples that are refused.
+        ensure!(!yaml::is_blank(text), "the file is empty: write 'users: []' to admit nobody");
         let document: Document = yaml::from_str(text, &path.display().to_string())?;
         let (mut users, mut hashes, mut tokens) = (BTreeMap::new(), BTreeMap::new(), HashMap::new());
         for user in document.users {
@@ -128,6 +131,8 @@ struct Loaded {
     at: Instant,
     text: Option<String>,
     parsed: Arc<Parsed>,
+    /// The reason why the file is not in use.
+    error: Option<String>,
 }
 
 /// The users of a service. The file is read again when it changes.
@@ -149,8 +154,17 @@ impl Access {
         let parsed = Arc::new(Parsed::new(&text, path).with_context(flag)?);
         let tenant_header =
             tenant_header.parse().with_context(|| format!("invalid tenant header {tenant_header:?}"))?;
-        let loaded = Arc::new(Mutex::new(Loaded { at: Instant::now(), text: Some(text), parsed }));
+        let loaded = Arc::new(Mutex::new(Loaded { at: Instant::now(), text: Some(text), parsed, error: None }));
         Ok(Self { path: path.to_owned(), tenant_header, loaded })
+    }
+
+    /// Lets the doctor know if the file has become invalid. Users that were removed from it still have their rights then.
+    pub fn report_to(&self, reporter: &farview_facts::Reporter) {
+        let this = self.clone();
+        reporter.add_known(move |own| {
+            this.current();
+            own.invalid.extend(this.loaded.lock().error.iter().map(|error| format!("--farview.access-file: {error}")));
+        });
     }
 
     fn current(&self) -> Arc<Parsed> {
@@ -160,14 +174,11 @@ impl Access {
             let text = read_text(&self.path);
             if text.as_ref().ok() != loaded.text.as_ref() {
                 loaded.text = text.as_ref().ok().cloned();
-                match text.map_err(anyhow::Error::from).and_then(|text| Parsed::new(&text, &self.path)) {
+                let parsed = text.map_err(anyhow::Error::from).and_then(|text| Parsed::new(&text, &self.path));
+                loaded.error = parsed.as_ref().err().map(|error| with_causes(error.as_ref()));
+                match parsed {
                     Ok(parsed) => loaded.parsed = Arc::new(parsed),
-                    Err(error) => {
-                        tracing::error!(
-                            error = with_causes(error.as_ref()),
-                            "invalid access file, keeping the previous users"
-                        )
-                    }
+                    Err(_) => tracing::error!(error = loaded.error, "invalid access file, keeping the previous users"),
                 }
             }
         }

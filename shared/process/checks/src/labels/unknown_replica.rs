@@ -35,10 +35,15 @@ fn are_replicas(label: &str, a: Server<'_>, b: Server<'_>) -> bool {
         }
 }
 
-/// Returns the labels with "replica" in their name in which alone endpoints of Thanos differ. These do not report their targets.
-fn of_thanos<'a>(facts: &'a Query, known: &BTreeSet<&str>) -> BTreeSet<&'a String> {
+/// Returns the labels with "replica" in their name in which alone rulers or endpoints of Thanos differ. These report no targets.
+fn of_other_endpoints<'a>(facts: &'a Query, known: &BTreeSet<&str>) -> BTreeSet<&'a String> {
     let mut values: BTreeMap<(&String, Labels), BTreeSet<&String>> = BTreeMap::new();
-    for (labels, _) in facts.endpoints.iter().filter(|one| one.instance.is_empty()).flat_map(|one| &one.data) {
+    for (labels, _) in facts
+        .endpoints
+        .iter()
+        .filter(|one| one.instance.is_empty() || one.component == "rule")
+        .flat_map(|one| &one.data)
+    {
         let is_unknown = |name: &str| name.to_lowercase().contains("replica") && !known.contains(name);
         for (name, value) in labels.iter().filter(|(name, _)| is_unknown(name)) {
             let mut rest = without(labels, known);
@@ -69,7 +74,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             }
         }
         groups.retain(|(label, _), servers| servers.iter().any(|other| are_replicas(label, servers[0], *other)));
-        let mut unknown = of_thanos(facts, &known);
+        let mut unknown = of_other_endpoints(facts, &known);
         unknown.extend(groups.keys().map(|(label, _)| label));
         findings.extend(unknown.into_iter().map(|label| {
             Finding::new(
