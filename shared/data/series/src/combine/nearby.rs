@@ -48,7 +48,8 @@ pub(super) fn interval(times: &[i64], at: usize) -> Option<i64> {
 fn interval_of_sparse(near: &[i64], distance: i64) -> Option<i64> {
     let distances = || near.array_windows().map(|[a, b]| b - a);
     let shortest = distances().min().filter(|shortest| is_gap(distance, *shortest))?;
-    let are_multiples = distances().all(|distance| phase_difference(distance, shortest) <= shortest / 50);
+    // The shortest distance has the jitter of two scrapes, and its multiples have that much more.
+    let are_multiples = distances().all(|distance| phase_difference(distance, shortest) <= distance / 50);
     let is_long = || distances().map(|distance| is_gap(distance, shortest));
     let changes = is_long().zip(is_long().skip(1)).filter(|(a, b)| a != b).count();
     // A target with its own regular timestamps can have one and two of its intervals between the scrapes, but never also three.
@@ -94,6 +95,8 @@ mod tests {
             (interval(&times, 2), is_gap_at(&times, 2, 30_000))
         };
         assert_eq!(of(&[30, 15, 30, 45, 15, 30, 30]), (Some(15_000), Some(true)));
+        let with_jitter = [0, 30_000, 44_800, 74_900, 314_900, 330_000, 360_100, 405_100];
+        assert_eq!(interval(&with_jitter, 2), Some(14_800));
         assert_eq!(of(&[15, 15, 30, 30, 30, 30, 30]), (Some(30_000), Some(false)), "the interval was changed");
         assert_eq!(of(&[30, 15, 30, 30, 15, 30, 30]), (Some(30_000), Some(false)), "the target has its own timestamps");
         assert_eq!(of(&[30, 14, 30, 37, 19, 30, 30]), (Some(30_000), Some(false)), "the timestamps are irregular");
