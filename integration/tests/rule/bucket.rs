@@ -190,6 +190,37 @@ async fn a_ruler_with_remote_write_keeps_the_tenant_of_an_alert_whose_data_are_m
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_ruler_without_its_remote_write_endpoint_doubles_no_alert_and_rebuilds_them_after_a_restart() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (mut all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let query = start(dir, "query", addresses(), &[format!("--endpoint={}", all.grpc)]).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "groups: [{name: a, rules: [{record: one, expr: vector(1)}, {alert: Recorded, expr: one},
+        {alert: Old, expr: vector(1), for: 10m}, {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
+    let mut args = rule_arguments(dir, rules, &inbox);
+    args.extend([
+        format!("--query={}", query.url()),
+        format!("--data-dir={}/none", dir.display()),
+        format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"),
+        "--restore-ignored-label=tenant_id".to_owned(),
+    ]);
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    arrival(&inbox, "Recorded", 0, Received::is_firing).await;
+    next_tick(&inbox).await;
+    all.kill().await.unwrap();
+    for _ in 0..3 {
+        next_tick(&inbox).await;
+    }
+    assert!(inbox.named("Recorded").iter().all(|alert| alert.labels["tenant_id"] == "default-tenant"));
+
+    ruler.kill().await.unwrap();
+    let restarted = now();
+    ruler.restart().unwrap();
+    arrival(&inbox, "Old", restarted, Received::is_firing).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn each_entry_of_an_alertmanager_with_several_users_gets_the_alerts() {
     let dir = tempfile::tempdir().unwrap();
     let inbox = Inbox::start(None).await.unwrap();
@@ -269,9 +300,43 @@ async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
     rulers[0].kill().await.unwrap();
     query.until("total", &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
     arrival(&inbox, "High", now(), |alert| alert.annotations["missing_data"].is_string()).await;
+    // The next process knows since when its results wait.
+    let in_outage = ((now() - 10_000) / 1_000).to_string();
+    rulers[1].signal("TERM").await.unwrap();
+    rulers[1].ended().await.unwrap();
+    rulers[1].restart().unwrap();
+    rulers[1].ready().await.unwrap();
+    let since = now();
+    arrival(&inbox, "High", since + 6_000, Received::is_firing).await;
+    let waits = |answer: &Answer| answer.warnings().concat().contains("ruler@");
+    query.until("total", &[("time", &in_outage)], "a warning about the earlier times", waits).await.unwrap();
     rulers[0].restart().unwrap();
     query.until("total", &[], "the end of the warning", Answer::is_complete).await.unwrap();
     assert!(inbox.named("High").iter().all(Received::is_firing));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_results_of_a_stopped_ruler_are_missing_although_another_one_serves_its_journal() {
+    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let bucket = farview_integration::blocks::folder_bucket(&dirs[0].path().join("bucket"));
+    let mut rulers = Vec::new();
+    for (dir, name) in dirs.iter().zip(["first", "second"]) {
+        let rules = format!("groups: [{{name: same, rules: [{{record: {name}, expr: vector(1)}}]}}]");
+        let mut args = rule_arguments(dir.path(), &rules, &inbox);
+        args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/data", dir.path().display())]);
+        args.extend([format!("--label=ruler=\"{name}\""), format!("--objstore.config={bucket}")]);
+        rulers.push(start(dir.path(), "rule", addresses(), &args).await);
+    }
+    let endpoints = Vec::from_iter(rulers.iter().map(|one| format!("--endpoint={}", one.grpc)));
+    let query = start(dirs[0].path(), "query", of_query, &endpoints).await;
+    query.until("count_over_time(first[1h]) > 6", &[], "results", |answer| !answer.vector().is_empty()).await.unwrap();
+    rulers[0].kill().await.unwrap();
+    query.until("first", &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
+    assert!(query.query("second", &[]).await.unwrap().is_complete());
+    rulers[0].restart().unwrap();
+    query.until("first", &[], "the end of the warning", Answer::is_complete).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -3,6 +3,7 @@
 pub(crate) mod facts;
 pub(crate) mod info;
 pub(crate) mod lists;
+mod waiting;
 
 use crate::manager::Reload;
 use crate::status::{Board, Health, INCOMPLETE, RuleStatus};

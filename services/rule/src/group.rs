@@ -143,6 +143,9 @@ impl GroupRun {
             if now() - began > patience {
                 tracing::warn!(group = self.scope.group().id, "{text}; evaluating it meanwhile");
                 self.resume_checkpoint();
+                // A firing alert would otherwise be pending again, and expire.
+                let outages = rebuild::outages(&self.scope).await.unwrap_or_default();
+                self.rules.iter_mut().for_each(|rule| rule.begin_rebuild(&self.scope, &outages));
                 break;
             }
             self.rules

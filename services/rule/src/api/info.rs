@@ -1,14 +1,14 @@
 //! The Info API: announces the rules and their results.
 
+use super::waiting;
 use crate::results::history::written_names;
 use crate::results::volume::Volume;
-use crate::status::{Board, Health};
+use crate::status::Board;
 use farview_journal::{Journal, JournalTimeline, window_of};
-use farview_model::{Labels, METRIC_NAME, Slots, TimeRange};
+use farview_model::{Labels, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
-use farview_rules::Strategy;
 use farview_shards::Shards;
-use farview_storeapi::{EndpointInfo, SenderInfo, StoreInfo, TsdbInfo};
+use farview_storeapi::{EndpointInfo, StoreInfo, TsdbInfo};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -21,9 +21,6 @@ use tonic::{Request, Response, Status, async_trait};
 const MAX_NAMES: usize = 2_000;
 /// Interval at which the names of the series in memory are collected.
 const NAMES_INTERVAL: Duration = Duration::from_secs(30);
-
-/// Time after which results that wait are announced, in ms.
-const WAITING_AFTER: i64 = 20_000;
 
 pub(crate) struct RulerInfo {
     /// `None` with remote write.
@@ -42,36 +39,6 @@ pub(crate) struct RulerInfo {
 }
 
 impl RulerInfo {
-    /// Announces the recorded series that wait for missing data, as senders with a backlog. They need not have the labels of these data, so
-    /// their readers would otherwise take them for ended.
-    fn waiting_results(&self, board: &Board) -> Vec<SenderInfo> {
-        let mut all = Vec::new();
-        for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
-            let entry = &board.book.rules[number];
-            let group = &board.book.groups[entry.group];
-            let Health::Incomplete(cause) = status.lock().health.clone() else { continue };
-            if entry.rule.alerting.is_some()
-                || group.strategy == Strategy::Warn
-                || crate::clock::now() - cause.since < WAITING_AFTER
-            {
-                continue;
-            }
-            let metric = Labels::from_pairs([(METRIC_NAME, &*entry.rule.name)]);
-            let is_kept =
-                |name: &str| cause.is_evaluated && entry.kept.keeps(name) && self.external.get(name).is_none();
-            let sets: BTreeSet<_> =
-                cause.lacks.iter().map(|lack| lack.pattern.labels.only(is_kept).with(&metric)).collect();
-            all.extend(sets.into_iter().map(|labels| SenderInfo {
-                name: format!("ruler@{:08x}", labels.hash64() as u32),
-                labels,
-                backlog_after: Some(cause.since - group.query_offset - 1),
-                ..SenderInfo::default()
-            }));
-        }
-        all.truncate(MAX_NAMES);
-        all
-    }
-
     /// Returns the names of all metrics that the rules write or that are in memory or on the volume, so that a query for others does not miss
     /// this ruler.
     async fn metric_names(&self, journal: &Journal, board: &Board) -> Vec<String> {
@@ -107,7 +74,7 @@ impl Info for RulerInfo {
             label_sets: vec![self.external.clone()],
             component: "rule".to_owned(),
             rules: true,
-            senders: self.waiting_results(&self.board.borrow()),
+            senders: waiting::of_own_rules(&self.board.borrow(), &self.external),
             instance_id: self.instance_id.clone(),
             bucket_id: self.bucket_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -121,6 +88,7 @@ impl Info for RulerInfo {
                 .extend(streams.iter().map(|stream| stream.external().clone()).filter(|l| *l != self.external));
             let board = Arc::clone(&self.board.borrow());
             info.metric_names = self.metric_names(journal, &board).await;
+            info.senders.extend(waiting::of_other_rulers(journal.head(), &board, &self.external, &info.metric_names));
             let oldest = window_of(journal.now().saturating_sub(self.catch_up).saturating_sub(board.book.max_offset()));
             let range = TimeRange::new(journal.oldest_window().unwrap_or(oldest).min(oldest), i64::MAX);
             let held = TimeRange::new(journal.complete_from(), i64::MAX);
@@ -133,6 +101,7 @@ impl Info for RulerInfo {
                 false => info.shards = None,
             }
         }
+        info.senders.truncate(MAX_NAMES);
         Ok(Response::new(info.to_proto()))
     }
 }

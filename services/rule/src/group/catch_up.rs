@@ -131,7 +131,7 @@ impl RuleRun {
         for (first, last) in self.gaps.give_up(&self.affected) {
             scope.metrics.missed(first, last, scope.group().schedule.interval);
         }
-        self.publish(scope);
+        self.publish();
     }
 
     fn affected_by_inputs(&self, scope: &Scope, t: i64) -> AffectedResults {
@@ -285,6 +285,6 @@ impl RuleRun {
             self.state.add_series(state.series().iter().filter(|labels| gap.affected.affects(labels)).cloned());
         }
         results.into_iter().for_each(|(time, samples)| self.store(scope, time, samples, true));
-        self.publish(scope);
+        self.publish();
     }
 }

@@ -43,7 +43,12 @@ pub(super) struct Prepared {
 
 impl Inputs {
     pub(super) async fn prepare(&self, scope: &Scope) -> Result<Prepared, Failure> {
-        let unreached = if self.reads_results { Box::pin(scope.shared.history.unreached()).await } else { None };
+        let mut unreached = None;
+        if self.reads_results {
+            unreached = Box::pin(scope.shared.history.unreached()).await;
+            // They cannot be read when they are needed, because the destination fails then.
+            drop(Box::pin(scope.shared.history.added_labels(scope.group())).await);
+        }
         Ok(Prepared { attached: self.attached(scope).await?, unreached })
     }
 

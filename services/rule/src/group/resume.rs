@@ -31,7 +31,7 @@ impl RuleRun {
     pub(super) fn begin(&mut self, scope: &Scope) {
         let cursor = scope.group().schedule.latest(self.new_since.unwrap_or_else(now));
         self.status.lock().cursor.get_or_insert(cursor);
-        self.publish(scope);
+        self.publish();
     }
 
     /// Takes over the cursor, the gaps and the alerts. If the rule has been evaluated meanwhile, the times in between become a gap.
@@ -96,7 +96,7 @@ impl RuleRun {
 
     /// Shows and sends the alerts, even if the rule cannot be evaluated yet.
     pub(super) fn publish_restored(&mut self, scope: &Scope) {
-        self.publish(scope);
+        self.publish();
         let mut status = self.status.lock();
         status.alerts = self.state.alerts().cloned().collect();
         if self.first_time.is_none() {

@@ -415,7 +415,7 @@ impl RuleRun {
         drop(status);
         let Output { mut samples, provisional, template_errors, template_expansions } = output.inspect_err(|_| {
             scope.metrics.failures.inc();
-            self.publish(scope);
+            self.publish();
         })?;
         shared.metrics.template_expansions.inc_by(template_expansions);
         shared.metrics.template_failures.inc_by(template_errors.len() as u64);
@@ -443,7 +443,7 @@ impl RuleRun {
             self.keep_provisional(scope, t, provisional, affected);
         }
         self.store(scope, t, samples, is_past);
-        self.publish(scope);
+        self.publish();
         Ok(count)
     }
 
@@ -483,13 +483,13 @@ impl RuleRun {
     pub(super) async fn confirm(&mut self, scope: &Scope) {
         if self.visibility.is_pending() {
             Box::pin(self.visibility.wait(&scope.shared)).await;
-            self.publish(scope);
+            self.publish();
         }
     }
 
     /// Tells the rules that read the results how far they are, unless queries may lack some.
-    pub(super) fn publish(&self, scope: &Scope) {
-        if self.entry(scope).is_read && !self.visibility.is_pending() {
+    pub(super) fn publish(&self) {
+        if !self.visibility.is_pending() {
             let (mut status, gaps, is_unseen) = (self.status.lock(), self.gaps.clone(), self.visibility.is_unseen());
             let until = status.cursor.unwrap_or(0);
             status.visible = Visible { until, gaps, is_slow: self.is_slow, is_unseen, is_new: self.is_new };
@@ -546,7 +546,7 @@ impl RuleRun {
             scope.metrics.missed(*first, schedule.latest(*last), schedule.interval);
         }
         if has_changed || has_skipped || has_lost || !expired.is_empty() {
-            self.publish(scope);
+            self.publish();
         }
     }
 

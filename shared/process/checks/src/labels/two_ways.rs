@@ -48,7 +48,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
                 Critical,
                 format!("The same targets are pushed twice, with different values of the label {label}."),
                 "Sums and counts over both are twice as high.",
-                format!("Stop one of the senders, or start the query service with `--query.replica-label={label}`."),
+                "Remove one of the two entries of `remote_write`, or stop one of the senders.",
             );
             finding.at(receiver)
         }));

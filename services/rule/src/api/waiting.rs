@@ -1,0 +1,85 @@
+//! Announces the recorded series that wait, as senders with a backlog.
+//!
+//! They need not have the labels of the data that are missing, so their readers in other rulers would otherwise take them for ended.
+
+use crate::clock::now;
+use crate::results::history::{EVALUATED, written_names};
+use crate::status::{Board, Health};
+use farview_head::Head;
+use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use farview_rules::Strategy;
+use farview_storeapi::SenderInfo;
+use std::collections::BTreeMap;
+
+/// Time after which results that wait are announced, in ms.
+const WAITING_AFTER: i64 = 20_000;
+
+/// Returns a sender whose series are complete up to a time in ms.
+fn sender(labels: Labels, complete_until: i64) -> SenderInfo {
+    let name = format!("ruler@{:08x}", labels.hash64() as u32);
+    SenderInfo { name, labels, backlog_after: Some(complete_until), ..SenderInfo::default() }
+}
+
+/// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned.
+pub(super) fn of_own_rules(board: &Board, external: &Labels) -> Vec<SenderInfo> {
+    let mut all = BTreeMap::new();
+    for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
+        let entry = &board.book.rules[number];
+        let group = &board.book.groups[entry.group];
+        if entry.rule.alerting.is_some() || group.strategy == Strategy::Warn {
+            continue;
+        }
+        let status = status.lock();
+        // A ruler that has taken over a group knows at once that it has missed times.
+        let is_starting = matches!(status.health, Health::Unknown);
+        let patience = if is_starting { group.schedule.interval.min(WAITING_AFTER) } else { WAITING_AFTER };
+        let mut add = |labels: Labels, first: i64| {
+            if now() - first >= patience {
+                let labels = labels.with(&Labels::from_pairs([(METRIC_NAME, &*entry.rule.name)]));
+                let until = all.entry(labels).or_insert(i64::MAX);
+                *until = (first - group.query_offset - 1).min(*until);
+            }
+        };
+        if let Some(cursor) = status.cursor.filter(|_| is_starting) {
+            add(Labels::empty(), group.schedule.next(cursor));
+        }
+        if let Health::Incomplete(cause) = &status.health {
+            let is_kept = |name: &str| cause.is_evaluated && entry.kept.keeps(name) && external.get(name).is_none();
+            cause.lacks.iter().for_each(|lack| add(lack.pattern.labels.only(is_kept), cause.since));
+        }
+        // A gap that cannot be filled must not keep the alerts of other rulers from ending after the outage.
+        let is_complete = matches!(status.health, Health::Ok | Health::Failed(_));
+        for gap in status.visible.gaps.iter().filter(|gap| !gap.is_skipped && (!is_complete || gap.retry.1 == 0)) {
+            gap.unseen().patterns().iter().for_each(|pattern| add(pattern.labels.clone(), gap.first));
+        }
+    }
+    all.into_iter().map(|(labels, until)| sender(labels, until)).collect()
+}
+
+/// Returns the results of the rulers that share the journal and have stopped, except for the metrics that this ruler writes too. It serves
+/// their results, so a query service does not miss them. `stored` has the names of all metrics in the journal.
+pub(super) fn of_other_rulers(head: &Head, board: &Board, external: &Labels, stored: &[String]) -> Vec<SenderInfo> {
+    let written = written_names(board);
+    let mut all = Vec::new();
+    for stream in head.streams().iter().filter(|stream| stream.external() != external) {
+        let select = |matchers: &[Matcher]| stream.select(matchers, TimeRange::ALL, Slots::ALL);
+        let progress = select(&[Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", "")]);
+        let Some(newest) = progress.iter().max_by_key(|series| series.range().maxt) else { continue };
+        let chunks = stream.chunks(&newest.id(), TimeRange::ALL).unwrap_or_default();
+        let mut samples = Samples::default();
+        chunks
+            .iter()
+            .filter_map(|chunk| chunk.raw())
+            .for_each(|chunk| drop(chunk.decode(TimeRange::ALL, &mut samples)));
+        // The values are the evaluation times in seconds.
+        let distances = samples.values.windows(2).map(|pair| ((pair[1] - pair[0]) * 1_000.0) as i64);
+        let Some(interval) = distances.filter(|distance| *distance > 0).min() else { continue };
+        let last = newest.range().maxt;
+        if now() - last >= interval + WAITING_AFTER {
+            let others = stored.iter().filter(|name| !written.contains(name.as_str()));
+            let names = others.filter(|name| !select(&[Matcher::equal(METRIC_NAME, *name)]).is_empty());
+            all.extend(names.map(|name| sender(Labels::from_pairs([(METRIC_NAME, name.as_str())]), last - interval)));
+        }
+    }
+    all
+}
