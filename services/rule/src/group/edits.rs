@@ -10,24 +10,15 @@
 //! The invariant: for each time of an outage, a result is stored under its old labels or under its new ones, but not under both.
 
 use super::inputs;
-use super::rule::RuleRun;
+use super::rule::{Outdated, RuleRun};
 use super::scope::Scope;
 use crate::client::missing_input::MissingInput;
 use crate::results::history::Past;
-use crate::status::gaps::{Gap, Gaps};
+use crate::status::gaps::Gap;
 use farview_model::Labels;
 use farview_rules::{AffectedResults, Rule, carry_over};
 use std::collections::HashSet;
 use std::sync::Arc;
-
-/// The series that a recording rule had when it was changed with gaps. Its expression no longer tells them.
-pub(super) struct Outdated {
-    /// The last evaluation time before the change, in ms.
-    until: i64,
-    /// The gaps at that time.
-    gaps: Gaps,
-    series: HashSet<Labels>,
-}
 
 impl RuleRun {
     fn outdated(&self) -> Option<Box<Outdated>> {

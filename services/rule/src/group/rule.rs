@@ -1,6 +1,5 @@
 //! One rule of a running group, and its evaluation for the current time.
 
-use super::edits::Outdated;
 use super::inputs::{self, Inputs, LOOKBACK};
 use super::scope::Scope;
 use super::sent::SentAlerts;
@@ -53,6 +52,15 @@ pub(super) struct Rebuild {
     pub(super) state: RuleState,
     /// The sources whose samples end at some time.
     pub(super) outages: Vec<MissingInput>,
+}
+
+/// The series that a recording rule had when it was [changed](super::edits) with gaps. Its expression no longer tells them.
+pub(super) struct Outdated {
+    /// The last evaluation time before the change, in ms.
+    pub(super) until: i64,
+    /// The gaps at that time.
+    pub(super) gaps: Gaps,
+    pub(super) series: HashSet<Labels>,
 }
 
 pub(crate) struct RuleRun {
