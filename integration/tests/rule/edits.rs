@@ -1,10 +1,10 @@
 //! Tests that rules which are changed during an outage lose no alert and double no series.
 
 use super::bucket::{next_tick, push_zeros, ruler_over, silent_cluster};
+use super::restarts::reload;
 use super::{addresses, arrival, now, rule_arguments, start};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received};
-use farview_integration::process::http;
 use serde_json::{Value, json};
 use std::path::Path;
 
@@ -14,7 +14,8 @@ fn tick() -> Value {
 
 async fn change_rules(ruler: &Farview, dir: &Path, rules: &str) {
     std::fs::write(dir.join("first.rules"), rules).unwrap();
-    http().post(format!("{}/-/reload", ruler.url())).send().await.unwrap().error_for_status().unwrap();
+    let (status, text) = reload(ruler).await;
+    assert_eq!(status, 200, "{text}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -18,7 +18,7 @@ const RULES: &str = "groups:
   - {record: removed, expr: vector(1)}
 ";
 
-async fn reload(ruler: &Farview) -> (u16, String) {
+pub(super) async fn reload(ruler: &Farview) -> (u16, String) {
     let response = http().post(format!("{}/-/reload", ruler.url())).send().await.unwrap();
     (response.status().as_u16(), response.text().await.unwrap())
 }

@@ -33,7 +33,7 @@ pub(super) struct Inputs {
     reads_results: bool,
 }
 
-/// What a query needs in view of its [`Inputs`].
+/// The series to send along with a query, and the warning to add to its answer.
 pub(super) struct Prepared {
     /// The value of [`Query::attached`](crate::client::Query::attached).
     pub(super) attached: Option<String>,
