@@ -41,7 +41,7 @@ async fn a_router_passes_requests_on_and_acknowledges_nothing_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn blocks_on_the_volume_of_a_receiver_are_uploaded_and_missed_without_a_store() {
+async fn blocks_on_the_volume_of_a_receiver_are_missed_until_a_store_has_listed_them_on_request() {
     let dir = tempfile::tempdir().unwrap();
     let volume = dir.path().join("volume");
     let bucket = format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket")));
@@ -54,19 +54,18 @@ async fn blocks_on_the_volume_of_a_receiver_are_uploaded_and_missed_without_a_st
         "--label=replica=\"receive-0\"".to_owned(),
     ];
     std::fs::create_dir(dir.path().join("bucket")).unwrap();
-    let store = async |name| {
-        start(dir.path(), "store", &[bucket.clone(), format!("--data-dir={}/{name}", dir.path().display())]).await
-    };
-    let before = store("before").await;
+    let data_dir = format!("--data-dir={}/store", dir.path().display());
+    let store = start(dir.path(), "store", &[bucket, data_dir, "--sync-block-duration=1h".to_owned()]).await;
     let receiver = start(dir.path(), "receive", &flags).await;
-    let after = store("after").await;
-    let endpoints = [&receiver, &before, &after].map(|one| format!("--endpoint={}", one.grpc));
-    for count in [1, 2, 3] {
-        let query = start(dir.path(), "query", &endpoints[..count]).await;
-        let text = format!("{REQUESTS}{{tenant_id='shop'}} @ {}", end / 1_000);
-        let answer = query.query(&text, &[]).await.unwrap();
-        assert_eq!([answer.warnings().is_empty(), !answer.vector().is_empty()], [count == 3; 2], "{answer:?}");
-    }
+    let endpoints = [&receiver, &store].map(|one| format!("--endpoint={}", one.grpc));
+    let text = format!("{REQUESTS}{{tenant_id='shop'}} @ {}", end / 1_000);
+    let query = start(dir.path(), "query", &endpoints[..1]).await;
+    let answer = query.query(&text, &[]).await.unwrap();
+    assert!(answer.vector().is_empty() && !answer.warnings().is_empty(), "{answer:?}");
+    let query = start(dir.path(), "query", &endpoints).await;
+    let answer = query.until(&text, &[], "the end of the warning", Answer::is_complete).await.unwrap();
+    assert!(!answer.vector().is_empty(), "{answer:?}");
+    assert_eq!(store.metric("thanos_blocks_meta_syncs_total", "").await.unwrap(), 2.0);
     assert_eq!(blocks(&volume.join("shop")).len(), 1);
 }
 

@@ -315,28 +315,41 @@ async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
     assert!(inbox.named("High").iter().all(Received::is_firing));
 }
 
+/// The rulers differ in a label of their own, or only in the replica label, as with the Prometheus Operator.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_results_of_a_stopped_ruler_are_missing_although_another_one_serves_its_journal() {
-    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let inbox = Inbox::start(None).await.unwrap();
-    let of_query = addresses();
-    let bucket = farview_integration::blocks::folder_bucket(&dirs[0].path().join("bucket"));
-    let mut rulers = Vec::new();
-    for (dir, name) in dirs.iter().zip(["first", "second"]) {
-        let rules = format!("groups: [{{name: same, rules: [{{record: {name}, expr: vector(1)}}]}}]");
-        let mut args = rule_arguments(dir.path(), &rules, &inbox);
-        args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/data", dir.path().display())]);
-        args.extend([format!("--label=ruler=\"{name}\""), format!("--objstore.config={bucket}")]);
-        rulers.push(start(dir.path(), "rule", addresses(), &args).await);
-    }
-    let endpoints = Vec::from_iter(rulers.iter().map(|one| format!("--endpoint={}", one.grpc)));
-    let query = start(dirs[0].path(), "query", of_query, &endpoints).await;
-    query.until("count_over_time(first[1h]) > 6", &[], "results", |answer| !answer.vector().is_empty()).await.unwrap();
-    rulers[0].kill().await.unwrap();
-    query.until("first", &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
-    assert!(query.query("second", &[]).await.unwrap().is_complete());
-    rulers[0].restart().unwrap();
-    query.until("first", &[], "the end of the warning", Answer::is_complete).await.unwrap();
+    let run = async |label| {
+        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let inbox = Inbox::start(None).await.unwrap();
+        let of_query = addresses();
+        let bucket = farview_integration::blocks::folder_bucket(&dirs[0].path().join("bucket"));
+        let mut rulers = Vec::new();
+        let alert = "{alert: Reads, expr: first > 0}";
+        for (dir, (name, more)) in dirs.iter().zip([("first", ""), ("second", alert)]) {
+            let rules = format!("groups: [{{name: same, rules: [{{record: {name}, expr: vector(time())}}, {more}]}}]");
+            let mut args = rule_arguments(dir.path(), &rules, &inbox);
+            args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/data", dir.path().display())]);
+            args.extend([format!("--label={label}=\"{name}\""), format!("--objstore.config={bucket}")]);
+            rulers.push(start(dir.path(), "rule", addresses(), &args).await);
+        }
+        let mut args = Vec::from_iter(rulers.iter().map(|one| format!("--endpoint={}", one.grpc)));
+        args.push("--query.replica-label=thanos_ruler_replica".to_owned());
+        let query = start(dirs[0].path(), "query", of_query, &args).await;
+        query
+            .until("count_over_time(first[1h]) > 6", &[], "results", |answer| !answer.vector().is_empty())
+            .await
+            .unwrap();
+        arrival(&inbox, "Reads", 0, Received::is_firing).await;
+        rulers[0].kill().await.unwrap();
+        let address = rulers[0].grpc.to_string();
+        query.until("first", &[], "a warning", |answer| answer.warnings().concat().contains(&address)).await.unwrap();
+        assert!(query.query("second", &[]).await.unwrap().is_complete());
+        arrival(&inbox, "Reads", now(), |alert| alert.annotations["missing_data"].is_string()).await;
+        rulers[0].restart().unwrap();
+        let answer = query.until("first", &[], "the end of the warning", Answer::is_complete).await.unwrap();
+        assert_eq!(answer.vector().len(), 1);
+    };
+    tokio::join!(run("ruler"), run("thanos_ruler_replica"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -31,13 +31,14 @@ use farview_discovery::{
 };
 use farview_facts::Limits;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
-use farview_storeapi::{EndpointInfo, MissingData, Role, StoreInfo, TsdbInfo};
+use farview_storeapi::{EndpointInfo, InfoOptions, MissingData, Role, StoreInfo, TsdbInfo};
 use farview_telemetry::GrpcMetrics;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use selector::Selector;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
 use tonic::Status;
 use unique_series::UniqueSeries;
@@ -48,6 +49,8 @@ struct InfoProbe {
     configured: Arc<ConfiguredEndpoints>,
     /// `--query.max-message-bytes`
     max_message_bytes: usize,
+    /// See [`Ledger::awaited_listing`].
+    list_after: Arc<AtomicI64>,
 }
 
 #[async_trait::async_trait]
@@ -56,7 +59,9 @@ impl Probe for InfoProbe {
 
     async fn probe(&self, address: &Address, channel: Channel) -> Result<EndpointInfo, Status> {
         let channel = self.calls.measure(channel, &address.to_string());
-        let mut info = EndpointInfo::request(channel, Some(self.max_message_bytes)).await?;
+        let list_after = self.list_after.load(Ordering::Relaxed);
+        let options = InfoOptions { max_message_bytes: Some(self.max_message_bytes), list_after };
+        let mut info = EndpointInfo::request(channel, options).await?;
         // Stores of Farview announce which of them have the same data. A configured group states the same about other
         // endpoints.
         if let Some(group) = self.configured.group_of(address) {
@@ -208,7 +213,13 @@ impl Endpoints {
         let (probe_interval, identity_timeout) = (flags.probe_interval.into(), flags.info_timeout.into());
         let peer_config = PeerConfig { probe_interval, identity_timeout, ..PeerConfig::default() };
         let comparing = calls.clone();
-        let probe = InfoProbe { calls, configured: Arc::clone(&configured), max_message_bytes };
+        let list_after = Arc::new(AtomicI64::new(0));
+        let probe = InfoProbe {
+            calls,
+            configured: Arc::clone(&configured),
+            max_message_bytes,
+            list_after: Arc::clone(&list_after),
+        };
         let peers = PeerSet::follow(addresses, Arc::clone(&dialer), probe, peer_config, vitals);
         let now = farview_host::now();
         let mut ledger = Ledger::new(flags.expect_for.into(), replica_labels.clone(), now);
@@ -228,7 +239,7 @@ impl Endpoints {
             ledger,
             unique_series: Arc::clone(&unique_series),
         };
-        this.keep_ledger();
+        this.keep_ledger(list_after);
         if !replica_labels.is_empty() && !Duration::from(flags.expect_for).is_zero() {
             let (set, changes) = (this.peers.watch(), this.changes());
             tokio::spawn(unique_series.follow(set, changes, replica_labels.to_vec(), comparing));
@@ -237,7 +248,7 @@ impl Endpoints {
     }
 
     /// Updates the ledger whenever an endpoint changes.
-    fn keep_ledger(&self) {
+    fn keep_ledger(&self, list_after: Arc<AtomicI64>) {
         let (mut changes, set) = (self.changes(), self.peers.watch());
         let (ledger, configured) = (Arc::clone(&self.ledger), Arc::clone(&self.configured));
         let unique_series = Arc::clone(&self.unique_series);
@@ -247,6 +258,7 @@ impl Endpoints {
                     let mut ledger = ledger.write();
                     ledger.observe(&names(&configured, &set.borrow().clone()), farview_host::now());
                     unique_series.retain(&ledger.addresses().collect());
+                    list_after.store(ledger.awaited_listing(), Ordering::Relaxed);
                 }
                 if let Ok(Err(_)) = tokio::time::timeout(LEDGER_INTERVAL, changes.changed()).await {
                     return;

@@ -4,7 +4,8 @@
 //! member of a name has announced. If a member stops or leaves the name, its record stays until others have its data
 //! (`succession`), or until an operator declares it gone for good. Query services with the same configuration share
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
-//! `senders` does the same for those who push samples to receivers.
+//! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
+//! Farview and back.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
 
@@ -14,8 +15,10 @@ mod exchange;
 mod missing;
 mod pseudonym;
 mod record;
+mod rulers;
 mod senders;
 mod succession;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod unknown;
@@ -126,6 +129,8 @@ pub struct Ledger {
     expect_for: Duration,
     replica_labels: Vec<String>,
     started: SystemTime,
+    /// The last time at which a receiver or ruler of Thanos arrived while one of Farview was absent, in Unix ms.
+    thanos_returned: i64,
     /// The label of the tenants, if their names must not be shared.
     pub(crate) tenant_label: Option<String>,
 }
@@ -145,6 +150,7 @@ impl Ledger {
             expect_for,
             replica_labels,
             started: now,
+            thanos_returned: 0,
             tenant_label: None,
         }
     }
@@ -177,6 +183,7 @@ impl Ledger {
                     if previous.instance == info.instance_id && previous.component == info.component =>
                 {
                     let mut record = Record::new(&address, &info, now);
+                    record.rules_since = previous.rules_since;
                     self.succeed(previous, &mut record);
                     record
                 }
@@ -190,6 +197,8 @@ impl Ledger {
             self.present.insert(address, (record, info));
         }
         self.absent.extend(before.into_values().map(|(record, _)| record));
+        self.date_rules(&arrived);
+        self.notice_return(&arrived, now);
         self.settle(arrived, now);
     }
 

@@ -324,7 +324,8 @@ async fn selector_labels_are_announced_and_matched() {
     let below = store(info(&[("cluster", "c")]), answers(vec![Frame::Series(vec![up])])).await;
     let lower = query(&[&below], &[r#"--selector-label=region="eu""#]).await;
     let channel: Channel = Endpoint::from_shared(format!("http://{}", lower.grpc)).unwrap().connect().await.unwrap();
-    let announced = EndpointInfo::from_proto(InfoClient::new(channel).info(InfoRequest {}).await.unwrap().into_inner());
+    let announced =
+        EndpointInfo::from_proto(InfoClient::new(channel).info(InfoRequest::default()).await.unwrap().into_inner());
     assert_eq!(announced.label_sets, [Labels::from_pairs([("cluster", "c"), ("region", "eu")])]);
     assert_eq!(announced.component, Component::QUERY);
     let upper = query_over(&[lower.grpc], &[]).await;

@@ -48,7 +48,7 @@ async fn late_repeated_and_unordered_samples_are_stored() {
     let values = LabelsRequest::values("tenant_id", TimeRange::new(0, now - HOUR), Vec::new());
     assert_eq!(client.label_values(&values, &options).await.unwrap().values, ["default-tenant"]);
     // Queries must ask the receiver for late samples, but must not take it for a replacement of a store.
-    let announced = EndpointInfo::request(stage.channel.clone(), None).await.unwrap().store.unwrap();
+    let announced = EndpointInfo::request(stage.channel.clone(), Default::default()).await.unwrap().store.unwrap();
     let held = announced.tsdbs[0].range;
     assert!(
         announced.range.contains(now - 23 * HOUR) && held.contains(now - HOUR / 2) && !held.contains(now - 4 * HOUR)
@@ -314,7 +314,8 @@ async fn replica_labels_become_external_labels() {
     stage
         .expect(&["{n=1, prometheus_replica=a, tenant_id=t} [1.0]", "{n=1, prometheus_replica=b, tenant_id=t} [1.0]"])
         .await;
-    let announced = EndpointInfo::request(stage.channel.clone(), None).await.unwrap().store.unwrap().tsdbs;
+    let announced =
+        EndpointInfo::request(stage.channel.clone(), Default::default()).await.unwrap().store.unwrap().tsdbs;
     assert!(announced.iter().map(|tsdb| tsdb.labels.get("prometheus_replica")).eq([Some("a"), Some("b")]));
 }
 

@@ -312,6 +312,7 @@ impl farview_bootstrap::App for App {
                 catch_up,
                 board: manager.board(),
                 stored_names: Default::default(),
+                has_started: Default::default(),
             }))
             .add_service(step_aside.service())
             .add_service(lists)

@@ -9,7 +9,7 @@ use farview_promql::ast::Expr;
 use farview_promql::dependence::{KeptLabels, reaches};
 use farview_promql::parse::{Options, parse};
 use farview_rules::{ALERTS, ALERTS_FOR_STATE, Group, Rule, Strategy};
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 use xxhash_rust::xxh64::xxh64;
@@ -129,6 +129,16 @@ fn kept_labels(expr: &Expr, rule: &Rule, defaults: &Defaults) -> KeptLabels {
     let replaced = rule.labels.keys().chain(&defaults.label_names).cloned();
     kept.exclude(replaced.chain(fixed.map(|matcher| matcher.name().to_owned())));
     kept
+}
+
+/// Returns the nodes of a graph to which a path leads from `start`. `edges` has the successors of each node.
+fn reachable(edges: &[Vec<usize>], start: usize) -> HashSet<usize> {
+    let mut found = HashSet::new();
+    let mut open = vec![start];
+    while let Some(node) = open.pop() {
+        open.extend(edges[node].iter().filter(|next| found.insert(**next)));
+    }
+    found
 }
 
 impl Book {
@@ -257,11 +267,19 @@ impl Book {
                 }
             }
         }
+        // The other rules are in a cycle, or read one.
+        let mut readers = vec![Vec::new(); self.rules.len()];
+        for (at, entry) in self.rules.iter().enumerate() {
+            let producers = entry.producers.iter().map(|producer| *producer as usize);
+            producers.filter(|producer| !is_free[*producer]).for_each(|producer| readers[producer].push(at));
+        }
         for at in 0..self.rules.len() {
             let own = self.groups[self.rules[at].group].rules.clone();
+            let dependents = reachable(&readers, at);
             let mut producers = std::mem::take(&mut self.rules[at].producers);
             let count = producers.len();
-            producers.retain(|producer| is_free[*producer as usize] || own.contains(&(*producer as usize)));
+            producers
+                .retain(|producer| !dependents.contains(&(*producer as usize)) || own.contains(&(*producer as usize)));
             self.rules[at].reads_unknown_rules |= producers.len() < count;
             let followers = self.rules[at].followers.clone();
             for producer in producers.iter().chain(&followers).map(|producer| *producer as usize) {
@@ -381,13 +399,15 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn groups_in_a_cycle_do_not_wait_for_each_other() {
+    fn only_groups_in_a_cycle_do_not_wait_for_each_other() {
         let book = book(
             "groups:
              - {name: a, rules: [{record: a, expr: c}, {record: b, expr: a}]}
-             - {name: b, rules: [{record: c, expr: b}]}",
+             - {name: b, rules: [{record: c, expr: b}]}
+             - {name: c, rules: [{record: d, expr: c}]}
+             - {name: d, rules: [{alert: D, expr: d}]}",
         );
-        assert_eq!(book.rules.iter().map(|entry| entry.producers.len()).collect::<Vec<_>>(), [0, 1, 0]);
+        assert_eq!(book.rules.iter().map(|entry| entry.producers.len()).collect::<Vec<_>>(), [0, 1, 0, 1, 1]);
     }
 
     #[test]

@@ -44,6 +44,8 @@ const MIN_CATCH_UP: i64 = 5_000;
 const SLOW_AFTER: u32 = 3;
 /// Maximum time for which a starting group waits for its past while the journal is loaded, in ms.
 const MAX_LOAD_WAIT: i64 = 60_000;
+/// The longest delay between two attempts during that time, in ms.
+const MAX_LOAD_DELAY: i64 = 1_000;
 
 pub(crate) struct GroupRun {
     pub(crate) scope: Scope,
@@ -152,7 +154,9 @@ impl GroupRun {
                 .iter_mut()
                 .for_each(|rule| rule.set_incomplete(vec![MissingInput::of(RESULTS, &text)], began, false));
             sleep(duration(delay)).await;
-            delay = doubled(delay, (interval / 3).clamp(RETRY_DELAYS.0, RETRY_DELAYS.1));
+            // The announcement of a loaded journal waits for the groups.
+            let longest = if matches!(error, Unreadable::Loading(_)) { MAX_LOAD_DELAY } else { RETRY_DELAYS.1 };
+            delay = doubled(delay, (interval / 3).clamp(RETRY_DELAYS.0, longest));
         }
         // The stored results are newer than the file if another member has had the group.
         self.scope.shared.checkpoint.take(self.scope.group());

@@ -132,6 +132,11 @@ impl Board {
         (0..self.groups.len()).filter(|group| self.groups[*group].is_some())
     }
 
+    /// Returns whether groups have started, and know how far each of their rules is evaluated.
+    pub(crate) fn knows_past(&self) -> bool {
+        self.own_groups().next().is_some() && self.rules.iter().flatten().all(|rule| rule.lock().cursor.is_some())
+    }
+
     /// Returns the names and errors of the rules whose query or result is refused.
     pub(crate) fn failed_rules(&self) -> Vec<(String, String)> {
         let rules = self.own_groups().flat_map(|group| self.rules_of(group));

@@ -68,19 +68,20 @@ impl farview_bootstrap::App for App {
         let (blocks, status) = (Arc::new(ArcSwap::default()), Arc::new(ArcSwap::default()));
         let store =
             BucketStore::new(&config, &process, Arc::clone(&blocks), Arc::clone(&status), Arc::clone(&access.memory));
+        let syncer = Syncer::new(&config, &process, access, &store, shards.clone())?;
         let info = BucketInfo {
             blocks: Arc::clone(&blocks),
             status: Arc::clone(&status),
             limits: store.limits.clone(),
             deletions: store.deletions.clone(),
+            early_sync: syncer.early_sync(),
             instance_id,
             bucket_id,
             is_leaf: config.limits.leaf_concurrency > 0,
-            shards: shards.clone(),
+            shards,
         };
         facts::report_to(&process.facts, &bucket, Arc::clone(&status), store.limits.clone());
         needs::add_to(&step_aside, &bucket, Arc::clone(&blocks), Arc::clone(&status));
-        let syncer = Syncer::new(&config, &process, access, &store, shards)?;
         let (deletions, interval) = (store.deletions.clone(), config.bucket.deletions_interval.get());
         let limits = LeafLimits {
             concurrency: config.limits.leaf_concurrency,

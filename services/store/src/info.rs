@@ -4,6 +4,7 @@ use crate::block_set::BlockSet;
 use crate::deletions::Deletions;
 use crate::select::Limits;
 use crate::status::Status;
+use crate::sync::early::EarlySync;
 use crate::{announced, leaf};
 use arc_swap::ArcSwap;
 use farview_model::{ErrorKind, Labels, Slots, TimeRange, metric_of, rollup};
@@ -25,6 +26,7 @@ pub(crate) struct BucketInfo {
     pub(crate) status: Arc<ArcSwap<Status>>,
     pub(crate) limits: Limits,
     pub(crate) deletions: Deletions,
+    pub(crate) early_sync: EarlySync,
     pub(crate) instance_id: String,
     pub(crate) bucket_id: u64,
     /// Whether the store evaluates aggregations.
@@ -35,7 +37,11 @@ pub(crate) struct BucketInfo {
 
 #[async_trait]
 impl Info for BucketInfo {
-    async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, GrpcStatus> {
+    async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, GrpcStatus> {
+        let list_after = request.get_ref().farview_list_after;
+        if self.status.load().listed_until < list_after {
+            self.early_sync.request(list_after).await;
+        }
         // Read the slots first, so that the block set read afterwards has all their blocks.
         let mut shards = self.shards.as_ref().map(Shards::info);
         let (status, set) = (self.status.load_full(), self.blocks.load_full());

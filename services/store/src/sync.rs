@@ -7,6 +7,7 @@
 //! without a compacted successor have vanished: the volume may not be mounted, or the bucket was emptied by mistake. They stay announced,
 //! and responses warn that their data are missing, until they are back.
 
+pub(crate) mod early;
 mod rollups;
 
 use crate::block::{Access, Block};
@@ -56,6 +57,13 @@ pub(crate) struct Selection {
     pub(crate) consistency_delay: i64,
     /// In ms.
     pub(crate) deletion_mark_delay: i64,
+}
+
+impl Selection {
+    /// Returns the time after which a block of a receiver or ruler is served, in ms.
+    fn journal_delay(&self) -> i64 {
+        self.consistency_delay.min(MAX_JOURNAL_DELAY)
+    }
 }
 
 /// The sync task.
@@ -134,6 +142,11 @@ impl Syncer {
         })
     }
 
+    /// Returns the handle by which query services ask for a sync.
+    pub(crate) fn early_sync(&self) -> early::EarlySync {
+        early::EarlySync::new(self.access.bucket.clone(), self.selection.journal_delay(), self.successors.clone())
+    }
+
     /// Runs until `stop` is cancelled. Failures are logged and retried.
     pub(crate) async fn run(mut self, stop: CancellationToken) -> anyhow::Result<()> {
         let mut held = self.shards.as_ref().map(Shards::held);
@@ -189,7 +202,7 @@ impl Syncer {
     /// Runs one sync and returns whether it succeeded.
     async fn sync(&mut self) -> bool {
         let start = Instant::now();
-        let listed_until = self.access.bucket.now() - self.selection.consistency_delay.min(MAX_JOURNAL_DELAY);
+        let listed_until = self.access.bucket.now() - self.selection.journal_delay();
         let ended = self.deletions.ended();
         self.metrics.syncs.inc();
         match self.fetch().await {

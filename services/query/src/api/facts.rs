@@ -211,7 +211,8 @@ async fn is_balanced(endpoints: &Endpoints, route: &Route, known: &EndpointInfo)
         return false;
     }
     let ask = |_| async {
-        EndpointInfo::request(endpoints.dialer.open(route).await.ok()?, Some(MAX_REPORT_BYTES)).boxed().await.ok()
+        let options = farview_storeapi::InfoOptions { max_message_bytes: Some(MAX_REPORT_BYTES), list_after: 0 };
+        EndpointInfo::request(endpoints.dialer.open(route).await.ok()?, options).boxed().await.ok()
     };
     let slots = |info: &EndpointInfo| info.shards.as_ref().map(|shards| shards.slots);
     let has_other_data = |other: &EndpointInfo| {

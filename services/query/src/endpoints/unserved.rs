@@ -44,8 +44,10 @@ pub(super) fn until(
     let inherited = announced().filter(|member| criteria.may_select(&member.metric_names)).filter_map(|member| {
         let inherited = member.shards.as_ref()?.inherited.as_ref()?;
         inherited.label_sets.iter().find(|set| criteria.may_match(set))?;
-        let is_served = announced().any(|other| inherited.is_served_by(other, member.bucket_id));
-        let mut live = all.iter().filter_map(|endpoint| Some(&endpoint.live.as_ref()?.identity));
+        let mut live = all.iter().filter_map(|endpoint| Some(&*endpoint.live.as_ref()?.identity));
+        // A store that is away does not hold up its replicas.
+        let is_served = inherited.is_served_by(live.clone(), member.bucket_id)
+            || inherited.is_served_by(announced(), member.bucket_id);
         let has_replica = member.role() == Role::Rule && live.any(|other| is_ruler_with(other, inherited, criteria));
         (!is_served && !has_replica).then_some(inherited.times)
     });

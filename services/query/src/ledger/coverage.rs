@@ -95,14 +95,23 @@ impl Ledger {
         });
         let records = changed.map(|(record, _)| record).chain(&self.absent).filter(|record| {
             self.is_expected(record, now)
-                && record.apis.contains(&criteria.api)
                 && criteria.matches_address(&record.address)
                 && criteria.may_select(&record.metric_names)
-                && !record.shards.as_ref().is_some_and(|(group, slots)| live.serves(group, *slots))
         });
         let mut reported: HashMap<(&Labels, &str), usize> = HashMap::new();
         let mut missing: Vec<Missing> = Vec::new();
         for record in records {
+            let is_served = record.shards.as_ref().is_some_and(|(group, slots)| live.serves(group, *slots));
+            let has_stored = record.apis.contains(&criteria.api) && !is_served;
+            if let Some((labels, gap)) = self.unwritten_results(record, live.all, criteria)
+                // One warning is enough for the stored and the unwritten results.
+                && !(has_stored && record.data.contains_key(&labels))
+            {
+                missing.push(describe(record, labels, vec![gap]));
+            }
+            if !has_stored {
+                continue;
+            }
             for (labels, range) in record.data_at(now) {
                 // An endpoint without labels may hold any data. Its next announcement replaces that.
                 let is_outdated = labels.is_empty()
@@ -134,19 +143,7 @@ impl Ledger {
                     first.gaps.dedup();
                     continue;
                 }
-                missing.push(Missing {
-                    address: record.address.clone(),
-                    component: record.component.clone(),
-                    labels: labels.clone(),
-                    since: record.last_seen,
-                    problem: match record.state {
-                        State::Withdrawn => "it no longer announces these labels".to_owned(),
-                        _ => format!("it is no longer an address of {}", record.names.join(", ")),
-                    },
-                    replica_answers,
-                    unknown: false,
-                    gaps,
-                });
+                missing.push(Missing { replica_answers, ..describe(record, labels.clone(), gaps) });
             }
         }
         missing.sort_by(|a, b| a.address.cmp(&b.address));
@@ -202,6 +199,22 @@ impl Ledger {
                 || record.identities.is_empty()
                 || record.identities.contains_key(&info.data_identity)
                 || self.present.get(address).is_some_and(|(holder, _)| holder.is_twin(record)))
+    }
+}
+
+fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
+    Missing {
+        address: record.address.clone(),
+        component: record.component.clone(),
+        labels,
+        since: record.last_seen,
+        problem: match record.state {
+            State::Withdrawn => "it no longer announces these labels".to_owned(),
+            _ => format!("it is no longer an address of {}", record.names.join(", ")),
+        },
+        replica_answers: false,
+        unknown: false,
+        gaps,
     }
 }
 

@@ -92,8 +92,12 @@ impl EndpointCriteria<'_> {
 
     /// Reports whether an endpoint that has announced these metric names may have matching series.
     pub fn may_select(&self, metric_names: &[String]) -> bool {
-        let matchers = || self.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME);
-        metric_names.is_empty() || metric_names.iter().any(|name| matchers().all(|matcher| matcher.matches(name)))
+        metric_names.is_empty() || metric_names.iter().any(|name| self.matches_metric(name))
+    }
+
+    /// Reports whether series of this metric may match.
+    pub(super) fn matches_metric(&self, name: &str) -> bool {
+        self.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME).all(|matcher| matcher.matches(name))
     }
 
     /// Reports whether series with these external labels may match.

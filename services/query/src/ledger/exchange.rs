@@ -5,10 +5,10 @@ use super::senders::Sender;
 use super::{Api, Ledger, elapsed, pseudonym};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::EndpointInfo;
+use farview_storeapi::{EndpointInfo, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
-use std::collections::{BTreeMap, HashMap, HashSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::time::{Duration, SystemTime};
 
 /// Time for which a declaration is kept for query services that are unreachable.
@@ -68,6 +68,10 @@ struct SharedRecord {
     data: Vec<(BTreeMap<String, String>, i64, i64)>,
     #[serde(default)]
     metric_names: Vec<String>,
+    #[serde(default)]
+    rules: Option<(BTreeMap<String, String>, BTreeSet<String>)>,
+    #[serde(default)]
+    rules_age: Duration,
     shards: Option<(String, String)>,
     identities: Vec<String>,
     #[serde(default)]
@@ -90,6 +94,8 @@ impl SharedRecord {
             apis: record.apis.clone(),
             data: record.data.iter().map(|(labels, range)| (pairs(labels), range.mint, range.maxt)).collect(),
             metric_names: record.metric_names.clone(),
+            rules: record.rules.as_ref().map(|rules| (pairs(&rules.labels), rules.names.clone())),
+            rules_age: elapsed(record.rules_since, now),
             shards: record.shards.as_ref().map(|(group, slots)| (group.clone(), slots.to_string())),
             identities: record.identities.keys().cloned().collect(),
             late_from: record.late_from,
@@ -111,6 +117,8 @@ impl SharedRecord {
             apis: self.apis.clone(),
             data: data.map(|(pairs, mint, maxt)| (Labels::from_pairs(pairs), TimeRange::new(mint, maxt))).collect(),
             metric_names: self.metric_names.clone(),
+            rules: self.rules.clone().map(|(pairs, names)| RuleSet { labels: Labels::from_pairs(pairs), names }),
+            rules_since: before(now, self.rules_age),
             shards: self.shards.as_ref().and_then(|(group, slots)| Some((group.clone(), slots.parse().ok()?))),
             identities: self.identities.iter().map(|identity| (identity.clone(), last_seen)).collect(),
             late_from: self.late_from,
@@ -215,7 +223,7 @@ impl Ledger {
     fn without_tenants(&self, record: &Record) -> Record {
         let Some(label) = &self.tenant_label else { return record.clone() };
         let data = record.data.iter().map(|(labels, range)| (pseudonym::hide(labels, label), *range));
-        Record { data: data.collect(), metric_names: Vec::new(), ..record.clone() }
+        Record { data: data.collect(), metric_names: Vec::new(), rules: None, ..record.clone() }
     }
 
     /// Restores the names of those tenants in adopted records that an available endpoint announces.
@@ -267,7 +275,16 @@ impl Ledger {
         let reached = sibling.records.iter().filter(|shared| shared.is_present);
         let reached: HashSet<_> = reached.map(|shared| (&shared.address, &shared.instance)).collect();
         let arrived = self.present.iter().filter(|(address, (own, _))| !reached.contains(&(*address, &own.instance)));
-        self.settle(arrived.map(|(address, _)| address.clone()).collect(), now);
+        let arrived = arrived.map(|(address, _)| address.clone()).collect();
+        // A ruler that the sibling knows beside an absent one is not its successor.
+        for shared in sibling.records.iter().filter(|shared| shared.is_present) {
+            if let Some((own, _)) =
+                self.present.get_mut(&shared.address).filter(|(own, _)| own.instance == shared.instance)
+            {
+                own.rules_since = own.rules_since.min(before(now, shared.rules_age));
+            }
+        }
+        self.settle(arrived, now);
     }
 
     /// Marks the addresses that joined their names after the sibling had got to know the data of these names.

@@ -3,7 +3,7 @@
 use super::{Api, ROLLOUT, elapsed};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, Slots, TimeRange};
-use farview_storeapi::{EndpointInfo, Extent, Role};
+use farview_storeapi::{EndpointInfo, Extent, Role, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
 use std::time::{Duration, SystemTime};
@@ -45,6 +45,10 @@ pub(super) struct Record {
     pub(super) data: BTreeMap<Labels, TimeRange>,
     /// The names of its metrics. Empty if it may have any.
     pub(super) metric_names: Vec<String>,
+    /// The rules of a ruler.
+    pub(super) rules: Option<RuleSet>,
+    /// The time since which this ruler, or another one with the same rules, is known.
+    pub(super) rules_since: SystemTime,
     /// The group and the slots of a store that divides the blocks with others.
     pub(super) shards: Option<(String, Slots)>,
     /// Its recent values of [`EndpointInfo::data_identity`], with the times of their last announcements.
@@ -71,6 +75,8 @@ impl Record {
             apis: Api::ALL.into_iter().filter(|api| api.offered_by(info)).collect(),
             data: data.map(|(labels, range)| (labels.clone(), range)).collect(),
             metric_names: info.metric_names.clone(),
+            rules: info.shards.as_ref().and_then(|shards| shards.rules.clone()),
+            rules_since: now,
             shards: info.shards.as_ref().map(|shards| (shards.group.clone(), shards.slots)),
             identities: BTreeMap::new(),
             late_from: late_from(info),

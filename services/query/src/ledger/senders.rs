@@ -8,7 +8,7 @@
 
 use super::{EndpointCriteria, Ledger, Missing};
 use farview_model::time::{rfc3339_seconds, unix_millis};
-use farview_model::{Labels, METRIC_NAME, TimeRange, metric_of};
+use farview_model::{Labels, METRIC_NAME, TimeRange};
 use farview_storeapi::SenderInfo;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,6 +22,8 @@ const CAUGHT_UP_AT: i64 = 15_000;
 const UNUSUAL_BY: i64 = 10_000;
 /// Time after which a silent sender is forgotten, in ms. By default, rulers make up missed evaluations for this time.
 const EXPECTED_FOR: i64 = 36 * 3_600_000;
+/// A name that only a selector for all metrics matches.
+const UNUSED_METRIC: &str = "?";
 
 /// A sender that is steady or has a backlog. Times are in Unix ms.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -169,10 +171,8 @@ impl Ledger {
     ) -> Vec<Missing> {
         let missing = |(name, sender): (&String, &Sender)| {
             let (arrived, problem) = progress(sender)?;
-            // These are the results of a ruler. Rules without a metric name would wait for each other.
-            if let Some(metric) = sender.labels.get(METRIC_NAME)
-                && metric_of(criteria.matchers) != Some(metric)
-            {
+            // These are the results of a ruler. Rules that select all metrics would wait for each other.
+            if sender.labels.get(METRIC_NAME).is_some() && criteria.matches_metric(UNUSED_METRIC) {
                 return None;
             }
             // The other targets, and the other shards of its queue, may not have got that far.

@@ -6,7 +6,6 @@ use super::record::{CLOCK_TOLERANCE, Record, State, is_open};
 use super::{Api, Ledger, ROLLOUT, elapsed, without};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, Slots, TimeRange};
-use farview_storeapi::Role;
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 use std::time::SystemTime;
@@ -51,9 +50,12 @@ impl Ledger {
         for record in absent.iter_mut().filter(|record| !matches!(record.state, State::Replaced | State::Gone)) {
             let is_replaced = match &record.shards {
                 Some((group, slots)) => {
-                    live.serves(group, *slots)
+                    // A ruler with remote write stores nothing.
+                    let is_served =
+                        live.serves(group, *slots) || record.rules.is_some() && !record.apis.contains(&Api::Store);
+                    is_served && self.are_rules_continued(record)
                         || self.is_regrouped(record, &live)
-                        || has_only_other_rulers(record, &holders)
+                        || self.is_back_in_thanos(record)
                 }
                 None => {
                     self.remove_inherited_data(record)
@@ -107,10 +109,15 @@ impl Ledger {
     }
 
     /// Returns the available endpoints with the name and the component of a record.
-    fn siblings<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = &'a Record> {
+    pub(super) fn siblings<'a>(&'a self, record: &'a Record) -> impl Iterator<Item = &'a Record> {
         let members = self.configured(&record.names).flat_map(|configured| &configured.name.members);
         let present = members.filter_map(|member| Some(&self.present.get(&member.address)?.0));
         present.filter(|other| other.component == record.component)
+    }
+
+    /// Reports whether the address of an absent endpoint has left its names, or belongs to another process.
+    pub(super) fn has_left(&self, record: &Record) -> bool {
+        self.present.contains_key(&record.address) || !self.listed.contains_key(&record.address)
     }
 
     /// Lets the endpoint at `address` take the place of an absent one. Returns whether there is one.
@@ -138,7 +145,8 @@ impl Ledger {
                 && old.component == new.component
                 && (is_same_process(old, new) || new.names.contains(&new.address) || is_similar());
         }
-        if !old.is_sibling(new) {
+        let is_other_ruler = old.rules.is_some() && new.rules.is_some() && !self.continues_rules(old, new);
+        if !old.is_sibling(new) || is_other_ruler {
             return false;
         }
         let listing = self.listed.get(&new.address).filter(|listing| listing.is_newcomer);
@@ -188,7 +196,7 @@ impl Ledger {
         if let Some(((group, before), (new_group, after))) = old.shards.as_ref().zip(new.shards.as_ref()) {
             let slots = if group == new_group { before.difference(*after) } else { *before };
             if !slots.is_empty() && old.state == State::Expected {
-                self.absent.push(Record { shards: Some((group.clone(), slots)), ..old });
+                self.absent.push(Record { shards: Some((group.clone(), slots)), rules: None, ..old });
             }
             return;
         }
@@ -198,7 +206,8 @@ impl Ledger {
         // Retention does not remove data that still get samples. The query service has lost their source.
         let is_lost = old.is_query() && old.data.values().any(|range| is_open(*range));
         if !old.data.is_empty() {
-            self.absent.push(Record { state: if is_lost { State::Expected } else { State::Withdrawn }, ..old });
+            let state = if is_lost { State::Expected } else { State::Withdrawn };
+            self.absent.push(Record { state, rules: None, ..old });
         }
     }
 
@@ -212,24 +221,6 @@ impl Ledger {
                 *range = range.union(deleted);
             }
         }
-    }
-
-    /// Removes the data of a receiver or ruler of Thanos that a member has taken over from its volume, once a store serves them.
-    /// Returns whether the record is replaced completely.
-    fn remove_inherited_data(&self, record: &mut Record) -> bool {
-        if record.data.is_empty() || !record.role().has_journal() {
-            return false;
-        }
-        let announced = || self.present.values().map(|(_, info)| info);
-        for member in announced().filter(|info| info.component == record.component) {
-            if let Some(inherited) = member.shards.as_ref().and_then(|shards| shards.inherited.as_ref())
-                && (inherited.times.is_empty()
-                    || announced().any(|other| inherited.is_served_by(other, member.bucket_id)))
-            {
-                record.data.retain(|labels, _| !inherited.label_sets.contains(labels));
-            }
-        }
-        record.data.is_empty()
     }
 
     /// Removes the data that endpoints of the same component have. Their records carry the expectation from then on.
@@ -268,9 +259,8 @@ impl Ledger {
 
     /// Reports whether the stores of a name serve the whole bucket of a record, after their flags for sharding changed.
     fn is_regrouped(&self, record: &Record, live: &Announcements<'_>) -> bool {
-        let has_left = self.present.contains_key(&record.address) || !self.listed.contains_key(&record.address);
         record.is_store()
-            && has_left
+            && self.has_left(record)
             && self.siblings(record).any(|other| {
                 let is_whole = match &other.shards {
                     Some((group, _)) => live.serves(group, Slots::ALL),
@@ -312,15 +302,6 @@ impl Ledger {
         let may_return = [labels, &group].into_iter().any(|set| holders.contains_key(set) || unreadable.contains(set));
         is_uploaded || has_expired && !may_return
     }
-}
-
-/// Reports whether a ruler was replaced by one of Thanos, and lacks only the labels of other rulers that are available. It has announced
-/// these because they shared its journal.
-fn has_only_other_rulers(record: &Record, holders: &Holders<'_>) -> bool {
-    let is_running = |(other, held): &(&Record, TimeRange)| other.role() == Role::Rule && is_open(*held);
-    record.role() == Role::Rule
-        && record.state == State::Withdrawn
-        && record.data.keys().all(|labels| holders.get(labels).into_iter().flatten().any(is_running))
 }
 
 fn is_same_process(a: &Record, b: &Record) -> bool {

@@ -2,7 +2,7 @@ use super::coverage::gaps;
 use super::*;
 use farview_model::time::unix_millis;
 use farview_model::{Matcher, Slots};
-use farview_storeapi::{Extent, Holding, ShardsInfo, StoreInfo, TsdbInfo};
+use farview_storeapi::{Extent, Holding, RuleSet, ShardsInfo, StoreInfo, TsdbInfo};
 
 const MINUTE: i64 = 60_000;
 const HOUR: i64 = 60 * MINUTE;
@@ -569,4 +569,90 @@ fn a_new_address_has_the_role_of_the_others_behind_its_name() {
         .set("stores", [store("s", &["west"], "1"), down("t")])
         .set("other", [down("x")]);
     assert_eq!(["b", "t", "x"].map(|address| service.ledger.may_serve_blocks(address)), [false, true, true]);
+}
+
+#[test]
+fn a_volume_is_served_when_all_stores_for_recent_times_have_listed_the_bucket() {
+    // A block of late samples can end in the future.
+    let times = TimeRange::new(START - DAY, START + HOUR);
+    let volume = farview_storeapi::Inherited { label_sets: Vec::new(), times, uploaded: START };
+    let store = |listed_until| EndpointInfo { listed_until, version: "1".to_owned(), ..info("store", &[], 0, 0) };
+    let is_served = |listings: [i64; 2]| volume.is_served_by(&listings.map(store), 0);
+    assert!(!is_served([START, START - MINUTE]) && !is_served([START - DAY; 2]));
+    assert!(is_served([START; 2]) && is_served([START, START - DAY]) && is_served([START + DAY, START - MINUTE]));
+}
+
+#[test]
+fn a_receiver_is_replaced_by_thanos_when_a_store_serves_its_last_samples() {
+    for (blocks_until, expected) in [(START, &[][..]), (START - HOUR, &["old"])] {
+        let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
+        let receiver = |set| info("receive", &[set], START - DAY, i64::MAX);
+        let store = |listed_until| up("s", EndpointInfo { listed_until, ..info("store", &["edge"], 0, blocks_until) });
+        let mut service = Service::new();
+        service.set("receivers", [up("old", EndpointInfo { shards, ..receiver("edge") })]);
+        assert_eq!(service.set("receivers", []).set("stores", [store(START)]).wait(MINUTE).recent(), ["old"]);
+        assert_eq!(service.set("receivers", [Member::up("new", Arc::new(receiver("edge/0")))]).recent(), ["old"]);
+        assert_eq!(service.ledger.awaited_listing(), START + MINUTE);
+        assert_eq!(service.set("stores", [store(START + MINUTE)]).recent(), expected);
+    }
+}
+
+/// Returns a ruler whose journal also has the results of the clusters `east` and `west`.
+fn ruler(address: &str, set: &str, names: &[&str]) -> Member {
+    let info = info("rule", &[set, "east", "west"], START - DAY, i64::MAX);
+    let names = names.iter().map(|name| (*name).to_owned()).collect();
+    let rules = Some(RuleSet { labels: info.label_sets[0].clone(), names });
+    let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, rules, ..ShardsInfo::default() });
+    up(address, EndpointInfo { shards, ..info })
+}
+
+#[test]
+fn a_ruler_with_the_same_journal_replaces_only_the_rules_that_it_evaluates_too() {
+    for (set, name, expected) in [
+        ("west/b", "x", None),
+        ("east", "x", Some(r#"{cluster="west", replica="a"}"#)),
+        ("east", "y", Some(r#"{cluster="west", replica="a"}"#)),
+        ("west/b", "y", Some(r#"{__name__="x", cluster="west", replica="a"}"#)),
+    ] {
+        let mut service = Service::new();
+        service.set("rulers", [ruler("a", "west/a", &["x"]), ruler("b", set, &[name])]).wait(MINUTE);
+        service.set("rulers", [ruler("b", set, &[name])]).wait(DAY);
+        service.set("rulers", []).wait(MINUTE).set("rulers", [ruler("restarted", set, &[name])]);
+        let missing = |service: &Service, metric| {
+            let matchers = [Matcher::equal("__name__", metric)];
+            let all = service.missing(EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL });
+            Vec::from_iter(all.iter().map(|one| one.labels.to_string()))
+        };
+        assert_eq!(missing(&service, "x"), expected.as_slice(), "{set} {name}");
+        assert_eq!(missing(&service.sibling(), "x"), expected.as_slice(), "{set} {name}");
+        assert_eq!(missing(&service, "y"), NOTHING);
+        service.set("rulers", [ruler("back", "west/a", &["x"]), ruler("restarted", set, &[name])]);
+        assert_eq!(service.named(), NOTHING);
+    }
+}
+
+#[test]
+fn a_rollout_may_change_the_labels_and_the_rules_of_a_ruler() {
+    for (set, name) in [("east", "x"), ("west/a", "z"), ("west/b", "x")] {
+        let old = ruler("old", "west/a", &["x", "y"]);
+        let new = ruler("new", set, &[name]);
+        for between in [vec![old.clone(), new.clone()], Vec::new()] {
+            let mut service = Service::new();
+            service.set("rulers", [old.clone()]).wait(DAY).set("rulers", between).wait(MINUTE);
+            assert_eq!(service.set("rulers", [new.clone()]).named(), NOTHING, "{set} {name}");
+        }
+    }
+}
+
+#[test]
+fn the_new_results_of_a_stopped_ruler_with_remote_write_are_missing() {
+    let sending = |address, set| {
+        let info = EndpointInfo::clone(&ruler(address, set, &["x"]).info.unwrap());
+        up(address, EndpointInfo { store: None, ..info })
+    };
+    let mut service = Service::new();
+    service.set("rulers", [sending("a", "west/a"), sending("b", "west/b")]);
+    assert_eq!(service.set("rulers", [sending("a", "west/a"), down("b")]).named(), NOTHING);
+    assert_eq!(service.set("rulers", [down("a"), down("b")]).wait(DAY).recent(), ["a"]);
+    assert_eq!(service.between(0, START - HOUR), NOTHING);
 }

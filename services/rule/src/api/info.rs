@@ -8,19 +8,22 @@ use farview_journal::{Journal, JournalTimeline, window_of};
 use farview_model::{Labels, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
-use farview_storeapi::{EndpointInfo, StoreInfo, TsdbInfo};
+use farview_storeapi::{EndpointInfo, RuleSet, StoreInfo, TsdbInfo};
 use parking_lot::Mutex;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::sync::{OnceCell, watch};
+use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, async_trait};
 
 /// Maximum number of metric names that are announced. With more, the ruler may have any metric.
 const MAX_NAMES: usize = 2_000;
 /// Interval at which the names of the series in memory are collected.
 const NAMES_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum time for which the first announcement of results waits for the groups, and the interval at which it checks them.
+const PAST_WAIT: Duration = Duration::from_secs(2);
+const PAST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 pub(crate) struct RulerInfo {
     /// `None` with remote write.
@@ -36,9 +39,24 @@ pub(crate) struct RulerInfo {
     pub(crate) board: watch::Receiver<Arc<Board>>,
     /// The names of the series in memory, with the time and the slots for which they were collected.
     pub(crate) stored_names: Mutex<Option<(Instant, Slots, BTreeSet<String>)>>,
+    /// Set when the groups have read their past, or have taken too long for that.
+    pub(crate) has_started: OnceCell<()>,
 }
 
 impl RulerInfo {
+    /// Waits until a restarted ruler knows which times it has missed. Without that backlog, its old results would look current.
+    async fn wait_for_past(&self, slots: Slots) {
+        let Some(journal) = self.journal.as_ref().filter(|_| !slots.is_empty()) else { return };
+        let wait = async || {
+            let deadline = Instant::now() + PAST_WAIT;
+            let has_results = journal.head().streams().iter().any(|stream| *stream.external() == self.external);
+            while has_results && !self.board.borrow().knows_past() && Instant::now() < deadline {
+                sleep(PAST_CHECK_INTERVAL).await;
+            }
+        };
+        self.has_started.get_or_init(wait).await;
+    }
+
     /// Returns the names of all metrics that the rules write or that are in memory or on the volume, so that a query for others does not miss
     /// this ruler.
     async fn metric_names(&self, journal: &Journal, board: &Board) -> Vec<String> {
@@ -66,15 +84,18 @@ impl RulerInfo {
 impl Info for RulerInfo {
     async fn info(&self, _: Request<InfoRequest>) -> Result<Response<InfoResponse>, Status> {
         let mut shards = self.shards.info();
+        self.wait_for_past(shards.slots).await;
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
         shards.inherited = self.volume.as_ref().map(Volume::state);
+        let names = self.board.borrow().book.rules.iter().map(|entry| entry.rule.name.clone()).collect();
+        shards.rules = Some(RuleSet { labels: self.external.clone(), names });
         let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {
             label_sets: vec![self.external.clone()],
             component: "rule".to_owned(),
             rules: true,
-            senders: waiting::of_own_rules(&self.board.borrow(), &self.external),
+            senders: waiting::results(&self.board.borrow(), &self.external),
             instance_id: self.instance_id.clone(),
             bucket_id: self.bucket_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -88,7 +109,6 @@ impl Info for RulerInfo {
                 .extend(streams.iter().map(|stream| stream.external().clone()).filter(|l| *l != self.external));
             let board = Arc::clone(&self.board.borrow());
             info.metric_names = self.metric_names(journal, &board).await;
-            info.senders.extend(waiting::of_other_rulers(journal.head(), &board, &self.external, &info.metric_names));
             let oldest = window_of(journal.now().saturating_sub(self.catch_up).saturating_sub(board.book.max_offset()));
             let range = TimeRange::new(journal.oldest_window().unwrap_or(oldest).min(oldest), i64::MAX);
             let held = TimeRange::new(journal.complete_from(), i64::MAX);

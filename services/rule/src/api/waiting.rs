@@ -3,10 +3,8 @@
 //! They need not have the labels of the data that are missing, so their readers in other rulers would otherwise take them for ended.
 
 use crate::clock::now;
-use crate::results::history::{EVALUATED, written_names};
 use crate::status::{Board, Health};
-use farview_head::Head;
-use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME};
 use farview_rules::Strategy;
 use farview_storeapi::SenderInfo;
 use std::collections::BTreeMap;
@@ -21,7 +19,7 @@ fn sender(labels: Labels, complete_until: i64) -> SenderInfo {
 }
 
 /// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned.
-pub(super) fn of_own_rules(board: &Board, external: &Labels) -> Vec<SenderInfo> {
+pub(super) fn results(board: &Board, external: &Labels) -> Vec<SenderInfo> {
     let mut all = BTreeMap::new();
     for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
         let entry = &board.book.rules[number];
@@ -54,32 +52,4 @@ pub(super) fn of_own_rules(board: &Board, external: &Labels) -> Vec<SenderInfo> 
         }
     }
     all.into_iter().map(|(labels, until)| sender(labels, until)).collect()
-}
-
-/// Returns the results of the rulers that share the journal and have stopped, except for the metrics that this ruler writes too. It serves
-/// their results, so a query service does not miss them. `stored` has the names of all metrics in the journal.
-pub(super) fn of_other_rulers(head: &Head, board: &Board, external: &Labels, stored: &[String]) -> Vec<SenderInfo> {
-    let written = written_names(board);
-    let mut all = Vec::new();
-    for stream in head.streams().iter().filter(|stream| stream.external() != external) {
-        let select = |matchers: &[Matcher]| stream.select(matchers, TimeRange::ALL, Slots::ALL);
-        let progress = select(&[Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", "")]);
-        let Some(newest) = progress.iter().max_by_key(|series| series.range().maxt) else { continue };
-        let chunks = stream.chunks(&newest.id(), TimeRange::ALL).unwrap_or_default();
-        let mut samples = Samples::default();
-        chunks
-            .iter()
-            .filter_map(|chunk| chunk.raw())
-            .for_each(|chunk| drop(chunk.decode(TimeRange::ALL, &mut samples)));
-        // The values are the evaluation times in seconds.
-        let distances = samples.values.windows(2).map(|pair| ((pair[1] - pair[0]) * 1_000.0) as i64);
-        let Some(interval) = distances.filter(|distance| *distance > 0).min() else { continue };
-        let last = newest.range().maxt;
-        if now() - last >= interval + WAITING_AFTER {
-            let others = stored.iter().filter(|name| !written.contains(name.as_str()));
-            let names = others.filter(|name| !select(&[Matcher::equal(METRIC_NAME, *name)]).is_empty());
-            all.extend(names.map(|name| sender(Labels::from_pairs([(METRIC_NAME, name.as_str())]), last - interval)));
-        }
-    }
-    all
 }

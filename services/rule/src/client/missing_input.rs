@@ -71,7 +71,7 @@ impl MissingInput {
         (is_ruler || is_behind) && own.with(labels) == *own
     }
 
-    /// Returns the metric, if it is about the results for which a ruler waits.
+    /// Returns the metric, if it is about results that a ruler has not written yet.
     pub(crate) fn waiting_metric(&self) -> Option<&str> {
         self.endpoint.as_ref()?.labels.get(farview_model::METRIC_NAME)
     }
@@ -86,6 +86,7 @@ impl MissingInput {
         self.endpoint.as_deref().is_some_and(|MissingData { component, labels, .. }| {
             let is_replica_label = |name: &str| labels.get(name).is_some() && self.pattern.labels.get(name).is_none();
             Role::of(component) == Role::Rule
+                && self.waiting_metric().is_none()
                 && !labels.is_empty()
                 && labels != own
                 && own.without(is_replica_label) == self.pattern.labels

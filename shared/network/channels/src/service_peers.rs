@@ -18,7 +18,7 @@ impl Probe for InfoProbe {
     type Identity = EndpointInfo;
 
     async fn probe(&self, _: &Address, channel: Channel) -> Result<EndpointInfo, Status> {
-        EndpointInfo::request(channel, None).await
+        EndpointInfo::request(channel, Default::default()).await
     }
 
     fn is_same_party(&self, before: &EndpointInfo, now: &EndpointInfo) -> bool {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use farview_model::{Deletion, ENGINE_VERSION, Labels, OpenDeletion, Slots, TimeRange};
 use farview_proto::farview::LeafInfo;
 use farview_proto::thanos::info;
+use std::collections::BTreeSet;
 use std::fmt;
 use tonic::Status;
 use tonic::body::Body;
@@ -151,6 +152,27 @@ pub struct ShardsInfo {
     pub newest_block: Option<i64>,
     /// For a receiver or ruler, the blocks that Thanos has left on its volume.
     pub inherited: Option<Inherited>,
+    /// For a ruler, its rules. Its label sets and metric names include those of all rulers with the same journal.
+    pub rules: Option<RuleSet>,
+}
+
+/// The rules that a ruler evaluates, alone or together with the other members of its service.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct RuleSet {
+    /// The external labels of the results.
+    pub labels: Labels,
+    /// The names of the recording and alerting rules.
+    pub names: BTreeSet<String>,
+}
+
+/// Maximum age of [`EndpointInfo::listed_until`] in a working store without `--max-time`, in ms.
+const MAX_LISTING_AGE: i64 = 40 * 60_000;
+
+/// Returns the oldest [`EndpointInfo::listed_until`] among those stores of a bucket that serve its newest blocks. They may divide these.
+pub fn listed_by_all(listings: impl IntoIterator<Item = i64>) -> Option<i64> {
+    let listings = Vec::from_iter(listings);
+    let recent = listings.iter().max()?.saturating_sub(MAX_LISTING_AGE);
+    listings.into_iter().filter(|time| *time >= recent).min()
 }
 
 /// The blocks that a member has taken over from its volume. Times are in ms.
@@ -160,28 +182,41 @@ pub struct Inherited {
     pub label_sets: Vec<Labels>,
     /// The times of their samples.
     pub times: TimeRange,
-    /// A listing of the bucket after this time has all of them. It is `i64::MAX` during their upload.
+    /// A listing of the bucket after this time has all of them. It is `i64::MAX` during their upload, and 0 if it is unknown.
     pub uploaded: i64,
 }
 
 impl Inherited {
-    /// Reports whether an endpoint serves these blocks, which are in the bucket with this ID.
-    pub fn is_served_by(&self, endpoint: &EndpointInfo, bucket_id: u64) -> bool {
+    /// Returns the time from which the bucket has these blocks, unless they are still being uploaded.
+    pub fn in_bucket_since(&self) -> Option<i64> {
+        match self.uploaded {
+            i64::MAX => None,
+            0 => Some(self.times.maxt),
+            time => Some(time),
+        }
+    }
+
+    /// Reports whether these available endpoints serve the blocks, which are in the bucket with this ID.
+    pub fn is_served_by<'a>(&self, endpoints: impl IntoIterator<Item = &'a EndpointInfo>, bucket_id: u64) -> bool {
+        let Some(since) = self.in_bucket_since() else { return false };
         // A compactor may have removed replica labels.
         let is_own = |set: &Labels| !set.is_empty() && self.label_sets.iter().any(|own| own.includes(set));
-        match endpoint.role() {
-            Role::Store if !endpoint.version.is_empty() => {
-                (endpoint.bucket_id == bucket_id || endpoint.label_sets.iter().any(is_own))
-                    && endpoint.listed_until >= self.uploaded.max(self.times.maxt)
+        let mut is_served = false;
+        let mut listings = Vec::new();
+        for endpoint in endpoints {
+            let has_labels = || endpoint.label_sets.iter().any(is_own);
+            match endpoint.role() {
+                Role::Store if !endpoint.version.is_empty() => {
+                    listings.extend((endpoint.bucket_id == bucket_id || has_labels()).then_some(endpoint.listed_until));
+                }
+                // These do not say when they have listed the bucket.
+                Role::Store | Role::Query | Role::Other => {
+                    is_served |= has_labels() && endpoint.range().maxt >= self.times.maxt;
+                }
+                Role::Sidecar | Role::Receive | Role::Rule => {}
             }
-            // These do not say when they have listed the bucket.
-            Role::Store | Role::Query | Role::Other => {
-                self.uploaded < i64::MAX
-                    && endpoint.label_sets.iter().any(is_own)
-                    && endpoint.range().maxt >= self.times.maxt
-            }
-            Role::Sidecar | Role::Receive | Role::Rule => false,
         }
+        is_served || listed_by_all(listings) >= Some(since)
     }
 }
 
@@ -205,6 +240,15 @@ pub struct TsdbInfo {
     pub labels: Labels,
     /// The time range in milliseconds, inclusive.
     pub range: TimeRange,
+}
+
+/// The options of [`EndpointInfo::request`].
+#[derive(Debug, Clone, Copy, Default)]
+pub struct InfoOptions {
+    /// Maximum size of the response, in bytes.
+    pub max_message_bytes: Option<usize>,
+    /// A store lists its bucket at once if its [`EndpointInfo::listed_until`] is before this time, in Unix ms.
+    pub list_after: i64,
 }
 
 impl EndpointInfo {
@@ -298,6 +342,10 @@ impl EndpointInfo {
                         uploaded,
                     }),
                     newest_block: shards.in_blocks.get(2).copied(),
+                    rules: shards.rule_labels.map(|labels| RuleSet {
+                        labels: labels_from_proto(&labels),
+                        names: shards.rule_names.into_iter().collect(),
+                    }),
                 })
             }),
             missing: farview.missing.into_iter().map(MissingData::from_proto).collect(),
@@ -305,11 +353,11 @@ impl EndpointInfo {
         }
     }
 
-    /// Requests the information from the endpoint at the other end of a gRPC channel. `max_message_bytes` limits the size of the response.
+    /// Requests the information from the endpoint at the other end of a gRPC channel.
     ///
     /// # Errors
     /// The status of the call.
-    pub async fn request<T>(channel: T, max_message_bytes: Option<usize>) -> Result<Self, Status>
+    pub async fn request<T>(channel: T, options: InfoOptions) -> Result<Self, Status>
     where
         T: GrpcService<Body>,
         T::Error: Into<StdError>,
@@ -317,10 +365,11 @@ impl EndpointInfo {
         <T::ResponseBody as http_body::Body>::Error: Into<StdError> + Send,
     {
         let mut client = info::info_client::InfoClient::new(channel);
-        if let Some(max) = max_message_bytes {
+        if let Some(max) = options.max_message_bytes {
             client = client.max_decoding_message_size(max);
         }
-        Ok(Self::from_proto(client.info(info::InfoRequest {}).await?.into_inner()))
+        let request = info::InfoRequest { farview_list_after: options.list_after };
+        Ok(Self::from_proto(client.info(request).await?.into_inner()))
     }
 
     /// Converts the information to protobuf.
@@ -382,6 +431,8 @@ impl EndpointInfo {
                     zone: shards.zone.clone(),
                     is_leaving: shards.is_leaving,
                     common_labels: shards.common_labels.as_ref().map(labels_to_proto),
+                    rule_labels: shards.rules.as_ref().map(|rules| labels_to_proto(&rules.labels)),
+                    rule_names: shards.rules.iter().flat_map(|rules| &rules.names).cloned().collect(),
                     inherited: shards
                         .inherited
                         .iter()

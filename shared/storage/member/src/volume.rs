@@ -1,13 +1,14 @@
 //! Takes over the blocks that a receiver or ruler of Thanos has left on its volume.
 //!
 //! They are uploaded as Thanos would upload them: with its labels, and with its list of finished uploads. Nothing is deleted. The member
-//! announces their times, so that answers have a warning until a store serves them.
+//! announces their times. Query services then ask the stores to list the bucket, and add a warning to answers until that is done.
 
 mod wal;
 
 use farview_block::{BlockId, BlockMeta, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::Process;
 use farview_model::error::with_causes;
+use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
 use farview_objstore::Bucket;
 use farview_storeapi::Inherited;
@@ -16,6 +17,8 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// The file in which Thanos lists the blocks that it has uploaded.
+const UPLOADS: &str = "thanos.shipper.json";
 
 /// The folder of a TSDB, and its external labels.
 pub(crate) type Tsdb = (PathBuf, Labels);
@@ -50,6 +53,11 @@ fn recover(folder: &Path) -> Option<TimeRange> {
     blocks(folder).iter().map(BlockMeta::range).reduce(TimeRange::union)
 }
 
+/// Returns the time at which the last upload from a TSDB was recorded, in Unix ms.
+fn last_upload(folder: &Path) -> Option<i64> {
+    std::fs::metadata(folder.join(UPLOADS)).and_then(|file| file.modified()).ok().map(unix_millis)
+}
+
 /// Starts the uploads. Returns their state, if there are any blocks. It first changes when the logs are in blocks. The service is not ready during the first attempt.
 pub(crate) fn take_over(
     tsdbs: &[Tsdb],
@@ -63,7 +71,7 @@ pub(crate) fn take_over(
     let shipper = |(folder, labels)| {
         let config = ShipperConfig {
             folder,
-            state_file: Some("thanos.shipper.json".to_owned()),
+            state_file: Some(UPLOADS.to_owned()),
             upload_compacted: true,
             allow_out_of_order: true,
             skip_corrupted: true,
@@ -79,13 +87,14 @@ pub(crate) fn take_over(
     let label_sets = tsdbs.iter().map(|(_, labels)| labels.clone()).collect();
     let (report, state) =
         watch::channel(Inherited { label_sets, times: TimeRange::new(0, bucket.now()), uploaded: i64::MAX });
+    // Thanos uploads its last block when it stops, which can be long after the last sample.
+    let mut uploaded = found.iter().filter_map(|(folder, _)| last_upload(folder)).max().unwrap_or(0).min(bucket.now());
     let bucket = bucket.clone();
     let upload = async move {
         let recover_all =
             move || found.iter().filter_map(|(folder, _)| recover(folder)).fold(TimeRange::EMPTY, TimeRange::union);
         let times = farview_journal::compute(recover_all).await;
         report.send_modify(|state| state.times = times);
-        let mut uploaded = 0;
         while !left.is_empty() {
             for (mut shipper, labels) in std::mem::take(&mut left) {
                 let result = shipper.pass(&labels).await;

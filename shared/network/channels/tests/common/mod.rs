@@ -242,7 +242,7 @@ impl Probe for InfoProbe {
     type Identity = String;
 
     async fn probe(&self, _: &Address, channel: Channel) -> Result<String, Status> {
-        Ok(InfoClient::new(channel).info(InfoRequest {}).await?.into_inner().component_type)
+        Ok(InfoClient::new(channel).info(InfoRequest::default()).await?.into_inner().component_type)
     }
 
     fn is_same_party(&self, before: &String, now: &String) -> bool {

@@ -1,0 +1,35 @@
+//! Lists the bucket before the end of the interval, because a query service knows of blocks that no endpoint serves.
+
+use crate::successors::Successors;
+use farview_objstore::Bucket;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+use std::time::Duration;
+
+/// Maximum time for which an Info request waits for the listing. The next one gets the result of a slower listing.
+const MAX_WAIT: Duration = Duration::from_millis(500);
+
+#[derive(Clone)]
+pub(crate) struct EarlySync {
+    bucket: Bucket,
+    /// The time after which new blocks are served, in ms.
+    delay: i64,
+    successors: Successors,
+    /// The latest time for which a sync was started, in Unix ms.
+    requested: Arc<AtomicI64>,
+}
+
+impl EarlySync {
+    pub(super) fn new(bucket: Bucket, delay: i64, successors: Successors) -> Self {
+        Self { bucket, delay, successors, requested: Arc::default() }
+    }
+
+    /// Starts a sync if that can find the blocks that were uploaded before a time in Unix ms. Each time causes at most one sync.
+    pub(crate) async fn request(&self, time: i64) {
+        if time <= self.bucket.now() - self.delay && self.requested.fetch_max(time, Ordering::Relaxed) < time {
+            let mut syncs = self.successors.syncs.subscribe();
+            self.successors.asked.notify_one();
+            let _ = tokio::time::timeout(MAX_WAIT, syncs.changed()).await;
+        }
+    }
+}
