@@ -110,7 +110,7 @@ pub(super) async fn silent_cluster(dir: &std::path::Path) -> (Farview, String) {
 }
 
 /// Starts one of several rulers that differ in their label `ruler`. `rules` are those of its only group.
-async fn numbered_ruler(
+pub(super) async fn numbered_ruler(
     dir: &std::path::Path,
     number: usize,
     rules: &str,
@@ -279,77 +279,6 @@ async fn series_with_their_own_cluster_are_missing_with_their_sender() {
     let answer = all.query("search_health", &[]).await.unwrap();
     assert!(answer.warnings().iter().any(|text| text.contains("logs")), "{answer:?}");
     all.until("search_health{cluster='other'}", &[], "no warning", |answer| answer.is_complete()).await.unwrap();
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
-    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
-    let inbox = Inbox::start(None).await.unwrap();
-    let of_query = addresses();
-    let ruler =
-        async |number: usize, rules: &str| numbered_ruler(dirs[number].path(), number, rules, of_query.0, &inbox).await;
-    let mut rulers = [
-        ruler(0, "{record: level, expr: vector(1)}").await,
-        ruler(1, "{record: total, expr: sum(level)}").await,
-        ruler(2, "{alert: High, expr: total > 0}").await,
-    ];
-    let query =
-        start(dirs[0].path(), "query", of_query, &rulers.each_ref().map(|one| format!("--endpoint={}", one.grpc)))
-            .await;
-    arrival(&inbox, "High", 0, Received::is_firing).await;
-    rulers[0].kill().await.unwrap();
-    query.until("total", &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
-    arrival(&inbox, "High", now(), |alert| alert.annotations["missing_data"].is_string()).await;
-    // The next process knows since when its results wait.
-    let in_outage = ((now() - 10_000) / 1_000).to_string();
-    rulers[1].signal("TERM").await.unwrap();
-    rulers[1].ended().await.unwrap();
-    rulers[1].restart().unwrap();
-    rulers[1].ready().await.unwrap();
-    let since = now();
-    arrival(&inbox, "High", since + 6_000, Received::is_firing).await;
-    let waits = |answer: &Answer| answer.warnings().concat().contains("ruler@");
-    query.until("total", &[("time", &in_outage)], "a warning about the earlier times", waits).await.unwrap();
-    rulers[0].restart().unwrap();
-    query.until("total", &[], "the end of the warning", Answer::is_complete).await.unwrap();
-    assert!(inbox.named("High").iter().all(Received::is_firing));
-}
-
-/// The rulers differ in a label of their own, or only in the replica label, as with the Prometheus Operator.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_results_of_a_stopped_ruler_are_missing_although_another_one_serves_its_journal() {
-    let run = async |label| {
-        let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-        let inbox = Inbox::start(None).await.unwrap();
-        let of_query = addresses();
-        let bucket = farview_integration::blocks::folder_bucket(&dirs[0].path().join("bucket"));
-        let mut rulers = Vec::new();
-        let alert = "{alert: Reads, expr: first > 0}";
-        for (dir, (name, more)) in dirs.iter().zip([("first", ""), ("second", alert)]) {
-            let rules = format!("groups: [{{name: same, rules: [{{record: {name}, expr: vector(time())}}, {more}]}}]");
-            let mut args = rule_arguments(dir.path(), &rules, &inbox);
-            args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/data", dir.path().display())]);
-            args.extend([format!("--label={label}=\"{name}\""), format!("--objstore.config={bucket}")]);
-            rulers.push(start(dir.path(), "rule", addresses(), &args).await);
-        }
-        let mut args = Vec::from_iter(rulers.iter().map(|one| format!("--endpoint={}", one.grpc)));
-        args.push("--query.replica-label=thanos_ruler_replica".to_owned());
-        let query = start(dirs[0].path(), "query", of_query, &args).await;
-        query
-            .until("count_over_time(first[1h]) > 6", &[], "results", |answer| !answer.vector().is_empty())
-            .await
-            .unwrap();
-        arrival(&inbox, "Reads", 0, Received::is_firing).await;
-        rulers[0].kill().await.unwrap();
-        let address = rulers[0].grpc.to_string();
-        query.until("first", &[], "a warning", |answer| answer.warnings().concat().contains(&address)).await.unwrap();
-        assert!(query.query("second", &[]).await.unwrap().is_complete());
-        arrival(&inbox, "Reads", now(), |alert| alert.annotations["missing_data"].is_string()).await;
-        rulers[0].restart().unwrap();
-        let answer = query.until("first", &[], "the end of the warning", Answer::is_complete).await.unwrap();
-        assert_eq!(answer.vector().len(), 1);
-    };
-    tokio::join!(run("ruler"), run("thanos_ruler_replica"));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -8,6 +8,7 @@ mod faults;
 mod inhibition;
 mod late;
 mod missing;
+mod other_rulers;
 mod outages;
 mod reference;
 mod restarts;

@@ -228,6 +228,9 @@ pub struct FarviewShards {
     /// Set by rulers: the names of their recording and alerting rules.
     #[prost(string, repeated, tag = "23")]
     pub rule_names: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Set by rulers: a hash of the expressions of their rules.
+    #[prost(fixed64, tag = "24")]
+    pub rule_expressions: u64,
 }
 /// Generated client implementations.
 pub mod info_client {

@@ -226,7 +226,8 @@ impl farview_bootstrap::App for App {
         let stored = destinations.iter().find_map(|(_, destination)| destination.stored_labels(&progress));
         let volume = membership.inherited.clone().map(|state| Volume::new(config.results.data_dir.clone(), state));
         let history = History {
-            recent: journal.clone().zip(store.clone()).map(recent),
+            recent: journal.clone().zip(store.clone()).map(recent).map(Arc::new),
+            replica_labels: config.replica_labels(),
             volume: volume.clone(),
             client: Arc::clone(&client),
             external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
@@ -287,7 +288,10 @@ impl farview_bootstrap::App for App {
         facts.report_to(&process.facts);
         let (missing_for, labels) =
             (config.alerts.missing_for.as_millis(), Labels::from_pairs(config.alerts.missing_labels.clone()));
-        let lists = farview_bootstrap::JsonServer(crate::api::lists::ListsMethod(Arc::clone(&shared)));
+        let lists = farview_bootstrap::JsonServer(crate::api::lists::ListsMethod {
+            shared: Arc::clone(&shared),
+            board: manager.board(),
+        });
         let missing = MissingSources { shared, board: manager.board(), members, missing_for, labels };
         process.tasks.spawn("missing data", async move |stop: CancellationToken| {
             stop.run_until_cancelled(async { tokio::join!(facts.watch_results(), missing.run()) }).await;

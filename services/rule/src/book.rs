@@ -91,6 +91,8 @@ pub(crate) struct RuleEntry {
     pub(crate) reach: i64,
     /// Whether it may read results of rules that it does not wait for, such as the alerts of other groups.
     pub(crate) reads_unknown_rules: bool,
+    /// Its selectors for metrics that this ruler does not record. Another ruler may do that.
+    pub(crate) foreign_selectors: Vec<String>,
     /// The time for which its past results decide which alerts fire, in ms: through `for`, and through the ranges of its readers.
     pub(crate) needed_past: i64,
     /// The labels in which a result has to differ from a missing source to be independent of it.
@@ -108,10 +110,17 @@ pub(crate) struct RuleEntry {
 pub(crate) struct Book {
     pub(crate) groups: Vec<GroupEntry>,
     pub(crate) rules: Vec<RuleEntry>,
+    /// A hash of all expressions that does not depend on their order.
+    pub(crate) expressions: u64,
+}
+
+/// Returns a selector in PromQL.
+pub(crate) fn selector_text(matchers: &[Matcher]) -> String {
+    format!("{{{}}}", matchers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
 }
 
 /// Returns whether a rule may write series that match.
-fn may_write(rule: &Rule, matchers: &[Matcher]) -> bool {
+pub(crate) fn may_write(rule: &Rule, matchers: &[Matcher]) -> bool {
     matchers.iter().all(|matcher| match (matcher.name(), &rule.alerting) {
         (METRIC_NAME, Some(_)) => matcher.matches(ALERTS) || matcher.matches(ALERTS_FOR_STATE),
         (METRIC_NAME, None) | ("alertname", Some(_)) => matcher.matches(&rule.name),
@@ -156,6 +165,7 @@ impl Book {
                 earlier: None,
                 reach: 0,
                 reads_unknown_rules: false,
+                foreign_selectors: Vec::new(),
                 needed_past: 0,
                 kept: KeptLabels::none(),
                 is_sole_recorder: false,
@@ -176,6 +186,8 @@ impl Book {
                 group,
             });
         }
+        book.expressions =
+            book.rules.iter().map(|entry| xxh64(entry.rule.query.as_bytes(), 0)).fold(0, u64::wrapping_add);
         book.analyse(defaults);
         book.place();
         book.break_cycles();
@@ -198,6 +210,9 @@ impl Book {
             for (selector, reach) in reaches(&expr) {
                 let metric = farview_model::metric_of(&selector.matchers);
                 entry.reads_unknown_rules |= matches!(metric, None | Some(ALERTS | ALERTS_FOR_STATE));
+                if metric.is_none_or(|name| !recorders.contains_key(name)) {
+                    entry.foreign_selectors.push(selector_text(&selector.matchers));
+                }
                 let names_alerts = |one: &Matcher| one.name() == "alertname" && !one.matches("");
                 let candidates = match metric {
                     // Waiting for all alerts would put all groups on one member, and keep an inhibiting alert firing in any outage.

@@ -64,6 +64,8 @@ pub(crate) struct Query<'a> {
     pub(crate) ruler: Option<(&'static str, &'a str)>,
     /// The value of [`attached::PARAMETER`].
     pub(crate) attached: Option<&'a str>,
+    /// The values of [`attached::OF_RULERS`].
+    pub(crate) unstored: &'a [String],
 }
 
 impl<'a> Query<'a> {
@@ -79,6 +81,7 @@ impl<'a> Query<'a> {
             max_bytes: usize::MAX,
             ruler: None,
             attached: None,
+            unstored: &[],
         }
     }
 
@@ -234,7 +237,7 @@ impl Client {
         let limit = self.timeout;
         let answer = timeout(limit, async {
             let answer = self.first_answer(self.routes(true), query).await?;
-            if answer.has_rebuilt_histograms && self.grpc.is_some() && query.attached.is_none() {
+            if answer.has_rebuilt_histograms && self.grpc.is_some() && !answer.has_used_attached {
                 return self.first_answer(self.routes(false), query).await;
             }
             answer.lost_histogram.clone().map_or(Ok(answer), |text| Err(Failure::Rejected(text)))
@@ -395,6 +398,7 @@ impl Client {
         if !self.only_prometheus_params {
             parameters.extend([("dedup", "true".to_owned()), ("partial_response", "true".to_owned())]);
             parameters.extend(query.attached.map(|series| (attached::PARAMETER, series.to_owned())));
+            parameters.extend(query.unstored.iter().map(|selector| (attached::OF_RULERS, selector.clone())));
             // VictoriaMetrics would answer for a time 30 seconds earlier, and takes the step of an instant query for its lookback.
             parameters.push(("nocache", "1".to_owned()));
             times.extend((query.step == 0 && query.lookback > 0).then_some(("step", query.lookback)));

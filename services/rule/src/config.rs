@@ -85,6 +85,12 @@ impl Config {
         let differs = |name: &String| !self.members.services.is_empty() && self.members.member_labels.contains(name);
         Labels::from_pairs(self.results.labels.iter().filter(|(name, _)| !differs(name)).cloned())
     }
+
+    /// Returns the names of the external labels in which replicas differ. Alertmanager joins their alerts only if these are dropped.
+    pub(crate) fn replica_labels(&self) -> Vec<String> {
+        let external = self.external_labels();
+        self.alerts.dropped_labels.iter().filter(|name| external.get(name).is_some()).cloned().collect()
+    }
 }
 
 /// Parses the value of a flag for a label.

@@ -11,6 +11,7 @@
 mod catch_up;
 mod edits;
 mod inputs;
+mod other_rulers;
 mod overlap;
 mod rebuild;
 mod resume;

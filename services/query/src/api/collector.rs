@@ -131,16 +131,23 @@ impl Collector {
 
     /// Returns the entries of a list, deduplicated.
     pub(crate) async fn list(&self, run: &Arc<QueryRun>, request: ListRequest) -> Result<Vec<Value>, StoreError> {
-        let is_of_rules = request.list == lists::ALERTMANAGERS;
-        // No Alertmanager belongs to a tenant.
+        let is_of_results = request.list == lists::UNSTORED_RESULTS;
+        let is_of_rules = is_of_results || request.list == lists::ALERTMANAGERS;
+        // Neither rulers nor Alertmanagers belong to a tenant.
         if is_of_rules && run.tenant.enforced.is_some() {
             return Ok(Vec::new());
         }
         let matchers = run.tenant.restrict(&matchers_from_proto(&request.targets)?);
         let request = ListRequest { targets: matchers_to_proto(&matchers), tenant: run.tenant.id.clone(), ..request };
         let request = &request;
-        let call = |_: &Endpoint, client: Client| async move {
-            Ok(farview_bootstrap::call_json(client.channel, lists::PATH, request.clone()).await?)
+        let call = |endpoint: &Endpoint, client: Client| {
+            let is_sidecar = endpoint.info.as_ref().is_some_and(|info| info.role() == farview_storeapi::Role::Sidecar);
+            async move {
+                if is_of_results && is_sidecar {
+                    return Ok(Default::default());
+                }
+                Ok(farview_bootstrap::call_json(client.channel, lists::PATH, request.clone()).await?)
+            }
         };
         let answers: Vec<Vec<Value>> =
             self.ask(run, if is_of_rules { Api::Rules } else { Api::Targets }, &matchers, call).await?;

@@ -1,6 +1,7 @@
 //! `/query`, `/query_range`, `/format_query`, `/parse_query`.
 
 mod largest;
+mod unstored;
 
 use super::error::ApiError;
 use super::params::{Params, time};
@@ -169,12 +170,21 @@ async fn answer(api: &Api, params: &Params, text: &str, when: When, resolutions:
     let completeness = params.switch("completeness", false)?;
     let describes_evaluation = analyze || completeness || params.get("stats").is_some();
     let bypass = params.no_store().or(describes_evaluation.then_some("the request asks for details of the evaluation"));
-    let bypass = bypass.or(params.get(attached::PARAMETER).map(|_| "a ruler has attached series"));
     let (op, attempts) = match when {
         When::Instant(_) => ("query", api.settings.instant),
         When::Range { .. } => ("query_range", api.settings.range),
     };
-    let request = params.run_with(&api.settings, attempts.partial_response, api.engine.budget())?;
+    let mut request = params.run_with(&api.settings, attempts.partial_response, api.engine.budget())?;
+    let selectors = params.selectors(attached::OF_RULERS)?;
+    if let Some(request) = Arc::get_mut(&mut request).filter(|_| !selectors.is_empty()) {
+        let run = params.run(&api.settings, api.engine.budget())?;
+        let results = unstored::results(&api.collector, &run, &selectors).await?;
+        if results.is_empty() {
+            return Ok(response::json(&json!({"resultType": "vector", "result": []}), &run.notes()));
+        }
+        request.attached = request.attached.iter().cloned().chain(results).collect();
+    }
+    let bypass = bypass.or((!request.attached.is_empty()).then_some("a ruler has attached series"));
     let (began, mut retries) = (Instant::now(), Retries::new(attempts.retries));
     let may_be_coarser = is_resolution_open(params) && api.settings.request_downsampled;
     let mut expired = BTreeSet::new();

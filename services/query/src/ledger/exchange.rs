@@ -69,7 +69,7 @@ struct SharedRecord {
     #[serde(default)]
     metric_names: Vec<String>,
     #[serde(default)]
-    rules: Option<(BTreeMap<String, String>, BTreeSet<String>)>,
+    rules: Option<(BTreeMap<String, String>, BTreeSet<String>, u64)>,
     #[serde(default)]
     rules_age: Duration,
     shards: Option<(String, String)>,
@@ -94,7 +94,7 @@ impl SharedRecord {
             apis: record.apis.clone(),
             data: record.data.iter().map(|(labels, range)| (pairs(labels), range.mint, range.maxt)).collect(),
             metric_names: record.metric_names.clone(),
-            rules: record.rules.as_ref().map(|rules| (pairs(&rules.labels), rules.names.clone())),
+            rules: record.rules.as_ref().map(|rules| (pairs(&rules.labels), rules.names.clone(), rules.expressions)),
             rules_age: elapsed(record.rules_since, now),
             shards: record.shards.as_ref().map(|(group, slots)| (group.clone(), slots.to_string())),
             identities: record.identities.keys().cloned().collect(),
@@ -117,7 +117,11 @@ impl SharedRecord {
             apis: self.apis.clone(),
             data: data.map(|(pairs, mint, maxt)| (Labels::from_pairs(pairs), TimeRange::new(mint, maxt))).collect(),
             metric_names: self.metric_names.clone(),
-            rules: self.rules.clone().map(|(pairs, names)| RuleSet { labels: Labels::from_pairs(pairs), names }),
+            rules: self.rules.clone().map(|(pairs, names, expressions)| RuleSet {
+                labels: Labels::from_pairs(pairs),
+                names,
+                expressions,
+            }),
             rules_since: before(now, self.rules_age),
             shards: self.shards.as_ref().and_then(|(group, slots)| Some((group.clone(), slots.parse().ok()?))),
             identities: self.identities.iter().map(|identity| (identity.clone(), last_seen)).collect(),

@@ -42,16 +42,26 @@ impl Ledger {
         record.rules.is_none() || self.present.values().any(|(other, _)| self.continues_rules(record, other))
     }
 
+    /// Reports whether the rules that two rulers have under the same name have the same results. Teams can use the same names for different
+    /// expressions, and the rulers of one DNS name do not reload their files at the same moment.
+    fn are_replicas(&self, a: &Record, b: &Record) -> bool {
+        a.rules.as_ref().zip(b.rules.as_ref()).is_some_and(|(first, second)| {
+            self.have_same_labels(first, second) && (a.is_sibling(b) || first.expressions == second.expressions)
+        })
+    }
+
     /// Reports whether a ruler evaluates the rules of an absent one, or has replaced it in a rollout that changes labels or rules.
     pub(super) fn continues_rules(&self, old: &Record, new: &Record) -> bool {
         let Some((before, after)) = old.rules.as_ref().zip(new.rules.as_ref()) else { return false };
+        let common = before.names.intersection(&after.names).count();
+        // A replica that has left may have missed the last reload.
+        let has_rules = common == before.names.len() || self.has_left(old) && 2 * common > before.names.len();
         let is_rollout = old.is_sibling(new)
             && self.has_left(old)
             && self.listed.get(&new.address).is_some_and(|listing| listing.is_newcomer)
             && new.rules_since > old.rules_since
             && elapsed(new.rules_since, old.last_seen) <= ROLLOUT;
-        let is_related = before.labels == after.labels || !before.names.is_disjoint(&after.names);
-        self.have_same_labels(before, after) && before.names.is_subset(&after.names) || is_rollout && is_related
+        self.are_replicas(old, new) && has_rules || is_rollout && (before.labels == after.labels || common > 0)
     }
 
     /// Returns the labels and the times of the results of an absent ruler, if they match a request and no ruler in `live` writes them.
@@ -69,10 +79,15 @@ impl Ledger {
             _ => return None,
         };
         let gap = Some(times.intersect(criteria.range)).filter(|gap| !gap.is_empty())?;
-        let others = live.iter().filter_map(|(_, info)| info.shards.as_ref()?.rules.as_ref());
-        let others = Vec::from_iter(others.filter(|other| self.have_same_labels(other, rules)));
+        let others = live.iter().filter_map(|(address, _)| Some(&self.present.get(address)?.0));
+        let has_labels =
+            |other: &&Record| other.rules.as_ref().is_some_and(|other| self.have_same_labels(other, rules));
+        let others = Vec::from_iter(others.filter(has_labels));
+        let replicas = Vec::from_iter(
+            others.iter().filter(|other| self.are_replicas(record, other)).flat_map(|other| &other.rules),
+        );
         let mut stopped =
-            rules.names.iter().filter(|name| !others.iter().any(|other| other.names.contains(*name))).peekable();
+            rules.names.iter().filter(|name| !replicas.iter().any(|other| other.names.contains(*name))).peekable();
         stopped.peek()?;
         let name = stopped.map(String::as_str).chain([ALERTS]).find(|name| criteria.matches_metric(name))?;
         // A ruler takes a warning with its own labels for one about its journal or its replica. By the metric, it can tell if that is true.

@@ -601,7 +601,7 @@ fn a_receiver_is_replaced_by_thanos_when_a_store_serves_its_last_samples() {
 fn ruler(address: &str, set: &str, names: &[&str]) -> Member {
     let info = info("rule", &[set, "east", "west"], START - DAY, i64::MAX);
     let names = names.iter().map(|name| (*name).to_owned()).collect();
-    let rules = Some(RuleSet { labels: info.label_sets[0].clone(), names });
+    let rules = Some(RuleSet { labels: info.label_sets[0].clone(), names, expressions: 0 });
     let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, rules, ..ShardsInfo::default() });
     up(address, EndpointInfo { shards, ..info })
 }
@@ -655,4 +655,15 @@ fn the_new_results_of_a_stopped_ruler_with_remote_write_are_missing() {
     assert_eq!(service.set("rulers", [sending("a", "west/a"), down("b")]).named(), NOTHING);
     assert_eq!(service.set("rulers", [down("a"), down("b")]).wait(DAY).recent(), ["a"]);
     assert_eq!(service.between(0, START - HOUR), NOTHING);
+}
+
+#[test]
+fn rulers_of_different_names_are_replicas_only_with_the_same_expressions() {
+    for (expressions, expected) in [(0, &[][..]), (1, &["a"])] {
+        let mut other = EndpointInfo::clone(&ruler("b", "west/b", &["x"]).info.unwrap());
+        other.shards.as_mut().unwrap().rules.as_mut().unwrap().expressions = expressions;
+        let mut service = Service::new();
+        service.set("a", [ruler("a", "west/a", &["x"])]).set("b", [up("b", other)]);
+        assert_eq!(service.set("a", [down("a")]).named(), expected);
+    }
 }

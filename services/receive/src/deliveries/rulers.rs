@@ -13,6 +13,14 @@ const PROGRESS: &str = "farview_rule_evaluated_timestamp_seconds";
 const MAX_AGE: i64 = 5 * 60_000;
 /// Time after which results that wait are announced, in ms.
 const WAITING_AFTER: i64 = 20_000;
+/// The default interval of rules, in ms.
+const DEFAULT_INTERVAL: i64 = 60_000;
+
+/// Returns whether a ruler still writes a series with these times. One whose successor has another replica label does not end its series.
+fn is_current(times: &[i64], now: i64) -> bool {
+    let interval = times.array_windows().map(|[first, second]| second - first).max().unwrap_or(DEFAULT_INTERVAL);
+    times.last().is_some_and(|last| now - last <= 2 * interval + WAITING_AFTER)
+}
 
 /// Returns these series as senders with a backlog.
 pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<SenderInfo> {
@@ -22,13 +30,26 @@ pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<Se
         let metric = Labels::from_pairs([(METRIC_NAME, mark.get("rule")?)]);
         let affected = mark.get("missing_labels").and_then(take_labels).unwrap_or_default().0;
         let labels = affected.with(stream.external()).with(&metric);
-        let complete = (super::scrapes::samples_of(stream, mark, recent).values.last()? * 1_000.0) as i64;
-        (!mark.has_ended() && now.saturating_sub(complete) >= WAITING_AFTER).then(|| SenderInfo {
-            name: format!("ruler@{:08x}", labels.hash64() as u32),
-            labels,
-            backlog_after: Some(complete),
-            ..SenderInfo::default()
-        })
+        let samples = super::scrapes::samples_of(stream, mark, recent);
+        let complete = (samples.values.last()? * 1_000.0) as i64;
+        (!mark.has_ended() && is_current(&samples.timestamps, now) && now.saturating_sub(complete) >= WAITING_AFTER)
+            .then(|| SenderInfo {
+                name: format!("ruler@{:08x}", labels.hash64() as u32),
+                labels,
+                backlog_after: Some(complete),
+                ..SenderInfo::default()
+            })
     };
     marks.iter().filter_map(describe).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_progress_of_a_ruler_that_has_missed_two_evaluations_is_outdated() {
+        assert_eq!([65_000, 66_000].map(|now| is_current(&[0, 15_000], now)), [true, false]);
+        assert!(is_current(&[0], 120_000));
+    }
 }

@@ -88,8 +88,9 @@ impl Info for RulerInfo {
         // All owners of a slot have the same data.
         shards.identities = vec![1; shards.slots.len() as usize];
         shards.inherited = self.volume.as_ref().map(Volume::state);
-        let names = self.board.borrow().book.rules.iter().map(|entry| entry.rule.name.clone()).collect();
-        shards.rules = Some(RuleSet { labels: self.external.clone(), names });
+        let book = Arc::clone(&self.board.borrow().book);
+        let names = book.rules.iter().map(|entry| entry.rule.name.clone()).collect();
+        shards.rules = Some(RuleSet { labels: self.external.clone(), names, expressions: book.expressions });
         let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {
             label_sets: vec![self.external.clone()],

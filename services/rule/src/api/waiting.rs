@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 
 /// Time after which results that wait are announced, in ms.
 const WAITING_AFTER: i64 = 20_000;
+/// A gap counts as one that cannot be filled when the delay between its attempts has grown beyond this time, in ms.
+const MAX_RETRY_DELAY: i64 = 60_000;
 
 /// Returns a sender whose series are complete up to a time in ms.
 fn sender(labels: Labels, complete_until: i64) -> SenderInfo {
@@ -47,7 +49,9 @@ pub(super) fn results(board: &Board, external: &Labels) -> Vec<SenderInfo> {
         }
         // A gap that cannot be filled must not keep the alerts of other rulers from ending after the outage.
         let is_complete = matches!(status.health, Health::Ok | Health::Failed(_));
-        for gap in status.visible.gaps.iter().filter(|gap| !gap.is_skipped && (!is_complete || gap.retry.1 == 0)) {
+        for gap in
+            status.visible.gaps.iter().filter(|gap| !gap.is_skipped && (!is_complete || gap.retry.1 <= MAX_RETRY_DELAY))
+        {
             gap.unseen().patterns().iter().for_each(|pattern| add(pattern.labels.clone(), gap.first));
         }
     }

@@ -4,12 +4,11 @@ use super::scope::Scope;
 use crate::book::RuleEntry;
 use crate::client::missing_input::{BUCKET, MissingInput, RESULTS};
 use crate::client::{Answer, Failure};
+use crate::status::kept::as_series;
 use crate::status::{Health, RuleStatus};
-use farview_model::{Labels, Series, is_stale_nan};
 use farview_rules::{AffectedResults, Pattern, Sample, Strategy};
 use farview_storeapi::attached;
 use parking_lot::{Mutex, MutexGuard};
-use std::collections::BTreeMap;
 
 /// Time by which the results of another group may be older than its previous evaluation time, in ms.
 const MAX_LAG: i64 = 15_000;
@@ -57,29 +56,7 @@ impl Inputs {
             return Ok(None);
         }
         let added = scope.shared.history.added_labels(scope.group()).await?;
-        let mut by_labels: BTreeMap<&Labels, BTreeMap<i64, &Sample>> = BTreeMap::new();
-        for sample in &self.samples {
-            let known = by_labels.entry(&sample.labels).or_default().entry(sample.t).or_insert(sample);
-            // Another rule has taken over the series.
-            if is_stale_nan(known.value) {
-                *known = sample;
-            }
-        }
-        let series = |(labels, samples): (&Labels, BTreeMap<i64, &Sample>)| {
-            let labels = scope.shared.output.stored_labels(labels)?.with(&added);
-            let mut series = Series { labels, ..Series::default() };
-            for (t, sample) in samples {
-                match &sample.histogram {
-                    Some(histogram) => series.histograms.push((t, histogram.clone())),
-                    None => {
-                        series.timestamps.push(t);
-                        series.values.push(sample.value);
-                    }
-                }
-            }
-            Some(series)
-        };
-        let all: Vec<Series> = by_labels.into_iter().filter_map(series).collect();
+        let all = as_series(&self.samples, |labels| Some(scope.shared.output.stored_labels(labels)?.with(&added)));
         Ok((!all.is_empty()).then(|| attached::encode(&all)))
     }
 

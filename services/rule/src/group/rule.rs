@@ -1,6 +1,7 @@
 //! One rule of a running group, and its evaluation for the current time.
 
 use super::inputs::{self, Inputs, LOOKBACK};
+use super::other_rulers;
 use super::scope::Scope;
 use super::sent::SentAlerts;
 use super::visibility::Visibility;
@@ -242,7 +243,7 @@ impl RuleRun {
         if group.strategy == Strategy::Abort && !lacks.is_empty() {
             return Err(lacks);
         }
-        let (result, missing, has_warnings) = match self.query(scope, t, &inputs).await {
+        let (mut result, missing, has_warnings) = match self.query(scope, t, &inputs).await {
             Err(Failure::Unavailable(text)) => {
                 self.delivered_until = None;
                 self.affected_by_query = AffectedResults::total(QUERY_SERVICE);
@@ -286,6 +287,12 @@ impl RuleRun {
         self.forget(&returned);
         scope.metrics.with_warnings.inc_by(has_warnings.into());
         let is_late = !pass.may_catch_up || self.is_due(group.schedule.previous(t));
+        if let Ok(samples) = &mut result
+            && !affected.is_empty()
+            && other_rulers::may_have_more(entry, &lacks)
+        {
+            Box::pin(other_rulers::update(samples, scope, entry, t, &inputs, &affected)).await;
+        }
         self.add_outage_so_far(scope, t, &lacks, &affected).await;
         let applied = self.apply(scope, t, result, &affected, false).await;
         self.plan_resend(scope, t, applied.is_ok(), is_late);
@@ -447,7 +454,7 @@ impl RuleRun {
         self.held.extend(shared.notifier.push(notifications, &entry.rule.query, period));
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));
-        if entry.is_read && entry.rule.alerting.is_none() && !affected.is_empty() {
+        if entry.rule.alerting.is_none() && !affected.is_empty() {
             self.keep_provisional(scope, t, provisional, affected);
         }
         self.store(scope, t, samples, is_past);
@@ -472,15 +479,23 @@ impl RuleRun {
         if entry.rule.alerting.is_some() {
             samples.iter_mut().for_each(|sample| scope.shared.history.save_ignored_labels(sample));
         }
-        if entry.is_read {
-            let is_rebuilding = |status: &Arc<Mutex<RuleStatus>>| status.lock().is_rebuilding;
-            let is_wanted =
-                self.is_rebuilt && self.new_since.is_some() && scope.board.rules.iter().flatten().any(is_rebuilding);
-            let mut status = self.status.lock();
-            let oldest = if is_wanted { 0 } else { status.cursor.unwrap_or(t) - entry.needed_past - LOOKBACK };
+        let is_behind = scope.shared.output.is_behind();
+        let is_rebuilding = |status: &Arc<Mutex<RuleStatus>>| status.lock().is_rebuilding;
+        let is_wanted = entry.is_read
+            && self.is_rebuilt
+            && self.new_since.is_some()
+            && scope.board.rules.iter().flatten().any(is_rebuilding);
+        let mut status = self.status.lock();
+        let oldest = if is_wanted { 0 } else { status.cursor.unwrap_or(t) - entry.needed_past - LOOKBACK };
+        // Another ruler may read any recorded series.
+        if entry.is_read || is_behind && entry.rule.alerting.is_none() {
             status.kept.add(t, samples.clone(), false);
-            status.kept.trim(oldest, scope.shared.output.is_behind());
-            drop(status);
+        } else if self.gaps.is_empty() {
+            status.kept = Default::default();
+        }
+        status.kept.trim(oldest, is_behind);
+        drop(status);
+        if entry.is_read {
             self.visibility.store(&scope.shared, samples, is_past, is_past || entry.is_read_in_group);
         } else {
             scope.shared.output.push(samples, is_past);

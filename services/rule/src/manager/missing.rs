@@ -85,6 +85,10 @@ fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<
     }
     // Without the bucket or the receivers, no sender can deliver and no result is stored.
     let follows = own == SenderInfo::COMPONENT && !known.contains_key(source) || [RESULTS, MISSED].contains(&source);
+    // Missed times cannot be evaluated while another source is missing.
+    if let Some(other) = all.iter().find(|other| source == MISSED && cause.is_none() && **other != MISSED) {
+        return outage_of(other, all, known);
+    }
     cause.filter(|_| follows).unwrap_or(source)
 }
 
@@ -256,6 +260,7 @@ mod tests {
         let others = [BUCKET, "sender {cluster=\"old\"}", "sidecar {cluster=\"east\"}"];
         assert_eq!(outages(&others), others.into());
         assert_eq!(outages(&[BUCKET, "endpoint a:3"]), [BUCKET].into());
+        assert_eq!(outages(&[MISSED, others[2]]), [others[2]].into());
     }
 
     #[test]

@@ -1,6 +1,8 @@
 //! Reads what any member has written about a group before: how far it was evaluated, and the state of its alerts.
 
-use crate::book::GroupEntry;
+mod replicas;
+
+use crate::book::{GroupEntry, selector_text};
 use crate::client::missing_input::MissingInput;
 use crate::client::{Client, Failure, Query};
 use crate::results::recent::Recent;
@@ -26,6 +28,8 @@ const SAVED_PREFIX: &str = "farview_alert_";
 
 /// Maximum number of gaps of a group before which the recorded series are read.
 const MAX_GAP_READS: usize = 4;
+/// Time by which a series of [`EVALUATED`] may be stored later than the others of its group, in ms.
+const MAX_MARK_DELAY: i64 = 60_000;
 
 /// Returns the names of all metrics that the rules write.
 pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
@@ -62,7 +66,7 @@ fn progress_matchers(group: &GroupEntry) -> [Matcher; 2] {
 
 pub(crate) struct History {
     /// `None` with remote write.
-    pub(crate) recent: Option<Recent>,
+    pub(crate) recent: Option<Arc<Recent>>,
     /// `None` unless Thanos has left results in `--data-dir`.
     pub(crate) volume: Option<Volume>,
     pub(crate) client: Arc<Client>,
@@ -74,6 +78,8 @@ pub(crate) struct History {
     pub(crate) is_reached: AtomicBool,
     /// `--restore-ignored-label`
     pub(crate) ignored: Vec<String>,
+    /// The names of the labels in which it differs from its replicas.
+    pub(crate) replica_labels: Vec<String>,
     /// Whether the ruler is one of several members.
     pub(crate) is_divided: bool,
     /// `--for-outage-tolerance`, in ms.
@@ -140,10 +146,6 @@ fn loading(error: anyhow::Error) -> Unreadable {
     Unreadable::Loading(error.to_string())
 }
 
-pub(crate) fn selector(matchers: &[Matcher]) -> String {
-    format!("{{{}}}", matchers.iter().map(ToString::to_string).collect::<Vec<_>>().join(","))
-}
-
 /// Returns a matcher for a label that has the name of some rules of a group, unless there are none.
 fn names_of(group: &GroupEntry, label: &str, is_wanted: impl Fn(&Rule) -> bool) -> Option<Matcher> {
     let rules = group.group.rules.iter().filter(|rule| is_wanted(rule));
@@ -167,6 +169,11 @@ impl History {
         {
             return Ok(recent);
         }
+        if past.as_ref().ok().is_none_or(|past| past.evaluated.is_none() && past.alerts.states.is_empty())
+            && let Some(of_replicas) = Box::pin(self.past_of_replicas(group, until)).await
+        {
+            return Ok(of_replicas);
+        }
         past
     }
 
@@ -176,11 +183,14 @@ impl History {
         let progress = progress_matchers(group);
         let range = TimeRange::new(until.saturating_sub(self.max_age).saturating_sub(interval), until);
         // The journal does not depend on what a query service has discovered. Queries add what is older, or was written by Thanos.
-        let mut journal = self.recent.as_ref();
+        let mut journal = self.recent.as_deref();
         let mut marks = self.latest(journal, self.own(&progress), range).await?;
         if may_query && marks.is_empty() && journal.take().is_some() {
             marks = self.latest(None, self.own(&progress), range).await?;
         }
+        // A process whose successor has other labels has not ended its marks.
+        let newest = marks.iter().map(|mark| mark.t).max().unwrap_or(0);
+        marks.retain(|mark| newest - mark.t <= interval.saturating_mul(2).max(MAX_MARK_DELAY));
         let mut past = self.past_of(marks, until);
         past.series = self.recorded_series(group, &past).await;
         let Some(names) = names_of(group, "alertname", |rule| rule.alerting.is_some()) else { return Ok(past) };
@@ -201,7 +211,7 @@ impl History {
     /// Returns [`Past::series`]. At an endpoint of remote write, series with these names could be those of another sender.
     async fn recorded_series(&self, group: &GroupEntry, past: &Past) -> Vec<Labels> {
         let names = names_of(group, METRIC_NAME, |rule| rule.alerting.is_none());
-        let (Some(recent), Some(names)) = (&self.recent, names) else { return Vec::new() };
+        let (Some(recent), Some(names)) = (self.recent.as_deref(), names) else { return Vec::new() };
         let times: BTreeSet<i64> = past.gaps.iter().map(|(.., before)| *before).collect();
         let mut series = Vec::new();
         for time in times.into_iter().take(MAX_GAP_READS).chain(past.evaluated) {
@@ -230,7 +240,7 @@ impl History {
         if self.recent.is_none() || self.is_reached.load(Ordering::Relaxed) {
             return None;
         }
-        let text = format!("count({})", selector(&self.own(&[Matcher::equal(METRIC_NAME, EVALUATED)])));
+        let text = format!("count({})", selector_text(&self.own(&[Matcher::equal(METRIC_NAME, EVALUATED)])));
         let answer = self.client.query(Query::instant("probe", &text, crate::clock::now())).await.ok()?;
         let lack = answer.missing.into_iter().find(|lack| lack.endpoint.is_some() && self.is_own(lack));
         self.is_reached.fetch_or(lack.is_none(), Ordering::Relaxed);
@@ -239,7 +249,7 @@ impl History {
 
     /// Returns whether it is certain that this ruler had no series of a metric at a time in ms.
     pub(crate) async fn lacked_metric(&self, name: &str, time: i64) -> bool {
-        let text = format!("count({})", selector(&self.own(&[Matcher::equal(METRIC_NAME, name)])));
+        let text = format!("count({})", selector_text(&self.own(&[Matcher::equal(METRIC_NAME, name)])));
         let answer = self.client.query(Query::instant("restore", &text, time)).await;
         answer.is_ok_and(|answer| answer.samples.is_empty() && !answer.missing.iter().any(|lack| self.is_own(lack)))
     }
@@ -252,8 +262,9 @@ impl History {
         if let Some(added) = self.added.get() {
             return Ok(added.clone());
         }
-        let own = [&self.own(&progress_matchers(group))[..], &[Matcher::equal("rule", "")]].concat();
-        let text = selector(&own);
+        // A new replica has not stored any progress yet.
+        let own = [&self.of_replicas().own(&progress_matchers(group))[..], &[Matcher::equal("rule", "")]].concat();
+        let text = selector_text(&own);
         let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
         // Without a stored series, there is none from which the attached ones could differ.
         let Some(stored) = self.client.query(query).await?.samples.pop() else { return Ok(Labels::empty()) };
@@ -269,11 +280,11 @@ impl History {
         let mut marks = match &self.recent {
             Some(recent) => recent.largest(of_group, range).await.map_err(loading)?,
             None => {
-                let text = format!("max_over_time({}[{}ms])", selector(&of_group), range.maxt - range.mint);
+                let text = format!("max_over_time({}[{}ms])", selector_text(&of_group), range.maxt - range.mint);
                 self.client.query(Query::instant("restore", &text, range.maxt)).await?.samples
             }
         };
-        marks.extend(self.latest(self.recent.as_ref(), all, range).await?);
+        marks.extend(self.latest(self.recent.as_deref(), all, range).await?);
         Ok(self.past_of(marks, range.maxt))
     }
 
@@ -301,15 +312,8 @@ impl History {
     }
 
     async fn alerts(&self, journal: Option<&Recent>, names: &Matcher, range: TimeRange) -> Result<Saved, Unreadable> {
-        let read = async |metric| {
-            let matchers = [Matcher::equal(METRIC_NAME, metric), names.clone()];
-            // In remote write, the labels of an alert take precedence over those of the ruler.
-            let matchers = if self.recent.is_some() { self.own(&matchers) } else { matchers.into() };
-            self.latest(journal, matchers, range).await
-        };
-        let own = self.own(&[]);
-        let is_own = |sample: &Sample| own.iter().all(|one| sample.labels.get(one.name()) == Some(one.value()));
-        let (states, foreign): (Vec<_>, Vec<_>) = read(ALERTS_FOR_STATE).await?.into_iter().partition(is_own);
+        let read = async |metric| self.read_alerts(journal, metric, names, range).await.map(|all| all.concat());
+        let [states, foreign] = self.read_alerts(journal, ALERTS_FOR_STATE, names, range).await?;
         let (values, fired, kept) = match states.is_empty() && foreign.is_empty() {
             true => Default::default(),
             false => tokio::try_join!(read(ALERT_VALUE), read(ALERT_FIRED), read(ALERT_KEPT))?,
@@ -319,6 +323,26 @@ impl History {
         let unstored =
             self.external.iter().map(|(name, _)| name.to_owned()).chain(self.ignored.iter().cloned()).collect();
         Ok(Saved { states, foreign_states, values, fired, kept, unstored })
+    }
+
+    /// Returns the samples of a metric about alerts: those with the labels of this ruler, and others that it may have written.
+    async fn read_alerts(
+        &self,
+        journal: Option<&Recent>,
+        metric: &str,
+        names: &Matcher,
+        range: TimeRange,
+    ) -> Result<[Vec<Sample>; 2], Unreadable> {
+        let matchers = vec![Matcher::equal(METRIC_NAME, metric), names.clone()];
+        // Only matchers tell whose a series is, because a query service removes the replica labels from its answer.
+        let own = self.latest(journal, self.own(&matchers), range).await?;
+        let mut others = Vec::new();
+        // In remote write, the labels of an alert take precedence over those of the ruler.
+        if self.recent.is_none() && !self.own(&[]).is_empty() {
+            others = self.latest(None, matchers, range).await?;
+            others.retain(|sample| own.binary_search_by(|one| one.labels.cmp(&sample.labels)).is_err());
+        }
+        Ok([own, others])
     }
 
     fn is_ignored(&self, name: &str) -> bool {
@@ -349,7 +373,7 @@ impl History {
         }
     }
 
-    /// Returns the last sample of each series in the range, unless it is a stale marker. Without a journal, a query service is asked.
+    /// Returns the last sample of each series in the range, unless it is a stale marker, sorted by labels. Without a journal, a query service is asked.
     async fn latest(
         &self,
         journal: Option<&Recent>,
@@ -369,7 +393,7 @@ impl History {
     }
 
     async fn query(&self, matchers: Vec<Matcher>, range: TimeRange) -> Result<Vec<Sample>, Unreadable> {
-        let selector = selector(&matchers);
+        let selector = selector_text(&matchers);
         let (t, lookback) = (range.maxt, range.maxt - range.mint);
         // Unlike a range, an instant selector respects stale markers.
         let ask = async |text: &str| self.client.query(Query { lookback, ..Query::instant("restore", text, t) }).await;

@@ -39,7 +39,7 @@ pub(crate) enum Sighting {
 }
 
 fn selector(labels: &Labels) -> String {
-    super::history::selector(&Vec::from_iter(labels.iter().map(|(name, value)| Matcher::equal(name, value))))
+    crate::book::selector_text(&Vec::from_iter(labels.iter().map(|(name, value)| Matcher::equal(name, value))))
 }
 
 impl Probe {

@@ -3,12 +3,14 @@
 //! Rules read each other's results through a query service. That fails for two kinds of results: those that wait for their destination, and
 //! provisional ones, which are never stored. The reader therefore sends both along with its query. For example, while a cluster is away,
 //! `sum(errors)` is not recorded. An alert on the recorded series gets the sum of the other clusters, and may begin with it.
+//! For a reader in another ruler, the query service fetches these results.
 //!
 //! Provisional results are only returned for a gap. The reader lacks data for that gap, so its own results are provisional too.
 
 use super::gaps::Gap;
+use farview_model::{Labels, Series, is_stale_nan};
 use farview_rules::Sample;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum number of samples of one rule.
 const MAX_SAMPLES: usize = 100_000;
@@ -82,10 +84,36 @@ impl Kept {
     }
 }
 
+/// Returns samples as series with the labels that they get in their destination.
+pub(crate) fn as_series(samples: &[Sample], stored_labels: impl Fn(&Labels) -> Option<Labels>) -> Vec<Series> {
+    let mut by_labels: BTreeMap<&Labels, BTreeMap<i64, &Sample>> = BTreeMap::new();
+    for sample in samples {
+        let known = by_labels.entry(&sample.labels).or_default().entry(sample.t).or_insert(sample);
+        // Another rule has taken over the series.
+        if is_stale_nan(known.value) {
+            *known = sample;
+        }
+    }
+    let series = |(labels, samples): (&Labels, BTreeMap<i64, &Sample>)| {
+        let labels = stored_labels(labels)?;
+        let mut series = Series { labels, ..Series::default() };
+        for (t, sample) in samples {
+            match &sample.histogram {
+                Some(histogram) => series.histograms.push((t, histogram.clone())),
+                None => {
+                    series.timestamps.push(t);
+                    series.values.push(sample.value);
+                }
+            }
+        }
+        Some(series)
+    };
+    by_labels.into_iter().filter_map(series).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
-    use farview_model::Labels;
     use farview_rules::AffectedResults;
 
     fn kept(is_provisional: bool) -> Kept {

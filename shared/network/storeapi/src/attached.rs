@@ -9,6 +9,9 @@ use prost::Message;
 
 /// The parameter of the HTTP API that has the series.
 pub const PARAMETER: &str = "farview_attached";
+/// The parameter with a selector for which the query service adds the [unstored results](crate::lists::UNSTORED_RESULTS) of all rulers.
+/// It can be repeated. If there are no such results, the answer is empty and lacks the [`HEADER`].
+pub const OF_RULERS: &str = "farview_unstored[]";
 /// The header by which a query service confirms that it has used them.
 pub const HEADER: &str = "x-farview-attached";
 

@@ -163,6 +163,8 @@ pub struct RuleSet {
     pub labels: Labels,
     /// The names of the recording and alerting rules.
     pub names: BTreeSet<String>,
+    /// A hash of their expressions.
+    pub expressions: u64,
 }
 
 /// Maximum age of [`EndpointInfo::listed_until`] in a working store without `--max-time`, in ms.
@@ -345,6 +347,7 @@ impl EndpointInfo {
                     rules: shards.rule_labels.map(|labels| RuleSet {
                         labels: labels_from_proto(&labels),
                         names: shards.rule_names.into_iter().collect(),
+                        expressions: shards.rule_expressions,
                     }),
                 })
             }),
@@ -432,6 +435,7 @@ impl EndpointInfo {
                     is_leaving: shards.is_leaving,
                     common_labels: shards.common_labels.as_ref().map(labels_to_proto),
                     rule_labels: shards.rules.as_ref().map(|rules| labels_to_proto(&rules.labels)),
+                    rule_expressions: shards.rules.as_ref().map_or(0, |rules| rules.expressions),
                     rule_names: shards.rules.iter().flat_map(|rules| &rules.names).cloned().collect(),
                     inherited: shards
                         .inherited

@@ -1,4 +1,4 @@
-//! The lists of Prometheus' HTTP API for which Thanos has no gRPC API. Their entries travel as JSON.
+//! The lists of Prometheus' HTTP API for which Thanos has no gRPC API, and one of rulers. Their entries travel as JSON.
 
 use farview_proto::thanos::LabelMatcher;
 
@@ -11,17 +11,19 @@ pub const PATH: &str = "/farview.Lists/Get";
 pub const ALERTMANAGERS: &str = "alertmanagers";
 /// The list of the metadata of each target.
 pub const TARGET_METADATA: &str = "targets/metadata";
+/// The results of recording rules that are provisional or wait for their destination. Each entry is a text with [series](crate::attached).
+pub const UNSTORED_RESULTS: &str = "unstored results";
 
 /// A request for a list.
 #[derive(Clone, prost::Message)]
 pub struct ListRequest {
-    /// [`ALERTMANAGERS`] or [`TARGET_METADATA`].
+    /// The name of the list.
     #[prost(string, tag = 1)]
     pub list: String,
     /// The tenant.
     #[prost(string, tag = 2)]
     pub tenant: String,
-    /// The matchers for targets.
+    /// The matchers for targets or results.
     #[prost(message, repeated, tag = 3)]
     pub targets: Vec<LabelMatcher>,
     /// The name of a metric, or empty for all.

@@ -11,6 +11,9 @@ use tonic::server::{NamedService, UnaryService};
 use tonic::{Request, Response, Status};
 use tonic_prost::ProstCodec;
 
+/// Maximum size of a response, in bytes. The largest ones have the unstored results of rules.
+const MAX_ANSWER_BYTES: usize = 32 << 20;
+
 /// A method with a JSON response.
 #[async_trait::async_trait]
 pub trait JsonMethod: Clone + Send + Sync + 'static {
@@ -73,6 +76,7 @@ where
 {
     let path = http::uri::PathAndQuery::from_static(path);
     let answer = tonic::client::Grpc::new(channel)
+        .max_decoding_message_size(MAX_ANSWER_BYTES)
         .unary(Request::new(request), path, ProstCodec::<_, String>::default())
         .await?;
     serde_json::from_str(answer.get_ref()).map_err(|error| Status::internal(error.to_string()))

@@ -1,0 +1,37 @@
+//! Lets a rule read the [kept](crate::status::kept) results of other rulers, while the stored ones are incomplete.
+
+use super::inputs::Inputs;
+use super::scope::Scope;
+use crate::book::RuleEntry;
+use crate::client::Query;
+use crate::client::missing_input::{BUCKET, MissingInput};
+use farview_rules::{AffectedResults, Sample};
+
+/// Returns whether another ruler may have results that an answer lacks.
+pub(super) fn may_have_more(entry: &RuleEntry, lacks: &[MissingInput]) -> bool {
+    !entry.foreign_selectors.is_empty()
+        && lacks.iter().any(|lack| lack.waiting_metric().is_some() || &*lack.pattern.source == BUCKET)
+}
+
+/// Repeats the query of a rule for the time `t` with these results. Only the `affected` samples are replaced, because the others get stored.
+pub(super) async fn update(
+    samples: &mut Vec<Sample>,
+    scope: &Scope,
+    entry: &RuleEntry,
+    t: i64,
+    inputs: &Inputs,
+    affected: &AffectedResults,
+) {
+    let Ok(prepared) = inputs.prepare(scope).await else { return };
+    let query = Query {
+        attached: prepared.attached.as_deref(),
+        unstored: &entry.foreign_selectors,
+        ..Query::instant("rule", &entry.rule.expr, t - scope.group().query_offset)
+    };
+    if let Ok(answer) = scope.shared.client.query(query).await
+        && answer.has_used_attached
+    {
+        samples.retain(|sample| !affected.affects(&sample.labels));
+        samples.extend(answer.samples.into_iter().filter(|sample| affected.affects(&sample.labels)));
+    }
+}

@@ -1,0 +1,40 @@
+//! Lets a ruler with a new value of its replica label continue the groups of its replicas. The pods of a Deployment get one at each start.
+
+use super::{History, Past};
+use crate::book::GroupEntry;
+use farview_rules::{AffectedResults, Sample};
+use std::sync::Arc;
+
+impl History {
+    /// Returns a reader for the series of this ruler and of all its replicas.
+    pub(super) fn of_replicas(&self) -> Self {
+        Self {
+            recent: self.recent.clone(),
+            volume: None,
+            client: Arc::clone(&self.client),
+            external: self.external.clone(),
+            added: Default::default(),
+            is_reached: Default::default(),
+            ignored: [&self.ignored[..], &self.replica_labels].concat(),
+            replica_labels: Vec::new(),
+            ..*self
+        }
+    }
+
+    /// Returns the state in which replicas have left a group, if any of them has evaluated it.
+    pub(super) async fn past_of_replicas(&self, group: &GroupEntry, until: i64) -> Option<Past> {
+        self.replica_labels.first()?;
+        let mut past = self.of_replicas().read_from(group, until, true).await.ok()?;
+        past.evaluated?;
+        // A ruler with other rules can look like a replica, and its alerts must not be resolved. An alert therefore goes on only if the
+        // first evaluation finds it, or if its data are missing.
+        let lacks_data = |state: &Sample| {
+            let own = past.gaps.iter().filter(|(rule, ..)| state.labels.get("alertname") == Some(rule));
+            AffectedResults::from_iter(own.map(|(_, pattern, _)| pattern.clone())).affects(&state.labels)
+                || state.labels.get("alertname").is_some_and(|name| past.behind.contains_key(name))
+        };
+        past.alerts.foreign_states.extend(past.alerts.states.extract_if(.., |state| !lacks_data(state)));
+        // This ruler cannot end series that have other labels.
+        Some(Past { marks: Vec::new(), series: Vec::new(), ..past })
+    }
+}
