@@ -210,10 +210,10 @@ async fn is_balanced(endpoints: &Endpoints, route: &Route, known: &EndpointInfo)
     if known.role() == Role::Query {
         return false;
     }
-    let ask = |_| async {
-        let options = farview_storeapi::InfoOptions { max_message_bytes: Some(MAX_REPORT_BYTES), list_after: 0 };
-        EndpointInfo::request(endpoints.dialer.open(route).await.ok()?, options).boxed().await.ok()
-    };
+    // Stores of one bucket differ until each of them has found the newest blocks.
+    let options =
+        farview_storeapi::InfoOptions { max_message_bytes: Some(MAX_REPORT_BYTES), list_after: known.listed_until };
+    let ask = |_| async { EndpointInfo::request(endpoints.dialer.open(route).await.ok()?, options).boxed().await.ok() };
     let slots = |info: &EndpointInfo| info.shards.as_ref().map(|shards| shards.slots);
     let has_other_data = |other: &EndpointInfo| {
         let is_same_process = !known.instance_id.is_empty() && other.instance_id == known.instance_id;

@@ -190,3 +190,24 @@ fn doubled_and_missing_data_are_reported() {
         }
     }
 }
+
+#[test]
+fn a_receiver_in_the_manifests_of_thanos_needs_a_bucket_and_a_known_label() {
+    for (label, destination, expected) in [("pod=\"a\"", "tsdb.path", 1), ("replica=\"a\"", "objstore.config-file", 0)]
+    {
+        let flags = [
+            ("label", label),
+            (destination, "/a"),
+            ("receive.local-endpoint", "a:1"),
+            ("farview.member-labels", "replica,pod"),
+        ];
+        let receiver = Service {
+            started: None,
+            flags: flags.map(|(flag, value)| (flag.to_owned(), value.to_owned())).into(),
+            explicit: flags.map(|(flag, _)| flag.to_owned()).into(),
+            ..service("receive")
+        };
+        let found = ["blocks-unserved", "replica-label-unknown"].map(|check| severities(check, &receiver).len());
+        assert_eq!(found, [expected; 2]);
+    }
+}

@@ -27,9 +27,29 @@ fn excluded(installation: &Installation<'_>) -> Vec<Finding> {
     findings.collect()
 }
 
+/// Finds receivers and rulers in manifests that rely on their volume, as those of Thanos can.
+fn without_bucket(installation: &Installation<'_>) -> Vec<Finding> {
+    let is_destination = |flag: &String| flag.starts_with("objstore.config") || flag.starts_with("remote-write.config");
+    let planned = installation
+        .all("receive")
+        .chain(installation.all("rule"))
+        .filter(|service| service.started.is_none() && !service.flags.is_empty());
+    let read = planned.filter(|service| installation.queries().any(|(query, _)| installation.reads(query, service)));
+    let findings = read.filter(|service| !service.explicit.iter().any(is_destination)).map(|service| {
+        Finding::new(
+            Warning,
+            "A receiver or ruler has no bucket.",
+            "Queries lack its samples after a few hours, and those that Thanos has left on its volume at once.",
+            "Give it the `--objstore.config` of a store.",
+        )
+        .in_flags_of(service)
+    });
+    findings.collect()
+}
+
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     if installation.has_blind_spots() || installation.queries().next().is_none() {
-        return Vec::new();
+        return without_bucket(installation);
     }
     let has_store = |name: &str, prefix: &str| {
         installation.all("store").flat_map(|store| &store.buckets).any(|one| one.name == name && one.prefix == prefix)
@@ -59,5 +79,5 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         );
         Some(finding.in_flags_of(service))
     });
-    without_store.chain(excluded(installation)).collect()
+    without_store.chain(excluded(installation)).chain(without_bucket(installation)).collect()
 }

@@ -3,8 +3,8 @@
 use crate::Severity::Critical;
 use crate::installation::{Server, common_targets, have_other_targets, replica_labels, without};
 use crate::{Check, Finding, Installation};
-use farview_facts::Labels;
 use farview_facts::query::Query;
+use farview_facts::{Labels, Service};
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) const CHECK: Check = Check { id: "replica-label-unknown", run };
@@ -54,6 +54,15 @@ fn of_other_endpoints<'a>(facts: &'a Query, known: &BTreeSet<&str>) -> BTreeSet<
     values.into_iter().filter(|(_, values)| values.len() > 1).map(|((name, _), _)| name).collect()
 }
 
+/// Returns the labels that the series of a receiver in manifests are going to lose, if it has the flags of a member of a hashring.
+fn member_labels(receiver: &Service) -> impl Iterator<Item = &str> {
+    let replaces_thanos = receiver.started.is_none() && receiver.explicit.contains("receive.local-endpoint");
+    let names = receiver.flag("label").split(',').filter_map(|pair| Some(pair.split_once('=')?.0));
+    names.filter(move |name| {
+        replaces_thanos && receiver.flag("farview.member-labels").split(',').any(|own| own == *name)
+    })
+}
+
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (query, facts) in installation.queries() {
@@ -74,8 +83,10 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             }
         }
         groups.retain(|(label, _), servers| servers.iter().any(|other| are_replicas(label, servers[0], *other)));
-        let mut unknown = of_other_endpoints(facts, &known);
-        unknown.extend(groups.keys().map(|(label, _)| label));
+        let mut unknown = BTreeSet::from_iter(of_other_endpoints(facts, &known).into_iter().map(String::as_str));
+        unknown.extend(groups.keys().map(|(label, _)| label.as_str()));
+        let receivers = installation.all("receive").filter(|receiver| installation.reads(query, receiver));
+        unknown.extend(receivers.flat_map(member_labels).filter(|label| !known.contains(label)));
         findings.extend(unknown.into_iter().map(|label| {
             Finding::new(
                 Critical,
