@@ -8,6 +8,7 @@ use farview_integration::receivers::Receivers;
 use farview_integration::scrapes::{self, RECEIVER, Scrapes};
 use farview_integration::{Farview, binary};
 use farview_model::{Labels, TimeRange};
+use farview_storeapi::{EndpointInfo, InfoOptions};
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::until;
@@ -205,6 +206,12 @@ async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the
     let query = start(dir.path(), "query", &[format!("--endpoint={}", store.grpc)]).await;
     wait_for_pushes(&query, 1).await;
     assert_eq!(query.query("sum_over_time(logged[1h])", &[]).await.unwrap().vector()[0].1, "300");
+    let channel = tonic::transport::Endpoint::new(format!("http://{}", store.grpc)).unwrap().connect_lazy();
+    let knows_of_flush = async || {
+        let options = InfoOptions { list_after: now(), ..InfoOptions::default() };
+        EndpointInfo::request(channel.clone(), options).await.unwrap().flushed_members.len() == 1
+    };
+    until("the store announces that it has the last blocks", knows_of_flush).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -109,6 +109,7 @@ async fn manifests_with_rules_or_unknown_commands_are_not_simply_healthy() {
     for (kind, spec, expected) in [
         ("PrometheusRule", "{groups: [{name: a, rules: [{alert: A, expr: up == 0}]}]}", "No problems found"),
         ("PrometheusRule", "{groups: [{name: a, rules: [{alert: A, expr: up ==}]}]}", "PrometheusRule default/a"),
+        ("HelmRelease", "{values: {image: farview}}", "The check is incomplete"),
         ("ThanosRuler", "{image: farview}", "The check is incomplete"),
         ("Deployment", script, "The check is incomplete"),
     ] {

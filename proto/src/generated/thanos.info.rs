@@ -125,6 +125,9 @@ pub struct FarviewInfo {
     /// Set by query services: the bucket_id and the tsdb_infos of each bucket below them.
     #[prost(message, repeated, tag = "1109")]
     pub buckets: ::prost::alloc::vec::Vec<InfoResponse>,
+    /// Set by stores: the instance IDs of the receivers and rulers that have recently written all samples to blocks at their end.
+    #[prost(string, repeated, tag = "1110")]
+    pub flushed_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
 #[derive(Clone, PartialEq, ::prost::Message)]

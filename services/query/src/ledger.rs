@@ -18,7 +18,7 @@ mod record;
 mod rulers;
 mod senders;
 mod succession;
-mod takeover;
+pub(crate) mod takeover;
 #[cfg(test)]
 mod tests;
 mod unknown;
@@ -129,7 +129,7 @@ pub struct Ledger {
     expect_for: Duration,
     replica_labels: Vec<String>,
     started: SystemTime,
-    /// The last time at which a receiver or ruler of Thanos arrived while one of Farview was absent, in Unix ms.
+    /// The last time at which the stores had to look for the blocks of a member that Thanos has replaced, in Unix ms.
     thanos_returned: i64,
     /// The label of the tenants, if their names must not be shared.
     pub(crate) tenant_label: Option<String>,

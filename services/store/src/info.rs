@@ -75,13 +75,15 @@ impl Info for BucketInfo {
         let is_leaf = self.is_leaf && notices.is_empty() && !set.has_other_slots();
         let leaf = is_leaf.then(|| leaf::holdings(&set, slots, served)).flatten();
         let rollups = set.rollups.iter().map(|one| one.block.range.intersect(served)).filter(|range| !range.is_empty());
+        let listed_until = status.listed_until.min(served.maxt);
         let deletions = self.deletions.all();
         let info = EndpointInfo {
             rollups: rollups.reduce(TimeRange::union),
             bucket_streams: if deletions.is_empty() { Vec::new() } else { status.streams.clone() },
             deletions,
             bucket_id: self.bucket_id,
-            listed_until: status.listed_until.min(served.maxt),
+            listed_until,
+            flushed_members: self.early_sync.flushed_before(listed_until),
             label_sets: tsdbs.iter().map(|tsdb| tsdb.labels.clone()).collect(),
             component: Component::STORE.to_owned(),
             store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs }),

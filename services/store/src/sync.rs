@@ -144,7 +144,11 @@ impl Syncer {
 
     /// Returns the handle by which query services ask for a sync.
     pub(crate) fn early_sync(&self) -> early::EarlySync {
-        early::EarlySync::new(self.access.bucket.clone(), self.selection.journal_delay(), self.successors.clone())
+        early::EarlySync::new(
+            self.access.bucket.purpose(Purpose::Sync),
+            self.selection.journal_delay(),
+            self.successors.clone(),
+        )
     }
 
     /// Runs until `stop` is cancelled. Failures are logged and retried.

@@ -46,7 +46,7 @@ pub(super) fn check_others<S: Services>(manifests: &Manifests, files: &mut [Serv
         has_other_program && is_ours(&image(container).0)
     };
     let scripts = manifests.pods().into_iter().filter(|pod| pod.containers().any(is_in_script)).map(|pod| pod.workload);
-    let unknown = manifests.of_kind("ThanosRuler").map(name).chain(scripts);
+    let unknown = manifests.of_kind("ThanosRuler").chain(manifests.of_kind("HelmRelease")).map(name).chain(scripts);
     file.unknown.extend(unknown.map(|object| format!("the command of {object}: {}", super::UNKNOWN_FORMAT)));
 }
 

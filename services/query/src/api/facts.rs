@@ -210,17 +210,21 @@ async fn is_balanced(endpoints: &Endpoints, route: &Route, known: &EndpointInfo)
     if known.role() == Role::Query {
         return false;
     }
-    // Stores of one bucket differ until each of them has found the newest blocks.
-    let options =
-        farview_storeapi::InfoOptions { max_message_bytes: Some(MAX_REPORT_BYTES), list_after: known.listed_until };
+    let options = farview_storeapi::InfoOptions { max_message_bytes: Some(MAX_REPORT_BYTES), list_after: 0 };
     let ask = |_| async { EndpointInfo::request(endpoints.dialer.open(route).await.ok()?, options).boxed().await.ok() };
     let slots = |info: &EndpointInfo| info.shards.as_ref().map(|shards| shards.slots);
     let has_other_data = |other: &EndpointInfo| {
         let is_same_process = !known.instance_id.is_empty() && other.instance_id == known.instance_id;
         let is_farview_or_sidecar = !known.instance_id.is_empty() || known.role() == Role::Sidecar;
-        !is_same_process
-            && is_farview_or_sidecar
-            && (other.label_sets != known.label_sets || slots(other) != slots(known))
+        // Stores of one bucket differ until each of them has found the newest blocks.
+        let is_behind = |a: &EndpointInfo, b: &EndpointInfo| {
+            a.bucket_id == b.bucket_id
+                && a.listed_until < b.listed_until
+                && a.label_sets.iter().all(|set| b.label_sets.contains(set))
+        };
+        let has_other_labels =
+            other.label_sets != known.label_sets && !is_behind(known, other) && !is_behind(other, known);
+        !is_same_process && is_farview_or_sidecar && (has_other_labels || slots(other) != slots(known))
     };
     join_all((0..CONNECTIONS).map(ask)).await.iter().flatten().any(has_other_data)
 }

@@ -3,7 +3,7 @@
 //! A receiver of Thanos serves its blocks for `--tsdb.retention`. Its installation may therefore have no store for them, or one with `--max-time`.
 
 use super::Endpoint;
-use crate::ledger::{Api, EndpointCriteria, Ledger, Missing};
+use crate::ledger::{Api, EndpointCriteria, Ledger, Missing, takeover};
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Component, EndpointInfo, Inherited, Role};
 
@@ -45,9 +45,10 @@ pub(super) fn until(
         let inherited = member.shards.as_ref()?.inherited.as_ref()?;
         inherited.label_sets.iter().find(|set| criteria.may_match(set))?;
         let mut live = all.iter().filter_map(|endpoint| Some(&*endpoint.live.as_ref()?.identity));
+        let now = farview_host::now();
         // A store that is away does not hold up its replicas.
-        let is_served = inherited.is_served_by(live.clone(), member.bucket_id)
-            || inherited.is_served_by(announced(), member.bucket_id);
+        let is_served = takeover::is_served(inherited, member.bucket_id, live.clone(), now)
+            || takeover::is_served(inherited, member.bucket_id, announced(), now);
         let has_replica = member.role() == Role::Rule && live.any(|other| is_ruler_with(other, inherited, criteria));
         (!is_served && !has_replica).then_some(inherited.times)
     });

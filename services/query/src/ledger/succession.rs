@@ -58,7 +58,7 @@ impl Ledger {
                         || self.is_back_in_thanos(record)
                 }
                 None => {
-                    self.remove_inherited_data(record)
+                    self.remove_inherited_data(record, now)
                         || self.remove_held_data(record, &holders)
                         || self.is_regrouped(record, &live)
                         || self.is_past_replica(record, (&holders, &replicas), &unreadable, now)

@@ -7,15 +7,63 @@
 //! For example, a receiver of Farview uploads the volume of Thanos until 12:00:03. A store gets this time at 12:00:05, lists the bucket, and
 //! announces that. The old endpoint is missing until then: its record is never closed before a store has its blocks.
 
-use super::Ledger;
 use super::record::{Record, State, is_open};
+use super::{Ledger, elapsed};
 use farview_model::Labels;
 use farview_model::time::unix_millis;
-use farview_storeapi::Role;
-use std::time::SystemTime;
+use farview_storeapi::{EndpointInfo, Inherited, Role};
+use std::time::{Duration, SystemTime};
 
-/// Maximum time from the last sample of a member to its end, in ms. Blocks that it writes while it runs end at least 15 minutes earlier.
-const LAST_SAMPLE_AGE: i64 = 2 * 60_000;
+/// Maximum age of [`EndpointInfo::listed_until`] in a working store without `--max-time`, in ms.
+const MAX_LISTING_AGE: i64 = 40 * 60_000;
+/// Time after which a store of Thanos has found a block, in ms. By default, it lists the bucket every 15 minutes.
+const THANOS_SYNC: i64 = 16 * 60_000;
+/// The stores are asked for the last blocks of a member at this interval in ms, and for this time after its end.
+const LISTING_INTERVAL: i64 = 5_000;
+const FLUSH_TIME: Duration = Duration::from_mins(3);
+
+/// Reports whether a condition holds for all stores of a bucket that serve its newest blocks. They may divide these.
+fn all_recent(stores: &[&EndpointInfo], condition: impl Fn(&EndpointInfo) -> bool) -> bool {
+    stores.iter().map(|store| store.listed_until).max().is_some_and(|newest| {
+        stores.iter().all(|store| store.listed_until < newest.saturating_sub(MAX_LISTING_AGE) || condition(store))
+    })
+}
+
+/// Reports whether these endpoints serve the blocks of a volume, which are in the bucket with this ID.
+pub(crate) fn is_served<'a>(
+    volume: &Inherited,
+    bucket_id: u64,
+    endpoints: impl IntoIterator<Item = &'a EndpointInfo>,
+    now: SystemTime,
+) -> bool {
+    let Some(since) = volume.in_bucket_since() else { return false };
+    // A compactor may have removed replica labels.
+    let is_own = |set: &Labels| !set.is_empty() && volume.label_sets.iter().any(|own| own.includes(set));
+    let is_similar =
+        |set: &Labels| set.iter().any(|(name, value)| volume.label_sets.iter().any(|own| own.get(name) == Some(value)));
+    let is_recent = unix_millis(now) - since < THANOS_SYNC;
+    let mut of_farview = Vec::new();
+    let mut is_in_other = false;
+    for endpoint in endpoints {
+        let sets = &endpoint.label_sets;
+        match endpoint.role() {
+            Role::Store if !endpoint.version.is_empty() => {
+                of_farview.extend((endpoint.bucket_id == bucket_id || sets.iter().any(is_own)).then_some(endpoint));
+            }
+            // These say neither which bucket they serve, nor when they have listed it.
+            Role::Store | Role::Query | Role::Other => {
+                let has_blocks = sets.iter().any(is_own) && endpoint.range().maxt >= volume.times.maxt;
+                let may_be_shard = endpoint.role() == Role::Store && (sets.is_empty() || sets.iter().any(is_similar));
+                if is_recent && may_be_shard && !has_blocks {
+                    return false;
+                }
+                is_in_other |= has_blocks;
+            }
+            Role::Sidecar | Role::Receive | Role::Rule => {}
+        }
+    }
+    all_recent(&of_farview, |store| store.listed_until >= since) || is_in_other && (of_farview.is_empty() || !is_recent)
+}
 
 fn is_of_thanos(record: &Record) -> bool {
     record.role().has_journal() && record.instance.is_empty()
@@ -28,24 +76,28 @@ impl Ledger {
         volumes.filter_map(|volume| volume.in_bucket_since()).fold(self.thanos_returned, i64::max)
     }
 
-    /// Notes the time if one of the endpoints that have `arrived` may have replaced a member of a journal with Thanos.
+    /// Notes the time if Thanos may have replaced a member of a journal: when it has `arrived`, and while the last blocks are outstanding.
     pub(super) fn notice_return(&mut self, arrived: &[String], now: SystemTime) {
-        let follows_member = |new: &Record| self.absent.iter().any(|old| old.shards.is_some() && old.is_sibling(new));
-        if arrived.iter().map(|address| &self.present[address].0).any(|new| is_of_thanos(new) && follows_member(new)) {
+        let is_due = unix_millis(now) - self.thanos_returned >= LISTING_INTERVAL;
+        let needs_listing = |old: &Record| {
+            let is_awaited = is_due && self.is_expected(old, now) && elapsed(old.last_seen, now) <= FLUSH_TIME;
+            self.siblings(old).any(|new| is_of_thanos(new) && (is_awaited || arrived.contains(&new.address)))
+        };
+        if self.absent.iter().filter(|old| old.shards.is_some()).any(needs_listing) {
             self.thanos_returned = unix_millis(now);
         }
     }
 
     /// Removes the data of a receiver or ruler of Thanos that a member has taken over from its volume, once stores serve them.
     /// Returns whether the record is replaced completely.
-    pub(super) fn remove_inherited_data(&self, record: &mut Record) -> bool {
+    pub(super) fn remove_inherited_data(&self, record: &mut Record, now: SystemTime) -> bool {
         if record.data.is_empty() || !record.role().has_journal() {
             return false;
         }
         let announced = || self.present.values().map(|(_, info)| &**info);
         for member in announced().filter(|info| info.component == record.component) {
             if let Some(inherited) = member.shards.as_ref().and_then(|shards| shards.inherited.as_ref())
-                && (inherited.times.is_empty() || inherited.is_served_by(announced(), member.bucket_id))
+                && (inherited.times.is_empty() || is_served(inherited, member.bucket_id, announced(), now))
             {
                 record.data.retain(|labels, _| !inherited.label_sets.contains(labels));
             }
@@ -55,22 +107,16 @@ impl Ledger {
 
     /// Reports whether Thanos has replaced a member of a journal, and others have its data.
     pub(super) fn is_back_in_thanos(&self, record: &Record) -> bool {
-        let has_successor = self.thanos_returned >= unix_millis(record.last_seen)
-            && self.has_left(record)
-            && self.siblings(record).any(is_of_thanos);
+        let has_successor = self.has_left(record) && self.siblings(record).any(is_of_thanos);
         self.has_only_other_rulers(record) || has_successor && self.is_flushed(record)
     }
 
     /// Reports whether the stores serve the blocks that the last member of a journal has written when it stopped.
     fn is_flushed(&self, record: &Record) -> bool {
-        let last_sample = unix_millis(record.last_seen) - LAST_SAMPLE_AGE;
-        let has_last_samples = |store: &Record| {
-            record.data.keys().filter_map(|labels| store.data.get(labels)).any(|held| held.maxt >= last_sample)
-        };
-        let stores = || self.present.values().filter(|(other, _)| other.is_store());
-        stores().filter(|(store, _)| has_last_samples(store)).any(|(_, own)| {
-            let of_bucket = stores().filter(|(_, info)| info.bucket_id == own.bucket_id);
-            farview_storeapi::listed_by_all(of_bucket.map(|(_, info)| info.listed_until)) >= Some(self.thanos_returned)
+        let has_blocks = |store: &EndpointInfo| store.flushed_members.contains(&record.instance);
+        let stores = || self.present.values().map(|(_, info)| &**info).filter(|info| info.role() == Role::Store);
+        stores().find(|store| has_blocks(store)).is_some_and(|first| {
+            all_recent(&Vec::from_iter(stores().filter(|store| store.bucket_id == first.bucket_id)), has_blocks)
         })
     }
 

@@ -575,25 +575,38 @@ fn a_new_address_has_the_role_of_the_others_behind_its_name() {
 fn a_volume_is_served_when_all_stores_for_recent_times_have_listed_the_bucket() {
     // A block of late samples can end in the future.
     let times = TimeRange::new(START - DAY, START + HOUR);
-    let volume = farview_storeapi::Inherited { label_sets: Vec::new(), times, uploaded: START };
+    let volume = farview_storeapi::Inherited {
+        label_sets: info("receive", &["edge/0"], 0, 0).label_sets,
+        times,
+        uploaded: START,
+    };
     let store = |listed_until| EndpointInfo { listed_until, version: "1".to_owned(), ..info("store", &[], 0, 0) };
-    let is_served = |listings: [i64; 2]| volume.is_served_by(&listings.map(store), 0);
+    let now = Service::new().now;
+    let is_served = |listings: [i64; 2]| takeover::is_served(&volume, 0, &listings.map(store), now);
     assert!(!is_served([START, START - MINUTE]) && !is_served([START - DAY; 2]));
     assert!(is_served([START; 2]) && is_served([START, START - DAY]) && is_served([START + DAY, START - MINUTE]));
+    let with_thanos = |set, minutes| {
+        let stores = [store(START), info("store", &[set], 0, START - HOUR)];
+        takeover::is_served(&volume, 0, &stores, now + Duration::from_mins(minutes))
+    };
+    assert!(!with_thanos("edge/1", 1) && with_thanos("edge/1", 20) && with_thanos("west", 1));
 }
 
 #[test]
 fn a_receiver_is_replaced_by_thanos_when_a_store_serves_its_last_samples() {
-    for (blocks_until, expected) in [(START, &[][..]), (START - HOUR, &["old"])] {
+    for (flushed, expected) in [("old", &[][..]), ("earlier", &["old"])] {
         let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
         let receiver = |set| info("receive", &[set], START - DAY, i64::MAX);
-        let store = |listed_until| up("s", EndpointInfo { listed_until, ..info("store", &["edge"], 0, blocks_until) });
+        let store = |id: &str| {
+            up("s", EndpointInfo { flushed_members: vec![id.to_owned()], ..info("store", &["edge"], 0, START) })
+        };
         let mut service = Service::new();
         service.set("receivers", [up("old", EndpointInfo { shards, ..receiver("edge") })]);
-        assert_eq!(service.set("receivers", []).set("stores", [store(START)]).wait(MINUTE).recent(), ["old"]);
+        assert_eq!(service.set("receivers", []).set("stores", [store("")]).wait(MINUTE).recent(), ["old"]);
         assert_eq!(service.set("receivers", [Member::up("new", Arc::new(receiver("edge/0")))]).recent(), ["old"]);
         assert_eq!(service.ledger.awaited_listing(), START + MINUTE);
-        assert_eq!(service.set("stores", [store(START + MINUTE)]).recent(), expected);
+        assert_eq!(service.wait(MINUTE).ledger.awaited_listing(), START + 2 * MINUTE);
+        assert_eq!(service.set("stores", [store(flushed)]).recent(), expected);
     }
 }
 

@@ -117,6 +117,8 @@ pub struct EndpointInfo {
     pub bucket_streams: Vec<Labels>,
     /// A store has found all blocks that receivers uploaded before this time, in Unix ms; 0 if it is unknown.
     pub listed_until: i64,
+    /// Set by a store: the instance IDs of stopped members of journals whose last blocks it has listed.
+    pub flushed_members: Vec<String>,
     /// A hash of the location of the bucket that the endpoint serves or uploads to; 0 if it is unknown.
     pub bucket_id: u64,
     /// Set by a query service: those of its stores that announce deletions.
@@ -167,16 +169,6 @@ pub struct RuleSet {
     pub expressions: u64,
 }
 
-/// Maximum age of [`EndpointInfo::listed_until`] in a working store without `--max-time`, in ms.
-const MAX_LISTING_AGE: i64 = 40 * 60_000;
-
-/// Returns the oldest [`EndpointInfo::listed_until`] among those stores of a bucket that serve its newest blocks. They may divide these.
-pub fn listed_by_all(listings: impl IntoIterator<Item = i64>) -> Option<i64> {
-    let listings = Vec::from_iter(listings);
-    let recent = listings.iter().max()?.saturating_sub(MAX_LISTING_AGE);
-    listings.into_iter().filter(|time| *time >= recent).min()
-}
-
 /// The blocks that a member has taken over from its volume. Times are in ms.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Inherited {
@@ -196,29 +188,6 @@ impl Inherited {
             0 => Some(self.times.maxt),
             time => Some(time),
         }
-    }
-
-    /// Reports whether these available endpoints serve the blocks, which are in the bucket with this ID.
-    pub fn is_served_by<'a>(&self, endpoints: impl IntoIterator<Item = &'a EndpointInfo>, bucket_id: u64) -> bool {
-        let Some(since) = self.in_bucket_since() else { return false };
-        // A compactor may have removed replica labels.
-        let is_own = |set: &Labels| !set.is_empty() && self.label_sets.iter().any(|own| own.includes(set));
-        let mut is_served = false;
-        let mut listings = Vec::new();
-        for endpoint in endpoints {
-            let has_labels = || endpoint.label_sets.iter().any(is_own);
-            match endpoint.role() {
-                Role::Store if !endpoint.version.is_empty() => {
-                    listings.extend((endpoint.bucket_id == bucket_id || has_labels()).then_some(endpoint.listed_until));
-                }
-                // These do not say when they have listed the bucket.
-                Role::Store | Role::Query | Role::Other => {
-                    is_served |= has_labels() && endpoint.range().maxt >= self.times.maxt;
-                }
-                Role::Sidecar | Role::Receive | Role::Rule => {}
-            }
-        }
-        is_served || listed_by_all(listings) >= Some(since)
     }
 }
 
@@ -292,6 +261,7 @@ impl EndpointInfo {
             deletions: farview.deletions.iter().filter_map(deletion).collect(),
             bucket_streams: farview.bucket_streams.iter().map(labels_from_proto).collect(),
             listed_until: farview.listed_until,
+            flushed_members: farview.flushed_members,
             bucket_id: farview.bucket_id,
             buckets: farview.buckets.into_iter().map(Self::from_proto).collect(),
             deleting_stores: farview.deleting_stores.into_iter().map(Self::from_proto).collect(),
@@ -421,6 +391,7 @@ impl EndpointInfo {
                 deletions: self.deletions.iter().map(deletion).collect(),
                 bucket_streams: self.bucket_streams.iter().map(labels_to_proto).collect(),
                 listed_until: self.listed_until,
+                flushed_members: self.flushed_members.clone(),
                 bucket_id: self.bucket_id,
                 buckets: self.buckets.iter().map(Self::to_proto).collect(),
                 deleting_stores: self.deleting_stores.iter().map(Self::to_proto).collect(),

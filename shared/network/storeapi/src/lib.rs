@@ -46,9 +46,7 @@ pub use client::{CallOptions, FrameStream, StoreClient};
 pub use error::StoreError;
 pub use frame::{DecodedFrame, Frame};
 pub use holding::{Extent, Holding};
-pub use info::{
-    Component, EndpointInfo, InfoOptions, Inherited, Role, RuleSet, ShardsInfo, StoreInfo, TsdbInfo, listed_by_all,
-};
+pub use info::{Component, EndpointInfo, InfoOptions, Inherited, Role, RuleSet, ShardsInfo, StoreInfo, TsdbInfo};
 pub use missing::MissingData;
 pub use notice::{Cause, Notice};
 pub use request::{LabelsRequest, PartialResponse, QueryHints, SelectRequest, ShardInfo};

@@ -192,7 +192,7 @@ fn doubled_and_missing_data_are_reported() {
 }
 
 #[test]
-fn a_receiver_in_the_manifests_of_thanos_needs_a_bucket_and_a_known_label() {
+fn a_receiver_in_the_manifests_of_thanos_needs_a_store_and_a_known_label() {
     for (label, destination, expected) in [("pod=\"a\"", "tsdb.path", 1), ("replica=\"a\"", "objstore.config-file", 0)]
     {
         let flags = [
@@ -208,6 +208,6 @@ fn a_receiver_in_the_manifests_of_thanos_needs_a_bucket_and_a_known_label() {
             ..service("receive")
         };
         let found = ["blocks-unserved", "replica-label-unknown"].map(|check| severities(check, &receiver).len());
-        assert_eq!(found, [expected; 2]);
+        assert_eq!(found, [1, expected]);
     }
 }

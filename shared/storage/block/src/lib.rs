@@ -20,6 +20,7 @@ mod encodings;
 mod error;
 mod fetcher;
 pub mod filter;
+pub mod flushed;
 mod index_stats;
 pub mod inventory;
 pub mod lineage;

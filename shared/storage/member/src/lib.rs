@@ -11,7 +11,7 @@ use farview_journal::{
 };
 use farview_leaf::{LeafLimits, LeafService};
 use farview_model::{Budget, Slots};
-use farview_objstore::{BucketConfig, BucketMetrics, Rights};
+use farview_objstore::{Bucket, BucketConfig, BucketMetrics, Rights};
 use farview_proto::farview::journal_server::JournalServer;
 use farview_shards::{Division, Member, Members, Shards};
 use farview_siblings::{Kind, Need, Peers, Siblings, StepAside};
@@ -160,12 +160,12 @@ pub fn has_used(folder: &std::path::Path) -> bool {
     folder.join(SCRATCH).exists()
 }
 
-/// Creates the clients for the buckets of the journal and of the blocks. Also returns [`Membership::inherited`].
+/// Creates the clients for the buckets of the journal and of the blocks. Also returns the bucket of the blocks.
 fn open(
     settings: &JournalSettings,
     process: &Process,
     metrics: &JournalMetrics,
-) -> anyhow::Result<(Arc<BucketStorage>, BucketBlocks, Inheritance)> {
+) -> anyhow::Result<(Arc<BucketStorage>, BucketBlocks, Bucket)> {
     let bucket_metrics = process.registry.register(BucketMetrics::register);
     let bucket = settings.blocks.create(bucket_metrics.clone())?;
     let own = settings.journal.as_ref().map(|config| config.create(bucket_metrics)).transpose()?;
@@ -178,7 +178,7 @@ fn open(
     let blocks = BucketBlocks::new(&bucket, folder.join(SCRATCH), settings.source, metrics.clone());
     let mut blocks = blocks.with_context(|| format!("{flag}={}", folder.display()))?;
     (blocks.start_timestamps, blocks.hash) = (settings.start_timestamps, settings.hash);
-    Ok((Arc::new(storage), blocks, volume::take_over(&settings.tsdbs, &bucket, settings.source, process)))
+    Ok((Arc::new(storage), blocks, bucket))
 }
 
 /// Joins a journal, and starts the tasks of a member.
@@ -192,7 +192,8 @@ pub async fn join(
     process: &Process,
 ) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let metrics = process.registry.register(JournalMetrics::register);
-    let (storage, blocks, inherited) = open(&settings, process, &metrics)?;
+    let (storage, blocks, bucket) = open(&settings, process, &metrics)?;
+    let inherited = volume::take_over(&settings.tsdbs, &bucket, settings.source, process);
     let catalog = Catalog::new(Arc::<BucketStorage>::clone(&storage));
     let id = catalog.shared_id();
     let instance_id = member.instance_id.clone();
@@ -208,9 +209,10 @@ pub async fn join(
     let timing = settings.timing;
     let journal = Arc::new(Journal::new(JournalParts { name, catalog, peers, blocks, head, timing, metrics }));
     let watched = Arc::clone(&journal);
+    let probe_id = instance_id.clone();
     step_aside.add(move || {
         let storage = Arc::clone(&storage);
-        let id = instance_id.clone();
+        let id = probe_id.clone();
         let attempt = async move { storage.probe(&id).await.map_err(|error| error.to_string()) };
         vec![Need::new(Kind::Bucket, "the bucket", watched.has_trouble(), attempt)]
     });
@@ -237,9 +239,16 @@ pub async fn join(
             // The next process on this volume may be Thanos again, which reads only blocks.
             if replaces_thanos && others.siblings().iter().all(|sibling| sibling.shards.is_leaving) {
                 slots.hold_all();
-                let result = tokio::time::timeout(FLUSH_TIMEOUT, member.flush()).await;
+                let flush = async {
+                    member.flush().await?;
+                    anyhow::Ok(farview_block::flushed::write(&bucket, &instance_id).await?)
+                };
+                let result = tokio::time::timeout(FLUSH_TIMEOUT, flush).await;
                 if !matches!(result, Ok(Ok(()))) {
-                    tracing::error!(?result, "the newest samples are only in the journal, which Thanos does not read");
+                    tracing::error!(
+                        ?result,
+                        "the newest samples may be only in the journal, which Thanos does not read"
+                    );
                 }
             }
         };

@@ -4,7 +4,7 @@ use crate::Severity::{Critical, Warning};
 use crate::finding::{labels, range};
 use crate::{Check, Finding, Installation};
 use farview_facts::bucket::TOLERANCE;
-use farview_facts::{Labels, Range};
+use farview_facts::{Labels, Range, Service};
 use std::collections::BTreeMap;
 
 pub(crate) const CHECK: Check = Check { id: "blocks-unserved", run };
@@ -28,19 +28,27 @@ fn excluded(installation: &Installation<'_>) -> Vec<Finding> {
 }
 
 /// Finds receivers and rulers in manifests that rely on their volume, as those of Thanos can.
-fn without_bucket(installation: &Installation<'_>) -> Vec<Finding> {
-    let is_destination = |flag: &String| flag.starts_with("objstore.config") || flag.starts_with("remote-write.config");
+fn only_on_volumes(installation: &Installation<'_>) -> Vec<Finding> {
+    let has_flag = |service: &Service, start: &str| service.explicit.iter().any(|flag| flag.starts_with(start));
+    let has_store = installation.has_blind_spots()
+        || installation
+            .queries()
+            .any(|(query, _)| has_flag(query, "endpoint.sd-config") || has_flag(query, "store.sd-files"))
+        || installation.all("store").any(|store| !store.flag("max-time").starts_with('-'));
+    let is_served = |service: &Service| {
+        has_flag(service, "remote-write.config") || has_flag(service, "objstore.config") && has_store
+    };
     let planned = installation
         .all("receive")
         .chain(installation.all("rule"))
         .filter(|service| service.started.is_none() && !service.flags.is_empty());
     let read = planned.filter(|service| installation.queries().any(|(query, _)| installation.reads(query, service)));
-    let findings = read.filter(|service| !service.explicit.iter().any(is_destination)).map(|service| {
+    let findings = read.filter(|service| !is_served(service)).map(|service| {
         Finding::new(
             Warning,
-            "A receiver or ruler has no bucket.",
+            "No store serves the recent blocks of a receiver or ruler.",
             "Queries lack its samples after a few hours, and those that Thanos has left on its volume at once.",
-            "Give it the `--objstore.config` of a store.",
+            "Give it an `--objstore.config`, and run a store without `--max-time` on that bucket.",
         )
         .in_flags_of(service)
     });
@@ -49,7 +57,7 @@ fn without_bucket(installation: &Installation<'_>) -> Vec<Finding> {
 
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     if installation.has_blind_spots() || installation.queries().next().is_none() {
-        return without_bucket(installation);
+        return only_on_volumes(installation);
     }
     let has_store = |name: &str, prefix: &str| {
         installation.all("store").flat_map(|store| &store.buckets).any(|one| one.name == name && one.prefix == prefix)
@@ -79,5 +87,5 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         );
         Some(finding.in_flags_of(service))
     });
-    without_store.chain(excluded(installation)).chain(without_bucket(installation)).collect()
+    without_store.chain(excluded(installation)).chain(only_on_volumes(installation)).collect()
 }
