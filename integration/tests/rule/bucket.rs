@@ -81,6 +81,9 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
     let from_memory = format!("own:time > {}", restarted / 1_000);
     let answer = query.until(&from_memory, &[], "new results", |answer| !answer.vector().is_empty()).await.unwrap();
     assert!(!answer.is_complete(), "{answer:?}");
+    // Another member would continue at this progress, and leave out the times before the restart.
+    let progress = format!("farview_rule_evaluated_timestamp_seconds{{rule=''}} > {}", restarted / 1_000);
+    assert_eq!(query.query(&progress, &[]).await.unwrap().vector(), []);
 
     server.heal();
     assert_each_second(&query.url(), "own:time", began).await;

@@ -1,6 +1,7 @@
 //! Tests which alerts are sent late, with a query service whose outage lasts for exact evaluation times.
 
-use super::{addresses, arrival, rule_arguments, start};
+use super::bucket::{push_zeros, ruler_over, silent_cluster};
+use super::{addresses, arrival, now, rule_arguments, start};
 use axum::{Form, Json};
 use farview_integration::alerts::{Inbox, Received};
 use serde_json::{Value, json};
@@ -67,4 +68,26 @@ async fn an_alert_whose_label_lacked_data_is_sent_again_with_it() {
     let labels = json!({"team": "{{ range query \"owner\" }}{{ .Labels.team }}{{ end }}"});
     let rule = json!({"alert": "Late", "expr": "reachable", "labels": labels});
     assert_eq!(start_of_alert(rule, |alert| alert.labels["team"] == "db").await, 5);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_that_gets_an_old_start_from_a_part_of_a_backlog_is_held() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    // While the second endpoint is unknown, all results lack data. Its arrival lets the ruler evaluate the outage again.
+    let of_store = addresses();
+    let query =
+        start(dir, "query", addresses(), &[all.grpc, of_store.1].map(|grpc| format!("--endpoint={grpc}"))).await;
+    let rules = "groups: [{name: a, rules: [{alert: Flag, expr: 'last_over_time(flag[1h])', for: 5m}, {alert: On, expr: vector(1)}]}]";
+    let _ruler = ruler_over(&query, dir, rules, &inbox).await;
+    let first = arrival(&inbox, "On", 0, Received::is_firing).await;
+    arrival(&inbox, "On", first.arrived, Received::is_firing).await;
+    push_zeros(&url, &[("flag", "west")], vec![now() - 8 * 60_000]).await;
+    std::fs::create_dir(dir.join("empty")).unwrap();
+    let bucket = format!("--objstore.config={}", farview_integration::blocks::folder_bucket(&dir.join("empty")));
+    let _store = start(dir, "store", of_store, &[bucket, format!("--data-dir={}/store", dir.display())]).await;
+    let alert = arrival(&inbox, "Flag", 0, Received::is_firing).await;
+    assert!(alert.ends_at - alert.arrived > 5 * 60_000, "{alert:?}");
 }

@@ -26,7 +26,7 @@ pub(crate) use scope::{Scope, Shared};
 
 use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::clock::{doubled, duration, now};
-use crate::results::history::Unreadable;
+use crate::results::history::{Unreadable, WITHOUT_PAST, progress_labels};
 use catch_up::{CatchUpOutcome, MAX_STEPS};
 use farview_rules::Sample;
 use futures::future::join_all;
@@ -345,9 +345,11 @@ impl GroupRun {
         else {
             return;
         };
+        // The progress in the journal must stay the newest one until it has been read. It tells since when results are missing.
+        let lacks_past = rules.iter().any(|rule| rule.lacked_journal && rule.new_since.is_some());
         let mut marks = BTreeMap::new();
         // Rules with the same name share their marks.
-        for (labels, time) in rules.iter_mut().flat_map(|rule| rule.marks(scope, latest)) {
+        for (labels, time) in rules.iter_mut().filter(|_| !lacks_past).flat_map(|rule| rule.marks(scope, latest)) {
             let earliest: &mut Option<i64> = marks.entry(labels).or_default();
             *earliest = earliest.iter().copied().chain(time).min();
         }
@@ -357,7 +359,7 @@ impl GroupRun {
             None => Sample::stale(labels, now),
         });
         let progress = Sample::float(
-            crate::results::history::progress_labels(&scope.group().id, ""),
+            progress_labels(&scope.group().id, if lacks_past { WITHOUT_PAST } else { "" }),
             now,
             latest as f64 / 1_000.0,
         );

@@ -24,6 +24,8 @@ pub(crate) struct MissingInput {
     pub(crate) endpoint: Option<Box<MissingData>>,
     /// The time up to which the source has delivered its samples, if those can still be read. In ms.
     pub(crate) complete_until: Option<i64>,
+    /// Whether it is known only from the gap of another rule. The source may have returned since.
+    pub(crate) is_from_gap: bool,
 }
 
 impl MissingInput {
@@ -34,6 +36,7 @@ impl MissingInput {
             text: text.into(),
             endpoint: None,
             complete_until: None,
+            is_from_gap: false,
         }
     }
 
@@ -58,7 +61,7 @@ impl MissingInput {
             Cause::Missing(data) if data.component == SenderInfo::COMPONENT => Some(data.since),
             _ => None,
         };
-        Self { pattern, text: notice.text, endpoint, complete_until }
+        Self { pattern, text: notice.text, endpoint, complete_until, is_from_gap: false }
     }
 
     /// Returns whether it is about the stored results of the ruler with the labels `own`. That of `farview all` may have none, and is

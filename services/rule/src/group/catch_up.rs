@@ -19,7 +19,7 @@ use crate::notifier::late::GROUP_WAIT;
 use crate::status::gaps::Gap;
 use farview_model::rules::AlertState;
 use farview_model::{Labels, METRIC_NAME, is_stale_nan};
-use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Alert, Notification, Sample, Strategy, Unknown};
+use farview_rules::{ALERT_STATE, ALERTS, AffectedResults, Alert, Notification, RuleState, Sample, Strategy, Unknown};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
@@ -196,6 +196,27 @@ impl RuleRun {
         self.held.extend(scope.shared.notifier.push(alerts, &self.state.rule().query, period));
     }
 
+    /// Holds the alerts that fire in an `earlier` state at a time, and not in the present one. If the present continues such an alert, it is
+    /// sent with its old start, and would not count as late. `lacked_data` tells the alerts that no other process can have sent.
+    pub(super) fn hold_unsent(
+        &self,
+        scope: &Scope,
+        earlier: &RuleState,
+        time: i64,
+        lacked_data: impl Fn(&Notification) -> bool,
+    ) {
+        let notifier = &scope.shared.notifier;
+        for alert in earlier.firing(&scope.context(time)) {
+            if now() - alert.starts_at > GROUP_WAIT
+                && lacked_data(&alert)
+                && self.state.fired_since(&alert.labels, time).is_none()
+                && let Some(labels) = notifier.labels(&alert.labels)
+            {
+                notifier.hold(labels.hash64(), now() + notifier.hold_time(0, scope.resend_period()));
+            }
+        }
+    }
+
     /// Fills the times up to `last` of [`Self::ready_gap`].
     pub(super) async fn fill(&mut self, scope: &Scope, last: i64) {
         let Some(gap) = self.ready_gap(scope).filter(|gap| gap.first <= last).cloned() else { return };
@@ -280,6 +301,7 @@ impl RuleRun {
                 let stale = late.into_iter().map(|labels| Sample::stale(labels, next - scope.group().query_offset));
                 results.push((next, stale.collect()));
             }
+            self.hold_unsent(scope, &state, until, |alert| unseen.affects(&alert.labels));
             self.state.continue_from(state, next, if until == cursor { Unknown::Offer } else { Unknown::Drop });
         } else if until == cursor {
             self.state.add_series(state.series().iter().filter(|labels| gap.affected.affects(labels)).cloned());

@@ -174,10 +174,13 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
                 _ => None,
             };
             lacks.push(match cause {
-                Some(cause) => MissingInput::of(
-                    cause.pattern.source.clone(),
-                    format!("the rule {name} is not evaluated: {}", cause.text),
-                ),
+                Some(cause) => MissingInput {
+                    is_from_gap: cause.is_from_gap,
+                    ..MissingInput::of(
+                        cause.pattern.source.clone(),
+                        format!("the rule {name} is not evaluated: {}", cause.text),
+                    )
+                },
                 None => MissingInput::of(
                     RESULTS,
                     format!("the query service does not have the latest results of the rule {name}"),
@@ -197,6 +200,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
             pattern: pattern.clone(),
             endpoint: None,
             complete_until: None,
+            is_from_gap: true,
         }));
     }
     found

@@ -58,6 +58,7 @@ impl RuleRun {
         let complete = outages.iter().filter_map(|lack| lack.complete_until).fold(last, i64::min);
         let first = schedule.latest((complete - entry.needed_past).max(last - scope.shared.catch_up));
         self.is_rebuilt = true;
+        self.lacked_journal = scope.shared.history.journal_error().is_some();
         self.is_new = false;
         if first < last && (entry.is_read || entry.rule.alerting.is_some()) {
             self.add_gap(scope, Gap::new(first, last, AffectedResults::total(MISSED)));
@@ -112,6 +113,8 @@ impl RuleRun {
             return true;
         }
         if is_alerting {
+            let outage = rebuild.outages.iter().filter_map(|lack| lack.complete_until).min();
+            self.hold_unsent(scope, &rebuild.state, last, |alert| outage.is_some_and(|since| alert.starts_at > since));
             self.state.continue_from(rebuild.state, schedule.next(last), Unknown::Keep);
             self.publish_restored(scope);
         }

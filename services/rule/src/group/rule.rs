@@ -95,8 +95,10 @@ pub(crate) struct RuleRun {
     pub(super) outdated: Option<Box<Outdated>>,
     /// See [`Visible::is_new`].
     pub(super) is_new: bool,
-    /// Whether it has begun without the journal.
+    /// Whether it has begun without its past.
     pub(super) is_rebuilt: bool,
+    /// Whether the reason for that was a journal that could not be opened.
+    pub(super) lacked_journal: bool,
     pub(super) rebuild: Option<Box<Rebuild>>,
     /// Whether the last evaluation has not sent its firing alerts, because its time was over.
     holds_alerts: bool,
@@ -130,6 +132,7 @@ impl RuleRun {
             outdated: None,
             is_new: true,
             is_rebuilt: false,
+            lacked_journal: false,
             rebuild: None,
             holds_alerts: false,
             marks: Vec::new(),

@@ -71,6 +71,12 @@ async fn lacking_rules(sibling: Sibling) -> Result<Vec<Lacking>, tonic::Status> 
     Ok(found)
 }
 
+/// Returns the sources that are still missing. A gap keeps all its sources until the last one has returned, so they count only if there are no others.
+fn current_sources<'a>(lacks: impl Iterator<Item = &'a MissingInput> + Clone) -> BTreeSet<&'a str> {
+    let has_only_gaps = lacks.clone().all(|lack| lack.is_from_gap || &*lack.pattern.source == RESULTS);
+    lacks.filter(|lack| has_only_gaps || !lack.is_from_gap).map(|lack| &*lack.pattern.source).collect()
+}
+
 /// Returns the outage to which a source belongs, of those in `all`. `known` had an alert or a waiting time of their own before.
 fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<str>, Outage>) -> &'a str {
     let component = |source: &'a str| source.split(' ').next().unwrap_or(source);
@@ -85,10 +91,6 @@ fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<
     }
     // Without the bucket or the receivers, no sender can deliver and no result is stored.
     let follows = own == SenderInfo::COMPONENT && !known.contains_key(source) || [RESULTS, MISSED].contains(&source);
-    // Missed times cannot be evaluated while another source is missing.
-    if let Some(other) = all.iter().find(|other| source == MISSED && cause.is_none() && **other != MISSED) {
-        return outage_of(other, all, known);
-    }
     cause.filter(|_| follows).unwrap_or(source)
 }
 
@@ -203,11 +205,13 @@ impl MissingSources {
             Some((entry, cause))
         });
         let lacking = Vec::from_iter(lacking);
-        let sources = lacking.iter().flat_map(|(_, cause)| &cause.lacks).map(|lack| &*lack.pattern.source).collect();
+        let sources = current_sources(lacking.iter().flat_map(|(_, cause)| &cause.lacks));
         let senders = sender_names(lacking.iter().flat_map(|(_, cause)| &cause.lacks));
         let mut outages = BTreeMap::<_, Outage>::new();
         for (entry, cause) in &lacking {
-            for lack @ MissingInput { pattern, text, .. } in &cause.lacks {
+            for lack @ MissingInput { pattern, text, .. } in
+                cause.lacks.iter().filter(|lack| sources.contains(&*lack.pattern.source))
+            {
                 let source = senders.get(&*pattern.source).copied().unwrap_or(&pattern.source);
                 let outage = outages.entry(outage_of(source, &sources, known).into()).or_default();
                 outage.groups.insert(board.book.groups[entry.group].group.name.clone());
@@ -260,7 +264,14 @@ mod tests {
         let others = [BUCKET, "sender {cluster=\"old\"}", "sidecar {cluster=\"east\"}"];
         assert_eq!(outages(&others), others.into());
         assert_eq!(outages(&[BUCKET, "endpoint a:3"]), [BUCKET].into());
-        assert_eq!(outages(&[MISSED, others[2]]), [others[2]].into());
+    }
+
+    #[test]
+    fn a_source_that_has_returned_is_no_outage_while_its_gap_waits_for_another_one() {
+        let gap = MissingInput { is_from_gap: true, ..MissingInput::of("receive", "") };
+        let lacks = [gap, MissingInput::of("sender", "")];
+        assert_eq!(current_sources(lacks.iter()), ["sender"].into());
+        assert_eq!(current_sources(lacks[..1].iter()), ["receive"].into());
     }
 
     #[test]

@@ -18,6 +18,8 @@ use std::sync::{Arc, OnceLock};
 /// The series whose value is the last evaluation time of a group in seconds. Rules that are behind their group, or have gaps, have further ones with
 /// the label `rule`.
 pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
+/// The label `rule` of [`EVALUATED`] for the progress of a group that has not read its past from the journal yet. Nobody continues there.
+pub(crate) const WITHOUT_PAST: &str = "(without the journal)";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
 /// The end of the label `rule` of [`EVALUATED`] for an alert that is held, and the label with its ID.
@@ -388,7 +390,7 @@ impl History {
         samples.iter_mut().for_each(|sample| sample.labels = sample.labels.without(|name| self.is_ignored(name)));
         samples.sort_by(|a, b| (&a.labels, b.t).cmp(&(&b.labels, a.t)));
         samples.dedup_by(|later, first| later.labels == first.labels);
-        samples.retain(|sample| !is_stale_nan(sample.value));
+        samples.retain(|sample| !is_stale_nan(sample.value) && sample.labels.get("rule") != Some(WITHOUT_PAST));
         Ok(samples)
     }
 
