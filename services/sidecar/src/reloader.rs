@@ -150,6 +150,8 @@ impl Reloader {
                 Ok(())
             }
             Err(error) => {
+                // A return to the previous files needs a reload too. Prometheus reports the failure until then.
+                self.applied = None;
                 self.metrics.reload_failures.inc();
                 self.metrics.reloaded(false);
                 Err(error.context("reload"))

@@ -574,6 +574,8 @@ async fn rejected_configuration_is_retried_while_the_last_valid_one_stays() {
             .unwrap();
         until("Prometheus has rejected the invalid configuration", async || reloaded(0).await).await;
         assert!(runs("b").await, "the last valid configuration stays in use");
+        write("b");
+        until("the previous configuration is loaded again", async || reloaded(1).await).await;
         write("c");
         until("the corrected configuration is loaded", async || runs("c").await && reloaded(1).await).await;
         sidecar.stop().await;
