@@ -2,6 +2,8 @@
 
 set shell := ["bash", "-euo", "pipefail", "-c"]
 
+# Incremental compilation makes the first build a tenth slower. Set it to 1 for daily work.
+export CARGO_INCREMENTAL := env("CARGO_INCREMENTAL", "0")
 export FARVIEW_PROMETHEUS := justfile_directory() / ".tools/prometheus2/usr/bin/prometheus"
 export FARVIEW_PROMTOOL := justfile_directory() / ".tools/prometheus2/usr/bin/promtool"
 export FARVIEW_PROMETHEUS3 := justfile_directory() / ".tools/prometheus3/usr/bin/prometheus"
