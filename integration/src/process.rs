@@ -114,7 +114,10 @@ impl Farview {
     /// If the process cannot be started.
     pub fn restart(&mut self) -> anyhow::Result<()> {
         let log = std::fs::File::options().create(true).append(true).open(&self.log)?;
+        // Tests must not share the default `--data-dir`. The demo and the benchmarks use relative paths.
+        let own_folder = self.log.parent().filter(|dir| dir.is_absolute() && self.binary.is_absolute());
         let child = Command::new(&self.binary)
+            .current_dir(own_folder.unwrap_or(Path::new(".")))
             .args(&self.args)
             // Tests and benchmarks repeat queries to examine their evaluation. Those of the cache set the flag.
             .envs(["FARVIEW_QUERY_QUERY_CACHE_SIZE", "FARVIEW_ALL_QUERY_CACHE_SIZE"].map(|name| (name, "0")))
