@@ -23,7 +23,10 @@ async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
             .await;
     arrival(&inbox, "High", 0, Received::is_firing).await;
     rulers[0].kill().await.unwrap();
-    query.until("total", &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
+    query.until("total", &[], "an info", |answer| answer.infos().concat().contains("ruler@")).await.unwrap();
+    for selector in ["total", "{__name__=~'tot.*'}"] {
+        query.until(selector, &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
+    }
     arrival(&inbox, "High", now(), |alert| alert.annotations["missing_data"].is_string()).await;
     // The next process knows since when its results wait.
     let in_outage = ((now() - 10_000) / 1_000).to_string();

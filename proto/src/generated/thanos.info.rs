@@ -155,6 +155,9 @@ pub struct FarviewSender {
     /// Set while it is late: the labels of those of its series that have their own value for one of its labels.
     #[prost(message, repeated, tag = "8")]
     pub other_labels: ::prost::alloc::vec::Vec<super::LabelSet>,
+    /// Whether the backlog has only just begun. Answers then have an info instead of a warning.
+    #[prost(bool, tag = "9")]
+    pub is_backlog_new: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct FarviewDeletion {

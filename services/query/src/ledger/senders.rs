@@ -40,6 +40,9 @@ pub(super) struct Sender {
     behind_at: Option<i64>,
     #[serde(skip)]
     backlog_after: Option<i64>,
+    /// See [`SenderInfo::is_backlog_new`].
+    #[serde(skip)]
+    is_backlog_new: bool,
     /// The start of the current minute, and the longest delays in the last three minutes. The current one is the last.
     #[serde(skip)]
     delays: Option<(i64, [i64; 3])>,
@@ -55,6 +58,7 @@ fn as_map<S: serde::Serializer>(labels: &Labels, out: S) -> Result<S::Ok, S::Err
 impl Sender {
     fn update(&mut self, announced: &[&SenderInfo], now: i64) {
         self.backlog_after = announced.iter().filter_map(|info| info.backlog_after).min();
+        self.is_backlog_new = announced.iter().all(|info| info.is_backlog_new);
         let last_scrape = announced.iter().filter_map(|info| info.last_scrape).max();
         let last_end = announced.iter().filter_map(|info| info.last_end).max();
         let interval = announced.iter().map(|info| info.interval).filter(|interval| *interval > 0).min();
@@ -104,11 +108,21 @@ impl Sender {
         Some((last, format!("its last scrape that has arrived is that of {}", rfc3339_seconds(last))))
     }
 
+    fn backlog(&self) -> Option<(i64, String)> {
+        let time = self.backlog_after?;
+        Some((time, format!("it has a backlog, which it has delivered up to {}", rfc3339_seconds(time))))
+    }
+
+    /// Returns the same as [`Self::behind`] for a delay that is unusual, but too short for a warning.
+    fn delayed(&self, now: i64) -> Option<(i64, String)> {
+        let progress = self.backlog().or_else(|| self.is_delayed.then(|| self.last_arrival())?);
+        progress.filter(|_| self.behind(now).is_none())
+    }
+
     /// Returns the time up to which its samples have arrived and the reason for the delay, unless that delay is normal.
     fn behind(&self, now: i64) -> Option<(i64, String)> {
-        if let Some(time) = self.backlog_after {
-            let time_text = rfc3339_seconds(time);
-            return Some((time, format!("it has a backlog, which it has delivered up to {time_text}")));
+        if self.backlog_after.is_some() && !self.is_backlog_new {
+            return self.backlog();
         }
         let was_behind = self.behind_at.is_some_and(|time| now - time < NORMAL_DELAY);
         let limit = if was_behind { CAUGHT_UP_AT } else { NORMAL_DELAY };
@@ -157,9 +171,7 @@ impl Ledger {
     /// Returns the other senders that may match a request and have an unusual delay.
     pub(crate) fn delayed_senders(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Vec<Missing> {
         let now = unix_millis(now);
-        let progress =
-            |sender: &Sender| (sender.is_delayed && sender.behind(now).is_none()).then(|| sender.last_arrival())?;
-        self.senders_with(criteria, now, progress)
+        self.senders_with(criteria, now, |sender| sender.delayed(now))
     }
 
     /// Describes the senders for which `progress` returns the time up to which they have delivered, and a reason.

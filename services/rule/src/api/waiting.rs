@@ -9,15 +9,15 @@ use farview_rules::Strategy;
 use farview_storeapi::SenderInfo;
 use std::collections::BTreeMap;
 
-/// Time after which results that wait are announced, in ms.
+/// Time after which results that wait cause a warning instead of an info, in ms.
 const WAITING_AFTER: i64 = 20_000;
 /// A gap counts as one that cannot be filled when the delay between its attempts has grown beyond this time, in ms.
 const MAX_RETRY_DELAY: i64 = 60_000;
 
 /// Returns a sender whose series are complete up to a time in ms.
-fn sender(labels: Labels, complete_until: i64) -> SenderInfo {
+fn sender(labels: Labels, complete_until: i64, is_backlog_new: bool) -> SenderInfo {
     let name = format!("ruler@{:08x}", labels.hash64() as u32);
-    SenderInfo { name, labels, backlog_after: Some(complete_until), ..SenderInfo::default() }
+    SenderInfo { name, labels, backlog_after: Some(complete_until), is_backlog_new, ..SenderInfo::default() }
 }
 
 /// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned.
@@ -34,13 +34,12 @@ pub(super) fn results(board: &Board, external: &Labels) -> Vec<SenderInfo> {
         let is_starting = matches!(status.health, Health::Unknown);
         let patience = if is_starting { group.schedule.interval.min(WAITING_AFTER) } else { WAITING_AFTER };
         let mut add = |labels: Labels, first: i64| {
-            if now() - first >= patience {
-                let labels = labels.with(&Labels::from_pairs([(METRIC_NAME, &*entry.rule.name)]));
-                let until = all.entry(labels).or_insert(i64::MAX);
-                *until = (first - group.query_offset - 1).min(*until);
-            }
+            let labels = labels.with(&Labels::from_pairs([(METRIC_NAME, &*entry.rule.name)]));
+            let (until, is_new) = all.entry(labels).or_insert((i64::MAX, true));
+            *until = (first - group.query_offset - 1).min(*until);
+            *is_new &= now() - first < patience;
         };
-        if let Some(cursor) = status.cursor.filter(|_| is_starting) {
+        if let Some(cursor) = status.cursor.filter(|cursor| is_starting && group.schedule.next(*cursor) <= now()) {
             add(Labels::empty(), group.schedule.next(cursor));
         }
         if let Health::Incomplete(cause) = &status.health {
@@ -55,5 +54,5 @@ pub(super) fn results(board: &Board, external: &Labels) -> Vec<SenderInfo> {
             gap.unseen().patterns().iter().for_each(|pattern| add(pattern.labels.clone(), gap.first));
         }
     }
-    all.into_iter().map(|(labels, until)| sender(labels, until)).collect()
+    all.into_iter().map(|(labels, (until, is_new))| sender(labels, until, is_new)).collect()
 }

@@ -21,6 +21,8 @@ pub struct SenderInfo {
     pub is_steady: bool,
     /// Set while it delivers a backlog: the time up to which that has arrived.
     pub backlog_after: Option<i64>,
+    /// Whether the backlog has only just begun. Answers then have an info instead of a warning.
+    pub is_backlog_new: bool,
     /// Set while it is late: the labels of those of its series that have their own value for one of its labels.
     pub other_labels: Vec<Labels>,
 }
@@ -30,18 +32,46 @@ impl SenderInfo {
     pub const COMPONENT: &'static str = "sender";
 
     pub(crate) fn from_proto(sender: FarviewSender) -> Self {
-        let FarviewSender { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, other_labels } =
-            sender;
+        let FarviewSender {
+            name,
+            labels,
+            last_scrape,
+            last_end,
+            interval,
+            is_steady,
+            backlog_after,
+            is_backlog_new,
+            other_labels,
+        } = sender;
         let labels = labels.as_ref().map(labels_from_proto).unwrap_or_default();
         let other_labels = other_labels.iter().map(labels_from_proto).collect();
-        Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, other_labels }
+        Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, is_backlog_new, other_labels }
     }
 
     pub(crate) fn to_proto(&self) -> FarviewSender {
-        let Self { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, other_labels } =
-            self.clone();
+        let Self {
+            name,
+            labels,
+            last_scrape,
+            last_end,
+            interval,
+            is_steady,
+            backlog_after,
+            is_backlog_new,
+            other_labels,
+        } = self.clone();
         let labels = Some(labels_to_proto(&labels));
         let other_labels = other_labels.iter().map(labels_to_proto).collect();
-        FarviewSender { name, labels, last_scrape, last_end, interval, is_steady, backlog_after, other_labels }
+        FarviewSender {
+            name,
+            labels,
+            last_scrape,
+            last_end,
+            interval,
+            is_steady,
+            backlog_after,
+            is_backlog_new,
+            other_labels,
+        }
     }
 }
