@@ -6,6 +6,7 @@ mod doctor;
 mod edits;
 mod faults;
 mod inhibition;
+mod labels;
 mod late;
 mod missing;
 mod other_rulers;

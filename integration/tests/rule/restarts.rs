@@ -23,7 +23,7 @@ pub(super) async fn reload(ruler: &Farview) -> (u16, String) {
     (response.status().as_u16(), response.text().await.unwrap())
 }
 
-async fn pending_since(ruler: &Farview) -> String {
+pub(super) async fn pending_since(ruler: &Farview) -> String {
     until("the alert is pending", async || shown_rule(ruler, "Pending").await["state"] == "pending").await;
     shown_rule(ruler, "Pending").await["alerts"][0]["activeAt"].as_str().unwrap().to_owned()
 }

@@ -14,7 +14,7 @@ use crate::manager::{Manager, Reload, RuleFiles};
 use crate::metrics::Metrics;
 use crate::notifier::Notifier;
 use crate::results::checkpoint::Checkpoint;
-use crate::results::history::{History, progress_labels};
+use crate::results::history::{EarlierLabels, History, progress_labels};
 use crate::results::output::{Destination, Output, RemoteWrite, RemoteWriteFile};
 use crate::results::recent::Recent;
 use crate::results::volume::Volume;
@@ -225,7 +225,9 @@ impl farview_bootstrap::App for App {
         // Relabelling may remove external labels, and add others.
         let stored = destinations.iter().find_map(|(_, destination)| destination.stored_labels(&progress));
         let volume = membership.inherited.clone().map(|state| Volume::new(config.results.data_dir.clone(), state));
+        let replica_labels = [config.replica_labels(), config.members.member_labels.clone()].concat();
         let history = History {
+            earlier: Arc::new(EarlierLabels::open(&results.data_dir, &external, replica_labels)),
             recent: journal.clone().zip(store.clone()).map(recent).map(Arc::new),
             replica_labels: config.replica_labels(),
             volume: volume.clone(),

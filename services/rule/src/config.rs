@@ -282,7 +282,7 @@ pub(crate) struct MemberFlags {
     pub(crate) hold: PromDuration,
     /// Names in --label whose values differ between the members. With --farview.rule-service, they are left out of series and alerts.
     #[arg(long = "farview.member-labels", value_delimiter = ',', value_name = "LABEL", default_values = ["thanos_ruler_replica", "rule_replica", "replica"])]
-    member_labels: Vec<String>,
+    pub(crate) member_labels: Vec<String>,
     /// DNS server to use instead of the servers of the system, as host:port. Repeatable.
     #[arg(long = "farview.dns-server", value_name = "ADDRESS")]
     pub(crate) dns_servers: Vec<std::net::SocketAddr>,

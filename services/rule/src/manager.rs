@@ -182,6 +182,8 @@ impl Manager {
         }
         let siblings = self.membership.members.siblings();
         self.shared.metrics.members.set(siblings.len() as i64 + 1);
+        let labels = siblings.iter().flat_map(|other| &other.shards.rules).map(|rules| rules.labels.clone());
+        self.shared.history.earlier.of_members.lock().extend(labels);
         let working = siblings.into_iter().filter(|other| !other.shards.is_leaving);
         let mut others: Vec<String> = working.map(|other| other.name).collect();
         others.sort_unstable();

@@ -133,8 +133,8 @@ impl Collector {
     pub(crate) async fn list(&self, run: &Arc<QueryRun>, request: ListRequest) -> Result<Vec<Value>, StoreError> {
         let is_of_results = request.list == lists::UNSTORED_RESULTS;
         let is_of_rules = is_of_results || request.list == lists::ALERTMANAGERS;
-        // Neither rulers nor Alertmanagers belong to a tenant.
-        if is_of_rules && run.tenant.enforced.is_some() {
+        // Alertmanagers belong to no tenant.
+        if request.list == lists::ALERTMANAGERS && run.tenant.enforced.is_some() {
             return Ok(Vec::new());
         }
         let matchers = run.tenant.restrict(&matchers_from_proto(&request.targets)?);

@@ -5,7 +5,12 @@ use super::scope::Scope;
 use crate::book::RuleEntry;
 use crate::client::Query;
 use crate::client::missing_input::{BUCKET, MissingInput};
+use crate::clock::duration;
 use farview_rules::{AffectedResults, Sample};
+use tokio::time::timeout;
+
+/// A rule waits for the other rulers for half of its interval, or for this time if that is longer. In ms.
+const MIN_WAIT: i64 = 5_000;
 
 /// Returns whether another ruler may have results that an answer lacks.
 pub(super) fn may_have_more(entry: &RuleEntry, lacks: &[MissingInput]) -> bool {
@@ -28,7 +33,8 @@ pub(super) async fn update(
         unstored: &entry.foreign_selectors,
         ..Query::instant("rule", &entry.rule.expr, t - scope.group().query_offset)
     };
-    if let Ok(answer) = scope.shared.client.query(query).await
+    let limit = duration((scope.group().schedule.interval / 2).max(MIN_WAIT));
+    if let Ok(Ok(answer)) = timeout(limit, scope.shared.client.query(query)).await
         && answer.has_used_attached
     {
         samples.retain(|sample| !affected.affects(&sample.labels));

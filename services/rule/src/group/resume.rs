@@ -62,6 +62,7 @@ impl RuleRun {
             scope.shared.notifier.hold(*id, *until);
             self.held.insert(*id);
         }
+        self.old_series = past.old_series.as_ref().map(|old| Box::new(old.of_rule(&rule)));
         self.resume_alerts(scope, &past.alerts, next);
         if self.first_time.is_none() && self.entry(scope).is_sole_recorder {
             self.resume_series(past);

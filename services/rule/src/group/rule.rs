@@ -11,6 +11,7 @@ use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::notifier::late::AlertId;
 use crate::plan::{Plan, Unusable};
+use crate::results::history::OldSeries;
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
 use farview_model::{Labels, is_stale_nan};
@@ -93,6 +94,7 @@ pub(crate) struct RuleRun {
     /// The recording rule whose place it has taken before that was evaluated. The last results of the other process have its labels.
     pub(super) replaced: Option<Arc<Rule>>,
     pub(super) outdated: Option<Box<Outdated>>,
+    pub(super) old_series: Option<Box<OldSeries>>,
     /// See [`Visible::is_new`].
     pub(super) is_new: bool,
     /// Whether it has begun without its past.
@@ -130,6 +132,7 @@ impl RuleRun {
             is_taken_over: false,
             replaced: None,
             outdated: None,
+            old_series: None,
             is_new: true,
             is_rebuilt: false,
             lacked_journal: false,
@@ -496,12 +499,15 @@ impl RuleRun {
         } else if self.gaps.is_empty() {
             status.kept = Default::default();
         }
-        status.kept.trim(oldest, is_behind);
+        status.kept.trim(oldest, is_behind, if entry.is_read { 1 } else { scope.board.book.rules.len() });
         drop(status);
+        let group = scope.group();
+        let ended = self.old_series.as_mut().map(|old| old.take(t - group.query_offset, group.schedule.interval));
+        self.old_series.take_if(|old| old.markers.is_empty());
         if entry.is_read {
-            self.visibility.store(&scope.shared, samples, is_past, is_past || entry.is_read_in_group);
+            self.visibility.store(&scope.shared, samples, ended, is_past, is_past || entry.is_read_in_group);
         } else {
-            scope.shared.output.push(samples, is_past);
+            scope.shared.output.replace(samples, ended, is_past);
         }
     }
 

@@ -2,6 +2,7 @@
 //! fails, nobody waits: the readers then send the [kept](crate::status::kept) results along with their queries.
 
 use super::scope::Shared;
+use crate::results::history::OldSeries;
 use crate::results::output::Ticket;
 use crate::results::probe::{Probe, Sighting};
 use farview_rules::Sample;
@@ -45,12 +46,19 @@ impl Visibility {
     }
 
     /// Queues samples of one time.
-    pub(super) fn store(&mut self, shared: &Shared, samples: Vec<Sample>, is_past: bool, is_urgent: bool) {
+    pub(super) fn store(
+        &mut self,
+        shared: &Shared,
+        samples: Vec<Sample>,
+        ended: Option<OldSeries>,
+        is_past: bool,
+        is_urgent: bool,
+    ) {
         let is_trusted = self.seen_at.is_some_and(|time| time.elapsed() < TRUSTED_FOR);
         // The members of a journal tell when they have the samples. A probe would reach only one of the two owners of each series.
         let needs_probe = !is_trusted || is_urgent && shared.history.recent.is_none();
         let probe = needs_probe.then(|| Probe::of(&samples, &shared.output)).flatten();
-        if let Some(ticket) = shared.output.push(samples, is_past) {
+        if let Some(ticket) = shared.output.replace(samples, ended, is_past) {
             let is_urgent = is_urgent || self.pending.as_ref().is_some_and(|before| before.is_urgent);
             self.pending = Some(Box::new(Pending { ticket, probe, queued: Instant::now(), is_urgent }));
         }

@@ -1,6 +1,9 @@
 //! Reads what any member has written about a group before: how far it was evaluated, and the state of its alerts.
 
+mod relabelled;
 mod replicas;
+
+pub(crate) use relabelled::{EarlierLabels, OldSeries};
 
 use crate::book::{GroupEntry, selector_text};
 use crate::client::missing_input::MissingInput;
@@ -27,6 +30,8 @@ const LATE_SUFFIX: &str = " (late alerts)";
 const ALERT_LABEL: &str = "late_alert";
 /// The beginning of the name under which the state of an alert has a label of `--restore-ignored-label`.
 const SAVED_PREFIX: &str = "farview_alert_";
+/// The metrics that each alerting rule writes.
+const ALERT_METRICS: [&str; 5] = [ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_VALUE];
 
 /// Maximum number of gaps of a group before which the recorded series are read.
 const MAX_GAP_READS: usize = 4;
@@ -36,7 +41,7 @@ const MAX_MARK_DELAY: i64 = 60_000;
 /// Returns the names of all metrics that the rules write.
 pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
     let recorded = board.book.rules.iter().filter(|entry| entry.rule.alerting.is_none()).map(|entry| &*entry.rule.name);
-    recorded.chain([ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, EVALUATED]).collect()
+    recorded.chain(ALERT_METRICS).chain([EVALUATED]).collect()
 }
 
 /// Returns the labels of [`EVALUATED`] for a group, and for one of its rules unless `rule` is empty.
@@ -74,6 +79,7 @@ pub(crate) struct History {
     pub(crate) client: Arc<Client>,
     /// The labels that the stored series of this ruler get.
     pub(crate) external: Labels,
+    pub(crate) earlier: Arc<EarlierLabels>,
     /// The result of [`Self::added_labels`].
     pub(crate) added: OnceLock<Labels>,
     /// Whether a query service has reached the journal of this process.
@@ -106,6 +112,8 @@ pub(crate) struct Past {
     pub(crate) alerts: Saved,
     /// The recorded series at the last evaluation and before the gaps, as far as they are known.
     pub(crate) series: Vec<Labels>,
+    /// Set if the ruler had other labels.
+    pub(crate) old_series: Option<OldSeries>,
 }
 
 impl Past {
@@ -161,17 +169,22 @@ impl History {
         if let Some(error) = self.journal_error() {
             return Err(Unreadable::NoJournal(error));
         }
+        if let Some(past) = Box::pin(self.past_with_other_labels(group, until)).await? {
+            return Ok(past);
+        }
         let past = self.read_from(group, until, true).await;
+        if past.as_ref().is_ok_and(|past| past.evaluated.is_some() || !past.alerts.states.is_empty()) {
+            return past;
+        }
         // A renamed group has no progress in the journal, but its alerts are there. They must not wait for a cluster that is away.
-        if past.as_ref().ok().is_none_or(|past| past.evaluated.is_none() && past.alerts.states.is_empty())
-            && self.recent.is_some()
+        if self.recent.is_some()
             && let Ok(recent) = self.read_from(group, until, false).await
             && recent.evaluated.is_none()
             && !recent.alerts.states.is_empty()
         {
             return Ok(recent);
         }
-        if past.as_ref().ok().is_none_or(|past| past.evaluated.is_none() && past.alerts.states.is_empty())
+        if matches!(past, Ok(_) | Err(Unreadable::Incomplete(_)))
             && let Some(of_replicas) = Box::pin(self.past_of_replicas(group, until)).await
         {
             return Ok(of_replicas);
@@ -187,8 +200,10 @@ impl History {
         // The journal does not depend on what a query service has discovered. Queries add what is older, or was written by Thanos.
         let mut journal = self.recent.as_deref();
         let mut marks = self.latest(journal, self.own(&progress), range).await?;
+        marks.retain(|mark| self.is_own_mark(mark));
         if may_query && marks.is_empty() && journal.take().is_some() {
             marks = self.latest(None, self.own(&progress), range).await?;
+            marks.retain(|mark| self.is_own_mark(mark));
         }
         // A process whose successor has other labels has not ended its marks.
         let newest = marks.iter().map(|mark| mark.t).max().unwrap_or(0);
@@ -287,7 +302,18 @@ impl History {
             }
         };
         marks.extend(self.latest(self.recent.as_deref(), all, range).await?);
+        marks.retain(|mark| self.is_own_mark(mark));
         Ok(self.past_of(marks, range.maxt))
+    }
+
+    /// Returns false for the progress of another ruler that has the labels of this one, and more. An endpoint of remote write may add any labels.
+    fn is_own_mark(&self, mark: &Sample) -> bool {
+        let is_expected = |name: &str| {
+            [METRIC_NAME, "rule", "rule_group", ALERT_LABEL].iter().chain(&GAP_LABELS).any(|label| *label == name)
+                || self.external.get(name).is_some()
+                || self.earlier.replica_labels.iter().any(|label| label == name)
+        };
+        self.recent.is_none() || mark.labels.iter().all(|(name, _)| is_expected(name))
     }
 
     /// Interprets samples of [`EVALUATED`].

@@ -5,6 +5,7 @@ mod remote_write;
 pub(crate) use remote_write::{RemoteWrite, RemoteWriteFile};
 
 use crate::metrics::Metrics;
+use crate::results::history::OldSeries;
 use farview_bootstrap::Process;
 use farview_facts::Problem;
 use farview_head::point::{put_histogram, put_sample};
@@ -72,6 +73,8 @@ struct Queue {
 #[derive(Clone)]
 struct Entry {
     samples: Vec<Sample>,
+    /// The series that these replace.
+    ended: Vec<OldSeries>,
     arrived: Instant,
     ticket: Ticket,
     is_past: bool,
@@ -158,10 +161,15 @@ impl Output {
 
     /// Queues samples, unless there are none. They are written in the order of the calls.
     pub(crate) fn push(&self, samples: Vec<Sample>, is_past: bool) -> Option<Ticket> {
-        let ((last, others), mut ticket) =
-            (self.queues.split_last().filter(|_| !samples.is_empty())?, self.last.lock());
+        self.replace(samples, None, is_past)
+    }
+
+    /// Queues samples, and the stale markers of the series that they replace. The journal gets both in one write.
+    pub(crate) fn replace(&self, samples: Vec<Sample>, ended: Option<OldSeries>, is_past: bool) -> Option<Ticket> {
+        let (last, others) = self.queues.split_last().filter(|_| !samples.is_empty() || ended.is_some())?;
+        let mut ticket = self.last.lock();
         ticket.0 += 1;
-        let entry = Entry { samples, arrived: Instant::now(), ticket: *ticket, is_past };
+        let entry = Entry { samples, ended: Vec::from_iter(ended), arrived: Instant::now(), ticket: *ticket, is_past };
         others.iter().for_each(|queue| queue.push(entry.clone()));
         last.push(entry);
         Some(*ticket)
@@ -293,6 +301,7 @@ impl Queue {
         {
             bytes += size(&next.samples);
             batch.samples.extend(next.samples);
+            batch.ended.extend(next.ended);
             batch.ticket = next.ticket;
         }
         waiting.bytes -= bytes;
@@ -302,7 +311,7 @@ impl Queue {
 
     async fn run(&self) {
         loop {
-            let Some(Entry { samples: mut batch, arrived, ticket, .. }) = self.take() else {
+            let Some(Entry { samples: mut batch, mut ended, arrived, ticket, .. }) = self.take() else {
                 self.arrived.notified().await;
                 continue;
             };
@@ -311,8 +320,9 @@ impl Queue {
                 Destination::Journal(..) => MAX_BATCH.0,
                 Destination::Remote(remote) => remote.max_samples,
             };
-            for samples in batch.chunks(length) {
-                let counter = if self.write(samples, arrived).await { &self.written } else { &self.dropped };
+            for samples in batch.chunks(length).chain(batch.is_empty().then_some(&[][..])) {
+                let ended = std::mem::take(&mut ended);
+                let counter = if self.write(samples, &ended, arrived).await { &self.written } else { &self.dropped };
                 counter.inc_by(samples.len() as u64);
             }
             self.stored.send_modify(|stored| *stored = ticket.max(*stored));
@@ -325,11 +335,11 @@ impl Queue {
     }
 
     /// Returns whether the samples were written.
-    async fn write(&self, samples: &[Sample], arrived: Instant) -> bool {
+    async fn write(&self, samples: &[Sample], ended: &[OldSeries], arrived: Instant) -> bool {
         let mut delay = RETRY_DELAYS.0;
         loop {
             let written = match &self.destination {
-                Destination::Journal(journal, external) => write_to_journal(journal, external, samples).await,
+                Destination::Journal(journal, external) => write_to_journal(journal, external, samples, ended).await,
                 Destination::Remote(remote) => remote.write(samples).await,
             };
             let error =
@@ -400,9 +410,21 @@ fn batches(external: &Labels, samples: &[Sample]) -> BTreeMap<i64, Batch> {
         .collect()
 }
 
-async fn write_to_journal(journal: &Journal, external: &Labels, samples: &[Sample]) -> Result<(), WriteError> {
+async fn write_to_journal(
+    journal: &Journal,
+    external: &Labels,
+    samples: &[Sample],
+    ended: &[OldSeries],
+) -> Result<(), WriteError> {
+    let mut all = batches(external, samples);
+    for (window, markers) in ended.iter().flat_map(|old| batches(&old.external, &old.markers)) {
+        let batch = all.entry(window).or_default();
+        batch.records.extend(markers.records);
+        batch.samples += markers.samples;
+        batch.range = batch.range.union(markers.range);
+    }
     // The newest window has the progress of the groups, which must not be stored before their results.
-    for (window, batch) in batches(external, samples) {
+    for (window, batch) in all {
         journal.write(window, batch).await.map_err(|error| WriteError::Temporary(error.to_string()))?;
     }
     Ok(())

@@ -14,6 +14,8 @@ use std::collections::{BTreeMap, VecDeque};
 
 /// Maximum number of samples of one rule.
 const MAX_SAMPLES: usize = 100_000;
+/// Maximum number of samples of all rules that only other rulers may read.
+const MAX_FOR_OTHERS: usize = 500_000;
 /// Results within this time before the last one are kept while the destination works, in ms. Queries may not have got them when it fails.
 const RECENT: i64 = 30_000;
 
@@ -43,7 +45,9 @@ impl Kept {
     }
 
     /// Removes the results before `oldest`, and those that are stored. `is_behind` tells that the destination fails.
-    pub(crate) fn trim(&mut self, oldest: i64, is_behind: bool) {
+    /// `shared_by` is the number of rules that share [`MAX_FOR_OTHERS`], or 1.
+    pub(crate) fn trim(&mut self, oldest: i64, is_behind: bool, shared_by: usize) {
+        let limit = MAX_SAMPLES.min(MAX_FOR_OTHERS / shared_by);
         if !is_behind {
             let last = self.evaluations.back().map_or(0, |last| last.t);
             self.evaluations.retain(|one| one.is_provisional || last - one.t <= RECENT);
@@ -52,7 +56,7 @@ impl Kept {
         }
         while let Some(first) = self.evaluations.front() {
             let is_last = self.evaluations.back().is_some_and(|last| last.t == first.t);
-            if is_last || first.t >= oldest && self.samples <= MAX_SAMPLES {
+            if is_last || first.t >= oldest && self.samples <= limit {
                 break;
             }
             self.samples -= first.samples.len();
@@ -125,18 +129,27 @@ mod tests {
     }
 
     #[test]
+    fn many_rules_share_the_memory_and_keep_their_last_results() {
+        for (rules, expected) in [(MAX_FOR_OTHERS / 3, 3), (2 * MAX_FOR_OTHERS, 1)] {
+            let mut kept = kept(false);
+            kept.trim(0, true, rules);
+            assert_eq!(kept.written(0).count(), expected);
+        }
+    }
+
+    #[test]
     fn results_stay_while_the_destination_fails_and_a_loss_is_known() {
         let mut kept = kept(false);
-        kept.trim(120_000, true);
+        kept.trim(120_000, true, 1);
         assert_eq!((kept.written(0).count(), kept.lost_until), (8, Some(60_000)));
-        kept.trim(120_000, false);
+        kept.trim(120_000, false, 1);
         assert_eq!((kept.written(0).count(), kept.lost_until), (1, None));
     }
 
     #[test]
     fn provisional_results_are_returned_only_for_a_gap() {
         let mut kept = kept(true);
-        kept.trim(0, false);
+        kept.trim(0, false, 1);
         let gap = Gap::new(60_000, 180_000, AffectedResults::total("west"));
         assert_eq!((kept.written(0).count(), kept.provisional(0, &gap).count()), (0, 3));
     }

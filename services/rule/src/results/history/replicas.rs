@@ -2,20 +2,27 @@
 
 use super::{History, Past};
 use crate::book::GroupEntry;
+use farview_model::Labels;
 use farview_rules::{AffectedResults, Sample};
 use std::sync::Arc;
 
 impl History {
     /// Returns a reader for the series of this ruler and of all its replicas.
     pub(super) fn of_replicas(&self) -> Self {
+        self.with_labels(self.external.clone(), [&self.ignored[..], &self.replica_labels].concat())
+    }
+
+    /// Returns a reader for the series of another ruler.
+    pub(super) fn with_labels(&self, external: Labels, ignored: Vec<String>) -> Self {
         Self {
             recent: self.recent.clone(),
             volume: None,
             client: Arc::clone(&self.client),
-            external: self.external.clone(),
+            external,
+            earlier: Arc::clone(&self.earlier),
             added: Default::default(),
             is_reached: Default::default(),
-            ignored: [&self.ignored[..], &self.replica_labels].concat(),
+            ignored,
             replica_labels: Vec::new(),
             ..*self
         }
@@ -24,17 +31,22 @@ impl History {
     /// Returns the state in which replicas have left a group, if any of them has evaluated it.
     pub(super) async fn past_of_replicas(&self, group: &GroupEntry, until: i64) -> Option<Past> {
         self.replica_labels.first()?;
-        let mut past = self.of_replicas().read_from(group, until, true).await.ok()?;
-        past.evaluated?;
+        let past = self.of_replicas().read_from(group, until, true).await.ok()?;
+        past.evaluated.map(|_| past.of_other_ruler())
+    }
+}
+
+impl Past {
+    /// Returns what a ruler with other labels can continue.
+    pub(super) fn of_other_ruler(mut self) -> Self {
         // A ruler with other rules can look like a replica, and its alerts must not be resolved. An alert therefore goes on only if the
         // first evaluation finds it, or if its data are missing.
         let lacks_data = |state: &Sample| {
-            let own = past.gaps.iter().filter(|(rule, ..)| state.labels.get("alertname") == Some(rule));
+            let own = self.gaps.iter().filter(|(rule, ..)| state.labels.get("alertname") == Some(rule));
             AffectedResults::from_iter(own.map(|(_, pattern, _)| pattern.clone())).affects(&state.labels)
-                || state.labels.get("alertname").is_some_and(|name| past.behind.contains_key(name))
+                || state.labels.get("alertname").is_some_and(|name| self.behind.contains_key(name))
         };
-        past.alerts.foreign_states.extend(past.alerts.states.extract_if(.., |state| !lacks_data(state)));
-        // This ruler cannot end series that have other labels.
-        Some(Past { marks: Vec::new(), series: Vec::new(), ..past })
+        self.alerts.foreign_states.extend(self.alerts.states.extract_if(.., |state| !lacks_data(state)));
+        Self { marks: Vec::new(), series: Vec::new(), ..self }
     }
 }
