@@ -5,7 +5,7 @@
 //! (`succession`), or until an operator declares it gone for good. Query services with the same configuration share
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
-//! Farview and back.
+//! Farview and back, and `unseen` finds receivers of Thanos by their blocks.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
 
@@ -22,6 +22,7 @@ pub(crate) mod takeover;
 #[cfg(test)]
 mod tests;
 mod unknown;
+mod unseen;
 
 pub use criteria::{Api, EndpointCriteria};
 pub use exchange::{Expectations, Refusal};
@@ -31,7 +32,7 @@ use exchange::Declaration;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::EndpointInfo;
 use record::{Record, State};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -131,6 +132,8 @@ pub struct Ledger {
     started: SystemTime,
     /// The last time at which the stores had to look for the blocks of a member that Thanos has replaced, in Unix ms.
     thanos_returned: i64,
+    /// The pods of the receivers that have answered soon after the start.
+    seen_receivers: HashSet<String>,
     /// The label of the tenants, if their names must not be shared.
     pub(crate) tenant_label: Option<String>,
 }
@@ -151,6 +154,7 @@ impl Ledger {
             replica_labels,
             started: now,
             thanos_returned: 0,
+            seen_receivers: HashSet::new(),
             tenant_label: None,
         }
     }
@@ -169,6 +173,7 @@ impl Ledger {
             self.record(&earlier, now);
         }
         self.record(names, now);
+        self.expect_unseen_receivers(now);
         self.observe_senders(now);
     }
 

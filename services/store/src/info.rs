@@ -39,9 +39,7 @@ pub(crate) struct BucketInfo {
 impl Info for BucketInfo {
     async fn info(&self, request: Request<InfoRequest>) -> Result<Response<InfoResponse>, GrpcStatus> {
         let list_after = request.get_ref().farview_list_after;
-        if self.status.load().listed_until < list_after {
-            self.early_sync.request(list_after).await;
-        }
+        self.early_sync.request(list_after, self.status.load().listed_until).await;
         // Read the slots first, so that the block set read afterwards has all their blocks.
         let mut shards = self.shards.as_ref().map(Shards::info);
         let (status, set) = (self.status.load_full(), self.blocks.load_full());

@@ -42,7 +42,8 @@ pub(super) fn until(
         (served < newest).then(|| TimeRange::new(served + 1, in_blocks.maxt))
     });
     let inherited = announced().filter(|member| criteria.may_select(&member.metric_names)).filter_map(|member| {
-        let inherited = member.shards.as_ref()?.inherited.as_ref()?;
+        let inherited =
+            member.shards.as_ref()?.inherited.as_ref().filter(|volume| volume.times.overlaps(criteria.range))?;
         inherited.label_sets.iter().find(|set| criteria.may_match(set))?;
         let mut live = all.iter().filter_map(|endpoint| Some(&*endpoint.live.as_ref()?.identity));
         let now = farview_host::now();

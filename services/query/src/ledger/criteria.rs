@@ -97,7 +97,10 @@ impl EndpointCriteria<'_> {
 
     /// Reports whether series of this metric may match.
     pub(super) fn matches_metric(&self, name: &str) -> bool {
-        self.matchers.iter().filter(|matcher| matcher.name() == METRIC_NAME).all(|matcher| matcher.matches(name))
+        self.matchers
+            .iter()
+            .filter(|matcher| matcher.name() == METRIC_NAME)
+            .all(|matcher| matcher.matches(name) || pseudonym::may_match(matcher, name))
     }
 
     /// Reports whether series with these external labels may match.

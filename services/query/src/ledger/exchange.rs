@@ -227,10 +227,15 @@ impl Ledger {
     fn without_tenants(&self, record: &Record) -> Record {
         let Some(label) = &self.tenant_label else { return record.clone() };
         let data = record.data.iter().map(|(labels, range)| (pseudonym::hide(labels, label), *range));
-        Record { data: data.collect(), metric_names: Vec::new(), rules: None, ..record.clone() }
+        let rules = record.rules.as_ref().map(|rules| RuleSet {
+            labels: pseudonym::hide(&rules.labels, label),
+            names: rules.names.iter().map(|name| pseudonym::of(name)).collect(),
+            ..*rules
+        });
+        Record { data: data.collect(), metric_names: Vec::new(), rules, ..record.clone() }
     }
 
-    /// Restores the names of those tenants in adopted records that an available endpoint announces.
+    /// Restores the names of those tenants and rules in adopted records that an available endpoint announces.
     pub(super) fn reveal_tenants(&mut self) {
         let Some(label) = &self.tenant_label else { return };
         let tenant = |labels: &Labels| labels.only(|name| name == label);
@@ -238,7 +243,16 @@ impl Ledger {
             let tenants = self.present.values().flat_map(|(record, _)| record.data.keys()).map(tenant);
             HashMap::<_, _>::from_iter(tenants.map(|tenant| (pseudonym::hide(&tenant, label), tenant)))
         });
+        let rule_names = LazyCell::new(|| {
+            let names = self.present.values().flat_map(|(record, _)| &record.rules).flat_map(|rules| &rules.names);
+            HashMap::<_, _>::from_iter(names.map(|name| (pseudonym::of(name), name)))
+        });
         for record in &mut self.absent {
+            if let Some(rules) = record.rules.as_mut().filter(|_| record.state == State::Expected) {
+                rules.labels = rules.labels.with(known.get(&tenant(&rules.labels)).unwrap_or(&Labels::empty()));
+                rules.names =
+                    rules.names.iter().map(|name| rule_names.get(name).map_or(name, |own| own).clone()).collect();
+            }
             let hidden = Vec::from_iter(record.data.extract_if(.., |labels, _| pseudonym::is_hidden(labels, label)));
             for (labels, range) in hidden {
                 record.data.insert(known.get(&tenant(&labels)).map(|name| labels.with(name)).unwrap_or(labels), range);

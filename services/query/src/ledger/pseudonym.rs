@@ -1,4 +1,4 @@
-//! Replaces the names of tenants in the records that are shared with siblings, because every client of the gRPC port can request these.
+//! Replaces the names of tenants and rules in the records that are shared with siblings, because every client of the gRPC port can request these.
 
 use farview_model::{Labels, MatchOp, Matcher};
 use sha2::{Digest, Sha256};
@@ -6,8 +6,12 @@ use sha2::{Digest, Sha256};
 /// The name of a tenant has no slash.
 const PREFIX: &str = "hidden/";
 
-fn of(tenant: &str) -> String {
-    format!("{PREFIX}{}", hex::encode(&Sha256::digest(tenant)[..8]))
+/// Returns the pseudonym of a tenant or a rule.
+pub(super) fn of(name: &str) -> String {
+    if name.starts_with(PREFIX) {
+        return name.to_owned();
+    }
+    format!("{PREFIX}{}", hex::encode(&Sha256::digest(name)[..8]))
 }
 
 pub(super) fn is_hidden(labels: &Labels, tenant_label: &str) -> bool {
@@ -16,7 +20,7 @@ pub(super) fn is_hidden(labels: &Labels, tenant_label: &str) -> bool {
 
 /// Returns the labels with a pseudonym for their tenant.
 pub(super) fn hide(labels: &Labels, tenant_label: &str) -> Labels {
-    match labels.get(tenant_label).filter(|_| !is_hidden(labels, tenant_label)) {
+    match labels.get(tenant_label) {
         Some(tenant) => labels.with(&Labels::from_pairs([(tenant_label, of(tenant).as_str())])),
         None => labels.clone(),
     }

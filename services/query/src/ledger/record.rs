@@ -51,7 +51,7 @@ pub(super) struct Record {
     pub(super) rules_since: SystemTime,
     /// The group and the slots of a store that divides the blocks with others.
     pub(super) shards: Option<(String, Slots)>,
-    /// Its recent values of [`EndpointInfo::data_identity`], with the times of their last announcements.
+    /// Its recent values of [`EndpointInfo::data_identity`] and [`RuleSet::expressions`], with the times of their last announcements.
     pub(super) identities: BTreeMap<String, SystemTime>,
     /// The earliest time for which its Prometheus accepts samples, in ms, if it accepts late ones. It can then have samples that the bucket
     /// lacks, although the bucket has blocks of their time.
@@ -93,6 +93,9 @@ impl Record {
         self.identities.retain(|_, seen| elapsed(*seen, now) <= REPLICAS_FOR);
         if !info.data_identity.is_empty() {
             self.identities.insert(info.data_identity.clone(), now);
+        }
+        if let Some(rules) = &self.rules {
+            self.identities.insert(format!("rules-{:016x}", rules.expressions), now);
         }
     }
 

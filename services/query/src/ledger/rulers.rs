@@ -43,10 +43,11 @@ impl Ledger {
     }
 
     /// Reports whether the rules that two rulers have under the same name have the same results. Teams can use the same names for different
-    /// expressions, and the rulers of one DNS name do not reload their files at the same moment.
+    /// expressions, and replicas do not reload their files at the same moment.
     fn are_replicas(&self, a: &Record, b: &Record) -> bool {
         a.rules.as_ref().zip(b.rules.as_ref()).is_some_and(|(first, second)| {
-            self.have_same_labels(first, second) && (a.is_sibling(b) || first.expressions == second.expressions)
+            let had_same_rules = a.is_twin(b) || first.expressions == second.expressions;
+            self.have_same_labels(first, second) && had_same_rules || a.is_sibling(b) && first.labels == second.labels
         })
     }
 

@@ -189,8 +189,12 @@ impl Ledger {
             }
         }
         // A query service announces all data that it expects, and a sidecar all that its Prometheus has.
-        if is_same_process(&old, new) && !old.is_store() {
+        if is_same_process(&old, new) && !old.is_store() || self.await_flush(&old, new) {
             return;
+        }
+        // A ruler that follows its own predecessor does not replace that of another team too.
+        if old.rules.as_ref().zip(new.rules.as_ref()).is_some_and(|(a, b)| a.labels == b.labels) {
+            new.rules_since = new.rules_since.min(old.rules_since);
         }
         // Slots are expected until a store has loaded them.
         if let Some(((group, before), (new_group, after))) = old.shards.as_ref().zip(new.shards.as_ref()) {

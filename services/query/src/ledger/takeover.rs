@@ -7,8 +7,8 @@
 //! For example, a receiver of Farview uploads the volume of Thanos until 12:00:03. A store gets this time at 12:00:05, lists the bucket, and
 //! announces that. The old endpoint is missing until then: its record is never closed before a store has its blocks.
 
-use super::record::{Record, State, is_open};
-use super::{Ledger, elapsed};
+use super::record::{Record, State};
+use super::{Api, Ledger, elapsed};
 use farview_model::Labels;
 use farview_model::time::unix_millis;
 use farview_storeapi::{EndpointInfo, Inherited, Role};
@@ -108,7 +108,7 @@ impl Ledger {
     /// Reports whether Thanos has replaced a member of a journal, and others have its data.
     pub(super) fn is_back_in_thanos(&self, record: &Record) -> bool {
         let has_successor = self.has_left(record) && self.siblings(record).any(is_of_thanos);
-        self.has_only_other_rulers(record) || has_successor && self.is_flushed(record)
+        has_successor && self.is_flushed(record)
     }
 
     /// Reports whether the stores serve the blocks that the last member of a journal has written when it stopped.
@@ -120,13 +120,14 @@ impl Ledger {
         })
     }
 
-    /// Reports whether a replaced ruler lacks only the labels of other rulers that are available. It has announced these because they shared
-    /// its journal.
-    fn has_only_other_rulers(&self, record: &Record) -> bool {
-        let is_running = |labels: &Labels| {
-            let mut rulers = self.present.values().filter(|(other, _)| other.role() == Role::Rule);
-            rulers.any(|(other, _)| other.data.get(labels).is_some_and(|held| is_open(*held)))
-        };
-        record.role() == Role::Rule && record.state == State::Withdrawn && record.data.keys().all(is_running)
+    /// Keeps the samples of a member of a journal expected if Thanos has taken its place. Returns whether that is the case.
+    pub(super) fn await_flush(&mut self, old: &Record, new: &Record) -> bool {
+        let is_back = old.shards.is_some() && old.apis.contains(&Api::Store) && is_of_thanos(new);
+        if is_back && old.state == State::Expected {
+            let mut record = Record { state: State::Withdrawn, rules: None, apis: vec![Api::Store], ..old.clone() };
+            record.data.values_mut().for_each(|range| range.maxt = unix_millis(new.last_seen));
+            self.absent.push(record);
+        }
+        is_back
     }
 }

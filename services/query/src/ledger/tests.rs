@@ -680,3 +680,70 @@ fn rulers_of_different_names_are_replicas_only_with_the_same_expressions() {
         assert_eq!(service.set("a", [down("a")]).named(), expected);
     }
 }
+
+#[test]
+fn rulers_of_one_name_are_replicas_only_if_they_have_had_the_same_expressions() {
+    let other = |address, expressions| {
+        let mut info = EndpointInfo::clone(&ruler(address, "west/b", &["x"]).info.unwrap());
+        info.shards.as_mut().unwrap().rules.as_mut().unwrap().expressions = expressions;
+        up(address, info)
+    };
+    for (before, expected) in [(0, &[][..]), (1, &["a"])] {
+        let mut service = Service::new();
+        service.set("rulers", [ruler("a", "west/a", &["x"]), other("b", before)]).wait(DAY);
+        assert_eq!(service.set("rulers", [other("b", 2)]).named(), expected);
+        assert_eq!(service.wait(MINUTE).set("rulers", [other("rollout", 3)]).named(), expected);
+    }
+}
+
+#[test]
+fn a_sibling_learns_of_a_stopped_ruler_without_the_names_of_its_tenant_and_rules() {
+    let mut service = Service::new();
+    service.ledger.tenant_label = Some("cluster".to_owned());
+    let running = ruler("b", "east", &["other"]);
+    let both = |address| [ruler(address, "west", &["secret"]), running.clone()];
+    service.set("rulers", both("a")).wait(DAY).set("rulers", [running.clone()]).wait(DAY);
+    let shared = serde_json::to_string(&service.ledger.share(true, service.now)).unwrap();
+    assert!(!shared.contains("secret") && !shared.contains("west"), "{shared}");
+    let mut sibling = Service::start(service.names.clone(), service.now);
+    sibling.ledger.tenant_label = Some("cluster".to_owned());
+    sibling.ask(&service);
+    for (metric, expected) in [("secret", 1), ("other", 0)] {
+        let matchers = [Matcher::equal("__name__", metric)];
+        assert_eq!(sibling.missing(EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }).len(), expected);
+    }
+    assert_eq!(sibling.set("rulers", both("back")).named(), NOTHING);
+}
+
+#[test]
+fn the_last_results_of_a_ruler_that_thanos_replaces_are_missing_until_a_store_has_them() {
+    let thanos = Member::up("new", Arc::new(info("rule", &["west"], START - DAY, i64::MAX)));
+    let store = EndpointInfo { flushed_members: vec!["old".to_owned()], ..info("store", &["west"], 0, START) };
+    let mut service = Service::new();
+    service.set("rulers", [ruler("old", "west", &["x"])]).wait(MINUTE).set("rulers", [thanos]);
+    let matchers = [Matcher::equal("cluster", "west")];
+    assert_eq!(service.missing(EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }).len(), 1);
+    assert_eq!(service.set("stores", [up("s", store)]).named(), NOTHING);
+}
+
+#[test]
+fn recent_blocks_tell_of_a_receiver_of_thanos_that_is_not_in_dns() {
+    let receiver = |address, set| up(address, info("receive", &[set], START - DAY, i64::MAX));
+    let started = || {
+        let mut service = Service::new();
+        service.set("stores", [store("s", &["edge/ring-0", "edge/ring-1", "edge/other-2", "west/ring-3"], "1")]);
+        service.set("old", [up("t", info("store", &["edge/ring-4"], 0, START - DAY))]);
+        service.set("receivers", [receiver("a", "edge/ring-0")]);
+        service
+    };
+    assert_eq!(started().recent(), ["ring-1"]);
+    assert_eq!(started().between(0, START - 3 * HOUR), NOTHING);
+    assert_eq!(
+        started().set("receivers", [receiver("a", "edge/ring-0"), receiver("b", "edge/ring-1")]).named(),
+        NOTHING
+    );
+    assert_eq!(started().wait(16 * MINUTE).named(), NOTHING);
+    let mut service = started();
+    service.forget("ring-1").unwrap();
+    assert_eq!(service.wait(MINUTE).named(), NOTHING);
+}

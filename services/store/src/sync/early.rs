@@ -28,11 +28,16 @@ impl EarlySync {
         Self { bucket, delay, successors, requested: Arc::default(), flushed: Arc::default() }
     }
 
-    /// Starts a sync if that can find the blocks that were uploaded before a time in Unix ms. Each time causes at most one sync.
-    pub(crate) async fn request(&self, time: i64) {
+    /// Starts a sync if that can find the blocks that were uploaded before a time in Unix ms, and are newer than `listed_until`.
+    /// Each time causes at most one sync.
+    pub(crate) async fn request(&self, time: i64, listed_until: i64) {
         if time <= self.bucket.now() - self.delay && self.requested.fetch_max(time, Ordering::Relaxed) < time {
             let mut syncs = self.successors.syncs.subscribe();
-            self.successors.asked.notify_one();
+            if listed_until < time {
+                self.successors.asked.notify_one();
+            } else {
+                syncs.mark_changed();
+            }
             let reading = tokio::spawn(self.clone().read_flushed());
             let _ = tokio::time::timeout(MAX_WAIT, async { tokio::join!(reading, syncs.changed()) }).await;
         }

@@ -49,6 +49,8 @@ pub struct Journal {
     pub(crate) opening: Opening,
     /// The latest acknowledgement of the records in memory that no [view](farview_head::View) can hide, in Unix ms.
     pub(crate) added_unhidden: AtomicI64,
+    /// The time of the last call of [`Self::flush`], in Unix ms.
+    pub(crate) flushed_at: AtomicI64,
 }
 
 impl Journal {
@@ -70,6 +72,7 @@ impl Journal {
             round_wanted: Notify::new(),
             cutting: Mutex::default(),
             added_unhidden: AtomicI64::new(i64::MIN),
+            flushed_at: AtomicI64::new(0),
         }
     }
 

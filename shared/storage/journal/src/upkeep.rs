@@ -12,6 +12,7 @@ use farview_head::{Head, count_samples};
 use farview_model::Slots;
 use farview_model::time::rfc3339;
 use futures::{StreamExt, TryStreamExt, stream};
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
@@ -151,11 +152,17 @@ impl Journal {
         Ok(())
     }
 
+    /// Returns whether [`Self::flush`] was called within a time in ms.
+    pub fn was_flushed_within(&self, time: i64) -> bool {
+        self.now() - self.flushed_at.load(Ordering::Relaxed) <= time
+    }
+
     /// Writes all samples that any member has acknowledged to blocks, without waiting for the end of their windows.
     ///
     /// # Errors
     /// [`JournalError`](crate::JournalError) if the bucket fails, or the owners do not deliver the samples in time.
     pub async fn flush(&self) -> Result<()> {
+        self.flushed_at.store(self.now(), Ordering::Relaxed);
         if let Some(error) = self.opening_error() {
             return Err(crate::JournalError::Unavailable(error));
         }

@@ -36,6 +36,8 @@ const OPEN_WAIT: Duration = Duration::from_secs(5);
 const OPEN_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time for writing blocks at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_mins(2);
+/// A member that stops within this time after `POST /-/flush` also writes the samples since then to blocks. In ms.
+const FLUSHED_FOR: i64 = 3_600_000;
 /// Maximum time for ending the logs at shutdown.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -237,7 +239,8 @@ pub async fn join(
         let last_flush = async {
             stop.cancelled().await;
             // The next process on this volume may be Thanos again, which reads only blocks.
-            if replaces_thanos && others.siblings().iter().all(|sibling| sibling.shards.is_leaving) {
+            let may_be_last = replaces_thanos || member.was_flushed_within(FLUSHED_FOR);
+            if may_be_last && others.siblings().iter().all(|sibling| sibling.shards.is_leaving) {
                 slots.hold_all();
                 let flush = async {
                     member.flush().await?;
