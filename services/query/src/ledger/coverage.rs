@@ -209,9 +209,7 @@ fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
         labels,
         since: record.last_seen,
         problem: match record.state {
-            _ if record.is_unseen() => {
-                format!("the bucket has recent blocks of it, but it is no address of {}", record.names.join(", "))
-            }
+            _ if record.is_unseen() => "the bucket has recent blocks of it, but no endpoint has its volume (if you have removed it, declare it gone)".to_owned(),
             State::Withdrawn => "it no longer announces these labels".to_owned(),
             _ => format!("it is no longer an address of {}", record.names.join(", ")),
         },

@@ -28,13 +28,14 @@ impl Record {
 }
 
 impl Ledger {
-    /// Returns the name of the pod in these labels, and the labels without its number.
+    /// Returns the name of the pod in these labels, and the labels without its number and the tenant. A small tenant may be in only one pod.
     fn pod_of<'a>(&self, labels: &'a Labels) -> Option<(&'a str, Labels)> {
         let is_replica =
             |name: &str| name.ends_with("replica") || self.replica_labels.iter().any(|label| label == name);
         let (name, pod) = labels.iter().find(|(name, _)| is_replica(name))?;
         let unnumbered = format!("{}*", pod.trim_end_matches(|c: char| c.is_ascii_digit()));
-        Some((pod, labels.with(&Labels::from_pairs([(name, unnumbered)]))))
+        let is_tenant = |name: &str| name.contains("tenant") || self.tenant_label.as_deref() == Some(name);
+        Some((pod, labels.without(is_tenant).with(&Labels::from_pairs([(name, unnumbered)]))))
     }
 
     /// Replaces the records of the receivers that only blocks tell of.
@@ -53,7 +54,6 @@ impl Ledger {
         let oldest = unix_millis(self.started) - MAX_BLOCK_AGE;
         let mut rings = HashMap::new();
         for (record, info) in self.present.values().filter(|(record, _)| record.role() == Role::Receive) {
-            known.extend(info.shards.as_ref().map(|shards| shards.member.clone()));
             let of_thanos = match &info.shards {
                 Some(shards) => shards.inherited.as_ref().map_or(&[][..], |volume| &volume.label_sets),
                 None => &info.label_sets,
@@ -71,9 +71,12 @@ impl Ledger {
         );
         let stores = self.records().filter(|record| record.is_store() && !rings.is_empty());
         let mut unseen = BTreeMap::new();
-        for (labels, blocks) in stores.flat_map(|store| &store.data).filter(|(_, blocks)| blocks.maxt >= oldest) {
-            if let Some((pod, ring)) = self.pod_of(labels)
-                && let Some(peer) = rings.get(&ring)
+        let recent = Vec::from_iter(stores.flat_map(|store| &store.data).filter(|(_, blocks)| blocks.maxt >= oldest));
+        let pods = recent.iter().filter_map(|(labels, _)| self.pod_of(labels));
+        let peers = HashMap::<_, _>::from_iter(pods.filter_map(|(pod, ring)| Some((pod, *rings.get(&ring)?))));
+        for (labels, blocks) in recent {
+            if let Some((pod, _)) = self.pod_of(labels)
+                && let Some(peer) = peers.get(pod)
                 && !known.contains(pod)
                 && self.declared_gone(pod).is_none()
             {
