@@ -1,10 +1,13 @@
-//! Tests changes of the external labels of a ruler.
+//! Tests that a ruler finds its own past in a journal: after a change of its labels, and beside other rulers.
 
 use super::restarts::pending_since;
 use super::{addresses, assert_each_second, now, rule_arguments, start};
 use farview_integration::alerts::Inbox;
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::Answer;
+use farview_integration::{Farview, binary};
+use std::net::SocketAddr;
+use std::path::Path;
 
 const RULES: &str = "groups:
 - name: only
@@ -25,14 +28,12 @@ async fn results_count_once_and_alerts_go_on_when_a_label_is_added_changed_and_r
     let mut first = None;
     // Only the change of a value needs the previous folder.
     for (folder, region) in [("a", ""), ("b", "eu"), ("b", "us"), ("c", "")] {
-        std::fs::create_dir_all(dir.join(folder)).unwrap();
-        let mut args = rule_arguments(dir, RULES, &inbox);
-        args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/{folder}", dir.display())]);
-        args.extend([
-            "--label=ruler=\"global\"".to_owned(),
-            format!("--objstore.config={}", folder_bucket(&dir.join("bucket"))),
-        ]);
+        let mut args = arguments(dir, folder, RULES, of_query.0, &inbox);
         args.extend((!region.is_empty()).then(|| format!("--label=region=\"{region}\"")));
+        std::fs::write(dir.join(folder).join("invalid.rules"), "groups: 7").unwrap();
+        let mut failed = Farview::start(&binary().unwrap(), dir, "failed", "rule", addresses(), &args).unwrap();
+        assert!(failed.ready().await.is_err());
+        std::fs::remove_file(dir.join(folder).join("invalid.rules")).unwrap();
         let mut ruler = start(dir, "rule", of_ruler, &args).await;
         if query.is_none() {
             query = Some(start(dir, "query", of_query, &[format!("--endpoint={}", of_ruler.1)]).await);
@@ -56,32 +57,81 @@ async fn results_count_once_and_alerts_go_on_when_a_label_is_added_changed_and_r
     }
 }
 
+/// Returns the arguments of a ruler with its own folder in `dir`, and the bucket of all others.
+fn arguments(dir: &Path, name: &str, rules: &str, query: SocketAddr, inbox: &Inbox) -> Vec<String> {
+    let own = dir.join(name);
+    std::fs::create_dir_all(&own).unwrap();
+    let mut args = rule_arguments(&own, rules, inbox);
+    args.extend([format!("--query={query}"), format!("--data-dir={}", own.display())]);
+    args.push(format!("--objstore.config={}", folder_bucket(&dir.join("bucket"))));
+    args.push("--label=ruler=\"global\"".to_owned());
+    args
+}
+
+async fn wait_for_results(query: &Farview, selector: &str) {
+    let later = format!("{selector} > {}", now() / 1_000 + 4);
+    query.until(&later, &[], "later results", |answer| !answer.vector().is_empty()).await.unwrap();
+}
+
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ruler_does_not_continue_one_with_a_further_label_that_runs_beside_it() {
-    let dirs = [(); 2].map(|()| tempfile::tempdir().unwrap());
-    let inbox = Inbox::start(None).await.unwrap();
-    let of_query = addresses();
-    let mut rulers = Vec::new();
-    for (dir, label) in dirs.iter().zip([None, Some("--label=team=\"shop\"")]) {
-        let mut args = rule_arguments(dir.path(), RULES, &inbox);
-        args.extend([format!("--query={}", of_query.0), format!("--data-dir={}", dir.path().display())]);
-        args.push(format!("--objstore.config={}", folder_bucket(&dirs[0].path().join("bucket"))));
-        args.extend(label.into_iter().chain(["--label=ruler=\"global\""]).map(str::to_owned));
-        rulers.push(start(dir.path(), "rule", addresses(), &args).await);
-    }
-    let endpoints = Vec::from_iter(rulers.iter().map(|one| format!("--endpoint={}", one.grpc)));
-    let query = start(dirs[0].path(), "query", of_query, &endpoints).await;
-    query
-        .until("count_over_time(clock[1h]) > 3", &[], "results of both", |answer| answer.vector().len() == 2)
-        .await
-        .unwrap();
-    let began = now();
-    rulers[0].kill().await.unwrap();
-    query
-        .until(&format!("clock > {}", began / 1_000 + 4), &[], "missed times", |answer| !answer.vector().is_empty())
-        .await
-        .unwrap();
-    rulers[0].restart().unwrap();
-    assert_each_second(&query.url(), "clock{team=''}", began).await;
-    assert_each_second(&query.url(), "clock{team='shop'}", began).await;
+async fn a_ruler_does_not_take_the_progress_of_one_that_runs_beside_it() {
+    let run = async |label: Option<&str>, metric: &str, selector: &str| {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let inbox = Inbox::start(None).await.unwrap();
+        let of_query = addresses();
+        let mut ruler = start(dir, "rule-a", addresses(), &arguments(dir, "a", RULES, of_query.0, &inbox)).await;
+        let rules = format!("groups: [{{name: only, rules: [{{record: {metric}, expr: vector(time())}}]}}]");
+        let mut args = arguments(dir, "b", &rules, of_query.0, &inbox);
+        args.extend(label.map(str::to_owned));
+        let other = start(dir, "rule-b", addresses(), &args).await;
+        let query =
+            start(dir, "query", of_query, &[&ruler, &other].map(|one| format!("--endpoint={}", one.grpc))).await;
+        wait_for_results(&query, selector).await;
+        let progress = "count_over_time(farview_rule_set_evaluated_timestamp_seconds[1h]) > 3";
+        query.until(progress, &[], "the progress of both", |answer| answer.vector().len() == 2).await.unwrap();
+        let began = now();
+        ruler.kill().await.unwrap();
+        wait_for_results(&query, selector).await;
+        ruler.restart().unwrap();
+        assert_each_second(&query.url(), "clock{team=''}", began).await;
+        assert_each_second(&query.url(), selector, began).await;
+    };
+    tokio::join!(run(Some("--label=team=\"shop\""), "clock", "clock{team='shop'}"), run(None, "other", "other"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_change_their_labels_when_the_last_old_one_stops() {
+    let run = async |new_group: &str| {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let inbox = Inbox::start(None).await.unwrap();
+        let of_query = addresses();
+        let all = [(); 2].map(|()| addresses());
+        let member = async |at: usize, region: &str, group: &str| {
+            let mut args = arguments(dir, region, &RULES.replace("only", group), of_query.0, &inbox);
+            args.extend([format!("--label=region=\"{region}\""), format!("--farview.rule-name={region}")]);
+            args.extend(all.map(|(_, grpc)| format!("--farview.rule-service={grpc}")));
+            start(dir, &format!("rule-{region}"), all[at], &args).await
+        };
+        let mut old = member(0, "eu", "only").await;
+        let mut new = member(1, "us", new_group).await;
+        let query = start(dir, "query", of_query, &all.map(|(_, grpc)| format!("--endpoint={grpc}"))).await;
+        wait_for_results(&query, "total").await;
+        // The rollout is undone, and tried again.
+        new.signal("TERM").await.unwrap();
+        new.ended().await.unwrap();
+        wait_for_results(&query, "total").await;
+        new.restart().unwrap();
+        new.ready().await.unwrap();
+        wait_for_results(&query, "total").await;
+        assert!(query.query("count_over_time(clock{region='us'}[1h])", &[]).await.unwrap().vector().is_empty());
+        old.signal("TERM").await.unwrap();
+        old.ended().await.unwrap();
+        wait_for_results(&query, "total{region='us'}").await;
+        let most =
+            query.until("max_over_time(count(total)[10m:1s])", &[], "no warning", Answer::is_complete).await.unwrap();
+        assert_eq!(most.vector()[0].1, "1");
+    };
+    tokio::join!(run("only"), run("renamed"));
 }

@@ -237,6 +237,12 @@ pub struct FarviewShards {
     /// Set by rulers: a hash of the expressions of their rules.
     #[prost(fixed64, tag = "24")]
     pub rule_expressions: u64,
+    /// Set by rulers: the start of the process, in Unix ms.
+    #[prost(int64, tag = "25")]
+    pub rule_started: i64,
+    /// Set by rulers: the other external labels that members of their service have had.
+    #[prost(message, repeated, tag = "26")]
+    pub rule_member_labels: ::prost::alloc::vec::Vec<super::LabelSet>,
 }
 /// Generated client implementations.
 pub mod info_client {

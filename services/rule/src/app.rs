@@ -226,8 +226,9 @@ impl farview_bootstrap::App for App {
         let stored = destinations.iter().find_map(|(_, destination)| destination.stored_labels(&progress));
         let volume = membership.inherited.clone().map(|state| Volume::new(config.results.data_dir.clone(), state));
         let replica_labels = [config.replica_labels(), config.members.member_labels.clone()].concat();
+        let earlier = Arc::new(EarlierLabels::open(&results.data_dir, &external, replica_labels));
         let history = History {
-            earlier: Arc::new(EarlierLabels::open(&results.data_dir, &external, replica_labels)),
+            earlier: Arc::clone(&earlier),
             recent: journal.clone().zip(store.clone()).map(recent).map(Arc::new),
             replica_labels: config.replica_labels(),
             volume: volume.clone(),
@@ -309,6 +310,7 @@ impl farview_bootstrap::App for App {
             Api { board: manager.board(), reloads: requests, external: external.clone(), member: shards.info().member };
         let mut grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(InfoServer::new(RulerInfo {
+                earlier,
                 volume,
                 journal: journal.clone(),
                 shards: shards.clone(),

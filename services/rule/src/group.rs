@@ -26,7 +26,7 @@ pub(crate) use scope::{Scope, Shared};
 
 use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::clock::{doubled, duration, now};
-use crate::results::history::{Unreadable, WITHOUT_PAST, progress_labels};
+use crate::results::history::{Unreadable, WITHOUT_PAST, progress_labels, rule_set_labels};
 use catch_up::{CatchUpOutcome, MAX_STEPS};
 use farview_rules::Sample;
 use futures::future::join_all;
@@ -352,6 +352,9 @@ impl GroupRun {
         for (labels, time) in rules.iter_mut().filter(|_| !lacks_past).flat_map(|rule| rule.marks(scope, latest)) {
             let earliest: &mut Option<i64> = marks.entry(labels).or_default();
             *earliest = earliest.iter().copied().chain(time).min();
+        }
+        if !lacks_past && scope.shared.history.recent.is_some() {
+            marks.insert(rule_set_labels(scope.group()), Some(latest));
         }
         let now = now();
         let samples = marks.into_iter().map(|(labels, time)| match time {

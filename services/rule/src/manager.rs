@@ -15,8 +15,9 @@ use crate::status::{Board, Files, Health};
 use farview_bootstrap::CancellationToken;
 use farview_host::blocking;
 use farview_member::Membership;
-use farview_model::Slots;
+use farview_model::{Labels, Slots};
 use farview_rules::{Rule, Sample};
+use farview_shards::Sibling;
 use farview_storeapi::fingerprints::hash;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -65,6 +66,19 @@ pub(crate) struct Manager {
 /// Rules with the same identity continue each other's state, as in Prometheus, but also in another group or file.
 fn identity(rule: &Rule) -> (&str, &BTreeMap<String, String>, bool) {
     (&rule.name, &rule.labels, rule.alerting.is_some())
+}
+
+/// Returns the labels of the member that has run longest, unless one does not tell. `own` are the start and the labels of this one.
+///
+/// Only members with these labels evaluate groups. Two members can both evaluate the time at which a group moves between them, and with
+/// different labels, their results would count twice.
+fn labels_in_use(own: (i64, &Labels), others: &[Sibling]) -> Option<Labels> {
+    let mut oldest = own;
+    for other in others {
+        let rules = other.shards.rules.as_ref().filter(|rules| rules.started > 0)?;
+        oldest = oldest.min((rules.started, &rules.labels));
+    }
+    Some(oldest.1.clone())
 }
 
 impl Manager {
@@ -182,10 +196,17 @@ impl Manager {
         }
         let siblings = self.membership.members.siblings();
         self.shared.metrics.members.set(siblings.len() as i64 + 1);
-        let labels = siblings.iter().flat_map(|other| &other.shards.rules).map(|rules| rules.labels.clone());
-        self.shared.history.earlier.of_members.lock().extend(labels);
-        let working = siblings.into_iter().filter(|other| !other.shards.is_leaving);
-        let mut others: Vec<String> = working.map(|other| other.name).collect();
+        let Shared { history, external, .. } = &*self.shared;
+        siblings
+            .iter()
+            .flat_map(|other| &other.shards.rules)
+            .for_each(|rules| history.earlier.add_member(external, rules));
+        let mut working = Vec::from_iter(siblings.into_iter().filter(|other| !other.shards.is_leaving));
+        let is_aside = self.membership.step_aside.is_aside() && !working.is_empty();
+        let in_use = labels_in_use((history.earlier.started, external), &working);
+        let is_in_use = |labels: &Labels| in_use.as_ref().is_none_or(|in_use| in_use == labels);
+        working.retain(|other| other.shards.rules.iter().all(|rules| is_in_use(&rules.labels)));
+        let mut others: Vec<String> = working.into_iter().map(|other| other.name).collect();
         others.sort_unstable();
         let own = match self.division.take() {
             Some((known, slots)) if known == others => slots,
@@ -194,9 +215,8 @@ impl Manager {
                 Slots::owned_by(&name, others.iter().map(String::as_str), 1)
             }
         };
-        let is_aside = self.membership.step_aside.is_aside() && !others.is_empty();
         self.division = Some((others, own));
-        let slots = if is_aside { Slots::NONE } else { own };
+        let slots = if is_aside || !is_in_use(external) { Slots::NONE } else { own };
         if is_aside && self.board.borrow().own_groups().next().is_none() {
             self.shared.notifier.clear();
         }

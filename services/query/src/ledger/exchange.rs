@@ -121,6 +121,7 @@ impl SharedRecord {
                 labels: Labels::from_pairs(pairs),
                 names,
                 expressions,
+                ..RuleSet::default()
             }),
             rules_since: before(now, self.rules_age),
             shards: self.shards.as_ref().and_then(|(group, slots)| Some((group.clone(), slots.parse().ok()?))),
@@ -230,6 +231,7 @@ impl Ledger {
         let rules = record.rules.as_ref().map(|rules| RuleSet {
             labels: pseudonym::hide(&rules.labels, label),
             names: rules.names.iter().map(|name| pseudonym::of(name)).collect(),
+            member_labels: Vec::new(),
             ..*rules
         });
         Record { data: data.collect(), metric_names: Vec::new(), rules, ..record.clone() }

@@ -62,7 +62,12 @@ impl Ledger {
             && self.listed.get(&new.address).is_some_and(|listing| listing.is_newcomer)
             && new.rules_since > old.rules_since
             && elapsed(new.rules_since, old.last_seen) <= ROLLOUT;
-        self.are_replicas(old, new) && has_rules || is_rollout && (before.labels == after.labels || common > 0)
+        // Many teams have a few rules in common, such as `Watchdog`.
+        let counts = [before, after].map(|rules| rules.names.len());
+        let is_similar = common > 0 && counts.contains(&common) || counts.iter().all(|count| 2 * common > *count);
+        self.are_replicas(old, new) && has_rules
+            || is_rollout && (before.labels == after.labels || is_similar)
+            || common > 0 && after.member_labels.contains(&before.labels)
     }
 
     /// Returns the labels and the times of the results of an absent ruler, if they match a request and no ruler in `live` writes them.

@@ -302,7 +302,9 @@ fn rulers_that_shared_a_journal_are_replaced_by_those_of_thanos() {
     let mut service = Service::new();
     service.set("rulers", [of_farview("a"), of_farview("b")]).wait(MINUTE);
     service.set("rulers", [of_thanos("a", "all/a"), of_farview("b")]).wait(MINUTE);
-    assert_eq!(service.set("rulers", [of_thanos("a", "all/a"), of_thanos("b", "all/b")]).named(), NOTHING);
+    assert_eq!(service.set("rulers", [of_thanos("a", "all/a"), of_thanos("b", "all/b")]).named(), ["b", "b"]);
+    let store = EndpointInfo { flushed_members: vec!["b".to_owned()], ..info("store", &["all/a", "all/b"], 0, START) };
+    assert_eq!(service.set("stores", [up("s", store)]).named(), NOTHING);
 }
 
 #[test]
@@ -614,7 +616,7 @@ fn a_receiver_is_replaced_by_thanos_when_a_store_serves_its_last_samples() {
 fn ruler(address: &str, set: &str, names: &[&str]) -> Member {
     let info = info("rule", &[set, "east", "west"], START - DAY, i64::MAX);
     let names = names.iter().map(|name| (*name).to_owned()).collect();
-    let rules = Some(RuleSet { labels: info.label_sets[0].clone(), names, expressions: 0 });
+    let rules = Some(RuleSet { labels: info.label_sets[0].clone(), names, ..RuleSet::default() });
     let shards = Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, rules, ..ShardsInfo::default() });
     up(address, EndpointInfo { shards, ..info })
 }
@@ -746,4 +748,29 @@ fn recent_blocks_tell_of_a_receiver_of_thanos_that_is_not_in_dns() {
     let mut service = started();
     service.forget("ring-1").unwrap();
     assert_eq!(service.wait(MINUTE).named(), NOTHING);
+}
+
+#[test]
+fn an_unseen_receiver_is_missing_for_its_own_tenants_although_a_member_has_its_name() {
+    let of_tenant = |tenant, mut info: EndpointInfo| {
+        info.label_sets[0] = info.label_sets[0].with(&Labels::from_pairs([("tenant_id", tenant)]));
+        info
+    };
+    let thanos = of_tenant("large", info("receive", &["edge/ring-0"], 0, i64::MAX));
+    let shards = Some(ShardsInfo { member: "ring-1".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
+    let mut service = Service::new();
+    service.set("stores", [up("s", of_tenant("small", info("store", &["edge/ring-1"], 0, START - HOUR)))]);
+    service.set(
+        "receivers",
+        [up("a", thanos), up("b", EndpointInfo { shards, ..info("receive", &["edge"], 0, i64::MAX) })],
+    );
+    assert_eq!(service.recent(), ["ring-1"]);
+}
+
+#[test]
+fn one_common_rule_does_not_make_a_new_ruler_a_successor() {
+    let other = ruler("b", "east", &["Watchdog", "y"]);
+    let mut service = Service::new();
+    service.set("rulers", [ruler("a", "west", &["Watchdog", "x"])]).wait(MINUTE);
+    assert_eq!(service.set("rulers", [other]).named(), ["a"]);
 }

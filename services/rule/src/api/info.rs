@@ -1,7 +1,7 @@
 //! The Info API: announces the rules and their results.
 
 use super::waiting;
-use crate::results::history::written_names;
+use crate::results::history::{EarlierLabels, written_names};
 use crate::results::volume::Volume;
 use crate::status::Board;
 use farview_journal::{Journal, JournalTimeline, window_of};
@@ -30,6 +30,7 @@ pub(crate) struct RulerInfo {
     pub(crate) journal: Option<Arc<Journal>>,
     pub(crate) shards: Shards,
     pub(crate) external: Labels,
+    pub(crate) earlier: Arc<EarlierLabels>,
     pub(crate) instance_id: String,
     pub(crate) bucket_id: u64,
     /// `None` unless Thanos has left results in `--data-dir`.
@@ -90,7 +91,13 @@ impl Info for RulerInfo {
         shards.inherited = self.volume.as_ref().map(Volume::state);
         let book = Arc::clone(&self.board.borrow().book);
         let names = book.rules.iter().map(|entry| entry.rule.name.clone()).collect();
-        shards.rules = Some(RuleSet { labels: self.external.clone(), names, expressions: book.expressions });
+        shards.rules = Some(RuleSet {
+            labels: self.external.clone(),
+            names,
+            expressions: book.expressions,
+            started: self.earlier.started,
+            member_labels: self.earlier.of_members.lock().clone(),
+        });
         let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {
             label_sets: vec![self.external.clone()],

@@ -1,8 +1,10 @@
 //! Reads what any member has written about a group before: how far it was evaluated, and the state of its alerts.
 
+mod namesakes;
 mod relabelled;
 mod replicas;
 
+pub(crate) use namesakes::rule_set_labels;
 pub(crate) use relabelled::{EarlierLabels, OldSeries};
 
 use crate::book::{GroupEntry, selector_text};
@@ -41,7 +43,7 @@ const MAX_MARK_DELAY: i64 = 60_000;
 /// Returns the names of all metrics that the rules write.
 pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
     let recorded = board.book.rules.iter().filter(|entry| entry.rule.alerting.is_none()).map(|entry| &*entry.rule.name);
-    recorded.chain(ALERT_METRICS).chain([EVALUATED]).collect()
+    recorded.chain(ALERT_METRICS).chain([EVALUATED, namesakes::BY_RULES]).collect()
 }
 
 /// Returns the labels of [`EVALUATED`] for a group, and for one of its rules unless `rule` is empty.
@@ -205,6 +207,13 @@ impl History {
             marks = self.latest(None, self.own(&progress), range).await?;
             marks.retain(|mark| self.is_own_mark(mark));
         }
+        if !marks.is_empty()
+            && let Some(own) = Box::pin(self.progress_behind_namesake(journal, group, range)).await?
+        {
+            marks = self.latest(journal, self.own(&progress), TimeRange::new(range.mint, own.t)).await?;
+            marks.retain(|mark| self.is_own_mark(mark) && mark.labels.get("rule").is_some());
+            marks.push(own);
+        }
         // A process whose successor has other labels has not ended its marks.
         let newest = marks.iter().map(|mark| mark.t).max().unwrap_or(0);
         marks.retain(|mark| newest - mark.t <= interval.saturating_mul(2).max(MAX_MARK_DELAY));
@@ -303,6 +312,11 @@ impl History {
         };
         marks.extend(self.latest(self.recent.as_deref(), all, range).await?);
         marks.retain(|mark| self.is_own_mark(mark));
+        let (own, namesakes) = self.rule_sets(self.recent.as_deref(), group, range).await?;
+        if namesakes.iter().any(|other| own.as_ref().is_none_or(|own| other.t > own.t)) {
+            marks.retain(|mark| mark.labels.get("rule").is_some());
+            marks.extend(own);
+        }
         Ok(self.past_of(marks, range.maxt))
     }
 

@@ -159,7 +159,7 @@ pub struct ShardsInfo {
 }
 
 /// The rules that a ruler evaluates, alone or together with the other members of its service.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RuleSet {
     /// The external labels of the results.
     pub labels: Labels,
@@ -167,6 +167,10 @@ pub struct RuleSet {
     pub names: BTreeSet<String>,
     /// A hash of their expressions.
     pub expressions: u64,
+    /// The start of the process, in Unix ms; 0 if it is unknown.
+    pub started: i64,
+    /// The other external labels that members of its service have had. It continues their groups.
+    pub member_labels: Vec<Labels>,
 }
 
 /// The blocks that a member has taken over from its volume. Times are in ms.
@@ -318,6 +322,8 @@ impl EndpointInfo {
                         labels: labels_from_proto(&labels),
                         names: shards.rule_names.into_iter().collect(),
                         expressions: shards.rule_expressions,
+                        started: shards.rule_started,
+                        member_labels: shards.rule_member_labels.iter().map(labels_from_proto).collect(),
                     }),
                 })
             }),
@@ -407,6 +413,13 @@ impl EndpointInfo {
                     common_labels: shards.common_labels.as_ref().map(labels_to_proto),
                     rule_labels: shards.rules.as_ref().map(|rules| labels_to_proto(&rules.labels)),
                     rule_expressions: shards.rules.as_ref().map_or(0, |rules| rules.expressions),
+                    rule_started: shards.rules.as_ref().map_or(0, |rules| rules.started),
+                    rule_member_labels: shards
+                        .rules
+                        .iter()
+                        .flat_map(|rules| &rules.member_labels)
+                        .map(labels_to_proto)
+                        .collect(),
                     rule_names: shards.rules.iter().flat_map(|rules| &rules.names).cloned().collect(),
                     inherited: shards
                         .inherited

@@ -9,47 +9,64 @@
 //! Independent rulers can have the same journal and the same names of groups. The invariant: a wrong guess costs them no sample, because a
 //! marker never has an evaluation time.
 
-use super::{ALERT_METRICS, History, Past, Unreadable, loading, names_of, progress_matchers};
+use super::{ALERT_METRICS, EVALUATED, History, Past, Unreadable, loading, names_of};
 use crate::book::GroupEntry;
 use crate::clock::now;
 use crate::results::recent::Recent;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange, is_stale_nan};
 use farview_rules::{Rule, Sample};
+use farview_storeapi::RuleSet;
 use parking_lot::Mutex;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::Path;
 
 /// A ruler has stopped if an evaluation is overdue by this time, in ms.
 const OVERDUE_AFTER: i64 = 5_000;
 /// Time for which the old process may still run beside the new one, in ms.
 const MAX_OVERLAP: i64 = 20_000;
+/// Maximum number of label sets in `--data-dir`, and of those of members.
+const MAX_REMEMBERED: usize = 10;
 
 /// The evidence of which other labels are those of this ruler.
 pub(crate) struct EarlierLabels {
-    /// The labels of the previous process with the same `--data-dir`.
-    of_folder: Option<Labels>,
+    /// The labels of the previous processes with the same `--data-dir`. Some may have ended before they evaluated a group.
+    of_folder: Vec<Labels>,
     /// The labels that other members of `--farview.rule-service` have announced.
-    pub(crate) of_members: Mutex<BTreeSet<Labels>>,
+    pub(crate) of_members: Mutex<Vec<Labels>>,
     /// The names of labels that query services remove anyway.
     pub(super) replica_labels: Vec<String>,
     /// The start of this process, in ms.
-    started: i64,
+    pub(crate) started: i64,
 }
 
 impl EarlierLabels {
-    /// Reads the labels of the previous process from a folder, and leaves the `own` ones for the next.
+    /// Reads the labels of the previous processes from a folder, and leaves the `own` ones for the next.
     pub(crate) fn open(folder: &Path, own: &Labels, replica_labels: Vec<String>) -> Self {
         let path = folder.join("farview-labels.json");
-        let previous = serde_json::from_slice::<BTreeMap<String, String>>(&std::fs::read(&path).unwrap_or_default());
-        let of_folder = previous.ok().map(Labels::from_pairs);
-        let content = serde_json::to_vec(&BTreeMap::from_iter(own.iter())).unwrap_or_default();
-        if of_folder.as_ref() != Some(own)
+        let previous =
+            serde_json::from_slice::<Vec<BTreeMap<String, String>>>(&std::fs::read(&path).unwrap_or_default());
+        let of_folder = Vec::from_iter(previous.into_iter().flatten().map(Labels::from_pairs));
+        let all = [own].into_iter().chain(of_folder.iter().filter(|labels| *labels != own)).take(MAX_REMEMBERED);
+        let all = Vec::from_iter(all.map(|labels| BTreeMap::from_iter(labels.iter())));
+        let content = serde_json::to_vec(&all).unwrap_or_default();
+        if of_folder.first() != Some(own)
             && folder.is_dir()
             && let Err(error) = farview_mapped::replace(&path, &content)
         {
             tracing::warn!(%error, path = %path.display(), "cannot save the labels of the ruler");
         }
         Self { of_folder, of_members: Mutex::default(), replica_labels, started: now() }
+    }
+
+    /// Remembers the labels of another member, and those that it remembers.
+    pub(crate) fn add_member(&self, own: &Labels, other: &RuleSet) {
+        let mut known = self.of_members.lock();
+        known.retain(|labels| *labels != other.labels);
+        known.insert(0, other.labels.clone());
+        let further = Vec::from_iter(other.member_labels.iter().filter(|labels| !known.contains(labels)).cloned());
+        known.extend(further);
+        known.retain(|labels| labels != own);
+        known.truncate(MAX_REMEMBERED);
     }
 
     fn without_replica(&self, labels: &Labels) -> Labels {
@@ -63,7 +80,7 @@ impl EarlierLabels {
         let other_common = self.without_replica(other);
         let is_first_replica = all.keys().all(|labels| self.without_replica(labels) != common);
         other_common != common
-            && (self.of_folder.as_ref() == Some(other)
+            && (self.of_folder.contains(other)
                 || is_nested(own, other)
                 || is_first_replica && is_nested(&common, &other_common))
     }
@@ -72,9 +89,12 @@ impl EarlierLabels {
 /// The last sample with the progress of a group, by the labels of its ruler.
 type Progress = BTreeMap<Labels, Sample>;
 
-async fn progress(recent: &Recent, group: &GroupEntry, range: TimeRange) -> Result<Progress, Unreadable> {
-    let matchers = [&progress_matchers(group)[..], &[Matcher::equal("rule", "")]].concat();
-    let marks = recent.latest(matchers, range).await.map_err(loading)?;
+/// Reads the progress of a group, or the newest of all groups.
+async fn progress(recent: &Recent, group: Option<&GroupEntry>, range: TimeRange) -> Result<Progress, Unreadable> {
+    let mut matchers = vec![Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", "")];
+    matchers.extend(group.map(|group| Matcher::equal("rule_group", &group.id)));
+    let mut marks = recent.latest(matchers, range).await.map_err(loading)?;
+    marks.sort_by_key(|mark| mark.t);
     let ruler_of = |mark: &Sample| mark.labels.without(|name| [METRIC_NAME, "rule_group"].contains(&name));
     Ok(marks.into_iter().map(|mark| (ruler_of(&mark), mark)).collect())
 }
@@ -86,6 +106,8 @@ pub(crate) struct OldSeries {
     pub(crate) markers: Vec<Sample>,
     /// The time until which another member may still write them, in ms.
     written_until: i64,
+    /// Whether the group has a new name. It does not catch up then, so the old series last until its first results.
+    is_renamed: bool,
 }
 
 impl OldSeries {
@@ -98,12 +120,24 @@ impl OldSeries {
 
     /// Removes the markers that must be written together with the results for a time. Times are in ms.
     pub(crate) fn take(&mut self, time: i64, interval: i64) -> Self {
-        let markers = Vec::from_iter(self.markers.extract_if(.., |marker| marker.t < time));
+        let mut markers = Vec::from_iter(self.markers.extract_if(.., |marker| marker.t < time));
+        markers.iter_mut().filter(|_| self.is_renamed).for_each(|marker| marker.t = time - 1);
         if time <= self.written_until {
             self.markers.extend(markers.iter().map(|marker| Sample::stale(marker.labels.clone(), time + interval - 1)));
         }
         Self { external: self.external.clone(), markers, ..*self }
     }
+}
+
+/// The search for the earlier labels of one group.
+struct Search<'a> {
+    history: &'a History,
+    recent: &'a Recent,
+    group: &'a GroupEntry,
+    /// Whether no ruler has evaluated a group with this name. The progress of all groups counts then.
+    is_renamed: bool,
+    /// The oldest time that is read, in ms.
+    since: i64,
 }
 
 impl History {
@@ -114,70 +148,92 @@ impl History {
         until: i64,
     ) -> Result<Option<Past>, Unreadable> {
         let Some(recent) = self.recent.as_deref() else { return Ok(None) };
-        let since = until.saturating_sub(self.max_age);
-        let mut all = progress(recent, group, TimeRange::new(since, i64::MAX)).await?;
-        // This process may have begun without the past.
-        if all.get(&self.external).is_some_and(|own| own.t > until) {
-            all.remove(&self.external);
-            all.extend(progress(recent, group, TimeRange::new(since, until)).await?.remove_entry(&self.external));
+        let mut search =
+            Search { history: self, recent, group, is_renamed: false, since: until.saturating_sub(self.max_age) };
+        let mut all = search.progress(until).await?;
+        if all.is_empty() && recent.journal.head().streams().iter().any(|stream| *stream.external() != self.external) {
+            search.is_renamed = true;
+            all = search.progress(self.earlier.started).await?;
         }
-        let Some(external) = self.previous_labels(recent, group, &all).await? else { return Ok(None) };
-        let is_member = self.earlier.of_members.lock().contains(&external);
+        let Some(external) = search.previous_labels(&all).await? else { return Ok(None) };
         let previous = self.with_labels(external.clone(), self.ignored.clone());
-        let past = previous.read_from(group, until, false).await?;
-        let mut markers = previous.stale_markers(recent, group, since).await?;
+        let mut markers = search.stale_markers(&previous).await?;
         // The matchers also find the series of rulers with further labels.
         for other in all.keys().chain([&self.external]).filter(|other| !external.includes(other)) {
             markers.retain(|marker| !marker.labels.includes(other));
         }
+        if search.is_renamed && markers.is_empty() {
+            return Ok(None);
+        }
+        let is_member = self.earlier.of_members.lock().contains(&external);
+        let last = all[&external].t;
+        let due = if search.is_renamed { last + group.schedule.interval } else { group.schedule.next(last) };
+        if !is_member && now() < due + OVERDUE_AFTER {
+            return Err(Unreadable::Loading(format!("waiting to see whether the ruler {external} has stopped")));
+        }
+        let past = previous.read_from(group, until, false).await?;
         tracing::info!(group = group.id, previous = %external, "continuing the group with other labels");
         let written_until = if is_member { now() - group.query_offset + MAX_OVERLAP } else { i64::MIN };
-        Ok(Some(Past { old_series: Some(OldSeries { external, markers, written_until }), ..past.of_other_ruler() }))
+        let old_series = OldSeries { external, markers, written_until, is_renamed: search.is_renamed };
+        Ok(Some(Past { old_series: Some(old_series), ..past.of_other_ruler() }))
+    }
+}
+
+impl Search<'_> {
+    async fn progress_in(&self, mint: i64, maxt: i64) -> Result<Progress, Unreadable> {
+        progress(self.recent, (!self.is_renamed).then_some(self.group), TimeRange::new(mint, maxt)).await
     }
 
-    async fn previous_labels(
-        &self,
-        recent: &Recent,
-        group: &GroupEntry,
-        all: &Progress,
-    ) -> Result<Option<Labels>, Unreadable> {
-        let own_time = all.get(&self.external).map(|own| own.t);
-        let mut newer = Vec::from_iter(all.iter().filter(|(_, mark)| Some(mark.t) > own_time));
-        newer.sort_by_key(|(_, mark)| mark.t);
-        if let Some((labels, _)) = newer.iter().rfind(|(labels, _)| self.earlier.of_members.lock().contains(labels)) {
+    /// Reads the newest progress, but that of this ruler only up to a time in ms. Later samples are those of this process.
+    async fn progress(&self, own_until: i64) -> Result<Progress, Unreadable> {
+        let own = &self.history.external;
+        let mut all = self.progress_in(self.since, i64::MAX).await?;
+        if all.get(own).is_some_and(|mark| mark.t > own_until) {
+            all.remove(own);
+            all.extend(self.progress_in(self.since, own_until).await?.remove_entry(own));
+        }
+        Ok(all)
+    }
+
+    async fn previous_labels(&self, all: &Progress) -> Result<Option<Labels>, Unreadable> {
+        let History { external, earlier, .. } = self.history;
+        let own_time = all.get(external).map(|own| own.t);
+        let mut newer = Vec::from_iter(all.keys().filter(|labels| Some(all[*labels].t) > own_time));
+        newer.sort_by_key(|labels| all[*labels].t);
+        if let Some(labels) = newer.iter().rfind(|labels| earlier.of_members.lock().contains(labels)) {
             return Ok(Some((*labels).clone()));
         }
-        newer.retain(|(labels, mark)| {
-            mark.t < self.earlier.started + MAX_OVERLAP && self.earlier.may_have_had(&self.external, labels, all)
+        newer.retain(|labels| {
+            all[*labels].t < earlier.started + MAX_OVERLAP && earlier.may_have_had(external, labels, all)
         });
         // A ruler that has run beside this one is independent.
         if let Some(time) = own_time.filter(|_| !newer.is_empty()) {
-            let beside = progress(recent, group, TimeRange::new(time - 2 * group.schedule.interval, time)).await?;
-            newer.retain(|(labels, _)| !beside.contains_key(labels));
+            let beside = self.progress_in(time - 2 * self.group.schedule.interval, time).await?;
+            newer.retain(|labels| !beside.contains_key(labels) || earlier.of_folder.contains(labels));
         }
-        let replica_of =
-            |labels: &Labels| labels.only(|name| self.earlier.replica_labels.iter().any(|one| one == name));
-        let same_replica = newer.iter().rfind(|(labels, _)| replica_of(labels) == replica_of(&self.external));
-        let Some((labels, mark)) = same_replica.or(newer.last()) else { return Ok(None) };
-        if now() < group.schedule.next(mark.t) + OVERDUE_AFTER {
-            return Err(Unreadable::Loading(format!("waiting to see whether the ruler {labels} has stopped")));
-        }
-        Ok(Some((*labels).clone()))
+        let replica_of = |labels: &Labels| labels.only(|name| earlier.replica_labels.iter().any(|one| one == name));
+        let same_replica = newer.iter().rfind(|labels| replica_of(labels) == replica_of(external));
+        Ok(same_replica.or(newer.last()).copied().cloned())
     }
 
-    /// Returns a stale marker for each series of a group that has not ended.
-    async fn stale_markers(&self, recent: &Recent, group: &GroupEntry, since: i64) -> Result<Vec<Sample>, Unreadable> {
+    /// Returns a stale marker for each series of the group that the `previous` ruler has not ended.
+    async fn stale_markers(&self, previous: &History) -> Result<Vec<Sample>, Unreadable> {
+        let group = self.group;
         let recorded = names_of(group, METRIC_NAME, |rule| rule.alerting.is_none()).map(|names| vec![names]);
         let alerts = names_of(group, "alertname", |rule| rule.alerting.is_some());
         let of_alerts = ALERT_METRICS.map(|metric| Some(vec![Matcher::equal(METRIC_NAME, metric), alerts.clone()?]));
         let mut markers = Vec::new();
         for matchers in of_alerts.into_iter().chain([recorded]).flatten() {
-            for last in recent.latest(self.own(&matchers), TimeRange::new(since, i64::MAX)).await.map_err(loading)? {
-                let evaluated = last.t + group.query_offset;
-                // A sample at another time is from another group.
-                if !is_stale_nan(last.value) && group.schedule.latest(evaluated) == evaluated {
-                    markers.push(Sample::stale(last.labels, last.t + group.schedule.interval - 1));
-                }
+            let all = self.recent.latest(previous.own(&matchers), TimeRange::new(self.since, i64::MAX)).await;
+            let mut all = all.map_err(loading)?;
+            // Samples at other times are those of other groups, unless the times of this one have changed.
+            let is_on_time =
+                |last: &Sample| group.schedule.latest(last.t + group.query_offset) == last.t + group.query_offset;
+            let has_same_times = all.iter().any(is_on_time);
+            all.retain(|last| !is_stale_nan(last.value) && (is_on_time(last) || !has_same_times));
+            for last in all {
+                let next = group.schedule.next(last.t + 1 + group.query_offset) - group.query_offset;
+                markers.push(Sample::stale(last.labels, next - 1));
             }
         }
         Ok(markers)

@@ -1,0 +1,61 @@
+//! Keeps the progress of groups apart that have the same name in rulers with the same labels and journal.
+//!
+//! Both write the same series [`EVALUATED`](super::EVALUATED). A ruler that restarts would take the progress of the other one for its own, and
+//! skip the times that it has missed. Each group therefore also writes [`BY_RULES`], with a hash of the names of its rules. That series counts
+//! only if another one was written at the same time. Otherwise, the other hash is that of the same group after an edit.
+
+use super::{History, Unreadable};
+use crate::book::GroupEntry;
+use crate::results::recent::Recent;
+use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
+use farview_rules::Sample;
+use xxhash_rust::xxh64::xxh64;
+
+pub(super) const BY_RULES: &str = "farview_rule_set_evaluated_timestamp_seconds";
+
+fn hash(group: &GroupEntry) -> String {
+    let hashes = group.group.rules.iter().map(|rule| xxh64(rule.name.as_bytes(), 0));
+    format!("{:016x}", hashes.fold(0, u64::wrapping_add))
+}
+
+/// Returns the labels of [`BY_RULES`] for a group.
+pub(crate) fn rule_set_labels(group: &GroupEntry) -> Labels {
+    Labels::from_pairs([(METRIC_NAME, BY_RULES), ("rule", &hash(group)), ("rule_group", &group.id)])
+}
+
+impl History {
+    /// Returns the last sample of [`BY_RULES`] for the rules of a group, without their hash, and those for other rules.
+    pub(super) async fn rule_sets(
+        &self,
+        journal: Option<&Recent>,
+        group: &GroupEntry,
+        range: TimeRange,
+    ) -> Result<(Option<Sample>, Vec<Sample>), Unreadable> {
+        if self.recent.is_none() {
+            return Ok(Default::default());
+        }
+        let matchers = [Matcher::equal(METRIC_NAME, BY_RULES), Matcher::equal("rule_group", &group.id)];
+        let mut all = self.latest(journal, self.own(&matchers), range).await?;
+        all.retain(|mark| self.is_own_mark(mark));
+        let hash = hash(group);
+        let own = all.extract_if(.., |mark| mark.labels.get("rule") == Some(&hash)).max_by_key(|mark| mark.t);
+        Ok((own.map(|own| Sample { labels: own.labels.without(|name| name == "rule"), ..own }), all))
+    }
+
+    /// Returns the last progress of a group, if a group with the same name has gone on since.
+    pub(super) async fn progress_behind_namesake(
+        &self,
+        journal: Option<&Recent>,
+        group: &GroupEntry,
+        range: TimeRange,
+    ) -> Result<Option<Sample>, Unreadable> {
+        let (Some(own), mut others) = self.rule_sets(journal, group, range).await? else { return Ok(None) };
+        others.retain(|other| other.t > own.t);
+        if others.is_empty() {
+            return Ok(None);
+        }
+        let last_intervals = TimeRange::new(own.t - 2 * group.schedule.interval, own.t);
+        let (_, beside) = self.rule_sets(journal, group, last_intervals).await?;
+        Ok(others.iter().all(|other| beside.iter().any(|one| one.labels == other.labels)).then_some(own))
+    }
+}
