@@ -5,6 +5,7 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod history;
+pub(crate) mod old_series;
 pub(crate) mod output;
 pub(crate) mod probe;
 pub(crate) mod recent;

@@ -11,7 +11,7 @@ use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::notifier::late::AlertId;
 use crate::plan::{Plan, Unusable};
-use crate::results::history::OldSeries;
+use crate::results::old_series::OldSeries;
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
 use farview_model::{Labels, is_stale_nan};

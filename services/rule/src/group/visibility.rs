@@ -2,7 +2,7 @@
 //! fails, nobody waits: the readers then send the [kept](crate::status::kept) results along with their queries.
 
 use super::scope::Shared;
-use crate::results::history::OldSeries;
+use crate::results::old_series::OldSeries;
 use crate::results::output::Ticket;
 use crate::results::probe::{Probe, Sighting};
 use farview_rules::Sample;

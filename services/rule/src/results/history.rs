@@ -5,11 +5,12 @@ mod relabelled;
 mod replicas;
 
 pub(crate) use namesakes::rule_set_labels;
-pub(crate) use relabelled::{EarlierLabels, OldSeries};
+pub(crate) use relabelled::EarlierLabels;
 
 use crate::book::{GroupEntry, selector_text};
 use crate::client::missing_input::MissingInput;
 use crate::client::{Client, Failure, Query};
+use crate::results::old_series::OldSeries;
 use crate::results::recent::Recent;
 use crate::results::volume::Volume;
 use crate::status::Board;

@@ -5,7 +5,7 @@ mod remote_write;
 pub(crate) use remote_write::{RemoteWrite, RemoteWriteFile};
 
 use crate::metrics::Metrics;
-use crate::results::history::OldSeries;
+use crate::results::old_series::OldSeries;
 use farview_bootstrap::Process;
 use farview_facts::Problem;
 use farview_head::point::{put_histogram, put_sample};

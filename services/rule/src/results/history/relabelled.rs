@@ -12,9 +12,10 @@
 use super::{ALERT_METRICS, EVALUATED, History, Past, Unreadable, loading, names_of};
 use crate::book::GroupEntry;
 use crate::clock::now;
+use crate::results::old_series::OldSeries;
 use crate::results::recent::Recent;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange, is_stale_nan};
-use farview_rules::{Rule, Sample};
+use farview_rules::Sample;
 use farview_storeapi::RuleSet;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
@@ -97,36 +98,6 @@ async fn progress(recent: &Recent, group: Option<&GroupEntry>, range: TimeRange)
     marks.sort_by_key(|mark| mark.t);
     let ruler_of = |mark: &Sample| mark.labels.without(|name| [METRIC_NAME, "rule_group"].contains(&name));
     Ok(marks.into_iter().map(|mark| (ruler_of(&mark), mark)).collect())
-}
-
-/// The series that have the earlier labels of the ruler, and no stale markers yet.
-#[derive(Debug, Clone)]
-pub(crate) struct OldSeries {
-    pub(crate) external: Labels,
-    pub(crate) markers: Vec<Sample>,
-    /// The time until which another member may still write them, in ms.
-    written_until: i64,
-    /// Whether the group has a new name. It does not catch up then, so the old series last until its first results.
-    is_renamed: bool,
-}
-
-impl OldSeries {
-    /// Returns the series of one rule.
-    pub(crate) fn of_rule(&self, rule: &Rule) -> Self {
-        let label = if rule.alerting.is_some() { "alertname" } else { METRIC_NAME };
-        let markers = self.markers.iter().filter(|marker| marker.labels.get(label) == Some(&rule.name));
-        Self { external: self.external.clone(), markers: markers.cloned().collect(), ..*self }
-    }
-
-    /// Removes the markers that must be written together with the results for a time. Times are in ms.
-    pub(crate) fn take(&mut self, time: i64, interval: i64) -> Self {
-        let mut markers = Vec::from_iter(self.markers.extract_if(.., |marker| marker.t < time));
-        markers.iter_mut().filter(|_| self.is_renamed).for_each(|marker| marker.t = time - 1);
-        if time <= self.written_until {
-            self.markers.extend(markers.iter().map(|marker| Sample::stale(marker.labels.clone(), time + interval - 1)));
-        }
-        Self { external: self.external.clone(), markers, ..*self }
-    }
 }
 
 /// The search for the earlier labels of one group.
