@@ -36,8 +36,9 @@ export default (url) => ({
     await page.goto(`${url}/alerts`);
     await waitForText(page, /its Prometheus does not respond\. Check the sidecar/);
     await waitForText(page, /\d\+\s+firing[^]*Unknown: Cluster west missing since/, "[data-summary]");
-    await waitForText(page, MISSING, "header");
+    await waitForText(page, /Data missing/, "header");
     await page.getByRole("button", { name: /^Notifications/ }).click();
+    await waitForText(page, MISSING, "[data-notifications]");
     await waitForText(page, /Cluster west[^]*Check the sidecar at 127\.0\.12\.2/, "[data-notifications]");
   },
 

@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import { nameOf, sourcesOf, splitMessages, summary, verdictOf, withReplicas } from "./sources";
+import { badgeText, nameOf, sourcesOf, splitMessages, summary, toneOf, verdictOf, withReplicas } from "./sources";
 
 const missing = (labels: Record<string, string>, replicaAnswers: boolean, since = 0) => ({
   component: "sidecar",
@@ -13,18 +13,29 @@ const east = missing({ cluster: "east", replica: "b" }, true, 5);
 const west = missing({ cluster: "west", replica: "a" }, false, 7);
 const formatTime = (millis: number) => `t${millis}`;
 
-test("a result is complete if only a replica is down, and incomplete if a cluster is missing", () => {
+test("a result is not called complete if a replica is down or a cluster is missing", () => {
   const complete = verdictOf({ complete: true, warnings: ["PromQL warning: x"], infos: [] });
   expect([complete.state, summary(complete, formatTime)]).toEqual(["complete", "Complete"]);
   const replica = verdictOf({ complete: false, warnings: ["PromQL warning: x"], infos: ["b is down"] }, [east]);
   expect([replica.state, summary(replica, formatTime)]).toEqual([
     "replica",
-    "Complete. Cluster east, replica b is down since t5",
+    "Cluster east, replica b is down since t5. Another replica answers for it",
   ]);
   const both = verdictOf({ complete: false, warnings: ["west is missing"], infos: ["b is down"] }, [east, west]);
   expect([both.state, summary(both, formatTime)]).toEqual(["missing", "Cluster west missing since t7"]);
   expect(both.missing[0]).toBe(west);
   expect(verdictOf({ complete: false, warnings: [], infos: [] }).state, "incomplete without a message").toBe("missing");
+});
+
+test("replicas that are down are a warning, and the header counts them", () => {
+  const without = (...down: (typeof east)[]) => verdictOf({ complete: false, warnings: [], infos: ["x"] }, down);
+  const two = without(east, { ...west, replicaAnswers: true });
+  expect([badgeText(without(east)), toneOf(without(east))]).toEqual(["1 replica down", "warn"]);
+  expect(badgeText(without(east, { ...east, endpoint: "b:1" })), "two addresses").toBe("1 replica down");
+  expect(badgeText(two)).toBe("2 replicas down");
+  expect(summary(two, formatTime)).toBe("2 replicas are down. Other replicas answer for them");
+  expect(badgeText(without(east, west))).toBe("Data missing");
+  expect(summary(without(), formatTime), "an info without a source").toBe("Data may be missing");
 });
 
 test("notifications tell the state of all sources", () => {

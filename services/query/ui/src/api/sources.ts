@@ -84,18 +84,43 @@ export function nameOf(
   return replica ? `${name}, replica ${replica[1]}` : name;
 }
 
+/** Returns the sources that cause the state, and their distinct names. */
+function causesOf({ state, missing }: Verdict) {
+  const isDown = state === "replica";
+  const sources = missing.filter((one) => one.replicaAnswers === isDown);
+  return { sources, names: [...new Set(sources.map((one) => nameOf(one, isDown)))] };
+}
+
+/** Returns the verdict in so few words that it fits into the header, such as `1 replica down`. */
+export function badgeText(verdict: Verdict): string {
+  const { state } = verdict;
+  if (state === "complete") return "All sources up";
+  if (state === "none") return "No endpoints";
+  if (state === "unknown") return "State unknown";
+  if (state === "missing") return "Data missing";
+  const count = causesOf(verdict).names.length;
+  return count > 1 ? `${count} replicas down` : "1 replica down";
+}
+
+/** Returns the colour of a note about the verdict. A replica that is down may have data that the others lack. */
+export const toneOf = ({ state }: Verdict): "warn" | "info" =>
+  state === "missing" || state === "replica" ? "warn" : "info";
+
 /** Returns the verdict as one line, such as `Cluster west missing since 07:19`. */
-export function summary({ state, missing }: Verdict, formatTime: (millis: number) => string): string {
+export function summary(verdict: Verdict, formatTime: (millis: number) => string): string {
+  const { state } = verdict;
   if (state === "complete") return "Complete";
   if (state === "none") return "No endpoints";
   if (state === "unknown") return "Completeness unknown";
-  const isDown = state === "replica";
-  const sources = missing.filter((one) => one.replicaAnswers === isDown);
-  const names = [...new Set(sources.map((one) => nameOf(one, isDown)))];
+  const { sources, names } = causesOf(verdict);
   const since = sources.length ? ` since ${formatTime(Math.min(...sources.map((one) => one.since)))}` : "";
-  if (isDown) {
-    if (!names.length) return "Complete, one replica is down";
-    return names.length > 1 ? `Complete, ${names.length} replicas are down` : `Complete. ${names[0]} is down${since}`;
+  if (state === "replica") {
+    // An info that names no source can have other causes, such as a late sender.
+    if (!names.length) return "Data may be missing";
+    // The server does not tell which replica answers.
+    return names.length > 1
+      ? `${names.length} replicas are down. Other replicas answer for them`
+      : `${names[0]} is down${since}. Another replica answers for it`;
   }
   if (!names.length) return "Data missing";
   return names.length > 2 ? `${names.length} sources missing${since}` : `${names.join(" and ")} missing${since}`;

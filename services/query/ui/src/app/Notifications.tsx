@@ -1,4 +1,4 @@
-import { explain, summary, useSources } from "../api/sources";
+import { badgeText, explain, summary, useSources } from "../api/sources";
 import { Note } from "../common/controls";
 import { Icon } from "../common/icons";
 import { Link } from "../common/Link";
@@ -14,11 +14,10 @@ export function Notifications() {
   const problems = [...verdict.missing.map(explain), ...verdict.messages, ...notifications.map(({ text }) => text)];
   const state = notifications.length && verdict.state === "complete" ? "missing" : verdict.state;
   const text =
-    verdict.state !== "complete"
-      ? summary(verdict, (millis) => brief(millis, zone)).replace("Complete. ", "")
-      : notifications.length
-        ? `${notifications.length} notification${notifications.length > 1 ? "s" : ""}`
-        : "All sources up";
+    notifications.length && verdict.state === "complete"
+      ? `${notifications.length} notification${notifications.length > 1 ? "s" : ""}`
+      : badgeText(verdict);
+  const details = verdict.missing.length ? summary(verdict, (millis) => brief(millis, zone)) : undefined;
   return (
     <div role="status" class={classes.sources} data-state={state}>
       <Popover
@@ -28,12 +27,15 @@ export function Notifications() {
         content={
           <>
             <Icon name={state === "complete" ? "check" : state === "unknown" ? "help" : "warn"} size={14} />
-            <span class={classes.summary}>{text}</span>
+            <span class={classes.summary} title={details}>
+              {text}
+            </span>
           </>
         }
       >
         {(close) => (
           <div class={`stack ${classes.notifications}`} data-notifications>
+            {details && <b>{details}</b>}
             {problems.length ? (
               <ul>
                 {problems.map((problem) => (

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import { explain, lacksData, splitMessages, summary, useSources } from "../api/sources";
+import { explain, lacksData, splitMessages, summary, toneOf, useSources } from "../api/sources";
 import type { ApiState } from "../api/useApi";
 import { useSettings } from "../app/settings";
 import { Loading, Note } from "./controls";
@@ -59,7 +59,7 @@ export function MissingData({ messages }: { messages: string[] }) {
       </Note>
     );
   return (
-    <Note tone={verdict.state === "missing" ? "warn" : "info"}>
+    <Note tone={toneOf(verdict)}>
       <b>{summary(verdict, (millis) => brief(millis, zone))}</b>
       <MessageList sources texts={verdict.missing.map(explain)} />
       <details>

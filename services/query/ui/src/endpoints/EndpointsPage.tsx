@@ -1,4 +1,4 @@
-import { explain, summary, useSources } from "../api/sources";
+import { explain, summary, toneOf, useSources } from "../api/sources";
 import type { Endpoint, Endpoints } from "../api/types";
 import { useApi } from "../api/useApi";
 import { useParam } from "../app/location";
@@ -86,7 +86,7 @@ function Summary({ endpoints }: { endpoints: Endpoint[] }) {
   }
   return (
     <div data-sources={verdict.state}>
-      <Note tone={verdict.state === "missing" ? "warn" : "info"}>
+      <Note tone={toneOf(verdict)}>
         <b>{summary(verdict, (millis) => brief(millis, zone))}</b>. {count}
         <MessageList texts={[...verdict.missing.map(explain), ...verdict.messages]} />
       </Note>
