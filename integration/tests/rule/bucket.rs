@@ -87,6 +87,12 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
 
     server.heal();
     assert_each_second(&query.url(), "own:time", began).await;
+    // Each second has the alert of its period, and no other one.
+    let ticks = "count(ALERTS{alertname='Tick'}) * count(count_values('period', own:period) and on (period) ALERTS)";
+    let errors =
+        format!("max_over_time(abs(({ticks} or vector(0)) - 1)[{}ms:1s] @ {})", restarted - began, restarted / 1_000);
+    let is_zero = |answer: &Answer| answer.vector().first().is_some_and(|(_, value)| value == "0");
+    query.until(&errors, &[], "ALERTS for the time before the restart", is_zero).await.unwrap();
     arrival(&inbox, "FarviewRuleResultsNotStored", restarted, |alert| !alert.is_firing()).await;
     next_tick(&inbox).await;
     assert!(inbox.named("Old").iter().chain(&inbox.named("OldRecorded")).all(Received::is_firing));
@@ -451,4 +457,41 @@ async fn an_alert_does_not_end_while_the_query_in_its_label_lacks_data() {
     rulers[0].kill().await.unwrap();
     arrival(&inbox, "Owned", now(), |alert| is_owned(alert) && alert.annotations["missing_data"].is_string()).await;
     assert!(inbox.named("Owned").iter().filter(|alert| is_owned(alert)).all(Received::is_firing));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_count_once_for_their_readers_after_a_change_of_labels_without_the_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = empty_bucket(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let of_ruler = addresses();
+    let rules =
+        "groups: [{name: a, rules: [{record: clock, expr: vector(time())}, {record: total, expr: sum(clock)}]}]";
+    let mut args = rule_arguments(dir, rules, &inbox);
+    args.extend([
+        format!("--query={}", of_query.0),
+        format!("--data-dir={}/data", dir.display()),
+        format!("--objstore.config={}", server.yaml("bucket")),
+        "--label=ruler=\"global\"".to_owned(),
+    ]);
+    let mut ruler = start(dir, "rule", of_ruler, &args).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    let has_result = |answer: &Answer| !answer.vector().is_empty();
+    query
+        .until("total and on () farview_rule_evaluated_timestamp_seconds", &[], "the progress", has_result)
+        .await
+        .unwrap();
+
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    query.until("total", &[], "a warning about the bucket", |answer| !answer.is_complete()).await.unwrap();
+    ruler.kill().await.unwrap();
+    let restarted = now();
+    args.push("--label=region=\"eu\"".to_owned());
+    let _ruler = start(dir, "rule", of_ruler, &args).await;
+    query.until("total{region='eu'}", &[], "results from memory", has_result).await.unwrap();
+    server.heal();
+    query.until("total", &[], "the journal", Answer::is_complete).await.unwrap();
+    assert_each_second(&query.url(), "total{region='eu'}", restarted).await;
 }

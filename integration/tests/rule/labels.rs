@@ -135,3 +135,37 @@ async fn members_change_their_labels_when_the_last_old_one_stops() {
     };
     tokio::join!(run("only"), run("renamed"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_count_once_when_the_offset_grows_together_with_a_change_of_labels() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let write_rules = |offset: u32| {
+        let rules = RULES.replace("  rules:", &format!("  query_offset: {offset}s\n  rules:"));
+        let rules = rules.replace("record: clock,", &format!("record: clock, labels: {{version: '{offset}'}},"));
+        arguments(dir, "a", &rules, of_query.0, &inbox)
+    };
+    let mut ruler = start(dir, "rule", addresses(), &write_rules(0)).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    wait_for_results(&query, "clock").await;
+    let since = pending_since(&ruler).await;
+
+    write_rules(5);
+    ruler.signal("HUP").await.unwrap();
+    wait_for_results(&query, "clock{version='5'}").await;
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    write_rules(15);
+    ruler.restart().unwrap();
+    wait_for_results(&query, "clock{version='15'}").await;
+
+    let most =
+        query.until("max_over_time(count(clock)[10m:1s])", &[], "no warning", Answer::is_complete).await.unwrap();
+    assert_eq!(most.vector()[0].1, "1");
+    let holes = "max(max_over_time(clock[1h])) - min(min_over_time(clock[1h])) + 1 - sum(count_over_time(clock[1h]))";
+    let is_zero = |answer: &Answer| answer.vector().first().is_some_and(|(_, value)| value == "0");
+    query.until(holes, &[], "one result for each second", is_zero).await.unwrap();
+    assert_eq!(pending_since(&ruler).await, since);
+}

@@ -11,6 +11,7 @@
 mod catch_up;
 mod edits;
 mod inputs;
+mod offset;
 mod other_rulers;
 mod overlap;
 mod rebuild;
@@ -26,13 +27,14 @@ pub(crate) use scope::{Scope, Shared};
 
 use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::clock::{doubled, duration, now};
-use crate::results::history::{Unreadable, WITHOUT_PAST, progress_labels, rule_set_labels};
+use crate::results::history::{Past, Unreadable, WITHOUT_PAST, progress_labels, rule_set_labels};
 use catch_up::{CatchUpOutcome, MAX_STEPS};
 use farview_rules::Sample;
 use futures::future::join_all;
 use rule::{Pass, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
 /// The first and the longest delay between two passes, in ms.
@@ -61,11 +63,22 @@ pub(crate) struct GroupRun {
     steps: i64,
     /// Whether an evaluation has begun since the progress was written.
     is_iterating: bool,
+    /// The running read of the past. With a distant bucket, it can take longer than the time between two evaluations.
+    reading: JoinSet<Result<Past, Unreadable>>,
 }
 
 impl GroupRun {
     pub(crate) fn new(scope: Scope, rules: Vec<RuleRun>) -> Self {
-        Self { scope, rules, overruns: 0, is_hurried: false, starved: 0, steps: MAX_STEPS, is_iterating: false }
+        Self {
+            scope,
+            rules,
+            overruns: 0,
+            is_hurried: false,
+            starved: 0,
+            steps: MAX_STEPS,
+            is_iterating: false,
+            reading: JoinSet::new(),
+        }
     }
 
     /// Evaluates the group at each of its times. Does not return.
@@ -123,6 +136,7 @@ impl GroupRun {
 
     /// Waits a short time for the past of a group that is new to this member. New rules begin without it otherwise.
     async fn begin(&mut self) {
+        self.reading = JoinSet::new();
         let (began, interval, mut delay) = (now(), self.scope.group().schedule.interval, RETRY_DELAYS.0);
         while self.rules.iter().all(|rule| rule.cursor().is_none())
             && let Err(error) = self.restore().await
@@ -130,6 +144,8 @@ impl GroupRun {
             let patience = match error {
                 // No rule could be evaluated either.
                 Unreadable::Unavailable(_) => i64::MAX,
+                // It ends within an interval. Results under both labels would count twice.
+                Unreadable::Predecessor(_) => i64::MAX,
                 Unreadable::Loading(_) => MAX_LOAD_WAIT,
                 Unreadable::NoJournal(_) => {
                     self.resume_checkpoint();
@@ -156,7 +172,11 @@ impl GroupRun {
                 .for_each(|rule| rule.set_incomplete(vec![MissingInput::of(RESULTS, &text)], began, false));
             sleep(duration(delay)).await;
             // The announcement of a loaded journal waits for the groups.
-            let longest = if matches!(error, Unreadable::Loading(_)) { MAX_LOAD_DELAY } else { RETRY_DELAYS.1 };
+            let longest = if matches!(error, Unreadable::Loading(_) | Unreadable::Predecessor(_)) {
+                MAX_LOAD_DELAY
+            } else {
+                RETRY_DELAYS.1
+            };
             delay = doubled(delay, (interval / 3).clamp(RETRY_DELAYS.0, longest));
         }
         // The stored results are newer than the file if another member has had the group.
@@ -175,7 +195,7 @@ impl GroupRun {
 
     /// Continues the rules that are new to this member where any member has left them.
     async fn restore(&mut self) -> Result<(), Unreadable> {
-        let Self { scope, rules, .. } = self;
+        let Self { scope, rules, reading, .. } = self;
         let new: Vec<&mut RuleRun> =
             rules.iter_mut().filter_map(|rule| rule.awaits_past(scope).then_some(rule)).collect();
         if new.is_empty() {
@@ -183,7 +203,14 @@ impl GroupRun {
         }
         // Later samples are those of this member.
         let until = new.iter().filter_map(|rule| rule.first_time).min().map_or(now(), |first| first - 1);
-        let past = scope.shared.history.read(scope.group(), until).await?;
+        if reading.is_empty() {
+            let shared = Arc::clone(&scope.shared);
+            let board = Arc::clone(&scope.board);
+            let number = scope.number;
+            reading.spawn(async move { shared.history.read(&board.book.groups[number], until).await });
+        }
+        let read = reading.join_next().await.and_then(Result::ok);
+        let past = read.ok_or_else(|| Unreadable::Loading("the read was interrupted".to_owned()))??;
         new.into_iter().for_each(|rule| rule.resume(scope, &past));
         Ok(())
     }
@@ -216,6 +243,10 @@ impl GroupRun {
         let mut delay = if is_lasting { longest } else { RETRY_DELAYS.0 };
         let (mut seconds, mut samples) = (None, 0);
         loop {
+            if self.rules.iter().any(RuleRun::awaits_journal) {
+                // The rules that read results wait for this.
+                drop(timeout(duration(interval.min(MAX_PATIENCE) / 10), Box::pin(self.restore())).await);
+            }
             // The last pass needs some time too.
             let is_last = now() + delay + interval / 10 >= t.saturating_add(interval);
             let is_patient = !is_last && now() + delay - began <= (interval / 2).min(MAX_PATIENCE);
@@ -346,14 +377,15 @@ impl GroupRun {
             return;
         };
         // The progress in the journal must stay the newest one until it has been read. It tells since when results are missing.
-        let lacks_past = rules.iter().any(|rule| rule.lacked_journal && rule.new_since.is_some());
+        // After a change of `query_offset`, it tells which times have results.
+        let keeps_previous = rules.iter().any(|rule| rule.awaits_journal() || rule.repeats_times(scope));
         let mut marks = BTreeMap::new();
         // Rules with the same name share their marks.
-        for (labels, time) in rules.iter_mut().filter(|_| !lacks_past).flat_map(|rule| rule.marks(scope, latest)) {
+        for (labels, time) in rules.iter_mut().filter(|_| !keeps_previous).flat_map(|rule| rule.marks(scope, latest)) {
             let earliest: &mut Option<i64> = marks.entry(labels).or_default();
             *earliest = earliest.iter().copied().chain(time).min();
         }
-        if !lacks_past && scope.shared.history.recent.is_some() {
+        if !keeps_previous && scope.shared.history.recent.is_some() {
             marks.insert(rule_set_labels(scope.group()), Some(latest));
         }
         let now = now();
@@ -362,7 +394,7 @@ impl GroupRun {
             None => Sample::stale(labels, now),
         });
         let progress = Sample::float(
-            progress_labels(&scope.group().id, if lacks_past { WITHOUT_PAST } else { "" }),
+            progress_labels(&scope.group().id, if keeps_previous { WITHOUT_PAST } else { "" }),
             now,
             latest as f64 / 1_000.0,
         );

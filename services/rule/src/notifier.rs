@@ -331,6 +331,11 @@ impl Inner {
     fn tidy(&self, keys: &[String]) {
         let (mut queue, metrics) = (self.queue.lock(), &self.metrics.alerts);
         queue.set_readers(keys);
+        let repeated = queue.repeat_held(now());
+        if repeated > 0 {
+            metrics.pushed.inc_by(repeated);
+            self.pushed.send_replace(());
+        }
         let (removed, unsent) = queue.trim(now());
         metrics.popped.inc_by(removed);
         metrics.dropped.inc_by(unsent);

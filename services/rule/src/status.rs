@@ -68,6 +68,8 @@ pub(crate) struct Visible {
     pub(crate) is_unseen: bool,
     /// Whether it may yet get a gap for an outage that has begun before it was loaded.
     pub(crate) is_new: bool,
+    /// Whether it has not read its past from the journal yet. That may have gaps, or series with earlier labels.
+    pub(crate) awaits_journal: bool,
 }
 
 #[derive(Debug, Default)]

@@ -68,12 +68,7 @@ impl RulerInfo {
         }
         let (mut stored, slots) = (self.stored_names.lock(), journal.slots());
         stored.take_if(|(time, known, _)| time.elapsed() > NAMES_INTERVAL || *known != slots);
-        let (.., stored) = stored.get_or_insert_with(|| {
-            let series = journal.head().streams().into_iter().map(|stream| stream.select(&[], TimeRange::ALL, slots));
-            let series: Vec<_> = series.collect();
-            let names: BTreeSet<&str> = series.iter().flat_map(|all| all.iter()).map(|one| one.metric_name()).collect();
-            (Instant::now(), slots, names.into_iter().map(str::to_owned).collect())
-        });
+        let (.., stored) = stored.get_or_insert_with(|| (Instant::now(), slots, journal.metric_names(slots)));
         let mut names = written_names(board);
         names.extend(stored.iter().map(String::as_str));
         names.extend(inherited.into_iter().flatten().map(String::as_str));

@@ -179,6 +179,7 @@ impl RuleRun {
         // An alert that began only when its data returned may end before Alertmanager has notified anybody.
         let was_brief = |known: &Alert| {
             let fired_at = known.fired_at.unwrap_or(time);
+            let fired_at = if self.unsent.contains(fired_at) { self.unsent.maxt } else { fired_at };
             let duration = known.resolved_at.unwrap_or_else(now) - fired_at;
             fired_at - time > GROUP_WAIT && duration < scope.shared.notifier.hold_time(fired_at - time, period)
         };
@@ -272,8 +273,15 @@ impl RuleRun {
                 self.send_late(scope, state.notifications(&cx), time, &gap, &affected);
                 let unseen = gap.unseen();
                 samples.retain(|Sample { labels, .. }| {
-                    unseen.affects(labels) && !affected.affects(labels) && self.is_late_alert(labels, time)
+                    let is_late = || unseen.affects(labels) && self.is_late_alert(labels, time);
+                    !affected.affects(labels) && (self.unwritten.contains(time) || is_late())
                 });
+                if time == self.unwritten.maxt {
+                    // The first evaluation of this process did not know these series, so it has ended none of them.
+                    let end = schedule.next(time) - scope.group().query_offset - 1;
+                    let series = state.series().iter().filter(|labels| !affected.affects(labels));
+                    samples.extend(series.map(|labels| Sample::stale(labels.clone(), end)));
+                }
             }
             samples
                 .retain(|sample| gap.affected.affects(&sample.labels) && (time <= until || is_stale_nan(sample.value)));

@@ -82,6 +82,8 @@ impl RuleRun {
         }
         self.status.lock().cursor = old.cursor();
         self.new_since = None;
+        self.query_offset = old.query_offset;
+        self.stored_until = old.stored_until;
         if is_alike {
             self.state.adopt(old.state.alerts().filter(|alert| old.affected.affects(&alert.labels)));
             self.outdated = old.outdated();

@@ -168,6 +168,9 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
                 lacks.push(MissingInput::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
             }
         }
+        if input.status.visible.awaits_journal && scope.shared.history.journal_error().is_none() {
+            lacks.push(MissingInput::of(RESULTS, format!("the earlier results of the rule {name} are being read")));
+        }
         if input.is_behind() {
             let cause = match &input.status.health {
                 Health::Incomplete(cause) if input.status.cursor < Some(input.needed) => cause.lacks.first(),

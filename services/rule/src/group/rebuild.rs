@@ -15,6 +15,7 @@ use crate::client::missing_input::{MISSED, MissingInput};
 use crate::client::{Failure, Query};
 use crate::clock::now;
 use crate::status::gaps::Gap;
+use farview_model::TimeRange;
 use farview_rules::{AffectedResults, RuleState, Unknown};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -114,7 +115,12 @@ impl RuleRun {
         }
         if is_alerting {
             let outage = rebuild.outages.iter().filter_map(|lack| lack.complete_until).min();
-            self.hold_unsent(scope, &rebuild.state, last, |alert| outage.is_some_and(|since| alert.starts_at > since));
+            self.unsent = outage.map_or(TimeRange::EMPTY, |since| TimeRange::new(since + 1, now()));
+            // An alert from incomplete data may be false. It is held only if the filled gap confirms it.
+            let affected = self.affected_by(scope, &rebuild.outages);
+            self.hold_unsent(scope, &rebuild.state, last, |alert| {
+                self.unsent.contains(alert.starts_at) && !affected.affects(&alert.labels)
+            });
             self.state.continue_from(rebuild.state, schedule.next(last), Unknown::Keep);
             self.publish_restored(scope);
         }

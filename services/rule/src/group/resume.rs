@@ -8,7 +8,7 @@ use crate::clock::now;
 use crate::results::history::{Past, gap_labels, hold_labels, progress_labels, rule_of};
 use crate::status::Health;
 use crate::status::gaps::Gap;
-use farview_model::Labels;
+use farview_model::{Labels, TimeRange};
 use farview_rules::{AffectedResults, Rule, RuleState, Saved, Unknown};
 use std::sync::Arc;
 
@@ -27,10 +27,16 @@ impl RuleRun {
         self.new_since.is_some()
     }
 
+    /// Returns whether it has begun without the journal, and has not read its past yet.
+    pub(super) fn awaits_journal(&self) -> bool {
+        self.lacked_journal && self.new_since.is_some()
+    }
+
     /// Lets a rule without a past begin with the first time after its arrival.
     pub(super) fn begin(&mut self, scope: &Scope) {
         let cursor = scope.group().schedule.latest(self.new_since.unwrap_or_else(now));
         self.status.lock().cursor.get_or_insert(cursor);
+        self.follow_offset(scope);
         self.publish();
     }
 
@@ -44,6 +50,7 @@ impl RuleRun {
         let affected = self.resume_gaps(scope, past, cursor);
         self.is_new &= affected.is_empty();
         let next = if let Some(first) = self.first_time {
+            self.unwritten = TimeRange::new(schedule.next(cursor), schedule.previous(first));
             self.add_gap(
                 scope,
                 Gap::new(schedule.next(cursor), schedule.previous(first), AffectedResults::total(MISSED)),
@@ -51,6 +58,7 @@ impl RuleRun {
             first
         } else {
             self.status.lock().cursor = Some(cursor);
+            self.query_offset = past.query_offset;
             let has_skipped =
                 self.skip(scope, schedule.latest(now()) - scope.shared.catch_up.min(MAX_IN_ORDER) - 1, false);
             (self.is_taken_over, self.affected_by_query, self.affected) =
@@ -63,10 +71,15 @@ impl RuleRun {
             self.held.insert(*id);
         }
         self.old_series = past.old_series.as_ref().map(|old| Box::new(old.of_rule(&rule)));
+        if let Some(first) = self.first_time {
+            // The new series exist already, so the old ones have to end at once.
+            self.queue(scope, first, Vec::new(), true);
+        }
         self.resume_alerts(scope, &past.alerts, next);
         if self.first_time.is_none() && self.entry(scope).is_sole_recorder {
             self.resume_series(past);
         }
+        self.follow_offset(scope);
     }
 
     /// Takes over the alerts of another process. `next` is the first evaluation time of this one.
@@ -82,7 +95,9 @@ impl RuleRun {
             if let Some(first) = self.gaps.iter().next().map(|gap| gap.first) {
                 let mut earlier = RuleState::new(Arc::clone(&rule));
                 restore(&mut earlier, first);
-                self.replay = Some(Box::new((scope.group().schedule.previous(first), earlier.rewound(first))));
+                let mut state = earlier.rewound(first);
+                state.add_series(earlier.series().iter().cloned());
+                self.replay = Some(Box::new((scope.group().schedule.previous(first), state)));
             }
             if self.first_time.is_some() {
                 let mut earlier = RuleState::new(Arc::clone(&rule));

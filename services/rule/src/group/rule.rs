@@ -14,7 +14,7 @@ use crate::plan::{Plan, Unusable};
 use crate::results::old_series::OldSeries;
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
-use farview_model::{Labels, is_stale_nan};
+use farview_model::{Labels, TimeRange, is_stale_nan};
 use farview_rules::{AffectedResults, EvalError, Output, Rule, RuleState, Sample, Strategy};
 use parking_lot::Mutex;
 use std::cell::OnceCell;
@@ -95,6 +95,14 @@ pub(crate) struct RuleRun {
     pub(super) replaced: Option<Arc<Rule>>,
     pub(super) outdated: Option<Box<Outdated>>,
     pub(super) old_series: Option<Box<OldSeries>>,
+    /// The offset to which the cursor and the gaps refer, in ms.
+    pub(super) query_offset: Option<i64>,
+    /// The time of the last result with a smaller [offset](super::offset), in ms.
+    pub(super) stored_until: Option<i64>,
+    /// The evaluation times between the stored progress and the start of this process. They have no samples of `ALERTS`.
+    pub(super) unwritten: TimeRange,
+    /// The times from the start of an outage to the end of the rebuild. Alerts that began then were first sent at the end.
+    pub(super) unsent: TimeRange,
     /// See [`Visible::is_new`].
     pub(super) is_new: bool,
     /// Whether it has begun without its past.
@@ -133,6 +141,10 @@ impl RuleRun {
             replaced: None,
             outdated: None,
             old_series: None,
+            query_offset: None,
+            stored_until: None,
+            unwritten: TimeRange::EMPTY,
+            unsent: TimeRange::EMPTY,
             is_new: true,
             is_rebuilt: false,
             lacked_journal: false,
@@ -460,6 +472,7 @@ impl RuleRun {
         self.held.extend(shared.notifier.push(notifications, &entry.rule.query, period));
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));
+        self.remove_repeated(&mut samples);
         if entry.rule.alerting.is_none() && !affected.is_empty() {
             self.keep_provisional(scope, t, provisional, affected);
         }
@@ -501,6 +514,12 @@ impl RuleRun {
         }
         status.kept.trim(oldest, is_behind, if entry.is_read { 1 } else { scope.board.book.rules.len() });
         drop(status);
+        self.queue(scope, t, samples, is_past);
+    }
+
+    /// Passes the samples of the time `t` to the destination, with the stale markers of the old series that they replace.
+    pub(super) fn queue(&mut self, scope: &Scope, t: i64, samples: Vec<Sample>, is_past: bool) {
+        let entry = self.entry(scope);
         let group = scope.group();
         let ended = self.old_series.as_mut().map(|old| old.take(t - group.query_offset, group.schedule.interval));
         self.old_series.take_if(|old| old.markers.is_empty());
@@ -524,14 +543,22 @@ impl RuleRun {
         if !self.visibility.is_pending() {
             let (mut status, gaps, is_unseen) = (self.status.lock(), self.gaps.clone(), self.visibility.is_unseen());
             let until = status.cursor.unwrap_or(0);
-            status.visible = Visible { until, gaps, is_slow: self.is_slow, is_unseen, is_new: self.is_new };
+            status.visible = Visible {
+                until,
+                gaps,
+                is_slow: self.is_slow,
+                is_unseen,
+                is_new: self.is_new,
+                awaits_journal: self.awaits_journal(),
+            };
         }
     }
 
     /// Returns the age up to which gaps are filled, in ms.
     fn memory(&self, scope: &Scope) -> i64 {
         let (catch_up, interval) = (scope.shared.catch_up, scope.group().schedule.interval);
-        let alerting = self.state.rule().alerting.as_ref();
+        let lacks_samples = self.gaps.iter().any(|gap| gap.first <= self.unwritten.maxt);
+        let alerting = self.state.rule().alerting.as_ref().filter(|_| !lacks_samples);
         alerting.map_or(catch_up, |alerting| catch_up.min(alert_memory(&self.gaps, alerting.hold, interval)))
     }
 

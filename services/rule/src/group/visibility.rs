@@ -34,6 +34,8 @@ struct Pending {
     queued: Instant,
     /// Whether a rule reads the results at once. Otherwise it does so an interval later.
     is_urgent: bool,
+    /// Whether they end series with earlier labels. The kept results cannot hide these.
+    ends_old_series: bool,
 }
 
 impl Visibility {
@@ -58,9 +60,14 @@ impl Visibility {
         // The members of a journal tell when they have the samples. A probe would reach only one of the two owners of each series.
         let needs_probe = !is_trusted || is_urgent && shared.history.recent.is_none();
         let probe = needs_probe.then(|| Probe::of(&samples, &shared.output)).flatten();
+        let ends_old_series = ended.as_ref().is_some_and(|old| !old.markers.is_empty())
+            || self.pending.as_ref().is_some_and(|before| before.ends_old_series);
+        // During an outage, each evaluation would wait for the same markers again.
+        let waiting = self.pending.as_ref().filter(|before| before.ends_old_series);
+        let queued = waiting.map_or_else(Instant::now, |before| before.queued);
         if let Some(ticket) = shared.output.replace(samples, ended, is_past) {
             let is_urgent = is_urgent || self.pending.as_ref().is_some_and(|before| before.is_urgent);
-            self.pending = Some(Box::new(Pending { ticket, probe, queued: Instant::now(), is_urgent }));
+            self.pending = Some(Box::new(Pending { ticket, probe, queued, is_urgent, ends_old_series }));
         }
     }
 
@@ -68,7 +75,7 @@ impl Visibility {
     pub(super) async fn wait(&mut self, shared: &Shared) {
         let Some(pending) = self.pending.as_deref() else { return };
         let (deadline, probe) = (pending.queued + MAX_WAIT, pending.probe.clone());
-        let is_behind = || shared.output.is_behind();
+        let is_behind = || shared.output.is_behind() && !pending.ends_old_series;
         if !is_behind() && timeout_at(deadline, shared.output.stored(pending.ticket)).await.is_err() && !is_behind() {
             return;
         }

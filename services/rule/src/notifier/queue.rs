@@ -1,6 +1,6 @@
 //! The alerts that some Alertmanager has not received yet. Each Alertmanager reads them in order, at its own speed.
 
-use super::late::USUAL_LATENESS;
+use super::late::{GROUP_WAIT, USUAL_LATENESS};
 use farview_model::Labels;
 use farview_model::time::rfc3339;
 use std::collections::{BTreeMap, HashMap};
@@ -12,7 +12,7 @@ pub(super) type Key = (Labels, i64, bool);
 /// Size from which a request takes no more messages, in bytes. At 100 kB/s, it is sent well within the default timeout of 10 s.
 const FULL_BYTES: usize = 256 << 10;
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Message {
     pub(super) key: Key,
     /// A JSON object without `endsAt`.
@@ -26,12 +26,17 @@ pub(super) struct Message {
 }
 
 impl Message {
-    /// Returns the alert as JSON. `first_delivery` is the current time if no Alertmanager has it yet, in ms. A hold begins only then.
-    pub(super) fn text(&self, first_delivery: Option<i64>) -> String {
+    /// Returns the end of the alert. `first_delivery` is the current time if no Alertmanager has it yet, in ms. A hold begins only then.
+    fn end(&self, first_delivery: Option<i64>) -> i64 {
         let waited = first_delivery.zip(self.held_since).map(|(now, queued)| now.saturating_sub(queued));
         let waited = waited.filter(|waited| *waited > USUAL_LATENESS).unwrap_or(0);
+        self.ends_at.saturating_add(waited)
+    }
+
+    /// Returns the alert as JSON, with its [end](Self::end).
+    pub(super) fn text(&self, first_delivery: Option<i64>) -> String {
         let fields = self.json.strip_suffix('}').unwrap_or_default();
-        format!(r#"{fields},"endsAt":"{}"}}"#, rfc3339(self.ends_at.saturating_add(waited)))
+        format!(r#"{fields},"endsAt":"{}"}}"#, rfc3339(self.end(first_delivery)))
     }
 }
 
@@ -44,6 +49,8 @@ pub(super) struct Queue {
     readers: HashMap<String, u64>,
     /// The number of the first message that no Alertmanager has received.
     unsent: u64,
+    /// The last message of each alert that is held, and the last time at which no Alertmanager had it, in ms.
+    held: HashMap<Labels, (Arc<Message>, i64)>,
 }
 
 impl Queue {
@@ -56,8 +63,37 @@ impl Queue {
         if let Some(older) = self.numbers.insert(message.key.clone(), self.next) {
             self.messages.remove(&older);
         }
-        self.messages.insert(self.next, Arc::new(message));
+        let message = Arc::new(message);
+        match message.held_since {
+            Some(since) => self.held.insert(message.key.0.clone(), (Arc::clone(&message), since)),
+            None => self.held.remove(&message.key.0),
+        };
+        self.messages.insert(self.next, message);
         self.next += 1;
+    }
+
+    /// Queues the held alerts again that are due, and returns their number. No rule repeats them, and an Alertmanager forgets its alerts
+    /// when it restarts.
+    pub(super) fn repeat_held(&mut self, now: i64) -> u64 {
+        for (message, waited_until) in self.held.values_mut() {
+            if self.numbers.get(&message.key).is_some_and(|number| *number >= self.unsent) {
+                *waited_until = now;
+            }
+        }
+        let due = self.held.extract_if(|_, (_, waited_until)| now - *waited_until >= GROUP_WAIT);
+        let repeat = |(_, (message, waited_until)): (Labels, (Arc<Message>, i64))| {
+            let ends_at = message.end(Some(waited_until));
+            (ends_at > now + USUAL_LATENESS).then(|| Message {
+                ends_at,
+                held_since: Some(now),
+                ..Message::clone(&message)
+            })
+        };
+        let mut repeated = Vec::from_iter(due.filter_map(repeat));
+        repeated.retain(|message| message.expires > now);
+        let count = repeated.len() as u64;
+        repeated.into_iter().for_each(|message| self.push(message));
+        count
     }
 
     /// Removes the oldest message. Returns whether no Alertmanager has received it.
@@ -164,6 +200,32 @@ mod tests {
         assert_eq!((queue.trim(20), queue.is_sent()), ((1, 1), false));
         queue.set_readers(&["late".to_owned()]);
         assert_eq!(send(&mut queue, "late", 20), ["b+"]);
+    }
+
+    #[test]
+    fn a_held_alert_is_repeated_until_its_end_or_a_newer_message() {
+        let seconds_sent = |first_delivery: i64, replaced_at: i64| {
+            let mut queue = Queue::default();
+            queue.set_readers(&["only".to_owned()]);
+            let key = (Labels::from_pairs([("alertname", "a")]), 0, true);
+            queue.push(Message {
+                key,
+                json: "held".to_owned(),
+                ends_at: 120_000,
+                held_since: Some(0),
+                expires: i64::MAX,
+            });
+            Vec::from_iter((0..600).filter(|second| {
+                if *second == replaced_at {
+                    push(&mut queue, "a", false, i64::MAX);
+                }
+                queue.repeat_held(second * 1_000);
+                *second >= first_delivery && send(&mut queue, "only", second * 1_000) == ["held"]
+            }))
+        };
+        assert_eq!(seconds_sent(0, -1), [0, 30, 60, 90]);
+        assert_eq!(seconds_sent(200, -1), [200, 230, 260, 290]);
+        assert_eq!(seconds_sent(0, 40), [0, 30]);
     }
 
     #[test]

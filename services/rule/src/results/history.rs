@@ -24,7 +24,8 @@ use std::sync::{Arc, OnceLock};
 /// The series whose value is the last evaluation time of a group in seconds. Rules that are behind their group, or have gaps, have further ones with
 /// the label `rule`.
 pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
-/// The label `rule` of [`EVALUATED`] for the progress of a group that has not read its past from the journal yet. Nobody continues there.
+/// The label `rule` of [`EVALUATED`] for the progress of a group that has not read its past from the journal yet, or waits
+/// after a change of its `query_offset`. Nobody continues there.
 pub(crate) const WITHOUT_PAST: &str = "(without the journal)";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
@@ -104,7 +105,9 @@ pub(crate) struct History {
 pub(crate) struct Past {
     /// The last evaluation time, if it is known.
     pub(crate) evaluated: Option<i64>,
-    /// The same for the rules that were behind, by name.
+    /// The offset of that evaluation, if it is known.
+    pub(crate) query_offset: Option<i64>,
+    /// The last evaluation times of the rules that were behind, by name.
     pub(crate) behind: HashMap<String, i64>,
     /// The rules with gaps, each with the results that it lacks and the last time before that.
     pub(crate) gaps: Vec<(String, Pattern, i64)>,
@@ -133,6 +136,8 @@ pub(crate) enum Unreadable {
     Unavailable(String),
     /// The members do not have the whole journal in memory.
     Loading(String),
+    /// A ruler with other labels may still evaluate the group.
+    Predecessor(String),
     /// This member has not been able to open the journal since its start.
     NoJournal(String),
     /// A source that may have it is missing, or the query is refused.
@@ -141,7 +146,11 @@ pub(crate) enum Unreadable {
 
 impl std::fmt::Display for Unreadable {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (Self::Unavailable(text) | Self::Loading(text) | Self::NoJournal(text) | Self::Incomplete(text)) = self;
+        let (Self::Unavailable(text)
+        | Self::Loading(text)
+        | Self::Predecessor(text)
+        | Self::NoJournal(text)
+        | Self::Incomplete(text)) = self;
         f.write_str(text)
     }
 }
@@ -197,7 +206,6 @@ impl History {
 
     async fn read_from(&self, group: &GroupEntry, until: i64, may_query: bool) -> Result<Past, Unreadable> {
         let interval = group.schedule.interval;
-        let offset = group.query_offset;
         let progress = progress_matchers(group);
         let range = TimeRange::new(until.saturating_sub(self.max_age).saturating_sub(interval), until);
         // The journal does not depend on what a query service has discovered. Queries add what is older, or was written by Thanos.
@@ -208,9 +216,10 @@ impl History {
             marks = self.latest(None, self.own(&progress), range).await?;
             marks.retain(|mark| self.is_own_mark(mark));
         }
-        if !marks.is_empty()
-            && let Some(own) = Box::pin(self.progress_behind_namesake(journal, group, range)).await?
-        {
+        let sets = if marks.is_empty() { Default::default() } else { self.rule_sets(journal, group, range).await? };
+        let mut last_set = sets.1.iter().chain(&sets.0).max_by_key(|set| set.t).cloned();
+        if let Some(own) = Box::pin(self.progress_behind_namesake(journal, group, sets)).await? {
+            last_set = Some(own.clone());
             marks = self.latest(journal, self.own(&progress), TimeRange::new(range.mint, own.t)).await?;
             marks.retain(|mark| self.is_own_mark(mark) && mark.labels.get("rule").is_some());
             marks.push(own);
@@ -219,6 +228,8 @@ impl History {
         let newest = marks.iter().map(|mark| mark.t).max().unwrap_or(0);
         marks.retain(|mark| newest - mark.t <= interval.saturating_mul(2).max(MAX_MARK_DELAY));
         let mut past = self.past_of(marks, until);
+        past.query_offset = last_set.filter(|set| newest - set.t <= interval).map(|set| namesakes::query_offset(&set));
+        let offset = past.query_offset.unwrap_or(group.query_offset);
         past.series = self.recorded_series(group, &past).await;
         let Some(names) = names_of(group, "alertname", |rule| rule.alerting.is_some()) else { return Ok(past) };
         let newest = past.evaluated.unwrap_or(until) - offset;
@@ -226,6 +237,11 @@ impl History {
         let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
         let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
         past.alerts = self.alerts(journal, &names, range).await?;
+        // The alerts are restored with the present offset.
+        let Saved { states, foreign_states, values, fired, kept, .. } = &mut past.alerts;
+        for sample in [states, foreign_states, values, fired, kept].into_iter().flatten() {
+            sample.t += offset - group.query_offset;
+        }
         if let Some(volume) = self.volume.as_ref().filter(|_| past.evaluated.is_none()) {
             let states = volume.latest(vec![Matcher::equal(METRIC_NAME, ALERTS_FOR_STATE), names], range).await;
             let states =
@@ -242,7 +258,7 @@ impl History {
         let times: BTreeSet<i64> = past.gaps.iter().map(|(.., before)| *before).collect();
         let mut series = Vec::new();
         for time in times.into_iter().take(MAX_GAP_READS).chain(past.evaluated) {
-            let time = time - group.query_offset;
+            let time = time - past.query_offset.unwrap_or(group.query_offset);
             let journal = Some(recent).filter(|recent| time > recent.journal.complete_from());
             let range = TimeRange::new(time - group.schedule.interval, time);
             let samples = self.latest(journal, self.own(std::slice::from_ref(&names)), range).await;
@@ -324,7 +340,10 @@ impl History {
     /// Returns false for the progress of another ruler that has the labels of this one, and more. An endpoint of remote write may add any labels.
     fn is_own_mark(&self, mark: &Sample) -> bool {
         let is_expected = |name: &str| {
-            [METRIC_NAME, "rule", "rule_group", ALERT_LABEL].iter().chain(&GAP_LABELS).any(|label| *label == name)
+            [METRIC_NAME, "rule", "rule_group", ALERT_LABEL, namesakes::OFFSET_LABEL]
+                .iter()
+                .chain(&GAP_LABELS)
+                .any(|label| *label == name)
                 || self.external.get(name).is_some()
                 || self.earlier.replica_labels.iter().any(|label| label == name)
         };

@@ -264,8 +264,12 @@ impl Queue {
         waiting.bytes += size(&entry.samples);
         waiting.results.push_back(entry);
         while waiting.bytes > self.max_bytes
-            && let Some(Entry { samples: oldest, .. }) = waiting.results.pop_front()
+            && let Some(Entry { samples: oldest, ended, .. }) = waiting.results.pop_front()
         {
+            // Dropped results are evaluated again, but these markers are not.
+            if let Some(next) = waiting.results.front_mut() {
+                next.ended.extend(ended);
+            }
             waiting.bytes -= size(&oldest);
             waiting.lose(&oldest);
             self.dropped.inc_by(oldest.len() as u64);

@@ -122,6 +122,14 @@ impl Gaps {
         .collect()
     }
 
+    /// Changes all times by a function that keeps their order.
+    pub(crate) fn move_times(&mut self, moved: impl Fn(i64) -> i64) {
+        for gap in &mut self.0 {
+            gap.first = moved(gap.first);
+            gap.last = moved(gap.last);
+        }
+    }
+
     /// Lets all gaps be tried again at once.
     pub(crate) fn wake(&mut self) {
         self.0.iter_mut().for_each(|gap| gap.retry = (0, 0));

@@ -166,13 +166,17 @@ impl RuleState {
     pub fn rewound(&self, first: i64) -> Self {
         let mut earlier = Self::new(Arc::clone(&self.rule));
         earlier.unstored.clone_from(&self.unstored);
-        for mut alert in self.alerts().filter(|alert| alert.active_at < first).cloned() {
+        let own = self.alerts().map(|alert| (alert, false));
+        let all = own.chain(self.candidates.values().map(|alert| (alert, true)));
+        for (alert, is_candidate) in all.filter(|(alert, _)| alert.active_at < first) {
+            let mut alert = alert.clone();
             if alert.fired_at >= Some(first) {
                 alert.state = AlertState::Pending;
                 alert.fired_at = None;
             }
             alert.keep_firing_since.take_if(|since| *since >= first);
-            earlier.alerts.insert(alert.labels.clone(), alert);
+            let alerts = if is_candidate { &mut earlier.candidates } else { &mut earlier.alerts };
+            alerts.insert(alert.labels.clone(), alert);
         }
         earlier
     }

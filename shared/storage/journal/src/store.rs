@@ -104,6 +104,20 @@ impl Journal {
         self.catalog.state().cuts.values().filter_map(dropped_until).fold(window_of(dropped_before), i64::max)
     }
 
+    /// Returns the windows with samples that are not in blocks yet. The range is empty if there are none.
+    pub fn unflushed(&self) -> TimeRange {
+        let state = self.catalog.state();
+        state.cuts.values().filter(|cut| cut.done.is_none()).map(Cut::range).fold(TimeRange::EMPTY, TimeRange::union)
+    }
+
+    /// Returns the names of the metrics in some slots. It reads all their series.
+    pub fn metric_names(&self, slots: Slots) -> BTreeSet<String> {
+        let series =
+            Vec::from_iter(self.head.streams().into_iter().map(|stream| stream.select(&[], TimeRange::ALL, slots)));
+        let names: BTreeSet<&str> = series.iter().flat_map(|all| all.iter()).map(|one| one.metric_name()).collect();
+        names.into_iter().map(str::to_owned).collect()
+    }
+
     /// Returns the times whose samples have left the memory, if there are any.
     pub fn dropped(&self) -> Option<TimeRange> {
         let state = self.catalog.state();

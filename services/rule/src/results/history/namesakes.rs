@@ -12,6 +12,13 @@ use farview_rules::Sample;
 use xxhash_rust::xxh64::xxh64;
 
 pub(super) const BY_RULES: &str = "farview_rule_set_evaluated_timestamp_seconds";
+/// The label of [`BY_RULES`] with the `query_offset` of the group in ms.
+pub(super) const OFFSET_LABEL: &str = "query_offset_ms";
+
+/// Returns the offset in a sample of [`BY_RULES`].
+pub(super) fn query_offset(set: &Sample) -> i64 {
+    set.labels.get(OFFSET_LABEL).and_then(|text| text.parse().ok()).unwrap_or(0)
+}
 
 fn hash(group: &GroupEntry) -> String {
     let hashes = group.group.rules.iter().map(|rule| xxh64(rule.name.as_bytes(), 0));
@@ -20,7 +27,12 @@ fn hash(group: &GroupEntry) -> String {
 
 /// Returns the labels of [`BY_RULES`] for a group.
 pub(crate) fn rule_set_labels(group: &GroupEntry) -> Labels {
-    Labels::from_pairs([(METRIC_NAME, BY_RULES), ("rule", &hash(group)), ("rule_group", &group.id)])
+    Labels::from_pairs([
+        (METRIC_NAME, BY_RULES),
+        (OFFSET_LABEL, &group.query_offset.to_string()),
+        ("rule", &hash(group)),
+        ("rule_group", &group.id),
+    ])
 }
 
 impl History {
@@ -47,9 +59,9 @@ impl History {
         &self,
         journal: Option<&Recent>,
         group: &GroupEntry,
-        range: TimeRange,
+        sets: (Option<Sample>, Vec<Sample>),
     ) -> Result<Option<Sample>, Unreadable> {
-        let (Some(own), mut others) = self.rule_sets(journal, group, range).await? else { return Ok(None) };
+        let (Some(own), mut others) = sets else { return Ok(None) };
         others.retain(|other| other.t > own.t);
         if others.is_empty() {
             return Ok(None);

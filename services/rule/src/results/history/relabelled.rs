@@ -128,23 +128,28 @@ impl History {
         }
         let Some(external) = search.previous_labels(&all).await? else { return Ok(None) };
         let previous = self.with_labels(external.clone(), self.ignored.clone());
-        let mut markers = search.stale_markers(&previous).await?;
-        // The matchers also find the series of rulers with further labels.
-        for other in all.keys().chain([&self.external]).filter(|other| !external.includes(other)) {
-            markers.retain(|marker| !marker.labels.includes(other));
-        }
-        if search.is_renamed && markers.is_empty() {
+        let find_markers = async || {
+            let mut markers = search.stale_markers(&previous).await?;
+            // The matchers also find the series of rulers with further labels.
+            for other in all.keys().chain([&self.external]).filter(|other| !external.includes(other)) {
+                markers.retain(|marker| !marker.labels.includes(other));
+            }
+            Ok::<_, Unreadable>(markers)
+        };
+        if search.is_renamed && find_markers().await?.is_empty() {
             return Ok(None);
         }
         let is_member = self.earlier.of_members.lock().contains(&external);
         let last = all[&external].t;
         let due = if search.is_renamed { last + group.schedule.interval } else { group.schedule.next(last) };
         if !is_member && now() < due + OVERDUE_AFTER {
-            return Err(Unreadable::Loading(format!("waiting to see whether the ruler {external} has stopped")));
+            return Err(Unreadable::Predecessor(format!("waiting to see whether the ruler {external} has stopped")));
         }
+        let markers = find_markers().await?;
         let past = previous.read_from(group, until, false).await?;
         tracing::info!(group = group.id, previous = %external, "continuing the group with other labels");
-        let written_until = if is_member { now() - group.query_offset + MAX_OVERLAP } else { i64::MIN };
+        let written_until =
+            if is_member { now() - past.query_offset.unwrap_or(group.query_offset) + MAX_OVERLAP } else { i64::MIN };
         let old_series = OldSeries { external, markers, written_until, is_renamed: search.is_renamed };
         Ok(Some(Past { old_series: Some(old_series), ..past.of_other_ruler() }))
     }

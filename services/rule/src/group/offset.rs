@@ -1,0 +1,51 @@
+//! Keeps a rule from storing a time twice after its `query_offset` has grown.
+//!
+//! For example, the offset grows from 0 to 2 minutes at 12:00. The evaluation at 12:01 is for 11:59, which has results. If their labels have
+//! changed too, both would count. A recording rule therefore goes on at 12:03. An alerting rule must not pause, so it only leaves out `ALERTS`.
+
+use super::rule::RuleRun;
+use super::scope::Scope;
+use farview_model::is_stale_nan;
+use farview_rules::{ALERTS, Sample};
+
+impl RuleRun {
+    /// Adapts the cursor and the gaps to the offset of the group.
+    pub(super) fn follow_offset(&mut self, scope: &Scope) {
+        let group = scope.group();
+        let previous = self.query_offset.replace(group.query_offset).filter(|offset| *offset != group.query_offset);
+        let Some((previous, cursor)) = previous.zip(self.cursor()) else { return };
+        let was_ahead = self.stored_until == Some(cursor - previous);
+        if previous > group.query_offset && !was_ahead {
+            return;
+        }
+        self.stored_until = self.stored_until.max(Some(cursor - previous));
+        if self.state.rule().alerting.is_some() {
+            return;
+        }
+        let change = group.query_offset - previous;
+        let moved = |time: i64| group.schedule.latest(time + change);
+        self.status.lock().cursor = Some(cursor + change);
+        self.gaps.move_times(moved);
+        self.replay = None;
+        if let Some(outdated) = &mut self.outdated {
+            outdated.until = moved(outdated.until);
+            outdated.gaps.move_times(moved);
+        }
+    }
+
+    /// Returns whether a recording rule has no results yet for the times after those of its previous offset.
+    pub(super) fn repeats_times(&self, scope: &Scope) -> bool {
+        let is_repeated = |cursor: i64| Some(cursor - scope.group().query_offset) <= self.stored_until;
+        self.state.rule().alerting.is_none() && self.cursor().is_some_and(is_repeated)
+    }
+
+    /// Removes the samples of `ALERTS` for the times of the previous offset. A stale marker has to follow the last of these.
+    pub(super) fn remove_repeated(&self, samples: &mut Vec<Sample>) {
+        let Some(until) = self.stored_until else { return };
+        samples
+            .retain(|sample| sample.t > until || is_stale_nan(sample.value) || sample.labels.metric_name() != ALERTS);
+        for marker in samples.iter_mut().filter(|sample| is_stale_nan(sample.value)) {
+            marker.t = marker.t.max(until + 1);
+        }
+    }
+}
