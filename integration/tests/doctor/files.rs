@@ -111,6 +111,18 @@ async fn manifests_with_rules_or_unknown_commands_are_not_simply_healthy() {
         ("PrometheusRule", "{groups: [{name: a, rules: [{alert: A, expr: up ==}]}]}", "PrometheusRule default/a"),
         ("HelmRelease", "{values: {image: farview}}", "The check is incomplete"),
         ("ThanosRuler", "{image: farview}", "The check is incomplete"),
+        ("Application", "{source: {chart: thanos}}", "The check is incomplete"),
+        ("ConfigMap", "{}", "The check is incomplete"),
+        (
+            "Pod",
+            "{containers: [{image: farview, args: [query]}, {image: farview, args: [querry]}]}",
+            "The check is incomplete",
+        ),
+        (
+            "Pod",
+            "{containers: [{image: farview, args: [query]}, {image: copy, args: [query]}]}",
+            "The check is incomplete",
+        ),
         ("Deployment", script, "The check is incomplete"),
     ] {
         let object = format!("{{apiVersion: v1, kind: {kind}, metadata: {{name: a}}, spec: {spec}}}");
@@ -128,4 +140,23 @@ async fn configurations_of_prometheus_are_compared_with_each_other() {
     stage.file("other.yml", "colour: blue");
     let (found, text) = check(&[&stage.path().display().to_string(), "--verbose"]).await;
     assert!(found == ["labels-duplicate"] && text.contains("other.yml: it is not in a format"), "{text}");
+}
+
+#[tokio::test]
+async fn labels_that_differ_between_pods_must_be_left_out_or_dropped() {
+    let stage = Stage::new();
+    let ruler = "rule, --query=query:10902, --alertmanagers.url=http://alertmanager";
+    let receiver = "receive, --farview.receive-service=dns+receive:10901, --objstore.config-file=/bucket.yml";
+    for (args, cure, id) in [
+        (ruler, "--alert.label-drop=pod", "alerts-sent-twice"),
+        (receiver, "--farview.member-labels=pod", "replica-label-unknown"),
+    ] {
+        for (flag, is_found) in [("--log.level=info", true), (cure, false)] {
+            let container = format!("{{image: farview, args: [{args}, {flag}, '--label=pod=\"$(HOSTNAME)\"']}}");
+            let spec = format!("{{replicas: 2, template: {{spec: {{containers: [{container}]}}}}}}");
+            let object = format!("{{apiVersion: v1, kind: StatefulSet, metadata: {{name: a}}, spec: {spec}}}");
+            let (found, text) = check(&[&stage.file("object.yaml", object)]).await;
+            assert_eq!(found.iter().any(|one| one == id), is_found, "{flag}: {text}");
+        }
+    }
 }

@@ -59,8 +59,8 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
         has_content,
         "the input is empty or has only comments: check the command or the files that --check reads"
     );
-    containers::check_others::<S>(&manifests, &mut files);
     let mut containers = containers::all::<S>(&manifests);
+    containers::check_others::<S>(&manifests, !containers.is_empty(), &mut files);
     links::connect(&manifests, &mut containers);
     let (services, now) =
         (containers.into_iter().map(|container| container.service).chain(files), farview_facts::now());

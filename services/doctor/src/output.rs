@@ -1,15 +1,12 @@
 //! Prints findings for people.
 
 use farview_checks::{Diagnosis, Finding, Severity};
+use farview_model::number::counted;
 use farview_model::time::rfc3339_seconds;
 use std::fmt::Write;
 
 /// Number of places of a finding that are listed without `--verbose`.
 const MAX_PLACES: usize = 5;
-
-fn counted(count: usize, thing: &str) -> String {
-    format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
-}
 
 /// Escapes control characters, with which labels and errors could control the terminal.
 pub(crate) fn printable(text: &str) -> String {

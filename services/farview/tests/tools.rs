@@ -439,7 +439,7 @@ fn tools_leave_tombstones_alone() {
         meta["compaction"]["sources"] = serde_json::json!([]);
         meta["thanos"]["extensions"] = serde_json::json!({"farview": {"aborted": "taken over"}});
     });
-    assert_eq!(world.found(&["verify"]), "1 blocks checked, 0 faults found\n");
+    assert_eq!(world.found(&["verify"]), "1 block checked, 0 faults found\n");
     world.found(&["mark", "--marker=deletion-mark.json", "--details=aborted", "--id", id]);
     assert_eq!(world.found(&["cleanup", "--delete-delay=0s"]), "0 of 2 blocks deleted\n");
 }
@@ -472,5 +472,5 @@ fn a_restore_offers_earlier_states_only_if_there_are_some() {
     let backup = format!("--objstore-backup.config={{type: FILESYSTEM, config: {{directory: {}}}}}", backup.display());
     world.found(&["backup", &backup]);
     let said = world.found(&["restore", &backup]);
-    assert!(said.contains("this is the state of") && !said.contains("--state"), "{said}");
+    assert!(said.contains("this restore uses the backup's state of") && !said.contains("--state"), "{said}");
 }

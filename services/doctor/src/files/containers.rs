@@ -10,10 +10,15 @@ use farview_facts::Service;
 use farview_facts::prometheus::Prometheus;
 use farview_model::error::with_causes;
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The flags with an address to listen on.
 const LISTENERS: [&str; 3] = ["http-address", "grpc-address", "remote-write.address"];
+/// The kinds of objects from which another program makes the pods.
+const UNRENDERED: [&str; 7] =
+    ["ThanosRuler", "HelmRelease", "HelmChart", "Application", "ApplicationSet", "Kustomization", "Component"];
+/// The commands that start no service.
+const TOOLS: [&str; 3] = ["tools", "doctor", "promql"];
 
 /// A container of Farview.
 pub(super) struct Container<'a> {
@@ -32,7 +37,7 @@ pub(super) fn all<S: Services>(manifests: &Manifests) -> Vec<Container<'_>> {
 }
 
 /// Checks the rules of the Prometheus Operator, and names the objects whose flags are unknown. Adds the results to the first file.
-pub(super) fn check_others<S: Services>(manifests: &Manifests, files: &mut [Service]) {
+pub(super) fn check_others<S: Services>(manifests: &Manifests, has_containers: bool, files: &mut [Service]) {
     let Some(file) = files.first_mut() else { return };
     let name = |object: &Value| {
         format!("{} {}/{}", text(&object["kind"]), namespace(object), text(&object["metadata"]["name"]))
@@ -40,14 +45,24 @@ pub(super) fn check_others<S: Services>(manifests: &Manifests, files: &mut [Serv
     for object in manifests.of_kind("PrometheusRule") {
         Format::Rules.examine::<S>(&format!("{:#}", object["spec"]), &name(object), file);
     }
-    let is_in_script = |container: &Value| {
-        let words = words(container, &Environment::default());
-        let has_other_program = !items(&container["command"]).is_empty() && !is_ours(&words[0]);
-        has_other_program && is_ours(&image(container).0)
+    let is_unknown = |container: &Value| {
+        let mut words = words(container, &Environment::default());
+        let program = if items(&container["command"]).is_empty() { image(container).0 } else { words.remove(0) };
+        let command = words.iter().find(|word| !word.starts_with('-')).map_or("", String::as_str);
+        let is_service = S::flags(command, &[], &BTreeMap::new()).is_some();
+        match is_ours(&program) {
+            true => !is_service && !TOOLS.contains(&command),
+            // It may be a shell, or a copy of the image under another name.
+            false => is_service || is_ours(&image(container).0),
+        }
     };
-    let scripts = manifests.pods().into_iter().filter(|pod| pod.containers().any(is_in_script)).map(|pod| pod.workload);
-    let unknown = manifests.of_kind("ThanosRuler").chain(manifests.of_kind("HelmRelease")).map(name).chain(scripts);
-    file.unknown.extend(unknown.map(|object| format!("the command of {object}: {}", super::UNKNOWN_FORMAT)));
+    let workloads = manifests.pods().into_iter().filter(|pod| pod.containers().any(is_unknown)).map(|pod| pod.workload);
+    let unrendered = UNRENDERED.iter().flat_map(|kind| manifests.of_kind(kind)).map(name);
+    let mut unknown = BTreeSet::from_iter(unrendered.chain(workloads).map(|object| format!("the command of {object}")));
+    if unknown.is_empty() && !has_containers && manifests.of_kind("PrometheusRule").next().is_none() {
+        unknown.extend(manifests.first().map(|object| format!("{}, which no container of Farview uses", name(object))));
+    }
+    file.unknown.extend(unknown.iter().map(|subject| format!("{subject}: {}", super::UNKNOWN_FORMAT)));
 }
 
 fn is_ours(name: &str) -> bool {

@@ -59,6 +59,10 @@ impl Manifests {
         }
     }
 
+    pub(super) fn first(&self) -> Option<&Value> {
+        self.0.first()
+    }
+
     pub(super) fn of_kind(&self, kind: &str) -> impl Iterator<Item = &Value> {
         self.0.iter().filter(move |object| object["kind"] == kind)
     }

@@ -136,9 +136,9 @@ impl Tool for Restore {
                 format!("deletion {id} is not finished, so its series stay hidden; if it is a mistake, run 'farview tools bucket delete-series --cancel={id}'")
             }));
             let earlier = states.times.iter().filter(|time| **time < state.time).count();
-            write!(out, "this is the state of {}", rfc3339(state.time))?;
+            write!(out, "this restore uses the backup's state of {}", rfc3339(state.time))?;
             if earlier > 0 {
-                write!(out, "; --state chooses one of {earlier} earlier ones")?;
+                write!(out, "; to choose an earlier state, use --state")?;
             }
             writeln!(out)?;
         }

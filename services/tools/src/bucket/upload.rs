@@ -95,7 +95,7 @@ impl Tool for UploadBlocks {
         for id in &shipped.uploaded {
             writeln!(out, "{id}: uploaded")?;
         }
-        let say = |count: usize| if count == 1 { "1 block".to_owned() } else { format!("{count} blocks") };
+        let say = |count| farview_model::number::counted(count, "block");
         if shipped.present > 0 {
             writeln!(out, "{} already in the bucket", say(shipped.present))?;
         }

@@ -15,6 +15,7 @@ use farview_bootstrap::progress;
 use farview_config::{Error, Flags, PairSpec, PathOrContent, PromDuration};
 use farview_model::Labels;
 use farview_model::error::with_causes;
+use farview_model::number::counted;
 use farview_objstore::Bucket;
 use farview_telemetry::logs::LogFlags;
 use std::collections::BTreeMap;
@@ -148,7 +149,7 @@ impl Tool for Verify {
                 series.filter(|entry| !faults.contains_key(&entry.id)).filter_map(|entry| entry.block.as_ref());
             found += check_overlaps(&Vec::from_iter(blocks), out)?;
         }
-        writeln!(out, "{checked} blocks checked, {found} faults found")?;
+        writeln!(out, "{} checked, {} found", counted(checked, "block"), counted(found, "fault"))?;
         Ok(found == 0)
     }
 }

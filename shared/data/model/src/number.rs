@@ -202,5 +202,10 @@ fn special(value: f64) -> Option<&'static str> {
     }
 }
 
+/// Returns a number of things, such as `1 block` or `2 blocks`.
+pub fn counted(count: usize, thing: &str) -> String {
+    format!("{count} {thing}{}", if count == 1 { "" } else { "s" })
+}
+
 #[cfg(test)]
 mod tests;

@@ -142,6 +142,21 @@ impl<'a> Installation<'a> {
             foreign.map(|(_, endpoint)| format!("{}: it does not report facts", self.place_of(endpoint).name));
         unknown.chain(foreign).collect::<BTreeSet<_>>().into_iter().collect()
     }
+
+    /// Returns the names in `--label` of a receiver or ruler in manifests whose values differ between its pods, and which it does not leave out.
+    pub(crate) fn pod_labels(&self, service: &'a Service) -> Vec<&'a str> {
+        let workload = |one: &'a Service| Some(one.host.split_once(" of ").filter(|_| one.started.is_none())?.1);
+        let is_sibling = |other: &&'a Service| workload(other).is_some() && workload(other) == workload(service);
+        let siblings = Vec::from_iter(
+            self.services.iter().filter(|other| other.component == service.component).filter(is_sibling),
+        );
+        let differs = |pair: &&str| siblings.iter().any(|other| other.flag("label").split(',').all(|one| one != *pair));
+        let is_member = service.component == "receive" || !service.flag("farview.rule-service").is_empty();
+        let is_left_out =
+            |name: &str| is_member && service.flag("farview.member-labels").split(',').any(|one| one == name);
+        let names = service.flag("label").split(',').filter(differs).filter_map(|pair| Some(pair.split_once('=')?.0));
+        names.filter(|name| !is_left_out(name)).collect()
+    }
 }
 
 /// Returns the replica labels of a query service.

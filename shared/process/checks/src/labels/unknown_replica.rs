@@ -65,6 +65,21 @@ fn member_labels(receiver: &Service) -> impl Iterator<Item = &str> {
 
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let mut findings = Vec::new();
+    // A router adds no labels.
+    let is_member = |one: &&Service| {
+        ["receive.local-endpoint", "farview.receive-service"].iter().any(|flag| one.explicit.contains(*flag))
+    };
+    for receiver in installation.all("receive").filter(is_member) {
+        findings.extend(installation.pod_labels(receiver).into_iter().map(|label| {
+            Finding::new(
+                Critical,
+                format!("Receivers differ in the label {label}."),
+                "The samples of a series are spread over several series, depending on the receiver that gets them.",
+                format!("Add {label} to `--farview.member-labels`."),
+            )
+            .in_flags_of(receiver)
+        }));
+    }
     for (query, facts) in installation.queries() {
         findings.extend(facts.lost_label.iter().map(|label| {
             Finding::new(
@@ -87,6 +102,8 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         unknown.extend(groups.keys().map(|(label, _)| label.as_str()));
         let receivers = installation.all("receive").filter(|receiver| installation.reads(query, receiver));
         unknown.extend(receivers.flat_map(member_labels).filter(|label| !known.contains(label)));
+        let rulers = installation.all("rule").filter(|ruler| installation.reads(query, ruler));
+        unknown.extend(rulers.flat_map(|ruler| installation.pod_labels(ruler)).filter(|label| !known.contains(label)));
         findings.extend(unknown.into_iter().map(|label| {
             Finding::new(
                 Critical,

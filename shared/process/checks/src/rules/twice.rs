@@ -2,8 +2,18 @@
 
 use crate::Severity::Warning;
 use crate::{Check, Finding, Installation};
+use farview_facts::Service;
 
 pub(crate) const CHECK: Check = Check { id: "alerts-sent-twice", run };
+
+fn of_rulers(label: &str) -> Finding {
+    Finding::new(
+        Warning,
+        format!("Two rulers send the same alerts, with different values of the label {label}."),
+        "Alertmanager takes them for different alerts, and notifies twice.",
+        format!("Start the rulers with --alert.label-drop={label}."),
+    )
+}
 
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
     let rulers: Vec<_> = installation.rulers().collect();
@@ -18,15 +28,20 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             if let Some(name) =
                 a.alert_labels.keys().chain(b.alert_labels.keys()).find(differs).filter(|_| is_same_work)
             {
-                let finding = Finding::new(
-                    Warning,
-                    format!("Two rulers send the same alerts, with different values of the label {name}."),
-                    "Alertmanager takes them for different alerts, and notifies twice.",
-                    format!("Start the rulers with --alert.label-drop={name}."),
-                );
-                findings.push(finding.in_flags_of(first).at(*second));
+                findings.push(of_rulers(name).in_flags_of(first).at(*second));
             }
         }
+    }
+    // Relabelling may drop the label too.
+    let is_plain = |ruler: &&Service| {
+        let has = |prefix: &str| ruler.explicit.iter().any(|flag| flag.starts_with(prefix));
+        has("alertmanagers.") && !has("alert.relabel-config")
+    };
+    for ruler in installation.all("rule").filter(is_plain) {
+        let is_sent = |name: &&str| ruler.flag("alert.label-drop").split(',').all(|dropped| dropped != *name);
+        findings.extend(
+            installation.pod_labels(ruler).into_iter().filter(is_sent).map(|name| of_rulers(name).in_flags_of(ruler)),
+        );
     }
     let pairs =
         installation.namesakes(|(_, a), (_, b)| a.alert_labels.iter().zip(&b.alert_labels).any(|(a, b)| a != b));
