@@ -209,9 +209,41 @@ async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the
     let channel = tonic::transport::Endpoint::new(format!("http://{}", store.grpc)).unwrap().connect_lazy();
     let knows_of_flush = async || {
         let options = InfoOptions { list_after: now(), ..InfoOptions::default() };
-        EndpointInfo::request(channel.clone(), options).await.unwrap().flushed_members.len() == 1
+        EndpointInfo::request(channel.clone(), options).await.unwrap().flushed_members.len() == 2
     };
-    until("the store announces that it has the last blocks", knows_of_flush).await;
+    until("the store announces that it has the last blocks of the volume and the process", knows_of_flush).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_tells_of_the_samples_of_a_killed_receiver_until_they_are_flushed() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let bucket = format!("--objstore.config={}", folder_bucket(&dir.join("bucket")));
+    let address = free().unwrap();
+    let flags =
+        [bucket.clone(), format!("--tsdb.path={}/data", dir.display()), format!("--remote-write.address={address}")];
+    let mut receiver = start(dir, "receive", &flags).await;
+    let store = start(dir, "store", &[bucket, format!("--data-dir={}/store", dir.display())]).await;
+    let channel = tonic::transport::Endpoint::new(format!("http://{}", store.grpc)).unwrap().connect_lazy();
+    let journals = async || {
+        let options = InfoOptions { list_after: now(), ..InfoOptions::default() };
+        EndpointInfo::request(channel.clone(), options).await.unwrap().journals
+    };
+    let time = now();
+    push(&format!("http://{address}"), time).await;
+    until("the store knows of the journal", async || !journals().await.is_empty()).await;
+    receiver.kill().await.unwrap();
+    let journal = journals().await.remove(0);
+    assert!(journal.is_journal_member() && journal.range().contains(time), "{journal:?}");
+
+    receiver.restart().unwrap();
+    receiver.ready().await.unwrap();
+    http().post(format!("{}/-/flush", receiver.url())).send().await.unwrap().error_for_status().unwrap();
+    push(&format!("http://{address}"), now()).await;
+    receiver.signal("TERM").await.unwrap();
+    receiver.ended().await.unwrap();
+    until("the store has the last blocks", async || journals().await.is_empty()).await;
+    wait_for_pushes(&start(dir, "query", &[format!("--endpoint={}", store.grpc)]).await, 2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

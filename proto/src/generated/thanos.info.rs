@@ -128,6 +128,9 @@ pub struct FarviewInfo {
     /// Set by stores: the instance IDs of the receivers and rulers that have recently written all samples to blocks at their end.
     #[prost(string, repeated, tag = "1110")]
     pub flushed_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Set by stores: the samples that only the journals of the bucket have, as a member would announce them.
+    #[prost(message, repeated, tag = "1111")]
+    pub journals: ::prost::alloc::vec::Vec<InfoResponse>,
 }
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -5,7 +5,7 @@
 //! (`succession`), or until an operator declares it gone for good. Query services with the same configuration share
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
-//! Farview and back, and `unseen` finds receivers of Thanos by their blocks.
+//! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
 
@@ -32,7 +32,7 @@ use exchange::Declaration;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::EndpointInfo;
 use record::{Record, State};
-use std::collections::{BTreeMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
@@ -134,6 +134,8 @@ pub struct Ledger {
     thanos_returned: i64,
     /// The pods of the receivers that have answered soon after the start.
     seen_receivers: HashSet<String>,
+    /// The last time at which a member of each journal has answered, by its group.
+    seen_journals: HashMap<String, SystemTime>,
     /// The label of the tenants, if their names must not be shared.
     pub(crate) tenant_label: Option<String>,
 }
@@ -155,6 +157,7 @@ impl Ledger {
             started: now,
             thanos_returned: 0,
             seen_receivers: HashSet::new(),
+            seen_journals: HashMap::new(),
             tenant_label: None,
         }
     }
@@ -173,7 +176,7 @@ impl Ledger {
             self.record(&earlier, now);
         }
         self.record(names, now);
-        self.expect_unseen_receivers(now);
+        self.expect_unseen(now);
         self.observe_senders(now);
     }
 

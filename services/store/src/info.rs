@@ -82,6 +82,7 @@ impl Info for BucketInfo {
             bucket_id: self.bucket_id,
             listed_until,
             flushed_members: self.early_sync.flushed_before(listed_until),
+            journals: self.early_sync.unflushed_at(status.listed_until),
             label_sets: tsdbs.iter().map(|tsdb| tsdb.labels.clone()).collect(),
             component: Component::STORE.to_owned(),
             store: Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs }),

@@ -209,6 +209,10 @@ fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
         labels,
         since: record.last_seen,
         problem: match record.state {
+            _ if record.is_unseen() && record.shards.is_some() => format!(
+                "no store has the last samples of this journal (if that lasts, start `farview {}` on the bucket, and send it POST /-/flush)",
+                record.component
+            ),
             _ if record.is_unseen() => "the bucket has recent blocks of it, but no endpoint has its volume (if you have removed it, declare it gone)".to_owned(),
             State::Withdrawn => "it no longer announces these labels".to_owned(),
             _ => format!("it is no longer an address of {}", record.names.join(", ")),

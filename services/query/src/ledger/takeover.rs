@@ -65,7 +65,7 @@ pub(crate) fn is_served<'a>(
     all_recent(&of_farview, |store| store.listed_until >= since) || is_in_other && (of_farview.is_empty() || !is_recent)
 }
 
-fn is_of_thanos(record: &Record) -> bool {
+pub(super) fn is_of_thanos(record: &Record) -> bool {
     record.role().has_journal() && record.instance.is_empty()
 }
 
@@ -83,7 +83,9 @@ impl Ledger {
             let is_awaited = is_due && self.is_expected(old, now) && elapsed(old.last_seen, now) <= FLUSH_TIME;
             self.siblings(old).any(|new| is_of_thanos(new) && (is_awaited || arrived.contains(&new.address)))
         };
-        if self.absent.iter().filter(|old| old.shards.is_some()).any(needs_listing) {
+        // It may have replaced one just before the start of this service.
+        let is_first = self.thanos_returned == 0 && arrived.iter().any(|new| is_of_thanos(&self.present[new].0));
+        if is_first || self.absent.iter().filter(|old| old.shards.is_some()).any(needs_listing) {
             self.thanos_returned = unix_millis(now);
         }
     }

@@ -751,7 +751,7 @@ fn recent_blocks_tell_of_a_receiver_of_thanos_that_is_not_in_dns() {
 }
 
 #[test]
-fn an_unseen_receiver_is_missing_for_its_own_tenants_although_a_member_has_its_name() {
+fn an_unseen_receiver_is_missing_for_any_tenant_although_a_member_has_its_name() {
     let of_tenant = |tenant, mut info: EndpointInfo| {
         info.label_sets[0] = info.label_sets[0].with(&Labels::from_pairs([("tenant_id", tenant)]));
         info
@@ -765,6 +765,47 @@ fn an_unseen_receiver_is_missing_for_its_own_tenants_although_a_member_has_its_n
         [up("a", thanos), up("b", EndpointInfo { shards, ..info("receive", &["edge"], 0, i64::MAX) })],
     );
     assert_eq!(service.recent(), ["ring-1"]);
+    let matchers = [Matcher::equal("tenant_id", "new")];
+    assert_eq!(service.missing(EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL }).len(), 1);
+}
+
+#[test]
+fn a_pod_whose_volume_is_uploaded_is_no_unseen_receiver() {
+    let blocks = info("store", &["edge/ring-0", "edge/ring-1"], 0, START - HOUR);
+    let inherited = Some(farview_storeapi::Inherited {
+        label_sets: blocks.label_sets[..1].to_vec(),
+        times: TimeRange::EMPTY,
+        uploaded: 0,
+    });
+    let shards = Some(ShardsInfo { slots: Slots::ALL, inherited, ..ShardsInfo::default() });
+    let mut service = Service::new();
+    service.set("receivers", [up("a", EndpointInfo { shards, ..info("receive", &["edge"], 0, i64::MAX) })]);
+    assert_eq!(service.set("stores", [up("s", blocks.clone())]).recent(), ["ring-1"]);
+    let flushed_members = vec![farview_storeapi::Inherited::volume_id(&blocks.label_sets[1])];
+    assert_eq!(service.set("stores", [up("s", EndpointInfo { flushed_members, ..blocks })]).recent(), NOTHING);
+}
+
+#[test]
+fn a_journal_that_thanos_has_left_behind_is_missing_after_a_restart() {
+    let shards = Some(ShardsInfo { group: "journal-1".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
+    let journal = EndpointInfo { shards, ..info("receive", &["edge"], START - HOUR, START + HOUR) };
+    let store = |journals| up("s", EndpointInfo { journals, ..info("store", &["edge"], 0, START - HOUR) });
+    let started = |set| {
+        let mut service = Service::new();
+        service.set("stores", [store(vec![journal.clone()])]);
+        service.set("receivers", [Member::up("a", Arc::new(info("receive", &[set], 0, i64::MAX)))]);
+        service
+    };
+    assert_eq!(started("west/0").named(), NOTHING);
+    assert_eq!(started("edge/0").set("farview", [up("b", journal.clone())]).named(), NOTHING);
+    let mut service = started("edge/0");
+    assert_eq!(service.wait(MINUTE).ledger.awaited_listing(), START + MINUTE);
+    assert_eq!(service.wait(DAY).named(), ["journal-1"]);
+    assert_eq!(service.between(START + 1, START + HOUR), NOTHING);
+    assert_eq!(service.set("stores", [store(Vec::new())]).named(), NOTHING);
+    let mut service = started("edge/0");
+    service.forget("journal-1").unwrap();
+    assert_eq!(service.wait(MINUTE).named(), NOTHING);
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Expects the receivers of Thanos that were not in DNS when this service started.
+//! Expects the receivers and rulers that were not in DNS when this service started, during a move between Thanos and Farview.
 //!
 //! An upgrade of a Helm chart restarts the query service and a receiver at the same time. The new query service has never seen that receiver,
 //! and no sibling can tell of it. But the bucket has its blocks.
@@ -6,12 +6,15 @@
 //! For example, `receive-0` and `receive-1` answer, and a store has a block of two hours ago with `receive_replica="receive-2"`. The times after
 //! that block are missing until this pod answers, or another one has its volume. A receiver that was removed has uploaded its last samples,
 //! so the expectation ends after `--farview.expect-for`.
+//!
+//! On the way back, the stores tell of the samples that only a journal has. They are missing if Thanos has the place of all its members.
 
 use super::record::{Record, State};
+use super::takeover::is_of_thanos;
 use super::{Api, Ledger, elapsed};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{EndpointInfo, Role};
+use farview_storeapi::{EndpointInfo, Inherited, Role};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::SystemTime;
 
@@ -21,25 +24,30 @@ const MAX_BLOCK_AGE: i64 = 4 * 3_600_000;
 const UNSEEN: &str = "unseen";
 
 impl Record {
-    /// Reports whether only blocks tell of this receiver. Its address is the name of its pod.
+    /// Reports whether only the bucket tells of these data. The address is the name of a pod or of a journal.
     pub(super) fn is_unseen(&self) -> bool {
         self.instance == UNSEEN
     }
 }
 
 impl Ledger {
-    /// Returns the name of the pod in these labels, and the labels without its number and the tenant. A small tenant may be in only one pod.
-    fn pod_of<'a>(&self, labels: &'a Labels) -> Option<(&'a str, Labels)> {
-        let is_replica =
-            |name: &str| name.ends_with("replica") || self.replica_labels.iter().any(|label| label == name);
-        let (name, pod) = labels.iter().find(|(name, _)| is_replica(name))?;
-        let unnumbered = format!("{}*", pod.trim_end_matches(|c: char| c.is_ascii_digit()));
-        let is_tenant = |name: &str| name.contains("tenant") || self.tenant_label.as_deref() == Some(name);
-        Some((pod, labels.without(is_tenant).with(&Labels::from_pairs([(name, unnumbered)]))))
+    fn is_replica_label(&self, name: &str) -> bool {
+        name.ends_with("replica") || self.replica_labels.iter().any(|label| label == name)
     }
 
-    /// Replaces the records of the receivers that only blocks tell of.
-    pub(super) fn expect_unseen_receivers(&mut self, now: SystemTime) {
+    fn without_tenant(&self, labels: &Labels) -> Labels {
+        labels.without(|name| name.contains("tenant") || self.tenant_label.as_deref() == Some(name))
+    }
+
+    /// Returns the name of the pod in these labels, and the labels without its number and the tenant. A small tenant may be in only one pod.
+    fn pod_of<'a>(&self, labels: &'a Labels) -> Option<(&'a str, Labels)> {
+        let (name, pod) = labels.iter().find(|(name, _)| self.is_replica_label(name))?;
+        let unnumbered = format!("{}*", pod.trim_end_matches(|c: char| c.is_ascii_digit()));
+        Some((pod, self.without_tenant(labels).with(&Labels::from_pairs([(name, unnumbered)]))))
+    }
+
+    /// Replaces the records of the data that only the bucket tells of.
+    pub(super) fn expect_unseen(&mut self, now: SystemTime) {
         self.absent.retain(|record| !record.is_unseen());
         if elapsed(self.started, now) < self.expect_for {
             let mut known = std::mem::take(&mut self.seen_receivers);
@@ -47,6 +55,48 @@ impl Ledger {
             self.seen_receivers = known;
             self.absent.extend(unseen);
         }
+        let members = self.present.values().filter(|(record, _)| record.role().has_journal());
+        self.seen_journals.extend(members.filter_map(|(record, _)| Some((record.shards.as_ref()?.0.clone(), now))));
+        let journals = self.present.values().flat_map(|(_, store)| &store.journals);
+        let mut left = Vec::from_iter(journals.filter_map(|journal| self.left_journal(journal, now)));
+        left.sort_by(|a, b| a.address.cmp(&b.address));
+        left.dedup_by(|a, b| a.address == b.address && a.data == b.data);
+        self.absent.extend(left);
+    }
+
+    /// Returns a record for the samples of a journal, if Thanos has replaced its members and no other record expects them.
+    fn left_journal(&self, journal: &EndpointInfo, now: SystemTime) -> Option<Record> {
+        let group = &journal.shards.as_ref()?.group;
+        let is_member = |record: &Record| {
+            record.shards.as_ref().is_some_and(|(own, _)| own == group) && self.is_expected(record, now)
+        };
+        if self.records().any(is_member) || self.declared_gone(group).is_some() {
+            return None;
+        }
+        // Other clusters may have the same bucket.
+        let own = journal.label_sets.first().map(|labels| self.without_tenant(labels)).unwrap_or_default();
+        let own = own.without(|name| self.is_replica_label(name));
+        let (successor, _) = self.present.values().find(|(record, _)| {
+            is_of_thanos(record)
+                && record.component == journal.component
+                && record.data.keys().any(|labels| labels.is_empty() || labels.includes(&own))
+        })?;
+        let last_seen = self.seen_journals.get(group).copied().unwrap_or(self.started);
+        let mut record = Record::new(group, journal, last_seen);
+        record.data.values_mut().for_each(|range| range.maxt = range.maxt.min(unix_millis(last_seen)));
+        record.data.retain(|_, range| !range.is_empty());
+        Some(Record { names: successor.names.clone(), instance: UNSEEN.to_owned(), state: State::Ended, ..record })
+    }
+
+    /// Returns the pods whose volumes Farview has uploaded, unless Thanos may use these again.
+    fn moved_pods(&self) -> Vec<&str> {
+        let uploaded = HashSet::<_>::from_iter(self.present.values().flat_map(|(_, store)| &store.flushed_members));
+        if uploaded.is_empty() || self.records().any(|record| record.role() == Role::Receive && is_of_thanos(record)) {
+            return Vec::new();
+        }
+        let sets = self.records().filter(|record| record.is_store()).flat_map(|store| store.data.keys());
+        let moved = sets.filter(|labels| uploaded.contains(&Inherited::volume_id(labels)));
+        moved.filter_map(|labels| Some(self.pod_of(labels)?.0)).collect()
     }
 
     /// Adds the pods that answer to `known`, and returns records for the others.
@@ -70,6 +120,7 @@ impl Ledger {
                 .filter_map(|labels| Some(self.pod_of(labels)?.0.to_owned())),
         );
         let stores = self.records().filter(|record| record.is_store() && !rings.is_empty());
+        let moved = self.moved_pods();
         let mut unseen = BTreeMap::new();
         let recent = Vec::from_iter(stores.flat_map(|store| &store.data).filter(|(_, blocks)| blocks.maxt >= oldest));
         let pods = recent.iter().filter_map(|(labels, _)| self.pod_of(labels));
@@ -78,6 +129,7 @@ impl Ledger {
             if let Some((pod, _)) = self.pod_of(labels)
                 && let Some(peer) = peers.get(pod)
                 && !known.contains(pod)
+                && !moved.contains(&pod)
                 && self.declared_gone(pod).is_none()
             {
                 let record = unseen.entry(pod).or_insert_with(|| Record {
@@ -89,7 +141,9 @@ impl Ledger {
                     state: State::Withdrawn,
                     ..Record::new(pod, &EndpointInfo::default(), self.started)
                 });
-                record.data.insert(labels.clone(), TimeRange::new(blocks.maxt, i64::MAX));
+                // It may also have tenants that have no block yet.
+                let range = record.data.entry(self.without_tenant(labels)).or_insert(TimeRange::EMPTY);
+                *range = range.union(TimeRange::new(blocks.maxt, i64::MAX));
             }
         }
         unseen.into_values().collect()

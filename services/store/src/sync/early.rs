@@ -1,8 +1,10 @@
 //! Lists the bucket before the end of the interval, because a query service knows of blocks that no endpoint serves.
 
 use crate::successors::Successors;
-use farview_block::flushed;
+use farview_block::flushed::{self, Flushed, JournalState};
+use farview_model::{Labels, Slots, TimeRange};
 use farview_objstore::Bucket;
+use farview_storeapi::{EndpointInfo, ShardsInfo, StoreInfo};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -20,12 +22,12 @@ pub(crate) struct EarlySync {
     /// The latest time for which a sync was started, in Unix ms.
     requested: Arc<AtomicI64>,
     /// The last result of [`flushed::read`].
-    flushed: Arc<Mutex<Vec<(String, i64)>>>,
+    flushed: Arc<Mutex<Flushed>>,
 }
 
 impl EarlySync {
-    pub(super) fn new(bucket: Bucket, delay: i64, successors: Successors) -> Self {
-        Self { bucket, delay, successors, requested: Arc::default(), flushed: Arc::default() }
+    pub(super) fn new(bucket: Bucket, delay: i64, successors: Successors, flushed: Arc<Mutex<Flushed>>) -> Self {
+        Self { bucket, delay, successors, requested: Arc::default(), flushed }
     }
 
     /// Starts a sync if that can find the blocks that were uploaded before a time in Unix ms, and are newer than `listed_until`.
@@ -43,7 +45,7 @@ impl EarlySync {
         }
     }
 
-    async fn read_flushed(self) {
+    pub(super) async fn read_flushed(self) {
         match flushed::read(&self.bucket).await {
             Ok(all) => *self.flushed.lock() = all,
             Err(error) => tracing::warn!(%error, "cannot list the receivers and rulers that have stopped"),
@@ -52,6 +54,33 @@ impl EarlySync {
 
     /// Returns the members whose last blocks were uploaded before a time in Unix ms.
     pub(crate) fn flushed_before(&self, time: i64) -> Vec<String> {
-        self.flushed.lock().iter().filter(|(_, uploaded)| *uploaded <= time).map(|(id, _)| id.clone()).collect()
+        self.flushed.lock().ids.iter().filter(|(_, uploaded)| *uploaded <= time).map(|(id, _)| id.clone()).collect()
+    }
+
+    /// Describes the journals with samples that a listing at a time in Unix ms has not found in blocks.
+    pub(crate) fn unflushed_at(&self, time: i64) -> Vec<EndpointInfo> {
+        let describe = |(state, written): &(JournalState, i64)| {
+            let [mint, maxt] = state.times.filter(|_| !state.is_flushed || *written > time)?;
+            let range = TimeRange::new(mint, maxt);
+            Some(EndpointInfo {
+                component: state.component.clone(),
+                label_sets: vec![Labels::from_pairs(&state.labels)],
+                metric_names: state.metric_names.iter().cloned().collect(),
+                store: Some(StoreInfo {
+                    range,
+                    supports_sharding: true,
+                    supports_without_replica_labels: true,
+                    tsdbs: Vec::new(),
+                }),
+                shards: Some(ShardsInfo {
+                    group: state.group.clone(),
+                    slots: Slots::ALL,
+                    identities: vec![0; Slots::ALL.len() as usize],
+                    ..ShardsInfo::default()
+                }),
+                ..EndpointInfo::default()
+            })
+        };
+        self.flushed.lock().journals.iter().filter_map(describe).collect()
     }
 }

@@ -117,8 +117,10 @@ pub struct EndpointInfo {
     pub bucket_streams: Vec<Labels>,
     /// A store has found all blocks that receivers uploaded before this time, in Unix ms; 0 if it is unknown.
     pub listed_until: i64,
-    /// Set by a store: the instance IDs of stopped members of journals whose last blocks it has listed.
+    /// Set by a store: the instance IDs of stopped members of journals, and the IDs of volumes of Thanos, whose last blocks it has listed.
     pub flushed_members: Vec<String>,
+    /// Set by a store: the samples that only the journals of its bucket have, as a member would announce them.
+    pub journals: Vec<Self>,
     /// A hash of the location of the bucket that the endpoint serves or uploads to; 0 if it is unknown.
     pub bucket_id: u64,
     /// Set by a query service: those of its stores that announce deletions.
@@ -185,6 +187,11 @@ pub struct Inherited {
 }
 
 impl Inherited {
+    /// Returns the ID in [`EndpointInfo::flushed_members`] of a volume with these external labels.
+    pub fn volume_id(labels: &Labels) -> String {
+        format!("volume-{:016x}", labels.hash64())
+    }
+
     /// Returns the time from which the bucket has these blocks, unless they are still being uploaded.
     pub fn in_bucket_since(&self) -> Option<i64> {
         match self.uploaded {
@@ -266,6 +273,7 @@ impl EndpointInfo {
             bucket_streams: farview.bucket_streams.iter().map(labels_from_proto).collect(),
             listed_until: farview.listed_until,
             flushed_members: farview.flushed_members,
+            journals: farview.journals.into_iter().map(Self::from_proto).collect(),
             bucket_id: farview.bucket_id,
             buckets: farview.buckets.into_iter().map(Self::from_proto).collect(),
             deleting_stores: farview.deleting_stores.into_iter().map(Self::from_proto).collect(),
@@ -398,6 +406,7 @@ impl EndpointInfo {
                 bucket_streams: self.bucket_streams.iter().map(labels_to_proto).collect(),
                 listed_until: self.listed_until,
                 flushed_members: self.flushed_members.clone(),
+                journals: self.journals.iter().map(Self::to_proto).collect(),
                 bucket_id: self.bucket_id,
                 buckets: self.buckets.iter().map(Self::to_proto).collect(),
                 deleting_stores: self.deleting_stores.iter().map(Self::to_proto).collect(),

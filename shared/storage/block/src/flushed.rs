@@ -1,27 +1,80 @@
-//! Empty objects which prove that a receiver or ruler has written all samples of its journal to blocks when it stopped.
+//! Small objects which tell whether the samples of receivers and rulers are in blocks.
 //!
-//! It does that on a volume of Thanos, which may be its successor and reads only blocks. The blocks alone do not tell whether more follow.
+//! That matters when Thanos and Farview replace each other, because neither reads the recent samples of the other. The blocks alone do not
+//! tell whether more follow. An empty object proves that a process or a volume has uploaded its last block. Each journal has a [`JournalState`].
 
 use farview_objstore::{Bucket, BucketError};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
 
 const FOLDER: &str = "farview/flushed";
-/// Age up to which the objects are of interest, in ms.
+/// Age up to which the empty objects are of interest, in ms.
 const MAX_AGE: i64 = 24 * 3_600_000;
+const MAX_STATE_BYTES: u64 = 1 << 20;
 
-/// Records that the process with this instance ID has uploaded its last block.
+/// The samples that only a journal has. It is stored as JSON.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JournalState {
+    /// The group that the members of the journal announce.
+    pub group: String,
+    /// The component that they announce.
+    pub component: String,
+    /// The external labels that all series have.
+    pub labels: BTreeMap<String, String>,
+    /// Empty if it may have any metric.
+    pub metric_names: BTreeSet<String>,
+    /// The first and the last time that the samples may have, in ms.
+    pub times: Option<[i64; 2]>,
+    /// Whether these samples have just been written to blocks.
+    pub is_flushed: bool,
+}
+
+/// The objects of a bucket, each with a time in Unix ms before which it was written.
+#[derive(Debug, Default)]
+pub struct Flushed {
+    /// The IDs that were [written](write) in the last day.
+    pub ids: Vec<(String, i64)>,
+    /// The states of all journals.
+    pub journals: Vec<(JournalState, i64)>,
+}
+
+/// Records that the process or volume with this ID has uploaded its last block.
 ///
 /// # Errors
 /// If the object cannot be written.
-pub async fn write(bucket: &Bucket, instance_id: &str) -> Result<(), BucketError> {
-    bucket.put(&format!("{FOLDER}/{instance_id}"), Default::default()).await
+pub async fn write(bucket: &Bucket, id: &str) -> Result<(), BucketError> {
+    bucket.put(&format!("{FOLDER}/{id}"), Default::default()).await
 }
 
-/// Returns the instance IDs of the last day, each with a time in Unix ms before which its blocks were uploaded.
+impl JournalState {
+    /// Replaces the stored state.
+    ///
+    /// # Errors
+    /// If the object cannot be written.
+    pub async fn write(&self, bucket: &Bucket) -> Result<(), BucketError> {
+        bucket.put(&format!("{FOLDER}/{}.json", self.group), serde_json::to_vec(self).unwrap_or_default().into()).await
+    }
+}
+
+/// Reads all objects.
 ///
 /// # Errors
-/// If the bucket cannot be listed.
-pub async fn read(bucket: &Bucket) -> Result<Vec<(String, i64)>, BucketError> {
-    let recent = bucket.list(FOLDER).await?.into_iter().filter(|object| bucket.now() - object.modified <= MAX_AGE);
-    // S3 cuts off the fractions of a second.
-    Ok(recent.filter_map(|object| Some((object.key.rsplit('/').next()?.to_owned(), object.modified + 1_000))).collect())
+/// If the bucket cannot be read.
+pub async fn read(bucket: &Bucket) -> Result<Flushed, BucketError> {
+    let mut all = Flushed::default();
+    for object in bucket.list(FOLDER).await? {
+        // S3 cuts off the fractions of a second.
+        let written = object.modified + 1_000;
+        let name = object.key.rsplit('/').next().unwrap_or_default();
+        if name.strip_suffix(".json").is_some() {
+            match serde_json::from_slice(&bucket.get(&object.key, MAX_STATE_BYTES).await?) {
+                Ok(state) => all.journals.push((state, written)),
+                Err(error) => tracing::warn!(key = object.key, %error, "ignoring the invalid state of a journal"),
+            }
+        } else if bucket.now() - object.modified <= MAX_AGE {
+            all.ids.push((name.to_owned(), written));
+        }
+    }
+    Ok(all)
 }

@@ -1,5 +1,6 @@
 //! Makes a service a member of a journal: opens the buckets, finds the other members, and starts the tasks. Receivers and rulers use it.
 
+mod state;
 mod volume;
 
 use anyhow::Context;
@@ -227,14 +228,19 @@ pub async fn join(
     let slots = shards.clone();
     let others = Arc::clone(&members);
     let replaces_thanos = membership.inherited.is_some();
+    let source = settings.source;
     process.tasks.spawn("journal", move |stop| async move {
+        let mut state = state::StateWriter::new(&member, &bucket, source);
         let run = async {
             keep_opening(&member).await;
             // Query services recognise pushed series by this prefix.
             slots.set_group(format!("journal-{}", id.get().map_or("", String::as_str)));
             tracing::info!(name = slots.info().member, journal = id.get(), "joining the journal");
             joined.send_replace(true);
-            member.run(slots.held(), |loaded| slots.has_loaded(loaded)).await;
+            tokio::select! {
+                () = member.run(slots.held(), |loaded| slots.has_loaded(loaded)) => {}
+                () = state.run(slots.info().group) => {}
+            }
         };
         let last_flush = async {
             stop.cancelled().await;
@@ -259,7 +265,7 @@ pub async fn join(
         () = run => {}
         () = last_flush => {}
         }
-        let _ = tokio::time::timeout(END_TIMEOUT, member.end_logs()).await;
+        let _ = tokio::time::timeout(END_TIMEOUT, async { tokio::join!(member.end_logs(), state.update()) }).await;
         Ok(())
     });
     let ready = process.readiness.latch("loading the recent series");

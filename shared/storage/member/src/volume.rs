@@ -67,7 +67,7 @@ pub(crate) fn take_over(
 ) -> Option<watch::Receiver<Inherited>> {
     let has_data = |(folder, _): &&Tsdb| wal::unread(folder).is_some() || !blocks(folder).is_empty();
     let found = Vec::from_iter(tsdbs.iter().filter(has_data).cloned());
-    found.first()?;
+    let id = Inherited::volume_id(&found.first()?.1);
     let shipper = |(folder, labels)| {
         let config = ShipperConfig {
             folder,
@@ -111,6 +111,11 @@ pub(crate) fn take_over(
                         left.push((shipper, labels));
                     }
                 }
+            }
+            if left.is_empty()
+                && let Err(error) = farview_block::flushed::write(&bucket, &id).await
+            {
+                tracing::warn!(%error, "cannot record that the blocks of Thanos are uploaded");
             }
             report.send_modify(|state| state.uploaded = if left.is_empty() { uploaded } else { i64::MAX });
             ready.open();
