@@ -495,3 +495,49 @@ async fn results_count_once_for_their_readers_after_a_change_of_labels_without_t
     query.until("total", &[], "the journal", Answer::is_complete).await.unwrap();
     assert_each_second(&query.url(), "total{region='eu'}", restarted).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_member_takes_over_the_groups_of_another_one_without_the_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = empty_bucket(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let all = [(); 2].map(|()| addresses());
+    let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time())}, {alert: Always, expr: vector(1)},
+        {alert: Tick, expr: 'count_values(\"period\", floor(clock / 4))'}]}]";
+    let mut members = Vec::new();
+    for (number, own) in all.into_iter().enumerate() {
+        let mut args = rule_arguments(dir, rules, &inbox);
+        args.extend([
+            format!("--query={}", of_query.0),
+            format!("--data-dir={}/data-{number}", dir.display()),
+            format!("--objstore.config={}", server.yaml("bucket")),
+            "--label=ruler=\"global\"".to_owned(),
+        ]);
+        args.extend(all.map(|(_, grpc)| format!("--farview.rule-service={grpc}")));
+        members.push(start(dir, &format!("rule-{number}"), own, &args).await);
+    }
+    let query = start(dir, "query", of_query, &all.map(|(_, grpc)| format!("--endpoint={grpc}"))).await;
+    let has_group =
+        async |member: &Farview| member.get("/api/v1/alerts", &[]).await.unwrap().json.to_string().contains("Always");
+    next_tick(&inbox).await;
+    farview_testkit::until("one member has the group", async || {
+        has_group(&members[0]).await != has_group(&members[1]).await
+    })
+    .await;
+    next_tick(&inbox).await;
+    let began = now();
+    let before = arrival(&inbox, "Always", began, Received::is_firing).await;
+
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    query.until("clock", &[], "a warning about the bucket", |answer| !answer.is_complete()).await.unwrap();
+    let owner = usize::from(has_group(&members[1]).await);
+    members[owner].kill().await.unwrap();
+    let killed = now();
+    arrival(&inbox, "Tick", killed, |alert| alert.starts_at > killed).await;
+    assert_eq!(arrival(&inbox, "Always", now(), Received::is_firing).await.starts_at, before.starts_at);
+
+    server.heal();
+    assert_each_second(&query.url(), "clock", began).await;
+}

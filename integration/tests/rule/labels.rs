@@ -137,7 +137,7 @@ async fn members_change_their_labels_when_the_last_old_one_stops() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn results_count_once_when_the_offset_grows_together_with_a_change_of_labels() {
+async fn results_count_once_when_the_offset_changes_together_with_a_change_of_labels() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let inbox = Inbox::start(None).await.unwrap();
@@ -160,6 +160,9 @@ async fn results_count_once_when_the_offset_grows_together_with_a_change_of_labe
     write_rules(15);
     ruler.restart().unwrap();
     wait_for_results(&query, "clock{version='15'}").await;
+    write_rules(2);
+    ruler.signal("HUP").await.unwrap();
+    wait_for_results(&query, "clock{version='2'}").await;
 
     let most =
         query.until("max_over_time(count(clock)[10m:1s])", &[], "no warning", Answer::is_complete).await.unwrap();

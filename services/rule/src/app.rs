@@ -220,6 +220,7 @@ impl farview_bootstrap::App for App {
             store,
             members: Arc::clone(&members),
             is_divided,
+            partial_response: farview_storeapi::PartialResponse::Abort,
             caught_up: Default::default(),
         };
         // Relabelling may remove external labels, and add others.

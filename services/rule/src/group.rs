@@ -148,7 +148,7 @@ impl GroupRun {
                 Unreadable::Predecessor(_) => i64::MAX,
                 Unreadable::Loading(_) => MAX_LOAD_WAIT,
                 Unreadable::NoJournal(_) => {
-                    self.resume_checkpoint();
+                    self.resume_last_known().await;
                     if let Some(outages) = rebuild::outages(&self.scope).await {
                         tracing::warn!(group = self.scope.group().id, %error, "rebuilding the alerts from the data");
                         self.rules.iter_mut().for_each(|rule| rule.begin_rebuild(&self.scope, &outages));
@@ -161,7 +161,7 @@ impl GroupRun {
             let text = format!("the earlier state of the group cannot be read: {error}");
             if now() - began > patience {
                 tracing::warn!(group = self.scope.group().id, "{text}; evaluating it meanwhile");
-                self.resume_checkpoint();
+                self.resume_last_known().await;
                 // A firing alert would otherwise be pending again, and expire.
                 let outages = rebuild::outages(&self.scope).await.unwrap_or_default();
                 self.rules.iter_mut().for_each(|rule| rule.begin_rebuild(&self.scope, &outages));
@@ -184,10 +184,13 @@ impl GroupRun {
         self.rules.iter_mut().for_each(|rule| rule.begin(&self.scope));
     }
 
-    /// Continues the alerts that were firing in the previous process on this machine.
-    fn resume_checkpoint(&mut self) {
+    /// Continues the alerts that were firing in the previous process on this machine, or else in another member when the bucket failed.
+    async fn resume_last_known(&mut self) {
         let group = self.scope.group();
-        let saved = self.scope.shared.checkpoint.take(group);
+        let mut saved = self.scope.shared.checkpoint.take(group);
+        if saved.states.is_empty() {
+            saved = self.scope.shared.history.last_known_alerts(group).await.unwrap_or_default();
+        }
         for rule in self.rules.iter_mut().filter(|_| !saved.states.is_empty()) {
             rule.resume_alerts(&self.scope, &saved, group.schedule.next(now()));
         }
@@ -216,7 +219,9 @@ impl GroupRun {
     }
 
     async fn use_spare_time(&mut self) {
-        drop(self.restore().await);
+        // A read from a bucket that hangs would take all the time.
+        let limit = if self.scope.shared.history.lacks_journal() { 0 } else { self.scope.group().schedule.interval };
+        drop(timeout(duration(limit), self.restore()).await);
         self.confirm_all().await;
         for rule in &mut self.rules {
             while rule.continue_rebuild(&self.scope).await {
@@ -243,7 +248,7 @@ impl GroupRun {
         let mut delay = if is_lasting { longest } else { RETRY_DELAYS.0 };
         let (mut seconds, mut samples) = (None, 0);
         loop {
-            if self.rules.iter().any(RuleRun::awaits_journal) {
+            if self.rules.iter().any(RuleRun::awaits_journal) && !self.scope.shared.history.lacks_journal() {
                 // The rules that read results wait for this.
                 drop(timeout(duration(interval.min(MAX_PATIENCE) / 10), Box::pin(self.restore())).await);
             }

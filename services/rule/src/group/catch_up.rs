@@ -194,6 +194,9 @@ impl RuleRun {
                 && is_new(alert)
         });
         self.sent.add(&alerts);
+        if !alerts.is_empty() {
+            self.late_gap.get_or_insert_with(|| Box::new((gap.clone(), 0))).1 = now();
+        }
         self.held.extend(scope.shared.notifier.push(alerts, &self.state.rule().query, period));
     }
 

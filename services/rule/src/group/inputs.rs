@@ -168,7 +168,7 @@ fn examine(scope: &Scope, reader: usize, t: i64, is_present: bool, first: Option
                 lacks.push(MissingInput::of(RESULTS, format!("earlier results of the rule {name} are not stored yet")));
             }
         }
-        if input.status.visible.awaits_journal && scope.shared.history.journal_error().is_none() {
+        if input.status.visible.awaits_journal && !scope.shared.history.lacks_journal() {
             lacks.push(MissingInput::of(RESULTS, format!("the earlier results of the rule {name} are being read")));
         }
         if input.is_behind() {

@@ -1,10 +1,12 @@
-//! Keeps a rule from storing a time twice after its `query_offset` has grown.
+//! Keeps a rule from storing a time twice, or skipping one, after its `query_offset` has changed.
 //!
 //! For example, the offset grows from 0 to 2 minutes at 12:00. The evaluation at 12:01 is for 11:59, which has results. If their labels have
 //! changed too, both would count. A recording rule therefore goes on at 12:03. An alerting rule must not pause, so it only leaves out `ALERTS`.
+//! If the offset shrinks, a recording rule catches up, and all gaps begin that much earlier.
 
 use super::rule::RuleRun;
 use super::scope::Scope;
+use crate::status::gaps::Gap;
 use farview_model::is_stale_nan;
 use farview_rules::{ALERTS, Sample};
 
@@ -14,16 +16,18 @@ impl RuleRun {
         let group = scope.group();
         let previous = self.query_offset.replace(group.query_offset).filter(|offset| *offset != group.query_offset);
         let Some((previous, cursor)) = previous.zip(self.cursor()) else { return };
-        let was_ahead = self.stored_until == Some(cursor - previous);
-        if previous > group.query_offset && !was_ahead {
-            return;
-        }
-        self.stored_until = self.stored_until.max(Some(cursor - previous));
-        if self.state.rule().alerting.is_some() {
-            return;
-        }
         let change = group.query_offset - previous;
         let moved = |time: i64| group.schedule.latest(time + change);
+        self.stored_until = self.stored_until.max(Some(cursor - previous));
+        if self.state.rule().alerting.is_some() {
+            let oldest = self.gaps.iter().next().filter(|_| change < 0).cloned();
+            if let Some(gap) = oldest {
+                let first = moved(gap.first);
+                self.replay.iter_mut().for_each(|replay| replay.0 = group.schedule.previous(first));
+                self.add_gap(scope, Gap { first, ..gap });
+            }
+            return;
+        }
         self.status.lock().cursor = Some(cursor + change);
         self.gaps.move_times(moved);
         self.replay = None;

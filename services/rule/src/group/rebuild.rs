@@ -1,4 +1,4 @@
-//! Rebuilds the state of alerts from the data, for a ruler that has started without its journal.
+//! Rebuilds the state of alerts from the data, for a ruler that has started, or taken over a group, without its journal.
 //!
 //! An alert with `for: 1h` fires if its expression has been true for the last hour, so the ruler evaluates that hour. The recording rules
 //! that it reads are evaluated before it. During an outage of the bucket most answers are incomplete, so their results are only
@@ -59,7 +59,7 @@ impl RuleRun {
         let complete = outages.iter().filter_map(|lack| lack.complete_until).fold(last, i64::min);
         let first = schedule.latest((complete - entry.needed_past).max(last - scope.shared.catch_up));
         self.is_rebuilt = true;
-        self.lacked_journal = scope.shared.history.journal_error().is_some();
+        self.lacked_journal = scope.shared.history.lacks_journal();
         self.is_new = false;
         if first < last && (entry.is_read || entry.rule.alerting.is_some()) {
             self.add_gap(scope, Gap::new(first, last, AffectedResults::total(MISSED)));

@@ -5,6 +5,7 @@ use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
 use crate::client::missing_input::MISSED;
 use crate::clock::now;
+use crate::notifier::late::GROUP_WAIT;
 use crate::results::history::{Past, gap_labels, hold_labels, progress_labels, rule_of};
 use crate::status::Health;
 use crate::status::gaps::Gap;
@@ -18,7 +19,7 @@ const MAX_REPEATED: usize = 8;
 impl RuleRun {
     /// Returns whether the stored past of the rule is still worth reading.
     pub(super) fn awaits_past(&mut self, scope: &Scope) -> bool {
-        if scope.shared.history.journal_error().is_some() {
+        if scope.shared.history.lacks_journal() {
             self.new_since = self.new_since.map(|since| self.first_time.map_or(since, |_| now()));
         }
         let is_over =
@@ -165,10 +166,16 @@ impl RuleRun {
             .cursor()
             .filter(|cursor| *cursor < latest)
             .map(|cursor| (progress_labels(&group.id, name), Some(cursor)));
-        let gaps = self.gaps.iter().filter(|gap| !gap.is_skipped).flat_map(|gap| {
-            let before = Some(group.schedule.previous(gap.first));
-            gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
-        });
+        self.late_gap.take_if(|late| now() - late.1 > 2 * GROUP_WAIT);
+        let gaps = self
+            .gaps
+            .iter()
+            .chain(self.late_gap.as_deref().map(|(gap, _)| gap))
+            .filter(|gap| !gap.is_skipped)
+            .flat_map(|gap| {
+                let before = Some(group.schedule.previous(gap.first));
+                gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
+            });
         let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
         self.held.retain(|id| {
             let until = scope.shared.notifier.held_until(*id);

@@ -75,6 +75,9 @@ pub(crate) struct RuleRun {
     pub(super) sent: SentAlerts,
     /// The alerts that it has sent late, and that must not be resolved yet.
     pub(super) held: HashSet<AlertId>,
+    /// The filled gap that had late alerts, and the time at which they were sent, in ms. It stays in the stored progress until
+    /// Alertmanager can have notified somebody, so that the next process sends them again.
+    pub(super) late_gap: Option<Box<(Gap, i64)>>,
     /// The results that may be wrong in the last evaluation.
     pub(super) affected: AffectedResults,
     /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
@@ -97,7 +100,7 @@ pub(crate) struct RuleRun {
     pub(super) old_series: Option<Box<OldSeries>>,
     /// The offset to which the cursor and the gaps refer, in ms.
     pub(super) query_offset: Option<i64>,
-    /// The time of the last result with a smaller [offset](super::offset), in ms.
+    /// The time of the last result with another [offset](super::offset), in ms.
     pub(super) stored_until: Option<i64>,
     /// The evaluation times between the stored progress and the start of this process. They have no samples of `ALERTS`.
     pub(super) unwritten: TimeRange,
@@ -107,7 +110,7 @@ pub(crate) struct RuleRun {
     pub(super) is_new: bool,
     /// Whether it has begun without its past.
     pub(super) is_rebuilt: bool,
-    /// Whether the reason for that was a journal that could not be opened.
+    /// Whether the reason for that was a journal that could not be read.
     pub(super) lacked_journal: bool,
     pub(super) rebuild: Option<Box<Rebuild>>,
     /// Whether the last evaluation has not sent its firing alerts, because its time was over.
@@ -130,6 +133,7 @@ impl RuleRun {
             gaps: Gaps::default(),
             sent: SentAlerts::default(),
             held: HashSet::new(),
+            late_gap: None,
             affected: AffectedResults::default(),
             affected_by_query: AffectedResults::default(),
             delivered_until: None,

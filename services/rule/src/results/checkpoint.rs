@@ -20,6 +20,8 @@ struct Firing {
     labels: BTreeMap<String, String>,
     active_at: i64,
     fired_at: i64,
+    /// The start of `keep_firing_for`.
+    kept_since: Option<i64>,
     /// The last evaluation of its rule.
     evaluated: i64,
     /// JSON has no number for NaN.
@@ -37,8 +39,8 @@ pub(crate) struct Checkpoint {
     written: Mutex<(Groups, i64)>,
 }
 
-fn identities(groups: &Groups) -> impl Iterator<Item = (&BTreeMap<String, String>, i64)> {
-    groups.values().flatten().map(|alert| (&alert.labels, alert.fired_at))
+fn identities(groups: &Groups) -> impl Iterator<Item = (&BTreeMap<String, String>, i64, Option<i64>)> {
+    groups.values().flatten().map(|alert| (&alert.labels, alert.fired_at, alert.kept_since))
 }
 
 impl Checkpoint {
@@ -57,6 +59,7 @@ impl Checkpoint {
             let sample = |value| Sample::float(Labels::from_pairs(&alert.labels), time, value);
             saved.states.push(sample((alert.active_at / 1_000) as f64));
             saved.fired.push(sample(alert.fired_at as f64 / 1_000.0));
+            saved.kept.extend(alert.kept_since.map(|time| sample(time as f64 / 1_000.0)));
             saved.values.extend(alert.value.parse().map(sample));
         }
         saved
@@ -74,6 +77,7 @@ impl Checkpoint {
                         labels: alert.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
                         active_at: alert.active_at,
                         fired_at: alert.fired_at.unwrap_or(alert.active_at),
+                        kept_since: alert.keep_firing_since,
                         evaluated: status.cursor.unwrap_or_else(now),
                         value: alert.value.to_string(),
                     });

@@ -138,7 +138,7 @@ pub(crate) enum Unreadable {
     Loading(String),
     /// A ruler with other labels may still evaluate the group.
     Predecessor(String),
-    /// This member has not been able to open the journal since its start.
+    /// This member cannot use the bucket of the journal.
     NoJournal(String),
     /// A source that may have it is missing, or the query is refused.
     Incomplete(String),
@@ -181,6 +181,26 @@ impl History {
         if let Some(error) = self.journal_error() {
             return Err(Unreadable::NoJournal(error));
         }
+        self.read_open(group, until).await.map_err(|error| match error {
+            Unreadable::Loading(text) if self.lacks_journal() => Unreadable::NoJournal(text),
+            other => other,
+        })
+    }
+
+    /// Returns the alerts that a group had when the bucket failed, as far as the members have them in memory.
+    pub(crate) async fn last_known_alerts(&self, group: &GroupEntry) -> Option<Saved> {
+        let recent = self.recent.as_deref().filter(|recent| recent.journal.is_open())?.last_known();
+        let names = names_of(group, "alertname", |rule| rule.alerting.is_some())?;
+        let newest = crate::clock::now() - group.query_offset;
+        self.alerts(Some(&recent), &names, TimeRange::new(newest - self.outage_tolerance, newest)).await.ok()
+    }
+
+    /// Returns whether the bucket of the journal fails.
+    pub(crate) fn lacks_journal(&self) -> bool {
+        self.recent.as_ref().is_some_and(|recent| recent.journal.is_unavailable())
+    }
+
+    async fn read_open(&self, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
         if let Some(past) = Box::pin(self.past_with_other_labels(group, until)).await? {
             return Ok(past);
         }

@@ -21,6 +21,8 @@ pub(crate) struct Recent {
     pub(crate) members: Arc<Members>,
     /// Whether the ruler is one of several members.
     pub(crate) is_divided: bool,
+    /// With `Warn`, reads succeed while the bucket fails, and lack the results since then.
+    pub(crate) partial_response: PartialResponse,
     /// The last results that all members are known to have.
     pub(crate) caught_up: Mutex<Ticket>,
 }
@@ -32,6 +34,18 @@ fn request(from: i64, matchers: Vec<Matcher>, slots: Slots) -> SelectRequest {
 }
 
 impl Recent {
+    /// Returns a reader that accepts what the members had when the bucket failed.
+    pub(crate) fn last_known(&self) -> Self {
+        Self {
+            journal: Arc::clone(&self.journal),
+            store: Arc::clone(&self.store),
+            members: Arc::clone(&self.members),
+            is_divided: self.is_divided,
+            partial_response: PartialResponse::Warn,
+            caught_up: Mutex::default(),
+        }
+    }
+
     async fn select(&self, member: Option<Sibling>, request: SelectRequest) -> Result<Vec<Frame>, StoreError> {
         let Some(sibling) = member else { return self.store.select(request).await?.try_collect().await };
         let options = CallOptions { timeout: Some(SIBLING_TIMEOUT), max_message_bytes: None };
@@ -77,7 +91,10 @@ impl Recent {
         pick: fn(&[f64]) -> Option<usize>,
     ) -> anyhow::Result<Vec<Sample>> {
         // Without a new read of the journal, the progress of a group and the state of its alerts could be from different evaluations.
-        let request = |slots| request(range.mint, matchers.clone(), slots);
+        let request = |slots| SelectRequest {
+            partial_response: self.partial_response,
+            ..request(range.mint, matchers.clone(), slots)
+        };
         let (own, mut frames) = (self.journal.slots(), Vec::new());
         let (mut left, mut own_error) = (Slots::ALL, None);
         if !own.is_empty() {

@@ -101,7 +101,7 @@ impl Alert {
         match (self.state, t - self.active_at >= rule.hold) {
             (AlertState::Pending, true) => (self.state, self.fired_at) = (AlertState::Firing, Some(t)),
             // A reload has made `for` longer.
-            (AlertState::Firing, false) => {
+            (AlertState::Firing, false) if self.fired_at <= Some(t) => {
                 (self.state, self.fired_at, self.last_sent_at) = (AlertState::Pending, None, None)
             }
             _ => {}
@@ -110,6 +110,10 @@ impl Alert {
 
     /// The condition does not hold at `t`. Returns whether the alert is still needed.
     pub(crate) fn lapses(&mut self, rule: &Alerting, t: i64) -> bool {
+        // The state can be from a member that was further. An earlier time says nothing about its end.
+        if self.is_active() && t < self.active_at {
+            return true;
+        }
         if self.state == AlertState::Firing {
             let keeps = rule.keep_firing_for > 0 && t - *self.keep_firing_since.get_or_insert(t) < rule.keep_firing_for;
             if !keeps {

@@ -318,3 +318,16 @@ fn an_alert_goes_on_if_its_new_expression_has_the_external_labels() {
     let sent = Vec::from_iter(state.notifications(&at(3)).iter().map(|alert| (alert.starts_at, alert.resolved)));
     assert_eq!(sent, [(at(2).t, false)]);
 }
+
+#[test]
+fn an_evaluation_before_the_start_of_an_alert_does_not_change_it() {
+    for holds in [false, true] {
+        let mut state = alert("for: 0m");
+        step(&mut state, 5, true);
+        step(&mut state, 3, holds);
+        assert_eq!(
+            Vec::from_iter(state.alerts().map(|alert| (alert.state, alert.fired_at))),
+            [(Firing, Some(at(5).t))]
+        );
+    }
+}

@@ -136,6 +136,16 @@ impl Journal {
         state.cuts.values().filter(|cut| cut.samples > 0 && self.is_dropped(cut)).map(|cut| cut.window).max()
     }
 
+    /// Returns whether the bucket has failed for so long that answers have a warning, or has not let this member load anything.
+    pub fn is_unavailable(&self) -> bool {
+        let progress = self.progress();
+        let is_behind = match progress.reader.complete_until {
+            Some(_) => self.lag(&progress.reader) > MAX_LAG,
+            None => progress.error.is_some(),
+        };
+        !self.is_open() || is_behind || self.refusal().is_some()
+    }
+
     /// Describes the samples that this member should have and may lack, and a wrong clock.
     pub fn problems(&self) -> Vec<String> {
         let missing = self.missing(&self.progress(), TimeRange::ALL);
