@@ -136,6 +136,8 @@ pub struct Ledger {
     seen_receivers: HashSet<String>,
     /// The last time at which a member of each journal has answered, by its group.
     seen_journals: HashMap<String, SystemTime>,
+    /// The last journals that stores have announced, by the IDs of their buckets. They stay expected without a store.
+    journals: HashMap<u64, Vec<EndpointInfo>>,
     /// The label of the tenants, if their names must not be shared.
     pub(crate) tenant_label: Option<String>,
 }
@@ -158,6 +160,7 @@ impl Ledger {
             thanos_returned: 0,
             seen_receivers: HashSet::new(),
             seen_journals: HashMap::new(),
+            journals: HashMap::new(),
             tenant_label: None,
         }
     }

@@ -788,7 +788,7 @@ fn a_pod_whose_volume_is_uploaded_is_no_unseen_receiver() {
 #[test]
 fn a_journal_that_thanos_has_left_behind_is_missing_after_a_restart() {
     let shards = Some(ShardsInfo { group: "journal-1".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
-    let journal = EndpointInfo { shards, ..info("receive", &["edge"], START - HOUR, START + HOUR) };
+    let journal = EndpointInfo { shards, ..info("receive", &["edge"], START - HOUR, START) };
     let store = |journals| up("s", EndpointInfo { journals, ..info("store", &["edge"], 0, START - HOUR) });
     let started = |set| {
         let mut service = Service::new();
@@ -797,6 +797,9 @@ fn a_journal_that_thanos_has_left_behind_is_missing_after_a_restart() {
         service
     };
     assert_eq!(started("west/0").named(), NOTHING);
+    let running = EndpointInfo { listed_until: START + MINUTE, ..journal.clone() };
+    assert_eq!(started("edge/0").wait(MINUTE).set("stores", [store(vec![running])]).named(), NOTHING);
+    assert_eq!(started("edge/0").set("stores", []).between(START - MINUTE, START), ["journal-1"]);
     assert_eq!(started("edge/0").set("farview", [up("b", journal.clone())]).named(), NOTHING);
     let mut service = started("edge/0");
     assert_eq!(service.wait(MINUTE).ledger.awaited_listing(), START + MINUTE);

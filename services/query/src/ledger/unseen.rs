@@ -11,7 +11,7 @@
 
 use super::record::{Record, State};
 use super::takeover::is_of_thanos;
-use super::{Api, Ledger, elapsed};
+use super::{Api, Ledger, Missing, elapsed};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{EndpointInfo, Inherited, Role};
@@ -20,6 +20,8 @@ use std::time::SystemTime;
 
 /// Maximum age of the end of the newest block that a store has of a running receiver, in ms.
 const MAX_BLOCK_AGE: i64 = 4 * 3_600_000;
+/// Time for which a member may still run after it has left DNS, in ms.
+const LEAVE_TIME: i64 = 10_000;
 /// The instance ID in the record of such a receiver.
 const UNSEEN: &str = "unseen";
 
@@ -27,6 +29,13 @@ impl Record {
     /// Reports whether only the bucket tells of these data. The address is the name of a pod or of a journal.
     pub(super) fn is_unseen(&self) -> bool {
         self.instance == UNSEEN
+    }
+}
+
+impl Missing {
+    /// Reports whether these are the samples of a journal without members.
+    pub(crate) fn is_journal(&self) -> bool {
+        self.address.starts_with("journal-")
     }
 }
 
@@ -57,7 +66,12 @@ impl Ledger {
         }
         let members = self.present.values().filter(|(record, _)| record.role().has_journal());
         self.seen_journals.extend(members.filter_map(|(record, _)| Some((record.shards.as_ref()?.0.clone(), now))));
-        let journals = self.present.values().flat_map(|(_, store)| &store.journals);
+        let mut announced: HashMap<u64, Vec<EndpointInfo>> = HashMap::new();
+        for (_, store) in self.present.values().filter(|(record, _)| record.is_store()) {
+            announced.entry(store.bucket_id).or_default().extend(store.journals.iter().cloned());
+        }
+        self.journals.extend(announced);
+        let journals = self.journals.values().flatten();
         let mut left = Vec::from_iter(journals.filter_map(|journal| self.left_journal(journal, now)));
         left.sort_by(|a, b| a.address.cmp(&b.address));
         left.dedup_by(|a, b| a.address == b.address && a.data == b.data);
@@ -82,9 +96,11 @@ impl Ledger {
                 && record.data.keys().any(|labels| labels.is_empty() || labels.includes(&own))
         })?;
         let last_seen = self.seen_journals.get(group).copied().unwrap_or(self.started);
-        let mut record = Record::new(group, journal, last_seen);
-        record.data.values_mut().for_each(|range| range.maxt = range.maxt.min(unix_millis(last_seen)));
-        record.data.retain(|_, range| !range.is_empty());
+        // Its members run beside Thanos, and are no endpoints of this service.
+        if journal.listed_until > unix_millis(last_seen) + LEAVE_TIME {
+            return None;
+        }
+        let record = Record::new(group, journal, last_seen);
         Some(Record { names: successor.names.clone(), instance: UNSEEN.to_owned(), state: State::Ended, ..record })
     }
 

@@ -64,6 +64,7 @@ impl EarlySync {
             let range = TimeRange::new(mint, maxt);
             Some(EndpointInfo {
                 component: state.component.clone(),
+                listed_until: state.running_at,
                 label_sets: vec![Labels::from_pairs(&state.labels)],
                 metric_names: state.metric_names.iter().cloned().collect(),
                 store: Some(StoreInfo {

@@ -26,6 +26,8 @@ pub struct JournalState {
     pub metric_names: BTreeSet<String>,
     /// The first and the last time that the samples may have, in ms.
     pub times: Option<[i64; 2]>,
+    /// The last time at which a member was running, and not about to stop, in Unix ms.
+    pub running_at: i64,
     /// Whether these samples have just been written to blocks.
     pub is_flushed: bool,
 }

@@ -239,7 +239,7 @@ pub async fn join(
             joined.send_replace(true);
             tokio::select! {
                 () = member.run(slots.held(), |loaded| slots.has_loaded(loaded)) => {}
-                () = state.run(slots.info().group) => {}
+                () = state.run(&slots) => {}
             }
         };
         let last_flush = async {
@@ -265,7 +265,9 @@ pub async fn join(
         () = run => {}
         () = last_flush => {}
         }
-        let _ = tokio::time::timeout(END_TIMEOUT, async { tokio::join!(member.end_logs(), state.update()) }).await;
+        let _ =
+            tokio::time::timeout(END_TIMEOUT, async { tokio::join!(member.end_logs(), state.update(bucket.now())) })
+                .await;
         Ok(())
     });
     let ready = process.readiness.latch("loading the recent series");

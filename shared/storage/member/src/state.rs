@@ -1,14 +1,19 @@
-//! Keeps the [`JournalState`] in the bucket current. It changes about twice in two hours.
+//! Keeps the [`JournalState`] in the bucket current. A member that is killed cannot record its end, so the state is renewed regularly.
 
 use farview_block::flushed::JournalState;
 use farview_journal::Journal;
 use farview_model::Slots;
 use farview_objstore::Bucket;
+use farview_shards::Shards;
 use farview_storeapi::Role;
 use std::time::Duration;
 use tokio::time::{Instant, sleep};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
+/// Interval at which the state is renewed, in ms.
+const RENEW_AFTER: i64 = 30_000;
+/// Time after a renewal that the state covers, in ms.
+const COVERED: i64 = 45_000;
 /// Interval at which the metric names of a ruler are collected, and at which a failed write is repeated.
 const SLOW_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of metric names. With more, the journal may have any metric.
@@ -19,6 +24,8 @@ pub(crate) struct StateWriter<'a> {
     bucket: &'a Bucket,
     state: JournalState,
     written: Option<JournalState>,
+    /// In Unix ms.
+    renewed_at: i64,
     /// The time at which the metric names were collected.
     collected: Option<Instant>,
 }
@@ -28,26 +35,33 @@ impl<'a> StateWriter<'a> {
     pub(crate) fn new(journal: &'a Journal, bucket: &'a Bucket, source: &str) -> Self {
         let component = if source == "ruler" { "rule" } else { source }.to_owned();
         let state = JournalState { component, ..JournalState::default() };
-        Self { journal, bucket, state, written: None, collected: None }
+        Self { journal, bucket, state, written: None, renewed_at: 0, collected: None }
     }
 
     /// Does not return.
-    pub(crate) async fn run(&mut self, group: String) {
-        self.state.group = group;
+    pub(crate) async fn run(&mut self, shards: &Shards) {
+        self.state.group = shards.info().group;
         loop {
             sleep(CHECK_INTERVAL).await;
-            if !self.update().await {
+            let now = self.bucket.now();
+            if now - self.renewed_at >= RENEW_AFTER && !self.journal.unflushed().is_empty() {
+                self.renewed_at = now;
+                if !shards.info().is_leaving {
+                    self.state.running_at = now;
+                }
+            }
+            if !self.update(self.renewed_at + COVERED).await {
                 sleep(SLOW_INTERVAL).await;
             }
         }
     }
 
-    /// Writes the state if it has changed. Returns false if that fails.
-    pub(crate) async fn update(&mut self) -> bool {
+    /// Writes the state if it has changed. This member takes no samples after the time `until`. Returns false if that fails.
+    pub(crate) async fn update(&mut self, until: i64) -> bool {
         let times = self.journal.unflushed();
         self.state.is_flushed = times.is_empty();
         if !times.is_empty() {
-            self.state.times = Some([times.mint, times.maxt]);
+            self.state.times = Some([times.mint, until]);
             self.describe_series();
         }
         if self.state.group.is_empty() || self.written.as_ref() == Some(&self.state) {

@@ -25,6 +25,18 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             let kind = if missing.component == "sender" { "sender" } else { "endpoint" };
             let summary = format!("The {kind} {} is missing: {}.", missing.address, missing.problem);
             let finding = match missing.can_be_forgotten {
+                _ if missing.address.starts_with("journal-") => Finding::new(
+                    severity,
+                    format!(
+                        "The last samples of `farview {}` are only in its journal, which Thanos does not read.",
+                        missing.component
+                    ),
+                    consequence,
+                    format!(
+                        "Start one `farview {}` with its previous flags, send it `POST /-/flush`, and stop it.",
+                        missing.component
+                    ),
+                ),
                 true => Finding::new(
                     severity,
                     summary,
