@@ -69,8 +69,9 @@ impl RulerInfo {
         let (mut stored, slots) = (self.stored_names.lock(), journal.slots());
         stored.take_if(|(time, known, _)| time.elapsed() > NAMES_INTERVAL || *known != slots);
         let (.., stored) = stored.get_or_insert_with(|| (Instant::now(), slots, journal.metric_names(slots)));
-        let mut names = written_names(board);
-        names.extend(stored.iter().map(String::as_str));
+        // A rule may store its first results and be removed before the names are collected again.
+        stored.extend(written_names(board).into_iter().map(str::to_owned));
+        let mut names = BTreeSet::from_iter(stored.iter().map(String::as_str));
         names.extend(inherited.into_iter().flatten().map(String::as_str));
         if names.len() > MAX_NAMES { Vec::new() } else { names.into_iter().map(str::to_owned).collect() }
     }
