@@ -90,7 +90,7 @@ pub(crate) struct Syncer {
     fetched: Arc<Fetched>,
     /// Blocks that disappeared from the bucket unexpectedly.
     vanished: BTreeMap<BlockId, FetchedBlock>,
-    flushed: Arc<parking_lot::Mutex<farview_block::flushed::Flushed>>,
+    early: Arc<early::State>,
     /// Number of index headers of new blocks to create concurrently after a sync; 0 to create them when first needed.
     warm: usize,
 }
@@ -135,7 +135,7 @@ impl Syncer {
             shards,
             fetched: Arc::default(),
             vanished: BTreeMap::new(),
-            flushed: Arc::default(),
+            early: Arc::default(),
             interval: flags.sync_interval.get().min(MAX_INTERVAL),
             warm: match cache.header_download {
                 HeaderDownload::Eager if cache.keep_headers => flags.header_concurrency,
@@ -150,7 +150,7 @@ impl Syncer {
             self.access.bucket.purpose(Purpose::Sync),
             self.selection.journal_delay(),
             self.successors.clone(),
-            Arc::clone(&self.flushed),
+            Arc::clone(&self.early),
         )
     }
 
@@ -212,7 +212,7 @@ impl Syncer {
         let listed_until = self.access.bucket.now() - self.selection.journal_delay();
         let ended = self.deletions.ended();
         self.metrics.syncs.inc();
-        match tokio::join!(self.early_sync().read_flushed(), self.fetch()).1 {
+        match tokio::join!(self.early_sync().refresh(), self.fetch()).1 {
             Ok(fetched) => {
                 self.update_vanished(&fetched);
                 if self.vanished.is_empty() {

@@ -19,21 +19,32 @@ pub(crate) struct EarlySync {
     /// The time after which new blocks are served, in ms.
     delay: i64,
     successors: Successors,
-    /// The latest time for which a sync was started, in Unix ms.
-    requested: Arc<AtomicI64>,
+    state: Arc<State>,
+}
+
+/// The state that all handles share.
+pub(super) struct State {
+    /// The latest time for which a sync was started, in Unix ms. It is negative before the first Info request.
+    requested: AtomicI64,
     /// The last result of [`flushed::read`].
-    flushed: Arc<Mutex<Flushed>>,
+    flushed: Mutex<Flushed>,
+}
+
+impl Default for State {
+    fn default() -> Self {
+        Self { requested: AtomicI64::new(-1), flushed: Mutex::default() }
+    }
 }
 
 impl EarlySync {
-    pub(super) fn new(bucket: Bucket, delay: i64, successors: Successors, flushed: Arc<Mutex<Flushed>>) -> Self {
-        Self { bucket, delay, successors, requested: Arc::default(), flushed }
+    pub(super) fn new(bucket: Bucket, delay: i64, successors: Successors, state: Arc<State>) -> Self {
+        Self { bucket, delay, successors, state }
     }
 
     /// Starts a sync if that can find the blocks that were uploaded before a time in Unix ms, and are newer than `listed_until`.
     /// Each time causes at most one sync.
     pub(crate) async fn request(&self, time: i64, listed_until: i64) {
-        if time <= self.bucket.now() - self.delay && self.requested.fetch_max(time, Ordering::Relaxed) < time {
+        if time <= self.bucket.now() - self.delay && self.state.requested.fetch_max(time, Ordering::Relaxed) < time {
             let mut syncs = self.successors.syncs.subscribe();
             if listed_until < time {
                 self.successors.asked.notify_one();
@@ -45,16 +56,30 @@ impl EarlySync {
         }
     }
 
-    pub(super) async fn read_flushed(self) {
+    /// Reads the states of the journals again, if a query service has ever asked for a listing. It does that only if it knows of Thanos.
+    pub(super) async fn refresh(self) {
+        if self.state.requested.load(Ordering::Relaxed) > 0 {
+            self.read_flushed().await;
+        }
+    }
+
+    async fn read_flushed(self) {
         match flushed::read(&self.bucket).await {
-            Ok(all) => *self.flushed.lock() = all,
+            Ok(all) => *self.state.flushed.lock() = all,
             Err(error) => tracing::warn!(%error, "cannot list the receivers and rulers that have stopped"),
         }
     }
 
     /// Returns the members whose last blocks were uploaded before a time in Unix ms.
     pub(crate) fn flushed_before(&self, time: i64) -> Vec<String> {
-        self.flushed.lock().ids.iter().filter(|(_, uploaded)| *uploaded <= time).map(|(id, _)| id.clone()).collect()
+        self.state
+            .flushed
+            .lock()
+            .ids
+            .iter()
+            .filter(|(_, uploaded)| *uploaded <= time)
+            .map(|(id, _)| id.clone())
+            .collect()
     }
 
     /// Describes the journals with samples that a listing at a time in Unix ms has not found in blocks.
@@ -82,6 +107,6 @@ impl EarlySync {
                 ..EndpointInfo::default()
             })
         };
-        self.flushed.lock().journals.iter().filter_map(describe).collect()
+        self.state.flushed.lock().journals.iter().filter_map(describe).collect()
     }
 }
