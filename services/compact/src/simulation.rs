@@ -59,14 +59,14 @@ macro_rules! safeguards {
 }
 
 safeguards! {
-    claims_are_necessary: Claims, 82;
+    claims_are_necessary: Claims, 37;
     a_new_name_for_each_attempt_is_necessary: NewNames, 0;
-    the_fence_before_taking_over_is_necessary: Fence, 2;
-    the_conditional_create_of_a_result_is_necessary: ConditionalCommit, 2;
-    the_time_of_the_bucket_in_marks_is_necessary: BucketTime, 7;
+    the_fence_before_taking_over_is_necessary: Fence, 19;
+    the_conditional_create_of_a_result_is_necessary: ConditionalCommit, 17;
+    the_time_of_the_bucket_in_marks_is_necessary: BucketTime, 6;
     the_delay_before_deletion_is_necessary: DeleteDelay, 0;
     listing_claims_before_blocks_is_necessary: ClaimsFirst, 145;
-    looking_for_later_claims_is_necessary: LaterClaims, 10;
-    the_tombstone_before_deleting_leftovers_is_necessary: TombstoneBeforeLeftovers, 178;
-    waiting_until_a_downsampled_block_fits_is_necessary: Fit, 61;
+    looking_for_later_claims_is_necessary: LaterClaims, 45;
+    the_tombstone_before_deleting_leftovers_is_necessary: TombstoneBeforeLeftovers, 1_284;
+    waiting_until_a_downsampled_block_fits_is_necessary: Fit, 196;
 }
