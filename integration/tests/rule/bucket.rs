@@ -34,6 +34,16 @@ async fn empty_bucket(dir: &std::path::Path) -> S3Server {
     server
 }
 
+/// Returns the arguments of a ruler with its journal in an [`empty_bucket`].
+fn s3_arguments(dir: &std::path::Path, server: &S3Server, query: std::net::SocketAddr) -> [String; 4] {
+    [
+        format!("--query={query}"),
+        format!("--data-dir={}/data", dir.display()),
+        format!("--objstore.config={}", server.yaml("bucket")),
+        "--label=ruler=\"global\"".to_owned(),
+    ]
+}
+
 /// Waits until an alert begins after now, and ends again.
 pub(super) async fn next_tick(inbox: &Inbox) {
     let since = now();
@@ -49,13 +59,8 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
     let inbox = Inbox::start(None).await.unwrap();
     let [of_query, of_ruler] = [addresses(), addresses()];
     let mut args = rule_arguments(dir, RULES, &inbox);
-    args.extend([
-        format!("--query={}", of_query.0),
-        format!("--data-dir={}/data", dir.display()),
-        format!("--objstore.config={}", server.yaml("bucket")),
-        "--label=ruler=\"global\"".to_owned(),
-        "--farview.missing-data-for=2s".to_owned(),
-    ]);
+    args.extend(s3_arguments(dir, &server, of_query.0));
+    args.push("--farview.missing-data-for=2s".to_owned());
     let mut ruler = start(dir, "rule", of_ruler, &args).await;
     let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
     next_tick(&inbox).await;
@@ -331,14 +336,14 @@ async fn alerts_on_recorded_series_end_without_the_bucket_in_one_process_without
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late() {
+async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late_also_by_the_next_process() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let (all, url) = silent_cluster(dir).await;
     let inbox = Inbox::start(None).await.unwrap();
     let rules = "groups: [{name: a, rules: [{alert: Incident, expr: 'last_over_time(flag[2s]) == 0'},
         {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
-    let ruler = ruler_over(&all, dir, rules, &inbox).await;
+    let mut ruler = ruler_over(&all, dir, rules, &inbox).await;
     next_tick(&inbox).await;
     let incident = now();
     arrival(&inbox, "Tick", incident, |alert| alert.starts_at > incident + 32_000).await;
@@ -357,6 +362,15 @@ async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late() {
     let seconds = "count_over_time(ALERTS{alertname='Incident', alertstate='firing'}[1h:1s])";
     let is_complete = |answer: &Answer| answer.vector().first().is_some_and(|(_, count)| count == "2");
     query.until(seconds, &[], "the incident in ALERTS", is_complete).await.unwrap();
+
+    let stored = "{late_alert!='', rule=~'Incident.*'} unless on () {missing_source!='', rule='Incident'}";
+    query.until(stored, &[], "the hold without a gap", |answer| !answer.vector().is_empty()).await.unwrap();
+    ruler.kill().await.unwrap();
+    let killed = now();
+    ruler.restart().unwrap();
+    let repeated = arrival(&inbox, "Incident", killed, Received::is_firing).await;
+    assert_eq!((&repeated.labels, repeated.starts_at), (&alert.labels, alert.starts_at));
+    assert!(repeated.ends_at >= end.ends_at, "{repeated:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -470,12 +484,7 @@ async fn results_count_once_for_their_readers_after_a_change_of_labels_without_t
     let rules =
         "groups: [{name: a, rules: [{record: clock, expr: vector(time())}, {record: total, expr: sum(clock)}]}]";
     let mut args = rule_arguments(dir, rules, &inbox);
-    args.extend([
-        format!("--query={}", of_query.0),
-        format!("--data-dir={}/data", dir.display()),
-        format!("--objstore.config={}", server.yaml("bucket")),
-        "--label=ruler=\"global\"".to_owned(),
-    ]);
+    args.extend(s3_arguments(dir, &server, of_query.0));
     let mut ruler = start(dir, "rule", of_ruler, &args).await;
     let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
     let has_result = |answer: &Answer| !answer.vector().is_empty();
@@ -497,6 +506,53 @@ async fn results_count_once_for_their_readers_after_a_change_of_labels_without_t
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn each_time_has_one_result_after_a_change_of_the_offset_and_the_labels_without_the_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = empty_bucket(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let names = ["raised", "same", "lowered"];
+    let write_rules = |version: &str, offsets: [u32; 3]| {
+        let group = |(name, offset)| {
+            format!(
+                "{{name: {name}, query_offset: {offset}s, rules: [{{record: {name}, expr: vector(time()), labels: {{version: {version}}}}},
+                {{alert: {name}, expr: '{name} < 0', for: 1m}}]}}"
+            )
+        };
+        let groups = Vec::from_iter(names.into_iter().zip(offsets).map(group));
+        rule_arguments(dir, &format!("groups: [{}]", groups.join(", ")), &inbox)
+    };
+    let mut args = write_rules("old", [0, 5, 20]);
+    args.extend(s3_arguments(dir, &server, of_query.0));
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    let has_result = |answer: &Answer| !answer.vector().is_empty();
+    let progress = "count(count_over_time(farview_rule_evaluated_timestamp_seconds{rule=''}[1h]) > 3) == 3";
+    query.until(progress, &[], "the progress", has_result).await.unwrap();
+
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    ruler.kill().await.unwrap();
+    let killed = now() / 1_000;
+    write_rules("new", [25, 5, 0]);
+    ruler.restart().unwrap();
+    query
+        .until("count_over_time(lowered{version='new'}[1h]) > 3", &[], "results from memory", has_result)
+        .await
+        .unwrap();
+    server.heal();
+    for name in names {
+        let seconds = format!("max(max_over_time({name}[1h])) - min(min_over_time({name}[1h])) + 1");
+        let is_right = format!(
+            "{seconds} == sum(count_over_time({name}[1h])) and max_over_time(count({name})[10m:1s]) == 1
+            and max({name}) > {killed} and count(last_over_time({name}[1h])) == 2"
+        );
+        let found = query.until(&is_right, &[], name, |answer| answer.is_complete() && has_result(answer)).await;
+        assert!(found.is_ok(), "{}", query.query(&format!("{name}[1h]"), &[]).await.unwrap().json);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_member_takes_over_the_groups_of_another_one_without_the_bucket() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
@@ -509,12 +565,9 @@ async fn a_member_takes_over_the_groups_of_another_one_without_the_bucket() {
     let mut members = Vec::new();
     for (number, own) in all.into_iter().enumerate() {
         let mut args = rule_arguments(dir, rules, &inbox);
-        args.extend([
-            format!("--query={}", of_query.0),
-            format!("--data-dir={}/data-{number}", dir.display()),
-            format!("--objstore.config={}", server.yaml("bucket")),
-            "--label=ruler=\"global\"".to_owned(),
-        ]);
+        args.extend(s3_arguments(&dir.join(format!("member-{number}")), &server, of_query.0));
+        // The outage is longer.
+        args.push("--for-outage-tolerance=3s".to_owned());
         args.extend(all.map(|(_, grpc)| format!("--farview.rule-service={grpc}")));
         members.push(start(dir, &format!("rule-{number}"), own, &args).await);
     }

@@ -320,7 +320,6 @@ impl farview_bootstrap::App for App {
                 bucket_id,
                 catch_up,
                 board: manager.board(),
-                stored_names: Default::default(),
                 has_started: Default::default(),
             }))
             .add_service(step_aside.service())

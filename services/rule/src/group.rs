@@ -10,6 +10,7 @@
 
 mod catch_up;
 mod edits;
+mod held;
 mod inputs;
 mod offset;
 mod other_rulers;
@@ -188,11 +189,17 @@ impl GroupRun {
     async fn resume_last_known(&mut self) {
         let group = self.scope.group();
         let mut saved = self.scope.shared.checkpoint.take(group);
-        if saved.states.is_empty() {
+        let is_from_journal = saved.states.is_empty();
+        if is_from_journal {
             saved = self.scope.shared.history.last_known_alerts(group).await.unwrap_or_default();
         }
         for rule in self.rules.iter_mut().filter(|_| !saved.states.is_empty()) {
-            rule.resume_alerts(&self.scope, &saved, group.schedule.next(now()));
+            rule.resume_alerts(
+                &self.scope,
+                &saved,
+                group.schedule.next(now()),
+                is_from_journal && self.scope.shared.history.lacks_journal(),
+            );
         }
     }
 
@@ -228,6 +235,13 @@ impl GroupRun {
                 self.starved = 0;
             }
         }
+        let repeats = async {
+            for rule in &mut self.rules {
+                rule.repeat_held(&self.scope).await;
+            }
+        };
+        // A group gives up its gaps if they get no time.
+        drop(timeout(duration(self.scope.group().schedule.interval / 2), repeats).await);
         if self.rules.iter().any(|rule| rule.ready_gap(&self.scope).is_some()) {
             // The present of other groups needs the connections to the query services too.
             let shared = Arc::clone(&self.scope.shared);

@@ -172,8 +172,8 @@ impl Notifier {
     }
 
     /// Queues the alerts of a rule with the expression `query`. `period` is the time in ms after which firing ones are sent again.
-    /// Returns those that are [held](late).
-    pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) -> Vec<AlertId> {
+    /// Returns those that are [held](late), each with its start.
+    pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) -> Vec<(AlertId, i64)> {
         let this = &self.0;
         let mut held = Vec::new();
         if alerts.is_empty() || this.sets.is_empty() {
@@ -190,7 +190,7 @@ impl Notifier {
             let is_current = alert.resolved || alert.ends_at >= now.saturating_add(period.saturating_mul(3));
             // An alert of an evaluation that is late must last until the next one too.
             let ends_at = if is_current { alert.ends_at } else { now.saturating_add(period.saturating_mul(4)) };
-            let until = late.until(id).inspect(|_| held.push(id)).filter(|until| *until >= ends_at);
+            let until = late.until(id).inspect(|_| held.push((id, alert.starts_at))).filter(|until| *until >= ends_at);
             let json = json!({
                 "labels": labels.iter().collect::<BTreeMap<_, _>>(),
                 "annotations": alert.annotations,

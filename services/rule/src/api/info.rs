@@ -9,18 +9,14 @@ use farview_model::{Labels, Slots, TimeRange};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
 use farview_storeapi::{EndpointInfo, RuleSet, StoreInfo, TsdbInfo};
-use parking_lot::Mutex;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{OnceCell, watch};
 use tokio::time::{Instant, sleep};
 use tonic::{Request, Response, Status, async_trait};
 
-/// Maximum number of metric names that are announced. With more, the ruler may have any metric.
-const MAX_NAMES: usize = 2_000;
-/// Interval at which the names of the series in memory are collected.
-const NAMES_INTERVAL: Duration = Duration::from_secs(30);
+/// Maximum number of waiting results that are announced.
+const MAX_WAITING: usize = 2_000;
 /// Maximum time for which the first announcement of results waits for the groups, and the interval at which it checks them.
 const PAST_WAIT: Duration = Duration::from_secs(2);
 const PAST_CHECK_INTERVAL: Duration = Duration::from_millis(20);
@@ -38,8 +34,6 @@ pub(crate) struct RulerInfo {
     /// `--farview.rule-catch-up`, in ms.
     pub(crate) catch_up: i64,
     pub(crate) board: watch::Receiver<Arc<Board>>,
-    /// The names of the series in memory, with the time and the slots for which they were collected.
-    pub(crate) stored_names: Mutex<Option<(Instant, Slots, BTreeSet<String>)>>,
     /// Set when the groups have read their past, or have taken too long for that.
     pub(crate) has_started: OnceCell<()>,
 }
@@ -66,14 +60,8 @@ impl RulerInfo {
             let Some(names) = volume.metric_names().await else { return Vec::new() };
             inherited = Some(names);
         }
-        let (mut stored, slots) = (self.stored_names.lock(), journal.slots());
-        stored.take_if(|(time, known, _)| time.elapsed() > NAMES_INTERVAL || *known != slots);
-        let (.., stored) = stored.get_or_insert_with(|| (Instant::now(), slots, journal.metric_names(slots)));
-        // A rule may store its first results and be removed before the names are collected again.
-        stored.extend(written_names(board).into_iter().map(str::to_owned));
-        let mut names = BTreeSet::from_iter(stored.iter().map(String::as_str));
-        names.extend(inherited.into_iter().flatten().map(String::as_str));
-        if names.len() > MAX_NAMES { Vec::new() } else { names.into_iter().map(str::to_owned).collect() }
+        let inherited = inherited.into_iter().flatten().map(String::as_str);
+        Vec::from_iter(journal.metric_names(written_names(board).into_iter().chain(inherited)))
     }
 }
 
@@ -125,7 +113,7 @@ impl Info for RulerInfo {
                 false => info.shards = None,
             }
         }
-        info.senders.truncate(MAX_NAMES);
+        info.senders.truncate(MAX_WAITING);
         Ok(Response::new(info.to_proto()))
     }
 }

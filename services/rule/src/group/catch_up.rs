@@ -194,10 +194,7 @@ impl RuleRun {
                 && is_new(alert)
         });
         self.sent.add(&alerts);
-        if !alerts.is_empty() {
-            self.late_gap.get_or_insert_with(|| Box::new((gap.clone(), 0))).1 = now();
-        }
-        self.held.extend(scope.shared.notifier.push(alerts, &self.state.rule().query, period));
+        self.send(scope, alerts);
     }
 
     /// Holds the alerts that fire in an `earlier` state at a time, and not in the present one. If the present continues such an alert, it is
@@ -294,7 +291,7 @@ impl RuleRun {
         // An incident that lasts beyond these times may never get an end here.
         let mut firing = state.firing(&scope.context(until));
         firing.retain(|alert| scope.shared.notifier.extend_hold(alert, scope.resend_period()));
-        scope.shared.notifier.push(firing, &rule.query, scope.resend_period());
+        self.send(scope, firing);
         scope.shared.metrics.caught_up.inc_by(left.len() as u64);
         self.gaps.fill(&gap, left, schedule.interval, now());
         self.replay = None;

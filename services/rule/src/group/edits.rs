@@ -15,8 +15,8 @@ use super::scope::Scope;
 use crate::client::missing_input::MissingInput;
 use crate::results::history::Past;
 use crate::status::gaps::Gap;
-use farview_model::Labels;
-use farview_rules::{AffectedResults, Rule, carry_over};
+use farview_model::{Labels, is_stale_nan};
+use farview_rules::{AffectedResults, Rule, Sample, carry_over};
 use std::collections::HashSet;
 use std::sync::Arc;
 
@@ -44,8 +44,29 @@ impl RuleRun {
     pub(super) fn resume_series(&mut self, past: &Past) {
         let name = &self.state.rule().name;
         let own = Vec::from_iter(past.series.iter().filter(|labels| labels.metric_name() == name).cloned());
-        self.state.add_series(own);
+        self.interrupted = past.interrupted.iter().filter(|one| one.labels.metric_name() == name).cloned().collect();
+        self.state.add_series(own.into_iter().chain(self.interrupted.iter().map(|one| one.labels.clone())));
+        let changed_at = self.outdated.as_ref().map(|outdated| outdated.until);
         self.outdated = self.outdated();
+        if let Some(outdated) = self.outdated.as_mut().filter(|_| self.first_time.is_some()) {
+            outdated.until = changed_at.unwrap_or(self.unwritten.mint - 1);
+        }
+    }
+
+    /// Removes the results for the time `t` if an interrupted evaluation has stored them under other labels. Those series end before the
+    /// next time instead.
+    pub(super) fn keep_interrupted(&mut self, scope: &Scope, t: i64, samples: &mut Vec<Sample>) {
+        let group = scope.group();
+        let next = group.schedule.next(t) - group.query_offset;
+        if !self.interrupted.first().is_some_and(|one| (t - group.query_offset..next).contains(&one.t)) {
+            return;
+        }
+        let stored = HashSet::<_>::from_iter(std::mem::take(&mut self.interrupted).into_iter().map(|one| one.labels));
+        let ends_stored = |sample: &Sample| is_stale_nan(sample.value) && stored.contains(&sample.labels);
+        if samples.iter().any(ends_stored) {
+            samples.retain(ends_stored);
+            samples.iter_mut().for_each(|marker| marker.t = next - 1);
+        }
     }
 
     /// Goes on as a rule with the same name and labels.
@@ -84,6 +105,12 @@ impl RuleRun {
         self.new_since = None;
         self.query_offset = old.query_offset;
         self.stored_until = old.stored_until;
+        if is_alike && old.awaits_journal() {
+            self.new_since = old.new_since;
+            self.first_time = old.first_time;
+            self.is_rebuilt = true;
+            self.lacked_journal = true;
+        }
         if is_alike {
             self.state.adopt(old.state.alerts().filter(|alert| old.affected.affects(&alert.labels)));
             self.outdated = old.outdated();

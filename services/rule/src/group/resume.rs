@@ -5,8 +5,7 @@ use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
 use crate::client::missing_input::MISSED;
 use crate::clock::now;
-use crate::notifier::late::GROUP_WAIT;
-use crate::results::history::{Past, gap_labels, hold_labels, progress_labels, rule_of};
+use crate::results::history::{Past, gap_labels, progress_labels, rule_of};
 use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::{Labels, TimeRange};
@@ -22,8 +21,8 @@ impl RuleRun {
         if scope.shared.history.lacks_journal() {
             self.new_since = self.new_since.map(|since| self.first_time.map_or(since, |_| now()));
         }
-        let is_over =
-            |since: &mut i64| self.first_time.is_some() && now() - *since > scope.shared.restore.outage_tolerance;
+        let patience = scope.shared.restore.outage_tolerance.max(MAX_IN_ORDER);
+        let is_over = |since: &mut i64| self.first_time.is_some() && now() - *since > patience;
         self.new_since.take_if(is_over);
         self.new_since.is_some()
     }
@@ -41,56 +40,99 @@ impl RuleRun {
         self.publish();
     }
 
-    /// Takes over the cursor, the gaps and the alerts. If the rule has been evaluated meanwhile, the times in between become a gap.
+    /// Returns the last evaluation time whose results the journal may have already, with other labels or from another offset. A rule that
+    /// [awaits the journal](Self::awaits_journal) does not store these. It evaluates them again if the journal lacks them.
+    pub(super) fn last_uncertain(&self, scope: &Scope) -> i64 {
+        // Its first time is always among them, so that a gap ends the series with other labels.
+        let span = if self.lacked_journal { (scope.group().query_offset + 1).min(scope.shared.catch_up) } else { 0 };
+        self.first_time.map_or(i64::MAX, |first| scope.group().schedule.latest(first + span - 1))
+    }
+
+    /// Takes over the cursor, the gaps and the alerts.
     pub(super) fn resume(&mut self, scope: &Scope, past: &Past) {
-        let schedule = scope.group().schedule;
         let rule = Arc::clone(self.state.rule());
         let began = self.new_since.take().unwrap_or_else(now);
-        let evaluated = past.cursor(&rule.name);
-        let cursor = evaluated.unwrap_or(schedule.latest(began));
-        let affected = self.resume_gaps(scope, past, cursor);
-        self.is_new &= affected.is_empty();
-        let next = if let Some(first) = self.first_time {
-            self.unwritten = TimeRange::new(schedule.next(cursor), schedule.previous(first));
-            self.add_gap(
-                scope,
-                Gap::new(schedule.next(cursor), schedule.previous(first), AffectedResults::total(MISSED)),
-            );
-            first
-        } else {
-            self.status.lock().cursor = Some(cursor);
-            self.query_offset = past.query_offset;
-            let has_skipped =
-                self.skip(scope, schedule.latest(now()) - scope.shared.catch_up.min(MAX_IN_ORDER) - 1, false);
-            (self.is_taken_over, self.affected_by_query, self.affected) =
-                (evaluated.is_some() && !has_skipped, affected.clone(), affected);
-            schedule.next(self.cursor().unwrap_or(cursor))
+        if self.lacked_journal && rule.alerting.is_none() {
+            self.gaps.expire(self.last_uncertain(scope).saturating_add(scope.group().schedule.interval));
+            self.replay = None;
+        }
+        let next = match self.first_time {
+            Some(first) => self.resume_after(scope, past, first),
+            None => self.resume_cursor(scope, past, began),
         };
         self.marks.extend(past.marks.iter().filter(|mark| rule_of(mark) == Some(&rule.name)).cloned());
-        for (_, id, until) in past.held.iter().filter(|(name, ..)| *name == rule.name) {
-            scope.shared.notifier.hold(*id, *until);
-            self.held.insert(*id);
-        }
+        self.resume_holds(scope, past);
         self.old_series = past.old_series.as_ref().map(|old| Box::new(old.of_rule(&rule)));
         if let Some(first) = self.first_time {
             // The new series exist already, so the old ones have to end at once.
             self.queue(scope, first, Vec::new(), true);
         }
-        self.resume_alerts(scope, &past.alerts, next);
-        if self.first_time.is_none() && self.entry(scope).is_sole_recorder {
+        self.resume_alerts(scope, &past.alerts, next, self.lacked_journal);
+        if self.entry(scope).is_sole_recorder {
             self.resume_series(past);
         }
         self.follow_offset(scope);
     }
 
-    /// Takes over the alerts of another process. `next` is the first evaluation time of this one.
-    pub(super) fn resume_alerts(&mut self, scope: &Scope, saved: &Saved, next: i64) {
+    /// Returns the last time that another process has evaluated. An interrupted evaluation is repeated, unless the ruler had other labels.
+    fn stored_cursor(&self, scope: &Scope, past: &Past) -> Option<i64> {
+        let name = &self.state.rule().name;
+        let counts = past.old_series.is_some() && self.entry(scope).is_sole_recorder;
+        let interrupted = past.interrupted.iter().find(|one| counts && one.labels.metric_name() == name);
+        let offset = past.query_offset.unwrap_or(scope.group().query_offset);
+        interrupted.map(|one| one.t + offset).or_else(|| past.cursor(name))
+    }
+
+    /// Continues at the stored cursor, or else at the time at which the rule `began`. Returns the next evaluation time.
+    fn resume_cursor(&mut self, scope: &Scope, past: &Past, began: i64) -> i64 {
+        let schedule = scope.group().schedule;
+        let evaluated = self.stored_cursor(scope, past);
+        let cursor = evaluated.unwrap_or(schedule.latest(began));
+        self.affected = self.resume_gaps(scope, past, cursor, 0);
+        self.affected_by_query = self.affected.clone();
+        self.status.lock().cursor = Some(cursor);
+        self.query_offset = past.query_offset;
+        let has_skipped = self.skip(scope, schedule.latest(now()) - scope.shared.catch_up.min(MAX_IN_ORDER) - 1, false);
+        self.is_taken_over = evaluated.is_some() && !has_skipped;
+        schedule.next(self.cursor().unwrap_or(cursor))
+    }
+
+    /// Makes a gap of the times between the stored results and those of this process, which has evaluated the rule from `first` on.
+    /// Returns `first`.
+    fn resume_after(&mut self, scope: &Scope, past: &Past, first: i64) -> i64 {
+        let group = scope.group();
+        let evaluated = self.stored_cursor(scope, past);
+        let change = evaluated.and(past.query_offset).map_or(0, |previous| group.query_offset - previous);
+        let stored = evaluated.unwrap_or(group.schedule.previous(first)) + change;
+        let cursor = self.cursor().unwrap_or(first);
+        let is_recording = self.state.rule().alerting.is_none();
+        self.resume_gaps(scope, past, if is_recording { stored } else { stored.min(cursor) }, change);
+        self.unwritten = TimeRange::new(group.schedule.next(stored), self.last_uncertain(scope).min(cursor));
+        self.add_gap(scope, Gap::new(self.unwritten.mint, self.unwritten.maxt, AffectedResults::total(MISSED)));
+        let mut status = self.status.lock();
+        if evaluated.is_some() {
+            status.kept.remove_until(stored);
+        }
+        if stored > cursor {
+            self.stored_until = self.stored_until.max(Some(stored - group.query_offset));
+            status.cursor = Some(if is_recording { stored } else { cursor });
+        }
+        first
+    }
+
+    /// Takes over the alerts of another process. `next` is the first evaluation time of this one. With `ignores_age`, the bucket has failed
+    /// since they were stored. That process may have gone on, so `--for-outage-tolerance` does not apply.
+    pub(super) fn resume_alerts(&mut self, scope: &Scope, saved: &Saved, next: i64, ignores_age: bool) {
+        let mut limits = scope.shared.restore;
+        if ignores_age {
+            limits.outage_tolerance = i64::MAX;
+        }
         let rule = Arc::clone(self.state.rule());
         if saved.states.iter().chain(&saved.foreign_states).any(|one| one.labels.get("alertname") == Some(&rule.name)) {
             let others = scope.board.book.rules.iter().enumerate().filter(|(number, _)| *number != self.number);
             let namesakes: Vec<&Rule> = others.map(|(_, other)| &*other.rule).filter(|o| o.name == rule.name).collect();
             let restore = |state: &mut RuleState, next| {
-                state.restore(&scope.context(next), saved, &namesakes, &scope.shared.restore);
+                state.restore(&scope.context(next), saved, &namesakes, &limits);
             };
             // The times since the last evaluation do not count for the present, but they do when the gap is filled.
             if let Some(first) = self.gaps.iter().next().map(|gap| gap.first) {
@@ -123,15 +165,17 @@ impl RuleRun {
     }
 
     /// Adds the stored gaps, and returns the results that they lack. Only their first times are stored, so they are taken to last until `cursor`.
-    fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64) -> AffectedResults {
+    /// `shift` is added to the stored times.
+    fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64, shift: i64) -> AffectedResults {
         let mut starts: Vec<_> = past.gaps.iter().filter(|(rule, ..)| *rule == self.state.rule().name).collect();
         starts.sort_by_key(|(.., before)| *before);
         let (schedule, mut affected) = (scope.group().schedule, AffectedResults::default());
         for (at, (_, pattern, before)) in starts.iter().enumerate() {
             affected = affected.union(&AffectedResults::from_iter([pattern.clone()]));
-            let last = starts.get(at + 1).map_or(cursor, |(.., next)| *next.min(&cursor));
-            self.add_gap(scope, Gap::new(schedule.next(*before), last, affected.clone()));
+            let last = starts.get(at + 1).map_or(cursor, |(.., next)| cursor.min(next + shift));
+            self.add_gap(scope, Gap::new(schedule.next(before + shift), schedule.latest(last), affected.clone()));
         }
+        self.is_new &= affected.is_empty();
         affected
     }
 
@@ -166,22 +210,12 @@ impl RuleRun {
             .cursor()
             .filter(|cursor| *cursor < latest)
             .map(|cursor| (progress_labels(&group.id, name), Some(cursor)));
-        self.late_gap.take_if(|late| now() - late.1 > 2 * GROUP_WAIT);
-        let gaps = self
-            .gaps
-            .iter()
-            .chain(self.late_gap.as_deref().map(|(gap, _)| gap))
-            .filter(|gap| !gap.is_skipped)
-            .flat_map(|gap| {
-                let before = Some(group.schedule.previous(gap.first));
-                gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
-            });
-        let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
-        self.held.retain(|id| {
-            let until = scope.shared.notifier.held_until(*id);
-            marks.extend(until.map(|until| (hold_labels(&group.id, name, *id), Some(until))));
-            until.is_some()
+        let gaps = self.gaps.iter().filter(|gap| !gap.is_skipped).flat_map(|gap| {
+            let before = Some(group.schedule.previous(gap.first));
+            gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
         });
+        let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
+        marks.extend(self.hold_marks(scope));
         let before = std::mem::replace(&mut self.marks, marks.iter().map(|(labels, _)| labels.clone()).collect());
         marks.extend(before.into_iter().map(|labels| (labels, None)));
         marks

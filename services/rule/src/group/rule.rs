@@ -18,7 +18,7 @@ use farview_model::{Labels, TimeRange, is_stale_nan};
 use farview_rules::{AffectedResults, EvalError, Output, Rule, RuleState, Sample, Strategy};
 use parking_lot::Mutex;
 use std::cell::OnceCell;
-use std::collections::HashSet;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use tokio::time::Instant;
 
@@ -65,6 +65,14 @@ pub(super) struct Outdated {
     pub(super) series: HashSet<Labels>,
 }
 
+/// An alert that is [held](super::held).
+pub(super) struct HeldAlert {
+    /// See [`Hold::fired_at`](crate::results::history::Hold::fired_at).
+    pub(super) fired_at: Option<i64>,
+    /// Whether only another process has sent it.
+    pub(super) needs_repeat: bool,
+}
+
 pub(crate) struct RuleRun {
     /// Its number in the book.
     pub(crate) number: usize,
@@ -74,10 +82,7 @@ pub(crate) struct RuleRun {
     pub(super) gaps: Gaps,
     pub(super) sent: SentAlerts,
     /// The alerts that it has sent late, and that must not be resolved yet.
-    pub(super) held: HashSet<AlertId>,
-    /// The filled gap that had late alerts, and the time at which they were sent, in ms. It stays in the stored progress until
-    /// Alertmanager can have notified somebody, so that the next process sends them again.
-    pub(super) late_gap: Option<Box<(Gap, i64)>>,
+    pub(super) held: HashMap<AlertId, HeldAlert>,
     /// The results that may be wrong in the last evaluation.
     pub(super) affected: AffectedResults,
     /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
@@ -98,6 +103,8 @@ pub(crate) struct RuleRun {
     pub(super) replaced: Option<Arc<Rule>>,
     pub(super) outdated: Option<Box<Outdated>>,
     pub(super) old_series: Option<Box<OldSeries>>,
+    /// Its part of [`Past::interrupted`](crate::results::history::Past::interrupted), until it has evaluated that time again.
+    pub(super) interrupted: Vec<Sample>,
     /// The offset to which the cursor and the gaps refer, in ms.
     pub(super) query_offset: Option<i64>,
     /// The time of the last result with another [offset](super::offset), in ms.
@@ -132,8 +139,7 @@ impl RuleRun {
             status: Arc::default(),
             gaps: Gaps::default(),
             sent: SentAlerts::default(),
-            held: HashSet::new(),
-            late_gap: None,
+            held: HashMap::new(),
             affected: AffectedResults::default(),
             affected_by_query: AffectedResults::default(),
             delivered_until: None,
@@ -145,6 +151,7 @@ impl RuleRun {
             replaced: None,
             outdated: None,
             old_series: None,
+            interrupted: Vec::new(),
             query_offset: None,
             stored_until: None,
             unwritten: TimeRange::EMPTY,
@@ -178,7 +185,11 @@ impl RuleRun {
 
     /// Returns whether it has something to do between two evaluations.
     pub(super) fn has_work(&self) -> bool {
-        !self.gaps.is_empty() || self.new_since.is_some() || self.rebuild.is_some() || self.visibility.is_pending()
+        !self.gaps.is_empty()
+            || self.new_since.is_some()
+            || self.rebuild.is_some()
+            || self.held.values().any(|alert| alert.needs_repeat)
+            || self.visibility.is_pending()
     }
 
     /// Returns whether the last attempt has left the rule behind.
@@ -472,8 +483,7 @@ impl RuleRun {
         // Of the past, only changes are sent. The alerts that still fire are sent when the rule has reached the present.
         let is_over = is_over();
         notifications.retain(|alert| !is_sent && (!is_over || alert.resolved || alert.starts_at >= t));
-        let period = scope.resend_period();
-        self.held.extend(shared.notifier.push(notifications, &entry.rule.query, period));
+        self.send(scope, notifications);
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));
         self.remove_repeated(&mut samples);
@@ -502,6 +512,7 @@ impl RuleRun {
         if entry.rule.alerting.is_some() {
             samples.iter_mut().for_each(|sample| scope.shared.history.save_ignored_labels(sample));
         }
+        self.keep_interrupted(scope, t, &mut samples);
         let is_behind = scope.shared.output.is_behind();
         let is_rebuilding = |status: &Arc<Mutex<RuleStatus>>| status.lock().is_rebuilding;
         let is_wanted = entry.is_read
@@ -518,7 +529,9 @@ impl RuleRun {
         }
         status.kept.trim(oldest, is_behind, if entry.is_read { 1 } else { scope.board.book.rules.len() });
         drop(status);
-        self.queue(scope, t, samples, is_past);
+        if !self.awaits_journal() || t > self.last_uncertain(scope) {
+            self.queue(scope, t, samples, is_past);
+        }
     }
 
     /// Passes the samples of the time `t` to the destination, with the stale markers of the old series that they replace.

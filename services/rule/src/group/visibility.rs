@@ -60,10 +60,9 @@ impl Visibility {
         // The members of a journal tell when they have the samples. A probe would reach only one of the two owners of each series.
         let needs_probe = !is_trusted || is_urgent && shared.history.recent.is_none();
         let probe = needs_probe.then(|| Probe::of(&samples, &shared.output)).flatten();
-        let ends_old_series = ended.as_ref().is_some_and(|old| !old.markers.is_empty())
-            || self.pending.as_ref().is_some_and(|before| before.ends_old_series);
-        // During an outage, each evaluation would wait for the same markers again.
         let waiting = self.pending.as_ref().filter(|before| before.ends_old_series);
+        let ends_old_series = waiting.is_some() || ended.as_ref().is_some_and(|old| !old.markers.is_empty());
+        // During an outage, each evaluation would wait for the same markers again.
         let queued = waiting.map_or_else(Instant::now, |before| before.queued);
         if let Some(ticket) = shared.output.replace(samples, ended, is_past) {
             let is_urgent = is_urgent || self.pending.as_ref().is_some_and(|before| before.is_urgent);

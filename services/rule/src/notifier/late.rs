@@ -20,7 +20,7 @@ const GROUP_INTERVAL: i64 = 5 * 60_000;
 /// The assumed delay if no Alertmanager shows its configuration, in ms.
 const UNKNOWN_DELAY: i64 = 3_600_000;
 /// Time for a notification itself, in ms.
-const MARGIN: i64 = 60_000;
+pub(crate) const MARGIN: i64 = 60_000;
 /// Maximum time between an evaluation and an alert that is on time, in ms.
 pub(super) const USUAL_LATENESS: i64 = 10_000;
 

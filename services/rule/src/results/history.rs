@@ -29,9 +29,9 @@ pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 pub(crate) const WITHOUT_PAST: &str = "(without the journal)";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
-/// The end of the label `rule` of [`EVALUATED`] for an alert that is held, and the label with its ID.
+/// The end of the label `rule` of [`EVALUATED`] for an alert that is held, and the labels with its ID and its start.
 const LATE_SUFFIX: &str = " (late alerts)";
-const ALERT_LABEL: &str = "late_alert";
+const HOLD_LABELS: [&str; 2] = ["late_alert", "late_alert_start_ms"];
 /// The beginning of the name under which the state of an alert has a label of `--restore-ignored-label`.
 const SAVED_PREFIX: &str = "farview_alert_";
 /// The metrics that each alerting rule writes.
@@ -59,11 +59,35 @@ pub(crate) fn gap_labels(group: &str, rule: &str, pattern: &Pattern) -> Labels {
     progress_labels(group, rule).with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values)))
 }
 
-/// Returns the labels of [`EVALUATED`] with the time until which a rule holds an alert that it has sent late. Earlier versions take the series
-/// for one of a rule that they do not have.
-pub(crate) fn hold_labels(group: &str, rule: &str, id: u64) -> Labels {
-    progress_labels(group, &format!("{rule}{LATE_SUFFIX}"))
-        .with(&Labels::from_pairs([(ALERT_LABEL, format!("{id:016x}"))]))
+/// An alert that was sent late. Times are in ms.
+#[derive(Debug)]
+pub(crate) struct Hold {
+    pub(crate) rule: String,
+    pub(crate) id: u64,
+    /// The time of the query with which it began to fire. Earlier versions have not stored it.
+    pub(crate) fired_at: Option<i64>,
+    /// The time until which it must fire.
+    pub(crate) until: i64,
+}
+
+impl Hold {
+    /// Returns the labels of [`EVALUATED`] whose value is the end of the hold.
+    pub(crate) fn labels(&self, group: &str) -> Labels {
+        let values = [format!("{:016x}", self.id), self.fired_at.map(|time| time.to_string()).unwrap_or_default()];
+        progress_labels(group, &format!("{}{LATE_SUFFIX}", self.rule))
+            .with(&Labels::from_pairs(HOLD_LABELS.into_iter().zip(values)))
+    }
+
+    fn parse(labels: &Labels, until: i64) -> Option<Self> {
+        let [id, fired_at] = HOLD_LABELS.map(|name| labels.get(name));
+        let id = u64::from_str_radix(id?, 16).ok()?;
+        Some(Self {
+            rule: rule_of(labels)?.to_owned(),
+            id,
+            fired_at: fired_at.and_then(|text| text.parse().ok()),
+            until,
+        })
+    }
 }
 
 /// Returns the name of the rule that a series of [`EVALUATED`] describes.
@@ -111,13 +135,14 @@ pub(crate) struct Past {
     pub(crate) behind: HashMap<String, i64>,
     /// The rules with gaps, each with the results that it lacks and the last time before that.
     pub(crate) gaps: Vec<(String, Pattern, i64)>,
-    /// The alerts that were sent late, each with its rule, its ID and the time until which it must fire.
-    pub(crate) held: Vec<(String, u64, i64)>,
+    pub(crate) held: Vec<Hold>,
     /// The series that have these times.
     pub(crate) marks: Vec<Labels>,
     pub(crate) alerts: Saved,
     /// The recorded series at the last evaluation and before the gaps, as far as they are known.
     pub(crate) series: Vec<Labels>,
+    /// The recorded results of the evaluation after the last one. Its progress is not stored, so they may be incomplete.
+    pub(crate) interrupted: Vec<Sample>,
     /// Set if the ruler had other labels.
     pub(crate) old_series: Option<OldSeries>,
 }
@@ -191,8 +216,12 @@ impl History {
     pub(crate) async fn last_known_alerts(&self, group: &GroupEntry) -> Option<Saved> {
         let recent = self.recent.as_deref().filter(|recent| recent.journal.is_open())?.last_known();
         let names = names_of(group, "alertname", |rule| rule.alerting.is_some())?;
-        let newest = crate::clock::now() - group.query_offset;
-        self.alerts(Some(&recent), &names, TimeRange::new(newest - self.outage_tolerance, newest)).await.ok()
+        let now = crate::clock::now();
+        let marks =
+            self.latest(Some(&recent), self.own(&progress_matchers(group)), TimeRange::new(0, now)).await.ok()?;
+        let evaluated = self.past_of(marks, now).evaluated.unwrap_or(now);
+        let oldest = (evaluated - group.query_offset - group.schedule.interval).saturating_sub(self.outage_tolerance);
+        self.alerts(Some(&recent), &names, TimeRange::new(oldest, now - group.query_offset)).await.ok()
     }
 
     /// Returns whether the bucket of the journal fails.
@@ -250,7 +279,7 @@ impl History {
         let mut past = self.past_of(marks, until);
         past.query_offset = last_set.filter(|set| newest - set.t <= interval).map(|set| namesakes::query_offset(&set));
         let offset = past.query_offset.unwrap_or(group.query_offset);
-        past.series = self.recorded_series(group, &past).await;
+        self.read_recorded(group, &mut past, until).await;
         let Some(names) = names_of(group, "alertname", |rule| rule.alerting.is_some()) else { return Ok(past) };
         let newest = past.evaluated.unwrap_or(until) - offset;
         let oldest = past.behind.values().copied().chain(past.evaluated).min().unwrap_or(until) - offset;
@@ -271,20 +300,31 @@ impl History {
         Ok(past)
     }
 
-    /// Returns [`Past::series`]. At an endpoint of remote write, series with these names could be those of another sender.
-    async fn recorded_series(&self, group: &GroupEntry, past: &Past) -> Vec<Labels> {
+    /// Reads [`Past::series`] and [`Past::interrupted`]. At an endpoint of remote write, series with these names could be those of another sender.
+    async fn read_recorded(&self, group: &GroupEntry, past: &mut Past, until: i64) {
         let names = names_of(group, METRIC_NAME, |rule| rule.alerting.is_none());
-        let (Some(recent), Some(names)) = (self.recent.as_deref(), names) else { return Vec::new() };
-        let times: BTreeSet<i64> = past.gaps.iter().map(|(.., before)| *before).collect();
-        let mut series = Vec::new();
-        for time in times.into_iter().take(MAX_GAP_READS).chain(past.evaluated) {
-            let time = time - past.query_offset.unwrap_or(group.query_offset);
-            let journal = Some(recent).filter(|recent| time > recent.journal.complete_from());
-            let range = TimeRange::new(time - group.schedule.interval, time);
+        let (Some(recent), Some(names)) = (self.recent.as_deref(), names) else { return };
+        let interval = group.schedule.interval;
+        let offset = past.query_offset.unwrap_or(group.query_offset);
+        // The matchers also find the series of rulers with further labels.
+        let mut others = Vec::from_iter(recent.journal.head().streams().iter().map(|stream| stream.external().clone()));
+        others.retain(|other| *other != self.external && other.includes(&self.external));
+        let is_own = |sample: &Sample| !others.iter().any(|other| sample.labels.includes(other));
+        let read = async |first: i64, last: i64| {
+            let range = TimeRange::new(first - offset, last - offset);
+            let journal = Some(recent).filter(|recent| range.maxt > recent.journal.complete_from());
             let samples = self.latest(journal, self.own(std::slice::from_ref(&names)), range).await;
-            series.extend(samples.into_iter().flatten().map(|sample| self.without_own_labels(sample).labels));
+            Vec::from_iter(samples.into_iter().flatten().filter(is_own).map(|sample| self.without_own_labels(sample)))
+        };
+        let times: BTreeSet<i64> = past.gaps.iter().map(|(.., before)| *before).collect();
+        for time in times.into_iter().take(MAX_GAP_READS).chain(past.evaluated) {
+            past.series.extend(read(time - interval, time).await.into_iter().map(|sample| sample.labels));
         }
-        series
+        if let Some(time) = past.evaluated.filter(|time| time + interval <= until) {
+            past.interrupted = read(time + 1, until).await;
+            // A series that goes on is that of another ruler.
+            past.interrupted.retain(|last| last.t + offset == time + interval);
+        }
     }
 
     /// Returns the reason why this member has not joined its journal.
@@ -360,9 +400,10 @@ impl History {
     /// Returns false for the progress of another ruler that has the labels of this one, and more. An endpoint of remote write may add any labels.
     fn is_own_mark(&self, mark: &Sample) -> bool {
         let is_expected = |name: &str| {
-            [METRIC_NAME, "rule", "rule_group", ALERT_LABEL, namesakes::OFFSET_LABEL]
+            [METRIC_NAME, "rule", "rule_group", namesakes::OFFSET_LABEL]
                 .iter()
                 .chain(&GAP_LABELS)
+                .chain(&HOLD_LABELS)
                 .any(|label| *label == name)
                 || self.external.get(name).is_some()
                 || self.earlier.replica_labels.iter().any(|label| label == name)
@@ -376,11 +417,9 @@ impl History {
         for Sample { labels, value, .. } in marks.into_iter().map(|mark| self.without_own_labels(mark)) {
             let stored = (value * 1_000.0).round() as i64;
             let time = stored.clamp(0, until);
-            let held = labels.get(ALERT_LABEL).and_then(|id| u64::from_str_radix(id, 16).ok());
+            let held = Hold::parse(&labels, stored);
             match (labels.get("rule"), GAP_LABELS.map(|name| labels.get(name))) {
-                _ if held.is_some() => {
-                    past.held.extend(rule_of(&labels).zip(held).map(|(rule, id)| (rule.to_owned(), id, stored)));
-                }
+                _ if held.is_some() => past.held.extend(held),
                 (None, _) => past.evaluated = past.evaluated.max(Some(time)),
                 (Some(rule), [Some(source), lacking]) => {
                     let labels = lacking.and_then(take_labels).unwrap_or_default().0;

@@ -65,6 +65,12 @@ impl Kept {
         }
     }
 
+    /// Removes the results up to a time, because another process has stored its own.
+    pub(crate) fn remove_until(&mut self, last: i64) {
+        self.evaluations.retain(|one| one.is_provisional || one.t > last);
+        self.samples = self.evaluations.iter().map(|one| one.samples.len()).sum();
+    }
+
     /// Returns the first time whose results it has.
     pub(crate) fn first(&self) -> Option<i64> {
         self.evaluations.iter().find(|one| !one.is_provisional).map(|one| one.t)

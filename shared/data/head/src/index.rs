@@ -92,6 +92,11 @@ impl Index {
         }
     }
 
+    /// Returns the values of a label, in any order.
+    pub(crate) fn values(&self, name: &str) -> impl Iterator<Item = &str> {
+        self.names.get(name).into_iter().flatten().map(|pair| self.pairs.get(*pair).1)
+    }
+
     /// Returns the number of series with a pair.
     pub(crate) fn count(&self, name: &str, value: &str) -> usize {
         let is_it = |pair: &u32| self.pairs.get(*pair).1 == value;

@@ -364,6 +364,11 @@ impl Stream {
         Some(self.content.try_read()?.index.count(METRIC_NAME, name))
     }
 
+    /// Returns the names of its metrics, in any order.
+    pub fn metric_names(&self) -> Vec<String> {
+        self.content.read().index.values(METRIC_NAME).map(str::to_owned).collect()
+    }
+
     /// Keeps the IDs of the series that the stream has, or with `is_known = false` those of the others.
     pub fn filter_known(&self, ids: &mut Vec<SeriesId>, is_known: bool) {
         let content = self.content.read();

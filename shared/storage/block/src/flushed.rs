@@ -26,7 +26,7 @@ pub struct JournalState {
     pub metric_names: BTreeSet<String>,
     /// The first and the last time that the samples may have, in ms.
     pub times: Option<[i64; 2]>,
-    /// The last time at which a member was running, and not about to stop, in Unix ms.
+    /// The last time at which a member was running, in Unix ms. Those that stop, or have a volume of Thanos, do not count.
     pub running_at: i64,
     /// Whether these samples have just been written to blocks.
     pub is_flushed: bool,
@@ -35,6 +35,8 @@ pub struct JournalState {
 /// The objects of a bucket, each with a time in Unix ms before which it was written.
 #[derive(Debug, Default)]
 pub struct Flushed {
+    /// The time at which the read began, in Unix ms.
+    pub read_at: i64,
     /// The IDs that were [written](write) in the last day.
     pub ids: Vec<(String, i64)>,
     /// The states of all journals.
@@ -64,15 +66,22 @@ impl JournalState {
 /// # Errors
 /// If the bucket cannot be read.
 pub async fn read(bucket: &Bucket) -> Result<Flushed, BucketError> {
-    let mut all = Flushed::default();
+    let mut all = Flushed { read_at: bucket.now(), ..Flushed::default() };
     for object in bucket.list(FOLDER).await? {
         // S3 cuts off the fractions of a second.
         let written = object.modified + 1_000;
         let name = object.key.rsplit('/').next().unwrap_or_default();
         if name.strip_suffix(".json").is_some() {
-            match serde_json::from_slice(&bucket.get(&object.key, MAX_STATE_BYTES).await?) {
+            let state = match bucket.get(&object.key, MAX_STATE_BYTES).await {
+                Ok(text) => serde_json::from_slice(&text).map_err(|error| error.to_string()),
+                Err(BucketError::NotFound { .. }) => continue,
+                // An old object may be in an archive.
+                Err(error @ (BucketError::TooLarge { .. } | BucketError::Refused { .. })) => Err(error.to_string()),
+                Err(error) => return Err(error),
+            };
+            match state {
                 Ok(state) => all.journals.push((state, written)),
-                Err(error) => tracing::warn!(key = object.key, %error, "ignoring the invalid state of a journal"),
+                Err(error) => tracing::warn!(key = object.key, %error, "ignoring the unreadable state of a journal"),
             }
         } else if bucket.now() - object.modified <= MAX_AGE {
             all.ids.push((name.to_owned(), written));

@@ -37,6 +37,7 @@ const SORTING_BYTES: usize = 500;
 /// Maximum time that a request waits for memory. The other side of a join may have it, and wait for this one.
 const MEMORY_WAIT: Duration = Duration::from_secs(10);
 const MEMORY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
+const MAX_ANNOUNCED_NAMES: usize = 2_000;
 const SERIES_PER_FRAME: usize = 512;
 /// Maximum size of the points that a request copies during its search, in bytes. Larger answers can have late samples of later writes.
 const MAX_COPIED_BYTES: usize = 1 << 20;
@@ -110,12 +111,12 @@ impl Journal {
         state.cuts.values().filter(|cut| cut.done.is_none()).map(Cut::range).fold(TimeRange::EMPTY, TimeRange::union)
     }
 
-    /// Returns the names of the metrics in some slots. It reads all their series.
-    pub fn metric_names(&self, slots: Slots) -> BTreeSet<String> {
-        let series =
-            Vec::from_iter(self.head.streams().into_iter().map(|stream| stream.select(&[], TimeRange::ALL, slots)));
-        let names: BTreeSet<&str> = series.iter().flat_map(|all| all.iter()).map(|one| one.metric_name()).collect();
-        names.into_iter().map(str::to_owned).collect()
+    /// Returns the names of the metrics in memory, together with `further` ones. If they are too many to announce, it returns none, which
+    /// stands for any metric.
+    pub fn metric_names<'a>(&self, further: impl IntoIterator<Item = &'a str>) -> BTreeSet<String> {
+        let mut names = BTreeSet::from_iter(further.into_iter().map(str::to_owned));
+        names.extend(self.head.streams().iter().flat_map(|stream| stream.metric_names()));
+        if names.len() > MAX_ANNOUNCED_NAMES { BTreeSet::new() } else { names }
     }
 
     /// Returns the times whose samples have left the memory, if there are any.

@@ -239,7 +239,7 @@ pub async fn join(
             joined.send_replace(true);
             tokio::select! {
                 () = member.run(slots.held(), |loaded| slots.has_loaded(loaded)) => {}
-                () = state.run(&slots) => {}
+                () = state.run(&slots, replaces_thanos) => {}
             }
         };
         let last_flush = async {
@@ -265,9 +265,7 @@ pub async fn join(
         () = run => {}
         () = last_flush => {}
         }
-        let _ =
-            tokio::time::timeout(END_TIMEOUT, async { tokio::join!(member.end_logs(), state.update(bucket.now())) })
-                .await;
+        let _ = tokio::time::timeout(END_TIMEOUT, async { tokio::join!(member.end_logs(), state.finish()) }).await;
         Ok(())
     });
     let ready = process.readiness.latch("loading the recent series");
