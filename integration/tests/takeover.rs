@@ -7,11 +7,12 @@ use farview_integration::process::{Answer, http};
 use farview_integration::receivers::Receivers;
 use farview_integration::scrapes::{self, RECEIVER, Scrapes};
 use farview_integration::{Farview, binary};
-use farview_model::{Labels, TimeRange};
+use farview_model::{Labels, Series, TimeRange};
 use farview_storeapi::{EndpointInfo, InfoOptions};
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::until;
+use farview_workload::remote_write::Request;
 use farview_workload::{HOUR, Mesh, REQUESTS};
 use serde_json::json;
 
@@ -223,7 +224,7 @@ async fn a_store_tells_of_the_samples_of_a_killed_receiver_until_they_are_flushe
     let flags =
         [bucket.clone(), format!("--tsdb.path={}/data", dir.display()), format!("--remote-write.address={address}")];
     let mut receiver = start(dir, "receive", &flags).await;
-    let store = start(dir, "store", &[bucket, format!("--data-dir={}/store", dir.display())]).await;
+    let mut store = start(dir, "store", &[bucket, format!("--data-dir={}/store", dir.display())]).await;
     let channel = tonic::transport::Endpoint::new(format!("http://{}", store.grpc)).unwrap().connect_lazy();
     let journals = async || {
         let options = InfoOptions { list_after: now(), ..InfoOptions::default() };
@@ -232,8 +233,28 @@ async fn a_store_tells_of_the_samples_of_a_killed_receiver_until_they_are_flushe
     let time = now();
     push(&format!("http://{address}"), time).await;
     until("the store knows of the journal", async || !journals().await.is_empty()).await;
+    let ahead = time + 600_000;
+    let series = Series {
+        labels: Labels::from_pairs([("__name__", "ahead")]),
+        timestamps: vec![ahead],
+        values: vec![1.0],
+        ..Series::default()
+    };
+    let request = http().post(format!("http://{address}/api/v1/receive")).header("Content-Encoding", "snappy");
+    request.body(Request::new(&[series]).body).send().await.unwrap().error_for_status().unwrap();
+    let path = dir.join(format!("bucket/farview/flushed/{}.json", journals().await.remove(0).shards.unwrap().group));
+    let state = || serde_json::from_slice::<serde_json::Value>(&std::fs::read(&path).unwrap()).unwrap();
+    until("the state covers a sample in the future", async || state()["times"][1].as_i64() >= Some(ahead)).await;
     receiver.kill().await.unwrap();
-    let journal = journals().await.remove(0);
+    store.kill().await.unwrap();
+    store.restart().unwrap();
+    store.ready().await.unwrap();
+    // The first request finds the journal, although the store can no longer read its state.
+    std::fs::remove_file(&path).unwrap();
+    let first = async || {
+        EndpointInfo::request(channel.clone(), InfoOptions::default()).await.map_err(|error| error.to_string())
+    };
+    let journal = farview_testkit::poll("the store answers", first).await.unwrap().journals.remove(0);
     assert!(journal.is_journal_member() && journal.range().contains(time), "{journal:?}");
 
     receiver.restart().unwrap();

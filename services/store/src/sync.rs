@@ -212,7 +212,7 @@ impl Syncer {
         let listed_until = self.access.bucket.now() - self.selection.journal_delay();
         let ended = self.deletions.ended();
         self.metrics.syncs.inc();
-        match tokio::join!(self.early_sync().refresh(), self.fetch()).1 {
+        match self.fetch().await {
             Ok(fetched) => {
                 self.update_vanished(&fetched);
                 if self.vanished.is_empty() {
@@ -253,6 +253,9 @@ impl Syncer {
     /// Lists the blocks of the bucket. A listing in which most blocks are missing is repeated.
     async fn fetch(&mut self) -> Result<Fetched, BlockError> {
         self.rollups.fetch().await?;
+        if self.status.load().synced == 0 {
+            self.early_sync().read_flushed().await?;
+        }
         // A cancellation changes only marks.
         let mut fetched = match self.deletions.all().is_empty() {
             true => self.fetcher.refresh().await?,

@@ -561,9 +561,9 @@ async fn new_blocks_take_few_requests_and_known_ones_none() {
         files_below(stage.data.path()).iter().filter(|path| path.to_string_lossy().contains("index-header")).count()
     };
     until("the index headers are on disk", async || headers(&stage) == 3).await;
-    // Each sync lists the roll-ups and the blocks. The first one also lists the deletions.
+    // Each sync lists the roll-ups and the blocks. The first one also lists the deletions and the states of journals.
     let listings = || 2.0 * stage.metric("thanos_blocks_meta_syncs_total");
-    let cost = server.requests() as f64 - listings() - 1.0;
+    let cost = server.requests() as f64 - listings() - 2.0;
     assert!(cost <= 9.0, "{cost} requests for three blocks");
     let (before, requests) = (listings(), server.requests() as f64);
     until("there were five more listings", async || listings() >= before + 10.0).await;
@@ -575,7 +575,11 @@ async fn new_blocks_take_few_requests_and_known_ones_none() {
     let stage = Stage::start_unready(&server.yaml("bucket"), &["--sync-block-duration=1h"], data).await;
     until("the store is ready", async || stage.is_ready()).await;
     assert_eq!(stage.metric("thanos_bucket_store_blocks_loaded"), 3.0);
-    assert_eq!(server.requests() - requests, 3, "a restart lists the roll-ups, the blocks and the deletions");
+    assert_eq!(
+        server.requests() - requests,
+        4,
+        "a restart lists the roll-ups, the blocks, the deletions and the journals"
+    );
     stage.select(&everything()).await.unwrap();
 }
 

@@ -64,16 +64,13 @@ fn own_facts(inquiry: &Inquiry, engine: &QueryEngine) {
     let replica_labels: Vec<String> =
         inquiry.own(|own| own.flag("query.replica-label").split_terminator(',').map(str::to_owned).collect());
     let mut missing = endpoints.own_missing(&replica_labels);
-    missing.retain(|one| !one.is_journal());
+    missing.retain(|one| !one.is_journal);
     missing.extend(
-        endpoints
-            .matching(&crate::ledger::EndpointCriteria::ALL)
-            .missing
-            .into_iter()
-            .filter(crate::ledger::Missing::is_journal),
+        endpoints.matching(&crate::ledger::EndpointCriteria::ALL).missing.into_iter().filter(|one| one.is_journal),
     );
     let missing = missing.into_iter().map(|one| Missing {
         can_be_forgotten: endpoints.ledger().refusal(&one.address).is_none(),
+        is_journal: one.is_journal,
         address: one.address,
         component: one.component,
         labels: farview_facts::labels(&one.labels),

@@ -209,7 +209,7 @@ fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
         labels,
         since: record.last_seen,
         problem: match record.state {
-            _ if record.is_unseen() && record.shards.is_some() => format!(
+            _ if record.is_journal() => format!(
                 "no store has the last samples of this journal (if that lasts, start `farview {}` on the bucket, and send it POST /-/flush)",
                 record.component
             ),
@@ -219,6 +219,7 @@ fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
         },
         replica_answers: false,
         unknown: false,
+is_journal: record.is_journal(),
         gaps,
     }
 }

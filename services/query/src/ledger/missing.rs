@@ -23,6 +23,8 @@ pub struct Missing {
     pub replica_answers: bool,
     /// Whether the endpoint has never announced its data.
     pub unknown: bool,
+    /// Whether these are the samples of a journal without members.
+    pub is_journal: bool,
     /// Parts of the requested time range for which no endpoint has the data.
     pub gaps: Vec<TimeRange>,
 }

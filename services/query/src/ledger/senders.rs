@@ -200,6 +200,7 @@ impl Ledger {
                 problem,
                 replica_answers: false,
                 unknown: false,
+                is_journal: false,
                 gaps: vec![gap],
             })
         };

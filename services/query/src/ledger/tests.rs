@@ -744,10 +744,18 @@ fn recent_blocks_tell_of_a_receiver_of_thanos_that_is_not_in_dns() {
         started().set("receivers", [receiver("a", "edge/ring-0"), receiver("b", "edge/ring-1")]).named(),
         NOTHING
     );
-    assert_eq!(started().wait(16 * MINUTE).named(), NOTHING);
+    let mut service = started();
+    assert_eq!(service.wait(DAY).recent(), ["ring-1"]);
+    assert_eq!(service.sibling().wait(MINUTE).recent(), ["ring-1"]);
+    let deduplicated = store("s", &["edge"], "2");
+    assert_eq!(service.set("stores", [deduplicated]).wait(DAY).recent(), ["ring-1"]);
+    let mut service = started();
+    let last_block = up("u", info("store", &["edge/ring-1"], 0, START - 1_234));
+    assert_eq!(service.set("new", [last_block]).recent(), ["ring-1"]);
+    assert_eq!(service.wait(16 * MINUTE).named(), NOTHING);
     let mut service = started();
     service.forget("ring-1").unwrap();
-    assert_eq!(service.wait(MINUTE).named(), NOTHING);
+    assert_eq!(service.wait(MINUTE).wait(365 * DAY).named(), NOTHING);
 }
 
 #[test]
@@ -787,7 +795,8 @@ fn a_pod_whose_volume_is_uploaded_is_no_unseen_receiver() {
 
 #[test]
 fn a_journal_that_thanos_has_left_behind_is_missing_after_a_restart() {
-    let shards = Some(ShardsInfo { group: "journal-1".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
+    let of_member = ShardsInfo { group: "journal-1".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() };
+    let shards = Some(ShardsInfo { is_leaving: true, ..of_member.clone() });
     let journal = EndpointInfo { shards, ..info("receive", &["edge"], START - HOUR, START) };
     let store = |journals| up("s", EndpointInfo { journals, ..info("store", &["edge"], 0, START - HOUR) });
     let started = |set| {
@@ -797,8 +806,11 @@ fn a_journal_that_thanos_has_left_behind_is_missing_after_a_restart() {
         service
     };
     assert_eq!(started("west/0").named(), NOTHING);
-    let running = EndpointInfo { listed_until: START + MINUTE, ..journal.clone() };
-    assert_eq!(started("edge/0").wait(MINUTE).set("stores", [store(vec![running])]).named(), NOTHING);
+    let running = EndpointInfo { shards: Some(of_member), ..journal.clone() };
+    let mut service = started("edge/0");
+    assert_eq!(service.set("stores", [store(vec![running])]).wait(MINUTE).named(), ["journal-1"]);
+    assert_eq!(service.wait(MINUTE).named(), NOTHING);
+    assert_eq!(service.wait(DAY).set("stores", [store(vec![journal.clone()])]).named(), ["journal-1"]);
     assert_eq!(started("edge/0").set("stores", []).between(START - MINUTE, START), ["journal-1"]);
     assert_eq!(started("edge/0").set("farview", [up("b", journal.clone())]).named(), NOTHING);
     let mut service = started("edge/0");

@@ -21,6 +21,7 @@ fn unknown(address: &str, component: &str, since: SystemTime, problem: &str) -> 
         problem: if problem.is_empty() { "the first attempt is in progress" } else { problem }.to_owned(),
         replica_answers: false,
         unknown: true,
+        is_journal: false,
         gaps: Vec::new(),
     }
 }

@@ -4,24 +4,25 @@
 //! and no sibling can tell of it. But the bucket has its blocks.
 //!
 //! For example, `receive-0` and `receive-1` answer, and a store has a block of two hours ago with `receive_replica="receive-2"`. The times after
-//! that block are missing until this pod answers, or another one has its volume. A receiver that was removed has uploaded its last samples,
-//! so the expectation ends after `--farview.expect-for`.
+//! that block are missing until this pod answers, or another one has its volume. A receiver that stops properly uploads a last
+//! block, which ends with its last sample instead of a full minute. It may have been removed, so it is expected only for `--farview.expect-for`.
 //!
 //! On the way back, the stores tell of the samples that only a journal has. They are missing if Thanos has the place of all its members.
 
 use super::record::{Record, State};
 use super::takeover::is_of_thanos;
-use super::{Api, Ledger, Missing, elapsed};
+use super::{Api, Ledger};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{EndpointInfo, Inherited, Role};
+use std::cell::LazyCell;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::SystemTime;
 
 /// Maximum age of the end of the newest block that a store has of a running receiver, in ms.
 const MAX_BLOCK_AGE: i64 = 4 * 3_600_000;
-/// Time for which a member may still run after it has left DNS, in ms.
-const LEAVE_TIME: i64 = 10_000;
+/// Time for which a member may still run after it has left DNS, plus the age of an announcement, in ms.
+const LEAVE_TIME: i64 = 15_000;
 /// The instance ID in the record of such a receiver.
 const UNSEEN: &str = "unseen";
 
@@ -30,12 +31,10 @@ impl Record {
     pub(super) fn is_unseen(&self) -> bool {
         self.instance == UNSEEN
     }
-}
 
-impl Missing {
     /// Reports whether these are the samples of a journal without members.
-    pub(crate) fn is_journal(&self) -> bool {
-        self.address.starts_with("journal-")
+    pub(super) fn is_journal(&self) -> bool {
+        self.is_unseen() && self.shards.is_some()
     }
 }
 
@@ -57,13 +56,12 @@ impl Ledger {
 
     /// Replaces the records of the data that only the bucket tells of.
     pub(super) fn expect_unseen(&mut self, now: SystemTime) {
-        self.absent.retain(|record| !record.is_unseen());
-        if elapsed(self.started, now) < self.expect_for {
-            let mut known = std::mem::take(&mut self.seen_receivers);
-            let unseen = self.unseen_receivers(&mut known);
-            self.seen_receivers = known;
-            self.absent.extend(unseen);
-        }
+        let previous = Vec::from_iter(self.absent.extract_if(.., |record| record.is_unseen()));
+        let mut known = std::mem::take(&mut self.seen_receivers);
+        let mut unseen = self.unseen_receivers(&mut known, previous);
+        self.seen_receivers = known;
+        unseen.retain(|record| self.is_expected(record, now));
+        self.absent.extend(unseen);
         let members = self.present.values().filter(|(record, _)| record.role().has_journal());
         self.seen_journals.extend(members.filter_map(|(record, _)| Some((record.shards.as_ref()?.0.clone(), now))));
         let mut announced: HashMap<u64, Vec<EndpointInfo>> = HashMap::new();
@@ -80,7 +78,8 @@ impl Ledger {
 
     /// Returns a record for the samples of a journal, if Thanos has replaced its members and no other record expects them.
     fn left_journal(&self, journal: &EndpointInfo, now: SystemTime) -> Option<Record> {
-        let group = &journal.shards.as_ref()?.group;
+        let shards = journal.shards.as_ref()?;
+        let group = &shards.group;
         let is_member = |record: &Record| {
             record.shards.as_ref().is_some_and(|(own, _)| own == group) && self.is_expected(record, now)
         };
@@ -96,11 +95,11 @@ impl Ledger {
                 && record.data.keys().any(|labels| labels.is_empty() || labels.includes(&own))
         })?;
         let last_seen = self.seen_journals.get(group).copied().unwrap_or(self.started);
+        let record = Record::new(group, journal, last_seen);
         // Its members run beside Thanos, and are no endpoints of this service.
-        if journal.listed_until > unix_millis(last_seen) + LEAVE_TIME {
+        if !shards.is_leaving && record.age(now) > EndpointInfo::JOURNAL_RUNS_FOR + LEAVE_TIME {
             return None;
         }
-        let record = Record::new(group, journal, last_seen);
         Some(Record { names: successor.names.clone(), instance: UNSEEN.to_owned(), state: State::Ended, ..record })
     }
 
@@ -115,8 +114,8 @@ impl Ledger {
         moved.filter_map(|labels| Some(self.pod_of(labels)?.0)).collect()
     }
 
-    /// Adds the pods that answer to `known`, and returns records for the others.
-    fn unseen_receivers(&self, known: &mut HashSet<String>) -> Vec<Record> {
+    /// Adds the pods that answer to `known`, and returns records for the others. `previous` is the last result.
+    fn unseen_receivers(&self, known: &mut HashSet<String>, previous: Vec<Record>) -> Vec<Record> {
         let oldest = unix_millis(self.started) - MAX_BLOCK_AGE;
         let mut rings = HashMap::new();
         for (record, info) in self.present.values().filter(|(record, _)| record.role() == Role::Receive) {
@@ -136,7 +135,6 @@ impl Ledger {
                 .filter_map(|labels| Some(self.pod_of(labels)?.0.to_owned())),
         );
         let stores = self.records().filter(|record| record.is_store() && !rings.is_empty());
-        let moved = self.moved_pods();
         let mut unseen = BTreeMap::new();
         let recent = Vec::from_iter(stores.flat_map(|store| &store.data).filter(|(_, blocks)| blocks.maxt >= oldest));
         let pods = recent.iter().filter_map(|(labels, _)| self.pod_of(labels));
@@ -145,23 +143,38 @@ impl Ledger {
             if let Some((pod, _)) = self.pod_of(labels)
                 && let Some(peer) = peers.get(pod)
                 && !known.contains(pod)
-                && !moved.contains(&pod)
-                && self.declared_gone(pod).is_none()
             {
-                let record = unseen.entry(pod).or_insert_with(|| Record {
+                let record = unseen.entry(pod.to_owned()).or_insert_with(|| Record {
                     names: peer.names.clone(),
                     component: peer.component.clone(),
                     instance: UNSEEN.to_owned(),
                     apis: vec![Api::Store],
                     data: BTreeMap::new(),
-                    state: State::Withdrawn,
                     ..Record::new(pod, &EndpointInfo::default(), self.started)
                 });
                 // It may also have tenants that have no block yet.
                 let range = record.data.entry(self.without_tenant(labels)).or_insert(TimeRange::EMPTY);
                 *range = range.union(TimeRange::new(blocks.maxt, i64::MAX));
+                if record.blocks_until < Some(blocks.maxt) {
+                    record.blocks_until = Some(blocks.maxt);
+                    // With fixed addresses, the configuration tells which receivers belong to this service.
+                    let is_lasting = is_regular_end(blocks.maxt) && !peer.names.contains(&peer.address);
+                    record.state = if is_lasting { State::Ended } else { State::Withdrawn };
+                }
             }
         }
+        // A compactor may have removed the replica label, and a sibling may know of older blocks.
+        for record in previous.into_iter().filter(|record| record.shards.is_none() && record.state == State::Ended) {
+            unseen.entry(record.address.clone()).or_insert(record);
+        }
+        known.extend(unseen.keys().filter(|pod| self.declared_gone(pod).is_some()).cloned());
+        let moved = LazyCell::new(|| self.moved_pods());
+        unseen.retain(|pod, _| !known.contains(pod) && !moved.contains(&pod.as_str()));
         unseen.into_values().collect()
     }
+}
+
+/// Reports whether a block ends with a full minute. Stores of Thanos announce the millisecond after its end.
+fn is_regular_end(maxt: i64) -> bool {
+    matches!(maxt.rem_euclid(60_000), 0 | 59_999)
 }

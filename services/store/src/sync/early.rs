@@ -3,7 +3,7 @@
 use crate::successors::Successors;
 use farview_block::flushed::{self, Flushed, JournalState};
 use farview_model::{Labels, Slots, TimeRange};
-use farview_objstore::Bucket;
+use farview_objstore::{Bucket, BucketError};
 use farview_storeapi::{EndpointInfo, ShardsInfo, StoreInfo};
 use parking_lot::Mutex;
 use std::sync::Arc;
@@ -12,6 +12,9 @@ use std::time::Duration;
 
 /// Maximum time for which an Info request waits for the listing. The next one gets the result of a slower listing.
 const MAX_WAIT: Duration = Duration::from_millis(500);
+/// Intervals at which the states of the journals are read, in ms.
+const READ_INTERVAL: i64 = 15 * 60_000;
+const READ_INTERVAL_BESIDE_THANOS: i64 = 10_000;
 
 #[derive(Clone)]
 pub(crate) struct EarlySync {
@@ -23,17 +26,14 @@ pub(crate) struct EarlySync {
 }
 
 /// The state that all handles share.
+#[derive(Default)]
 pub(super) struct State {
-    /// The latest time for which a sync was started, in Unix ms. It is negative before the first Info request.
+    /// The latest time for which a sync was started, in Unix ms.
     requested: AtomicI64,
+    /// The start of the last attempt to read the states of the journals, in Unix ms.
+    tried: AtomicI64,
     /// The last result of [`flushed::read`].
     flushed: Mutex<Flushed>,
-}
-
-impl Default for State {
-    fn default() -> Self {
-        Self { requested: AtomicI64::new(-1), flushed: Mutex::default() }
-    }
 }
 
 impl EarlySync {
@@ -51,22 +51,38 @@ impl EarlySync {
             } else {
                 syncs.mark_changed();
             }
-            let reading = tokio::spawn(self.clone().read_flushed());
+            let reading = tokio::spawn(self.clone().try_read_flushed());
             let _ = tokio::time::timeout(MAX_WAIT, async { tokio::join!(reading, syncs.changed()) }).await;
+        } else {
+            self.refresh(time > 0);
         }
     }
 
-    /// Reads the states of the journals again, if a query service has ever asked for a listing. It does that only if it knows of Thanos.
-    pub(super) async fn refresh(self) {
-        if self.state.requested.load(Ordering::Relaxed) > 0 {
-            self.read_flushed().await;
+    /// Starts a read of the states of the journals if the last one is old. A query service asks for listings only if it knows of Thanos.
+    fn refresh(&self, has_thanos: bool) {
+        let now = self.bucket.now();
+        let interval = if has_thanos { READ_INTERVAL_BESIDE_THANOS } else { READ_INTERVAL };
+        let claim = |tried: i64| (tried > 0 && (now - tried).abs() >= interval).then_some(now);
+        if self.state.tried.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_ok() {
+            tokio::spawn(self.clone().try_read_flushed());
         }
     }
 
-    async fn read_flushed(self) {
-        match flushed::read(&self.bucket).await {
-            Ok(all) => *self.state.flushed.lock() = all,
-            Err(error) => tracing::warn!(%error, "cannot list the receivers and rulers that have stopped"),
+    /// Reads the states of the journals. The first sync needs them, because a store that announces none says that there are none.
+    pub(super) async fn read_flushed(&self) -> Result<(), BucketError> {
+        self.state.tried.store(self.bucket.now(), Ordering::Relaxed);
+        let all = flushed::read(&self.bucket).await?;
+        let mut known = self.state.flushed.lock();
+        // A slow read may end after a later one.
+        if !(all.read_at + 1..=self.bucket.now()).contains(&known.read_at) {
+            *known = all;
+        }
+        Ok(())
+    }
+
+    async fn try_read_flushed(self) {
+        if let Err(error) = self.read_flushed().await {
+            tracing::warn!(%error, "cannot list the receivers and rulers that have stopped");
         }
     }
 
@@ -84,12 +100,14 @@ impl EarlySync {
 
     /// Describes the journals with samples that a listing at a time in Unix ms has not found in blocks.
     pub(crate) fn unflushed_at(&self, time: i64) -> Vec<EndpointInfo> {
+        let flushed = self.state.flushed.lock();
         let describe = |(state, written): &(JournalState, i64)| {
             let [mint, maxt] = state.times.filter(|_| !state.is_flushed || *written > time)?;
-            let range = TimeRange::new(mint, maxt);
+            // A member may have renewed the state since the read.
+            let may_grow = !state.is_flushed && maxt > flushed.read_at;
+            let range = TimeRange::new(mint, if may_grow { i64::MAX } else { maxt });
             Some(EndpointInfo {
                 component: state.component.clone(),
-                listed_until: state.running_at,
                 label_sets: vec![Labels::from_pairs(&state.labels)],
                 metric_names: state.metric_names.iter().cloned().collect(),
                 store: Some(StoreInfo {
@@ -100,6 +118,7 @@ impl EarlySync {
                 }),
                 shards: Some(ShardsInfo {
                     group: state.group.clone(),
+                    is_leaving: self.bucket.now() - state.running_at > EndpointInfo::JOURNAL_RUNS_FOR,
                     slots: Slots::ALL,
                     identities: vec![0; Slots::ALL.len() as usize],
                     ..ShardsInfo::default()
@@ -107,6 +126,6 @@ impl EarlySync {
                 ..EndpointInfo::default()
             })
         };
-        self.state.flushed.lock().journals.iter().filter_map(describe).collect()
+        flushed.journals.iter().filter_map(describe).collect()
     }
 }

@@ -120,7 +120,7 @@ pub struct EndpointInfo {
     /// Set by a store: the instance IDs of stopped members of journals, and the IDs of volumes of Thanos, whose last blocks it has listed.
     pub flushed_members: Vec<String>,
     /// Set by a store: the samples that only the journals of its bucket have, as a member would announce them.
-    /// Their `listed_until` is the last time at which a member was running.
+    /// They are leaving unless a member has run within [`Self::JOURNAL_RUNS_FOR`].
     pub journals: Vec<Self>,
     /// A hash of the location of the bucket that the endpoint serves or uploads to; 0 if it is unknown.
     pub bucket_id: u64,
@@ -235,6 +235,9 @@ pub struct InfoOptions {
 }
 
 impl EndpointInfo {
+    /// Time for which one of [`Self::journals`] counts as running after a member has said so, in ms.
+    pub const JOURNAL_RUNS_FOR: i64 = 60_000;
+
     /// Returns the kind of the endpoint.
     pub fn role(&self) -> Role {
         Role::of(&self.component)

@@ -122,6 +122,8 @@ pub struct Missing {
     pub replica_answers: bool,
     /// Whether an operator can declare the endpoint gone for good.
     pub can_be_forgotten: bool,
+    /// Whether these are the samples of a journal without members.
+    pub is_journal: bool,
 }
 
 /// The finished queries with the same text.

@@ -25,7 +25,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
             let kind = if missing.component == "sender" { "sender" } else { "endpoint" };
             let summary = format!("The {kind} {} is missing: {}.", missing.address, missing.problem);
             let finding = match missing.can_be_forgotten {
-                _ if missing.address.starts_with("journal-") => Finding::new(
+                _ if missing.is_journal => Finding::new(
                     severity,
                     format!(
                         "The last samples of `farview {}` are only in its journal, which Thanos does not read.",
