@@ -114,6 +114,11 @@ pub(super) async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Ve
     request.body(Request::new(&Vec::from_iter(series)).body).send().await.unwrap().error_for_status().unwrap();
 }
 
+/// Returns the times of scrapes every 5 seconds.
+pub(super) fn scrapes(from: i64, until: i64) -> Vec<i64> {
+    Vec::from_iter((from / 5_000..=until / 5_000).map(|scrape| scrape * 5_000))
+}
+
 /// Starts receivers and a query service over them. The cluster `west` sent its last samples ten minutes ago. Returns them with the URL for remote write.
 pub(super) async fn silent_cluster(dir: &std::path::Path) -> (Farview, String) {
     let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
@@ -371,6 +376,33 @@ async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late_also_by_the_
     let repeated = arrival(&inbox, "Incident", killed, Received::is_firing).await;
     assert_eq!((&repeated.labels, repeated.starts_at), (&alert.labels, alert.starts_at));
     assert!(repeated.ends_at >= end.ends_at, "{repeated:?}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_incident_is_found_although_its_backlog_arrives_in_parts_beside_another_one() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let senders = [("up", "east"), ("up", "west")];
+    let outage = now() - 300_000;
+    push_zeros(&url, &senders, scrapes(outage - 1_200_000, outage)).await;
+    all.until("up", &[], "a warning about each sender", |answer| answer.warnings().len() == 2).await.unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = "groups: [{name: a, rules: [{alert: Incident, expr: 'last_over_time(flag[100s])', for: 90s},
+        {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
+    let _ruler = ruler_over(&all, dir, rules, &inbox).await;
+    next_tick(&inbox).await;
+    // The incidents of `east` show how far the rule has got. That of `west` is pending at the end of the first part,
+    // whose last minute does not count as delivered.
+    push_zeros(&url, &[("flag", "east")], vec![outage + 5_000, outage + 180_000]).await;
+    push_zeros(&url, &[("flag", "west")], vec![outage + 70_000]).await;
+    push_zeros(&url, &senders, scrapes(outage, outage + 175_000)).await;
+    arrival(&inbox, "Incident", 0, |alert| alert.labels["cluster"] == "east").await;
+    push_zeros(&url, &senders[..1], scrapes(outage, now() + 480_000)).await;
+    arrival(&inbox, "Incident", 0, |alert| alert.starts_at >= outage + 270_000).await;
+    push_zeros(&url, &senders[1..], scrapes(outage, now() + 480_000)).await;
+    let alert = arrival(&inbox, "Incident", 0, |alert| alert.labels["cluster"] == "west").await;
+    assert!((160_000..161_000).contains(&(alert.starts_at - outage)), "{alert:?}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! Tests that rules which are changed during an outage lose no alert and double no series.
 
-use super::bucket::{next_tick, push_zeros, ruler_over, silent_cluster};
+use super::bucket::{next_tick, push_zeros, ruler_over, scrapes, silent_cluster};
 use super::restarts::reload;
 use super::{addresses, arrival, now, rule_arguments, start};
 use farview_integration::Farview;
@@ -90,7 +90,6 @@ async fn change_recording_rules(restarts: bool) {
     args.push("--label=ruler=\"global\"".to_owned());
     let mut ruler = start(dir, "rule", addresses(), &args).await;
     let query = start(dir, "query", of_query, &[all.grpc, ruler.grpc].map(|grpc| format!("--endpoint={grpc}"))).await;
-    let scrapes = |from: i64, until: i64| Vec::from_iter((from / 5_000..=until / 5_000).map(|scrape| scrape * 5_000));
     let began = now() - 1_200_000;
     let is_recorded = async || {
         push_zeros(&url, &[("up", "west")], scrapes(began, now())).await;
@@ -123,4 +122,60 @@ async fn change_recording_rules(restarts: bool) {
         let most = query.query(&format!("max_over_time(count({metric})[10m:1s])"), &[]).await.unwrap();
         assert_eq!(most.vector()[0].1, "1", "{metric}");
     }
+}
+
+/// Records the series of a sender until that is late. Then it reloads the ruler with the second rules, and restarts it with the third.
+/// Checks that the outage has one result.
+async fn restart_during_outage([first, reloaded, restarted]: [&str; 3], has_remote_write: bool) {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let rules = |group: &str| {
+        format!("groups: [{group}, {{name: alerts, rules: [{{alert: Down, expr: up == 0}}, {}]}}]", tick())
+    };
+    let mut args = rule_arguments(dir, &rules(first), &inbox);
+    args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/ruler", dir.display())]);
+    args.push("--label=ruler=\"global\"".to_owned());
+    if has_remote_write {
+        args.push(format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"));
+        args.push("--restore-ignored-label=tenant_id".to_owned());
+    }
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    let query = start(dir, "query", of_query, &[all.grpc, ruler.grpc].map(|grpc| format!("--endpoint={grpc}"))).await;
+    let began = now() - 1_200_000;
+    let is_recorded = async || {
+        push_zeros(&url, &[("up", "west")], scrapes(began, now())).await;
+        query.query("copy", &[]).await.is_ok_and(|answer| !answer.vector().is_empty())
+    };
+    farview_testkit::until("the series is recorded", is_recorded).await;
+    let is_late = |alert: &Received| alert.annotations["missing_data"].as_str().is_some_and(|all| all.contains("west"));
+    arrival(&inbox, "Down", now(), is_late).await;
+    next_tick(&inbox).await;
+    let outage = now() / 1_000;
+    change_rules(&ruler, dir, &rules(reloaded)).await;
+    next_tick(&inbox).await;
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    std::fs::write(dir.join("first.rules"), rules(restarted)).unwrap();
+    ruler.restart().unwrap();
+    next_tick(&inbox).await;
+
+    push_zeros(&url, &[("up", "west")], scrapes(began, now() + 480_000)).await;
+    let once = format!("sum(count_over_time(copy[1s] @ {outage})) == 1 and count(copy @ {outage}) == 1");
+    query.until(&once, &[], "one result in the outage", |answer| !answer.vector().is_empty()).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_group_that_a_restart_renames_fills_the_outage_so_far() {
+    let old = "{name: old, rules: [{record: copy, expr: up}]}";
+    restart_during_outage([old, old, &old.replace("old", "new")], false).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn series_that_a_reload_has_replaced_end_also_with_remote_write_and_a_restart() {
+    let old = "{name: a, rules: [{record: copy, expr: up, labels: {version: old}}]}";
+    let new = old.replace("old", "new");
+    restart_during_outage([old, &new, &new], true).await;
 }

@@ -1,7 +1,7 @@
 //! Tests that a ruler finds its own past in a journal: after a change of its labels, and beside other rulers.
 
 use super::restarts::pending_since;
-use super::{addresses, assert_each_second, now, rule_arguments, start};
+use super::{addresses, arrival, assert_each_second, now, rule_arguments, start};
 use farview_integration::alerts::Inbox;
 use farview_integration::blocks::folder_bucket;
 use farview_integration::process::Answer;
@@ -55,6 +55,29 @@ async fn results_count_once_and_alerts_go_on_when_a_label_is_added_changed_and_r
         ruler.signal("TERM").await.unwrap();
         ruler.ended().await.unwrap();
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_that_only_keep_firing_for_holds_goes_on_with_other_labels() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_ruler = addresses();
+    let of_query = addresses();
+    let with_expression = |expr: &str| {
+        let rules = format!("groups: [{{name: a, rules: [{{alert: Kept, expr: '{expr}', keep_firing_for: 1h}}]}}]");
+        arguments(dir, "a", &rules, of_query.0, &inbox)
+    };
+    let mut ruler = start(dir, "rule", of_ruler, &with_expression("vector(1)")).await;
+    let _query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    let before = arrival(&inbox, "Kept", 0, |_| true).await;
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    let mut args = with_expression("vector(1) > 2");
+    args.push("--label=region=\"eu\"".to_owned());
+    let _ruler = start(dir, "rule", of_ruler, &args).await;
+    let after = arrival(&inbox, "Kept", 0, |alert| alert.labels["region"] == "eu").await;
+    assert_eq!((after.is_firing(), after.starts_at), (true, before.starts_at));
 }
 
 /// Returns the arguments of a ruler with its own folder in `dir`, and the bucket of all others.

@@ -148,12 +148,11 @@ impl RuleRun {
 
     /// Keeps the alerts that were active before the first gap, or else before the time `next`, at which one may begin. An alert that was
     /// pending then may fire within the gap, and the present forgets it when the data return.
-    pub(super) fn keep_state_before_gap(&mut self, scope: &Scope, next: Option<i64>) {
-        let schedule = scope.group().schedule;
-        let kept = self.replay.as_deref().map(|(time, _)| schedule.next(*time));
-        if self.state.rule().alerting.is_some() && !self.gaps.iter().any(|gap| Some(gap.first) == kept) {
-            let first = self.gaps.iter().next().map(|gap| gap.first).or(next);
-            self.replay = first.map(|first| Box::new((schedule.previous(first), self.state.rewound(first))));
+    pub(super) fn keep_state_before_gap(&mut self, next: Option<i64>) {
+        self.replays.retain(|first, _| self.gaps.iter().any(|gap| gap.first == *first));
+        let first = self.gaps.iter().next().map(|gap| gap.first).or(next);
+        if let Some(first) = first.filter(|_| self.state.rule().alerting.is_some()) {
+            self.replays.entry(first).or_insert_with(|| self.state.rewound(first));
         }
     }
 
@@ -238,12 +237,12 @@ impl RuleRun {
                 now(),
             );
         };
-        let earlier = self.replay.as_deref().filter(|(time, _)| *time == schedule.previous(first));
+        let earlier = self.replays.get(&first);
         let (is_recording, ends_gap) = (rule.alerting.is_none(), schedule.next(until) > gap.last);
         // The times around the gap tell which series end at its first time, and after its last one.
         let before =
             (is_recording && earlier.is_none()).then(|| (schedule.previous(first), AffectedResults::default()));
-        let mut state = earlier.map_or_else(|| self.state.rewound(first), |(_, state)| state.clone());
+        let mut state = earlier.map_or_else(|| self.state.rewound(first), RuleState::clone);
         steps.splice(..0, before);
         steps.extend((is_recording && ends_gap && until < cursor).then(|| with_affected(schedule.next(until))));
         let times: Vec<i64> = steps.iter().map(|(time, _)| *time).collect();
@@ -251,11 +250,18 @@ impl RuleRun {
             let left = schedule.times(first, until).map(|time| (time, gap.affected.clone())).collect();
             return self.gaps.fill(&gap, left, schedule.interval, now());
         };
-        let (mut left, mut results) = (Vec::new(), Vec::new());
+        let mut left = Vec::new();
+        let mut results = Vec::new();
+        // The state of an alert depends on all earlier times. If one of them lacks data, the later ones stay in the gap too.
+        let previous = self.gaps.iter().find(|other| !is_recording && schedule.next(other.last) == first);
+        let mut unsettled = previous.map(|other| gap.affected.intersection(&other.affected)).unwrap_or_default();
         for ((time, affected), answer) in steps.into_iter().zip(answers) {
             let mut affected = answer
                 .as_ref()
                 .map_or(AffectedResults::default(), |answer| affected.union(&self.affected_by(scope, &answer.missing)));
+            if !is_recording && !unsettled.covers(&gap.affected.intersection(&affected)) {
+                self.replays.insert(time, state.clone());
+            }
             let cx = scope.context(time);
             let output = match answer {
                 Ok(answer) => Self::evaluate(&mut state, scope, time, answer.samples, &mut affected).await.ok(),
@@ -271,6 +277,8 @@ impl RuleRun {
             if !is_recording {
                 self.state.refresh(&state);
                 self.send_late(scope, state.notifications(&cx), time, &gap, &affected);
+                unsettled = unsettled.union(&gap.affected.intersection(&affected));
+                affected = affected.union(&unsettled);
                 let unseen = gap.unseen();
                 samples.retain(|Sample { labels, .. }| {
                     let is_late = || unseen.affects(labels) && self.is_late_alert(labels, time);
@@ -294,11 +302,12 @@ impl RuleRun {
         self.send(scope, firing);
         scope.shared.metrics.caught_up.inc_by(left.len() as u64);
         self.gaps.fill(&gap, left, schedule.interval, now());
-        self.replay = None;
-        if !ends_gap {
-            self.replay = Some(Box::new((until, state)));
+        let next = schedule.next(until);
+        let begins_gap = |time: i64| !is_recording && self.gaps.iter().any(|gap| gap.first == time);
+        self.replays.retain(|time, _| begins_gap(*time));
+        if !ends_gap || begins_gap(next) {
+            self.replays.insert(next, state);
         } else if !is_recording {
-            let next = schedule.next(until);
             let unseen = gap.unseen();
             let late =
                 state.series().iter().filter(|labels| unseen.affects(labels) && self.is_late_alert(labels, next));
@@ -310,6 +319,8 @@ impl RuleRun {
                 results.push((next, stale.collect()));
             }
             self.hold_unsent(scope, &state, until, |alert| unseen.affects(&alert.labels));
+            let is_settled = |labels: &Labels| unseen.affects(labels) && !unsettled.affects(labels);
+            self.state.keep_firing_as(&state, (until < cursor).then_some(next), is_settled);
             self.state.continue_from(state, next, if until == cursor { Unknown::Offer } else { Unknown::Drop });
         } else if until == cursor {
             self.state.add_series(state.series().iter().filter(|labels| gap.affected.affects(labels)).cloned());

@@ -15,7 +15,7 @@ use super::scope::Scope;
 use crate::client::missing_input::MissingInput;
 use crate::results::history::Past;
 use crate::status::gaps::Gap;
-use farview_model::{Labels, is_stale_nan};
+use farview_model::{Labels, TimeRange, is_stale_nan};
 use farview_rules::{AffectedResults, Rule, Sample, carry_over};
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -25,7 +25,26 @@ impl RuleRun {
         let until = self.cursor().filter(|_| self.state.rule().alerting.is_none() && !self.gaps.is_empty())?;
         let gaps = self.gaps.clone();
         let earlier = self.outdated.iter().flat_map(|outdated| &outdated.series);
-        Some(Box::new(Outdated { until, gaps, series: self.state.series().iter().chain(earlier).cloned().collect() }))
+        Some(Box::new(Outdated {
+            until,
+            gaps,
+            is_marked: false,
+            series: self.state.series().iter().chain(earlier).cloned().collect(),
+        }))
+    }
+
+    /// Ends the old series that wait for their data. With remote write, the next process could not find them. A series that goes on loses no
+    /// sample, because the marker has no evaluation time.
+    pub(super) fn end_waiting_series(&mut self, scope: &Scope) {
+        let is_remote = scope.shared.history.recent.is_none();
+        let Some(outdated) = self.outdated.as_mut().filter(|outdated| is_remote && !outdated.is_marked) else { return };
+        outdated.is_marked = true;
+        let offset = self.query_offset.unwrap_or(scope.group().query_offset);
+        let markers = outdated.series.iter().filter_map(|labels| {
+            let first = outdated.gaps.waiting_since(labels, outdated.until, scope.group().schedule.interval)?;
+            Some(Sample::stale(labels.clone(), first - offset - 1))
+        });
+        scope.shared.output.push(markers.collect(), true);
     }
 
     /// Returns the old series, if they may end at a time that the rule fills.
@@ -74,10 +93,10 @@ impl RuleRun {
         if self.state.rule().expr != rule.expr {
             self.outdated = self.outdated();
             self.state.change_expression(external);
-            self.replay.iter_mut().for_each(|replay| replay.1.change_expression(external));
+            self.replays.values_mut().for_each(|state| state.change_expression(external));
         }
         let continued = |state| carry_over(vec![state], std::slice::from_ref(rule)).0.pop();
-        self.replay = self.replay.take().and_then(|replay| Some(Box::new((replay.0, continued(replay.1)?))));
+        self.replays = self.replays.drain().filter_map(|(first, state)| Some((first, continued(state)?))).collect();
         self.state = continued(self.state)?;
         Some(self)
     }
@@ -152,8 +171,30 @@ impl RuleRun {
                 // With only the missing results, a sum over these times would be too low.
                 let all = affected.union(&AffectedResults::total(&pattern.source));
                 self.add_gap(scope, Gap::new(earlier, last, all));
+            } else if self.entry(scope).is_sole_recorder
+                && self.first_time.is_none()
+                && !self.is_taken_over
+                && !self.is_rebuilt
+            {
+                Box::pin(self.add_gaps_of_other_group(scope, earlier, t, affected)).await;
             }
         }
         self.is_new = reads_new_rule;
+    }
+
+    /// Adds the gaps before `t` that a recording rule had in a group with another name. They begin after the last stored results that are
+    /// `affected`, which are not older than the time `earliest`.
+    async fn add_gaps_of_other_group(&mut self, scope: &Scope, earliest: i64, t: i64, affected: &AffectedResults) {
+        let group = scope.group();
+        let name = &self.state.rule().name;
+        let range = TimeRange::new(earliest - group.query_offset - inputs::LOOKBACK, t);
+        let stored = scope.shared.history.last_results(name, range).await;
+        let gaps = affected.patterns().iter().filter_map(|pattern| {
+            let of_source = AffectedResults::from_iter([pattern.clone()]);
+            let last = stored.iter().filter(|one| of_source.affects(&one.labels)).map(|one| one.t).max()?;
+            Some((name.clone(), pattern.clone(), last + group.query_offset))
+        });
+        let past = Past { gaps: gaps.collect(), ..Past::default() };
+        self.resume_gaps(scope, &past, group.schedule.previous(t), 0);
     }
 }

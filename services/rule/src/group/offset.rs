@@ -23,14 +23,14 @@ impl RuleRun {
             let oldest = self.gaps.iter().next().filter(|_| change < 0).cloned();
             if let Some(gap) = oldest {
                 let first = moved(gap.first);
-                self.replay.iter_mut().for_each(|replay| replay.0 = group.schedule.previous(first));
+                self.replays = self.replays.remove(&gap.first).map(|state| (first, state)).into_iter().collect();
                 self.add_gap(scope, Gap { first, ..gap });
             }
             return;
         }
         self.status.lock().cursor = Some(cursor + change);
         self.gaps.move_times(moved);
-        self.replay = None;
+        self.replays.clear();
         if let Some(outdated) = &mut self.outdated {
             outdated.until = moved(outdated.until);
             outdated.gaps.move_times(moved);

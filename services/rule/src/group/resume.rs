@@ -36,6 +36,7 @@ impl RuleRun {
     pub(super) fn begin(&mut self, scope: &Scope) {
         let cursor = scope.group().schedule.latest(self.new_since.unwrap_or_else(now));
         self.status.lock().cursor.get_or_insert(cursor);
+        self.end_waiting_series(scope);
         self.follow_offset(scope);
         self.publish();
     }
@@ -54,7 +55,7 @@ impl RuleRun {
         let began = self.new_since.take().unwrap_or_else(now);
         if self.lacked_journal && rule.alerting.is_none() {
             self.gaps.expire(self.last_uncertain(scope).saturating_add(scope.group().schedule.interval));
-            self.replay = None;
+            self.replays.clear();
         }
         let next = match self.first_time {
             Some(first) => self.resume_after(scope, past, first),
@@ -140,7 +141,7 @@ impl RuleRun {
                 restore(&mut earlier, first);
                 let mut state = earlier.rewound(first);
                 state.add_series(earlier.series().iter().cloned());
-                self.replay = Some(Box::new((scope.group().schedule.previous(first), state)));
+                self.replays.insert(first, state);
             }
             if self.first_time.is_some() {
                 let mut earlier = RuleState::new(Arc::clone(&rule));
@@ -166,7 +167,7 @@ impl RuleRun {
 
     /// Adds the stored gaps, and returns the results that they lack. Only their first times are stored, so they are taken to last until `cursor`.
     /// `shift` is added to the stored times.
-    fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64, shift: i64) -> AffectedResults {
+    pub(super) fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64, shift: i64) -> AffectedResults {
         let mut starts: Vec<_> = past.gaps.iter().filter(|(rule, ..)| *rule == self.state.rule().name).collect();
         starts.sort_by_key(|(.., before)| *before);
         let (schedule, mut affected) = (scope.group().schedule, AffectedResults::default());

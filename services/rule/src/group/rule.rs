@@ -63,6 +63,8 @@ pub(super) struct Outdated {
     /// The gaps at that time.
     pub(super) gaps: Gaps,
     pub(super) series: HashSet<Labels>,
+    /// Whether those that waited for their data have got stale markers.
+    pub(super) is_marked: bool,
 }
 
 /// An alert that is [held](super::held).
@@ -91,8 +93,8 @@ pub(crate) struct RuleRun {
     pub(super) delivered_until: Option<i64>,
     /// The last time whose results the destination has lost and that has become a gap, in ms.
     lost_until: i64,
-    /// The last time before a gap, with the state after it.
-    pub(super) replay: Option<Box<(i64, RuleState)>>,
+    /// The states with which gaps begin, by their first times.
+    pub(super) replays: HashMap<i64, RuleState>,
     /// The time since which it waits for the state that another process has left, in ms.
     pub(super) new_since: Option<i64>,
     /// The first time that this process has evaluated, in ms.
@@ -144,7 +146,7 @@ impl RuleRun {
             affected_by_query: AffectedResults::default(),
             delivered_until: None,
             lost_until: 0,
-            replay: None,
+            replays: HashMap::new(),
             new_since: Some(now()),
             first_time: None,
             is_taken_over: false,
@@ -441,7 +443,7 @@ impl RuleRun {
         let is_sent = self.state.rule().alerting.is_some()
             && is_over()
             && scope.has_progress(|past| past.cursor(&self.state.rule().name) >= Some(t)).await;
-        self.keep_state_before_gap(scope, (!affected.is_empty() || self.state.rule().has_label_queries()).then_some(t));
+        self.keep_state_before_gap((!affected.is_empty() || self.state.rule().has_label_queries()).then_some(t));
         let mut with_labels = affected.clone();
         let output = match result {
             Ok(samples) => Self::evaluate(&mut self.state, scope, t, samples, &mut with_labels)

@@ -357,6 +357,17 @@ impl History {
         answer.is_ok_and(|answer| answer.samples.is_empty() && !answer.missing.iter().any(|lack| self.is_own(lack)))
     }
 
+    /// Returns the last samples that this ruler has stored of a metric, as far as the journal or a query service has them.
+    pub(crate) async fn last_results(&self, name: &str, range: TimeRange) -> Vec<Sample> {
+        let mut all = Vec::new();
+        for journal in self.recent.as_deref().map(Some).into_iter().chain([None]) {
+            all.extend(
+                self.latest(journal, self.own(&[Matcher::equal(METRIC_NAME, name)]), range).await.unwrap_or_default(),
+            );
+        }
+        all
+    }
+
     /// Returns the labels that an endpoint of remote write adds to the results, such as that of its tenant.
     pub(crate) async fn added_labels(&self, group: &GroupEntry) -> Result<Labels, Failure> {
         if self.recent.is_some() {

@@ -2,6 +2,7 @@
 
 use crate::client::missing_input::MISSED;
 use crate::clock::doubled;
+use farview_model::Labels;
 use farview_rules::AffectedResults;
 
 /// Maximum number of gaps of a rule. Beyond it, the oldest ones are joined.
@@ -48,6 +49,14 @@ impl Gaps {
 
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
+    }
+
+    /// Returns the time from which a result has been missing without a break, if it is missing at the time `last`.
+    pub(crate) fn waiting_since(&self, result: &Labels, last: i64, interval: i64) -> Option<i64> {
+        let own = self.0.iter().rev().filter(|gap| gap.affected.affects(result));
+        let first =
+            own.fold(last + interval, |first, gap| if gap.last + interval >= first { gap.first } else { first });
+        (first <= last).then_some(first)
     }
 
     /// Adds a gap for times that have none. It is joined with an adjacent one that lacks the same results.
@@ -163,6 +172,15 @@ mod tests {
         (0..1_000).for_each(|n| gaps.add(Gap::new(n * 20, n * 20, AffectedResults::total("a")), 10));
         assert_eq!(gaps.0.len(), MAX_GAPS);
         assert!((0..1_000).all(|n| gaps.iter().any(|gap| (gap.first..=gap.last).contains(&(n * 20)))));
+    }
+
+    #[test]
+    fn a_result_waits_since_its_last_stored_time() {
+        let mut gaps = Gaps::default();
+        for (first, source) in [(10, "a"), (40, "a"), (60, "b")] {
+            gaps.add(Gap::new(first, first + 10, AffectedResults::total(source)), 10);
+        }
+        assert_eq!([70, 80].map(|last| gaps.waiting_since(&Labels::empty(), last, 10)), [Some(40), None]);
     }
 
     #[test]

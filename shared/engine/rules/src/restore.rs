@@ -91,7 +91,9 @@ impl RuleState {
                 // It is unknown whether the condition held during the outage, so this time does not count.
                 alert.active_at = cx.t + remaining.max(options.grace_period).min(alerting.hold) - alerting.hold;
             }
-            if is_foreign || namesakes.iter().any(|other| other.may_have_alert(&labels, &saved.unstored)) {
+            // No result has an alert that only `keep_firing_for` holds.
+            let is_kept = alert.keep_firing_since.is_some() && alerting.keep_firing_for > 0;
+            if is_foreign || !is_kept && namesakes.iter().any(|other| other.may_have_alert(&labels, &saved.unstored)) {
                 self.candidates.entry(labels).or_insert(alert);
             } else {
                 self.series.extend(alert.samples(&rule, cx.t).map(|sample| sample.labels));
@@ -179,6 +181,24 @@ impl RuleState {
             alerts.insert(alert.labels.clone(), alert);
         }
         earlier
+    }
+
+    /// Counts `keep_firing_for` from the end of the condition in `earlier`, for the alerts whose data were missing and are `complete` there.
+    /// `returned` is the first time after the outage, if it has been evaluated.
+    pub fn keep_firing_as(&mut self, earlier: &Self, returned: Option<i64>, complete: impl Fn(&Labels) -> bool) {
+        if self.rule.alerting.as_ref().is_none_or(|alerting| alerting.keep_firing_for == 0) {
+            return;
+        }
+        for alert in
+            self.alerts.values_mut().filter(|alert| alert.state == AlertState::Firing && complete(&alert.labels))
+        {
+            if returned.is_none() || alert.keep_firing_since.is_some() && alert.keep_firing_since <= returned {
+                // Resolved alerts are forgotten after some time.
+                let since =
+                    earlier.alerts.get(&alert.labels).map_or(Some(alert.active_at), |then| then.keep_firing_since);
+                alert.keep_firing_since = since.or(returned);
+            }
+        }
     }
 
     /// Continues the alerts of `earlier`, whose next evaluation would be at `next`. Alerts that have been active since then get the earlier start.

@@ -249,6 +249,22 @@ fn an_alert_that_began_during_an_outage_gets_its_true_start() {
 }
 
 #[test]
+fn keep_firing_for_counts_from_the_end_of_the_condition_within_an_outage() {
+    for (holds_until, ends_at) in [(1, 30), (20, 30), (28, 33), (30, 35)] {
+        let mut live = alert("keep_firing_for: 5m");
+        step(&mut live, 0, true);
+        let mut earlier = live.clone();
+        (1..30).for_each(|minute| drop(step(&mut earlier, minute, minute < holds_until)));
+        live.keep_firing_as(&earlier, None, |_| true);
+        let has_ended = |minute: &i64| {
+            step(&mut live, *minute, false);
+            live.state() == Inactive
+        };
+        assert_eq!((30..40).find(has_ended), Some(ends_at));
+    }
+}
+
+#[test]
 fn a_longer_for_makes_a_firing_alert_pending() {
     let mut state = alert("for: 0s");
     step(&mut state, 0, true);

@@ -151,7 +151,7 @@ impl History {
         let written_until =
             if is_member { now() - past.query_offset.unwrap_or(group.query_offset) + MAX_OVERLAP } else { i64::MIN };
         let old_series = OldSeries { external, markers, written_until, is_renamed: search.is_renamed };
-        Ok(Some(Past { old_series: Some(old_series), ..past.of_other_ruler() }))
+        Ok(Some(Past { old_series: Some(old_series), ..past.of_other_ruler(group) }))
     }
 }
 

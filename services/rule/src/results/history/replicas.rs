@@ -32,21 +32,27 @@ impl History {
     pub(super) async fn past_of_replicas(&self, group: &GroupEntry, until: i64) -> Option<Past> {
         self.replica_labels.first()?;
         let past = self.of_replicas().read_from(group, until, true).await.ok()?;
-        past.evaluated.map(|_| past.of_other_ruler())
+        past.evaluated.map(|_| past.of_other_ruler(group))
     }
 }
 
 impl Past {
     /// Returns what a ruler with other labels can continue.
-    pub(super) fn of_other_ruler(mut self) -> Self {
+    pub(super) fn of_other_ruler(mut self, group: &GroupEntry) -> Self {
         // A ruler with other rules can look like a replica, and its alerts must not be resolved. An alert therefore goes on only if the
-        // first evaluation finds it, or if its data are missing.
+        // first evaluation finds it, if its data are missing, or if `keep_firing_for` may hold it.
         let lacks_data = |state: &Sample| {
             let own = self.gaps.iter().filter(|(rule, ..)| state.labels.get("alertname") == Some(rule));
             AffectedResults::from_iter(own.map(|(_, pattern, _)| pattern.clone())).affects(&state.labels)
                 || state.labels.get("alertname").is_some_and(|name| self.behind.contains_key(name))
         };
-        self.alerts.foreign_states.extend(self.alerts.states.extract_if(.., |state| !lacks_data(state)));
+        let may_be_kept = |state: &Sample| {
+            let own = group.group.rules.iter().filter(|rule| state.labels.get("alertname") == Some(&rule.name));
+            own.flat_map(|rule| &rule.alerting).any(|alerting| alerting.keep_firing_for > 0)
+        };
+        self.alerts
+            .foreign_states
+            .extend(self.alerts.states.extract_if(.., |state| !lacks_data(state) && !may_be_kept(state)));
         Self { marks: Vec::new(), series: Vec::new(), ..self }
     }
 }
