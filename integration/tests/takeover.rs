@@ -166,11 +166,8 @@ async fn the_access_file_of_a_receiver_applies_behind_a_router() {
     }
 }
 
-/// Thanos writes its log with the code of Prometheus.
-#[tokio::test(flavor = "multi_thread")]
-async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the_way_back() {
-    let dir = tempfile::tempdir().unwrap();
-    let time = now() - 10_000;
+/// Returns a volume whose log has 300 samples of `logged` before a time. Thanos writes its log with the code of Prometheus.
+async fn volume_with_log(dir: &std::path::Path, time: i64) -> std::path::PathBuf {
     let mut thanos = Prometheus::builder().version(Version::Three).arg(RECEIVER).start().await.unwrap();
     let logged = Scrapes::from([(
         Labels::from_pairs([("__name__", "logged")]),
@@ -178,9 +175,58 @@ async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the
     )]);
     scrapes::push(&thanos.url(), &logged, TimeRange::new(time - 300, time)).await.unwrap();
     thanos.kill().await.unwrap();
-    let volume = dir.path().join("volume");
-    std::fs::create_dir(&volume).unwrap();
+    let volume = dir.join("volume");
+    std::fs::create_dir_all(&volume).unwrap();
     std::fs::rename(thanos.dir().join("data"), volume.join("default-tenant")).unwrap();
+    volume
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_second_move_reports_a_damaged_log_and_no_longer_takes_other_volumes_for_uploaded() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let volume = volume_with_log(dir, now() - 10_000).await;
+    let bucket = format!("--objstore.config={}", folder_bucket(&dir.join("bucket")));
+    let flags = [
+        bucket.clone(),
+        format!("--tsdb.path={}", volume.display()),
+        format!("--remote-write.address={}", free().unwrap()),
+    ];
+    let mut receiver = start(dir, "receive", &flags).await;
+    let other_volume = dir.join("bucket/farview/flushed/volume-other");
+    std::fs::write(&other_volume, "").unwrap();
+    receiver.kill().await.unwrap();
+    receiver.restart().unwrap();
+    receiver.ready().await.unwrap();
+    assert!(other_volume.exists());
+
+    receiver.kill().await.unwrap();
+    let log = volume.join("default-tenant/wal");
+    let mut segment = std::fs::read(log.join("00000000")).unwrap().repeat(2);
+    segment[10] ^= 1;
+    std::fs::write(log.join("00000000"), segment).unwrap();
+    receiver.restart().unwrap();
+    receiver.ready().await.unwrap();
+    assert!(!other_volume.exists());
+    let store = start(dir, "store", &[bucket, format!("--data-dir={}/store", dir.display())]).await;
+    let query = start(dir, "query", &[receiver.grpc, store.grpc].map(|address| format!("--endpoint={address}"))).await;
+    let names_loss = |answer: &Answer| answer.warnings().concat().contains("cannot be taken over");
+    query.until("sum(logged)", &[], "a warning about the log", names_loss).await.unwrap();
+    query.until("sum(logged offset 1d)", &[], "no warning for other times", Answer::is_complete).await.unwrap();
+    let findings = query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
+    assert!(findings.contains("cannot be taken over"), "{findings}");
+
+    receiver.kill().await.unwrap();
+    std::fs::remove_dir_all(log).unwrap();
+    receiver.restart().unwrap();
+    query.until("sum(logged)", &[], "the end of the warning", Answer::is_complete).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the_way_back() {
+    let dir = tempfile::tempdir().unwrap();
+    let time = now() - 10_000;
+    let volume = volume_with_log(dir.path(), time).await;
     let bucket = format!("--objstore.config={}", folder_bucket(&dir.path().join("bucket")));
     let address = free().unwrap();
     let flags = [

@@ -132,7 +132,7 @@ pub struct Ledger {
     started: SystemTime,
     /// The last time at which the stores had to look for the blocks of a member that Thanos has replaced, in Unix ms.
     thanos_returned: i64,
-    /// The pods of the receivers of Thanos that have answered, or were declared gone.
+    /// The pods of the receivers of Thanos that have answered, have moved, or were declared gone.
     seen_receivers: HashSet<String>,
     /// The last time at which a member of each journal has answered, by its group.
     seen_journals: HashMap<String, SystemTime>,

@@ -68,6 +68,18 @@ fn is_ruler_with(endpoint: &EndpointInfo, inherited: &Inherited, criteria: &Endp
         && endpoint.store.as_ref().is_some_and(|store| store.range.mint <= needed_from)
 }
 
+/// Describes matching samples on a volume of Thanos that its member cannot take over.
+pub(super) fn lost_samples(all: &[Endpoint], criteria: &EndpointCriteria<'_>) -> Option<String> {
+    all.iter().filter(|_| criteria.api == Api::Store).find_map(|endpoint| {
+        let member = endpoint.info.as_deref()?;
+        let volume =
+            member.shards.as_ref()?.inherited.as_ref().filter(|volume| volume.lost.overlaps(criteria.range))?;
+        let may_match =
+            criteria.may_select(&member.metric_names) && volume.label_sets.iter().any(|set| criteria.may_match(set));
+        Some(format!("{}: {}", endpoint.address, volume.problem().filter(|_| may_match)?))
+    })
+}
+
 /// Returns a label that series had with Thanos and have lost at the takeover, if a request reads both times and does not join them.
 pub(super) fn lost_label(all: &[Endpoint], criteria: &EndpointCriteria<'_>) -> Option<String> {
     let announced = all.iter().filter_map(|endpoint| endpoint.info.as_deref());
@@ -122,7 +134,12 @@ mod tests {
     #[test]
     fn only_a_replica_with_the_requested_times_stands_in_for_the_volume_of_a_ruler() {
         let labels = |ruler, replica| vec![Labels::from_pairs([("replica", replica), ("ruler", ruler)])];
-        let inherited = Inherited { label_sets: labels("global", "a"), times: TimeRange::new(0, 900), uploaded: 0 };
+        let inherited = Inherited {
+            label_sets: labels("global", "a"),
+            times: TimeRange::new(0, 900),
+            lost: TimeRange::EMPTY,
+            uploaded: 0,
+        };
         let replica_labels = ["replica".to_owned()];
         let criteria = EndpointCriteria {
             replica_labels: &replica_labels,

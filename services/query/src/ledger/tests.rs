@@ -530,7 +530,12 @@ fn a_receiver_of_thanos_never_answers_for_another_one() {
 fn a_receiver_of_thanos_is_replaced_when_a_store_serves_the_blocks_of_its_volume() {
     let thanos = |set| info("receive", &[set], START - DAY, i64::MAX);
     let times = TimeRange::new(START - DAY, START);
-    let inherited = Some(farview_storeapi::Inherited { label_sets: thanos("edge/0").label_sets, times, uploaded: 0 });
+    let inherited = Some(farview_storeapi::Inherited {
+        label_sets: thanos("edge/0").label_sets,
+        times,
+        lost: TimeRange::EMPTY,
+        uploaded: 0,
+    });
     let shards =
         Some(ShardsInfo { group: "journal".to_owned(), slots: Slots::ALL, inherited, ..ShardsInfo::default() });
     let store = |listed_until| {
@@ -549,7 +554,12 @@ fn a_receiver_does_not_answer_for_a_store_with_the_blocks_of_thanos() {
     let times = TimeRange::new(START - DAY, START - MINUTE);
     for (set, has_volume) in [("edge/0", false), ("edge", true)] {
         let blocks = info("store", &[set], times.mint, times.maxt);
-        let inherited = farview_storeapi::Inherited { label_sets: blocks.label_sets.clone(), times, uploaded: 0 };
+        let inherited = farview_storeapi::Inherited {
+            label_sets: blocks.label_sets.clone(),
+            times,
+            lost: TimeRange::EMPTY,
+            uploaded: 0,
+        };
         let inherited = has_volume.then_some(inherited);
         let mut receiver = info("receive", &["edge"], START - DAY, i64::MAX);
         receiver.shards =
@@ -580,6 +590,7 @@ fn a_volume_is_served_when_all_stores_for_recent_times_have_listed_the_bucket() 
     let volume = farview_storeapi::Inherited {
         label_sets: info("receive", &["edge/0"], 0, 0).label_sets,
         times,
+        lost: TimeRange::EMPTY,
         uploaded: START,
     };
     let store = |listed_until| EndpointInfo { listed_until, version: "1".to_owned(), ..info("store", &[], 0, 0) };
@@ -750,10 +761,6 @@ fn recent_blocks_tell_of_a_receiver_of_thanos_that_is_not_in_dns() {
     let deduplicated = store("s", &["edge"], "2");
     assert_eq!(service.set("stores", [deduplicated]).wait(DAY).recent(), ["ring-1"]);
     let mut service = started();
-    let last_block = up("u", info("store", &["edge/ring-1"], 0, START - 1_234));
-    assert_eq!(service.set("new", [last_block]).recent(), ["ring-1"]);
-    assert_eq!(service.wait(16 * MINUTE).named(), NOTHING);
-    let mut service = started();
     service.forget("ring-1").unwrap();
     assert_eq!(service.wait(MINUTE).wait(365 * DAY).named(), NOTHING);
 }
@@ -783,6 +790,7 @@ fn a_pod_whose_volume_is_uploaded_is_no_unseen_receiver() {
     let inherited = Some(farview_storeapi::Inherited {
         label_sets: blocks.label_sets[..1].to_vec(),
         times: TimeRange::EMPTY,
+        lost: TimeRange::EMPTY,
         uploaded: 0,
     });
     let shards = Some(ShardsInfo { slots: Slots::ALL, inherited, ..ShardsInfo::default() });
@@ -790,7 +798,8 @@ fn a_pod_whose_volume_is_uploaded_is_no_unseen_receiver() {
     service.set("receivers", [up("a", EndpointInfo { shards, ..info("receive", &["edge"], 0, i64::MAX) })]);
     assert_eq!(service.set("stores", [up("s", blocks.clone())]).recent(), ["ring-1"]);
     let flushed_members = vec![farview_storeapi::Inherited::volume_id(&blocks.label_sets[1])];
-    assert_eq!(service.set("stores", [up("s", EndpointInfo { flushed_members, ..blocks })]).recent(), NOTHING);
+    assert_eq!(service.set("stores", [up("s", EndpointInfo { flushed_members, ..blocks.clone() })]).recent(), NOTHING);
+    assert_eq!(service.wait(DAY).set("stores", [up("s", blocks)]).recent(), NOTHING);
 }
 
 #[test]

@@ -4,8 +4,8 @@
 //! and no sibling can tell of it. But the bucket has its blocks.
 //!
 //! For example, `receive-0` and `receive-1` answer, and a store has a block of two hours ago with `receive_replica="receive-2"`. The times after
-//! that block are missing until this pod answers, or another one has its volume. A receiver that stops properly uploads a last
-//! block, which ends with its last sample instead of a full minute. It may have been removed, so it is expected only for `--farview.expect-for`.
+//! that block are missing until this pod answers, or another one has its volume. The blocks do not tell whether it was
+//! removed or killed, so an operator has to declare a removed one gone.
 //!
 //! On the way back, the stores tell of the samples that only a journal has. They are missing if Thanos has the place of all its members.
 
@@ -150,31 +150,22 @@ impl Ledger {
                     instance: UNSEEN.to_owned(),
                     apis: vec![Api::Store],
                     data: BTreeMap::new(),
+                    // With fixed addresses, the configuration tells which receivers belong to this service.
+                    state: if peer.names.contains(&peer.address) { State::Withdrawn } else { State::Ended },
                     ..Record::new(pod, &EndpointInfo::default(), self.started)
                 });
                 // It may also have tenants that have no block yet.
                 let range = record.data.entry(self.without_tenant(labels)).or_insert(TimeRange::EMPTY);
                 *range = range.union(TimeRange::new(blocks.maxt, i64::MAX));
-                if record.blocks_until < Some(blocks.maxt) {
-                    record.blocks_until = Some(blocks.maxt);
-                    // With fixed addresses, the configuration tells which receivers belong to this service.
-                    let is_lasting = is_regular_end(blocks.maxt) && !peer.names.contains(&peer.address);
-                    record.state = if is_lasting { State::Ended } else { State::Withdrawn };
-                }
             }
         }
         // A compactor may have removed the replica label, and a sibling may know of older blocks.
         for record in previous.into_iter().filter(|record| record.shards.is_none() && record.state == State::Ended) {
             unseen.entry(record.address.clone()).or_insert(record);
         }
-        known.extend(unseen.keys().filter(|pod| self.declared_gone(pod).is_some()).cloned());
         let moved = LazyCell::new(|| self.moved_pods());
-        unseen.retain(|pod, _| !known.contains(pod) && !moved.contains(&pod.as_str()));
-        unseen.into_values().collect()
+        let is_settled = |pod: &&String| self.declared_gone(pod).is_some() || moved.contains(&pod.as_str());
+        known.extend(unseen.keys().filter(is_settled).cloned());
+        unseen.into_values().filter(|record| !known.contains(&record.address)).collect()
     }
-}
-
-/// Reports whether a block ends with a full minute. Stores of Thanos announce the millisecond after its end.
-fn is_regular_end(maxt: i64) -> bool {
-    matches!(maxt.rem_euclid(60_000), 0 | 59_999)
 }

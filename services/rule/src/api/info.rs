@@ -108,6 +108,7 @@ impl Info for RulerInfo {
             info.store =
                 Some(StoreInfo { range, supports_sharding: true, supports_without_replica_labels: true, tsdbs });
             info.notices = journal.problems();
+            info.notices.extend(self.volume.as_ref().and_then(|volume| volume.state().problem()));
             match journal.is_open() {
                 true => info.data_version = data_version,
                 false => info.shards = None,

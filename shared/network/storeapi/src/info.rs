@@ -183,14 +183,29 @@ pub struct Inherited {
     pub label_sets: Vec<Labels>,
     /// The times of their samples.
     pub times: TimeRange,
+    /// The times of the samples that cannot be taken over.
+    pub lost: TimeRange,
     /// A listing of the bucket after this time has all of them. It is `i64::MAX` during their upload, and 0 if it is unknown.
     pub uploaded: i64,
 }
 
 impl Inherited {
+    /// The beginning of each [`Self::volume_id`].
+    pub const VOLUME_PREFIX: &str = "volume-";
+
     /// Returns the ID in [`EndpointInfo::flushed_members`] of a volume with these external labels.
     pub fn volume_id(labels: &Labels) -> String {
-        format!("volume-{:016x}", labels.hash64())
+        format!("{}{:016x}", Self::VOLUME_PREFIX, labels.hash64())
+    }
+
+    /// Describes the samples that cannot be taken over, if there are any.
+    pub fn problem(&self) -> Option<String> {
+        let times = Some(self.lost).filter(|lost| !lost.is_empty())?;
+        let [from, until] = [times.mint, times.maxt].map(farview_model::time::rfc3339_seconds);
+        Some(format!(
+            "some samples from {from} to {until} on the volume of Thanos cannot be taken over; the log of the member names the folder: \
+             repair or remove it, and restart the member"
+        ))
     }
 
     /// Returns the time from which the bucket has these blocks, unless they are still being uploaded.
@@ -327,6 +342,9 @@ impl EndpointInfo {
                     inherited: shards.inherited.first_chunk().map(|&[mint, maxt, uploaded]| Inherited {
                         label_sets: shards.inherited_label_sets.iter().map(labels_from_proto).collect(),
                         times: TimeRange::new(mint, maxt),
+                        lost: shards.inherited[3..]
+                            .first_chunk()
+                            .map_or(TimeRange::EMPTY, |&[mint, maxt]| TimeRange::new(mint, maxt)),
                         uploaded,
                     }),
                     newest_block: shards.in_blocks.get(2).copied(),
@@ -437,7 +455,7 @@ impl EndpointInfo {
                     inherited: shards
                         .inherited
                         .iter()
-                        .flat_map(|all| [all.times.mint, all.times.maxt, all.uploaded])
+                        .flat_map(|all| [all.times.mint, all.times.maxt, all.uploaded, all.lost.mint, all.lost.maxt])
                         .collect(),
                     inherited_label_sets: shards
                         .inherited

@@ -51,6 +51,14 @@ pub async fn write(bucket: &Bucket, id: &str) -> Result<(), BucketError> {
     bucket.put(&format!("{FOLDER}/{id}"), Default::default()).await
 }
 
+/// Takes back a [`write`].
+///
+/// # Errors
+/// If the object cannot be deleted.
+pub async fn remove(bucket: &Bucket, id: &str) -> Result<(), BucketError> {
+    bucket.delete(&format!("{FOLDER}/{id}")).await
+}
+
 impl JournalState {
     /// Replaces the stored state.
     ///

@@ -5,18 +5,20 @@
 
 mod wal;
 
-use farview_block::{BlockId, BlockMeta, Shipper, ShipperConfig, ShipperMetrics, Source};
+use farview_block::{BlockId, BlockMeta, LeftOutReason, Shipper, ShipperConfig, ShipperMetrics, Source, flushed};
 use farview_bootstrap::Process;
 use farview_model::error::with_causes;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_objstore::Bucket;
+use farview_objstore::{Bucket, BucketError};
 use farview_storeapi::Inherited;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
+/// Maximum time between the samples that only a write-ahead log has, in ms.
+const HEAD_SPAN: i64 = 3 * 3_600_000;
 /// The file in which Thanos lists the blocks that it has uploaded.
 const UPLOADS: &str = "thanos.shipper.json";
 
@@ -27,35 +29,60 @@ fn entries(folder: &Path) -> impl Iterator<Item = std::fs::DirEntry> + use<> {
     std::fs::read_dir(folder).into_iter().flatten().flatten()
 }
 
-/// Returns the blocks of a TSDB, and logs those that cannot be taken over.
-fn blocks(folder: &Path) -> Vec<BlockMeta> {
-    let blocks = entries(folder).filter(|entry| entry.file_name().to_string_lossy().parse::<BlockId>().is_ok());
-    let blocks = Vec::from_iter(blocks.map(|entry| entry.path()));
-    let read = |block: &PathBuf| {
-        BlockMeta::read(block)
-            .inspect_err(|error| tracing::error!(%error, "a block of Thanos cannot be taken over"))
-            .ok()
-    };
-    blocks.iter().filter_map(read).collect()
+fn modified(path: &Path) -> Option<i64> {
+    std::fs::metadata(path).and_then(|file| file.modified()).ok().map(unix_millis)
 }
 
-/// Completes the blocks of a TSDB from its log, and returns their times. It blocks the thread.
-fn recover(folder: &Path) -> Option<TimeRange> {
+fn block_folders(folder: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+    entries(folder)
+        .filter(|entry| entry.file_name().to_string_lossy().parse::<BlockId>().is_ok())
+        .map(|entry| entry.path())
+}
+
+fn blocks(folder: &Path) -> impl Iterator<Item = BlockMeta> + use<> {
+    block_folders(folder).filter_map(|block| BlockMeta::read(&block).ok())
+}
+
+/// Completes the blocks of a TSDB from its log. Returns the times of the samples that cannot be read. It blocks the thread.
+fn recover(folder: &Path) -> TimeRange {
+    let mut lost = TimeRange::EMPTY;
+    let uploads = std::fs::read_to_string(folder.join(UPLOADS)).unwrap_or_default();
+    for block in block_folders(folder) {
+        if let Err(error) = BlockMeta::read(&block)
+            && !uploads.contains(&*block.file_name().unwrap_or_default().to_string_lossy())
+        {
+            tracing::error!(folder = %block.display(), %error, "a block of Thanos cannot be taken over");
+            lost = lost.union(TimeRange::new(0, modified(&block).unwrap_or_default()));
+        }
+    }
     // A block of late samples ends with its two hours, although the other samples of that time may be only in the log.
-    let in_order = blocks(folder).into_iter().filter(|meta| !meta.compaction.rest.contains_key("hints"));
+    let in_order = blocks(folder).filter(|meta| !meta.compaction.rest.contains_key("hints"));
     if let Err(error) = wal::recover(folder, in_order.map(|meta| meta.max_time).max().unwrap_or(i64::MIN)) {
+        let log = folder.join("wal");
         tracing::error!(
-            folder = %folder.display(),
+            folder = %log.display(),
             error = with_causes(error.as_ref()),
             "some samples in the write-ahead log of Thanos cannot be taken over; they stay on the volume, and are missing from answers"
         );
+        let last_write = entries(&log).filter_map(|segment| modified(&segment.path())).max().unwrap_or_default();
+        let last_read = blocks(folder).map(|meta| meta.max_time).max().unwrap_or(last_write);
+        lost = lost.union(TimeRange::new(last_read.min(last_write) - HEAD_SPAN, last_write));
     }
-    blocks(folder).iter().map(BlockMeta::range).reduce(TimeRange::union)
+    lost
 }
 
-/// Returns the time at which the last upload from a TSDB was recorded, in Unix ms.
-fn last_upload(folder: &Path) -> Option<i64> {
-    std::fs::metadata(folder.join(UPLOADS)).and_then(|file| file.modified()).ok().map(unix_millis)
+/// Records that a volume is uploaded. If Thanos `has_run` on it since an earlier upload, it has probably used the other volumes again too.
+async fn record_upload(bucket: &Bucket, id: &str, has_run: bool) -> Result<(), BucketError> {
+    if has_run {
+        let mut volumes = flushed::read(bucket).await?.ids;
+        volumes.retain(|(other, _)| other.starts_with(Inherited::VOLUME_PREFIX));
+        if volumes.iter().any(|(other, _)| other == id) {
+            for (other, _) in volumes {
+                flushed::remove(bucket, &other).await?;
+            }
+        }
+    }
+    flushed::write(bucket, id).await
 }
 
 /// Starts the uploads. Returns their state, if there are any blocks. It first changes when the logs are in blocks. The service is not ready during the first attempt.
@@ -65,9 +92,10 @@ pub(crate) fn take_over(
     source: &str,
     process: &Process,
 ) -> Option<watch::Receiver<Inherited>> {
-    let has_data = |(folder, _): &&Tsdb| wal::unread(folder).is_some() || !blocks(folder).is_empty();
+    let has_data = |(folder, _): &&Tsdb| wal::unread(folder).is_some() || block_folders(folder).next().is_some();
     let found = Vec::from_iter(tsdbs.iter().filter(has_data).cloned());
     let id = Inherited::volume_id(&found.first()?.1);
+    let has_run = found.iter().any(|(folder, _)| wal::unread(folder).is_some());
     let shipper = |(folder, labels)| {
         let config = ShipperConfig {
             folder,
@@ -85,16 +113,27 @@ pub(crate) fn take_over(
     let mut left = Vec::from_iter(found.iter().cloned().map(shipper));
     let ready = process.readiness.latch("uploading the blocks that Thanos has left");
     let label_sets = tsdbs.iter().map(|(_, labels)| labels.clone()).collect();
-    let (report, state) =
-        watch::channel(Inherited { label_sets, times: TimeRange::new(0, bucket.now()), uploaded: i64::MAX });
+    let (report, state) = watch::channel(Inherited {
+        label_sets,
+        times: TimeRange::new(0, bucket.now()),
+        lost: TimeRange::EMPTY,
+        uploaded: i64::MAX,
+    });
     // Thanos uploads its last block when it stops, which can be long after the last sample.
-    let mut uploaded = found.iter().filter_map(|(folder, _)| last_upload(folder)).max().unwrap_or(0).min(bucket.now());
+    let mut uploaded =
+        found.iter().filter_map(|(folder, _)| modified(&folder.join(UPLOADS))).max().unwrap_or(0).min(bucket.now());
     let bucket = bucket.clone();
     let upload = async move {
-        let recover_all =
-            move || found.iter().filter_map(|(folder, _)| recover(folder)).fold(TimeRange::EMPTY, TimeRange::union);
-        let times = farview_journal::compute(recover_all).await;
-        report.send_modify(|state| state.times = times);
+        let recover_all = move || {
+            let lost = found.iter().map(|(folder, _)| recover(folder)).fold(TimeRange::EMPTY, TimeRange::union);
+            let times = found.iter().flat_map(|(folder, _)| blocks(folder)).map(|meta| meta.range());
+            (times.fold(TimeRange::EMPTY, TimeRange::union), lost)
+        };
+        let (times, lost) = farview_journal::compute(recover_all).await;
+        report.send_modify(|state| {
+            state.times = times;
+            state.lost = lost;
+        });
         while !left.is_empty() {
             for (mut shipper, labels) in std::mem::take(&mut left) {
                 let result = shipper.pass(&labels).await;
@@ -103,6 +142,11 @@ pub(crate) fn take_over(
                 }
                 match result {
                     Ok(shipped) => {
+                        for block in
+                            shipper.left_out().filter(|block| matches!(block.reason, LeftOutReason::Overlap(_)))
+                        {
+                            report.send_modify(|state| state.lost = state.lost.union(block.range));
+                        }
                         let left_out = shipper.left_out().count();
                         tracing::info!(%labels, uploaded = shipped.uploaded.len(), left_out, "took over the blocks of Thanos");
                     }
@@ -113,7 +157,7 @@ pub(crate) fn take_over(
                 }
             }
             if left.is_empty()
-                && let Err(error) = farview_block::flushed::write(&bucket, &id).await
+                && let Err(error) = record_upload(&bucket, &id, has_run).await
             {
                 tracing::warn!(%error, "cannot record that the blocks of Thanos are uploaded");
             }
