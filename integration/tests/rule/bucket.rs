@@ -44,6 +44,11 @@ fn s3_arguments(dir: &std::path::Path, server: &S3Server, query: std::net::Socke
     ]
 }
 
+/// Returns a rule with a new alert every 4 s.
+pub(super) fn tick() -> serde_json::Value {
+    serde_json::json!({"alert": "Tick", "expr": "count_values('period', floor(vector(time()) / 4))"})
+}
+
 /// Waits until an alert begins after now, and ends again.
 pub(super) async fn next_tick(inbox: &Inbox) {
     let since = now();
@@ -384,18 +389,19 @@ async fn an_incident_is_found_although_its_backlog_arrives_in_parts_beside_anoth
     let dir = dir.path();
     let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
     let senders = [("up", "east"), ("up", "west")];
-    let outage = now() - 300_000;
+    let outage = now() / 5_000 * 5_000 - 300_000;
     push_zeros(&url, &senders, scrapes(outage - 1_200_000, outage)).await;
     all.until("up", &[], "a warning about each sender", |answer| answer.warnings().len() == 2).await.unwrap();
     let inbox = Inbox::start(None).await.unwrap();
-    let rules = "groups: [{name: a, rules: [{alert: Incident, expr: 'last_over_time(flag[100s])', for: 90s},
-        {alert: Tick, expr: 'count_values(\"period\", floor(vector(time()) / 4))'}]}]";
-    let _ruler = ruler_over(&all, dir, rules, &inbox).await;
+    // The incidents of `east` show how far the rule has got. That of `west` is pending at the end of the first part, whose last minute
+    // does not count as delivered.
+    let incidents = [("east", 5), ("east", 180), ("west", 70)].map(|(cluster, second)| {
+        format!("timestamp(up{{cluster='{cluster}'}}) - {} >= 0 < 100", outage / 1_000 + second)
+    });
+    let incident = serde_json::json!({"alert": "Incident", "expr": incidents.join(" or "), "for": "90s"});
+    let rules = format!("groups: [{{name: a, rules: [{incident}, {}]}}]", tick());
+    let _ruler = ruler_over(&all, dir, &rules, &inbox).await;
     next_tick(&inbox).await;
-    // The incidents of `east` show how far the rule has got. That of `west` is pending at the end of the first part,
-    // whose last minute does not count as delivered.
-    push_zeros(&url, &[("flag", "east")], vec![outage + 5_000, outage + 180_000]).await;
-    push_zeros(&url, &[("flag", "west")], vec![outage + 70_000]).await;
     push_zeros(&url, &senders, scrapes(outage, outage + 175_000)).await;
     arrival(&inbox, "Incident", 0, |alert| alert.labels["cluster"] == "east").await;
     push_zeros(&url, &senders[..1], scrapes(outage, now() + 480_000)).await;

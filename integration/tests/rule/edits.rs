@@ -1,16 +1,12 @@
 //! Tests that rules which are changed during an outage lose no alert and double no series.
 
-use super::bucket::{next_tick, push_zeros, ruler_over, scrapes, silent_cluster};
+use super::bucket::{next_tick, push_zeros, ruler_over, scrapes, silent_cluster, tick};
 use super::restarts::reload;
 use super::{addresses, arrival, now, rule_arguments, start};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received};
-use serde_json::{Value, json};
+use serde_json::json;
 use std::path::Path;
-
-fn tick() -> Value {
-    json!({"alert": "Tick", "expr": "count_values('period', floor(vector(time()) / 4))"})
-}
 
 async fn change_rules(ruler: &Farview, dir: &Path, rules: &str) {
     std::fs::write(dir.join("first.rules"), rules).unwrap();
