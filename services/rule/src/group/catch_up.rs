@@ -318,9 +318,11 @@ impl RuleRun {
                 let stale = late.into_iter().map(|labels| Sample::stale(labels, next - scope.group().query_offset));
                 results.push((next, stale.collect()));
             }
+            // Without their data, these have not ended.
+            state.remove_alerts(|labels| unsettled.affects(labels));
             self.hold_unsent(scope, &state, until, |alert| unseen.affects(&alert.labels));
             let is_settled = |labels: &Labels| unseen.affects(labels) && !unsettled.affects(labels);
-            self.state.keep_firing_as(&state, (until < cursor).then_some(next), is_settled);
+            self.state.correct_by(&state, next, until < cursor, is_settled);
             self.state.continue_from(state, next, if until == cursor { Unknown::Offer } else { Unknown::Drop });
         } else if until == cursor {
             self.state.add_series(state.series().iter().filter(|labels| gap.affected.affects(labels)).cloned());

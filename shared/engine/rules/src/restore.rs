@@ -183,20 +183,27 @@ impl RuleState {
         earlier
     }
 
-    /// Counts `keep_firing_for` from the end of the condition in `earlier`, for the alerts whose data were missing and are `complete` there.
-    /// `returned` is the first time after the outage, if it has been evaluated.
-    pub fn keep_firing_as(&mut self, earlier: &Self, returned: Option<i64>, complete: impl Fn(&Labels) -> bool) {
-        if self.rule.alerting.as_ref().is_none_or(|alerting| alerting.keep_firing_for == 0) {
-            return;
-        }
-        for alert in
-            self.alerts.values_mut().filter(|alert| alert.state == AlertState::Firing && complete(&alert.labels))
-        {
-            if returned.is_none() || alert.keep_firing_since.is_some() && alert.keep_firing_since <= returned {
-                // Resolved alerts are forgotten after some time.
-                let since =
-                    earlier.alerts.get(&alert.labels).map_or(Some(alert.active_at), |then| then.keep_firing_since);
-                alert.keep_firing_since = since.or(returned);
+    /// Forgets the alerts with these labels.
+    pub fn remove_alerts(&mut self, is_removed: impl Fn(&Labels) -> bool) {
+        self.alerts.retain(|labels, _| !is_removed(labels));
+    }
+
+    /// Corrects the times of `for` and `keep_firing_for` by `earlier`, which has evaluated an outage up to the time before `next`. It applies to
+    /// the alerts whose data were missing, and are `complete` there. `is_ahead` tells that this state has evaluated `next` already.
+    pub fn correct_by(&mut self, earlier: &Self, next: i64, is_ahead: bool, complete: impl Fn(&Labels) -> bool) {
+        let keep_firing_for = self.rule.alerting.as_ref().map_or(0, |alerting| alerting.keep_firing_for);
+        for alert in self.alerts.values_mut().filter(|alert| complete(&alert.labels)) {
+            let then = earlier.alerts.get(&alert.labels).filter(|then| then.is_active());
+            let has_held_since = is_ahead && alert.keep_firing_since.is_none_or(|since| since > next);
+            match alert.state {
+                AlertState::Pending => alert.active_at = alert.active_at.max(then.map_or(next, |then| then.active_at)),
+                AlertState::Firing if keep_firing_for > 0 && !has_held_since => {
+                    alert.keep_firing_since = match then.filter(|then| then.state == AlertState::Firing) {
+                        Some(then) => then.keep_firing_since.or(is_ahead.then_some(next)),
+                        None => Some(next.saturating_sub(keep_firing_for)),
+                    };
+                }
+                _ => {}
             }
         }
     }

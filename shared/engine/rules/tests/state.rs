@@ -255,13 +255,39 @@ fn keep_firing_for_counts_from_the_end_of_the_condition_within_an_outage() {
         step(&mut live, 0, true);
         let mut earlier = live.clone();
         (1..30).for_each(|minute| drop(step(&mut earlier, minute, minute < holds_until)));
-        live.keep_firing_as(&earlier, None, |_| true);
+        live.correct_by(&earlier, at(30).t, false, |_| true);
         let has_ended = |minute: &i64| {
             step(&mut live, *minute, false);
             live.state() == Inactive
         };
         assert_eq!((30..40).find(has_ended), Some(ends_at));
     }
+}
+
+#[test]
+fn a_break_of_the_condition_within_an_outage_restarts_for() {
+    for (holds_again, fires_at) in [(1, 10), (4, 14), (8, 18)] {
+        let mut live = alert("for: 10m");
+        step(&mut live, 0, true);
+        let mut earlier = live.clone();
+        (1..8).for_each(|minute| drop(step(&mut earlier, minute, minute >= holds_again)));
+        live.correct_by(&earlier, at(8).t, false, |_| true);
+        let fires = |minute: &i64| {
+            step(&mut live, *minute, true);
+            live.state() == Firing
+        };
+        assert_eq!((8..30).find(fires), Some(fires_at));
+    }
+}
+
+#[test]
+fn keep_firing_for_does_not_hold_an_alert_that_the_complete_data_lack() {
+    let earlier = alert("keep_firing_for: 1h");
+    let mut live = earlier.clone();
+    step(&mut live, 0, true);
+    live.correct_by(&earlier, at(1).t, false, |_| true);
+    step(&mut live, 1, false);
+    assert_eq!(live.state(), Inactive);
 }
 
 #[test]
