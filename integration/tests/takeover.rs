@@ -182,7 +182,7 @@ async fn volume_with_log(dir: &std::path::Path, time: i64) -> std::path::PathBuf
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_second_move_reports_a_damaged_log_and_no_longer_takes_other_volumes_for_uploaded() {
+async fn each_kind_of_damage_in_a_log_gives_a_warning_until_the_log_is_removed() {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
     let volume = volume_with_log(dir, now() - 10_000).await;
@@ -193,25 +193,25 @@ async fn a_second_move_reports_a_damaged_log_and_no_longer_takes_other_volumes_f
         format!("--remote-write.address={}", free().unwrap()),
     ];
     let mut receiver = start(dir, "receive", &flags).await;
-    let other_volume = dir.join("bucket/farview/flushed/volume-other");
-    std::fs::write(&other_volume, "").unwrap();
-    receiver.kill().await.unwrap();
-    receiver.restart().unwrap();
-    receiver.ready().await.unwrap();
-    assert!(other_volume.exists());
-
-    receiver.kill().await.unwrap();
-    let log = volume.join("default-tenant/wal");
-    let mut segment = std::fs::read(log.join("00000000")).unwrap().repeat(2);
-    segment[10] ^= 1;
-    std::fs::write(log.join("00000000"), segment).unwrap();
-    receiver.restart().unwrap();
-    receiver.ready().await.unwrap();
-    assert!(!other_volume.exists());
     let store = start(dir, "store", &[bucket, format!("--data-dir={}/store", dir.display())]).await;
-    let query = start(dir, "query", &[receiver.grpc, store.grpc].map(|address| format!("--endpoint={address}"))).await;
-    let names_loss = |answer: &Answer| answer.warnings().concat().contains("cannot be taken over");
-    query.until("sum(logged)", &[], "a warning about the log", names_loss).await.unwrap();
+    let endpoints = [receiver.grpc, store.grpc].map(|address| format!("--endpoint={address}"));
+    let log = volume.join("default-tenant/wal");
+    let intact = std::fs::read(log.join("00000000")).unwrap();
+    let wrong_checksum = [&intact[..], &[1, 0, 1, 0, 0, 0, 0, 7]].concat();
+    let wrong_length = [&[1, 0x70, 0][..], &intact].concat();
+    let zeroed = [&[0; 512][..], &intact, &vec![0; (32 << 10) - 512 - intact.len()]].concat();
+    let mut query = None;
+    for (segment, bytes) in [(0, wrong_checksum), (0, wrong_length), (0, zeroed), (2, intact.clone())] {
+        receiver.kill().await.unwrap();
+        std::fs::write(log.join("00000000"), &intact).unwrap();
+        std::fs::write(log.join(format!("{segment:08}")), bytes).unwrap();
+        receiver.restart().unwrap();
+        receiver.ready().await.unwrap();
+        let query = query.insert(start(dir, "query", &endpoints).await);
+        let names_loss = |answer: &Answer| answer.warnings().concat().contains("cannot be taken over");
+        query.until("sum(logged)", &[], "a warning about the log", names_loss).await.unwrap();
+    }
+    let query = query.unwrap();
     query.until("sum(logged offset 1d)", &[], "no warning for other times", Answer::is_complete).await.unwrap();
     let findings = query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
     assert!(findings.contains("cannot be taken over"), "{findings}");
@@ -256,9 +256,9 @@ async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the
     let channel = tonic::transport::Endpoint::new(format!("http://{}", store.grpc)).unwrap().connect_lazy();
     let knows_of_flush = async || {
         let options = InfoOptions { list_after: now(), ..InfoOptions::default() };
-        EndpointInfo::request(channel.clone(), options).await.unwrap().flushed_members.len() == 2
+        EndpointInfo::request(channel.clone(), options).await.unwrap().flushed_members.len() == 1
     };
-    until("the store announces that it has the last blocks of the volume and the process", knows_of_flush).await;
+    until("the store announces that it has the last blocks of the process", knows_of_flush).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -467,7 +467,6 @@ impl Endpoints {
         let known = all.len();
         let unserved = unserved::until(&all, &self.ledger.read(), &missing, criteria);
         let lost_label = unserved::lost_label(&all, criteria);
-        let lost_samples = unserved::lost_samples(&all, criteria);
         let mut skipped = Vec::new();
         let mut servers = HashSet::new();
         let (mut chosen, mut spares) = (Vec::new(), Vec::new());
@@ -499,19 +498,7 @@ impl Endpoints {
         }
         let stale =
             self.targets().into_iter().filter(|target| target.stale).map(|target| target.target.to_string()).collect();
-        Matching {
-            chosen,
-            spares,
-            missing,
-            delayed,
-            skipped,
-            known,
-            stale,
-            unserved,
-            lost_label,
-            lost_samples,
-            second_addresses,
-        }
+        Matching { chosen, spares, missing, delayed, skipped, known, stale, unserved, lost_label, second_addresses }
     }
 
     /// Fills in the reason why each source is missing: its last error, or the addresses that its DNS name has now.
@@ -582,8 +569,6 @@ pub(crate) struct Matching {
     pub(crate) unserved: Option<i64>,
     /// See [`unserved::lost_label`].
     pub(crate) lost_label: Option<String>,
-    /// See [`unserved::lost_samples`].
-    pub(crate) lost_samples: Option<String>,
     /// Addresses that have never answered, and probably belong to servers that answer at an address of the other IP version.
     pub(crate) second_addresses: Vec<String>,
 }

@@ -24,6 +24,7 @@ mod tests;
 mod unknown;
 mod unseen;
 
+pub(crate) use coverage::is_of_receiver;
 pub use criteria::{Api, EndpointCriteria};
 pub use exchange::{Expectations, Refusal};
 pub use missing::Missing;
@@ -132,7 +133,7 @@ pub struct Ledger {
     started: SystemTime,
     /// The last time at which the stores had to look for the blocks of a member that Thanos has replaced, in Unix ms.
     thanos_returned: i64,
-    /// The pods of the receivers of Thanos that have answered, have moved, or were declared gone.
+    /// The pods of the receivers of Thanos that have answered here or to a sibling, or were declared gone.
     seen_receivers: HashSet<String>,
     /// The last time at which a member of each journal has answered, by its group.
     seen_journals: HashMap<String, SystemTime>,
@@ -179,6 +180,7 @@ impl Ledger {
             self.record(&earlier, now);
         }
         self.record(names, now);
+        self.expect_damaged();
         self.expect_unseen(now);
         self.observe_senders(now);
     }

@@ -167,12 +167,6 @@ impl Fanout {
             }
             run.warn(text);
         }
-        if let Some(text) = matching.lost_samples.clone() {
-            if strict {
-                return Err(StoreError::new(ErrorKind::Unavailable, text).external());
-            }
-            run.warn(text);
-        }
         if let Some(label) =
             matching.lost_label.as_ref().filter(|label| !self.endpoints.ledger().replica_labels().contains(label))
         {

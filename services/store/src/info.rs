@@ -81,7 +81,7 @@ impl Info for BucketInfo {
             deletions,
             bucket_id: self.bucket_id,
             listed_until,
-            flushed_members: self.early_sync.flushed_before(listed_until, &tsdbs),
+            flushed_members: self.early_sync.flushed_before(listed_until),
             journals: self.early_sync.unflushed_at(status.listed_until),
             label_sets: tsdbs.iter().map(|tsdb| tsdb.labels.clone()).collect(),
             component: Component::STORE.to_owned(),

@@ -68,18 +68,6 @@ fn is_ruler_with(endpoint: &EndpointInfo, inherited: &Inherited, criteria: &Endp
         && endpoint.store.as_ref().is_some_and(|store| store.range.mint <= needed_from)
 }
 
-/// Describes matching samples on a volume of Thanos that its member cannot take over.
-pub(super) fn lost_samples(all: &[Endpoint], criteria: &EndpointCriteria<'_>) -> Option<String> {
-    all.iter().filter(|_| criteria.api == Api::Store).find_map(|endpoint| {
-        let member = endpoint.info.as_deref()?;
-        let volume =
-            member.shards.as_ref()?.inherited.as_ref().filter(|volume| volume.lost.overlaps(criteria.range))?;
-        let may_match =
-            criteria.may_select(&member.metric_names) && volume.label_sets.iter().any(|set| criteria.may_match(set));
-        Some(format!("{}: {}", endpoint.address, volume.problem().filter(|_| may_match)?))
-    })
-}
-
 /// Returns a label that series had with Thanos and have lost at the takeover, if a request reads both times and does not join them.
 pub(super) fn lost_label(all: &[Endpoint], criteria: &EndpointCriteria<'_>) -> Option<String> {
     let announced = all.iter().filter_map(|endpoint| endpoint.info.as_deref());

@@ -127,12 +127,9 @@ impl Ledger {
                     continue;
                 }
                 let common = without(labels, criteria.replica_labels);
-                let is_replica =
-                    |((_, info), _): &&Holder<'_>| !record.is_store() || !is_receiver(&info.component, &info.shards);
+                let is_replica = |((_, info), _): &&Holder<'_>| may_be_replica(info, record, labels);
                 let others = || replicas.get(&common).into_iter().flatten().filter(is_replica);
-                // A receiver of Thanos has a share of the series. Nothing tells whether another one has a copy of each.
                 let replica_answers = common.len() < labels.len()
-                    && record.role() != Role::Receive
                     && others().any(|holder| has_late(&holder))
                     && self.gaps_of((record, range), others(), criteria, now).is_empty();
                 // The endpoint that had these labels last stands for all that had them.
@@ -202,6 +199,23 @@ impl Ledger {
     }
 }
 
+/// Reports whether an endpoint may have the series of a record with these labels, under other replica labels. A receiver of Thanos has a
+/// share of the series, and so have its blocks. Nothing tells whether another one has a copy of each.
+fn may_be_replica(other: &EndpointInfo, record: &Record, labels: &Labels) -> bool {
+    match (record.role(), other.role()) {
+        (Role::Receive, _) => false,
+        (Role::Store, _) if is_receiver(&other.component, &other.shards) => false,
+        (_, Role::Receive) => other.shards.is_some() && !is_of_receiver(labels),
+        (Role::Sidecar | Role::Rule, _) | (_, Role::Sidecar | Role::Rule) => true,
+        _ => !is_of_receiver(labels),
+    }
+}
+
+/// Reports whether external labels are probably those of pushed series.
+pub(crate) fn is_of_receiver(labels: &Labels) -> bool {
+    labels.get("tenant_id").or(labels.get("receive_replica")).is_some()
+}
+
 fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
     Missing {
         address: record.address.clone(),
@@ -209,6 +223,7 @@ fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
         labels,
         since: record.last_seen,
         problem: match record.state {
+            _ if record.is_damaged() => "some samples on this volume of Thanos cannot be taken over (see the log of its pod, or declare it gone)".to_owned(),
             _ if record.is_journal() => format!(
                 "no store has the last samples of this journal (if that lasts, start `farview {}` on the bucket, and send it POST /-/flush)",
                 record.component

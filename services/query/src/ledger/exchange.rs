@@ -49,6 +49,9 @@ pub struct Expectations {
     listed: BTreeMap<String, Option<Duration>>,
     /// Their times are those of their samples.
     senders: BTreeMap<String, Sender>,
+    /// The pods of receivers that the records account for.
+    #[serde(default, skip_serializing_if = "HashSet::is_empty")]
+    seen_receivers: HashSet<String>,
 }
 
 impl Expectations {
@@ -221,7 +224,13 @@ impl Ledger {
             .iter()
             .map(|(address, listing)| (address.clone(), listing.is_newcomer.then(|| elapsed(listing.since, now))));
         let senders = if self.tenant_label.is_none() { self.senders.clone() } else { BTreeMap::new() };
-        Expectations { gone, records: records.collect(), listed: listed.collect(), senders }
+        Expectations {
+            gone,
+            records: records.collect(),
+            listed: listed.collect(),
+            senders,
+            seen_receivers: self.seen_receivers.clone(),
+        }
     }
 
     /// Returns a record that shows neither the names nor the metrics of tenants, if these are kept apart.
@@ -270,6 +279,8 @@ impl Ledger {
         }
         self.apply_declarations(now);
         self.learn_senders(&sibling.senders);
+        self.seen_receivers.extend(sibling.seen_receivers.iter().cloned());
+        self.absent.retain(|record| !record.is_unseen() || !sibling.seen_receivers.contains(&record.address));
         let own: HashSet<(&str, &str)> = self.absent.iter().map(|own| (&*own.address, &*own.instance)).collect();
         let is_news = |shared: &SharedRecord, record: &Record| {
             let present = self.present.get(&record.address).map(|(own, _)| own);

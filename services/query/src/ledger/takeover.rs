@@ -9,8 +9,8 @@
 
 use super::record::{Record, State};
 use super::{Api, Ledger, elapsed};
-use farview_model::Labels;
 use farview_model::time::unix_millis;
+use farview_model::{Labels, Slots};
 use farview_storeapi::{EndpointInfo, Inherited, Role};
 use std::time::{Duration, SystemTime};
 
@@ -21,6 +21,8 @@ const THANOS_SYNC: i64 = 16 * 60_000;
 /// The stores are asked for the last blocks of a member at this interval in ms, and for this time after its end.
 const LISTING_INTERVAL: i64 = 5_000;
 const FLUSH_TIME: Duration = Duration::from_mins(3);
+/// The instance ID in the record of a damaged volume.
+const DAMAGED: &str = "damaged";
 
 /// Reports whether a condition holds for all stores of a bucket that serve its newest blocks. They may divide these.
 fn all_recent(stores: &[&EndpointInfo], condition: impl Fn(&EndpointInfo) -> bool) -> bool {
@@ -69,7 +71,48 @@ pub(super) fn is_of_thanos(record: &Record) -> bool {
     record.role().has_journal() && record.instance.is_empty()
 }
 
+impl Record {
+    /// Reports whether these are the samples on a volume of Thanos that cannot be taken over.
+    pub(super) fn is_damaged(&self) -> bool {
+        self.instance == DAMAGED
+    }
+}
+
 impl Ledger {
+    /// Keeps a record of the samples that a member cannot take over. It outlasts the member, and ends when that reads its volume again.
+    pub(super) fn expect_damaged(&mut self) {
+        for (member, info) in self.present.values().filter(|(_, info)| info.is_journal_member()) {
+            let Some(shards) = &info.shards else { continue };
+            let address = format!("volume-of-{}", shards.member);
+            let volume = shards.inherited.as_ref();
+            let has_labels = |record: &Record| {
+                volume.is_some_and(|volume| volume.label_sets.iter().any(|set| record.data.contains_key(set)))
+            };
+            self.absent.retain(|record| {
+                !(record.is_damaged()
+                    && record.component == member.component
+                    && (record.address == address || has_labels(record)))
+            });
+            if let Some(volume) =
+                volume.filter(|volume| !volume.lost.is_empty() && self.declared_gone(&address).is_none())
+            {
+                let since = SystemTime::UNIX_EPOCH + Duration::from_millis(volume.lost.maxt.max(0).unsigned_abs());
+                self.absent.push(Record {
+                    instance: DAMAGED.to_owned(),
+                    apis: vec![Api::Store],
+                    data: volume.label_sets.iter().map(|set| (set.clone(), volume.lost)).collect(),
+                    rules: None,
+                    // No endpoint has these slots.
+                    shards: Some((address.clone(), Slots::ALL)),
+                    address,
+                    last_seen: since.min(member.last_seen),
+                    state: State::Ended,
+                    ..member.clone()
+                });
+            }
+        }
+    }
+
     /// Returns the time after which stores have to list their buckets, in Unix ms.
     pub(crate) fn awaited_listing(&self) -> i64 {
         let volumes = self.present.values().filter_map(|(_, info)| info.shards.as_ref()?.inherited.as_ref());

@@ -785,21 +785,55 @@ fn an_unseen_receiver_is_missing_for_any_tenant_although_a_member_has_its_name()
 }
 
 #[test]
-fn a_pod_whose_volume_is_uploaded_is_no_unseen_receiver() {
-    let blocks = info("store", &["edge/ring-0", "edge/ring-1"], 0, START - HOUR);
-    let inherited = Some(farview_storeapi::Inherited {
-        label_sets: blocks.label_sets[..1].to_vec(),
-        times: TimeRange::EMPTY,
-        lost: TimeRange::EMPTY,
-        uploaded: 0,
-    });
-    let shards = Some(ShardsInfo { slots: Slots::ALL, inherited, ..ShardsInfo::default() });
+fn only_a_sibling_can_tell_that_a_pod_has_not_gone_back_to_thanos() {
     let mut service = Service::new();
-    service.set("receivers", [up("a", EndpointInfo { shards, ..info("receive", &["edge"], 0, i64::MAX) })]);
-    assert_eq!(service.set("stores", [up("s", blocks.clone())]).recent(), ["ring-1"]);
-    let flushed_members = vec![farview_storeapi::Inherited::volume_id(&blocks.label_sets[1])];
-    assert_eq!(service.set("stores", [up("s", EndpointInfo { flushed_members, ..blocks.clone() })]).recent(), NOTHING);
-    assert_eq!(service.wait(DAY).set("stores", [up("s", blocks)]).recent(), NOTHING);
+    service.set("stores", [store("s", &["edge/ring-0", "edge/ring-1"], "1")]);
+    service.set("receivers", [moved("ring-0", TimeRange::EMPTY), moved("ring-1", TimeRange::EMPTY)]);
+    assert_eq!(service.set("receivers", [moved("ring-0", TimeRange::EMPTY)]).recent(), NOTHING);
+    assert_eq!(service.sibling().wait(MINUTE).recent(), NOTHING);
+    assert_eq!(Service::start(service.names.clone(), service.now).recent(), ["ring-1"]);
+}
+
+/// Returns a member of a journal on the volume of a pod.
+fn moved(pod: &str, lost: TimeRange) -> Member {
+    let label_sets = info("receive", &[&format!("edge/{pod}")], 0, 0).label_sets;
+    let inherited = Some(farview_storeapi::Inherited { label_sets, times: TimeRange::EMPTY, lost, uploaded: 0 });
+    let shards = Some(ShardsInfo { member: pod.to_owned(), slots: Slots::ALL, inherited, ..ShardsInfo::default() });
+    up(pod, EndpointInfo { shards, ..info("receive", &["edge"], 0, i64::MAX) })
+}
+
+#[test]
+fn a_damaged_volume_stays_missing_without_its_member() {
+    let left = || {
+        let mut service = Service::new();
+        service.set("stores", [up("s", info("store", &["edge/ring-1"], 0, START))]);
+        service.set(
+            "receivers",
+            [moved("ring-0", TimeRange::EMPTY), moved("ring-1", TimeRange::new(START - HOUR, START))],
+        );
+        service.set("receivers", [moved("ring-0", TimeRange::EMPTY)]).wait(DAY);
+        service
+    };
+    assert_eq!(left().sibling().wait(MINUTE).named(), ["volume-of-ring-1"]);
+    assert_eq!(left().recent(), NOTHING);
+    assert_eq!(left().set("receivers", [moved("ring-1", TimeRange::EMPTY)]).named(), NOTHING);
+    let mut service = left();
+    service.forget("volume-of-ring-1").unwrap();
+    assert_eq!(service.wait(MINUTE).named(), NOTHING);
+}
+
+#[test]
+fn no_share_of_the_series_answers_for_the_blocks_of_another_receiver() {
+    for (component, tenant) in [("receive", ""), ("receive", "shop"), ("store", "shop"), ("query", "shop")] {
+        let endpoint = |address, component, set| {
+            let mut info = info(component, &[set], 0, START);
+            info.label_sets[0] = info.label_sets[0].with(&Labels::from_pairs([("tenant_id", tenant)]));
+            up(address, info)
+        };
+        let mut service = Service::new();
+        service.set("stores", [endpoint("s", "store", "edge/a")]).set("other", [endpoint("o", component, "edge/b")]);
+        assert_eq!(service.set("stores", [down("s")]).named(), ["s"], "{component}");
+    }
 }
 
 #[test]

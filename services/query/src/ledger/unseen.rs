@@ -14,8 +14,7 @@ use super::takeover::is_of_thanos;
 use super::{Api, Ledger};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{EndpointInfo, Inherited, Role};
-use std::cell::LazyCell;
+use farview_storeapi::{EndpointInfo, Role};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::SystemTime;
 
@@ -103,17 +102,6 @@ impl Ledger {
         Some(Record { names: successor.names.clone(), instance: UNSEEN.to_owned(), state: State::Ended, ..record })
     }
 
-    /// Returns the pods whose volumes Farview has uploaded, unless Thanos may use these again.
-    fn moved_pods(&self) -> Vec<&str> {
-        let uploaded = HashSet::<_>::from_iter(self.present.values().flat_map(|(_, store)| &store.flushed_members));
-        if uploaded.is_empty() || self.records().any(|record| record.role() == Role::Receive && is_of_thanos(record)) {
-            return Vec::new();
-        }
-        let sets = self.records().filter(|record| record.is_store()).flat_map(|store| store.data.keys());
-        let moved = sets.filter(|labels| uploaded.contains(&Inherited::volume_id(labels)));
-        moved.filter_map(|labels| Some(self.pod_of(labels)?.0)).collect()
-    }
-
     /// Adds the pods that answer to `known`, and returns records for the others. `previous` is the last result.
     fn unseen_receivers(&self, known: &mut HashSet<String>, previous: Vec<Record>) -> Vec<Record> {
         let oldest = unix_millis(self.started) - MAX_BLOCK_AGE;
@@ -163,9 +151,7 @@ impl Ledger {
         for record in previous.into_iter().filter(|record| record.shards.is_none() && record.state == State::Ended) {
             unseen.entry(record.address.clone()).or_insert(record);
         }
-        let moved = LazyCell::new(|| self.moved_pods());
-        let is_settled = |pod: &&String| self.declared_gone(pod).is_some() || moved.contains(&pod.as_str());
-        known.extend(unseen.keys().filter(is_settled).cloned());
+        known.extend(unseen.keys().filter(|pod| self.declared_gone(pod).is_some()).cloned());
         unseen.into_values().filter(|record| !known.contains(&record.address)).collect()
     }
 }

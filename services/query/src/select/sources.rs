@@ -2,6 +2,7 @@
 //! chunk. Other services remove the replica labels and do not send the source, so that each of them is queried once for
 //! each replica that it announces.
 
+use crate::ledger::is_of_receiver;
 use farview_model::{Labels, MatchOp, Matcher, OpenDeletion, Samples, TimeRange};
 use farview_series::{AggrChunk, ChunkSeries, Source};
 use farview_storeapi::{EndpointInfo, Role, SelectRequest};
@@ -35,7 +36,6 @@ impl Subrequest {
 
 /// Reports whether an endpoint is a receiver, or a store with the blocks of one.
 pub(crate) fn has_pushed_series(info: &EndpointInfo) -> bool {
-    let is_of_receiver = |labels: &Labels| labels.get("tenant_id").or(labels.get("receive_replica")).is_some();
     info.role() == Role::Receive || info.role() == Role::Store && info.label_sets.iter().any(is_of_receiver)
 }
 

@@ -4,10 +4,8 @@ use crate::successors::Successors;
 use farview_block::flushed::{self, Flushed, JournalState};
 use farview_model::{Labels, Slots, TimeRange};
 use farview_objstore::{Bucket, BucketError};
-use farview_storeapi::{EndpointInfo, Inherited, ShardsInfo, StoreInfo, TsdbInfo};
+use farview_storeapi::{EndpointInfo, ShardsInfo, StoreInfo};
 use parking_lot::Mutex;
-use std::cell::LazyCell;
-use std::collections::HashMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
@@ -88,13 +86,10 @@ impl EarlySync {
         }
     }
 
-    /// Returns the members and volumes whose last blocks were uploaded before a time in Unix ms. Thanos has used a volume again if `tsdbs` has
-    /// later samples of it.
-    pub(crate) fn flushed_before(&self, time: i64, tsdbs: &[TsdbInfo]) -> Vec<String> {
-        let end = |tsdb: &TsdbInfo| (Inherited::volume_id(&tsdb.labels), tsdb.range.maxt);
-        let ends = LazyCell::new(|| HashMap::<_, _>::from_iter(tsdbs.iter().map(end)));
-        let is_last = |(id, uploaded): &&(String, i64)| *uploaded <= time && ends.get(id) <= Some(uploaded);
-        self.state.flushed.lock().ids.iter().filter(is_last).map(|(id, _)| id.clone()).collect()
+    /// Returns the members whose last blocks were uploaded before a time in Unix ms.
+    pub(crate) fn flushed_before(&self, time: i64) -> Vec<String> {
+        let flushed = self.state.flushed.lock();
+        flushed.ids.iter().filter(|(_, uploaded)| *uploaded <= time).map(|(id, _)| id.clone()).collect()
     }
 
     /// Describes the journals with samples that a listing at a time in Unix ms has not found in blocks.

@@ -146,6 +146,17 @@ impl WalTail {
             && std::fs::metadata(segment_path(&self.folder, self.segment)).is_ok_and(is_read)
     }
 
+    /// Checks that all of a log was read to which nobody writes any more.
+    ///
+    /// # Errors
+    /// If it ends within a fragment, or a segment is missing.
+    pub fn check_end(&self) -> Result<()> {
+        if segments(&self.folder)?.any(|number| number > self.segment) {
+            return Err(invalid("a segment is missing"));
+        }
+        if self.is_at_end() { Ok(()) } else { Err(invalid("the last fragment is incomplete")) }
+    }
+
     fn records(&mut self, each: &mut impl FnMut(&[u8]) -> Result<()>) -> Result<()> {
         loop {
             // A segment is complete when the next one exists, so this has to be checked first.
@@ -183,6 +194,9 @@ impl WalTail {
             self.add(kind, fragment, each)?;
             self.offset += (HEADER + fragment.len()) as u64;
             rest = after;
+        }
+        if rest.first() == Some(&0) && rest.iter().any(|byte| *byte != 0) {
+            return Err(invalid("the padding of a page has data"));
         }
         if end >= page_end {
             self.offset = page_end;

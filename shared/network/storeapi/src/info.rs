@@ -117,7 +117,7 @@ pub struct EndpointInfo {
     pub bucket_streams: Vec<Labels>,
     /// A store has found all blocks that receivers uploaded before this time, in Unix ms; 0 if it is unknown.
     pub listed_until: i64,
-    /// Set by a store: the instance IDs of stopped members of journals, and the IDs of volumes of Thanos, whose last blocks it has listed.
+    /// Set by a store: the instance IDs of stopped members of journals whose last blocks it has listed.
     pub flushed_members: Vec<String>,
     /// Set by a store: the samples that only the journals of its bucket have, as a member would announce them.
     /// They are leaving unless a member has run within [`Self::JOURNAL_RUNS_FOR`].
@@ -190,14 +190,6 @@ pub struct Inherited {
 }
 
 impl Inherited {
-    /// The beginning of each [`Self::volume_id`].
-    pub const VOLUME_PREFIX: &str = "volume-";
-
-    /// Returns the ID in [`EndpointInfo::flushed_members`] of a volume with these external labels.
-    pub fn volume_id(labels: &Labels) -> String {
-        format!("{}{:016x}", Self::VOLUME_PREFIX, labels.hash64())
-    }
-
     /// Describes the samples that cannot be taken over, if there are any.
     pub fn problem(&self) -> Option<String> {
         let times = Some(self.lost).filter(|lost| !lost.is_empty())?;

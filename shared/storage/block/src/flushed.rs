@@ -1,7 +1,7 @@
 //! Small objects which tell whether the samples of receivers and rulers are in blocks.
 //!
 //! That matters when Thanos and Farview replace each other, because neither reads the recent samples of the other. The blocks alone do not
-//! tell whether more follow. An empty object proves that a process or a volume has uploaded its last block. Each journal has a [`JournalState`].
+//! tell whether more follow. An empty object proves that a process has uploaded its last block. Each journal has a [`JournalState`].
 
 use farview_objstore::{Bucket, BucketError};
 use serde::{Deserialize, Serialize};
@@ -26,7 +26,7 @@ pub struct JournalState {
     pub metric_names: BTreeSet<String>,
     /// The first and the last time that the samples may have, in ms.
     pub times: Option<[i64; 2]>,
-    /// The last time at which a member was running, in Unix ms. Those that stop, or have a volume of Thanos, do not count.
+    /// The last time at which a member was ready, and not about to stop, in Unix ms.
     pub running_at: i64,
     /// Whether these samples have just been written to blocks.
     pub is_flushed: bool,
@@ -43,20 +43,12 @@ pub struct Flushed {
     pub journals: Vec<(JournalState, i64)>,
 }
 
-/// Records that the process or volume with this ID has uploaded its last block.
+/// Records that the process with this ID has uploaded its last block.
 ///
 /// # Errors
 /// If the object cannot be written.
 pub async fn write(bucket: &Bucket, id: &str) -> Result<(), BucketError> {
     bucket.put(&format!("{FOLDER}/{id}"), Default::default()).await
-}
-
-/// Takes back a [`write`].
-///
-/// # Errors
-/// If the object cannot be deleted.
-pub async fn remove(bucket: &Bucket, id: &str) -> Result<(), BucketError> {
-    bucket.delete(&format!("{FOLDER}/{id}")).await
 }
 
 impl JournalState {

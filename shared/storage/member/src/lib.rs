@@ -229,6 +229,7 @@ pub async fn join(
     let others = Arc::clone(&members);
     let replaces_thanos = membership.inherited.is_some();
     let source = settings.source;
+    let readiness = process.readiness.clone();
     process.tasks.spawn("journal", move |stop| async move {
         let mut state = state::StateWriter::new(&member, &bucket, source);
         let run = async {
@@ -239,7 +240,7 @@ pub async fn join(
             joined.send_replace(true);
             tokio::select! {
                 () = member.run(slots.held(), |loaded| slots.has_loaded(loaded)) => {}
-                () = state.run(&slots, replaces_thanos) => {}
+                () = state.run(&slots, || readiness.is_ready()) => {}
             }
         };
         let last_flush = async {

@@ -33,15 +33,15 @@ impl<'a> StateWriter<'a> {
         Self { journal, bucket, state, written: None, renewed_at: 0 }
     }
 
-    /// Does not return.
-    pub(crate) async fn run(&mut self, shards: &Shards, replaces_thanos: bool) {
+    /// Does not return. A member that is not ready may have left DNS, so it does not count as running.
+    pub(crate) async fn run(&mut self, shards: &Shards, is_ready: impl Fn() -> bool) {
         self.state.group = shards.info().group;
         loop {
             sleep(CHECK_INTERVAL).await;
             let now = self.bucket.now();
             if now - self.renewed_at >= RENEW_AFTER && !self.journal.unflushed().is_empty() {
                 self.renewed_at = now;
-                if !replaces_thanos && !shards.info().is_leaving {
+                if is_ready() && !shards.info().is_leaving {
                     self.state.running_at = now;
                 }
             }

@@ -5,12 +5,12 @@
 
 mod wal;
 
-use farview_block::{BlockId, BlockMeta, LeftOutReason, Shipper, ShipperConfig, ShipperMetrics, Source, flushed};
+use farview_block::{BlockId, BlockMeta, LeftOutReason, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::Process;
 use farview_model::error::with_causes;
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_objstore::{Bucket, BucketError};
+use farview_objstore::Bucket;
 use farview_storeapi::Inherited;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -71,20 +71,6 @@ fn recover(folder: &Path) -> TimeRange {
     lost
 }
 
-/// Records that a volume is uploaded. If Thanos `has_run` on it since an earlier upload, it has probably used the other volumes again too.
-async fn record_upload(bucket: &Bucket, id: &str, has_run: bool) -> Result<(), BucketError> {
-    if has_run {
-        let mut volumes = flushed::read(bucket).await?.ids;
-        volumes.retain(|(other, _)| other.starts_with(Inherited::VOLUME_PREFIX));
-        if volumes.iter().any(|(other, _)| other == id) {
-            for (other, _) in volumes {
-                flushed::remove(bucket, &other).await?;
-            }
-        }
-    }
-    flushed::write(bucket, id).await
-}
-
 /// Starts the uploads. Returns their state, if there are any blocks. It first changes when the logs are in blocks. The service is not ready during the first attempt.
 pub(crate) fn take_over(
     tsdbs: &[Tsdb],
@@ -94,8 +80,9 @@ pub(crate) fn take_over(
 ) -> Option<watch::Receiver<Inherited>> {
     let has_data = |(folder, _): &&Tsdb| wal::unread(folder).is_some() || block_folders(folder).next().is_some();
     let found = Vec::from_iter(tsdbs.iter().filter(has_data).cloned());
-    let id = Inherited::volume_id(&found.first()?.1);
-    let has_run = found.iter().any(|(folder, _)| wal::unread(folder).is_some());
+    if found.is_empty() {
+        return None;
+    }
     let shipper = |(folder, labels)| {
         let config = ShipperConfig {
             folder,
@@ -155,11 +142,6 @@ pub(crate) fn take_over(
                         left.push((shipper, labels));
                     }
                 }
-            }
-            if left.is_empty()
-                && let Err(error) = record_upload(&bucket, &id, has_run).await
-            {
-                tracing::warn!(%error, "cannot record that the blocks of Thanos are uploaded");
             }
             report.send_modify(|state| state.uploaded = if left.is_empty() { uploaded } else { i64::MAX });
             ready.open();

@@ -91,10 +91,10 @@ pub(super) fn recover(tsdb: &Path, blocks_end: i64) -> anyhow::Result<()> {
     let Some(segments) = unread(tsdb) else { return Ok(()) };
     let mut replay = Replay { head: Head::new(0), series: HashMap::new(), problem: None };
     let read = WalTail::replay(&tsdb.join("wal"), &mut |entry| replay.apply(entry, blocks_end), &|| Ok(()));
-    replay.note(read.map(drop).context("wal"));
+    replay.note(read.and_then(|log| log.check_end()).context("wal"));
     if let Ok(mut late) = WalTail::open_at_start(&tsdb.join("wbl")) {
         let read = late.read_entries(&mut |entry| replay.apply(entry, i64::MIN), &|| Ok(()));
-        replay.note(read.context("wbl"));
+        replay.note(read.and_then(|()| late.check_end()).context("wbl"));
     }
     for mut series in std::mem::take(&mut replay.series).into_values() {
         replay.note(series.flush(&replay.head));
