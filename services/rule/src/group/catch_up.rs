@@ -318,8 +318,11 @@ impl RuleRun {
                 let stale = late.into_iter().map(|labels| Sample::stale(labels, next - scope.group().query_offset));
                 results.push((next, stale.collect()));
             }
-            // Without their data, these have not ended.
-            state.remove_alerts(|labels| unsettled.affects(labels));
+            // An alert does not end without its data, but the present may have seen its end before they went missing.
+            let has_ended = |labels: &Labels| {
+                self.state.fired_since(labels, i64::MIN).is_some_and(|known| known.resolved_at.is_some())
+            };
+            state.remove_alerts(|labels| unsettled.affects(labels) && has_ended(labels));
             self.hold_unsent(scope, &state, until, |alert| unseen.affects(&alert.labels));
             let is_settled = |labels: &Labels| unseen.affects(labels) && !unsettled.affects(labels);
             self.state.correct_by(&state, next, until < cursor, is_settled);
