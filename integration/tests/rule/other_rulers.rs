@@ -68,10 +68,13 @@ async fn the_results_of_a_stopped_ruler_are_missing_although_another_one_serves_
             .await
             .unwrap();
         arrival(&inbox, "Reads", 0, Received::is_firing).await;
+        // The rulers have started before the query service, and announce that time as a backlog.
+        query.until("second", &[], "the end of the backlog", Answer::is_complete).await.unwrap();
         rulers[0].kill().await.unwrap();
         let address = rulers[0].grpc.to_string();
         query.until("first", &[], "a warning", |answer| answer.warnings().concat().contains(&address)).await.unwrap();
-        assert!(query.query("second", &[]).await.unwrap().is_complete());
+        let answer = query.query("second", &[]).await.unwrap();
+        assert!(answer.is_complete(), "{answer:?}");
         arrival(&inbox, "Reads", now(), |alert| alert.annotations["missing_data"].is_string()).await;
         rulers[0].restart().unwrap();
         let answer = query.until("first", &[], "the end of the warning", Answer::is_complete).await.unwrap();
