@@ -234,7 +234,7 @@ fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
         },
         replica_answers: false,
         unknown: false,
-is_journal: record.is_journal(),
+        is_journal: record.is_journal(),
         gaps,
     }
 }
