@@ -377,6 +377,8 @@ async fn an_alert_that_has_fired_only_within_a_backlog_is_sent_late_also_by_the_
     query.until(stored, &[], "the hold without a gap", |answer| !answer.vector().is_empty()).await.unwrap();
     ruler.kill().await.unwrap();
     let killed = now();
+    let changed = "groups: [{name: renamed, rules: [{alert: Incident, expr: other, labels: {team: new}}]}]";
+    std::fs::write(dir.join("first.rules"), changed).unwrap();
     ruler.restart().unwrap();
     let repeated = arrival(&inbox, "Incident", killed, Received::is_firing).await;
     assert_eq!((&repeated.labels, repeated.starts_at), (&alert.labels, alert.starts_at));

@@ -75,26 +75,51 @@ async fn recording_rules_that_a_restart_changes_cover_the_whole_outage_once() {
     change_recording_rules(true).await;
 }
 
+/// A ruler whose only sender is late.
+struct Outage {
+    inbox: Inbox,
+    ruler: Farview,
+    query: Farview,
+    receiver: (Farview, String),
+    /// The time of the first sample, in ms.
+    began: i64,
+}
+
+impl Outage {
+    /// Sends samples until the query `recorded` has a result. The rules need the alerts `Down` and `Tick`.
+    async fn begin(dir: &Path, rules: &str, recorded: &str, has_remote_write: bool) -> Self {
+        let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+        let inbox = Inbox::start(None).await.unwrap();
+        let of_query = addresses();
+        let mut args = rule_arguments(dir, rules, &inbox);
+        args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/ruler", dir.display())]);
+        args.push("--label=ruler=\"global\"".to_owned());
+        if has_remote_write {
+            args.push(format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"));
+            args.push("--restore-ignored-label=tenant_id".to_owned());
+        }
+        let ruler = start(dir, "rule", addresses(), &args).await;
+        let query =
+            start(dir, "query", of_query, &[all.grpc, ruler.grpc].map(|grpc| format!("--endpoint={grpc}"))).await;
+        let began = now() - 1_200_000;
+        let is_recorded = async || {
+            push_zeros(&url, &[("up", "west")], scrapes(began, now())).await;
+            query.query(recorded, &[]).await.is_ok_and(|answer| !answer.vector().is_empty())
+        };
+        farview_testkit::until("the series are recorded", is_recorded).await;
+        let is_late =
+            |alert: &Received| alert.annotations["missing_data"].as_str().is_some_and(|all| all.contains("west"));
+        arrival(&inbox, "Down", now(), is_late).await;
+        next_tick(&inbox).await;
+        Self { inbox, ruler, query, receiver: (all, url), began }
+    }
+}
+
 async fn change_recording_rules(restarts: bool) {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
-    let inbox = Inbox::start(None).await.unwrap();
-    let of_query = addresses();
-    let mut args = rule_arguments(dir, &recording_rules("old"), &inbox);
-    args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/ruler", dir.display())]);
-    args.push("--label=ruler=\"global\"".to_owned());
-    let mut ruler = start(dir, "rule", addresses(), &args).await;
-    let query = start(dir, "query", of_query, &[all.grpc, ruler.grpc].map(|grpc| format!("--endpoint={grpc}"))).await;
-    let began = now() - 1_200_000;
-    let is_recorded = async || {
-        push_zeros(&url, &[("up", "west")], scrapes(began, now())).await;
-        query.query("up:labelled and up:computed", &[]).await.is_ok_and(|answer| !answer.vector().is_empty())
-    };
-    farview_testkit::until("the old series are recorded", is_recorded).await;
-    let is_late = |alert: &Received| alert.annotations["missing_data"].as_str().is_some_and(|all| all.contains("west"));
-    arrival(&inbox, "Down", now(), is_late).await;
-    next_tick(&inbox).await;
+    let Outage { inbox, mut ruler, query, receiver: (_all, url), began } =
+        Outage::begin(dir, &recording_rules("old"), "up:labelled and up:computed", false).await;
     let incident = now();
     next_tick(&inbox).await;
     if restarts {
@@ -121,40 +146,25 @@ async fn change_recording_rules(restarts: bool) {
 }
 
 /// Records the series of a sender until that is late. Then it reloads the ruler with the second rules, and restarts it with the third.
-/// Checks that the outage has one result.
-async fn restart_during_outage([first, reloaded, restarted]: [&str; 3], has_remote_write: bool) {
+/// Checks that the outage has one result. With `ends_early`, the backlog arrives while the ruler is down.
+async fn restart_during_outage([first, reloaded, restarted]: [&str; 3], has_remote_write: bool, ends_early: bool) {
     let dir = tempfile::tempdir().unwrap();
     let dir = dir.path();
-    let (all, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
-    let inbox = Inbox::start(None).await.unwrap();
-    let of_query = addresses();
     let rules = |group: &str| {
         format!("groups: [{group}, {{name: alerts, rules: [{{alert: Down, expr: up == 0}}, {}]}}]", tick())
     };
-    let mut args = rule_arguments(dir, &rules(first), &inbox);
-    args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/ruler", dir.display())]);
-    args.push("--label=ruler=\"global\"".to_owned());
-    if has_remote_write {
-        args.push(format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"));
-        args.push("--restore-ignored-label=tenant_id".to_owned());
-    }
-    let mut ruler = start(dir, "rule", addresses(), &args).await;
-    let query = start(dir, "query", of_query, &[all.grpc, ruler.grpc].map(|grpc| format!("--endpoint={grpc}"))).await;
-    let began = now() - 1_200_000;
-    let is_recorded = async || {
-        push_zeros(&url, &[("up", "west")], scrapes(began, now())).await;
-        query.query("copy", &[]).await.is_ok_and(|answer| !answer.vector().is_empty())
-    };
-    farview_testkit::until("the series is recorded", is_recorded).await;
-    let is_late = |alert: &Received| alert.annotations["missing_data"].as_str().is_some_and(|all| all.contains("west"));
-    arrival(&inbox, "Down", now(), is_late).await;
-    next_tick(&inbox).await;
+    let Outage { inbox, mut ruler, query, receiver: (_all, url), began } =
+        Outage::begin(dir, &rules(first), "copy", has_remote_write).await;
     let outage = now() / 1_000;
     change_rules(&ruler, dir, &rules(reloaded)).await;
     next_tick(&inbox).await;
     ruler.signal("TERM").await.unwrap();
     ruler.ended().await.unwrap();
     std::fs::write(dir.join("first.rules"), rules(restarted)).unwrap();
+    if ends_early {
+        push_zeros(&url, &[("up", "west")], scrapes(began, now() + 480_000)).await;
+        query.until("up", &[], "the end of the outage", |answer| answer.is_complete()).await.unwrap();
+    }
     ruler.restart().unwrap();
     next_tick(&inbox).await;
 
@@ -166,12 +176,19 @@ async fn restart_during_outage([first, reloaded, restarted]: [&str; 3], has_remo
 #[tokio::test(flavor = "multi_thread")]
 async fn a_group_that_a_restart_renames_fills_the_outage_so_far() {
     let old = "{name: old, rules: [{record: copy, expr: up}]}";
-    restart_during_outage([old, old, &old.replace("old", "new")], false).await;
+    let rules = [old, old, &old.replace("old", "new")];
+    tokio::join!(restart_during_outage(rules, false, false), restart_during_outage(rules, true, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_rule_that_a_restart_moves_fills_an_outage_that_has_ended() {
+    let old = "{name: a, rules: [{record: copy, expr: up}]}, {name: b, rules: [{record: other, expr: vector(1)}]}";
+    restart_during_outage([old, old, "{name: b, rules: [{record: copy, expr: up}]}"], false, true).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn series_that_a_reload_has_replaced_end_also_with_remote_write_and_a_restart() {
     let old = "{name: a, rules: [{record: copy, expr: up, labels: {version: old}}]}";
     let new = old.replace("old", "new");
-    restart_during_outage([old, &new, &new], true).await;
+    restart_during_outage([old, &new, &new], true, false).await;
 }

@@ -8,6 +8,8 @@ use farview_integration::process::Answer;
 use farview_integration::{Farview, binary};
 use std::net::SocketAddr;
 use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 const RULES: &str = "groups:
 - name: only
@@ -89,6 +91,16 @@ fn arguments(dir: &Path, name: &str, rules: &str, query: SocketAddr, inbox: &Inb
     args.push(format!("--objstore.config={}", folder_bucket(&dir.join("bucket"))));
     args.push("--label=ruler=\"global\"".to_owned());
     args
+}
+
+/// Checks that each second has exactly one result of `clock`.
+async fn assert_one_clock(query: &Farview) {
+    let most =
+        query.until("max_over_time(count(clock)[10m:1s])", &[], "no warning", Answer::is_complete).await.unwrap();
+    assert_eq!(most.vector()[0].1, "1");
+    let holes = "max(max_over_time(clock[1h])) - min(min_over_time(clock[1h])) + 1 - sum(count_over_time(clock[1h]))";
+    let is_zero = |answer: &Answer| answer.vector().first().is_some_and(|(_, value)| value == "0");
+    query.until(holes, &[], "one result for each second", is_zero).await.unwrap();
 }
 
 async fn wait_for_results(query: &Farview, selector: &str) {
@@ -187,11 +199,62 @@ async fn results_count_once_when_the_offset_changes_together_with_a_change_of_la
     ruler.signal("HUP").await.unwrap();
     wait_for_results(&query, "clock{version='2'}").await;
 
-    let most =
-        query.until("max_over_time(count(clock)[10m:1s])", &[], "no warning", Answer::is_complete).await.unwrap();
-    assert_eq!(most.vector()[0].1, "1");
-    let holes = "max(max_over_time(clock[1h])) - min(min_over_time(clock[1h])) + 1 - sum(count_over_time(clock[1h]))";
-    let is_zero = |answer: &Answer| answer.vector().first().is_some_and(|(_, value)| value == "0");
-    query.until(holes, &[], "one result for each second", is_zero).await.unwrap();
+    assert_one_clock(&query).await;
     assert_eq!(pending_since(&ruler).await, since);
+}
+
+/// Starts a proxy for a query service. While the flag is set, it does not answer queries for the metric `blocked`.
+async fn blocking_proxy(query: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
+    let is_blocked = Arc::new(AtomicBool::new(false));
+    let flag = Arc::clone(&is_blocked);
+    let forward = async move |uri: axum::http::Uri, body: String| {
+        if body.contains("blocked") && flag.load(Ordering::Relaxed) {
+            std::future::pending::<()>().await;
+        }
+        let request = farview_integration::process::http().post(format!("http://{query}{uri}"));
+        let response = request.header("content-type", "application/x-www-form-urlencoded").body(body).send().await;
+        match response {
+            Ok(response) => (response.status(), response.bytes().await.unwrap_or_default()),
+            Err(_) => (axum::http::StatusCode::BAD_GATEWAY, Default::default()),
+        }
+    };
+    let address = addresses().0;
+    let listener = tokio::net::TcpListener::bind(address).await.unwrap();
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(forward)).await });
+    (address, is_blocked)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up() {
+    let run = async |changes_rule: bool| {
+        let dir = tempfile::tempdir().unwrap();
+        let dir = dir.path();
+        let inbox = Inbox::start(None).await.unwrap();
+        let of_ruler = addresses();
+        let of_query = addresses();
+        let (proxy, is_blocked) = blocking_proxy(of_query.0).await;
+        let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time()), labels: {}}, {record: x, expr: blocked + clock}]}]";
+        let mut args = arguments(dir, "a", rules, proxy, &inbox);
+        let mut ruler = start(dir, "rule", of_ruler, &args).await;
+        let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+        wait_for_results(&query, "clock").await;
+        ruler.kill().await.unwrap();
+        wait_for_results(&query, "vector(time())").await;
+        is_blocked.store(true, Ordering::Relaxed);
+        let caught_up = format!("clock >= {}", now() / 1_000 - 1);
+        ruler.restart().unwrap();
+        query.until(&caught_up, &[], "the missed results", |answer| !answer.vector().is_empty()).await.unwrap();
+        ruler.kill().await.unwrap();
+
+        is_blocked.store(false, Ordering::Relaxed);
+        if changes_rule {
+            args = arguments(dir, "a", &rules.replace("{}", "{team: new}"), proxy, &inbox);
+        } else {
+            args.push("--label=team=\"new\"".to_owned());
+        }
+        let _ruler = start(dir, "rule", of_ruler, &args).await;
+        wait_for_results(&query, "clock{team='new'}").await;
+        assert_one_clock(&query).await;
+    };
+    tokio::join!(run(false), run(true));
 }

@@ -60,7 +60,7 @@ impl Schedule {
     }
 }
 
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct GroupEntry {
     pub(crate) group: Group,
     /// The name, with a number if an earlier file has a group of the same name.
@@ -73,6 +73,12 @@ pub(crate) struct GroupEntry {
     pub(crate) slot: u8,
     /// Its rules in [`Book::rules`].
     pub(crate) rules: Range<usize>,
+}
+
+impl GroupEntry {
+    pub(crate) fn has_rule(&self, name: &str) -> bool {
+        self.group.rules.iter().any(|rule| rule.name == name)
+    }
 }
 
 #[derive(Debug)]

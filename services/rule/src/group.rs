@@ -62,8 +62,8 @@ pub(crate) struct GroupRun {
     starved: u32,
     /// Number of times that are filled at once. It shrinks if they do not fit between two evaluations.
     steps: i64,
-    /// Whether an evaluation has begun since the progress was written.
-    is_iterating: bool,
+    /// Whether an evaluation or a fill has begun since the progress was written.
+    has_progressed: bool,
     /// The running read of the past. With a distant bucket, it can take longer than the time between two evaluations.
     reading: JoinSet<Result<Past, Unreadable>>,
 }
@@ -77,7 +77,7 @@ impl GroupRun {
             is_hurried: false,
             starved: 0,
             steps: MAX_STEPS,
-            is_iterating: false,
+            has_progressed: false,
             reading: JoinSet::new(),
         }
     }
@@ -101,9 +101,9 @@ impl GroupRun {
             }
             let t = schedule.latest(now());
             if self.rules.iter().any(|rule| rule.is_due(t)) {
-                self.is_iterating = true;
+                self.has_progressed = true;
                 self.iterate(t).await;
-                self.is_iterating = false;
+                self.has_progressed = false;
             }
             if self.rules.iter().any(RuleRun::has_work) {
                 let spare = duration((schedule.next(t) - now()).min(schedule.interval));
@@ -130,7 +130,7 @@ impl GroupRun {
 
     /// Records the progress of an evaluation that was interrupted. Its alerts may have been sent, and the next process must find them.
     pub(crate) fn shut_down(&mut self) {
-        if self.is_iterating {
+        if self.has_progressed {
             self.write_progress();
         }
     }
@@ -217,7 +217,7 @@ impl GroupRun {
             let shared = Arc::clone(&scope.shared);
             let board = Arc::clone(&scope.board);
             let number = scope.number;
-            reading.spawn(async move { shared.history.read(&board.book.groups[number], until).await });
+            reading.spawn(async move { shared.history.read(&board.book, &board.book.groups[number], until).await });
         }
         let read = reading.join_next().await.and_then(Result::ok);
         let past = read.ok_or_else(|| Unreadable::Loading("the read was interrupted".to_owned()))??;
@@ -235,13 +235,6 @@ impl GroupRun {
                 self.starved = 0;
             }
         }
-        let repeats = async {
-            for rule in &mut self.rules {
-                rule.repeat_held(&self.scope).await;
-            }
-        };
-        // A group gives up its gaps if they get no time.
-        drop(timeout(duration(self.scope.group().schedule.interval / 2), repeats).await);
         if self.rules.iter().any(|rule| rule.ready_gap(&self.scope).is_some()) {
             // The present of other groups needs the connections to the query services too.
             let shared = Arc::clone(&self.scope.shared);
@@ -366,6 +359,7 @@ impl GroupRun {
             .filter(|gap| gap.last >= first)
             .map(|gap| gap.first - interval);
         let last = ends.fold(first + (steps - 1) * interval, i64::min).max(first);
+        self.has_progressed = true;
         self.steps = (steps / 2).max(1);
         for at in 0..self.rules.len() {
             self.confirm_inputs(at).await;

@@ -294,7 +294,7 @@ impl Manager {
         let mut by_name: HashMap<&str, Vec<usize>> = HashMap::new();
         let own = book.rules.iter().enumerate().filter(|(at, _)| !self.stopped.is_empty() && runs[*at].is_some());
         own.for_each(|(at, entry)| by_name.entry(&entry.rule.name).or_default().push(at));
-        self.stopped.retain(|old| {
+        self.stopped.retain_mut(|old| {
             let namesakes = by_name.get(old.run.state.rule().name.as_str()).into_iter().flatten().copied();
             let rank = |at: &usize| {
                 (
@@ -304,8 +304,11 @@ impl Manager {
             };
             let is_renamed = |run: &RuleRun| run.cursor().is_none() && old.run.may_be_renamed_to(run.state.rule());
             let renamed = || runs.iter().position(|run| run.as_ref().is_some_and(is_renamed));
-            let successor = namesakes.min_by_key(rank).or_else(renamed).and_then(|at| runs[at].as_mut());
-            successor.map(|run| run.replace(&old.run)).is_none()
+            let successor = namesakes.min_by_key(rank).or_else(renamed);
+            if let Some(run) = runs[successor.unwrap_or(0)..].iter_mut().flatten().next() {
+                run.adopt_holds(&mut old.run);
+            }
+            successor.and_then(|at| runs[at].as_mut()).map(|run| run.replace(&old.run)).is_none()
         });
     }
 

@@ -6,12 +6,12 @@ mod queue;
 use crate::clock::now;
 use crate::config::AlertFlags;
 use crate::metrics::Metrics;
+use crate::results::holds::PostedAlert;
 use crate::servers::{Finder, Servers, ServersConfig};
 use anyhow::{Context, bail};
 use farview_bootstrap::Process;
 use farview_facts::Problem;
 use farview_httpclient::{describe, small_body};
-use farview_model::time::rfc3339;
 use farview_model::{Labels, RelabelConfig, relabel};
 use farview_rules::{Notification, Template, query_escape};
 use farview_siblings::{Kind, Need};
@@ -22,8 +22,7 @@ use parking_lot::Mutex;
 use queue::{Message, Queue};
 use reqwest::Method;
 use serde::Deserialize;
-use serde_json::json;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -34,8 +33,6 @@ use tokio::time::{Instant, sleep};
 const MAX_BATCH: usize = 256;
 /// Maximum size of the status of an Alertmanager, which has its whole configuration.
 const MAX_STATUS_BYTES: usize = 16 << 20;
-/// Time for which a resolved alert waits for an Alertmanager, in ms.
-const RESOLVED_WAIT: i64 = 3_600_000;
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// Interval at which the addresses of the Alertmanagers are compared with those in use.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -172,8 +169,8 @@ impl Notifier {
     }
 
     /// Queues the alerts of a rule with the expression `query`. `period` is the time in ms after which firing ones are sent again.
-    /// Returns those that are [held](late), each with its start.
-    pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) -> Vec<(AlertId, i64)> {
+    /// Returns those that are [held](late).
+    pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) -> Vec<(AlertId, PostedAlert)> {
         let this = &self.0;
         let mut held = Vec::new();
         if alerts.is_empty() || this.sets.is_empty() {
@@ -190,24 +187,30 @@ impl Notifier {
             let is_current = alert.resolved || alert.ends_at >= now.saturating_add(period.saturating_mul(3));
             // An alert of an evaluation that is late must last until the next one too.
             let ends_at = if is_current { alert.ends_at } else { now.saturating_add(period.saturating_mul(4)) };
-            let until = late.until(id).inspect(|_| held.push((id, alert.starts_at))).filter(|until| *until >= ends_at);
-            let json = json!({
-                "labels": labels.iter().collect::<BTreeMap<_, _>>(),
-                "annotations": alert.annotations,
-                "startsAt": rfc3339(alert.starts_at),
-                "generatorURL": link,
-            });
-            let ends_at = until.unwrap_or(ends_at);
-            Some(Message {
-                key: (labels, alert.starts_at, alert.resolved),
-                json: json.to_string(),
-                ends_at,
-                held_since: until.map(|_| now),
-                expires: if alert.resolved || until.is_some() { ends_at.max(now + RESOLVED_WAIT) } else { ends_at },
-            })
+            let posted = PostedAlert {
+                labels: labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+                annotations: alert.annotations,
+                starts_at: alert.starts_at,
+                link: link.clone(),
+            };
+            let until = late.until(id).inspect(|_| held.push((id, posted.clone()))).filter(|until| *until >= ends_at);
+            Some(Message::new(&posted, alert.resolved, until.unwrap_or(ends_at), until.is_some(), now))
         };
         let messages: Vec<Message> = alerts.into_iter().filter_map(message).collect();
         drop(late);
+        self.enqueue(messages);
+        held
+    }
+
+    /// Sends an alert of another process until the end of its hold.
+    pub(crate) fn repeat(&self, id: AlertId, alert: &PostedAlert) {
+        if let Some(until) = self.held_until(id).filter(|_| !self.0.sets.is_empty()) {
+            self.enqueue(vec![Message::new(alert, true, until, true, now())]);
+        }
+    }
+
+    fn enqueue(&self, messages: Vec<Message>) {
+        let this = &self.0;
         this.metrics.alerts.pushed.inc_by(messages.len() as u64);
         let mut queue = this.queue.lock();
         messages.into_iter().for_each(|message| queue.push(message));
@@ -215,7 +218,6 @@ impl Notifier {
             this.metrics.alerts.overflowed.inc_by(queue.pop().into());
         }
         this.pushed.send_replace(());
-        held
     }
 
     /// Extends the hold of an alert that has still been firing at a past evaluation. Returns whether it has to be sent again for that.
@@ -332,6 +334,8 @@ impl Inner {
         let (mut queue, metrics) = (self.queue.lock(), &self.metrics.alerts);
         queue.set_readers(keys);
         let repeated = queue.repeat_held(now());
+        // A hold begins when an Alertmanager takes the alert, also for the next process.
+        queue.holds().for_each(|(labels, until)| self.late.lock().hold(labels.hash64(), until));
         if repeated > 0 {
             metrics.pushed.inc_by(repeated);
             self.pushed.send_replace(());

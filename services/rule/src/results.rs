@@ -4,7 +4,9 @@
 //! them, and from the [`volume`] of Thanos, where a group has stopped.
 
 pub(crate) mod checkpoint;
+pub(crate) mod earlier;
 pub(crate) mod history;
+pub(crate) mod holds;
 pub(crate) mod old_series;
 pub(crate) mod output;
 pub(crate) mod probe;

@@ -15,10 +15,15 @@ use super::scope::Scope;
 use crate::client::missing_input::MissingInput;
 use crate::results::history::Past;
 use crate::status::gaps::Gap;
-use farview_model::{Labels, TimeRange, is_stale_nan};
+use farview_model::Labels;
 use farview_rules::{AffectedResults, Rule, Sample, carry_over};
 use std::collections::HashSet;
 use std::sync::Arc;
+
+/// Returns how well a series fits the labels that a rule sets. Among rules with one name, it is probably a result of the best one.
+fn fit(rule: &Rule, series: &Labels) -> i32 {
+    rule.labels.iter().map(|(name, value)| if series.get(name) == Some(value) { 1 } else { -1 }).sum()
+}
 
 impl RuleRun {
     fn outdated(&self) -> Option<Box<Outdated>> {
@@ -59,12 +64,20 @@ impl RuleRun {
         (time < outdated.until && outdated.gaps.iter().any(|gap| gap.last == time)).then_some(&outdated.series)
     }
 
+    /// Returns a test for the stored series with the name of the rule. It is false for those that another rule may have written.
+    fn is_own_series<'a>(&self, scope: &'a Scope) -> impl Fn(&Labels) -> bool + use<'a> {
+        let rule = &*self.entry(scope).rule;
+        let namesakes = if self.entry(scope).is_sole_recorder { Vec::new() } else { self.namesakes(scope) };
+        move |labels| namesakes.iter().all(|other| fit(other, labels) < fit(rule, labels))
+    }
+
     /// Takes over the series that another process has stored under the name of the rule. It may have had other labels or another expression.
-    pub(super) fn resume_series(&mut self, past: &Past) {
+    pub(super) fn resume_series(&mut self, scope: &Scope, past: &Past) {
         let name = &self.state.rule().name;
         let own = Vec::from_iter(past.series.iter().filter(|labels| labels.metric_name() == name).cloned());
-        self.interrupted = past.interrupted.iter().filter(|one| one.labels.metric_name() == name).cloned().collect();
-        self.state.add_series(own.into_iter().chain(self.interrupted.iter().map(|one| one.labels.clone())));
+        self.earlier_results = past.earlier.of_metric(name);
+        self.note_outages();
+        self.state.add_series(own.into_iter().filter(self.is_own_series(scope)));
         let changed_at = self.outdated.as_ref().map(|outdated| outdated.until);
         self.outdated = self.outdated();
         if let Some(outdated) = self.outdated.as_mut().filter(|_| self.first_time.is_some()) {
@@ -72,20 +85,23 @@ impl RuleRun {
         }
     }
 
-    /// Removes the results for the time `t` if an interrupted evaluation has stored them under other labels. Those series end before the
-    /// next time instead.
-    pub(super) fn keep_interrupted(&mut self, scope: &Scope, t: i64, samples: &mut Vec<Sample>) {
-        let group = scope.group();
-        let next = group.schedule.next(t) - group.query_offset;
-        if !self.interrupted.first().is_some_and(|one| (t - group.query_offset..next).contains(&one.t)) {
+    /// Tells the [earlier results](crate::results::earlier) which results wait in gaps.
+    pub(super) fn note_outages(&mut self) {
+        if let Some(earlier) = &mut self.earlier_results {
+            self.gaps.iter().for_each(|gap| earlier.add_outages(&gap.affected));
+        }
+    }
+
+    /// Removes the results for the time `t` that a previous process has stored under other labels, and ends its series after these.
+    pub(super) fn keep_earlier_results(&mut self, scope: &Scope, t: i64, samples: &mut Vec<Sample>) {
+        self.note_outages();
+        let time = t - scope.group().query_offset;
+        let interval = scope.group().schedule.interval;
+        let Some(earlier) = self.earlier_results.as_ref().filter(|earlier| earlier.reach(time, interval)) else {
             return;
-        }
-        let stored = HashSet::<_>::from_iter(std::mem::take(&mut self.interrupted).into_iter().map(|one| one.labels));
-        let ends_stored = |sample: &Sample| is_stale_nan(sample.value) && stored.contains(&sample.labels);
-        if samples.iter().any(ends_stored) {
-            samples.retain(ends_stored);
-            samples.iter_mut().for_each(|marker| marker.t = next - 1);
-        }
+        };
+        let ended = earlier.remove_repeated(samples, (time, interval), self.is_own_series(scope));
+        scope.shared.output.replace(Vec::new(), Some(ended).filter(|ended| !ended.markers.is_empty()), true);
     }
 
     /// Goes on as a rule with the same name and labels.
@@ -134,6 +150,7 @@ impl RuleRun {
             self.state.adopt(old.state.alerts().filter(|alert| old.affected.affects(&alert.labels)));
             self.outdated = old.outdated();
             self.gaps = old.gaps.clone();
+            self.earlier_results.clone_from(&old.earlier_results);
             self.marks.clone_from(&old.marks);
             self.affected = old.affected.clone();
             self.affected_by_query = old.affected_by_query.clone();
@@ -171,30 +188,8 @@ impl RuleRun {
                 // With only the missing results, a sum over these times would be too low.
                 let all = affected.union(&AffectedResults::total(&pattern.source));
                 self.add_gap(scope, Gap::new(earlier, last, all));
-            } else if self.entry(scope).is_sole_recorder
-                && self.first_time.is_none()
-                && !self.is_taken_over
-                && !self.is_rebuilt
-            {
-                Box::pin(self.add_gaps_of_other_group(scope, earlier, t, affected)).await;
             }
         }
         self.is_new = reads_new_rule;
-    }
-
-    /// Adds the gaps before `t` that a recording rule had in a group with another name. They begin after the last stored results that are
-    /// `affected`, which are not older than the time `earliest`.
-    async fn add_gaps_of_other_group(&mut self, scope: &Scope, earliest: i64, t: i64, affected: &AffectedResults) {
-        let group = scope.group();
-        let name = &self.state.rule().name;
-        let range = TimeRange::new(earliest - group.query_offset - inputs::LOOKBACK, t);
-        let stored = scope.shared.history.last_results(name, range).await;
-        let gaps = affected.patterns().iter().filter_map(|pattern| {
-            let of_source = AffectedResults::from_iter([pattern.clone()]);
-            let last = stored.iter().filter(|one| of_source.affects(&one.labels)).map(|one| one.t).max()?;
-            Some((name.clone(), pattern.clone(), last + group.query_offset))
-        });
-        let past = Past { gaps: gaps.collect(), ..Past::default() };
-        self.resume_gaps(scope, &past, group.schedule.previous(t), 0);
     }
 }

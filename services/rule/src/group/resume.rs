@@ -57,10 +57,10 @@ impl RuleRun {
             self.gaps.expire(self.last_uncertain(scope).saturating_add(scope.group().schedule.interval));
             self.replays.clear();
         }
-        let next = match self.first_time {
-            Some(first) => self.resume_after(scope, past, first),
-            None => self.resume_cursor(scope, past, began),
-        };
+        if let Some(first) = self.first_time {
+            self.resume_after(scope, past, first);
+        }
+        let next = self.first_time.unwrap_or_else(|| self.resume_cursor(scope, past, began));
         self.marks.extend(past.marks.iter().filter(|mark| rule_of(mark) == Some(&rule.name)).cloned());
         self.resume_holds(scope, past);
         self.old_series = past.old_series.as_ref().map(|old| Box::new(old.of_rule(&rule)));
@@ -69,25 +69,22 @@ impl RuleRun {
             self.queue(scope, first, Vec::new(), true);
         }
         self.resume_alerts(scope, &past.alerts, next, self.lacked_journal);
-        if self.entry(scope).is_sole_recorder {
-            self.resume_series(past);
+        if rule.alerting.is_none() {
+            self.resume_series(scope, past);
         }
         self.follow_offset(scope);
     }
 
-    /// Returns the last time that another process has evaluated. An interrupted evaluation is repeated, unless the ruler had other labels.
-    fn stored_cursor(&self, scope: &Scope, past: &Past) -> Option<i64> {
-        let name = &self.state.rule().name;
-        let counts = past.old_series.is_some() && self.entry(scope).is_sole_recorder;
-        let interrupted = past.interrupted.iter().find(|one| counts && one.labels.metric_name() == name);
-        let offset = past.query_offset.unwrap_or(scope.group().query_offset);
-        interrupted.map(|one| one.t + offset).or_else(|| past.cursor(name))
+    /// Returns the other rules with the same name.
+    pub(super) fn namesakes<'a>(&self, scope: &'a Scope) -> Vec<&'a Rule> {
+        let others = scope.board.book.rules.iter().enumerate().filter(|(number, _)| *number != self.number);
+        others.map(|(_, other)| &*other.rule).filter(|other| other.name == self.state.rule().name).collect()
     }
 
     /// Continues at the stored cursor, or else at the time at which the rule `began`. Returns the next evaluation time.
     fn resume_cursor(&mut self, scope: &Scope, past: &Past, began: i64) -> i64 {
         let schedule = scope.group().schedule;
-        let evaluated = self.stored_cursor(scope, past);
+        let evaluated = past.cursor(&self.state.rule().name);
         let cursor = evaluated.unwrap_or(schedule.latest(began));
         self.affected = self.resume_gaps(scope, past, cursor, 0);
         self.affected_by_query = self.affected.clone();
@@ -99,10 +96,9 @@ impl RuleRun {
     }
 
     /// Makes a gap of the times between the stored results and those of this process, which has evaluated the rule from `first` on.
-    /// Returns `first`.
-    fn resume_after(&mut self, scope: &Scope, past: &Past, first: i64) -> i64 {
+    fn resume_after(&mut self, scope: &Scope, past: &Past, first: i64) {
         let group = scope.group();
-        let evaluated = self.stored_cursor(scope, past);
+        let evaluated = past.cursor(&self.state.rule().name);
         let change = evaluated.and(past.query_offset).map_or(0, |previous| group.query_offset - previous);
         let stored = evaluated.unwrap_or(group.schedule.previous(first)) + change;
         let cursor = self.cursor().unwrap_or(first);
@@ -118,7 +114,6 @@ impl RuleRun {
             self.stored_until = self.stored_until.max(Some(stored - group.query_offset));
             status.cursor = Some(if is_recording { stored } else { cursor });
         }
-        first
     }
 
     /// Takes over the alerts of another process. `next` is the first evaluation time of this one. With `ignores_age`, the bucket has failed
@@ -130,8 +125,7 @@ impl RuleRun {
         }
         let rule = Arc::clone(self.state.rule());
         if saved.states.iter().chain(&saved.foreign_states).any(|one| one.labels.get("alertname") == Some(&rule.name)) {
-            let others = scope.board.book.rules.iter().enumerate().filter(|(number, _)| *number != self.number);
-            let namesakes: Vec<&Rule> = others.map(|(_, other)| &*other.rule).filter(|o| o.name == rule.name).collect();
+            let namesakes = self.namesakes(scope);
             let restore = |state: &mut RuleState, next| {
                 state.restore(&scope.context(next), saved, &namesakes, &limits);
             };
@@ -167,7 +161,7 @@ impl RuleRun {
 
     /// Adds the stored gaps, and returns the results that they lack. Only their first times are stored, so they are taken to last until `cursor`.
     /// `shift` is added to the stored times.
-    pub(super) fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64, shift: i64) -> AffectedResults {
+    fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64, shift: i64) -> AffectedResults {
         let mut starts: Vec<_> = past.gaps.iter().filter(|(rule, ..)| *rule == self.state.rule().name).collect();
         starts.sort_by_key(|(.., before)| *before);
         let (schedule, mut affected) = (scope.group().schedule, AffectedResults::default());

@@ -11,6 +11,8 @@ use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::notifier::late::AlertId;
 use crate::plan::{Plan, Unusable};
+use crate::results::earlier::EarlierResults;
+use crate::results::holds::PostedAlert;
 use crate::results::old_series::OldSeries;
 use crate::status::gaps::{Gap, Gaps};
 use crate::status::{Attempt, Health, Incomplete, RuleStatus, Visible};
@@ -67,14 +69,6 @@ pub(super) struct Outdated {
     pub(super) is_marked: bool,
 }
 
-/// An alert that is [held](super::held).
-pub(super) struct HeldAlert {
-    /// See [`Hold::fired_at`](crate::results::history::Hold::fired_at).
-    pub(super) fired_at: Option<i64>,
-    /// Whether only another process has sent it.
-    pub(super) needs_repeat: bool,
-}
-
 pub(crate) struct RuleRun {
     /// Its number in the book.
     pub(crate) number: usize,
@@ -84,7 +78,7 @@ pub(crate) struct RuleRun {
     pub(super) gaps: Gaps,
     pub(super) sent: SentAlerts,
     /// The alerts that it has sent late, and that must not be resolved yet.
-    pub(super) held: HashMap<AlertId, HeldAlert>,
+    pub(super) held: HashMap<AlertId, Option<PostedAlert>>,
     /// The results that may be wrong in the last evaluation.
     pub(super) affected: AffectedResults,
     /// The results for which the last query itself lacked data. Gaps of these are not worth a query.
@@ -105,8 +99,7 @@ pub(crate) struct RuleRun {
     pub(super) replaced: Option<Arc<Rule>>,
     pub(super) outdated: Option<Box<Outdated>>,
     pub(super) old_series: Option<Box<OldSeries>>,
-    /// Its part of [`Past::interrupted`](crate::results::history::Past::interrupted), until it has evaluated that time again.
-    pub(super) interrupted: Vec<Sample>,
+    pub(super) earlier_results: Option<Box<EarlierResults>>,
     /// The offset to which the cursor and the gaps refer, in ms.
     pub(super) query_offset: Option<i64>,
     /// The time of the last result with another [offset](super::offset), in ms.
@@ -153,7 +146,7 @@ impl RuleRun {
             replaced: None,
             outdated: None,
             old_series: None,
-            interrupted: Vec::new(),
+            earlier_results: None,
             query_offset: None,
             stored_until: None,
             unwritten: TimeRange::EMPTY,
@@ -187,11 +180,7 @@ impl RuleRun {
 
     /// Returns whether it has something to do between two evaluations.
     pub(super) fn has_work(&self) -> bool {
-        !self.gaps.is_empty()
-            || self.new_since.is_some()
-            || self.rebuild.is_some()
-            || self.held.values().any(|alert| alert.needs_repeat)
-            || self.visibility.is_pending()
+        !self.gaps.is_empty() || self.new_since.is_some() || self.rebuild.is_some() || self.visibility.is_pending()
     }
 
     /// Returns whether the last attempt has left the rule behind.
@@ -514,7 +503,7 @@ impl RuleRun {
         if entry.rule.alerting.is_some() {
             samples.iter_mut().for_each(|sample| scope.shared.history.save_ignored_labels(sample));
         }
-        self.keep_interrupted(scope, t, &mut samples);
+        self.keep_earlier_results(scope, t, &mut samples);
         let is_behind = scope.shared.output.is_behind();
         let is_rebuilding = |status: &Arc<Mutex<RuleStatus>>| status.lock().is_rebuilding;
         let is_wanted = entry.is_read
@@ -619,6 +608,8 @@ impl RuleRun {
         let has_lost = self.add_lost_results(scope);
         let expired = self.gaps.expire(schedule.next(t - self.memory(scope) - 1));
         self.outdated.take_if(|_| self.gaps.is_empty());
+        let next = self.gaps.iter().map(|gap| gap.first).chain(self.cursor()).min().unwrap_or(0);
+        self.earlier_results.take_if(|earlier| !earlier.reach(next - scope.group().query_offset, schedule.interval));
         self.sent.forget_before(self.gaps.iter().next().map_or(i64::MAX, |gap| gap.first));
         for (first, last) in expired.iter().filter(|_| self.state.rule().alerting.is_none()) {
             scope.metrics.missed(*first, schedule.latest(*last), schedule.interval);

@@ -1,6 +1,7 @@
 //! The alerts that some Alertmanager has not received yet. Each Alertmanager reads them in order, at its own speed.
 
 use super::late::{GROUP_WAIT, USUAL_LATENESS};
+use crate::results::holds::PostedAlert;
 use farview_model::Labels;
 use farview_model::time::rfc3339;
 use std::collections::{BTreeMap, HashMap};
@@ -11,6 +12,8 @@ pub(super) type Key = (Labels, i64, bool);
 
 /// Size from which a request takes no more messages, in bytes. At 100 kB/s, it is sent well within the default timeout of 10 s.
 const FULL_BYTES: usize = 256 << 10;
+/// Time for which a resolved or held alert waits for an Alertmanager, in ms.
+const RESOLVED_WAIT: i64 = 3_600_000;
 
 #[derive(Debug, Clone)]
 pub(super) struct Message {
@@ -26,6 +29,23 @@ pub(super) struct Message {
 }
 
 impl Message {
+    /// With `is_held`, the end is that of a hold. Times are in ms.
+    pub(super) fn new(alert: &PostedAlert, is_resolved: bool, ends_at: i64, is_held: bool, now: i64) -> Self {
+        let json = serde_json::json!({
+            "labels": alert.labels,
+            "annotations": alert.annotations,
+            "startsAt": rfc3339(alert.starts_at),
+            "generatorURL": alert.link,
+        });
+        Self {
+            key: (Labels::from_pairs(&alert.labels), alert.starts_at, is_resolved),
+            json: json.to_string(),
+            ends_at,
+            held_since: is_held.then_some(now),
+            expires: if is_resolved || is_held { ends_at.max(now + RESOLVED_WAIT) } else { ends_at },
+        }
+    }
+
     /// Returns the end of the alert. `first_delivery` is the current time if no Alertmanager has it yet, in ms. A hold begins only then.
     fn end(&self, first_delivery: Option<i64>) -> i64 {
         let waited = first_delivery.zip(self.held_since).map(|(now, queued)| now.saturating_sub(queued));
@@ -94,6 +114,11 @@ impl Queue {
         let count = repeated.len() as u64;
         repeated.into_iter().for_each(|message| self.push(message));
         count
+    }
+
+    /// Returns the labels of the held alerts, each with its end in ms.
+    pub(super) fn holds(&self) -> impl Iterator<Item = (&Labels, i64)> {
+        self.held.iter().map(|(labels, (message, waited_until))| (labels, message.end(Some(*waited_until))))
     }
 
     /// Removes the oldest message. Returns whether no Alertmanager has received it.
@@ -226,6 +251,19 @@ mod tests {
         assert_eq!(seconds_sent(0, -1), [0, 30, 60, 90]);
         assert_eq!(seconds_sent(200, -1), [200, 230, 260, 290]);
         assert_eq!(seconds_sent(0, 40), [0, 30]);
+    }
+
+    #[test]
+    fn the_end_of_a_hold_moves_only_while_no_alertmanager_has_the_alert() {
+        let mut queue = Queue::default();
+        queue.set_readers(&["only".to_owned()]);
+        let alert = PostedAlert { labels: [].into(), annotations: [].into(), starts_at: 0, link: String::new() };
+        queue.push(Message::new(&alert, true, 360_000, true, 0));
+        for now in [600_000, 620_000, 640_000] {
+            queue.repeat_held(now);
+            assert_eq!(queue.holds().next().unwrap().1, 960_000);
+            send(&mut queue, "only", now);
+        }
     }
 
     #[test]

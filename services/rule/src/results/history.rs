@@ -1,15 +1,19 @@
 //! Reads what any member has written about a group before: how far it was evaluated, and the state of its alerts.
 
+mod moved;
 mod namesakes;
+mod recorded;
 mod relabelled;
 mod replicas;
 
 pub(crate) use namesakes::rule_set_labels;
 pub(crate) use relabelled::EarlierLabels;
 
-use crate::book::{GroupEntry, selector_text};
+use crate::book::{Book, GroupEntry, selector_text};
 use crate::client::missing_input::MissingInput;
 use crate::client::{Client, Failure, Query};
+use crate::results::earlier::EarlierResults;
+use crate::results::holds::{self, Hold};
 use crate::results::old_series::OldSeries;
 use crate::results::recent::Recent;
 use crate::results::volume::Volume;
@@ -29,16 +33,11 @@ pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 pub(crate) const WITHOUT_PAST: &str = "(without the journal)";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
-/// The end of the label `rule` of [`EVALUATED`] for an alert that is held, and the labels with its ID and its start.
-const LATE_SUFFIX: &str = " (late alerts)";
-const HOLD_LABELS: [&str; 2] = ["late_alert", "late_alert_start_ms"];
 /// The beginning of the name under which the state of an alert has a label of `--restore-ignored-label`.
 const SAVED_PREFIX: &str = "farview_alert_";
 /// The metrics that each alerting rule writes.
 const ALERT_METRICS: [&str; 5] = [ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_VALUE];
 
-/// Maximum number of gaps of a group before which the recorded series are read.
-const MAX_GAP_READS: usize = 4;
 /// Time by which a series of [`EVALUATED`] may be stored later than the others of its group, in ms.
 const MAX_MARK_DELAY: i64 = 60_000;
 
@@ -59,40 +58,9 @@ pub(crate) fn gap_labels(group: &str, rule: &str, pattern: &Pattern) -> Labels {
     progress_labels(group, rule).with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values)))
 }
 
-/// An alert that was sent late. Times are in ms.
-#[derive(Debug)]
-pub(crate) struct Hold {
-    pub(crate) rule: String,
-    pub(crate) id: u64,
-    /// The time of the query with which it began to fire. Earlier versions have not stored it.
-    pub(crate) fired_at: Option<i64>,
-    /// The time until which it must fire.
-    pub(crate) until: i64,
-}
-
-impl Hold {
-    /// Returns the labels of [`EVALUATED`] whose value is the end of the hold.
-    pub(crate) fn labels(&self, group: &str) -> Labels {
-        let values = [format!("{:016x}", self.id), self.fired_at.map(|time| time.to_string()).unwrap_or_default()];
-        progress_labels(group, &format!("{}{LATE_SUFFIX}", self.rule))
-            .with(&Labels::from_pairs(HOLD_LABELS.into_iter().zip(values)))
-    }
-
-    fn parse(labels: &Labels, until: i64) -> Option<Self> {
-        let [id, fired_at] = HOLD_LABELS.map(|name| labels.get(name));
-        let id = u64::from_str_radix(id?, 16).ok()?;
-        Some(Self {
-            rule: rule_of(labels)?.to_owned(),
-            id,
-            fired_at: fired_at.and_then(|text| text.parse().ok()),
-            until,
-        })
-    }
-}
-
 /// Returns the name of the rule that a series of [`EVALUATED`] describes.
 pub(crate) fn rule_of(mark: &Labels) -> Option<&str> {
-    mark.get("rule").map(|rule| rule.strip_suffix(LATE_SUFFIX).unwrap_or(rule))
+    mark.get("rule").map(|rule| rule.strip_suffix(holds::RULE_SUFFIX).unwrap_or(rule))
 }
 
 fn progress_matchers(group: &GroupEntry) -> [Matcher; 2] {
@@ -141,8 +109,7 @@ pub(crate) struct Past {
     pub(crate) alerts: Saved,
     /// The recorded series at the last evaluation and before the gaps, as far as they are known.
     pub(crate) series: Vec<Labels>,
-    /// The recorded results of the evaluation after the last one. Its progress is not stored, so they may be incomplete.
-    pub(crate) interrupted: Vec<Sample>,
+    pub(crate) earlier: EarlierResults,
     /// Set if the ruler had other labels.
     pub(crate) old_series: Option<OldSeries>,
 }
@@ -152,6 +119,15 @@ impl Past {
     pub(crate) fn cursor(&self, rule: &str) -> Option<i64> {
         self.behind.get(rule).copied().or(self.evaluated)
     }
+}
+
+/// The last samples of [`EVALUATED`] for a group, and where they were found.
+struct Marks<'a> {
+    journal: Option<&'a Recent>,
+    range: TimeRange,
+    own: Vec<Sample>,
+    /// Those that [other groups](moved) have left.
+    moved: Vec<Sample>,
 }
 
 /// The reason why the past of a group is unknown.
@@ -202,11 +178,11 @@ fn names_of(group: &GroupEntry, label: &str, is_wanted: impl Fn(&Rule) -> bool) 
 
 impl History {
     /// Reads the past of a group up to the time `until`.
-    pub(crate) async fn read(&self, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
+    pub(crate) async fn read(&self, book: &Book, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
         if let Some(error) = self.journal_error() {
             return Err(Unreadable::NoJournal(error));
         }
-        self.read_open(group, until).await.map_err(|error| match error {
+        self.read_open(book, group, until).await.map_err(|error| match error {
             Unreadable::Loading(text) if self.lacks_journal() => Unreadable::NoJournal(text),
             other => other,
         })
@@ -229,57 +205,103 @@ impl History {
         self.recent.as_ref().is_some_and(|recent| recent.journal.is_unavailable())
     }
 
-    async fn read_open(&self, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
-        if let Some(past) = Box::pin(self.past_with_other_labels(group, until)).await? {
+    async fn read_open(&self, book: &Book, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
+        if let Some(past) = Box::pin(self.past_with_other_labels(book, group, until)).await? {
             return Ok(past);
         }
-        let past = self.read_from(group, until, true).await;
+        let past = self.read_from(book, group, until, true).await;
         if past.as_ref().is_ok_and(|past| past.evaluated.is_some() || !past.alerts.states.is_empty()) {
             return past;
         }
         // A renamed group has no progress in the journal, but its alerts are there. They must not wait for a cluster that is away.
         if self.recent.is_some()
-            && let Ok(recent) = self.read_from(group, until, false).await
+            && let Ok(recent) = self.read_from(book, group, until, false).await
             && recent.evaluated.is_none()
             && !recent.alerts.states.is_empty()
         {
             return Ok(recent);
         }
         if matches!(past, Ok(_) | Err(Unreadable::Incomplete(_)))
-            && let Some(of_replicas) = Box::pin(self.past_of_replicas(group, until)).await
+            && let Some(of_replicas) = Box::pin(self.past_of_replicas(book, group, until)).await
         {
             return Ok(of_replicas);
         }
         past
     }
 
-    async fn read_from(&self, group: &GroupEntry, until: i64, may_query: bool) -> Result<Past, Unreadable> {
-        let interval = group.schedule.interval;
-        let progress = progress_matchers(group);
-        let range = TimeRange::new(until.saturating_sub(self.max_age).saturating_sub(interval), until);
+    async fn read_from(
+        &self,
+        book: &Book,
+        group: &GroupEntry,
+        until: i64,
+        may_query: bool,
+    ) -> Result<Past, Unreadable> {
+        let range = TimeRange::new(until.saturating_sub(self.max_age).saturating_sub(group.schedule.interval), until);
         // The journal does not depend on what a query service has discovered. Queries add what is older, or was written by Thanos.
         let mut journal = self.recent.as_deref();
-        let mut marks = self.latest(journal, self.own(&progress), range).await?;
-        marks.retain(|mark| self.is_own_mark(mark));
-        if may_query && marks.is_empty() && journal.take().is_some() {
-            marks = self.latest(None, self.own(&progress), range).await?;
-            marks.retain(|mark| self.is_own_mark(mark));
+        loop {
+            let own = self.marks(journal, &progress_matchers(group), range).await;
+            if let Err(error @ (Unreadable::Unavailable(_) | Unreadable::Loading(_))) = own {
+                return Err(error);
+            }
+            let newest = own.iter().flatten().map(|mark| mark.t).max();
+            let moved = Box::pin(self.moved_marks(journal, (book, group), range, newest)).await;
+            if let Some(last) = moved.iter().max_by_key(|mark| mark.t).filter(|_| newest.is_none()) {
+                let id = last.labels.get("rule_group").unwrap_or_default().to_owned();
+                let former = GroupEntry { id, ..group.clone() };
+                // The former group may have gone on with its other rules.
+                let range = TimeRange::new(range.mint, last.t);
+                let own = self.marks(journal, &progress_matchers(&former), range).await?;
+                return self.read_after(book, &former, Marks { journal, range, own, moved }, until).await;
+            }
+            let own = own?;
+            if !own.is_empty() || !may_query || journal.take().is_none() {
+                return self.read_after(book, group, Marks { journal, range, own, moved }, until).await;
+            }
         }
+    }
+
+    /// Returns the last samples of the series about progress that this ruler has written.
+    async fn marks(
+        &self,
+        journal: Option<&Recent>,
+        matchers: &[Matcher],
+        range: TimeRange,
+    ) -> Result<Vec<Sample>, Unreadable> {
+        let mut marks = self.latest(journal, self.own(matchers), range).await?;
+        marks.retain(|mark| self.is_own_mark(mark));
+        Ok(marks)
+    }
+
+    /// Reads the rest of the past after its marks have been found.
+    async fn read_after(
+        &self,
+        book: &Book,
+        group: &GroupEntry,
+        found: Marks<'_>,
+        until: i64,
+    ) -> Result<Past, Unreadable> {
+        let Marks { journal, range, own: mut marks, moved } = found;
+        let interval = group.schedule.interval;
         let sets = if marks.is_empty() { Default::default() } else { self.rule_sets(journal, group, range).await? };
         let mut last_set = sets.1.iter().chain(&sets.0).max_by_key(|set| set.t).cloned();
         if let Some(own) = Box::pin(self.progress_behind_namesake(journal, group, sets)).await? {
             last_set = Some(own.clone());
-            marks = self.latest(journal, self.own(&progress), TimeRange::new(range.mint, own.t)).await?;
-            marks.retain(|mark| self.is_own_mark(mark) && mark.labels.get("rule").is_some());
+            marks = self.marks(journal, &progress_matchers(group), TimeRange::new(range.mint, own.t)).await?;
+            marks.retain(|mark| mark.labels.get("rule").is_some());
             marks.push(own);
         }
         // A process whose successor has other labels has not ended its marks.
         let newest = marks.iter().map(|mark| mark.t).max().unwrap_or(0);
         marks.retain(|mark| newest - mark.t <= interval.saturating_mul(2).max(MAX_MARK_DELAY));
+        let is_of_group = |labels: &Labels| labels.get("rule_group") == Some(&group.id);
+        marks.extend(moved.into_iter().filter(|mark| !is_of_group(&mark.labels)));
         let mut past = self.past_of(marks, until);
+        // The others are not ended, because they could be those of another ruler.
+        past.marks.retain(is_of_group);
         past.query_offset = last_set.filter(|set| newest - set.t <= interval).map(|set| namesakes::query_offset(&set));
         let offset = past.query_offset.unwrap_or(group.query_offset);
-        self.read_recorded(group, &mut past, until).await;
+        Box::pin(self.read_recorded(book, group, &mut past, until)).await;
         let Some(names) = names_of(group, "alertname", |rule| rule.alerting.is_some()) else { return Ok(past) };
         let newest = past.evaluated.unwrap_or(until) - offset;
         let oldest = past.behind.values().copied().chain(past.evaluated).min().unwrap_or(until) - offset;
@@ -298,33 +320,6 @@ impl History {
             past.alerts.states.extend(states.into_iter().map(|state| self.without_own_labels(state)));
         }
         Ok(past)
-    }
-
-    /// Reads [`Past::series`] and [`Past::interrupted`]. At an endpoint of remote write, series with these names could be those of another sender.
-    async fn read_recorded(&self, group: &GroupEntry, past: &mut Past, until: i64) {
-        let names = names_of(group, METRIC_NAME, |rule| rule.alerting.is_none());
-        let (Some(recent), Some(names)) = (self.recent.as_deref(), names) else { return };
-        let interval = group.schedule.interval;
-        let offset = past.query_offset.unwrap_or(group.query_offset);
-        // The matchers also find the series of rulers with further labels.
-        let mut others = Vec::from_iter(recent.journal.head().streams().iter().map(|stream| stream.external().clone()));
-        others.retain(|other| *other != self.external && other.includes(&self.external));
-        let is_own = |sample: &Sample| !others.iter().any(|other| sample.labels.includes(other));
-        let read = async |first: i64, last: i64| {
-            let range = TimeRange::new(first - offset, last - offset);
-            let journal = Some(recent).filter(|recent| range.maxt > recent.journal.complete_from());
-            let samples = self.latest(journal, self.own(std::slice::from_ref(&names)), range).await;
-            Vec::from_iter(samples.into_iter().flatten().filter(is_own).map(|sample| self.without_own_labels(sample)))
-        };
-        let times: BTreeSet<i64> = past.gaps.iter().map(|(.., before)| *before).collect();
-        for time in times.into_iter().take(MAX_GAP_READS).chain(past.evaluated) {
-            past.series.extend(read(time - interval, time).await.into_iter().map(|sample| sample.labels));
-        }
-        if let Some(time) = past.evaluated.filter(|time| time + interval <= until) {
-            past.interrupted = read(time + 1, until).await;
-            // A series that goes on is that of another ruler.
-            past.interrupted.retain(|last| last.t + offset == time + interval);
-        }
     }
 
     /// Returns the reason why this member has not joined its journal.
@@ -355,17 +350,6 @@ impl History {
         let text = format!("count({})", selector_text(&self.own(&[Matcher::equal(METRIC_NAME, name)])));
         let answer = self.client.query(Query::instant("restore", &text, time)).await;
         answer.is_ok_and(|answer| answer.samples.is_empty() && !answer.missing.iter().any(|lack| self.is_own(lack)))
-    }
-
-    /// Returns the last samples that this ruler has stored of a metric, as far as the journal or a query service has them.
-    pub(crate) async fn last_results(&self, name: &str, range: TimeRange) -> Vec<Sample> {
-        let mut all = Vec::new();
-        for journal in self.recent.as_deref().map(Some).into_iter().chain([None]) {
-            all.extend(
-                self.latest(journal, self.own(&[Matcher::equal(METRIC_NAME, name)]), range).await.unwrap_or_default(),
-            );
-        }
-        all
     }
 
     /// Returns the labels that an endpoint of remote write adds to the results, such as that of its tenant.
@@ -414,8 +398,8 @@ impl History {
             [METRIC_NAME, "rule", "rule_group", namesakes::OFFSET_LABEL]
                 .iter()
                 .chain(&GAP_LABELS)
-                .chain(&HOLD_LABELS)
                 .any(|label| *label == name)
+                || name.starts_with(holds::ID_LABEL)
                 || self.external.get(name).is_some()
                 || self.earlier.replica_labels.iter().any(|label| label == name)
         };
@@ -452,9 +436,12 @@ impl History {
         };
         let [states, foreign_states, values, fired, kept] = [states, foreign, values, fired, kept]
             .map(|all| all.into_iter().map(|one| self.without_own_labels(one)).collect());
-        let unstored =
-            self.external.iter().map(|(name, _)| name.to_owned()).chain(self.ignored.iter().cloned()).collect();
-        Ok(Saved { states, foreign_states, values, fired, kept, unstored })
+        Ok(Saved { states, foreign_states, values, fired, kept, unstored: self.unstored_labels() })
+    }
+
+    /// Returns the names of the labels whose values a result may lose when it is stored.
+    fn unstored_labels(&self) -> Vec<String> {
+        self.external.iter().map(|(name, _)| name.to_owned()).chain(self.ignored.iter().cloned()).collect()
     }
 
     /// Returns the samples of a metric about alerts: those with the labels of this ruler, and others that it may have written.

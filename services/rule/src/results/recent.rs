@@ -2,7 +2,7 @@
 
 use crate::results::output::{Output, Ticket};
 use farview_journal::{Journal, JournalStore};
-use farview_model::{METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
 use farview_rules::Sample;
 use farview_series::{DedupFunc, SeriesReader};
 use farview_shards::{Members, Sibling};
@@ -31,6 +31,19 @@ pub(crate) struct Recent {
 fn request(from: i64, matchers: Vec<Matcher>, slots: Slots) -> SelectRequest {
     let open = TimeRange::new(from, i64::MAX);
     SelectRequest { slots: Some(slots), partial_response: PartialResponse::Abort, ..SelectRequest::new(open, matchers) }
+}
+
+/// Adds each histogram as a float with its sum, which also tells a stale marker.
+fn add_histogram_sums(samples: &mut Samples) {
+    for (time, histogram) in samples.histogram_timestamps.iter().zip(&samples.histograms) {
+        let at = samples.timestamps.partition_point(|other| other < time);
+        samples.timestamps.insert(at, *time);
+        samples.values.insert(at, histogram.sum);
+    }
+}
+
+fn sample_at(labels: Labels, samples: &Samples, at: usize) -> Sample {
+    Sample::float(labels, samples.timestamps[at], samples.values[at])
 }
 
 impl Recent {
@@ -72,7 +85,10 @@ impl Recent {
 
     /// Returns the last sample of each series.
     pub(crate) async fn latest(&self, matchers: Vec<Matcher>, range: TimeRange) -> anyhow::Result<Vec<Sample>> {
-        self.read(matchers, range, |values| values.len().checked_sub(1)).await
+        self.read(matchers, range, |labels, samples| {
+            Some(sample_at(labels, samples, samples.values.len().checked_sub(1)?))
+        })
+        .await
     }
 
     /// Returns the sample with the largest value of each series.
@@ -80,16 +96,16 @@ impl Recent {
         let pick = |values: &[f64]| {
             (0..values.len()).filter(|at| !values[*at].is_nan()).max_by(|a, b| values[*a].total_cmp(&values[*b]))
         };
-        self.read(matchers, range, pick).await
+        self.read(matchers, range, |labels, samples| Some(sample_at(labels, samples, pick(&samples.values)?))).await
     }
 
-    /// Returns one sample of each series, from this member and from the owners of the other slots. `pick` returns its position.
-    async fn read(
+    /// Returns what `pick` makes of each series, from this member and from the owners of the other slots.
+    pub(super) async fn read<T>(
         &self,
         matchers: Vec<Matcher>,
         range: TimeRange,
-        pick: fn(&[f64]) -> Option<usize>,
-    ) -> anyhow::Result<Vec<Sample>> {
+        pick: impl Fn(Labels, &Samples) -> Option<T>,
+    ) -> anyhow::Result<Vec<T>> {
         // Without a new read of the journal, the progress of a group and the state of its alerts could be from different evaluations.
         let request = |slots| SelectRequest {
             partial_response: self.partial_response,
@@ -124,8 +140,8 @@ impl Recent {
             for series in all {
                 let mut samples = Samples::default();
                 reader.read(&series.chunks, range, &mut samples)?;
-                let at = pick(&samples.values);
-                picked.extend(at.map(|at| Sample::float(series.labels, samples.timestamps[at], samples.values[at])));
+                add_histogram_sums(&mut samples);
+                picked.extend(pick(series.labels, &samples));
             }
         }
         Ok(picked)

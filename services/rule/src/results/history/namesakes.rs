@@ -47,8 +47,7 @@ impl History {
             return Ok(Default::default());
         }
         let matchers = [Matcher::equal(METRIC_NAME, BY_RULES), Matcher::equal("rule_group", &group.id)];
-        let mut all = self.latest(journal, self.own(&matchers), range).await?;
-        all.retain(|mark| self.is_own_mark(mark));
+        let mut all = self.marks(journal, &matchers, range).await?;
         let hash = hash(group);
         let own = all.extract_if(.., |mark| mark.labels.get("rule") == Some(&hash)).max_by_key(|mark| mark.t);
         Ok((own.map(|own| Sample { labels: own.labels.without(|name| name == "rule"), ..own }), all))

@@ -10,7 +10,7 @@
 //! marker never has an evaluation time.
 
 use super::{ALERT_METRICS, EVALUATED, History, Past, Unreadable, loading, names_of};
-use crate::book::GroupEntry;
+use crate::book::{Book, GroupEntry};
 use crate::clock::now;
 use crate::results::old_series::OldSeries;
 use crate::results::recent::Recent;
@@ -115,6 +115,7 @@ impl History {
     /// Returns the past of a group whose last evaluation had other labels.
     pub(super) async fn past_with_other_labels(
         &self,
+        book: &Book,
         group: &GroupEntry,
         until: i64,
     ) -> Result<Option<Past>, Unreadable> {
@@ -146,11 +147,13 @@ impl History {
             return Err(Unreadable::Predecessor(format!("waiting to see whether the ruler {external} has stopped")));
         }
         let markers = find_markers().await?;
-        let past = previous.read_from(group, until, false).await?;
+        let mut past = previous.read_from(book, group, until, false).await?;
+        past.earlier.is_relabelled = true;
         tracing::info!(group = group.id, previous = %external, "continuing the group with other labels");
         let written_until =
             if is_member { now() - past.query_offset.unwrap_or(group.query_offset) + MAX_OVERLAP } else { i64::MIN };
-        let old_series = OldSeries { external, markers, written_until, is_renamed: search.is_renamed };
+        let old_series =
+            OldSeries { external, markers, written_until, is_renamed: search.is_renamed && past.evaluated.is_none() };
         Ok(Some(Past { old_series: Some(old_series), ..past.of_other_ruler(group) }))
     }
 }

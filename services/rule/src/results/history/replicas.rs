@@ -1,7 +1,7 @@
 //! Lets a ruler with a new value of its replica label continue the groups of its replicas. The pods of a Deployment get one at each start.
 
 use super::{History, Past};
-use crate::book::GroupEntry;
+use crate::book::{Book, GroupEntry};
 use farview_model::Labels;
 use farview_rules::{AffectedResults, Sample};
 use std::sync::Arc;
@@ -29,9 +29,9 @@ impl History {
     }
 
     /// Returns the state in which replicas have left a group, if any of them has evaluated it.
-    pub(super) async fn past_of_replicas(&self, group: &GroupEntry, until: i64) -> Option<Past> {
+    pub(super) async fn past_of_replicas(&self, book: &Book, group: &GroupEntry, until: i64) -> Option<Past> {
         self.replica_labels.first()?;
-        let past = self.of_replicas().read_from(group, until, true).await.ok()?;
+        let past = self.of_replicas().read_from(book, group, until, true).await.ok()?;
         past.evaluated.map(|_| past.of_other_ruler(group))
     }
 }

@@ -1,0 +1,66 @@
+//! Finds the gaps and the late alerts of a rule that was in another group before a restart, or whose group had another name.
+//!
+//! Their series have the names of the rule and of the group. For example, `{rule="x", rule_group="old"}` tells that `x` waits for a cluster.
+//! If no group `old` has a rule `x`, the group that has one continues the gap. If that group is new, it also continues at the progress of `old`.
+//!
+//! The invariant: no group takes the series of another one that still has the rule.
+
+use super::{EVALUATED, History, rule_of};
+use crate::book::{Book, GroupEntry};
+use crate::results::holds::RULE_SUFFIX;
+use crate::results::recent::Recent;
+use farview_model::{METRIC_NAME, MatchOp, Matcher, TimeRange};
+use farview_rules::Sample;
+
+/// Maximum time between the last progress of two groups of a process, beside their intervals. In ms.
+const MAX_DISTANCE: i64 = 5 * 60_000;
+
+fn alternatives<'a>(names: impl Iterator<Item = &'a String>) -> String {
+    Vec::from_iter(names.map(|name| regex::escape(name))).join("|")
+}
+
+impl History {
+    /// Returns the last progress of the groups that are not in the book: those of earlier rule files, or of other rulers with the same labels.
+    pub(super) async fn other_groups(
+        &self,
+        journal: Option<&Recent>,
+        book: &Book,
+        range: TimeRange,
+    ) -> Option<Vec<Sample>> {
+        let known = alternatives(book.groups.iter().map(|group| &group.id));
+        let others = Matcher::new(MatchOp::NotRegex, "rule_group", known).ok()?;
+        let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", ""), others];
+        self.marks(journal, &matchers, range).await.ok()
+    }
+
+    /// Returns the series that other groups have left about the rules of a group. `own` is the time of its last progress, in ms.
+    pub(super) async fn moved_marks(
+        &self,
+        journal: Option<&Recent>,
+        (book, group): (&Book, &GroupEntry),
+        range: TimeRange,
+        own: Option<i64>,
+    ) -> Vec<Sample> {
+        let names = alternatives(group.group.rules.iter().map(|rule| &rule.name));
+        let rules = Matcher::new(MatchOp::Regex, "rule", format!("({names})({})?", regex::escape(RULE_SUFFIX)));
+        let Ok(rules) = rules else { return Vec::new() };
+        let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), rules];
+        let mut marks = self.marks(journal, &matchers, range).await.unwrap_or_default();
+        marks.retain(|mark| {
+            let former = book.groups.iter().find(|other| mark.labels.get("rule_group") == Some(&other.id));
+            rule_of(&mark.labels).is_some_and(|name| !former.is_some_and(|former| former.has_rule(name)))
+        });
+        if marks.is_empty() {
+            return marks;
+        }
+        // Older ones are from a process before the last one, which has continued them.
+        let newest = match own {
+            Some(time) => time,
+            None => {
+                self.other_groups(journal, book, range).await.iter().flatten().map(|mark| mark.t).max().unwrap_or(0)
+            }
+        };
+        marks.retain(|mark| newest - mark.t <= MAX_DISTANCE + group.schedule.interval);
+        marks
+    }
+}

@@ -1,0 +1,62 @@
+//! Reads the series that the recording rules of a group have stored. At an endpoint of remote write, series with these names could be those
+//! of another sender, so it needs a journal.
+
+use super::{History, Past, names_of};
+use crate::book::{Book, GroupEntry};
+use crate::results::earlier::{EarlierResults, periods};
+use crate::results::recent::Recent;
+use farview_model::{Labels, METRIC_NAME, Samples, TimeRange};
+use std::collections::BTreeSet;
+
+/// Maximum number of gaps of a group before which the recorded series are read.
+const MAX_GAP_READS: usize = 4;
+
+impl History {
+    /// Reads [`Past::series`] and [`Past::earlier`].
+    pub(super) async fn read_recorded(&self, book: &Book, group: &GroupEntry, past: &mut Past, until: i64) {
+        let Some(names) = names_of(group, METRIC_NAME, |rule| rule.alerting.is_none()) else { return };
+        let Some(recent) = self.recent.as_deref() else { return };
+        let Some(evaluated) = past.evaluated else { return };
+        let matchers = self.own(&[names]);
+        let interval = group.schedule.interval;
+        let offset = past.query_offset.unwrap_or(group.query_offset);
+        // The matchers also find the series of rulers with further labels.
+        let mut others = Vec::from_iter(recent.journal.head().streams().iter().map(|stream| stream.external().clone()));
+        others.retain(|other| *other != self.external && other.includes(&self.external));
+        let is_own = |labels: &Labels| !others.iter().any(|other| labels.includes(other));
+        let before_gaps: BTreeSet<i64> = past.gaps.iter().map(|(.., before)| *before).collect();
+        for time in before_gaps.iter().take(MAX_GAP_READS).chain([&evaluated]) {
+            let range = TimeRange::new(time - interval - offset, time - offset);
+            let journal = Some(recent).filter(|recent| range.maxt > recent.journal.complete_from());
+            let samples = self.latest(journal, matchers.clone(), range).await.into_iter().flatten();
+            past.series
+                .extend(samples.filter(|one| is_own(&one.labels)).map(|one| self.without_own_labels(one).labels));
+        }
+
+        let complete = before_gaps.iter().chain(past.behind.values()).copied().fold(evaluated, i64::min);
+        let range = TimeRange::new(complete - offset, until - offset);
+        let summary = |labels: Labels, samples: &Samples| is_own(&labels).then(|| (labels, periods(samples, interval)));
+        let mut stored = recent.read(matchers, range, summary).await.unwrap_or_default();
+        if stored.iter().flat_map(|(_, periods)| periods).all(|period| period.maxt <= range.mint) {
+            return;
+        }
+        if !self.is_only_ruler(recent, book, group, TimeRange::new(evaluated + interval, until)).await {
+            // A series that goes on after one more evaluation may be that of the other ruler.
+            stored.retain(|(_, periods)| periods.iter().all(|period| period.maxt + offset <= evaluated + interval));
+        }
+        let ignored = self.unstored_labels();
+        let mut earlier = EarlierResults { external: self.external.clone(), ignored, ..EarlierResults::default() };
+        for (labels, periods) in stored {
+            let key = labels.without(|name| earlier.ignored.iter().any(|ignored| ignored == name));
+            earlier.series.entry(key).or_default().extend(periods);
+        }
+        past.earlier = earlier;
+    }
+
+    /// Returns whether no ruler with the same labels and other rules has written its progress in a range.
+    async fn is_only_ruler(&self, recent: &Recent, book: &Book, group: &GroupEntry, range: TimeRange) -> bool {
+        range.is_empty()
+            || self.other_groups(Some(recent), book, range).await.is_some_and(|others| others.is_empty())
+                && self.rule_sets(Some(recent), group, range).await.is_ok_and(|(_, others)| others.is_empty())
+    }
+}
