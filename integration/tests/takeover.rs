@@ -193,13 +193,14 @@ async fn each_kind_of_damage_in_a_log_gives_a_warning_until_the_log_is_removed()
         format!("--remote-write.address={}", free().unwrap()),
     ];
     let mut receiver = start(dir, "receive", &flags).await;
-    let store = start(dir, "store", &[bucket, format!("--data-dir={}/store", dir.display())]).await;
+    let mut store = start(dir, "store", &[bucket, format!("--data-dir={}/store", dir.display())]).await;
     let endpoints = [receiver.grpc, store.grpc].map(|address| format!("--endpoint={address}"));
     let log = volume.join("default-tenant/wal");
     let intact = std::fs::read(log.join("00000000")).unwrap();
     let wrong_checksum = [&intact[..], &[1, 0, 1, 0, 0, 0, 0, 7]].concat();
     let wrong_length = [&[1, 0x70, 0][..], &intact].concat();
     let zeroed = [&[0; 512][..], &intact, &vec![0; (32 << 10) - 512 - intact.len()]].concat();
+    let names_loss = |answer: &Answer| answer.warnings().concat().contains("cannot be taken over");
     let mut query = None;
     for (segment, bytes) in [(0, wrong_checksum), (0, wrong_length), (0, zeroed), (2, intact.clone())] {
         receiver.kill().await.unwrap();
@@ -208,7 +209,6 @@ async fn each_kind_of_damage_in_a_log_gives_a_warning_until_the_log_is_removed()
         receiver.restart().unwrap();
         receiver.ready().await.unwrap();
         let query = query.insert(start(dir, "query", &endpoints).await);
-        let names_loss = |answer: &Answer| answer.warnings().concat().contains("cannot be taken over");
         query.until("sum(logged)", &[], "a warning about the log", names_loss).await.unwrap();
     }
     let query = query.unwrap();
@@ -216,10 +216,22 @@ async fn each_kind_of_damage_in_a_log_gives_a_warning_until_the_log_is_removed()
     let findings = query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
     assert!(findings.contains("cannot be taken over"), "{findings}");
 
+    let has_stored_loss = || {
+        let files = std::fs::read_dir(dir.join("bucket/farview/flushed")).unwrap().flatten();
+        let mut states = files.filter_map(|file| serde_json::from_slice(&std::fs::read(file.path()).ok()?).ok());
+        states.any(|state: serde_json::Value| state["is_volume"] == true && state["times"].is_array())
+    };
+    until("the bucket tells of the damage", async || has_stored_loss()).await;
     receiver.kill().await.unwrap();
+    store.kill().await.unwrap();
+    store.restart().unwrap();
+    let without_member = start(dir, "query", &endpoints[1..]).await;
+    without_member.until("sum(logged)", &[], "a warning without the member", names_loss).await.unwrap();
+
     std::fs::remove_dir_all(log).unwrap();
     receiver.restart().unwrap();
     query.until("sum(logged)", &[], "the end of the warning", Answer::is_complete).await.unwrap();
+    until("the bucket no longer tells of damage", async || !has_stored_loss()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -277,8 +289,8 @@ async fn a_store_tells_of_the_samples_of_a_killed_receiver_until_they_are_flushe
         EndpointInfo::request(channel.clone(), options).await.unwrap().journals
     };
     let time = now();
+    until("the store knows of the journal before its first sample", async || !journals().await.is_empty()).await;
     push(&format!("http://{address}"), time).await;
-    until("the store knows of the journal", async || !journals().await.is_empty()).await;
     let ahead = time + 600_000;
     let series = Series {
         labels: Labels::from_pairs([("__name__", "ahead")]),
@@ -302,6 +314,8 @@ async fn a_store_tells_of_the_samples_of_a_killed_receiver_until_they_are_flushe
     };
     let journal = farview_testkit::poll("the store answers", first).await.unwrap().journals.remove(0);
     assert!(journal.is_journal_member() && journal.range().contains(time), "{journal:?}");
+    std::fs::write(&path, "unreadable").unwrap();
+    until("it may be the journal of receivers or of rulers", async || journals().await.len() == 2).await;
 
     receiver.restart().unwrap();
     receiver.ready().await.unwrap();

@@ -133,7 +133,7 @@ pub struct Ledger {
     started: SystemTime,
     /// The last time at which the stores had to look for the blocks of a member that Thanos has replaced, in Unix ms.
     thanos_returned: i64,
-    /// The pods of the receivers of Thanos that have answered here or to a sibling, or were declared gone.
+    /// The IDs of the receivers of Thanos that have answered here or to a sibling, or were declared gone.
     seen_receivers: HashSet<String>,
     /// The last time at which a member of each journal has answered, by its group.
     seen_journals: HashMap<String, SystemTime>,

@@ -64,6 +64,7 @@ fn journal_settings(flags: &JournalFlags, max_exemplars: usize) -> anyhow::Resul
         journal,
         folder: (flags.path.clone(), "--tsdb.path"),
         tsdbs: Vec::new(),
+        labels: Default::default(),
         source: COMPONENT,
         start_timestamps: flags.start_timestamps,
         hash: !flags.hash_func.is_empty(),
@@ -119,7 +120,8 @@ async fn join(
         tenants.check_takeover(&config.journal.path)?;
         tsdbs = tenants.tsdbs(&config.journal.path);
     }
-    let settings = JournalSettings { may_join_later: is_shared, tsdbs, ..settings };
+    let settings =
+        JournalSettings { may_join_later: is_shared, tsdbs, labels: config.tenants.common_labels(), ..settings };
     farview_member::join(settings, member, &config.as_ref().grpc, process).await
 }
 

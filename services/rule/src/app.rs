@@ -104,6 +104,7 @@ async fn join(
         journal: None,
         folder: (results.data_dir.clone(), "--data-dir"),
         tsdbs: vec![(results.data_dir.clone(), config.external_labels())],
+        labels: config.external_labels(),
         source: "ruler",
         start_timestamps: false,
         hash: !results.hash_func.is_empty(),

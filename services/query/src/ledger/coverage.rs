@@ -86,6 +86,7 @@ impl Ledger {
     ) -> Vec<Missing> {
         let holders = LazyCell::new(|| live.by_labels(&[]));
         let replicas = LazyCell::new(|| live.by_labels(criteria.replica_labels));
+        let origins = LazyCell::new(|| self.origins(criteria.replica_labels));
         // `live` may be newer than the last observation, or only a part of the available endpoints.
         let changed = self.present.values().filter(|(record, known)| {
             // A process knows which data it has given up.
@@ -127,7 +128,8 @@ impl Ledger {
                     continue;
                 }
                 let common = without(labels, criteria.replica_labels);
-                let is_replica = |((_, info), _): &&Holder<'_>| may_be_replica(info, record, labels);
+                let is_replica =
+                    |((_, info), _): &&Holder<'_>| may_be_replica(info, record, labels, origins.get(&common).copied());
                 let others = || replicas.get(&common).into_iter().flatten().filter(is_replica);
                 let replica_answers = common.len() < labels.len()
                     && others().any(|holder| has_late(&holder))
@@ -145,6 +147,16 @@ impl Ledger {
         }
         missing.sort_by(|a, b| a.address.cmp(&b.address));
         missing
+    }
+
+    /// Returns the roles of the sidecars, rulers and receivers by their label sets without the labels `ignored`. A receiver takes precedence.
+    fn origins(&self, ignored: &[String]) -> HashMap<Labels, Role> {
+        let mut origins = HashMap::new();
+        for role in [Role::Sidecar, Role::Rule, Role::Receive] {
+            let sets = self.records().filter(|record| record.role() == role).flat_map(|record| record.data.keys());
+            origins.extend(sets.map(|labels| (without(labels, ignored), role)));
+        }
+        origins
     }
 
     /// Reports whether a query service has a sibling among `others`: one behind the same name with all its label sets.
@@ -201,19 +213,26 @@ impl Ledger {
 
 /// Reports whether an endpoint may have the series of a record with these labels, under other replica labels. A receiver of Thanos has a
 /// share of the series, and so have its blocks. Nothing tells whether another one has a copy of each.
-fn may_be_replica(other: &EndpointInfo, record: &Record, labels: &Labels) -> bool {
+///
+/// `origin` is the role of the endpoints that get new samples with these labels, if any are known.
+fn may_be_replica(other: &EndpointInfo, record: &Record, labels: &Labels, origin: Option<Role>) -> bool {
+    let is_pushed = is_of_receiver(labels) || origin == Some(Role::Receive);
     match (record.role(), other.role()) {
         (Role::Receive, _) => false,
         (Role::Store, _) if is_receiver(&other.component, &other.shards) => false,
         (_, Role::Receive) => other.shards.is_some() && !is_of_receiver(labels),
         (Role::Sidecar | Role::Rule, _) | (_, Role::Sidecar | Role::Rule) => true,
-        _ => !is_of_receiver(labels),
+        // The labels of a receiver can have any names.
+        (Role::Store, _) => !is_pushed && (origin.is_some() || labels.get("prometheus_replica").is_some()),
+        _ => !is_pushed,
     }
 }
 
 /// Reports whether external labels are probably those of pushed series.
 pub(crate) fn is_of_receiver(labels: &Labels) -> bool {
-    labels.get("tenant_id").or(labels.get("receive_replica")).is_some()
+    labels.iter().any(|(name, value)| {
+        name == "tenant_id" || name.starts_with("receive") || name.ends_with("replica") && value.contains("receive")
+    })
 }
 
 fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
@@ -223,7 +242,7 @@ fn describe(record: &Record, labels: Labels, gaps: Vec<TimeRange>) -> Missing {
         labels,
         since: record.last_seen,
         problem: match record.state {
-            _ if record.is_damaged() => "some samples on this volume of Thanos cannot be taken over (see the log of its pod, or declare it gone)".to_owned(),
+            _ if record.is_damaged() => "some samples on this volume of Thanos cannot be taken over (see the log of its pod; to give them up, declare it gone and delete its object in farview/flushed/)".to_owned(),
             _ if record.is_journal() => format!(
                 "no store has the last samples of this journal (if that lasts, start `farview {}` on the bucket, and send it POST /-/flush)",
                 record.component

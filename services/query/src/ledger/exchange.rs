@@ -49,7 +49,7 @@ pub struct Expectations {
     listed: BTreeMap<String, Option<Duration>>,
     /// Their times are those of their samples.
     senders: BTreeMap<String, Sender>,
-    /// The pods of receivers that the records account for.
+    /// The IDs of the receivers that the records account for.
     #[serde(default, skip_serializing_if = "HashSet::is_empty")]
     seen_receivers: HashSet<String>,
 }
@@ -280,7 +280,7 @@ impl Ledger {
         self.apply_declarations(now);
         self.learn_senders(&sibling.senders);
         self.seen_receivers.extend(sibling.seen_receivers.iter().cloned());
-        self.absent.retain(|record| !record.is_unseen() || !sibling.seen_receivers.contains(&record.address));
+        self.expect_unseen(now);
         let own: HashSet<(&str, &str)> = self.absent.iter().map(|own| (&*own.address, &*own.instance)).collect();
         let is_news = |shared: &SharedRecord, record: &Record| {
             let present = self.present.get(&record.address).map(|(own, _)| own);

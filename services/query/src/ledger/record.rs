@@ -1,7 +1,7 @@
 //! The record of one endpoint.
 
 use super::{Api, ROLLOUT, elapsed};
-use farview_model::time::unix_millis;
+use farview_model::time::{HEAD_SPAN, unix_millis};
 use farview_model::{Labels, Slots, TimeRange};
 use farview_storeapi::{EndpointInfo, Extent, Role, RuleSet};
 use serde::{Deserialize, Serialize};
@@ -13,8 +13,6 @@ use std::time::{Duration, SystemTime};
 const REPLICAS_FOR: Duration = Duration::from_secs(15 * 60);
 /// Tolerance for the start and end of time ranges that should be equal, ms.
 pub(super) const CLOCK_TOLERANCE: i64 = 60_000;
-/// Maximum time from the end of the newest block of a Prometheus to its newest sample, ms.
-const HEAD_SPAN: i64 = 3 * 3_600_000;
 
 /// Determines for how long the data of a record are expected.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]

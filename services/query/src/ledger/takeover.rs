@@ -74,7 +74,7 @@ pub(super) fn is_of_thanos(record: &Record) -> bool {
 impl Record {
     /// Reports whether these are the samples on a volume of Thanos that cannot be taken over.
     pub(super) fn is_damaged(&self) -> bool {
-        self.instance == DAMAGED
+        self.address.starts_with(Inherited::PREFIX)
     }
 }
 
@@ -83,7 +83,7 @@ impl Ledger {
     pub(super) fn expect_damaged(&mut self) {
         for (member, info) in self.present.values().filter(|(_, info)| info.is_journal_member()) {
             let Some(shards) = &info.shards else { continue };
-            let address = format!("volume-of-{}", shards.member);
+            let address = format!("{}{}", Inherited::PREFIX, shards.member);
             let volume = shards.inherited.as_ref();
             let has_labels = |record: &Record| {
                 volume.is_some_and(|volume| volume.label_sets.iter().any(|set| record.data.contains_key(set)))

@@ -823,8 +823,31 @@ fn a_damaged_volume_stays_missing_without_its_member() {
 }
 
 #[test]
+fn a_store_tells_a_new_service_of_a_damaged_volume() {
+    let shards = Some(ShardsInfo { group: "volume-of-ring-1".to_owned(), slots: Slots::ALL, ..ShardsInfo::default() });
+    let journals = vec![EndpointInfo { shards, ..info("receive", &["edge"], START - DAY, START - 5 * HOUR) }];
+    let mut service = Service::new();
+    service.set("stores", [up("s", EndpointInfo { journals, ..info("store", &["edge"], 0, START) })]);
+    assert_eq!(service.wait(DAY).named(), ["volume-of-ring-1"]);
+    assert_eq!(service.recent(), NOTHING);
+    assert_eq!(service.set("receivers", [moved("ring-1", TimeRange::EMPTY)]).named(), NOTHING);
+}
+
+#[test]
+fn a_receiver_does_not_hide_its_namesake_in_another_cluster() {
+    let receiver = |set| up(set, info("receive", &[set], START - DAY, i64::MAX));
+    let mut service = Service::new();
+    service.set("stores", [store("s", &["edge/ring-1", "west/ring-1", "elsewhere/ring-1"], "1")]);
+    service.set("west", ["west/ring-0", "west/ring-1"].map(receiver));
+    assert!(service.set("edge", [receiver("edge/ring-0")]).recent().iter().any(|name| name == "ring-1"));
+    assert_eq!(service.set("edge", ["edge/ring-0", "edge/ring-1"].map(receiver)).named(), NOTHING);
+}
+
+#[test]
 fn no_share_of_the_series_answers_for_the_blocks_of_another_receiver() {
-    for (component, tenant) in [("receive", ""), ("receive", "shop"), ("store", "shop"), ("query", "shop")] {
+    for (component, tenant) in
+        [("receive", ""), ("receive", "shop"), ("store", ""), ("store", "shop"), ("query", "shop")]
+    {
         let endpoint = |address, component, set| {
             let mut info = info(component, &[set], 0, START);
             info.label_sets[0] = info.label_sets[0].with(&Labels::from_pairs([("tenant_id", tenant)]));

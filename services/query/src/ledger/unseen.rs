@@ -14,7 +14,7 @@ use super::takeover::is_of_thanos;
 use super::{Api, Ledger};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{EndpointInfo, Role};
+use farview_storeapi::{EndpointInfo, Inherited, Role};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::SystemTime;
 
@@ -33,7 +33,7 @@ impl Record {
 
     /// Reports whether these are the samples of a journal without members.
     pub(super) fn is_journal(&self) -> bool {
-        self.is_unseen() && self.shards.is_some()
+        self.is_unseen() && self.shards.is_some() && !self.is_damaged()
     }
 }
 
@@ -85,6 +85,9 @@ impl Ledger {
         if self.records().any(is_member) || self.declared_gone(group).is_some() {
             return None;
         }
+        if let Some(member) = group.strip_prefix(Inherited::PREFIX) {
+            return self.left_volume(member, journal);
+        }
         // Other clusters may have the same bucket.
         let own = journal.label_sets.first().map(|labels| self.without_tenant(labels)).unwrap_or_default();
         let own = own.without(|name| self.is_replica_label(name));
@@ -102,7 +105,30 @@ impl Ledger {
         Some(Record { names: successor.names.clone(), instance: UNSEEN.to_owned(), state: State::Ended, ..record })
     }
 
-    /// Adds the pods that answer to `known`, and returns records for the others. `previous` is the last result.
+    /// Returns a record for the samples that a member could not take over. While the member answers, it has the newer state.
+    fn left_volume(&self, member: &str, volume: &EndpointInfo) -> Option<Record> {
+        let is_member = |info: &EndpointInfo| {
+            info.component == volume.component
+                && info.shards.as_ref().is_some_and(|shards| shards.member == member)
+                && volume
+                    .label_sets
+                    .iter()
+                    .all(|own| own.is_empty() || info.label_sets.iter().any(|set| set.includes(own)))
+        };
+        if self.present.values().any(|(_, info)| is_member(info)) {
+            return None;
+        }
+        let names = self.records().find(|record| record.is_store())?.names.clone();
+        let record = Record::new(&volume.shards.as_ref()?.group, volume, self.started);
+        Some(Record { names, instance: UNSEEN.to_owned(), state: State::Ended, ..record })
+    }
+
+    /// Returns the two names of a receiver of Thanos: its labels, and its pod. That of a pod is not unique among clusters.
+    fn receiver_ids(&self, labels: &Labels) -> Vec<String> {
+        self.pod_of(labels).map_or(Vec::new(), |(pod, _)| vec![self.without_tenant(labels).to_string(), pod.to_owned()])
+    }
+
+    /// Adds the receivers that answer to `known`, and returns records for the others. `previous` is the last result.
     fn unseen_receivers(&self, known: &mut HashSet<String>, previous: Vec<Record>) -> Vec<Record> {
         let oldest = unix_millis(self.started) - MAX_BLOCK_AGE;
         let mut rings = HashMap::new();
@@ -111,26 +137,25 @@ impl Ledger {
                 Some(shards) => shards.inherited.as_ref().map_or(&[][..], |volume| &volume.label_sets),
                 None => &info.label_sets,
             };
-            for (pod, ring) in of_thanos.iter().filter_map(|labels| self.pod_of(labels)) {
-                known.insert(pod.to_owned());
-                rings.insert(ring, record);
-            }
+            known.extend(of_thanos.iter().flat_map(|labels| self.receiver_ids(labels)));
+            rings.extend(of_thanos.iter().filter_map(|labels| Some((self.pod_of(labels)?.1, record))));
         }
         let receivers = self.absent.iter().filter(|record| record.role() == Role::Receive);
-        known.extend(
-            receivers
-                .flat_map(|record| record.data.keys())
-                .filter_map(|labels| Some(self.pod_of(labels)?.0.to_owned())),
-        );
+        known.extend(receivers.flat_map(|record| record.data.keys()).flat_map(|labels| self.receiver_ids(labels)));
+        // Labels that no available receiver has may be those of a tenant, or of a cluster that does not belong to this service.
+        let is_known = |labels: &Labels, known: &HashSet<String>| {
+            known.contains(&self.without_tenant(labels).to_string())
+                || self.pod_of(labels).is_some_and(|(pod, ring)| !rings.contains_key(&ring) && known.contains(pod))
+        };
         let stores = self.records().filter(|record| record.is_store() && !rings.is_empty());
         let mut unseen = BTreeMap::new();
-        let recent = Vec::from_iter(stores.flat_map(|store| &store.data).filter(|(_, blocks)| blocks.maxt >= oldest));
+        let mut recent = Vec::from_iter(stores.flat_map(|store| &store.data));
+        recent.retain(|(labels, blocks)| blocks.maxt >= oldest && !is_known(labels, known));
         let pods = recent.iter().filter_map(|(labels, _)| self.pod_of(labels));
         let peers = HashMap::<_, _>::from_iter(pods.filter_map(|(pod, ring)| Some((pod, *rings.get(&ring)?))));
         for (labels, blocks) in recent {
             if let Some((pod, _)) = self.pod_of(labels)
                 && let Some(peer) = peers.get(pod)
-                && !known.contains(pod)
             {
                 let record = unseen.entry(pod.to_owned()).or_insert_with(|| Record {
                     names: peer.names.clone(),
@@ -151,7 +176,10 @@ impl Ledger {
         for record in previous.into_iter().filter(|record| record.shards.is_none() && record.state == State::Ended) {
             unseen.entry(record.address.clone()).or_insert(record);
         }
-        known.extend(unseen.keys().filter(|pod| self.declared_gone(pod).is_some()).cloned());
-        unseen.into_values().filter(|record| !known.contains(&record.address)).collect()
+        for record in unseen.values().filter(|record| self.declared_gone(&record.address).is_some()) {
+            known.extend(record.data.keys().flat_map(|labels| self.receiver_ids(labels)));
+        }
+        unseen.values_mut().for_each(|record| record.data.retain(|labels, _| !is_known(labels, known)));
+        unseen.into_values().filter(|record| !record.data.is_empty()).collect()
     }
 }

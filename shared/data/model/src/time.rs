@@ -4,6 +4,9 @@ use jiff::Timestamp;
 use serde::{Deserialize, Deserializer};
 use std::time::SystemTime;
 
+/// Maximum time from the end of the newest block of a Prometheus or a receiver of Thanos to its newest sample, in ms.
+pub const HEAD_SPAN: i64 = 3 * 3_600_000;
+
 /// Converts a time to milliseconds since the Unix epoch. Earlier times are 0.
 pub fn unix_millis(time: SystemTime) -> i64 {
     time.duration_since(SystemTime::UNIX_EPOCH).map_or(0, |since| since.as_millis() as i64)

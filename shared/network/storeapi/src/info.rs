@@ -190,6 +190,9 @@ pub struct Inherited {
 }
 
 impl Inherited {
+    /// The beginning of the name under which the lost samples are missing. The name of the member follows.
+    pub const PREFIX: &str = "volume-of-";
+
     /// Describes the samples that cannot be taken over, if there are any.
     pub fn problem(&self) -> Option<String> {
         let times = Some(self.lost).filter(|lost| !lost.is_empty())?;

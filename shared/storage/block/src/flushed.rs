@@ -1,8 +1,10 @@
 //! Small objects which tell whether the samples of receivers and rulers are in blocks.
 //!
 //! That matters when Thanos and Farview replace each other, because neither reads the recent samples of the other. The blocks alone do not
-//! tell whether more follow. An empty object proves that a process has uploaded its last block. Each journal has a [`JournalState`].
+//! tell whether more follow. An empty object proves that a process has uploaded its last block. Each journal has a [`JournalState`],
+//! and so has each volume of Thanos with samples that cannot be taken over.
 
+use farview_model::Labels;
 use farview_objstore::{Bucket, BucketError};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -11,6 +13,8 @@ const FOLDER: &str = "farview/flushed";
 /// Age up to which the empty objects are of interest, in ms.
 const MAX_AGE: i64 = 24 * 3_600_000;
 const MAX_STATE_BYTES: u64 = 1 << 20;
+/// Time after its renewal that a state covers, in ms.
+pub const COVERED: i64 = 45_000;
 
 /// The samples that only a journal has. It is stored as JSON.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -30,6 +34,8 @@ pub struct JournalState {
     pub running_at: i64,
     /// Whether these samples have just been written to blocks.
     pub is_flushed: bool,
+    /// Whether they are on a damaged volume instead.
+    pub is_volume: bool,
 }
 
 /// The objects of a bucket, each with a time in Unix ms before which it was written.
@@ -57,7 +63,27 @@ impl JournalState {
     /// # Errors
     /// If the object cannot be written.
     pub async fn write(&self, bucket: &Bucket) -> Result<(), BucketError> {
-        bucket.put(&format!("{FOLDER}/{}.json", self.group), serde_json::to_vec(self).unwrap_or_default().into()).await
+        bucket.put(&self.key(), serde_json::to_vec(self).unwrap_or_default().into()).await
+    }
+
+    /// Returns the key of the stored state. Members in several clusters can have the same name, so that of a volume depends on its labels.
+    pub fn key(&self) -> String {
+        if !self.is_volume {
+            return format!("{FOLDER}/{}.json", self.group);
+        }
+        let name = self.group.replace(|c: char| !c.is_ascii_alphanumeric(), "-");
+        format!("{FOLDER}/{name}-{}-{:016x}.json", self.component, Labels::from_pairs(&self.labels).hash64())
+    }
+
+    /// Returns what an unreadable object may stand for: any samples up to shortly after it was `written`, in Unix ms.
+    fn unknown(group: &str, written: i64) -> [Self; 2] {
+        ["receive", "rule"].map(|component| Self {
+            group: group.to_owned(),
+            component: component.to_owned(),
+            times: Some([0, written + COVERED]),
+            running_at: written,
+            ..Self::default()
+        })
     }
 }
 
@@ -71,7 +97,7 @@ pub async fn read(bucket: &Bucket) -> Result<Flushed, BucketError> {
         // S3 cuts off the fractions of a second.
         let written = object.modified + 1_000;
         let name = object.key.rsplit('/').next().unwrap_or_default();
-        if name.strip_suffix(".json").is_some() {
+        if let Some(group) = name.strip_suffix(".json") {
             let state = match bucket.get(&object.key, MAX_STATE_BYTES).await {
                 Ok(text) => serde_json::from_slice(&text).map_err(|error| error.to_string()),
                 Err(BucketError::NotFound { .. }) => continue,
@@ -81,7 +107,10 @@ pub async fn read(bucket: &Bucket) -> Result<Flushed, BucketError> {
             };
             match state {
                 Ok(state) => all.journals.push((state, written)),
-                Err(error) => tracing::warn!(key = object.key, %error, "ignoring the unreadable state of a journal"),
+                Err(error) => {
+                    tracing::warn!(key = object.key, %error, "cannot read the state of a journal; delete the object if that is gone");
+                    all.journals.extend(JournalState::unknown(group, written).map(|state| (state, written)));
+                }
             }
         } else if bucket.now() - object.modified <= MAX_AGE {
             all.ids.push((name.to_owned(), written));

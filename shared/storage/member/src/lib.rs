@@ -4,6 +4,7 @@ mod state;
 mod volume;
 
 use anyhow::Context;
+use farview_block::flushed::JournalState;
 use farview_bootstrap::{GrpcFlags, GrpcServerBuilder, Process, host_name};
 use farview_head::Head;
 use farview_journal::{
@@ -11,7 +12,7 @@ use farview_journal::{
     JournalStore, JournalTimeline, Timing,
 };
 use farview_leaf::{LeafLimits, LeafService};
-use farview_model::{Budget, Slots};
+use farview_model::{Budget, Labels, Slots};
 use farview_objstore::{Bucket, BucketConfig, BucketMetrics, Rights};
 use farview_proto::farview::journal_server::JournalServer;
 use farview_shards::{Division, Member, Members, Shards};
@@ -77,6 +78,8 @@ pub struct JournalSettings {
     pub folder: (PathBuf, &'static str),
     /// The folders in which Thanos may have left blocks, with their external labels.
     pub tsdbs: Vec<volume::Tsdb>,
+    /// The external labels of all series that this member writes.
+    pub labels: Labels,
     /// The `thanos.source` of the blocks.
     pub source: &'static str,
     /// Whether blocks keep start timestamps.
@@ -207,6 +210,12 @@ pub async fn join(
     };
     let Membership { shards, members, step_aside, .. } = membership.clone();
     let name = shards.info().member;
+    let state = JournalState {
+        component: if settings.source == "ruler" { "rule" } else { settings.source }.to_owned(),
+        labels: settings.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        ..JournalState::default()
+    };
+    volume::record_losses(membership.inherited.clone(), (&name, &state), &bucket, process);
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: Arc::clone(&id) });
     let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));
     let timing = settings.timing;
@@ -228,15 +237,16 @@ pub async fn join(
     let slots = shards.clone();
     let others = Arc::clone(&members);
     let replaces_thanos = membership.inherited.is_some();
-    let source = settings.source;
     let readiness = process.readiness.clone();
     process.tasks.spawn("journal", move |stop| async move {
-        let mut state = state::StateWriter::new(&member, &bucket, source);
+        let mut state = state::StateWriter::new(&member, &bucket, state);
+        let is_last = || others.siblings().iter().all(|sibling| sibling.shards.is_leaving);
         let run = async {
             keep_opening(&member).await;
             // Query services recognise pushed series by this prefix.
             slots.set_group(format!("journal-{}", id.get().map_or("", String::as_str)));
             tracing::info!(name = slots.info().member, journal = id.get(), "joining the journal");
+            state.begin(slots.info().group).await;
             joined.send_replace(true);
             tokio::select! {
                 () = member.run(slots.held(), |loaded| slots.has_loaded(loaded)) => {}
@@ -247,7 +257,7 @@ pub async fn join(
             stop.cancelled().await;
             // The next process on this volume may be Thanos again, which reads only blocks.
             let may_be_last = replaces_thanos || member.was_flushed_within(FLUSHED_FOR);
-            if may_be_last && others.siblings().iter().all(|sibling| sibling.shards.is_leaving) {
+            if may_be_last && is_last() {
                 slots.hold_all();
                 let flush = async {
                     member.flush().await?;
@@ -266,7 +276,8 @@ pub async fn join(
         () = run => {}
         () = last_flush => {}
         }
-        let _ = tokio::time::timeout(END_TIMEOUT, async { tokio::join!(member.end_logs(), state.finish()) }).await;
+        let _ =
+            tokio::time::timeout(END_TIMEOUT, async { tokio::join!(member.end_logs(), state.finish(is_last())) }).await;
         Ok(())
     });
     let ready = process.readiness.latch("loading the recent series");

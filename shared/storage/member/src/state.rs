@@ -1,20 +1,23 @@
 //! Keeps the [`JournalState`] in the bucket current. A member that is killed cannot record its end, so the state is renewed regularly.
+//!
+//! A receiver acknowledges samples of any tenant and time without waiting for the state. Its state therefore covers all of these in advance,
+//! until the last member stops. Nobody waits for the results of a ruler, so its state follows them.
 
-use farview_block::flushed::JournalState;
+use farview_block::flushed::{COVERED, JournalState};
 use farview_journal::Journal;
 use farview_model::{Slots, TimeRange};
 use farview_objstore::Bucket;
 use farview_shards::Shards;
 use farview_storeapi::Role;
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval at which the state is renewed, in ms.
 const RENEW_AFTER: i64 = 30_000;
-/// Time after a renewal that the state covers, in ms.
-const COVERED: i64 = 45_000;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
+/// Maximum time for which a starting member waits for the first write.
+const FIRST_WAIT: Duration = Duration::from_secs(3);
 
 pub(crate) struct StateWriter<'a> {
     journal: &'a Journal,
@@ -23,25 +26,36 @@ pub(crate) struct StateWriter<'a> {
     written: Option<JournalState>,
     /// In Unix ms.
     renewed_at: i64,
+    /// Whether senders may add samples.
+    takes_writes: bool,
 }
 
 impl<'a> StateWriter<'a> {
-    /// `source` is the `thanos.source` of the blocks.
-    pub(crate) fn new(journal: &'a Journal, bucket: &'a Bucket, source: &str) -> Self {
-        let component = if source == "ruler" { "rule" } else { source }.to_owned();
-        let state = JournalState { component, ..JournalState::default() };
-        Self { journal, bucket, state, written: None, renewed_at: 0 }
+    /// `state` has the component and the labels of the member.
+    pub(crate) fn new(journal: &'a Journal, bucket: &'a Bucket, state: JournalState) -> Self {
+        let takes_writes = Role::of(&state.component) == Role::Receive;
+        Self { journal, bucket, state, written: None, renewed_at: 0, takes_writes }
+    }
+
+    /// Writes the state that covers the first samples.
+    pub(crate) async fn begin(&mut self, group: String) {
+        self.state.group = group;
+        self.renewed_at = self.bucket.now();
+        if self.takes_writes {
+            let _ = timeout(FIRST_WAIT, self.update()).await;
+        }
     }
 
     /// Does not return. A member that is not ready may have left DNS, so it does not count as running.
     pub(crate) async fn run(&mut self, shards: &Shards, is_ready: impl Fn() -> bool) {
-        self.state.group = shards.info().group;
         loop {
             sleep(CHECK_INTERVAL).await;
             let now = self.bucket.now();
-            if now - self.renewed_at >= RENEW_AFTER && !self.journal.unflushed().is_empty() {
+            let is_running = is_ready() && !shards.info().is_leaving;
+            let last = if is_running { self.state.running_at } else { self.renewed_at };
+            if now - last >= RENEW_AFTER && !self.unflushed().is_empty() {
                 self.renewed_at = now;
-                if is_ready() && !shards.info().is_leaving {
+                if is_running {
                     self.state.running_at = now;
                 }
             }
@@ -51,15 +65,21 @@ impl<'a> StateWriter<'a> {
         }
     }
 
-    /// Writes the last state of this member. It covers the time until the others renew it.
-    pub(crate) async fn finish(&mut self) {
+    /// Writes the last state of this member. Unless it `is_last`, that covers the time until the others renew it.
+    pub(crate) async fn finish(&mut self, is_last: bool) {
         self.renewed_at = self.bucket.now();
+        self.takes_writes &= !is_last;
         self.update().await;
+    }
+
+    /// Returns the times for which only the journal may have samples.
+    fn unflushed(&self) -> TimeRange {
+        if self.takes_writes { TimeRange::new(0, i64::MAX) } else { self.journal.unflushed() }
     }
 
     /// Writes the state if it has changed. Returns false if that fails.
     async fn update(&mut self) -> bool {
-        let times = self.journal.unflushed();
+        let times = self.unflushed();
         self.state.is_flushed = times.is_empty();
         if !times.is_empty() {
             self.state.times = Some([times.mint, self.last_time()]);
@@ -78,11 +98,7 @@ impl<'a> StateWriter<'a> {
 
     fn describe_series(&mut self) {
         let streams = self.journal.head().streams();
-        let Some(first) = streams.first() else { return };
-        let is_common =
-            |(name, value): &(&str, &str)| streams.iter().all(|one| one.external().get(name) == Some(value));
-        let common = first.external().iter().filter(is_common);
-        self.state.labels = common.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        self.state.labels.retain(|name, value| streams.iter().all(|one| one.external().get(name) == Some(value)));
         let knows_names = Role::of(&self.state.component) == Role::Rule && self.journal.slots() == Slots::ALL;
         self.state.metric_names = if knows_names { self.journal.metric_names([]) } else { Default::default() };
     }

@@ -5,20 +5,19 @@
 
 mod wal;
 
+use farview_block::flushed::JournalState;
 use farview_block::{BlockId, BlockMeta, LeftOutReason, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::Process;
 use farview_model::error::with_causes;
-use farview_model::time::unix_millis;
+use farview_model::time::{HEAD_SPAN, unix_millis};
 use farview_model::{Labels, TimeRange};
-use farview_objstore::Bucket;
+use farview_objstore::{Bucket, BucketError};
 use farview_storeapi::Inherited;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 use tokio::sync::watch;
 
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
-/// Maximum time between the samples that only a write-ahead log has, in ms.
-const HEAD_SPAN: i64 = 3 * 3_600_000;
 /// The file in which Thanos lists the blocks that it has uploaded.
 const UPLOADS: &str = "thanos.shipper.json";
 
@@ -154,4 +153,43 @@ pub(crate) fn take_over(
         Ok(())
     });
     Some(state)
+}
+
+/// Writes the state of a volume if that is damaged, or has been.
+async fn write_if_needed(state: &JournalState, bucket: &Bucket) -> Result<(), BucketError> {
+    if state.times.is_none() {
+        match bucket.size(&state.key()).await {
+            Err(BucketError::NotFound { .. } | BucketError::Refused { .. }) => return Ok(()),
+            other => other?,
+        };
+    }
+    state.write(bucket).await
+}
+
+/// Starts a task that stores the times of the samples which a member cannot take over, so that they stay missing without the member. If the
+/// volume has been repaired or emptied, it withdraws that. `own` has the component and the labels of the member.
+pub(crate) fn record_losses(
+    mut volume: Option<watch::Receiver<Inherited>>,
+    (member, own): (&str, &JournalState),
+    bucket: &Bucket,
+    process: &Process,
+) {
+    let mut state = JournalState { group: format!("{}{member}", Inherited::PREFIX), is_volume: true, ..own.clone() };
+    let bucket = bucket.clone();
+    let record = async move {
+        if let Some(volume) = &mut volume {
+            drop(volume.wait_for(|volume| volume.in_bucket_since().is_some()).await);
+            let lost = volume.borrow().lost;
+            state.times = (!lost.is_empty()).then_some([lost.mint, lost.maxt]);
+        }
+        while let Err(error) = write_if_needed(&state, &bucket).await {
+            tracing::debug!(%error, "cannot record the state of the volume, retrying");
+            tokio::time::sleep(RETRY_INTERVAL).await;
+        }
+        std::future::pending::<()>().await;
+    };
+    process.tasks.spawn("volume state", move |stop| async move {
+        stop.run_until_cancelled(record).await;
+        Ok(())
+    });
 }
