@@ -192,3 +192,23 @@ async fn series_that_a_reload_has_replaced_end_also_with_remote_write_and_a_rest
     let new = old.replace("old", "new");
     restart_during_outage([old, &new, &new], true, false).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_that_a_restart_renames_sends_the_incidents_of_an_outage_that_has_ended() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let rules = |name: &str| {
+        let incident = json!({"alert": name, "expr": "last_over_time(flag[2s]) == 0"});
+        format!("groups: [{{name: a, rules: [{incident}, {{alert: Down, expr: up == 0}}, {}]}}]", tick())
+    };
+    let mut outage = Outage::begin(dir, &rules("Old"), "up", false).await;
+    let incident = now();
+    next_tick(&outage.inbox).await;
+    outage.ruler.kill().await.unwrap();
+    push_zeros(&outage.receiver.1, &[("flag", "west")], vec![incident]).await;
+    push_zeros(&outage.receiver.1, &[("up", "west")], scrapes(outage.began, now() + 480_000)).await;
+    outage.query.until("up", &[], "the end of the outage", |answer| answer.is_complete()).await.unwrap();
+    std::fs::write(dir.join("first.rules"), rules("New")).unwrap();
+    outage.ruler.restart().unwrap();
+    arrival(&outage.inbox, "New", incident, |alert| alert.starts_at < incident + 2_000).await;
+}

@@ -896,3 +896,10 @@ fn one_common_rule_does_not_make_a_new_ruler_a_successor() {
     service.set("rulers", [ruler("a", "west", &["Watchdog", "x"])]).wait(MINUTE);
     assert_eq!(service.set("rulers", [other]).named(), ["a"]);
 }
+
+#[test]
+fn a_receiver_that_is_loading_is_not_called_a_store() {
+    let loading = EndpointInfo { shards: Some(ShardsInfo::default()), ..info("receive", &["edge"], 0, i64::MAX) };
+    let missing = Service::new().set("receivers", [up("a", loading)]).missing(EndpointCriteria::ALL);
+    assert_eq!(missing[0].component, "receive");
+}

@@ -191,7 +191,8 @@ impl Ledger {
             if !slots.is_empty() {
                 let problem = format!("{} of {} parts of its bucket are not loaded yet", slots.len(), Slots::COUNT);
                 let since = self.listed.get(slowest).map_or(now, |listing| listing.since);
-                unloaded.push(unknown(slowest, Component::STORE, since, &problem));
+                let component = live.at(slowest).map_or(Component::STORE, |info| &info.component);
+                unloaded.push(unknown(slowest, component, since, &problem));
             }
         }
         unloaded

@@ -20,9 +20,10 @@ use farview_rules::{AffectedResults, Rule, Sample, carry_over};
 use std::collections::HashSet;
 use std::sync::Arc;
 
-/// Returns how well a series fits the labels that a rule sets. Among rules with one name, it is probably a result of the best one.
-fn fit(rule: &Rule, series: &Labels) -> i32 {
-    rule.labels.iter().map(|(name, value)| if series.get(name) == Some(value) { 1 } else { -1 }).sum()
+/// Returns in how many of the labels that a rule sets a stored series differs. The `external` labels replace those of the rule.
+fn differences(rule: &Rule, series: &Labels, external: &Labels) -> usize {
+    let own = rule.labels.iter().filter(|(name, _)| external.get(name).is_none());
+    own.filter(|(name, value)| series.get(name).unwrap_or_default() != *value).count()
 }
 
 impl RuleRun {
@@ -68,7 +69,10 @@ impl RuleRun {
     fn is_own_series<'a>(&self, scope: &'a Scope) -> impl Fn(&Labels) -> bool + use<'a> {
         let rule = &*self.entry(scope).rule;
         let namesakes = if self.entry(scope).is_sole_recorder { Vec::new() } else { self.namesakes(scope) };
-        move |labels| namesakes.iter().all(|other| fit(other, labels) < fit(rule, labels))
+        let external = &scope.shared.external;
+        move |labels| {
+            namesakes.iter().all(|other| differences(other, labels, external) > differences(rule, labels, external))
+        }
     }
 
     /// Takes over the series that another process has stored under the name of the rule. It may have had other labels or another expression.

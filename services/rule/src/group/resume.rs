@@ -163,6 +163,11 @@ impl RuleRun {
     /// `shift` is added to the stored times.
     fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64, shift: i64) -> AffectedResults {
         let mut starts: Vec<_> = past.gaps.iter().filter(|(rule, ..)| *rule == self.state.rule().name).collect();
+        self.is_new &= starts.is_empty();
+        if starts.is_empty() && self.state.rule().alerting.is_some() {
+            // It may have had another name, and the outage may be over.
+            starts.extend(past.gaps.iter().filter(|(rule, ..)| !scope.group().has_rule(rule)));
+        }
         starts.sort_by_key(|(.., before)| *before);
         let (schedule, mut affected) = (scope.group().schedule, AffectedResults::default());
         for (at, (_, pattern, before)) in starts.iter().enumerate() {
@@ -170,7 +175,6 @@ impl RuleRun {
             let last = starts.get(at + 1).map_or(cursor, |(.., next)| cursor.min(next + shift));
             self.add_gap(scope, Gap::new(schedule.next(before + shift), schedule.latest(last), affected.clone()));
         }
-        self.is_new &= affected.is_empty();
         affected
     }
 
