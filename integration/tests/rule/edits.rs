@@ -212,3 +212,38 @@ async fn an_alert_that_a_restart_renames_sends_the_incidents_of_an_outage_that_h
     outage.ruler.restart().unwrap();
     arrival(&outage.inbox, "New", incident, |alert| alert.starts_at < incident + 2_000).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restarts_during_an_outage_end_no_alert_of_a_changed_rule_or_of_one_with_a_namesake() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let (all, _) = silent_cluster(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let rules = |version: &str, range: &str| {
+        let down = |cluster: &str| format!("last_over_time(up{{cluster='{cluster}'}}[{range}]) == 0");
+        let rules = json!([
+            {"alert": "Twin", "expr": down("east")},
+            {"alert": "Twin", "expr": down("west")},
+            {"alert": "Labelled", "expr": down("west"), "labels": {"version": version}},
+            {"alert": format!("Named_{version}"), "expr": down("west")},
+            tick(),
+        ]);
+        json!({"groups": [{"name": "a", "rules": rules}]}).to_string()
+    };
+    let mut ruler = ruler_over(&all, dir, &rules("old", "1h"), &inbox).await;
+    next_tick(&inbox).await;
+    for _ in 0..2 {
+        ruler.signal("TERM").await.unwrap();
+        ruler.ended().await.unwrap();
+        // This range has no samples, as after a long outage.
+        std::fs::write(dir.join("first.rules"), rules("new", "1s")).unwrap();
+        ruler.restart().unwrap();
+        next_tick(&inbox).await;
+        for name in ["Twin", "Labelled", "Named_old"] {
+            arrival(&inbox, name, now(), Received::is_firing).await;
+        }
+    }
+    // The wait of two minutes counts from the start of the outage.
+    let alert = arrival(&inbox, "FarviewRuleDataMissing", 0, Received::is_firing).await;
+    assert!(alert.starts_at < inbox.named("Twin")[0].starts_at + 120_000, "{alert:?}");
+}

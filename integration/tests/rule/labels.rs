@@ -258,3 +258,20 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
     };
     tokio::join!(run(false), run(true));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_renamed_group_continues_after_the_last_stored_results() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let mut ruler = start(dir, "rule", addresses(), &arguments(dir, "a", RULES, of_query.0, &inbox)).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    wait_for_results(&query, "clock").await;
+    ruler.kill().await.unwrap();
+    wait_for_results(&query, "vector(time())").await;
+    std::fs::write(dir.join("a/first.rules"), RULES.replace("only", "renamed")).unwrap();
+    ruler.restart().unwrap();
+    wait_for_results(&query, "clock").await;
+    assert_one_clock(&query).await;
+}

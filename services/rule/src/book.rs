@@ -103,8 +103,8 @@ pub(crate) struct RuleEntry {
     pub(crate) needed_past: i64,
     /// The labels in which a result has to differ from a missing source to be independent of it.
     pub(crate) kept: KeptLabels,
-    /// Whether it is the only recording rule with its name.
-    pub(crate) is_sole_recorder: bool,
+    /// The rules with its name, including itself.
+    pub(crate) namesakes: Arc<[usize]>,
     /// Whether a step of a range query may have another value than an instant query.
     pub(crate) needs_instant_queries: bool,
     /// Whether any rule waits for its results, and whether one of its own group does.
@@ -118,6 +118,13 @@ pub(crate) struct Book {
     pub(crate) rules: Vec<RuleEntry>,
     /// A hash of all expressions that does not depend on their order.
     pub(crate) expressions: u64,
+}
+
+/// Returns the numbers of the rules by their names.
+fn namesakes(rules: &[Arc<Rule>]) -> HashMap<&str, Arc<[usize]>> {
+    let mut numbers: HashMap<&str, Vec<usize>> = HashMap::new();
+    rules.iter().enumerate().for_each(|(at, rule)| numbers.entry(&rule.name).or_default().push(at));
+    numbers.into_iter().map(|(name, all)| (name, all.into())).collect()
 }
 
 /// Returns a selector in PromQL.
@@ -174,7 +181,7 @@ impl Book {
                 foreign_selectors: Vec::new(),
                 needed_past: 0,
                 kept: KeptLabels::none(),
-                is_sole_recorder: false,
+                namesakes: Arc::default(),
                 needs_instant_queries: ["start()", "end()", "step()", "range()"].iter().any(|f| rule.query.contains(f)),
                 is_read: false,
                 is_read_in_group: false,
@@ -209,6 +216,7 @@ impl Book {
         for (at, rule) in rules.iter().enumerate().filter(|(_, rule)| rule.alerting.is_none()) {
             recorders.entry(&rule.name).or_default().push(at);
         }
+        let namesakes = namesakes(&rules);
         let mut splitter = Splitter::default();
         for (at, entry) in self.rules.iter_mut().enumerate() {
             let Ok(expr) = parse(&entry.rule.expr, &defaults.parse) else { continue };
@@ -247,7 +255,7 @@ impl Book {
                     && writes(&entry.followers, &selector.matchers)
                     && !writes(&entry.producers, &selector.matchers)
             });
-            entry.is_sole_recorder = recorders.get(&*entry.rule.name).is_some_and(|all| *all == [at]);
+            entry.namesakes = Arc::clone(&namesakes[&*entry.rule.name]);
             entry.kept = kept_labels(&expr, &entry.rule, defaults);
             entry.split = defaults.sharing.then(|| splitter.split(expr)).flatten().map(Arc::new);
         }

@@ -196,7 +196,7 @@ impl GroupRun {
         for rule in self.rules.iter_mut().filter(|_| !saved.states.is_empty()) {
             rule.resume_alerts(
                 &self.scope,
-                &saved,
+                (&saved, &[]),
                 group.schedule.next(now()),
                 is_from_journal && self.scope.shared.history.lacks_journal(),
             );
@@ -214,10 +214,12 @@ impl GroupRun {
         // Later samples are those of this member.
         let until = new.iter().filter_map(|rule| rule.first_time).min().map_or(now(), |first| first - 1);
         if reading.is_empty() {
+            let since = new.iter().filter_map(|rule| rule.new_since).fold(until, i64::min);
             let shared = Arc::clone(&scope.shared);
             let board = Arc::clone(&scope.board);
             let number = scope.number;
-            reading.spawn(async move { shared.history.read(&board.book, &board.book.groups[number], until).await });
+            reading
+                .spawn(async move { shared.history.read(&board.book, &board.book.groups[number], since, until).await });
         }
         let read = reading.join_next().await.and_then(Result::ok);
         let past = read.ok_or_else(|| Unreadable::Loading("the read was interrupted".to_owned()))??;

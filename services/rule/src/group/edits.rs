@@ -68,7 +68,8 @@ impl RuleRun {
     /// Returns a test for the stored series with the name of the rule. It is false for those that another rule may have written.
     fn is_own_series<'a>(&self, scope: &'a Scope) -> impl Fn(&Labels) -> bool + use<'a> {
         let rule = &*self.entry(scope).rule;
-        let namesakes = if self.entry(scope).is_sole_recorder { Vec::new() } else { self.namesakes(scope) };
+        let mut namesakes = self.namesakes(scope);
+        namesakes.retain(|other| other.alerting.is_none());
         let external = &scope.shared.external;
         move |labels| {
             namesakes.iter().all(|other| differences(other, labels, external) > differences(rule, labels, external))

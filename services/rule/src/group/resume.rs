@@ -5,11 +5,12 @@ use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
 use crate::client::missing_input::MISSED;
 use crate::clock::now;
-use crate::results::history::{Past, gap_labels, progress_labels, rule_of};
+use crate::results::history::{Past, StoredGap, expression_hash, former_labels, gap_labels, progress_labels, rule_of};
 use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::{Labels, TimeRange};
 use farview_rules::{AffectedResults, Rule, RuleState, Saved, Unknown};
+use std::collections::HashSet;
 use std::sync::Arc;
 
 /// Maximum number of past times at which a rule is evaluated again for the annotations of its restored alerts.
@@ -68,7 +69,8 @@ impl RuleRun {
             // The new series exist already, so the old ones have to end at once.
             self.queue(scope, first, Vec::new(), true);
         }
-        self.resume_alerts(scope, &past.alerts, next, self.lacked_journal);
+        let former_names = past.former_names(scope.group(), &rule.name);
+        self.resume_alerts(scope, (&past.alerts, &former_names), next, self.lacked_journal);
         if rule.alerting.is_none() {
             self.resume_series(scope, past);
         }
@@ -77,15 +79,28 @@ impl RuleRun {
 
     /// Returns the other rules with the same name.
     pub(super) fn namesakes<'a>(&self, scope: &'a Scope) -> Vec<&'a Rule> {
-        let others = scope.board.book.rules.iter().enumerate().filter(|(number, _)| *number != self.number);
-        others.map(|(_, other)| &*other.rule).filter(|other| other.name == self.state.rule().name).collect()
+        let others = self.entry(scope).namesakes.iter().filter(|number| **number != self.number);
+        others.map(|number| &*scope.board.book.rules[*number].rule).collect()
+    }
+
+    /// Forgets the uncertain alerts that another rule has found in its own result. That rule also ends their series.
+    pub(super) fn leave_alerts_to_namesakes(&mut self, scope: &Scope, t: i64) {
+        if !self.state.alerts().any(|alert| alert.is_uncertain) {
+            return;
+        }
+        for status in self.entry(scope).namesakes.iter().filter_map(|number| scope.board.rules[*number].as_ref()) {
+            let status = status.lock();
+            let found: HashSet<_> =
+                status.alerts.iter().filter(|alert| !alert.is_uncertain).map(|alert| &alert.labels).collect();
+            self.state.remove_uncertain(&scope.context(t), |labels| found.contains(labels));
+        }
     }
 
     /// Continues at the stored cursor, or else at the time at which the rule `began`. Returns the next evaluation time.
     fn resume_cursor(&mut self, scope: &Scope, past: &Past, began: i64) -> i64 {
         let schedule = scope.group().schedule;
         let evaluated = past.cursor(&self.state.rule().name);
-        let cursor = evaluated.unwrap_or(schedule.latest(began));
+        let cursor = evaluated.unwrap_or(schedule.latest(past.of_other_groups.unwrap_or(began)));
         self.affected = self.resume_gaps(scope, past, cursor, 0);
         self.affected_by_query = self.affected.clone();
         self.status.lock().cursor = Some(cursor);
@@ -100,7 +115,7 @@ impl RuleRun {
         let group = scope.group();
         let evaluated = past.cursor(&self.state.rule().name);
         let change = evaluated.and(past.query_offset).map_or(0, |previous| group.query_offset - previous);
-        let stored = evaluated.unwrap_or(group.schedule.previous(first)) + change;
+        let stored = evaluated.or(past.of_other_groups).unwrap_or(group.schedule.previous(first)) + change;
         let cursor = self.cursor().unwrap_or(first);
         let is_recording = self.state.rule().alerting.is_none();
         self.resume_gaps(scope, past, if is_recording { stored } else { stored.min(cursor) }, change);
@@ -118,16 +133,29 @@ impl RuleRun {
 
     /// Takes over the alerts of another process. `next` is the first evaluation time of this one. With `ignores_age`, the bucket has failed
     /// since they were stored. That process may have gone on, so `--for-outage-tolerance` does not apply.
-    pub(super) fn resume_alerts(&mut self, scope: &Scope, saved: &Saved, next: i64, ignores_age: bool) {
+    pub(super) fn resume_alerts(
+        &mut self,
+        scope: &Scope,
+        (saved, former_names): (&Saved, &[&str]),
+        next: i64,
+        ignores_age: bool,
+    ) {
         let mut limits = scope.shared.restore;
         if ignores_age {
             limits.outage_tolerance = i64::MAX;
         }
         let rule = Arc::clone(self.state.rule());
-        if saved.states.iter().chain(&saved.foreign_states).any(|one| one.labels.get("alertname") == Some(&rule.name)) {
+        if !former_names.is_empty()
+            || saved
+                .states
+                .iter()
+                .chain(&saved.foreign_states)
+                .any(|one| one.labels.get("alertname") == Some(&rule.name))
+        {
             let namesakes = self.namesakes(scope);
             let restore = |state: &mut RuleState, next| {
                 state.restore(&scope.context(next), saved, &namesakes, &limits);
+                state.restore_former(&scope.context(next), saved, &namesakes, former_names, &limits);
             };
             // The times since the last evaluation do not count for the present, but they do when the gap is filled.
             if let Some(first) = self.gaps.iter().next().map(|gap| gap.first) {
@@ -162,17 +190,22 @@ impl RuleRun {
     /// Adds the stored gaps, and returns the results that they lack. Only their first times are stored, so they are taken to last until `cursor`.
     /// `shift` is added to the stored times.
     fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64, shift: i64) -> AffectedResults {
-        let mut starts: Vec<_> = past.gaps.iter().filter(|(rule, ..)| *rule == self.state.rule().name).collect();
+        let rule = self.state.rule();
+        let own = expression_hash(rule);
+        let is_of_namesake =
+            |hash: &String| *hash != own && self.namesakes(scope).iter().any(|other| expression_hash(other) == *hash);
+        let mut starts = Vec::from_iter(past.gaps.iter().filter(|gap| gap.rule == rule.name));
+        starts.retain(|gap| !gap.expression.as_ref().is_some_and(is_of_namesake));
         self.is_new &= starts.is_empty();
-        if starts.is_empty() && self.state.rule().alerting.is_some() {
-            // It may have had another name, and the outage may be over.
-            starts.extend(past.gaps.iter().filter(|(rule, ..)| !scope.group().has_rule(rule)));
+        if rule.alerting.is_some() {
+            let former_names = past.former_names(scope.group(), &rule.name);
+            starts.extend(past.gaps.iter().filter(|gap| former_names.contains(&&*gap.rule)));
         }
-        starts.sort_by_key(|(.., before)| *before);
+        starts.sort_by_key(|gap| gap.before);
         let (schedule, mut affected) = (scope.group().schedule, AffectedResults::default());
-        for (at, (_, pattern, before)) in starts.iter().enumerate() {
+        for (at, StoredGap { pattern, before, .. }) in starts.iter().enumerate() {
             affected = affected.union(&AffectedResults::from_iter([pattern.clone()]));
-            let last = starts.get(at + 1).map_or(cursor, |(.., next)| cursor.min(next + shift));
+            let last = starts.get(at + 1).map_or(cursor, |next| cursor.min(next.before + shift));
             self.add_gap(scope, Gap::new(schedule.next(before + shift), schedule.latest(last), affected.clone()));
         }
         affected
@@ -205,15 +238,19 @@ impl RuleRun {
     /// Returns the series that describe what the rule lacks up to `latest`, each with the last time before that. Those that have ended have no time.
     pub(super) fn marks(&mut self, scope: &Scope, latest: i64) -> Vec<(Labels, Option<i64>)> {
         let (group, name) = (scope.group(), &self.state.rule().name);
+        let entry = self.entry(scope);
         let behind = self
             .cursor()
             .filter(|cursor| *cursor < latest)
             .map(|cursor| (progress_labels(&group.id, name), Some(cursor)));
         let gaps = self.gaps.iter().filter(|gap| !gap.is_skipped).flat_map(|gap| {
             let before = Some(group.schedule.previous(gap.first));
-            gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, name, pattern), before))
+            gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, entry, pattern), before))
         });
         let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();
+        let names = self.state.alerts().filter_map(|alert| alert.labels.get("alertname"));
+        let former_names: HashSet<_> = names.filter(|former| former != name).collect();
+        marks.extend(former_names.iter().map(|former| (former_labels(&group.id, name, former), Some(latest))));
         marks.extend(self.hold_marks(scope));
         let before = std::mem::replace(&mut self.marks, marks.iter().map(|(labels, _)| labels.clone()).collect());
         marks.extend(before.into_iter().map(|labels| (labels, None)));

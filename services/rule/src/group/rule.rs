@@ -432,6 +432,7 @@ impl RuleRun {
         let is_sent = self.state.rule().alerting.is_some()
             && is_over()
             && scope.has_progress(|past| past.cursor(&self.state.rule().name) >= Some(t)).await;
+        self.leave_alerts_to_namesakes(scope, t);
         self.keep_state_before_gap((!affected.is_empty() || self.state.rule().has_label_queries()).then_some(t));
         let mut with_labels = affected.clone();
         let output = match result {

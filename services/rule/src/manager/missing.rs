@@ -24,6 +24,8 @@ const NOT_STORED: &str = "FarviewRuleResultsNotStored";
 const SHARED: [&str; 2] = ["receive", "store"];
 /// Maximum number of groups, of rules and of descriptions in an annotation.
 const MAX_NAMES: usize = 10;
+/// Minimum time for which a process sees an outage itself before it sends the alert, in ms.
+const MIN_WAIT: i64 = 15_000;
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const SIBLING_TIMEOUT: Duration = Duration::from_secs(3);
 
@@ -42,6 +44,8 @@ pub(crate) struct MissingSources {
 struct Outage {
     /// In ms.
     since: i64,
+    /// The time since which it is missing, if that was before the start of this process. In ms.
+    inherited_since: Option<i64>,
     /// The time at which its alert was last sent, in ms.
     sent_at: Option<i64>,
     groups: BTreeSet<String>,
@@ -166,8 +170,10 @@ impl MissingSources {
             sleep(CHECK_INTERVAL).await;
             let (now, mut current) = (now(), self.outages(&known));
             for (source, outage) in &mut current {
+                let since =
+                    outage.inherited_since.map_or(now, |since| since.max(now + MIN_WAIT - self.missing_for).min(now));
                 (outage.since, outage.sent_at) =
-                    known.remove(source).map_or((now, None), |before| (before.since, before.sent_at));
+                    known.remove(source).map_or((since, None), |before| (before.since, before.sent_at));
             }
             known.retain(|_, ended| ended.sent_at.is_some());
             let hidden = Vec::from_iter(known.extract_if(.., |source, _| is_hidden(source, &current)));
@@ -215,6 +221,11 @@ impl MissingSources {
                 let source = senders.get(&*pattern.source).copied().unwrap_or(&pattern.source);
                 let outage = outages.entry(outage_of(source, &sources, known).into()).or_default();
                 outage.groups.insert(board.book.groups[entry.group].group.name.clone());
+                let history = &self.shared.history;
+                let is_of_rules = history.is_own(lack) || lack.waiting_metric().is_some();
+                let since = lack.endpoint.as_ref().map(|data| data.since).filter(|_| !is_of_rules);
+                outage.inherited_since =
+                    outage.inherited_since.or(since.filter(|since| *since < history.earlier.started));
                 outage.rules.insert(entry.rule.name.clone());
                 outage.texts.entry(lack.mark().to_owned()).or_insert_with(|| text.clone());
             }

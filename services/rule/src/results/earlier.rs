@@ -127,7 +127,8 @@ impl EarlierResults {
         samples.retain_mut(|sample| {
             let key = self.key(sample);
             let outages = self.outages_of(&key);
-            let is_stored = self.period(&key, times).is_some();
+            let stored = self.period(&key, times);
+            let is_stored = stored.is_some();
             written.insert(key);
             if is_stale_nan(sample.value) {
                 return self.is_relabelled || !is_stored;
@@ -139,7 +140,8 @@ impl EarlierResults {
             } else {
                 written_outages.insert(outages);
             }
-            true
+            // A group with other times has a sample of the series in this interval.
+            is_repeated || stored.is_none_or(|period| (period.maxt - time) % interval == 0)
         });
         let has_ended = |labels: &&Labels| {
             self.period(labels, TimeRange::new(time - interval, time - 1)).is_some()
@@ -201,6 +203,7 @@ mod tests {
     #[test]
     fn an_unchanged_rule_completes_its_results() {
         assert_eq!(evaluate(&earlier(&[("east/a", 0, 50)]), 50, &["east/a", "east/b"]), ["east/a east/b", ""]);
+        assert_eq!(evaluate(&earlier(&[("east/a", 0, 50)]), 49, &["east/a", "east/b"]), ["east/b", ""]);
     }
 
     #[test]

@@ -9,7 +9,7 @@ mod replicas;
 pub(crate) use namesakes::rule_set_labels;
 pub(crate) use relabelled::EarlierLabels;
 
-use crate::book::{Book, GroupEntry, selector_text};
+use crate::book::{Book, GroupEntry, RuleEntry, selector_text};
 use crate::client::missing_input::MissingInput;
 use crate::client::{Client, Failure, Query};
 use crate::results::earlier::EarlierResults;
@@ -33,6 +33,10 @@ pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 pub(crate) const WITHOUT_PAST: &str = "(without the journal)";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
+/// The label of a gap with the [`expression_hash`] of its rule, if others have the same name.
+const EXPRESSION_LABEL: &str = "expression";
+/// The label of [`EVALUATED`] with a name that a rule has had, and whose alerts still fire.
+const FORMER_LABEL: &str = "former_rule";
 /// The beginning of the name under which the state of an alert has a label of `--restore-ignored-label`.
 const SAVED_PREFIX: &str = "farview_alert_";
 /// The metrics that each alerting rule writes.
@@ -53,9 +57,32 @@ pub(crate) fn progress_labels(group: &str, rule: &str) -> Labels {
 }
 
 /// Returns the labels of [`EVALUATED`] for the results of a rule that wait for a source.
-pub(crate) fn gap_labels(group: &str, rule: &str, pattern: &Pattern) -> Labels {
+pub(crate) fn gap_labels(group: &str, entry: &RuleEntry, pattern: &Pattern) -> Labels {
     let values = [pattern.source.to_string(), pattern.labels.to_string()];
-    progress_labels(group, rule).with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values)))
+    let expression = (entry.namesakes.len() > 1).then(|| (EXPRESSION_LABEL, expression_hash(&entry.rule)));
+    progress_labels(group, &entry.rule.name)
+        .with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values).chain(expression)))
+}
+
+/// Returns the labels of [`EVALUATED`] which tell that a rule has alerts with its former name.
+pub(crate) fn former_labels(group: &str, rule: &str, former: &str) -> Labels {
+    progress_labels(group, rule).with(&Labels::from_pairs([(FORMER_LABEL, former)]))
+}
+
+pub(crate) fn expression_hash(rule: &Rule) -> String {
+    format!("{:016x}", xxhash_rust::xxh64::xxh64(rule.query.as_bytes(), 0))
+}
+
+/// The beginning of a gap.
+#[derive(Debug)]
+pub(crate) struct StoredGap {
+    pub(crate) rule: String,
+    /// See [`EXPRESSION_LABEL`].
+    pub(crate) expression: Option<String>,
+    /// The results that it lacks.
+    pub(crate) pattern: Pattern,
+    /// The last time before it, in ms.
+    pub(crate) before: i64,
 }
 
 /// Returns the name of the rule that a series of [`EVALUATED`] describes.
@@ -101,8 +128,11 @@ pub(crate) struct Past {
     pub(crate) query_offset: Option<i64>,
     /// The last evaluation times of the rules that were behind, by name.
     pub(crate) behind: HashMap<String, i64>,
-    /// The rules with gaps, each with the results that it lacks and the last time before that.
-    pub(crate) gaps: Vec<(String, Pattern, i64)>,
+    pub(crate) gaps: Vec<StoredGap>,
+    /// The rules that have alerts with another name, each with that name.
+    pub(crate) former_names: Vec<(String, String)>,
+    /// The last evaluation time of any group, if this one has none. It may have had another name.
+    pub(crate) of_other_groups: Option<i64>,
     pub(crate) held: Vec<Hold>,
     /// The series that have these times.
     pub(crate) marks: Vec<Labels>,
@@ -118,6 +148,14 @@ impl Past {
     /// Returns the last evaluation time of a rule, if it is known.
     pub(crate) fn cursor(&self, rule: &str) -> Option<i64> {
         self.behind.get(rule).copied().or(self.evaluated)
+    }
+
+    /// Returns the names that a rule of a group may have had while data were missing. A rule that has lacked data itself is not new.
+    pub(crate) fn former_names(&self, group: &GroupEntry, rule: &str) -> Vec<&str> {
+        let lacking = || self.gaps.iter().map(|gap| &gap.rule).chain(self.behind.keys());
+        let may_be_new = lacking().all(|name| name != rule);
+        let known = self.former_names.iter().filter(|(name, _)| name == rule).map(|(_, former)| former);
+        lacking().filter(|name| may_be_new && !group.has_rule(name)).chain(known).map(String::as_str).collect()
     }
 }
 
@@ -171,21 +209,38 @@ fn loading(error: anyhow::Error) -> Unreadable {
 
 /// Returns a matcher for a label that has the name of some rules of a group, unless there are none.
 fn names_of(group: &GroupEntry, label: &str, is_wanted: impl Fn(&Rule) -> bool) -> Option<Matcher> {
-    let rules = group.group.rules.iter().filter(|rule| is_wanted(rule));
-    let names = rules.map(|rule| regex::escape(&rule.name)).collect::<Vec<_>>().join("|");
+    any_of(label, group.group.rules.iter().filter(|rule| is_wanted(rule)).map(|rule| &*rule.name))
+}
+
+fn alternatives<'a>(names: impl Iterator<Item = &'a str>) -> String {
+    Vec::from_iter(BTreeSet::from_iter(names).into_iter().map(regex::escape)).join("|")
+}
+
+fn any_of<'a>(label: &str, names: impl Iterator<Item = &'a str>) -> Option<Matcher> {
+    let names = alternatives(names);
     Matcher::new(MatchOp::Regex, label, &names).ok().filter(|_| !names.is_empty())
 }
 
 impl History {
-    /// Reads the past of a group up to the time `until`.
-    pub(crate) async fn read(&self, book: &Book, group: &GroupEntry, until: i64) -> Result<Past, Unreadable> {
+    /// Reads the past of a group up to the time `until`. This member has had the group `since` a time.
+    pub(crate) async fn read(
+        &self,
+        book: &Book,
+        group: &GroupEntry,
+        since: i64,
+        until: i64,
+    ) -> Result<Past, Unreadable> {
         if let Some(error) = self.journal_error() {
             return Err(Unreadable::NoJournal(error));
         }
-        self.read_open(book, group, until).await.map_err(|error| match error {
+        let mut past = self.read_open(book, group, until).await.map_err(|error| match error {
             Unreadable::Loading(text) if self.lacks_journal() => Unreadable::NoJournal(text),
             other => other,
-        })
+        })?;
+        if past.evaluated.is_none() && past.of_other_groups.is_none() {
+            past.of_other_groups = self.last_evaluation(since).await;
+        }
+        Ok(past)
     }
 
     /// Returns the alerts that a group had when the bucket failed, as far as the members have them in memory.
@@ -301,14 +356,17 @@ impl History {
         past.marks.retain(is_of_group);
         past.query_offset = last_set.filter(|set| newest - set.t <= interval).map(|set| namesakes::query_offset(&set));
         let offset = past.query_offset.unwrap_or(group.query_offset);
-        Box::pin(self.read_recorded(book, group, &mut past, until)).await;
-        let Some(names) = names_of(group, "alertname", |rule| rule.alerting.is_some()) else { return Ok(past) };
+        Box::pin(self.read_recorded(book, group, &mut past, until)).await?;
+        let own = group.group.rules.iter().filter(|rule| rule.alerting.is_some());
+        let names = own.flat_map(|rule| past.former_names(group, &rule.name).into_iter().chain([&*rule.name]));
+        let Some(names) = any_of("alertname", names) else { return Ok(past) };
         let newest = past.evaluated.unwrap_or(until) - offset;
         let oldest = past.behind.values().copied().chain(past.evaluated).min().unwrap_or(until) - offset;
         let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
         let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
         past.alerts = self.alerts(journal, &names, range).await?;
         // The alerts are restored with the present offset.
+        past.alerts.current_from = past.evaluated.map_or(0, |_| oldest + offset - group.query_offset - interval);
         let Saved { states, foreign_states, values, fired, kept, .. } = &mut past.alerts;
         for sample in [states, foreign_states, values, fired, kept].into_iter().flatten() {
             sample.t += offset - group.query_offset;
@@ -395,7 +453,7 @@ impl History {
     /// Returns false for the progress of another ruler that has the labels of this one, and more. An endpoint of remote write may add any labels.
     fn is_own_mark(&self, mark: &Sample) -> bool {
         let is_expected = |name: &str| {
-            [METRIC_NAME, "rule", "rule_group", namesakes::OFFSET_LABEL]
+            [METRIC_NAME, "rule", "rule_group", namesakes::OFFSET_LABEL, EXPRESSION_LABEL, FORMER_LABEL]
                 .iter()
                 .chain(&GAP_LABELS)
                 .any(|label| *label == name)
@@ -417,10 +475,15 @@ impl History {
                 _ if held.is_some() => past.held.extend(held),
                 (None, _) => past.evaluated = past.evaluated.max(Some(time)),
                 (Some(rule), [Some(source), lacking]) => {
+                    let expression = labels.get(EXPRESSION_LABEL).map(str::to_owned);
                     let labels = lacking.and_then(take_labels).unwrap_or_default().0;
-                    past.gaps.push((rule.to_owned(), Pattern { labels, is_exact: false, source: source.into() }, time));
+                    let pattern = Pattern { labels, is_exact: false, source: source.into() };
+                    past.gaps.push(StoredGap { rule: rule.to_owned(), expression, pattern, before: time });
                 }
-                (Some(rule), _) => drop(past.behind.insert(rule.to_owned(), time)),
+                (Some(rule), _) => match labels.get(FORMER_LABEL) {
+                    Some(former) => past.former_names.push((rule.to_owned(), former.to_owned())),
+                    None => drop(past.behind.insert(rule.to_owned(), time)),
+                },
             }
             past.marks.push(labels);
         }
@@ -436,7 +499,7 @@ impl History {
         };
         let [states, foreign_states, values, fired, kept] = [states, foreign, values, fired, kept]
             .map(|all| all.into_iter().map(|one| self.without_own_labels(one)).collect());
-        Ok(Saved { states, foreign_states, values, fired, kept, unstored: self.unstored_labels() })
+        Ok(Saved { states, foreign_states, values, fired, kept, unstored: self.unstored_labels(), current_from: 0 })
     }
 
     /// Returns the names of the labels whose values a result may lose when it is stored.

@@ -10,7 +10,7 @@ pub(crate) struct OldSeries {
     pub(crate) markers: Vec<Sample>,
     /// The time until which another member may still write them, in ms.
     pub(super) written_until: i64,
-    /// Whether the group has a new name and no progress. It does not catch up then, so the old series last until its first results.
+    /// Whether the group has a new name and no progress. The old series then last until its first results.
     pub(super) is_renamed: bool,
 }
 

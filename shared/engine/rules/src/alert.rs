@@ -47,6 +47,8 @@ pub struct Alert {
     last_sent_at: Option<i64>,
     /// Whether the labels are from a stored series or another expression, and may differ in the external ones.
     pub(crate) is_restored: bool,
+    /// Whether it was restored although it may be the alert of another rule. It lasts only while its data are missing, and is not resolved.
+    pub is_uncertain: bool,
 }
 
 /// An alert for Alertmanager.
@@ -79,6 +81,7 @@ impl Alert {
             keep_firing_since,
             last_sent_at,
             is_restored,
+            is_uncertain: false,
         }
     }
 

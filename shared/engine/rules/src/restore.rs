@@ -3,6 +3,7 @@
 //! Prometheus restores alerts after two evaluations, and only if `for` is at least the grace period. Its alerts are pending in between, so
 //! they can expire in Alertmanager. Here, alerts are restored before the first evaluation, and a firing alert always goes on firing.
 
+use crate::alert::ALERT_NAME;
 use crate::state::Expander;
 use crate::template::Value;
 use crate::{ALERTS_FOR_STATE, Alert, Context, Rule, RuleState, Sample};
@@ -35,6 +36,8 @@ pub struct Saved {
     pub kept: Vec<Sample>,
     /// The labels that were removed from the samples. An alert may have had them too, from the series of its expression.
     pub unstored: Vec<String>,
+    /// Older samples are not from the last evaluation of their rule, in ms.
+    pub current_from: i64,
 }
 
 /// The use of an earlier alert that the current state does not have.
@@ -51,13 +54,55 @@ pub enum Unknown {
 impl RuleState {
     /// Restores the alerts before the first evaluation, which has the context `cx`.
     ///
-    /// Samples of other rules are ignored. `namesakes` are the other rules with the same name. An alert that may belong to one of them, or to
-    /// another ruler, is only restored if the first result has it, because it would be resolved otherwise.
+    /// Samples of other rules are ignored. `namesakes` are the other rules with the same name. An alert that may belong to one of them is
+    /// [uncertain](Alert::is_uncertain). One that may belong to another ruler is only restored if the first result has it.
     pub fn restore(&mut self, cx: &Context<'_>, saved: &Saved, namesakes: &[&Rule], options: &Restore) {
+        let rule = Arc::clone(&self.rule);
+        let is_own = |labels: &Labels| rule.may_have_alert(labels, &saved.unstored);
+        self.restore_selected(cx, saved, namesakes, options, &is_own);
+    }
+
+    /// Restores the firing alerts that the rule has had with other labels, or under one of its `former_names`. They are
+    /// [uncertain](Alert::is_uncertain), and stand in for the new ones, which cannot begin without data.
+    pub fn restore_former(
+        &mut self,
+        cx: &Context<'_>,
+        saved: &Saved,
+        namesakes: &[&Rule],
+        former_names: &[&str],
+        options: &Restore,
+    ) {
+        let is_former = |labels: &Labels| {
+            labels.get(ALERT_NAME).is_some_and(|name| name == self.rule.name || former_names.contains(&name))
+                && !namesakes.iter().chain([&&*self.rule]).any(|rule| rule.may_have_alert(labels, &saved.unstored))
+        };
+        let mut former = Self::new(Arc::clone(&self.rule));
+        former.restore_selected(cx, saved, &[], options, &is_former);
+        self.adopt(former.alerts());
+    }
+
+    /// Forgets the uncertain alerts with these labels. Returns the stale markers of their series. These have no evaluation time, because
+    /// another rule may write the same series.
+    pub fn remove_uncertain(&mut self, cx: &Context<'_>, is_removed: impl Fn(&Labels) -> bool) -> Vec<Sample> {
+        let removed = self.alerts.extract_if(.., |labels, alert| alert.is_uncertain && is_removed(labels));
+        let series =
+            BTreeSet::from_iter(removed.flat_map(|(_, alert)| alert.samples(&self.rule, 0)).map(|one| one.labels));
+        let ended = self.series.extract_if(.., |labels| series.contains(labels));
+        ended.map(|labels| Sample::stale(labels, cx.t - cx.query_offset - 1)).collect()
+    }
+
+    fn restore_selected(
+        &mut self,
+        cx: &Context<'_>,
+        saved: &Saved,
+        namesakes: &[&Rule],
+        options: &Restore,
+        is_selected: &dyn Fn(&Labels) -> bool,
+    ) {
         let rule = Arc::clone(&self.rule);
         let Some(alerting) = &rule.alerting else { return };
         self.unstored.clone_from(&saved.unstored);
-        let latest = |samples| latest_by_alert(&rule, samples, &saved.unstored);
+        let latest = |samples| latest_by_alert(&rule, samples, is_selected);
         let (values, fired, kept) = (latest(&saved.values), latest(&saved.fired), latest(&saved.kept));
         let own = latest(&saved.states).into_iter().map(|state| (state, false));
         let mut no_query = |_: &str| Err("the alert has not been evaluated since it was restored".to_owned());
@@ -93,14 +138,23 @@ impl RuleState {
             }
             // No result has an alert that only `keep_firing_for` holds.
             let is_kept = alert.keep_firing_since.is_some() && alerting.keep_firing_for > 0;
-            if is_foreign || !is_kept && namesakes.iter().any(|other| other.may_have_alert(&labels, &saved.unstored)) {
+            alert.is_uncertain = !rule.may_have_alert(&labels, &saved.unstored)
+                || !is_kept && namesakes.iter().any(|other| other.may_have_alert(&labels, &saved.unstored));
+            if is_foreign || alert.is_uncertain && sample.t < saved.current_from {
                 self.candidates.entry(labels).or_insert(alert);
             } else {
-                self.series.extend(alert.samples(&rule, cx.t).map(|sample| sample.labels));
+                self.add_series_of(&alert);
                 self.alerts.entry(labels).or_insert(alert);
             }
         }
         self.add_series([]);
+    }
+
+    /// Lets the series of a restored alert get stale markers when it ends. They are not sorted afterwards.
+    fn add_series_of(&mut self, alert: &Alert) {
+        if !alert.is_uncertain {
+            self.series.extend(alert.samples(&self.rule, 0).map(|sample| sample.labels));
+        }
     }
 
     /// Prepares the alerts for another expression. Its results have the `external` labels only if it reads recorded series.
@@ -137,7 +191,8 @@ impl RuleState {
                 let before = alert.samples(&self.rule, 0).map(|sample| sample.labels);
                 let alert = renamed(alert);
                 self.series.retain(|series| !before.contains(series));
-                let samples = alert.samples(&self.rule, 0).into_iter().filter(|_| alert.is_active());
+                let samples =
+                    alert.samples(&self.rule, 0).into_iter().filter(|_| alert.is_active() && !alert.is_uncertain);
                 self.series.extend(samples.map(|sample| sample.labels));
                 self.alerts.entry(labels.clone()).or_insert(alert);
             } else if let Some(alert) = self.candidates.remove(&old) {
@@ -226,7 +281,7 @@ impl RuleState {
                 (Some(_), _) | (None, Unknown::Drop) => {}
                 (None, Unknown::Offer) => drop(self.candidates.insert(then.labels.clone(), then)),
                 (None, Unknown::Keep) => {
-                    self.series.extend(then.samples(&self.rule, next).map(|sample| sample.labels));
+                    self.add_series_of(&then);
                     self.alerts.entry(then.labels.clone()).or_insert(then);
                 }
             }
@@ -235,10 +290,14 @@ impl RuleState {
     }
 }
 
-/// Returns the newest sample for each alert that the rule may have.
-fn latest_by_alert<'a>(rule: &Rule, samples: &'a [Sample], ignored: &[String]) -> BTreeMap<Labels, &'a Sample> {
+/// Returns the newest sample for each selected alert.
+fn latest_by_alert<'a>(
+    rule: &Rule,
+    samples: &'a [Sample],
+    is_selected: &dyn Fn(&Labels) -> bool,
+) -> BTreeMap<Labels, &'a Sample> {
     let mut latest: BTreeMap<Labels, &Sample> = BTreeMap::new();
-    for sample in samples.iter().filter(|sample| rule.may_have_alert(&sample.labels, ignored)) {
+    for sample in samples.iter().filter(|sample| is_selected(&sample.labels)) {
         // The series has the text of a template whose result was empty.
         let is_template = |name: &str| {
             let templates = rule.alerting.as_ref().map(|alerting| &alerting.templates);

@@ -171,6 +171,7 @@ impl RuleState {
         }
 
         self.identify_restored(found.keys());
+        let markers = self.remove_uncertain(cx, |labels| !found.contains_key(labels) && !affected.affects(labels));
         self.alerts.retain(|labels, alert| {
             found.contains_key(labels) || alert.is_active() && affected.affects(labels) || alert.lapses(alerting, cx.t)
         });
@@ -179,6 +180,7 @@ impl RuleState {
             let known = self.alerts.remove(&labels).filter(Alert::is_active).or_else(|| candidates.remove(&labels));
             if let Some(mut known) = known {
                 (known.value, known.annotations, known.is_restored) = (alert.value, alert.annotations, false);
+                known.is_uncertain = false;
                 alert = known;
             }
             alert.holds(alerting, cx.t);
@@ -191,7 +193,9 @@ impl RuleState {
             self.alerts.clear();
             return Err(error);
         }
-        Ok(Output { samples: self.alert_samples(cx), ..expander.output })
+        let mut samples = self.alert_samples(cx);
+        samples.extend(markers);
+        Ok(Output { samples, ..expander.output })
     }
 
     /// Takes the place of [`RuleState::evaluate`] if the query has failed or its result is incomplete. Alerts keep their state, and their

@@ -373,3 +373,25 @@ fn an_evaluation_before_the_start_of_an_alert_does_not_change_it() {
         );
     }
 }
+
+#[test]
+fn an_alert_of_a_namesake_or_with_former_labels_lasts_while_its_data_are_missing() {
+    let old = "labels: {severity: page}";
+    let saved = states(&step(&mut alert(old), 0, true));
+    let mut twin = alert(old);
+    twin.restore(&at(1), &saved, &[alert(old).rule()], &RESTORE);
+    let mut changed = alert("labels: {severity: ticket}");
+    changed.restore_former(&at(1), &saved, &[alert(old).rule()], &[], &RESTORE);
+    changed.restore_former(&at(1), &Saved { current_from: START + 1, ..saved.clone() }, &[], &[], &RESTORE);
+    assert_eq!(changed.state(), Inactive);
+    changed.restore_former(&at(1), &saved, &[], &[], &RESTORE);
+    for mut state in [twin, changed] {
+        state.evaluate_partly(&at(1), Vec::new(), &AffectedResults::total("west"), &mut |_| Ok(Vec::new())).unwrap();
+        assert_eq!(state.notifications(&at(1))[0].labels.get("severity"), Some("page"));
+        assert_eq!(
+            Vec::from_iter(step(&mut state, 2, false).iter().map(|marker| marker.t)),
+            [at(2).t - at(2).query_offset - 1; 2]
+        );
+        assert!(state.state() == Inactive && state.notifications(&at(2)).is_empty());
+    }
+}

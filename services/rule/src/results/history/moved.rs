@@ -2,10 +2,11 @@
 //!
 //! Their series have the names of the rule and of the group. For example, `{rule="x", rule_group="old"}` tells that `x` waits for a cluster.
 //! If no group `old` has a rule `x`, the group that has one continues the gap. If that group is new, it also continues at the progress of `old`.
+//! A new group without such series continues where the ruler has last stored the progress of any group.
 //!
 //! The invariant: no group takes the series of another one that still has the rule.
 
-use super::{EVALUATED, History, rule_of};
+use super::{EVALUATED, EXPRESSION_LABEL, History, alternatives, expression_hash, rule_of};
 use crate::book::{Book, GroupEntry};
 use crate::results::holds::RULE_SUFFIX;
 use crate::results::recent::Recent;
@@ -15,11 +16,14 @@ use farview_rules::Sample;
 /// Maximum time between the last progress of two groups of a process, beside their intervals. In ms.
 const MAX_DISTANCE: i64 = 5 * 60_000;
 
-fn alternatives<'a>(names: impl Iterator<Item = &'a String>) -> String {
-    Vec::from_iter(names.map(|name| regex::escape(name))).join("|")
-}
-
 impl History {
+    /// Returns the last evaluation time that any group has stored before a time, in ms.
+    pub(super) async fn last_evaluation(&self, before: i64) -> Option<i64> {
+        let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", "")];
+        let range = TimeRange::new(before.saturating_sub(self.max_age), before);
+        self.past_of(self.marks(self.recent.as_deref(), &matchers, range).await.ok()?, before).evaluated
+    }
+
     /// Returns the last progress of the groups that are not in the book: those of earlier rule files, or of other rulers with the same labels.
     pub(super) async fn other_groups(
         &self,
@@ -27,7 +31,7 @@ impl History {
         book: &Book,
         range: TimeRange,
     ) -> Option<Vec<Sample>> {
-        let known = alternatives(book.groups.iter().map(|group| &group.id));
+        let known = alternatives(book.groups.iter().map(|group| &*group.id));
         let others = Matcher::new(MatchOp::NotRegex, "rule_group", known).ok()?;
         let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", ""), others];
         self.marks(journal, &matchers, range).await.ok()
@@ -41,14 +45,19 @@ impl History {
         range: TimeRange,
         own: Option<i64>,
     ) -> Vec<Sample> {
-        let names = alternatives(group.group.rules.iter().map(|rule| &rule.name));
+        let names = alternatives(group.group.rules.iter().map(|rule| &*rule.name));
         let rules = Matcher::new(MatchOp::Regex, "rule", format!("({names})({})?", regex::escape(RULE_SUFFIX)));
         let Ok(rules) = rules else { return Vec::new() };
         let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), rules];
         let mut marks = self.marks(journal, &matchers, range).await.unwrap_or_default();
         marks.retain(|mark| {
             let former = book.groups.iter().find(|other| mark.labels.get("rule_group") == Some(&other.id));
-            rule_of(&mark.labels).is_some_and(|name| !former.is_some_and(|former| former.has_rule(name)))
+            let Some((former, name)) = former.zip(rule_of(&mark.labels)) else { return true };
+            let has_expression = |one: &GroupEntry| {
+                let mut rules = one.group.rules.iter().filter(|rule| rule.name == name);
+                rules.any(|rule| mark.labels.get(EXPRESSION_LABEL) == Some(&expression_hash(rule)))
+            };
+            !former.has_rule(name) || has_expression(group) && !has_expression(former)
         });
         if marks.is_empty() {
             return marks;

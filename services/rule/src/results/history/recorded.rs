@@ -1,7 +1,7 @@
 //! Reads the series that the recording rules of a group have stored. At an endpoint of remote write, series with these names could be those
 //! of another sender, so it needs a journal.
 
-use super::{History, Past, names_of};
+use super::{History, Past, Unreadable, loading, names_of};
 use crate::book::{Book, GroupEntry};
 use crate::results::earlier::{EarlierResults, periods};
 use crate::results::recent::Recent;
@@ -13,10 +13,16 @@ const MAX_GAP_READS: usize = 4;
 
 impl History {
     /// Reads [`Past::series`] and [`Past::earlier`].
-    pub(super) async fn read_recorded(&self, book: &Book, group: &GroupEntry, past: &mut Past, until: i64) {
-        let Some(names) = names_of(group, METRIC_NAME, |rule| rule.alerting.is_none()) else { return };
-        let Some(recent) = self.recent.as_deref() else { return };
-        let Some(evaluated) = past.evaluated else { return };
+    pub(super) async fn read_recorded(
+        &self,
+        book: &Book,
+        group: &GroupEntry,
+        past: &mut Past,
+        until: i64,
+    ) -> Result<(), Unreadable> {
+        let Some(names) = names_of(group, METRIC_NAME, |rule| rule.alerting.is_none()) else { return Ok(()) };
+        let Some(recent) = self.recent.as_deref() else { return Ok(()) };
+        let Some(evaluated) = past.evaluated else { return Ok(()) };
         let matchers = self.own(&[names]);
         let interval = group.schedule.interval;
         let offset = past.query_offset.unwrap_or(group.query_offset);
@@ -24,7 +30,7 @@ impl History {
         let mut others = Vec::from_iter(recent.journal.head().streams().iter().map(|stream| stream.external().clone()));
         others.retain(|other| *other != self.external && other.includes(&self.external));
         let is_own = |labels: &Labels| !others.iter().any(|other| labels.includes(other));
-        let before_gaps: BTreeSet<i64> = past.gaps.iter().map(|(.., before)| *before).collect();
+        let before_gaps: BTreeSet<i64> = past.gaps.iter().map(|gap| gap.before).collect();
         for time in before_gaps.iter().take(MAX_GAP_READS).chain([&evaluated]) {
             let range = TimeRange::new(time - interval - offset, time - offset);
             let journal = Some(recent).filter(|recent| range.maxt > recent.journal.complete_from());
@@ -36,9 +42,9 @@ impl History {
         let complete = before_gaps.iter().chain(past.behind.values()).copied().fold(evaluated, i64::min);
         let range = TimeRange::new(complete - offset, until - offset);
         let summary = |labels: Labels, samples: &Samples| is_own(&labels).then(|| (labels, periods(samples, interval)));
-        let mut stored = recent.read(matchers, range, summary).await.unwrap_or_default();
+        let mut stored = recent.read(matchers, range, summary).await.map_err(loading)?;
         if stored.iter().flat_map(|(_, periods)| periods).all(|period| period.maxt <= range.mint) {
-            return;
+            return Ok(());
         }
         if !self.is_only_ruler(recent, book, group, TimeRange::new(evaluated + interval, until)).await {
             // A series that goes on after one more evaluation may be that of the other ruler.
@@ -51,6 +57,7 @@ impl History {
             earlier.series.entry(key).or_default().extend(periods);
         }
         past.earlier = earlier;
+        Ok(())
     }
 
     /// Returns whether no ruler with the same labels and other rules has written its progress in a range.

@@ -148,6 +148,7 @@ impl History {
         }
         let markers = find_markers().await?;
         let mut past = previous.read_from(book, group, until, false).await?;
+        past.of_other_groups = (search.is_renamed && !is_member).then_some(last);
         past.earlier.is_relabelled = true;
         tracing::info!(group = group.id, previous = %external, "continuing the group with other labels");
         let written_until =

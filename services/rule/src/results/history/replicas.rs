@@ -42,9 +42,12 @@ impl Past {
         // A ruler with other rules can look like a replica, and its alerts must not be resolved. An alert therefore goes on only if the
         // first evaluation finds it, if its data are missing, or if `keep_firing_for` may hold it.
         let lacks_data = |state: &Sample| {
-            let own = self.gaps.iter().filter(|(rule, ..)| state.labels.get("alertname") == Some(rule));
-            AffectedResults::from_iter(own.map(|(_, pattern, _)| pattern.clone())).affects(&state.labels)
-                || state.labels.get("alertname").is_some_and(|name| self.behind.contains_key(name))
+            let own = self.gaps.iter().filter(|gap| state.labels.get("alertname") == Some(&gap.rule));
+            AffectedResults::from_iter(own.map(|gap| gap.pattern.clone())).affects(&state.labels)
+                || state
+                    .labels
+                    .get("alertname")
+                    .is_some_and(|name| self.behind.contains_key(name) || !group.has_rule(name))
         };
         let may_be_kept = |state: &Sample| {
             let own = group.group.rules.iter().filter(|rule| state.labels.get("alertname") == Some(&rule.name));
