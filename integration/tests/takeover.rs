@@ -472,3 +472,63 @@ async fn the_last_user_can_be_removed_and_the_doctor_reports_an_empty_access_fil
     std::fs::write(&users, "users:\n").unwrap();
     until("the token is refused", async || ask().await.status() == 401).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_clusters_do_not_share_a_journal_unnoticed() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let address = free().unwrap();
+    let flags = |cluster: &str, folder: &str, address| {
+        vec![
+            format!("--objstore.config={}", folder_bucket(&dir.join("bucket"))),
+            format!("--tsdb.path={}/{folder}", dir.display()),
+            format!("--remote-write.address={address}"),
+            format!("--label=cluster=\"{cluster}\""),
+        ]
+    };
+    let _east = start(dir, "receive", &flags("east", "east", address)).await;
+    std::fs::create_dir_all(dir.join("thanos/default-tenant/wal")).unwrap();
+    let mut on_volume = flags("west", "thanos", free().unwrap());
+    for _ in 0..2 {
+        let mut command = tokio::process::Command::new(farview_integration::binary().unwrap());
+        command.args(["receive", "--http-address=127.0.0.1:0", "--grpc-address=127.0.0.1:0"]).args(&on_volume);
+        let output = command.kill_on_drop(true).output().await.unwrap();
+        assert!(String::from_utf8_lossy(&output.stderr).contains("its own --farview.journal-name"), "{output:?}");
+    }
+    on_volume.push("--farview.journal-name=west".to_owned());
+    start(dir, "receive", &on_volume).await;
+
+    let without_volume = start(dir, "receive", &flags("west", "empty", free().unwrap())).await;
+    let query = start(dir, "query", &[format!("--endpoint={}", without_volume.grpc)]).await;
+    push(&format!("http://{address}"), now()).await;
+    query
+        .until("up", &[], "an info", |answer| answer.json["infos"].to_string().contains("same journal"))
+        .await
+        .unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_block_without_an_index_and_a_selector_on_the_lost_label_give_warnings() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let time = now() - 60_000;
+    let tsdb = dir.join("volume/default-tenant");
+    let earlier = Scrapes::from([(Labels::from_pairs([("__name__", "earlier")]), vec![(time, 1.0)])]);
+    scrapes::block(&tsdb, &earlier, TimeRange::new(time, time)).unwrap();
+    std::fs::read_dir(tsdb)
+        .unwrap()
+        .for_each(|block| std::fs::remove_file(block.unwrap().path().join("index")).unwrap());
+    let address = free().unwrap();
+    let flags = [
+        format!("--tsdb.path={}/volume", dir.display()),
+        format!("--remote-write.address={address}"),
+        "--label=receive_replica=\"receive-0\"".to_owned(),
+    ];
+    let receiver = start(dir, "receive", &flags).await;
+    push(&format!("http://{address}"), now()).await;
+    let selector = "--selector.relabel-config=[{action: keep, source_labels: [receive_replica], regex: 'receive-.*'}]";
+    let query = start(dir, "query", &[format!("--endpoint={}", receiver.grpc), selector.to_owned()]).await;
+    for text in ["cannot be taken over", "select by another label"] {
+        query.until("up", &[], text, |answer| answer.warnings().concat().contains(text)).await.unwrap();
+    }
+}

@@ -131,6 +131,21 @@ pub struct FarviewInfo {
     /// Set by stores: the samples that only the journals of the bucket have, as a member would announce them.
     #[prost(message, repeated, tag = "1111")]
     pub journals: ::prost::alloc::vec::Vec<InfoResponse>,
+    /// Set by stores whose selector divides the blocks by the hashes of their IDs.
+    #[prost(message, optional, tag = "1112")]
+    pub hash_shard: ::core::option::Option<HashShard>,
+}
+/// The part of the blocks that a store selects with the action hashmod.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct HashShard {
+    /// It is equal in the stores that divide the same blocks.
+    #[prost(string, tag = "1")]
+    pub group: ::prost::alloc::string::String,
+    #[prost(uint64, tag = "2")]
+    pub modulus: u64,
+    /// The results of the action that the store keeps.
+    #[prost(uint64, repeated, tag = "3")]
+    pub kept: ::prost::alloc::vec::Vec<u64>,
 }
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -464,6 +464,7 @@ impl Endpoints {
         if !missing.is_empty() {
             self.explain(&mut missing, &all);
         }
+        missing.extend(unserved::unselected(&all, &self.selector, criteria));
         let known = all.len();
         let unserved = unserved::until(&all, &self.ledger.read(), &missing, criteria);
         let lost_label = unserved::lost_label(&all, criteria);

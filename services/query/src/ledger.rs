@@ -239,6 +239,7 @@ impl Ledger {
         let live = coverage::Announcements::of(live, criteria.api);
         let mut missing = self.uncovered(&live, criteria, now);
         missing.extend(self.unknown(&live, criteria, now));
+        missing.extend(self.unseen_shards(criteria));
         missing
     }
 

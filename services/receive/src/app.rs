@@ -258,7 +258,11 @@ impl farview_bootstrap::App for App {
             return router(config, Arc::new(rules), access, process).await;
         }
         let (journal, membership) = join(&config, &rules.tenants, &process, &instance_id).await?;
-        let labels = CommonLabels { own: config.tenants.common_labels(), members: Arc::clone(&membership.members) };
+        let labels = CommonLabels {
+            own: config.tenants.common_labels(),
+            members: Arc::clone(&membership.members),
+            journal: Arc::clone(&journal),
+        };
         let shards = membership.shards.clone();
         let limits = &config.limits;
         let series_memory = fit_memory("--farview.journal-memory", limits.series_memory.get(), 50);
@@ -281,6 +285,8 @@ impl farview_bootstrap::App for App {
         let store = store.with_labels(labels.own.clone()).with_remarks(Arc::new(move |request: &SelectRequest| {
             admission.verdict.load().remarks(request).chain(common.notice(request)).collect()
         }));
+        let common = labels.clone();
+        let store = store.with_info(move || common.shared_journal());
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes =
             WriteService { receiver: Arc::clone(&receiver), max_message: service.http.max_body_size.as_usize() };

@@ -3,7 +3,8 @@
 use crate::config::Config;
 use crate::tenants;
 use farview_bootstrap::{ListenAddress, host_name};
-use farview_model::Labels;
+use farview_journal::Journal;
+use farview_model::{Labels, TimeRange};
 use farview_shards::Members;
 use farview_storeapi::{Notice, SelectRequest};
 use std::net::{SocketAddr, UdpSocket};
@@ -76,6 +77,7 @@ fn stateful_set(address: &str) -> Option<String> {
 pub(crate) struct CommonLabels {
     pub(crate) own: Labels,
     pub(crate) members: Arc<Members>,
+    pub(crate) journal: Arc<Journal>,
 }
 
 impl CommonLabels {
@@ -88,8 +90,23 @@ impl CommonLabels {
         self.members.siblings().into_iter().filter_map(|sibling| sibling.shards.common_labels).find_map(differing)
     }
 
+    /// Describes the problem if receivers with other labels have written to the journal in the last minute.
+    pub(crate) fn shared_journal(&self) -> Option<String> {
+        if self.difference().is_some() {
+            return None;
+        }
+        let recent = TimeRange::new(self.journal.now() - 60_000, i64::MAX);
+        self.journal.head().streams().iter().find_map(|stream| {
+            let (label, _) = self.own.iter().find(|(name, value)| stream.external().get(name) != Some(value))?;
+            (!stream.versions(recent).is_empty()).then(|| format!(
+                "receivers with another value of the label {label:?} write to the same journal, so each group also serves the recent series \
+                 of the other; give each one its own --farview.journal-name"
+            ))
+        })
+    }
+
     pub(crate) fn problem(&self) -> Option<String> {
-        self.difference().map(|label| describe(&label))
+        self.difference().map(|label| describe(&label)).or_else(|| self.shared_journal())
     }
 
     /// As a replica label, the label hides samples. Otherwise, the answer shows all parts of each series.

@@ -8,7 +8,7 @@ use crate::sync::early::EarlySync;
 use crate::{announced, leaf};
 use arc_swap::ArcSwap;
 use farview_model::{ErrorKind, Labels, Slots, TimeRange, metric_of, rollup};
-use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_server::Info};
+use farview_proto::thanos::info::{HashShard, InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
 use farview_storeapi::fingerprints::{
     Fingerprint, FingerprintSource, Fingerprints, FingerprintsRequest, UNSETTLED, hash,
@@ -29,6 +29,8 @@ pub(crate) struct BucketInfo {
     pub(crate) early_sync: EarlySync,
     pub(crate) instance_id: String,
     pub(crate) bucket_id: u64,
+    /// See [`farview_model::hash_shard`].
+    pub(crate) hash_shard: Option<(u64, Vec<u64>)>,
     /// Whether the store evaluates aggregations.
     pub(crate) is_leaf: bool,
     /// Set if the blocks are divided among stores.
@@ -80,6 +82,11 @@ impl Info for BucketInfo {
             bucket_streams: if deletions.is_empty() { Vec::new() } else { status.streams.clone() },
             deletions,
             bucket_id: self.bucket_id,
+            hash_shard: self.hash_shard.clone().map(|(modulus, kept)| HashShard {
+                group: format!("{:016x} {limits}", self.bucket_id),
+                modulus,
+                kept,
+            }),
             listed_until,
             flushed_members: self.early_sync.flushed_before(listed_until),
             journals: self.early_sync.unflushed_at(status.listed_until),

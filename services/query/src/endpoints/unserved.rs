@@ -3,6 +3,7 @@
 //! A receiver of Thanos serves its blocks for `--tsdb.retention`. Its installation may therefore have no store for them, or one with `--max-time`.
 
 use super::Endpoint;
+use super::selector::Selector;
 use crate::ledger::{Api, EndpointCriteria, Ledger, Missing, takeover};
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Component, EndpointInfo, Inherited, Role};
@@ -50,6 +51,7 @@ pub(super) fn until(
         // A store that is away does not hold up its replicas.
         let is_served = takeover::is_served(inherited, member.bucket_id, live.clone(), now)
             || takeover::is_served(inherited, member.bucket_id, announced(), now);
+        let is_served = is_served && !ledger.lacks_store_of(inherited, member.bucket_id);
         let has_replica = member.role() == Role::Rule && live.any(|other| is_ruler_with(other, inherited, criteria));
         (!is_served && !has_replica).then_some(inherited.times)
     });
@@ -87,6 +89,32 @@ pub(super) fn lost_label(all: &[Endpoint], criteria: &EndpointCriteria<'_>) -> O
             })
         },
     )
+}
+
+/// Returns the series that the selector has kept with Thanos, and drops because they have lost a label at the takeover.
+pub(super) fn unselected(all: &[Endpoint], selector: &Selector, criteria: &EndpointCriteria<'_>) -> Option<Missing> {
+    all.iter().filter(|_| criteria.api == Api::Store).find_map(|endpoint| {
+        let member = endpoint.info.as_deref()?;
+        let inherited = member.shards.as_ref()?.inherited.as_ref()?;
+        let was_kept =
+            |stream: &Labels| inherited.label_sets.iter().any(|set| set.includes(stream) && selector.keeps(set));
+        let mut streams = member.store.as_ref()?.tsdbs.iter().map(|stream| &stream.labels);
+        let labels =
+            streams.find(|stream| !selector.keeps(stream) && criteria.may_match(stream) && was_kept(stream))?;
+        Some(Missing {
+            address: endpoint.address.clone(),
+            component: member.component.clone(),
+            labels: labels.clone(),
+            since: std::time::UNIX_EPOCH + std::time::Duration::from_millis(inherited.times.maxt.max(0).unsigned_abs()),
+            problem:
+                "--selector.relabel-config needs a label that only the receivers of Thanos add; select by another label"
+                    .to_owned(),
+            replica_answers: false,
+            unknown: false,
+            is_journal: false,
+            gaps: Vec::new(),
+        })
+    })
 }
 
 /// Reports whether stores have blocks of a receiver, and all of them have listed the bucket after a time, in Unix ms.

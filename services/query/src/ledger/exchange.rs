@@ -81,6 +81,8 @@ struct SharedRecord {
     late_from: Option<i64>,
     #[serde(default)]
     blocks_until: Option<i64>,
+    #[serde(default)]
+    bucket_id: u64,
     age: Duration,
     state: State,
     is_present: bool,
@@ -103,6 +105,7 @@ impl SharedRecord {
             identities: record.identities.keys().cloned().collect(),
             late_from: record.late_from,
             blocks_until: record.blocks_until,
+            bucket_id: record.bucket_id,
             age: elapsed(record.last_seen, now),
             state: record.state,
             is_present,
@@ -131,6 +134,7 @@ impl SharedRecord {
             identities: self.identities.iter().map(|identity| (identity.clone(), last_seen)).collect(),
             late_from: self.late_from,
             blocks_until: self.blocks_until,
+            bucket_id: self.bucket_id,
             last_seen,
             state: self.state,
         }

@@ -56,6 +56,8 @@ pub(super) struct Record {
     pub(super) late_from: Option<i64>,
     /// The end of the newest finished block of its Prometheus, ms. It is in the future if the clock of that machine is fast.
     pub(super) blocks_until: Option<i64>,
+    /// It is 0 if it is unknown.
+    pub(super) bucket_id: u64,
     pub(super) last_seen: SystemTime,
     pub(super) state: State,
 }
@@ -79,6 +81,7 @@ impl Record {
             identities: BTreeMap::new(),
             late_from: late_from(info),
             blocks_until: blocks_until(info),
+            bucket_id: info.bucket_id,
             last_seen: now,
             state: State::Expected,
         }
@@ -114,6 +117,11 @@ impl Record {
 
     pub(super) fn is_store(&self) -> bool {
         self.role() == Role::Store
+    }
+
+    /// Reports whether it is an expected store that may have the bucket with this ID.
+    pub(super) fn may_serve(&self, bucket_id: u64) -> bool {
+        self.is_store() && self.state == State::Expected && [0, bucket_id].contains(&self.bucket_id)
     }
 
     pub(super) fn is_query(&self) -> bool {

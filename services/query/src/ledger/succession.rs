@@ -45,8 +45,10 @@ impl Ledger {
         let live: Vec<_> = self.present.iter().map(|(address, (_, info))| (address.clone(), info.clone())).collect();
         let live = Announcements::of(&live, Api::Store);
         let (holders, replicas) = (self.holders(&[]), self.holders(&self.replica_labels));
-        let lost_stores = absent.iter().filter(|record| record.is_store() && record.state == State::Expected);
-        let unreadable: HashSet<Labels> = lost_stores.flat_map(|store| store.data.keys().cloned()).collect();
+        let lost_stores = Vec::from_iter(
+            absent.iter().filter(|record| record.is_store() && record.state == State::Expected).cloned(),
+        );
+        let unreadable: HashSet<Labels> = lost_stores.iter().flat_map(|store| store.data.keys().cloned()).collect();
         for record in absent.iter_mut().filter(|record| !matches!(record.state, State::Replaced | State::Gone)) {
             let is_replaced = match &record.shards {
                 Some((group, slots)) => {
@@ -55,10 +57,10 @@ impl Ledger {
                         live.serves(group, *slots) || record.rules.is_some() && !record.apis.contains(&Api::Store);
                     is_served && self.are_rules_continued(record)
                         || self.is_regrouped(record, &live)
-                        || self.is_back_in_thanos(record)
+                        || self.is_back_in_thanos(record, &lost_stores)
                 }
                 None => {
-                    self.remove_inherited_data(record, now)
+                    self.remove_inherited_data(record, &lost_stores, now)
                         || self.remove_held_data(record, &holders)
                         || self.is_regrouped(record, &live)
                         || self.is_past_replica(record, (&holders, &replicas), &unreadable, now)

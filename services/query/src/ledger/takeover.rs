@@ -67,6 +67,12 @@ pub(crate) fn is_served<'a>(
     all_recent(&of_farview, |store| store.listed_until >= since) || is_in_other && (of_farview.is_empty() || !is_recent)
 }
 
+/// Reports whether one of these absent stores may be the shard with some blocks of a volume, and was lost before it had announced them.
+fn may_be_in(stores: &[Record], volume: &Inherited, bucket_id: u64) -> bool {
+    let listed_at = volume.in_bucket_since().map_or(i64::MAX, |since| since.saturating_add(THANOS_SYNC));
+    stores.iter().any(|store| store.may_serve(bucket_id) && unix_millis(store.last_seen) < listed_at)
+}
+
 pub(super) fn is_of_thanos(record: &Record) -> bool {
     record.role().has_journal() && record.instance.is_empty()
 }
@@ -113,6 +119,11 @@ impl Ledger {
         }
     }
 
+    /// Reports whether some blocks of a volume may belong to a store that is away.
+    pub(crate) fn lacks_store_of(&self, volume: &Inherited, bucket_id: u64) -> bool {
+        may_be_in(&self.absent, volume, bucket_id)
+    }
+
     /// Returns the time after which stores have to list their buckets, in Unix ms.
     pub(crate) fn awaited_listing(&self) -> i64 {
         let volumes = self.present.values().filter_map(|(_, info)| info.shards.as_ref()?.inherited.as_ref());
@@ -135,14 +146,16 @@ impl Ledger {
 
     /// Removes the data of a receiver or ruler of Thanos that a member has taken over from its volume, once stores serve them.
     /// Returns whether the record is replaced completely.
-    pub(super) fn remove_inherited_data(&self, record: &mut Record, now: SystemTime) -> bool {
+    pub(super) fn remove_inherited_data(&self, record: &mut Record, lost_stores: &[Record], now: SystemTime) -> bool {
         if record.data.is_empty() || !record.role().has_journal() {
             return false;
         }
         let announced = || self.present.values().map(|(_, info)| &**info);
         for member in announced().filter(|info| info.component == record.component) {
             if let Some(inherited) = member.shards.as_ref().and_then(|shards| shards.inherited.as_ref())
-                && (inherited.times.is_empty() || is_served(inherited, member.bucket_id, announced(), now))
+                && (inherited.times.is_empty()
+                    || is_served(inherited, member.bucket_id, announced(), now)
+                        && !may_be_in(lost_stores, inherited, member.bucket_id))
             {
                 record.data.retain(|labels, _| !inherited.label_sets.contains(labels));
             }
@@ -151,9 +164,18 @@ impl Ledger {
     }
 
     /// Reports whether Thanos has replaced a member of a journal, and others have its data.
-    pub(super) fn is_back_in_thanos(&self, record: &Record) -> bool {
+    pub(super) fn is_back_in_thanos(&self, record: &Record, lost_stores: &[Record]) -> bool {
         let has_successor = self.has_left(record) && self.siblings(record).any(is_of_thanos);
-        has_successor && self.is_flushed(record)
+        // The selector of a store may need a label that only the blocks of Thanos have.
+        let is_selected = |labels: &Labels| {
+            let stores = self.present.values().filter(|(other, _)| other.is_store());
+            let sets = Vec::from_iter(stores.flat_map(|(store, _)| store.data.keys()));
+            sets.iter().any(|set| labels.includes(set)) || !sets.iter().any(|set| set.includes(labels))
+        };
+        has_successor
+            && self.is_flushed(record)
+            && !lost_stores.iter().any(|store| store.may_serve(record.bucket_id))
+            && record.pushed().all(|(labels, _)| is_selected(labels))
     }
 
     /// Reports whether the stores serve the blocks that the last member of a journal has written when it stopped.

@@ -903,3 +903,41 @@ fn a_receiver_that_is_loading_is_not_called_a_store() {
     let missing = Service::new().set("receivers", [up("a", loading)]).missing(EndpointCriteria::ALL);
     assert_eq!(missing[0].component, "receive");
 }
+
+#[test]
+fn the_other_shards_tell_of_a_store_that_is_not_in_dns() {
+    let shard = |address, kept| {
+        let hash_shard =
+            Some(farview_proto::thanos::info::HashShard { group: String::new(), modulus: 2, kept: vec![kept] });
+        up(address, EndpointInfo { hash_shard, ..info("store", &["edge"], 0, START) })
+    };
+    assert_eq!(Service::new().set("stores", [shard("a", 0), shard("b", 0)]).named(), ["stores"]);
+    assert_eq!(Service::new().set("stores", [shard("a", 0), shard("b", 1)]).named(), NOTHING);
+    assert_eq!(Service::new().set("stores", [shard("a", 0), store("b", &["edge"], "1")]).named(), NOTHING);
+}
+
+#[test]
+fn a_volume_is_missing_while_a_store_is_away_that_may_have_its_blocks() {
+    let thanos = info("receive", &["edge/ring-0"], START - HOUR, i64::MAX);
+    let times = TimeRange::new(START - HOUR, START);
+    let inherited = Some(farview_storeapi::Inherited {
+        label_sets: thanos.label_sets.clone(),
+        times,
+        lost: TimeRange::EMPTY,
+        uploaded: START,
+    });
+    let shards = Some(ShardsInfo { slots: Slots::ALL, inherited, ..ShardsInfo::default() });
+    let shard = |address: &str| {
+        let blocks = info("store", &["edge/ring-0"], 0, START - DAY);
+        up(
+            address,
+            EndpointInfo { version: "1".to_owned(), listed_until: START, data_identity: address.to_owned(), ..blocks },
+        )
+    };
+    let mut service = Service::new();
+    service.set("stores", [shard("a"), shard("b")]).set("receivers", [Member::up("old", Arc::new(thanos))]);
+    service.set("stores", [shard("a")]);
+    service.set("receivers", [up("new", EndpointInfo { shards, ..info("receive", &["edge"], 0, i64::MAX) })]);
+    assert_eq!(service.recent(), ["old"]);
+    assert_eq!(service.set("stores", [shard("a"), shard("b")]).recent(), NOTHING);
+}

@@ -287,6 +287,18 @@ pub fn only_choose(rules: &[RelabelConfig]) -> Result<(), RelabelError> {
     }
 }
 
+/// Returns the modulus and the results that are kept, if rules select label sets by the hash of a label.
+pub fn hash_shard(rules: &[RelabelConfig], label: &str) -> Option<(u64, Vec<u64>)> {
+    const MAX_MODULUS: u64 = 1_024;
+    let is_hash =
+        |rule: &&RelabelConfig| matches!(rule.action, RelabelAction::HashMod) && rule.source_labels == [label];
+    let hash = rules.iter().find(is_hash).filter(|rule| rule.modulus <= MAX_MODULUS)?;
+    let target = hash.target_label.as_str();
+    let filters = Vec::from_iter(rules.iter().filter(|rule| rule.source_labels == [target] && !is_hash(rule)).cloned());
+    let is_kept = |result: &u64| relabel(&Labels::from_pairs([(target, result.to_string())]), &filters).is_some();
+    Some((hash.modulus, (0..hash.modulus).filter(is_kept).collect()))
+}
+
 /// Applies the rules in order. Returns `None` if one of them drops the label set.
 pub fn relabel(labels: &Labels, rules: &[RelabelConfig]) -> Option<Labels> {
     let mut builder = LabelsBuilder::new(labels);
@@ -296,6 +308,16 @@ pub fn relabel(labels: &Labels, rules: &[RelabelConfig]) -> Option<Labels> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_shards_of_a_selector_are_found() {
+        let rules = [
+            rule(r#"{"action": "hashmod", "source_labels": ["id"], "target_label": "shard", "modulus": 3}"#),
+            rule(r#"{"action": "keep", "source_labels": ["cluster"], "regex": "east"}"#),
+            rule(r#"{"action": "drop", "source_labels": ["shard"], "regex": "1"}"#),
+        ];
+        assert_eq!([hash_shard(&rules, "id"), hash_shard(&rules, "cluster")], [Some((3, vec![0, 2])), None]);
+    }
 
     fn rule(json: &str) -> RelabelConfig {
         serde_json::from_str(json).unwrap()

@@ -122,6 +122,8 @@ pub struct EndpointInfo {
     /// Set by a store: the samples that only the journals of its bucket have, as a member would announce them.
     /// They are leaving unless a member has run within [`Self::JOURNAL_RUNS_FOR`].
     pub journals: Vec<Self>,
+    /// Set by a store whose selector divides the blocks by the hashes of their IDs.
+    pub hash_shard: Option<farview_proto::thanos::info::HashShard>,
     /// A hash of the location of the bucket that the endpoint serves or uploads to; 0 if it is unknown.
     pub bucket_id: u64,
     /// Set by a query service: those of its stores that announce deletions.
@@ -287,6 +289,7 @@ impl EndpointInfo {
             bucket_streams: farview.bucket_streams.iter().map(labels_from_proto).collect(),
             listed_until: farview.listed_until,
             flushed_members: farview.flushed_members,
+            hash_shard: farview.hash_shard,
             journals: farview.journals.into_iter().map(Self::from_proto).collect(),
             bucket_id: farview.bucket_id,
             buckets: farview.buckets.into_iter().map(Self::from_proto).collect(),
@@ -423,6 +426,7 @@ impl EndpointInfo {
                 bucket_streams: self.bucket_streams.iter().map(labels_to_proto).collect(),
                 listed_until: self.listed_until,
                 flushed_members: self.flushed_members.clone(),
+                hash_shard: self.hash_shard.clone(),
                 journals: self.journals.iter().map(Self::to_proto).collect(),
                 bucket_id: self.bucket_id,
                 buckets: self.buckets.iter().map(Self::to_proto).collect(),

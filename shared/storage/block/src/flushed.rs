@@ -22,6 +22,8 @@ pub const COVERED: i64 = 45_000;
 pub struct JournalState {
     /// The group that the members of the journal announce.
     pub group: String,
+    /// The name of the journal.
+    pub name: String,
     /// The component that they announce.
     pub component: String,
     /// The external labels that all series have.

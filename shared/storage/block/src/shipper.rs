@@ -202,6 +202,15 @@ impl Shipper {
         self.lost.iter().chain(self.skipped.values())
     }
 
+    /// Returns the times of the blocks that the last pass has not uploaded. They are unknown if it could not read the folder.
+    pub fn waiting_times(&self) -> TimeRange {
+        if !self.is_initialised {
+            return TimeRange::new(0, self.bucket.now());
+        }
+        let waiting = self.waiting.iter().filter(|meta| !self.uploaded.contains(&meta.ulid));
+        waiting.map(BlockMeta::range).fold(TimeRange::EMPTY, TimeRange::union)
+    }
+
     /// Uploads the blocks that are not in the bucket, with the external labels `labels`.
     ///
     /// # Errors

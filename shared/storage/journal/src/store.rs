@@ -52,6 +52,8 @@ pub struct JournalStore {
     searches: Arc<Semaphore>,
     memory: Arc<Budget>,
     remarks: Option<Remarks>,
+    /// Returns the text of an info for all answers.
+    info: Option<Box<dyn Fn() -> Option<String> + Send + Sync>>,
     /// The external labels that the service gives to all of its series.
     labels: Labels,
 }
@@ -231,6 +233,7 @@ impl JournalStore {
             memory: Budget::root("for queries (a share of --farview.memory-limit)", memory),
             searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)),
             remarks: None,
+            info: None,
             labels: Labels::empty(),
         }
     }
@@ -245,6 +248,12 @@ impl JournalStore {
     #[must_use]
     pub fn with_remarks(self, remarks: Remarks) -> Self {
         Self { remarks: Some(remarks), ..self }
+    }
+
+    /// Adds an info to the answers for Farview's query services. Unlike a remark, it never becomes a warning, for which rules would wait.
+    #[must_use]
+    pub fn with_info(self, info: impl Fn() -> Option<String> + Send + Sync + 'static) -> Self {
+        Self { info: Some(Box::new(info)), ..self }
     }
 
     /// Returns the journal that it serves.
@@ -450,7 +459,8 @@ impl Store for JournalStore {
             true => View::new(local_now(), local_now(), true),
             false => View::new(request.began.unwrap_or(arrived), arrived, is_alone),
         };
-        let mut infos = Vec::new();
+        let info = self.info.as_ref().filter(|_| request.sources).and_then(|info| info());
+        let mut infos = Vec::from_iter(info.map(|text| Frame::Warning(Notice::info(text))));
         let evicted = self.journal.evicted(&request.matchers, request.range);
         for notice in self.remarks.iter().flat_map(|remarks| remarks(&request)).chain(evicted) {
             match notice.is_info {

@@ -198,7 +198,19 @@ pub async fn join(
     process: &Process,
 ) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let metrics = process.registry.register(JournalMetrics::register);
+    let is_takeover = !has_used(&settings.folder.0) && settings.tsdbs.iter().any(|(tsdb, _)| tsdb.join("wal").exists());
     let (storage, blocks, bucket) = open(&settings, process, &metrics)?;
+    let state = JournalState {
+        name: settings.name.clone(),
+        component: if settings.source == "ruler" { "rule" } else { settings.source }.to_owned(),
+        labels: settings.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        ..JournalState::default()
+    };
+    if is_takeover && let Ok(Err(error)) = tokio::time::timeout(OPEN_WAIT, state::check_owner(&state, &bucket)).await {
+        // The next start has to check it again.
+        let _ = std::fs::remove_dir_all(settings.folder.0.join(SCRATCH));
+        return Err(error);
+    }
     let inherited = volume::take_over(&settings.tsdbs, &bucket, settings.source, process);
     let catalog = Catalog::new(Arc::<BucketStorage>::clone(&storage));
     let id = catalog.shared_id();
@@ -210,11 +222,6 @@ pub async fn join(
     };
     let Membership { shards, members, step_aside, .. } = membership.clone();
     let name = shards.info().member;
-    let state = JournalState {
-        component: if settings.source == "ruler" { "rule" } else { settings.source }.to_owned(),
-        labels: settings.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
-        ..JournalState::default()
-    };
     volume::record_losses(membership.inherited.clone(), (&name, &state), &bucket, process);
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: Arc::clone(&id) });
     let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));

@@ -19,6 +19,37 @@ const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Maximum time for which a starting member waits for the first write.
 const FIRST_WAIT: Duration = Duration::from_secs(3);
 
+/// Fails if members with other labels use the default journal. Clusters of Thanos share only their blocks, but the members of a journal
+/// serve each other's series.
+pub(crate) async fn check_owner(own: &JournalState, bucket: &Bucket) -> anyhow::Result<()> {
+    if own.name != own.component {
+        return Ok(());
+    }
+    let Ok(all) = farview_block::flushed::read(bucket).await else { return Ok(()) };
+    let is_in_use =
+        |state: &JournalState| !state.is_flushed && state.times.is_some_and(|[_, last]| last >= all.read_at);
+    for (other, _) in
+        all.journals.iter().filter(|(other, _)| other.name == own.name && !other.is_volume && is_in_use(other))
+    {
+        let differs = |(name, value): &(&String, &String)| {
+            !name.ends_with("replica") && own.labels.get(*name).is_some_and(|own| own != *value)
+        };
+        if let Some((name, value)) = other.labels.iter().find(differs) {
+            let advice = match Role::of(&own.component) {
+                Role::Rule => "give each group of rulers its own --farview.rule-journal".to_owned(),
+                _ => format!(
+                    "give each cluster its own --farview.journal-name, or set --farview.member-labels={name} if that label names a pod"
+                ),
+            };
+            anyhow::bail!(
+                "members with the label {name}={value:?} use the journal {:?} of this bucket, and would serve the series of this one; {advice}",
+                own.name
+            );
+        }
+    }
+    Ok(())
+}
+
 pub(crate) struct StateWriter<'a> {
     journal: &'a Journal,
     bucket: &'a Bucket,

@@ -6,7 +6,7 @@
 mod wal;
 
 use farview_block::flushed::JournalState;
-use farview_block::{BlockId, BlockMeta, LeftOutReason, Shipper, ShipperConfig, ShipperMetrics, Source};
+use farview_block::{BlockError, BlockId, BlockMeta, LeftOutReason, Shipper, ShipperConfig, ShipperMetrics, Source};
 use farview_bootstrap::Process;
 use farview_model::error::with_causes;
 use farview_model::time::{HEAD_SPAN, unix_millis};
@@ -135,6 +135,15 @@ pub(crate) fn take_over(
                         }
                         let left_out = shipper.left_out().count();
                         tracing::info!(%labels, uploaded = shipped.uploaded.len(), left_out, "took over the blocks of Thanos");
+                    }
+                    Err(
+                        error @ (BlockError::Io { .. }
+                        | BlockError::Corrupt { .. }
+                        | BlockError::Local(_)
+                        | BlockError::Meta { .. }),
+                    ) => {
+                        tracing::error!(%labels, %error, "a block of Thanos cannot be taken over");
+                        report.send_modify(|state| state.lost = state.lost.union(shipper.waiting_times()));
                     }
                     Err(error) => {
                         tracing::error!(%labels, %error, "cannot upload the blocks of Thanos, retrying");
