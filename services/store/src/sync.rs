@@ -327,7 +327,7 @@ impl Syncer {
         let count = self.vanished.len();
         let vanished: Arc<str> = format!("{count} blocks {VANISHED}").into();
         filter::by_time(&mut blocks, &mut excluded, self.limits.range());
-        filter::by_relabelling(&mut blocks, &mut excluded, &self.selection.rules);
+        filter::by_relabelling_like(&mut blocks, &mut excluded, &self.selection.rules, &inventory.blocks.blocks);
         let (now, delay) = (self.access.bucket.now(), self.selection.consistency_delay);
         let mut urgent = blocks.extract_if(.., |_, block| is_from_journal(block)).collect();
         filter::by_age(&mut urgent, &mut excluded, now, delay.min(MAX_JOURNAL_DELAY));

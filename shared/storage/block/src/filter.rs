@@ -2,8 +2,8 @@
 
 use crate::inventory::state::replacements;
 use crate::{BlockId, BlockState, FetchedBlock, Inventory};
-use farview_model::{LabelsBuilder, RelabelConfig, TimeRange};
-use std::collections::BTreeMap;
+use farview_model::{Labels, LabelsBuilder, RelabelConfig, TimeRange};
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 /// Reason why a block is not used, as in the label `state` of the metric `thanos_blocks_meta_synced`.
@@ -70,10 +70,35 @@ pub fn by_time(blocks: &mut Blocks, excluded: &mut ExcludedBlocks, range: TimeRa
 
 /// Excludes blocks that the relabelling rules drop. The rules see the external labels of the block and `__block_id`.
 pub fn by_relabelling(blocks: &mut Blocks, excluded: &mut ExcludedBlocks, rules: &[RelabelConfig]) {
+    by_relabelling_like(blocks, excluded, rules, &Blocks::new());
+}
+
+/// Like [`by_relabelling`], but a block also stays if the rules keep it with the replica label of a receiver among `others`. Farview's
+/// receivers leave out that label, so a selector from the time with Thanos would drop all new blocks.
+pub fn by_relabelling_like(
+    blocks: &mut Blocks,
+    excluded: &mut ExcludedBlocks,
+    rules: &[RelabelConfig],
+    others: &Blocks,
+) {
+    let mut of_receivers: BTreeMap<Labels, BTreeSet<Labels>> = BTreeMap::new();
+    for block in others.values().filter(|_| !rules.is_empty()) {
+        let labels = block.meta.external_labels().labels().clone();
+        if labels.get("receive_replica").or(labels.get("tenant_id")).is_some() {
+            of_receivers
+                .entry(labels.without(|name| ["receive_replica", "replica"].contains(&name)))
+                .or_default()
+                .insert(labels);
+        }
+    }
     exclude(blocks, excluded, Excluded::Label, |block| {
-        let mut builder = LabelsBuilder::new(block.meta.external_labels().labels());
-        builder.set("__block_id", &block.meta.ulid.to_string());
-        farview_model::relabel(&builder.build(), rules).is_none()
+        let own = block.meta.external_labels();
+        let is_dropped = |labels: &Labels| {
+            let mut builder = LabelsBuilder::new(labels);
+            builder.set("__block_id", &block.meta.ulid.to_string());
+            farview_model::relabel(&builder.build(), rules).is_none()
+        };
+        is_dropped(own.labels()) && of_receivers.get(own.labels()).into_iter().flatten().all(is_dropped)
     });
 }
 
@@ -141,6 +166,26 @@ mod tests {
         filter(&mut blocks, &mut excluded);
         assert_eq!(before, blocks.len() + excluded.len());
         blocks.into_keys().collect()
+    }
+
+    #[test]
+    fn a_selector_on_the_replica_label_of_receivers_keeps_the_blocks_of_their_successors() {
+        let of_receiver = |n, cluster, pod: &str| {
+            let mut one = block(n, &[n], cluster, 0);
+            let labels = [("cluster", cluster), ("receive_replica", pod)]
+                .map(|(name, value)| (name.to_owned(), value.to_owned()));
+            Arc::make_mut(&mut one.1.meta).thanos.as_mut().unwrap().labels = labels.into_iter().collect();
+            one
+        };
+        let blocks = Blocks::from([
+            of_receiver(1, "a", "kept"),
+            of_receiver(2, "b", "other"),
+            block(3, &[3], "a", 0),
+            block(4, &[4], "b", 0),
+        ]);
+        let rule = serde_json::from_str(r#"{"action": "keep", "source_labels": ["receive_replica"], "regex": "kept"}"#)
+            .unwrap();
+        assert_eq!(left(blocks.clone(), |b, t| by_relabelling_like(b, t, &[rule], &blocks)), [1, 3].map(id));
     }
 
     #[test]
