@@ -247,3 +247,30 @@ async fn restarts_during_an_outage_end_no_alert_of_a_changed_rule_or_of_one_with
     let alert = arrival(&inbox, "FarviewRuleDataMissing", 0, Received::is_firing).await;
     assert!(alert.starts_at < inbox.named("Twin")[0].starts_at + 120_000, "{alert:?}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reload_that_moves_the_times_of_a_rule_skips_none_of_an_outage() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    // The times of a group depend on its name.
+    let rules = |names: [&str; 4]| {
+        let group = |(at, name)| {
+            format!("{{name: {name}, interval: 3s, rules: [{{record: copy{at}, expr: 'up{{x!=\"{at}\"}}'}}]}}, ")
+        };
+        let groups = String::from_iter(names.into_iter().enumerate().map(group));
+        format!("groups: [{groups}{{name: alerts, rules: [{{alert: Down, expr: up == 0}}, {}]}}]", tick())
+    };
+    let outage = Outage::begin(dir, &rules(["a", "b", "c", "d"]), "copy0 and copy1 and copy2 and copy3", false).await;
+    change_rules(&outage.ruler, dir, &rules(["b", "c", "d", "a"])).await;
+    next_tick(&outage.inbox).await;
+    let returned = now() / 1_000;
+    push_zeros(&outage.receiver.1, &[("up", "west")], scrapes(outage.began, now() + 480_000)).await;
+    for at in 0..4 {
+        let is_filled = format!("max_over_time((time() - timestamp(copy{at}))[10m:1s] @ {returned}) < 3");
+        outage
+            .query
+            .until(&is_filled, &[], "a result in each interval", |answer| !answer.vector().is_empty())
+            .await
+            .unwrap();
+    }
+}

@@ -4,7 +4,7 @@ use crate::config::Config;
 use crate::tenants;
 use farview_bootstrap::{ListenAddress, host_name};
 use farview_journal::Journal;
-use farview_model::{Labels, TimeRange};
+use farview_model::Labels;
 use farview_shards::Members;
 use farview_storeapi::{Notice, SelectRequest};
 use std::net::{SocketAddr, UdpSocket};
@@ -92,17 +92,7 @@ impl CommonLabels {
 
     /// Describes the problem if receivers with other labels have written to the journal in the last minute.
     pub(crate) fn shared_journal(&self) -> Option<String> {
-        if self.difference().is_some() {
-            return None;
-        }
-        let recent = TimeRange::new(self.journal.now() - 60_000, i64::MAX);
-        self.journal.head().streams().iter().find_map(|stream| {
-            let (label, _) = self.own.iter().find(|(name, value)| stream.external().get(name) != Some(value))?;
-            (!stream.versions(recent).is_empty()).then(|| format!(
-                "receivers with another value of the label {label:?} write to the same journal, so each group also serves the recent series \
-                 of the other; give each one its own --farview.journal-name"
-            ))
-        })
+        self.journal.other_writers(&self.own, "--farview.journal-name").filter(|_| self.difference().is_none())
     }
 
     pub(crate) fn problem(&self) -> Option<String> {

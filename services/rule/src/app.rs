@@ -199,8 +199,14 @@ impl farview_bootstrap::App for App {
             .extend(journal.clone().map(|one| ("journal".to_owned(), Destination::Journal(one, external.clone()))));
         let limits = AnswerLimits { series: results.request_series, samples: results.request_samples };
         let store = journal.clone().map(|journal| {
+            let replica_labels = [config.replica_labels(), config.members.member_labels.clone()].concat();
+            let own =
+                external.without(|name| name.ends_with("replica") || replica_labels.iter().any(|label| label == name));
+            let store = JournalStore::new(Arc::clone(&journal), limits, farview_bootstrap::memory_share(20));
             Arc::new(
-                JournalStore::new(journal, limits, farview_bootstrap::memory_share(20)).with_labels(external.clone()),
+                store
+                    .with_labels(external.clone())
+                    .with_info(move || journal.other_writers(&own, "--farview.rule-journal")),
             )
         });
 

@@ -143,6 +143,7 @@ impl RuleRun {
         }
         self.status.lock().cursor = old.cursor();
         self.new_since = None;
+        self.interval = old.interval;
         self.query_offset = old.query_offset;
         self.stored_until = old.stored_until;
         if is_alike && old.awaits_journal() {

@@ -11,6 +11,26 @@ use farview_model::is_stale_nan;
 use farview_rules::{ALERTS, Sample};
 
 impl RuleRun {
+    /// Moves the gaps to the times of the group. A reload changes these if the group begins or ceases to share a query with another one.
+    pub(super) fn follow_schedule(&mut self, scope: &Scope) {
+        let schedule = scope.group().schedule;
+        let has_same_interval = self.interval.replace(schedule.interval) == Some(schedule.interval);
+        let moved = |time: i64| schedule.latest(time);
+        // A new offset moves them anyway.
+        if has_same_interval && self.query_offset == Some(scope.group().query_offset) {
+            self.move_gaps(moved);
+            self.replays = self.replays.drain().map(|(first, state)| (moved(first), state)).collect();
+        }
+    }
+
+    fn move_gaps(&mut self, moved: impl Fn(i64) -> i64 + Copy) {
+        self.gaps.move_times(moved);
+        if let Some(outdated) = &mut self.outdated {
+            outdated.until = moved(outdated.until);
+            outdated.gaps.move_times(moved);
+        }
+    }
+
     /// Adapts the cursor and the gaps to the offset of the group.
     pub(super) fn follow_offset(&mut self, scope: &Scope) {
         let group = scope.group();
@@ -29,12 +49,8 @@ impl RuleRun {
             return;
         }
         self.status.lock().cursor = Some(cursor + change);
-        self.gaps.move_times(moved);
+        self.move_gaps(moved);
         self.replays.clear();
-        if let Some(outdated) = &mut self.outdated {
-            outdated.until = moved(outdated.until);
-            outdated.gaps.move_times(moved);
-        }
     }
 
     /// Returns whether a recording rule has no results yet for the times after those of its previous offset.

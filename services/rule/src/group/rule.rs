@@ -100,6 +100,8 @@ pub(crate) struct RuleRun {
     pub(super) outdated: Option<Box<Outdated>>,
     pub(super) old_series: Option<Box<OldSeries>>,
     pub(super) earlier_results: Option<Box<EarlierResults>>,
+    /// The interval to which the gaps refer, in ms.
+    pub(super) interval: Option<i64>,
     /// The offset to which the cursor and the gaps refer, in ms.
     pub(super) query_offset: Option<i64>,
     /// The time of the last result with another [offset](super::offset), in ms.
@@ -147,6 +149,7 @@ impl RuleRun {
             outdated: None,
             old_series: None,
             earlier_results: None,
+            interval: None,
             query_offset: None,
             stored_until: None,
             unwritten: TimeRange::EMPTY,
@@ -478,6 +481,7 @@ impl RuleRun {
         self.send(scope, notifications);
         let count = samples.len();
         samples.extend(self.state.details(&scope.context(t)));
+        samples.extend(self.state.owners(&scope.context(t), &self.namesakes(scope)));
         self.remove_repeated(&mut samples);
         if entry.rule.alerting.is_none() && !affected.is_empty() {
             self.keep_provisional(scope, t, provisional, affected);

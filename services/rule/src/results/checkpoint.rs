@@ -26,6 +26,8 @@ struct Firing {
     evaluated: i64,
     /// JSON has no number for NaN.
     value: String,
+    /// The [ID](farview_rules::Rule::id) of its rule, if that is certain.
+    owner: Option<i64>,
 }
 
 /// The alerts by the ID of their group.
@@ -60,6 +62,7 @@ impl Checkpoint {
             saved.states.push(sample((alert.active_at / 1_000) as f64));
             saved.fired.push(sample(alert.fired_at as f64 / 1_000.0));
             saved.kept.extend(alert.kept_since.map(|time| sample(time as f64 / 1_000.0)));
+            saved.owners.extend(alert.owner.map(|id| sample(id as f64)));
             saved.values.extend(alert.value.parse().map(sample));
         }
         saved
@@ -70,7 +73,7 @@ impl Checkpoint {
         let mut groups = self.previous.lock().clone();
         groups.retain(|id, _| board.book.groups.iter().any(|group| group.id == *id));
         for group in board.own_groups() {
-            for (_, status) in board.rules_of(group) {
+            for (number, status) in board.rules_of(group) {
                 let status = status.lock();
                 let firing =
                     status.alerts.iter().filter(|alert| alert.state == AlertState::Firing).map(|alert| Firing {
@@ -80,6 +83,7 @@ impl Checkpoint {
                         kept_since: alert.keep_firing_since,
                         evaluated: status.cursor.unwrap_or_else(now),
                         value: alert.value.to_string(),
+                        owner: (!alert.is_uncertain).then(|| board.book.rules[number].rule.id()),
                     });
                 groups.entry(board.book.groups[group].id.clone()).or_default().extend(firing);
             }

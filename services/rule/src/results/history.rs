@@ -19,7 +19,9 @@ use crate::results::recent::Recent;
 use crate::results::volume::Volume;
 use crate::status::Board;
 use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher, TimeRange, is_stale_nan};
-use farview_rules::{ALERT_FIRED, ALERT_KEPT, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Rule, Sample, Saved};
+use farview_rules::{
+    ALERT_FIRED, ALERT_KEPT, ALERT_OWNER, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Rule, Sample, Saved,
+};
 use farview_storeapi::notice::take_labels;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +42,7 @@ const FORMER_LABEL: &str = "former_rule";
 /// The beginning of the name under which the state of an alert has a label of `--restore-ignored-label`.
 const SAVED_PREFIX: &str = "farview_alert_";
 /// The metrics that each alerting rule writes.
-const ALERT_METRICS: [&str; 5] = [ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_VALUE];
+const ALERT_METRICS: [&str; 6] = [ALERTS, ALERTS_FOR_STATE, ALERT_FIRED, ALERT_KEPT, ALERT_OWNER, ALERT_VALUE];
 
 /// Time by which a series of [`EVALUATED`] may be stored later than the others of its group, in ms.
 const MAX_MARK_DELAY: i64 = 60_000;
@@ -70,7 +72,7 @@ pub(crate) fn former_labels(group: &str, rule: &str, former: &str) -> Labels {
 }
 
 pub(crate) fn expression_hash(rule: &Rule) -> String {
-    format!("{:016x}", xxhash_rust::xxh64::xxh64(rule.query.as_bytes(), 0))
+    rule.id().to_string()
 }
 
 /// The beginning of a gap.
@@ -493,13 +495,23 @@ impl History {
     async fn alerts(&self, journal: Option<&Recent>, names: &Matcher, range: TimeRange) -> Result<Saved, Unreadable> {
         let read = async |metric| self.read_alerts(journal, metric, names, range).await.map(|all| all.concat());
         let [states, foreign] = self.read_alerts(journal, ALERTS_FOR_STATE, names, range).await?;
-        let (values, fired, kept) = match states.is_empty() && foreign.is_empty() {
+        let details = match states.is_empty() && foreign.is_empty() {
             true => Default::default(),
-            false => tokio::try_join!(read(ALERT_VALUE), read(ALERT_FIRED), read(ALERT_KEPT))?,
+            false => tokio::try_join!(read(ALERT_VALUE), read(ALERT_FIRED), read(ALERT_KEPT), read(ALERT_OWNER))?,
         };
-        let [states, foreign_states, values, fired, kept] = [states, foreign, values, fired, kept]
-            .map(|all| all.into_iter().map(|one| self.without_own_labels(one)).collect());
-        Ok(Saved { states, foreign_states, values, fired, kept, unstored: self.unstored_labels(), current_from: 0 })
+        let plain = |all: Vec<Sample>| all.into_iter().map(|one| self.without_own_labels(one)).collect();
+        let [values, fired, kept, owners] = <[_; 4]>::from(details).map(plain);
+        let unstored = self.unstored_labels();
+        Ok(Saved {
+            states: plain(states),
+            foreign_states: plain(foreign),
+            values,
+            fired,
+            kept,
+            owners,
+            unstored,
+            current_from: 0,
+        })
     }
 
     /// Returns the names of the labels whose values a result may lose when it is stored.

@@ -20,6 +20,8 @@ pub const ALERT_VALUE: &str = "farview_rule_alert_value";
 pub const ALERT_KEPT: &str = "farview_rule_alert_kept_since_seconds";
 /// The annotation with the names of the missing sources that may affect an alert.
 const MISSING_DATA: &str = "missing_data";
+/// The series whose value is the [ID](Rule::id) of the rule that has an alert. It is negative while the alert is pending.
+pub const ALERT_OWNER: &str = "farview_rule_alert_owner";
 pub(crate) const ALERT_NAME: &str = "alertname";
 
 /// A resolved alert is sent for this long, so that an Alertmanager gets it after an outage too.

@@ -18,7 +18,9 @@ mod template;
 pub mod unit_test;
 
 pub use affected::{AffectedResults, Pattern};
-pub use alert::{ALERT_FIRED, ALERT_KEPT, ALERT_STATE, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Alert, Notification};
+pub use alert::{
+    ALERT_FIRED, ALERT_KEPT, ALERT_OWNER, ALERT_STATE, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Alert, Notification,
+};
 pub use document::FileError;
 pub use file::{find_files, parse_file, read_file, read_file_leniently};
 pub use restore::{Restore, Saved, Unknown};

@@ -6,7 +6,7 @@
 use crate::alert::ALERT_NAME;
 use crate::state::Expander;
 use crate::template::Value;
-use crate::{ALERTS_FOR_STATE, Alert, Context, Rule, RuleState, Sample};
+use crate::{ALERT_OWNER, ALERTS_FOR_STATE, Alert, Context, Rule, RuleState, Sample};
 use farview_model::rules::AlertState;
 use farview_model::{Labels, METRIC_NAME};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
@@ -34,6 +34,8 @@ pub struct Saved {
     pub fired: Vec<Sample>,
     /// The samples of [`ALERT_KEPT`](crate::ALERT_KEPT).
     pub kept: Vec<Sample>,
+    /// The samples of [`ALERT_OWNER`].
+    pub owners: Vec<Sample>,
     /// The labels that were removed from the samples. An alert may have had them too, from the series of its expression.
     pub unstored: Vec<String>,
     /// Older samples are not from the last evaluation of their rule, in ms.
@@ -54,7 +56,7 @@ pub enum Unknown {
 impl RuleState {
     /// Restores the alerts before the first evaluation, which has the context `cx`.
     ///
-    /// Samples of other rules are ignored. `namesakes` are the other rules with the same name. An alert that may belong to one of them is
+    /// Samples of other rules are ignored. `namesakes` are the other rules with the same name. An alert whose owner among them is unknown is
     /// [uncertain](Alert::is_uncertain). One that may belong to another ruler is only restored if the first result has it.
     pub fn restore(&mut self, cx: &Context<'_>, saved: &Saved, namesakes: &[&Rule], options: &Restore) {
         let rule = Arc::clone(&self.rule);
@@ -81,6 +83,21 @@ impl RuleState {
         self.adopt(former.alerts());
     }
 
+    /// Returns the samples of [`ALERT_OWNER`]. A restore needs them if one of the `namesakes` could have the same alert.
+    pub fn owners(&self, cx: &Context<'_>, namesakes: &[&Rule]) -> Vec<Sample> {
+        let is_ambiguous =
+            |alert: &&Alert| namesakes.iter().any(|other| other.may_have_alert(&alert.labels, &self.unstored));
+        let sample = |alert: &Alert| {
+            let id = if alert.state == AlertState::Firing { self.rule.id() } else { -self.rule.id() };
+            Sample::float(
+                alert.labels.with(&Labels::from_pairs([(METRIC_NAME, ALERT_OWNER)])),
+                cx.t - cx.query_offset,
+                id as f64,
+            )
+        };
+        self.alerts().filter(|alert| !alert.is_uncertain).filter(is_ambiguous).map(sample).collect()
+    }
+
     /// Forgets the uncertain alerts with these labels. Returns the stale markers of their series. These have no evaluation time, because
     /// another rule may write the same series.
     pub fn remove_uncertain(&mut self, cx: &Context<'_>, is_removed: impl Fn(&Labels) -> bool) -> Vec<Sample> {
@@ -104,6 +121,7 @@ impl RuleState {
         self.unstored.clone_from(&saved.unstored);
         let latest = |samples| latest_by_alert(&rule, samples, is_selected);
         let (values, fired, kept) = (latest(&saved.values), latest(&saved.fired), latest(&saved.kept));
+        let owners = latest(&saved.owners);
         let own = latest(&saved.states).into_iter().map(|state| (state, false));
         let mut no_query = |_: &str| Err("the alert has not been evaluated since it was restored".to_owned());
         let mut expander = Expander::new(alerting, cx, &mut no_query);
@@ -138,9 +156,13 @@ impl RuleState {
             }
             // No result has an alert that only `keep_firing_for` holds.
             let is_kept = alert.keep_firing_since.is_some() && alerting.keep_firing_for > 0;
-            alert.is_uncertain = !rule.may_have_alert(&labels, &saved.unstored)
-                || !is_kept && namesakes.iter().any(|other| other.may_have_alert(&labels, &saved.unstored));
-            if is_foreign || alert.is_uncertain && sample.t < saved.current_from {
+            let owner = owners.get(&labels).map_or(0, |sample| sample.value as i64);
+            let twins = || namesakes.iter().filter(|other| other.may_have_alert(&labels, &saved.unstored));
+            let is_owner = owner.abs() == rule.id();
+            let is_of_twin = !is_owner && twins().any(|other| other.id() == owner.abs());
+            alert.is_uncertain =
+                !rule.may_have_alert(&labels, &saved.unstored) || !is_kept && !is_owner && twins().next().is_some();
+            if is_foreign || is_of_twin || alert.is_uncertain && (owner < 0 || sample.t < saved.current_from) {
                 self.candidates.entry(labels).or_insert(alert);
             } else {
                 self.add_series_of(&alert);

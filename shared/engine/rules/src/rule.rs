@@ -98,6 +98,11 @@ impl Rule {
         self.labels.values().filter_map(template).any(Template::has_queries)
     }
 
+    /// Returns a number above 0 that tells rules with one name apart by their expressions. It is stored, and fits into a float.
+    pub fn id(&self) -> i64 {
+        (Labels::from_pairs([("expr", &self.query)]).hash64() >> 16) as i64 + 1
+    }
+
     /// Returns whether an alert of this rule can have these labels. The names in `ignored` are not compared.
     pub(crate) fn may_have_alert(&self, labels: &Labels, ignored: &[String]) -> bool {
         let Some(alerting) = &self.alerting else { return false };

@@ -395,3 +395,18 @@ fn an_alert_of_a_namesake_or_with_former_labels_lasts_while_its_data_are_missing
         assert!(state.state() == Inactive && state.notifications(&at(2)).is_empty());
     }
 }
+
+#[test]
+fn an_alert_is_restored_by_its_owner_among_rules_with_one_name() {
+    let all = rules("{alert: A, expr: up, for: 1h}, {alert: A, expr: other}, {alert: A, expr: edited}");
+    let mut before = RuleState::new(all[0].clone());
+    let stored = states(&step(&mut before, 0, true));
+    let saved = Saved { owners: before.owners(&at(0), &[&all[1]]), ..stored };
+    let restored = |(own, twin): (usize, usize)| {
+        let mut state = RuleState::new(all[own].clone());
+        state.restore(&at(1), &saved, &[&all[twin]], &RESTORE);
+        assert!(state.alerts().all(|alert| !alert.is_uncertain));
+        state.state()
+    };
+    assert_eq!([(0, 1), (1, 0), (1, 2)].map(restored), [Pending, Inactive, Inactive]);
+}

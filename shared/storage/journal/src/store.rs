@@ -121,6 +121,20 @@ impl Journal {
         if names.len() > MAX_ANNOUNCED_NAMES { BTreeSet::new() } else { names }
     }
 
+    /// Describes the problem if members without the `own` labels have written samples of the last minute. `flag` names the journal.
+    pub fn other_writers(&self, own: &Labels, flag: &str) -> Option<String> {
+        let recent = TimeRange::new(self.now() - 60_000, i64::MAX);
+        self.head.streams().iter().find_map(|stream| {
+            let (label, _) = own.iter().find(|(name, value)| stream.external().get(name) != Some(value))?;
+            (!stream.versions(recent).is_empty()).then(|| {
+                format!(
+                    "members with another value of the label {label:?} write to the same journal, so each group also serves the recent \
+                     series of the other; give each one its own {flag}"
+                )
+            })
+        })
+    }
+
     /// Returns the times whose samples have left the memory, if there are any.
     pub fn dropped(&self) -> Option<TimeRange> {
         let state = self.catalog.state();
