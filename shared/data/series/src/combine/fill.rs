@@ -128,7 +128,7 @@ impl Filling<'_, '_> {
             }
             self.fill(number + 1, Window { from, to: to.min(t - 1) })?;
             from = from.max(t);
-            if !self.has_current_sample(number + 1, t)? {
+            if !self.has_current_sample(number + 1, t, last)? {
                 self.append_run(number, position.at..position.at + 1);
                 from = from.max(t + 1);
             }
@@ -162,8 +162,8 @@ impl Filling<'_, '_> {
     }
 
     /// Returns whether the sources from `number` on still have the target at `t`: their last sample is recent and not a
-    /// stale marker.
-    fn has_current_sample(&mut self, number: usize, t: i64) -> Result<bool, ChunkError> {
+    /// stale marker. `previous` is the time of the last sample of the source that has a marker at `t`.
+    fn has_current_sample(&mut self, number: usize, t: i64, previous: Option<i64>) -> Result<bool, ChunkError> {
         if number >= self.lanes.len() {
             return Ok(false);
         }
@@ -182,10 +182,16 @@ impl Filling<'_, '_> {
         if super::columns::is_stale_marker(lane.columns.value(at)) {
             return Ok(false);
         }
-        match lane.before(last.saturating_add(1))? {
-            Some(position) => Ok(!lane.is_gap(position, t)?),
-            None => Ok(false),
+        let Some(position) = lane.before(last.saturating_add(1))? else { return Ok(false) };
+        if lane.is_gap(position, t)? {
+            return Ok(false);
         }
+        // A replica has the scrape before its marker. Otherwise, the marker may be the next scrape of this source, sent to another receiver.
+        let interval = lane.interval(position)?;
+        if t - last < due_after(interval) || previous > Some(last.saturating_sub(interval / 2)) {
+            return Ok(true);
+        }
+        Ok(!lane.slices(t, t.saturating_add(interval / 2))?.is_empty())
     }
 
     fn append_run(&mut self, lane: usize, range: Range<usize>) {

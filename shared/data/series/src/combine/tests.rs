@@ -75,6 +75,18 @@ fn a_stale_marker_ends_a_series_only_if_no_other_source_continues() {
 }
 
 #[test]
+fn a_stale_marker_ends_a_series_that_another_receiver_had_until_then() {
+    let other = &scrapes(0, &[])[10..30];
+    for earlier in [0, 10] {
+        let own = [&scrapes(0, &[])[..earlier], &[(300, MARKER)]].concat();
+        for sources in [[&own[..], other], [other, &own[..]]] {
+            let got = combined(&sources, false);
+            assert!(got.last().is_some_and(|(t, value)| *t == 300 && value.is_nan()), "{got:?}");
+        }
+    }
+}
+
+#[test]
 fn a_counter_value_is_repeated_until_a_lagging_source_has_caught_up() {
     let a: Vec<_> = scrapes(0, &[5]).into_iter().map(|(t, _)| (t, t as f64 + 1_008.0)).collect();
     let b: Vec<_> = scrapes(2, &[]).into_iter().map(|(t, _)| (t, t as f64 + 991.0)).collect();
