@@ -532,3 +532,36 @@ async fn a_block_without_an_index_and_a_selector_on_the_lost_label_give_warnings
         query.until("up", &[], text, |answer| answer.warnings().concat().contains(text)).await.unwrap();
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_that_returns_during_a_query_is_queried_or_reported() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let end = (now() / HOUR - 2) * HOUR;
+    // With a receiver, a query asks for timelines while it makes its plan.
+    let flags = [format!("--tsdb.path={}/data", dir.display()), format!("--remote-write.address={}", free().unwrap())];
+    let mut servers = vec![start(dir, "receive", &flags).await];
+    for cluster in ["east", "west"] {
+        let bucket = dir.join(cluster);
+        Mesh::SMALL
+            .write_blocks(&bucket, &[("region", cluster)], 0, TimeRange::new(end - HOUR, end - 1), HOUR)
+            .unwrap();
+        let flags =
+            [format!("--objstore.config={}", folder_bucket(&bucket)), format!("--data-dir={}-cache", bucket.display())];
+        servers.push(start(dir, "store", &flags).await);
+    }
+    let flags = Vec::from_iter(servers.iter().map(|server| format!("--endpoint={}", server.grpc)));
+    for _ in 0..3 {
+        servers[2].kill().await.unwrap();
+        let query = start(dir, "query", &flags).await;
+        servers[2].restart().unwrap();
+        let first_answer = async || loop {
+            let text = format!("sum by (region) (count_over_time({REQUESTS}[5h]))");
+            let answer = query.query(&text, &[("partial_response", "false")]).await.unwrap();
+            if answer.status == 200 {
+                break answer.vector().len();
+            }
+        };
+        assert_eq!(tokio::join!(first_answer(), first_answer(), first_answer()), (2, 2, 2));
+    }
+}

@@ -241,7 +241,7 @@ pub struct FarviewShards {
     #[prost(sint64, repeated, tag = "9")]
     pub in_blocks: ::prost::alloc::vec::Vec<i64>,
     /// The first and the last time of the blocks that Thanos has left on the volume, and the end of their upload, in ms.
-    /// The first and the last time of the samples that cannot be taken over follow.
+    /// The first and the last time of the samples that cannot be taken over follow, and then the last time of each label set.
     #[prost(sint64, repeated, tag = "20")]
     pub inherited: ::prost::alloc::vec::Vec<i64>,
     /// The external labels with which Thanos has served that volume.

@@ -466,7 +466,7 @@ impl Endpoints {
         }
         missing.extend(unserved::unselected(&all, &self.selector, criteria));
         let known = all.len();
-        let unserved = unserved::until(&all, &self.ledger.read(), &missing, criteria);
+        let unserved = unserved::until(&all, &self.ledger.read(), &missing, &self.selector, criteria);
         let lost_label = unserved::lost_label(&all, criteria);
         let mut skipped = Vec::new();
         let mut servers = HashSet::new();

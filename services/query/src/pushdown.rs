@@ -94,13 +94,8 @@ impl Leaves {
     /// If data are missing and partial responses are not allowed.
     pub(crate) fn divide(self: &Arc<Self>, divisible: &Divisible) -> Result<Division, StoreError> {
         let divisible = self.for_tenant(divisible);
-        let (stretches, endpoints) = self.plan(&divisible);
+        let (stretches, endpoints) = self.current_plan(&divisible)?;
         if has_leaves(&stretches) {
-            // This adds the same remarks about the endpoints as a request for series.
-            for select in &divisible.aggregation.selects {
-                self.fanout
-                    .choose_endpoints(&self.run, &self.run.criteria(select.range, &select.matchers, Api::Store))?;
-            }
             let spared: Vec<_> = endpoints.keys().map(|address| (address.clone(), replicas::REPLICA_QUERIED)).collect();
             self.run.add_skipped(&spared);
         }
@@ -122,6 +117,29 @@ impl Leaves {
             let selects = if steps.len() == divisible.grid.count { &divisible.aggregation.selects[..] } else { &[] };
             evaluation::start(self, assignment, assignment.parts.iter().map(task).collect(), selects.to_vec())
         }))
+    }
+
+    /// Returns a plan, and reports the data that it lacks. Planning takes time. An endpoint that returns meanwhile is no longer missing, so the
+    /// plan must have it.
+    fn current_plan(&self, divisible: &Divisible) -> Result<(Vec<Stretch>, ByAddress), StoreError> {
+        const ATTEMPTS: usize = 2;
+        for _ in 0..ATTEMPTS {
+            let (stretches, endpoints) = self.plan(divisible);
+            let is_planned =
+                |one: &Endpoint| endpoints.get(&one.address).is_some_and(|planned| has_same_data(planned, one));
+            let mut is_current = true;
+            for select in divisible.aggregation.selects.iter().filter(|_| has_leaves(&stretches)) {
+                // This adds the same remarks about the endpoints as a request for series.
+                let criteria = self.run.criteria(select.range, &select.matchers, Api::Store);
+                let chosen = self.fanout.choose_endpoints(&self.run, &criteria)?.chosen;
+                is_current &=
+                    chosen.iter().all(|one| is_planned(one) || self.run.is_needless_ruler(one, &select.matchers));
+            }
+            if is_current {
+                return Ok((stretches, endpoints));
+            }
+        }
+        Ok((plan::from_series(divisible, "the endpoints are changing"), ByAddress::new()))
     }
 
     /// Reports whether this service has to hide samples of a part.
@@ -421,3 +439,9 @@ fn holder<'a>(group: &'a Group, timeline: Option<&'a Timeline>) -> Option<Holder
 
 #[cfg(test)]
 mod tests;
+
+/// Reports whether two announcements of an endpoint have the same label sets, slots and blocks.
+fn has_same_data(a: &Endpoint, b: &Endpoint) -> bool {
+    shards(a).map(|all| all.slots) == shards(b).map(|all| all.slots)
+        && a.info.iter().zip(&b.info).all(|(a, b)| a.label_sets == b.label_sets && a.data_identity == b.data_identity)
+}

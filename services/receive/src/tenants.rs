@@ -202,6 +202,18 @@ pub fn check_tenant_config(text: &str, origin: &str) -> Result<(), farview_confi
     }
 }
 
+/// Returns a TSDB that is not directly in the folder of the tenants. `folder` is `depth` levels below that.
+fn nested_tsdb(folder: &std::path::Path, depth: usize) -> Option<std::path::PathBuf> {
+    const MAX_DEPTH: usize = 4;
+    if depth > 1 && folder.join("wal").is_dir() {
+        return Some(folder.to_owned());
+    }
+    // File servers keep their snapshots in hidden folders.
+    let entries = std::fs::read_dir(folder).ok().filter(|_| depth < MAX_DEPTH)?.flatten();
+    let mut visible = entries.filter(|entry| !entry.file_name().to_string_lossy().starts_with('.'));
+    visible.find_map(|entry| nested_tsdb(&entry.path(), depth + 1))
+}
+
 /// The settings of all tenants.
 pub(crate) struct Tenants {
     pub(crate) flags: TenantFlags,
@@ -269,10 +281,18 @@ impl Tenants {
         std::fs::read_dir(path).into_iter().flatten().flatten().filter_map(tsdb).collect()
     }
 
-    /// Fails at the first start on a volume of Thanos if a tenant there would get labels from a hashring that Thanos has not given it.
+    /// Fails at the first start on a volume of Thanos if a tenant there would get labels from a hashring that Thanos has not given it, or has a
+    /// slash in its name.
     pub(crate) fn check_takeover(&self, path: &std::path::Path) -> anyhow::Result<()> {
         if farview_member::has_used(path) {
             return Ok(());
+        }
+        if let Some(folder) = nested_tsdb(path, 0) {
+            anyhow::bail!(
+                "{} cannot be taken over, because the name of a tenant must not have a slash; rename the tenant in its senders, and move \
+                 the folder to the new name",
+                folder.display()
+            );
         }
         let hashrings = self.hashrings.content.load();
         let folders =
@@ -335,5 +355,17 @@ impl Tenants {
     /// Returns `write.global.max_concurrency`, if it is set.
     pub(crate) fn max_concurrency(&self) -> Option<usize> {
         Some(self.limits.content.load().write.global.max_concurrency).filter(|limit| *limit > 0)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_folder_of_a_tenant_with_a_slash_is_found() {
+        let dir = tempfile::tempdir().unwrap();
+        for (tenant, is_found) in [("wal", false), (".snapshot/shop", false), ("org/blue", true)] {
+            std::fs::create_dir_all(dir.path().join(tenant).join("wal")).unwrap();
+            assert_eq!(super::nested_tsdb(dir.path(), 0).is_some(), is_found, "{tenant}");
+        }
     }
 }

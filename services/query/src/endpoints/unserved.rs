@@ -13,6 +13,7 @@ pub(super) fn until(
     all: &[Endpoint],
     ledger: &Ledger,
     missing: &[Missing],
+    selector: &Selector,
     criteria: &EndpointCriteria<'_>,
 ) -> Option<i64> {
     // The ledger reports the stores that are away.
@@ -51,7 +52,10 @@ pub(super) fn until(
         // A store that is away does not hold up its replicas.
         let is_served = takeover::is_served(inherited, member.bucket_id, live.clone(), now)
             || takeover::is_served(inherited, member.bucket_id, announced(), now);
-        let is_served = is_served && !ledger.lacks_store_of(inherited, member.bucket_id);
+        let is_wanted = |set: &Labels| criteria.may_match(set) && selector.keeps(set);
+        let is_served = is_served
+            && !takeover::without_store(inherited, announced()).into_iter().any(is_wanted)
+            && !ledger.lacks_store_of(inherited, member.bucket_id);
         let has_replica = member.role() == Role::Rule && live.any(|other| is_ruler_with(other, inherited, criteria));
         (!is_served && !has_replica).then_some(inherited.times)
     });
@@ -151,6 +155,7 @@ mod tests {
     fn only_a_replica_with_the_requested_times_stands_in_for_the_volume_of_a_ruler() {
         let labels = |ruler, replica| vec![Labels::from_pairs([("replica", replica), ("ruler", ruler)])];
         let inherited = Inherited {
+            last_times: Vec::new(),
             label_sets: labels("global", "a"),
             times: TimeRange::new(0, 900),
             lost: TimeRange::EMPTY,

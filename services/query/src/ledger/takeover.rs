@@ -67,6 +67,27 @@ pub(crate) fn is_served<'a>(
     all_recent(&of_farview, |store| store.listed_until >= since) || is_in_other && (of_farview.is_empty() || !is_recent)
 }
 
+/// Returns the label sets of a volume of which these endpoints serve no blocks, for example because the stores select other tenants. Samples
+/// that are older than all blocks may have passed their retention.
+pub(crate) fn without_store<'a, 'b>(
+    volume: &'a Inherited,
+    endpoints: impl IntoIterator<Item = &'b EndpointInfo>,
+) -> Vec<&'a Labels> {
+    let stores = Vec::from_iter(
+        endpoints.into_iter().filter(|info| matches!(info.role(), Role::Store | Role::Query | Role::Other)),
+    );
+    let oldest = stores
+        .iter()
+        .map(|info| info.range())
+        .filter(|range| !range.is_empty())
+        .map(|range| range.mint)
+        .min()
+        .unwrap_or(0);
+    let has_store = |own: &Labels| stores.iter().flat_map(|info| &info.label_sets).any(|set| own.includes(set));
+    let all = volume.label_sets.iter().zip(&volume.last_times);
+    all.filter(|(own, last)| **last >= oldest.max(0) && !has_store(own)).map(|(own, _)| own).collect()
+}
+
 /// Reports whether one of these absent stores may be the shard with some blocks of a volume, and was lost before it had announced them.
 fn may_be_in(stores: &[Record], volume: &Inherited, bucket_id: u64) -> bool {
     let listed_at = volume.in_bucket_since().map_or(i64::MAX, |since| since.saturating_add(THANOS_SYNC));
@@ -157,7 +178,8 @@ impl Ledger {
                     || is_served(inherited, member.bucket_id, announced(), now)
                         && !may_be_in(lost_stores, inherited, member.bucket_id))
             {
-                record.data.retain(|labels, _| !inherited.label_sets.contains(labels));
+                let unserved = without_store(inherited, announced());
+                record.data.retain(|labels, _| !inherited.label_sets.contains(labels) || unserved.contains(&labels));
             }
         }
         record.data.is_empty()
@@ -166,6 +188,11 @@ impl Ledger {
     /// Reports whether Thanos has replaced a member of a journal, and others have its data.
     pub(super) fn is_back_in_thanos(&self, record: &Record, lost_stores: &[Record]) -> bool {
         let has_successor = self.has_left(record) && self.siblings(record).any(is_of_thanos);
+        // A ruler with remote write leaves no samples behind.
+        if !record.apis.contains(&Api::Store) {
+            let is_new = |new: &Record| new.address == record.address || self.listed[&new.address].is_newcomer;
+            return has_successor && self.siblings(record).any(|new| is_of_thanos(new) && is_new(new));
+        }
         // The selector of a store may need a label that only the blocks of Thanos have.
         let is_selected = |labels: &Labels| {
             let stores = self.present.values().filter(|(other, _)| other.is_store());

@@ -531,6 +531,7 @@ fn a_receiver_of_thanos_is_replaced_when_a_store_serves_the_blocks_of_its_volume
     let thanos = |set| info("receive", &[set], START - DAY, i64::MAX);
     let times = TimeRange::new(START - DAY, START);
     let inherited = Some(farview_storeapi::Inherited {
+        last_times: Vec::new(),
         label_sets: thanos("edge/0").label_sets,
         times,
         lost: TimeRange::EMPTY,
@@ -555,6 +556,7 @@ fn a_receiver_does_not_answer_for_a_store_with_the_blocks_of_thanos() {
     for (set, has_volume) in [("edge/0", false), ("edge", true)] {
         let blocks = info("store", &[set], times.mint, times.maxt);
         let inherited = farview_storeapi::Inherited {
+            last_times: Vec::new(),
             label_sets: blocks.label_sets.clone(),
             times,
             lost: TimeRange::EMPTY,
@@ -588,6 +590,7 @@ fn a_volume_is_served_when_all_stores_for_recent_times_have_listed_the_bucket() 
     // A block of late samples can end in the future.
     let times = TimeRange::new(START - DAY, START + HOUR);
     let volume = farview_storeapi::Inherited {
+        last_times: Vec::new(),
         label_sets: info("receive", &["edge/0"], 0, 0).label_sets,
         times,
         lost: TimeRange::EMPTY,
@@ -797,7 +800,13 @@ fn only_a_sibling_can_tell_that_a_pod_has_not_gone_back_to_thanos() {
 /// Returns a member of a journal on the volume of a pod.
 fn moved(pod: &str, lost: TimeRange) -> Member {
     let label_sets = info("receive", &[&format!("edge/{pod}")], 0, 0).label_sets;
-    let inherited = Some(farview_storeapi::Inherited { label_sets, times: TimeRange::EMPTY, lost, uploaded: 0 });
+    let inherited = Some(farview_storeapi::Inherited {
+        last_times: Vec::new(),
+        label_sets,
+        times: TimeRange::EMPTY,
+        lost,
+        uploaded: 0,
+    });
     let shards = Some(ShardsInfo { member: pod.to_owned(), slots: Slots::ALL, inherited, ..ShardsInfo::default() });
     up(pod, EndpointInfo { shards, ..info("receive", &["edge"], 0, i64::MAX) })
 }
@@ -921,6 +930,7 @@ fn a_volume_is_missing_while_a_store_is_away_that_may_have_its_blocks() {
     let thanos = info("receive", &["edge/ring-0"], START - HOUR, i64::MAX);
     let times = TimeRange::new(START - HOUR, START);
     let inherited = Some(farview_storeapi::Inherited {
+        last_times: Vec::new(),
         label_sets: thanos.label_sets.clone(),
         times,
         lost: TimeRange::EMPTY,
@@ -940,4 +950,31 @@ fn a_volume_is_missing_while_a_store_is_away_that_may_have_its_blocks() {
     service.set("receivers", [up("new", EndpointInfo { shards, ..info("receive", &["edge"], 0, i64::MAX) })]);
     assert_eq!(service.recent(), ["old"]);
     assert_eq!(service.set("stores", [shard("a"), shard("b")]).recent(), NOTHING);
+}
+
+#[test]
+fn each_tenant_with_blocks_on_a_volume_needs_a_store_within_the_retention() {
+    let label_sets = info("receive", &["served/0", "unserved/0", "empty/0", "expired/0"], 0, 0).label_sets;
+    let last_times = vec![START, START, i64::MIN, START - 2 * DAY];
+    let volume = farview_storeapi::Inherited {
+        label_sets,
+        last_times,
+        times: TimeRange::ALL,
+        lost: TimeRange::EMPTY,
+        uploaded: 0,
+    };
+    assert_eq!(
+        takeover::without_store(&volume, [&info("store", &["served"], START - DAY, START)]),
+        [&volume.label_sets[1]]
+    );
+}
+
+#[test]
+fn thanos_replaces_a_ruler_with_remote_write_at_once() {
+    let own = ruler("old", "west", &["x"]).info.unwrap();
+    let mut service = Service::new();
+    service.set("rulers", [up("old", EndpointInfo { store: None, ..EndpointInfo::clone(&own) })]).wait(MINUTE);
+    assert_eq!(service.set("rulers", []).recent(), ["old"]);
+    let thanos = EndpointInfo { store: None, ..info("rule", &["west"], 0, 0) };
+    assert_eq!(service.set("rulers", [Member::up("new", Arc::new(thanos))]).recent(), NOTHING);
 }

@@ -183,6 +183,8 @@ pub struct RuleSet {
 pub struct Inherited {
     /// The external labels with which Thanos has served them.
     pub label_sets: Vec<Labels>,
+    /// For each label set, the time of its last sample, or `i64::MIN` without any. Empty if that is unknown.
+    pub last_times: Vec<i64>,
     /// The times of their samples.
     pub times: TimeRange,
     /// The times of the samples that cannot be taken over.
@@ -344,6 +346,7 @@ impl EndpointInfo {
                             .first_chunk()
                             .map_or(TimeRange::EMPTY, |&[mint, maxt]| TimeRange::new(mint, maxt)),
                         uploaded,
+                        last_times: shards.inherited.iter().skip(5).copied().collect(),
                     }),
                     newest_block: shards.in_blocks.get(2).copied(),
                     rules: shards.rule_labels.map(|labels| RuleSet {
@@ -454,7 +457,11 @@ impl EndpointInfo {
                     inherited: shards
                         .inherited
                         .iter()
-                        .flat_map(|all| [all.times.mint, all.times.maxt, all.uploaded, all.lost.mint, all.lost.maxt])
+                        .flat_map(|all| {
+                            [all.times.mint, all.times.maxt, all.uploaded, all.lost.mint, all.lost.maxt]
+                                .into_iter()
+                                .chain(all.last_times.clone())
+                        })
                         .collect(),
                     inherited_label_sets: shards
                         .inherited

@@ -24,6 +24,7 @@ const UNITS: [(&str, i64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), 
 const EVICTED: &str = "; they are missing until a store has loaded the block that was uploaded at ";
 const SECOND_ADDRESS: &str = "has never answered. It counts as a second address of a server that answers with the other IP version. If it is \
      a server of its own, its data are missing";
+const SHARED_JOURNAL: &str = "so that each group serves only its own series";
 const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is slow, has \
      just loaded samples from elsewhere, or has a wrong clock; repeat the query";
 
@@ -96,7 +97,7 @@ impl Notice {
 
     /// Returns whether the answer is complete despite this message, as far as anyone can tell.
     pub fn is_hint(&self) -> bool {
-        self.is_info && [SECOND_ADDRESS, PARTS_OF_WRITES].iter().any(|end| self.text.ends_with(end))
+        self.is_info && [SECOND_ADDRESS, PARTS_OF_WRITES, SHARED_JOURNAL].iter().any(|end| self.text.ends_with(end))
     }
 
     /// Returns whether it is a notice of [`delayed`].
@@ -248,6 +249,13 @@ pub fn journal_behind(since: Option<i64>, rest: &str) -> Notice {
 /// last seconds. As a warning, it would hold up all rules for as long as a receiver is overloaded.
 pub fn parts_of_writes() -> Notice {
     Notice::info(PARTS_OF_WRITES)
+}
+
+/// Returns the text of a hint about members of a journal that differ in a label. `flag` names the journal.
+pub fn shared_journal(label: &str, flag: &str) -> String {
+    format!(
+        "members with different values of the label {label:?} write to the same journal; give each group its own {flag}, {SHARED_JOURNAL}"
+    )
 }
 
 /// Returns whether a message quotes that of [`parts_of_writes`].

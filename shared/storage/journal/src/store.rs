@@ -126,12 +126,7 @@ impl Journal {
         let recent = TimeRange::new(self.now() - 60_000, i64::MAX);
         self.head.streams().iter().find_map(|stream| {
             let (label, _) = own.iter().find(|(name, value)| stream.external().get(name) != Some(value))?;
-            (!stream.versions(recent).is_empty()).then(|| {
-                format!(
-                    "members with another value of the label {label:?} write to the same journal, so each group also serves the recent \
-                     series of the other; give each one its own {flag}"
-                )
-            })
+            (!stream.versions(recent).is_empty()).then(|| notice::shared_journal(label, flag))
         })
     }
 

@@ -100,6 +100,7 @@ pub(crate) fn take_over(
     let ready = process.readiness.latch("uploading the blocks that Thanos has left");
     let label_sets = tsdbs.iter().map(|(_, labels)| labels.clone()).collect();
     let (report, state) = watch::channel(Inherited {
+        last_times: Vec::new(),
         label_sets,
         times: TimeRange::new(0, bucket.now()),
         lost: TimeRange::EMPTY,
@@ -109,16 +110,22 @@ pub(crate) fn take_over(
     let mut uploaded =
         found.iter().filter_map(|(folder, _)| modified(&folder.join(UPLOADS))).max().unwrap_or(0).min(bucket.now());
     let bucket = bucket.clone();
+    let all = tsdbs.to_vec();
     let upload = async move {
         let recover_all = move || {
             let lost = found.iter().map(|(folder, _)| recover(folder)).fold(TimeRange::EMPTY, TimeRange::union);
             let times = found.iter().flat_map(|(folder, _)| blocks(folder)).map(|meta| meta.range());
-            (times.fold(TimeRange::EMPTY, TimeRange::union), lost)
+            let last_time = |(folder, _): &Tsdb| {
+                let with_samples = blocks(folder).filter(|meta| meta.stats.num_samples > 0);
+                with_samples.map(|meta| meta.range().maxt).max().unwrap_or(i64::MIN)
+            };
+            (times.fold(TimeRange::EMPTY, TimeRange::union), lost, all.iter().map(last_time).collect())
         };
-        let (times, lost) = farview_journal::compute(recover_all).await;
+        let (times, lost, last_times) = farview_journal::compute(recover_all).await;
         report.send_modify(|state| {
             state.times = times;
             state.lost = lost;
+            state.last_times = last_times;
         });
         while !left.is_empty() {
             for (mut shipper, labels) in std::mem::take(&mut left) {
