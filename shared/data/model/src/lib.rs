@@ -63,4 +63,4 @@ pub const METRIC_NAME: &str = "__name__";
 
 /// The version of the rules by which queries are evaluated. Increase it when a query gets another result for the same samples. Results of
 /// leaves and cached parts are used only if they have the same version.
-pub const ENGINE_VERSION: u32 = 4;
+pub const ENGINE_VERSION: u32 = 5;
