@@ -187,10 +187,13 @@ async fn a_rule_that_a_restart_moves_fills_an_outage_that_has_ended() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn series_that_a_reload_has_replaced_end_also_with_remote_write_and_a_restart() {
+async fn series_that_a_reload_or_a_restart_has_replaced_end_also_with_remote_write() {
     let old = "{name: a, rules: [{record: copy, expr: up, labels: {version: old}}]}";
     let new = old.replace("old", "new");
-    restart_during_outage([old, &new, &new], true, false).await;
+    tokio::join!(
+        restart_during_outage([old, &new, &new], true, false),
+        restart_during_outage([old, old, &new], true, false)
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -226,7 +226,7 @@ async fn blocking_proxy(query: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up() {
-    let run = async |changes_rule: bool| {
+    let run = async |changes_rule: bool, has_remote_write: bool| {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         let inbox = Inbox::start(None).await.unwrap();
@@ -235,8 +235,17 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
         let (proxy, is_blocked) = blocking_proxy(of_query.0).await;
         let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time()), labels: {}}, {record: x, expr: blocked + clock}]}]";
         let mut args = arguments(dir, "a", rules, proxy, &inbox);
+        let mut endpoints = vec![format!("--endpoint={}", of_ruler.1)];
+        let mut receiver = None;
+        if has_remote_write {
+            let (all, url) = receiver.insert(crate::receive::start_all(dir, &["--no-farview.compaction"]).await);
+            endpoints.push(format!("--endpoint={}", all.grpc));
+            args.retain(|flag| !flag.starts_with("--objstore"));
+            args.push(format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"));
+            args.push("--restore-ignored-label=tenant_id".to_owned());
+        }
         let mut ruler = start(dir, "rule", of_ruler, &args).await;
-        let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+        let query = start(dir, "query", of_query, &endpoints).await;
         wait_for_results(&query, "clock").await;
         ruler.kill().await.unwrap();
         wait_for_results(&query, "vector(time())").await;
@@ -248,7 +257,7 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
 
         is_blocked.store(false, Ordering::Relaxed);
         if changes_rule {
-            args = arguments(dir, "a", &rules.replace("{}", "{team: new}"), proxy, &inbox);
+            arguments(dir, "a", &rules.replace("{}", "{team: new}"), proxy, &inbox);
         } else {
             args.push("--label=team=\"new\"".to_owned());
         }
@@ -256,7 +265,26 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
         wait_for_results(&query, "clock{team='new'}").await;
         assert_one_clock(&query).await;
     };
-    tokio::join!(run(false), run(true));
+    tokio::join!(run(false, false), run(true, false), run(true, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_limits_for_queries_do_not_keep_a_ruler_from_its_past() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time())}, {record: x, expr: vector(1)}]}]";
+    let mut args = arguments(dir, "a", rules, of_query.0, &inbox);
+    args.push("--store.limits.request-series=1".to_owned());
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    wait_for_results(&query, "clock").await;
+    let began = now();
+    ruler.kill().await.unwrap();
+    wait_for_results(&query, "vector(time())").await;
+    ruler.restart().unwrap();
+    assert_each_second(&query.url(), "clock", began).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

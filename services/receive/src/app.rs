@@ -27,7 +27,7 @@ use farview_proto::thanos::metadata_server::MetadataServer;
 use farview_proto::thanos::status_server::StatusServer;
 use farview_siblings::Siblings;
 use farview_storeapi::federated::FederatedServer;
-use farview_storeapi::{AnswerLimits, SelectRequest};
+use farview_storeapi::{AnswerLimits, Notice, SelectRequest};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -283,10 +283,9 @@ impl farview_bootstrap::App for App {
         );
         let (admission, common) = (Arc::clone(&receiver.admission), labels.clone());
         let store = store.with_labels(labels.own.clone()).with_remarks(Arc::new(move |request: &SelectRequest| {
-            admission.verdict.load().remarks(request).chain(common.notice(request)).collect()
+            let shared = common.shared_journal().map(Notice::info);
+            admission.verdict.load().remarks(request).chain(common.notice(request)).chain(shared).collect()
         }));
-        let common = labels.clone();
-        let store = store.with_info(move || common.shared_journal());
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes =
             WriteService { receiver: Arc::clone(&receiver), max_message: service.http.max_body_size.as_usize() };

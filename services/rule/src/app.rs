@@ -34,7 +34,7 @@ use farview_proto::thanos::info::info_server::InfoServer;
 use farview_proto::thanos::rules_server::RulesServer;
 use farview_rules::Restore;
 use farview_siblings::{Siblings, client_tls};
-use farview_storeapi::AnswerLimits;
+use farview_storeapi::{AnswerLimits, Notice};
 use farview_webui::Pages;
 use serde_json::json;
 use std::sync::Arc;
@@ -203,11 +203,9 @@ impl farview_bootstrap::App for App {
             let own =
                 external.without(|name| name.ends_with("replica") || replica_labels.iter().any(|label| label == name));
             let store = JournalStore::new(Arc::clone(&journal), limits, farview_bootstrap::memory_share(20));
-            Arc::new(
-                store
-                    .with_labels(external.clone())
-                    .with_info(move || journal.other_writers(&own, "--farview.rule-journal")),
-            )
+            Arc::new(store.with_labels(external.clone()).with_remarks(Arc::new(move |_| {
+                Vec::from_iter(journal.other_writers(&own, "--farview.rule-journal").map(Notice::info))
+            })))
         });
 
         let dns = HickoryConfig { name_servers: config.members.dns_servers.clone(), ..HickoryConfig::default() };
@@ -237,7 +235,11 @@ impl farview_bootstrap::App for App {
         let earlier = Arc::new(EarlierLabels::open(&results.data_dir, &external, replica_labels));
         let history = History {
             earlier: Arc::clone(&earlier),
-            recent: journal.clone().zip(store.clone()).map(recent).map(Arc::new),
+            recent: journal
+                .clone()
+                .zip(store.as_ref().map(|store| Arc::new(store.without_limits())))
+                .map(recent)
+                .map(Arc::new),
             replica_labels: config.replica_labels(),
             volume: volume.clone(),
             client: Arc::clone(&client),

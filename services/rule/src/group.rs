@@ -28,7 +28,7 @@ pub(crate) use scope::{Scope, Shared};
 
 use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::clock::{doubled, duration, now};
-use crate::results::history::{Past, Unreadable, WITHOUT_PAST, progress_labels, rule_set_labels};
+use crate::results::history::{Past, Unreadable, WITHOUT_PAST, progress_labels};
 use catch_up::{CatchUpOutcome, MAX_STEPS};
 use farview_rules::Sample;
 use futures::future::join_all;
@@ -400,8 +400,8 @@ impl GroupRun {
             let earliest: &mut Option<i64> = marks.entry(labels).or_default();
             *earliest = earliest.iter().copied().chain(time).min();
         }
-        if !keeps_previous && scope.shared.history.recent.is_some() {
-            marks.insert(rule_set_labels(scope.group()), Some(latest));
+        if !keeps_previous {
+            marks.insert(scope.shared.history.rule_set_labels(scope.group()), Some(latest));
         }
         let now = now();
         let samples = marks.into_iter().map(|(labels, time)| match time {

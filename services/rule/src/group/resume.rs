@@ -5,7 +5,7 @@ use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
 use crate::client::missing_input::MISSED;
 use crate::clock::now;
-use crate::results::history::{Past, StoredGap, expression_hash, former_labels, gap_labels, progress_labels, rule_of};
+use crate::results::history::{Past, StoredGap, former_labels, gap_labels, progress_labels, rule_of};
 use crate::status::Health;
 use crate::status::gaps::Gap;
 use farview_model::{Labels, TimeRange};
@@ -192,11 +192,9 @@ impl RuleRun {
     /// `shift` is added to the stored times.
     fn resume_gaps(&mut self, scope: &Scope, past: &Past, cursor: i64, shift: i64) -> AffectedResults {
         let rule = self.state.rule();
-        let own = expression_hash(rule);
-        let is_of_namesake =
-            |hash: &String| *hash != own && self.namesakes(scope).iter().any(|other| expression_hash(other) == *hash);
+        let is_of_namesake = |id: i64| id != rule.id() && self.namesakes(scope).iter().any(|other| other.id() == id);
         let mut starts = Vec::from_iter(past.gaps.iter().filter(|gap| gap.rule == rule.name));
-        starts.retain(|gap| !gap.expression.as_ref().is_some_and(is_of_namesake));
+        starts.retain(|gap| !gap.rule_id.is_some_and(is_of_namesake));
         self.is_new &= starts.is_empty();
         if rule.alerting.is_some() {
             let former_names = past.former_names(scope.group(), &rule.name);

@@ -4,9 +4,9 @@ mod moved;
 mod namesakes;
 mod recorded;
 mod relabelled;
+mod remote;
 mod replicas;
 
-pub(crate) use namesakes::rule_set_labels;
 pub(crate) use relabelled::EarlierLabels;
 
 use crate::book::{Book, GroupEntry, RuleEntry, selector_text};
@@ -35,7 +35,7 @@ pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 pub(crate) const WITHOUT_PAST: &str = "(without the journal)";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
-/// The label of a gap with the [`expression_hash`] of its rule, if others have the same name.
+/// The label of a gap with the [ID](Rule::id) of its rule, if others have the same name.
 const EXPRESSION_LABEL: &str = "expression";
 /// The label of [`EVALUATED`] with a name that a rule has had, and whose alerts still fire.
 const FORMER_LABEL: &str = "former_rule";
@@ -61,7 +61,7 @@ pub(crate) fn progress_labels(group: &str, rule: &str) -> Labels {
 /// Returns the labels of [`EVALUATED`] for the results of a rule that wait for a source.
 pub(crate) fn gap_labels(group: &str, entry: &RuleEntry, pattern: &Pattern) -> Labels {
     let values = [pattern.source.to_string(), pattern.labels.to_string()];
-    let expression = (entry.namesakes.len() > 1).then(|| (EXPRESSION_LABEL, expression_hash(&entry.rule)));
+    let expression = (entry.namesakes.len() > 1).then(|| (EXPRESSION_LABEL, entry.rule.id().to_string()));
     progress_labels(group, &entry.rule.name)
         .with(&Labels::from_pairs(GAP_LABELS.into_iter().zip(values).chain(expression)))
 }
@@ -71,16 +71,12 @@ pub(crate) fn former_labels(group: &str, rule: &str, former: &str) -> Labels {
     progress_labels(group, rule).with(&Labels::from_pairs([(FORMER_LABEL, former)]))
 }
 
-pub(crate) fn expression_hash(rule: &Rule) -> String {
-    rule.id().to_string()
-}
-
 /// The beginning of a gap.
 #[derive(Debug)]
 pub(crate) struct StoredGap {
     pub(crate) rule: String,
     /// See [`EXPRESSION_LABEL`].
-    pub(crate) expression: Option<String>,
+    pub(crate) rule_id: Option<i64>,
     /// The results that it lacks.
     pub(crate) pattern: Pattern,
     /// The last time before it, in ms.
@@ -150,6 +146,12 @@ impl Past {
     /// Returns the last evaluation time of a rule, if it is known.
     pub(crate) fn cursor(&self, rule: &str) -> Option<i64> {
         self.behind.get(rule).copied().or(self.evaluated)
+    }
+
+    /// Returns the last evaluation time up to which all results are stored, if it is known.
+    fn complete_until(&self) -> Option<i64> {
+        let lacking = self.gaps.iter().map(|gap| gap.before).chain(self.behind.values().copied());
+        Some(lacking.fold(self.evaluated?, i64::min))
     }
 
     /// Returns the names that a rule of a group may have had while data were missing. A rule that has lacked data itself is not new.
@@ -240,7 +242,7 @@ impl History {
             other => other,
         })?;
         if past.evaluated.is_none() && past.of_other_groups.is_none() {
-            past.of_other_groups = self.last_evaluation(since).await;
+            past.of_other_groups = self.last_evaluation(since).await?;
         }
         Ok(past)
     }
@@ -302,7 +304,7 @@ impl History {
                 return Err(error);
             }
             let newest = own.iter().flatten().map(|mark| mark.t).max();
-            let moved = Box::pin(self.moved_marks(journal, (book, group), range, newest)).await;
+            let moved = Box::pin(self.moved_marks(journal, (book, group), range, newest)).await?;
             if let Some(last) = moved.iter().max_by_key(|mark| mark.t).filter(|_| newest.is_none()) {
                 let id = last.labels.get("rule_group").unwrap_or_default().to_owned();
                 let former = GroupEntry { id, ..group.clone() };
@@ -341,6 +343,7 @@ impl History {
         let Marks { journal, range, own: mut marks, moved } = found;
         let interval = group.schedule.interval;
         let sets = if marks.is_empty() { Default::default() } else { self.rule_sets(journal, group, range).await? };
+        let edited_at = sets.1.iter().map(|set| set.t).max();
         let mut last_set = sets.1.iter().chain(&sets.0).max_by_key(|set| set.t).cloned();
         if let Some(own) = Box::pin(self.progress_behind_namesake(journal, group, sets)).await? {
             last_set = Some(own.clone());
@@ -358,7 +361,11 @@ impl History {
         past.marks.retain(is_of_group);
         past.query_offset = last_set.filter(|set| newest - set.t <= interval).map(|set| namesakes::query_offset(&set));
         let offset = past.query_offset.unwrap_or(group.query_offset);
-        Box::pin(self.read_recorded(book, group, &mut past, until)).await?;
+        if let Some(recent) = self.recent.as_deref() {
+            Box::pin(self.read_recorded(recent, (book, group), &mut past, until)).await?;
+        } else if edited_at >= past.complete_until() {
+            Box::pin(self.query_recorded((book, group), &mut past, until)).await?;
+        }
         let own = group.group.rules.iter().filter(|rule| rule.alerting.is_some());
         let names = own.flat_map(|rule| past.former_names(group, &rule.name).into_iter().chain([&*rule.name]));
         let Some(names) = any_of("alertname", names) else { return Ok(past) };
@@ -477,10 +484,10 @@ impl History {
                 _ if held.is_some() => past.held.extend(held),
                 (None, _) => past.evaluated = past.evaluated.max(Some(time)),
                 (Some(rule), [Some(source), lacking]) => {
-                    let expression = labels.get(EXPRESSION_LABEL).map(str::to_owned);
+                    let rule_id = labels.get(EXPRESSION_LABEL).and_then(|id| id.parse().ok());
                     let labels = lacking.and_then(take_labels).unwrap_or_default().0;
                     let pattern = Pattern { labels, is_exact: false, source: source.into() };
-                    past.gaps.push(StoredGap { rule: rule.to_owned(), expression, pattern, before: time });
+                    past.gaps.push(StoredGap { rule: rule.to_owned(), rule_id, pattern, before: time });
                 }
                 (Some(rule), _) => match labels.get(FORMER_LABEL) {
                     Some(former) => past.former_names.push((rule.to_owned(), former.to_owned())),

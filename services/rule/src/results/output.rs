@@ -344,7 +344,7 @@ impl Queue {
         loop {
             let written = match &self.destination {
                 Destination::Journal(journal, external) => write_to_journal(journal, external, samples, ended).await,
-                Destination::Remote(remote) => remote.write(samples).await,
+                Destination::Remote(remote) => remote.replace(samples, ended).await,
             };
             let error =
                 written.as_ref().err().map(|(WriteError::Temporary(text) | WriteError::Refused(text))| text.clone());

@@ -6,7 +6,7 @@ use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
 use farview_rules::Sample;
 use farview_series::{DedupFunc, SeriesReader};
 use farview_shards::{Members, Sibling};
-use farview_storeapi::{CallOptions, Frame, PartialResponse, SelectRequest, Store, StoreClient, StoreError};
+use farview_storeapi::{CallOptions, Frame, PartialResponse, SelectRequest, Store, StoreClient};
 use futures::TryStreamExt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,6 +17,7 @@ const SIBLING_TIMEOUT: Duration = Duration::from_secs(10);
 
 pub(crate) struct Recent {
     pub(crate) journal: Arc<Journal>,
+    /// The limits for the requests of query services do not apply to it.
     pub(crate) store: Arc<JournalStore>,
     pub(crate) members: Arc<Members>,
     /// Whether the ruler is one of several members.
@@ -59,11 +60,33 @@ impl Recent {
         }
     }
 
-    async fn select(&self, member: Option<Sibling>, request: SelectRequest) -> Result<Vec<Frame>, StoreError> {
-        let Some(sibling) = member else { return self.store.select(request).await?.try_collect().await };
+    /// Returns what `pick` makes of the samples of each series in a range, without holding all chunks.
+    async fn select<T>(
+        &self,
+        member: Option<Sibling>,
+        (request, range): (SelectRequest, TimeRange),
+        pick: impl Fn(Labels, &Samples) -> Option<T>,
+    ) -> anyhow::Result<Vec<T>> {
         let options = CallOptions { timeout: Some(SIBLING_TIMEOUT), max_message_bytes: None };
-        let stream = StoreClient::new(sibling.channel).select(&request, &options).await?;
-        stream.map_ok(|decoded| decoded.frame).try_collect().await
+        let mut frames = match member {
+            None => self.store.select(request).await?,
+            Some(sibling) => {
+                let stream = StoreClient::new(sibling.channel).select(&request, &options).await?;
+                Box::pin(stream.map_ok(|decoded| decoded.frame))
+            }
+        };
+        let reader = SeriesReader::new("", DedupFunc::default());
+        let mut picked = Vec::new();
+        while let Some(frame) = frames.try_next().await? {
+            let Frame::Series(all) = frame else { continue };
+            for series in all {
+                let mut samples = Samples::default();
+                reader.read(&series.chunks, range, &mut samples)?;
+                add_histogram_sums(&mut samples);
+                picked.extend(pick(series.labels, &samples));
+            }
+        }
+        Ok(picked)
     }
 
     /// Waits until all members have the stored results up to `ticket`, so that it does not matter which owner a query reaches.
@@ -77,7 +100,9 @@ impl Recent {
         // A query service may already know a member that this one does not, or a ruler with other labels that shares the journal.
         let is_alone = !self.is_divided && self.journal.head().streams().len() <= 1;
         let ping = request(0, vec![Matcher::equal(METRIC_NAME, "farview_ping")], self.journal.slots());
-        if !is_alone || !matches!(timeout_at(usual, self.select(None, ping)).await, Ok(Ok(_))) {
+        if !is_alone
+            || !matches!(timeout_at(usual, self.select(None, (ping, TimeRange::ALL), |_, _| Some(()))).await, Ok(Ok(_)))
+        {
             sleep_until(usual).await;
         }
         *caught_up = stored;
@@ -111,39 +136,31 @@ impl Recent {
             partial_response: self.partial_response,
             ..request(range.mint, matchers.clone(), slots)
         };
-        let (own, mut frames) = (self.journal.slots(), Vec::new());
-        let (mut left, mut own_error) = (Slots::ALL, None);
-        if !own.is_empty() {
-            // A member that is behind, or whose last write has failed, refers to the other owners.
-            match self.select(None, request(own)).await {
-                Ok(found) => (frames, left) = (found, left.difference(own)),
-                Err(error) => own_error = Some(error),
+        let siblings = self.members.siblings().into_iter().map(|sibling| (sibling.slots, Some(sibling)));
+        let owners = Vec::from_iter([(self.journal.slots(), None)].into_iter().chain(siblings));
+        let mut left = Slots::ALL;
+        let mut picked = Vec::new();
+        let mut first_error = None;
+        // A member that is behind, or whose last write has failed, refers to the other owners.
+        for (owned, member) in owners {
+            let slots = owned.intersection(left);
+            if slots.is_empty() {
+                continue;
+            }
+            let limit = if member.is_some() { SIBLING_TIMEOUT } else { Duration::MAX };
+            match timeout(limit, self.select(member, (request(slots), range), &pick)).await {
+                Ok(Ok(found)) => {
+                    picked.extend(found);
+                    left = left.difference(slots);
+                }
+                Ok(Err(error)) => first_error = first_error.or(Some(error)),
+                Err(_) => {}
             }
         }
-        for sibling in self.members.siblings() {
-            let slots = sibling.slots.intersection(left);
-            // After an error, the other owner of the slots is asked.
-            if !slots.is_empty()
-                && let Ok(Ok(theirs)) = timeout(SIBLING_TIMEOUT, self.select(Some(sibling), request(slots))).await
-            {
-                frames.extend(theirs);
-                left = left.difference(slots);
-            }
-        }
-        if let Some(error) = own_error.filter(|_| !left.is_empty()) {
-            return Err(error.into());
+        if let Some(error) = first_error.filter(|_| !left.is_empty()) {
+            return Err(error);
         }
         anyhow::ensure!(left.is_empty(), "{} of {} parts of the journal are not loaded", left.len(), Slots::COUNT);
-        let (reader, mut picked) = (SeriesReader::new("", DedupFunc::default()), Vec::new());
-        for frame in frames {
-            let Frame::Series(all) = frame else { continue };
-            for series in all {
-                let mut samples = Samples::default();
-                reader.read(&series.chunks, range, &mut samples)?;
-                add_histogram_sums(&mut samples);
-                picked.extend(pick(series.labels, &samples));
-            }
-        }
         Ok(picked)
     }
 }

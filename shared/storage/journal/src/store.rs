@@ -46,14 +46,13 @@ const MAX_COPIED_BYTES: usize = 1 << 20;
 const ROUNDING: Duration = Duration::from_millis(5);
 
 /// The StoreAPI of a member.
+#[derive(Clone)]
 pub struct JournalStore {
     journal: Arc<Journal>,
     limits: AnswerLimits,
     searches: Arc<Semaphore>,
     memory: Arc<Budget>,
     remarks: Option<Remarks>,
-    /// Returns the text of an info for all answers.
-    info: Option<Box<dyn Fn() -> Option<String> + Send + Sync>>,
     /// The external labels that the service gives to all of its series.
     labels: Labels,
 }
@@ -242,7 +241,6 @@ impl JournalStore {
             memory: Budget::root("for queries (a share of --farview.memory-limit)", memory),
             searches: Arc::new(Semaphore::new(CONCURRENT_SEARCHES)),
             remarks: None,
-            info: None,
             labels: Labels::empty(),
         }
     }
@@ -259,10 +257,10 @@ impl JournalStore {
         Self { remarks: Some(remarks), ..self }
     }
 
-    /// Adds an info to the answers for Farview's query services. Unlike a remark, it never becomes a warning, for which rules would wait.
+    /// Returns a store for the reads of the service itself. It shares the memory of this one.
     #[must_use]
-    pub fn with_info(self, info: impl Fn() -> Option<String> + Send + Sync + 'static) -> Self {
-        Self { info: Some(Box::new(info)), ..self }
+    pub fn without_limits(&self) -> Self {
+        Self { limits: AnswerLimits::default(), ..self.clone() }
     }
 
     /// Returns the journal that it serves.
@@ -468,11 +466,12 @@ impl Store for JournalStore {
             true => View::new(local_now(), local_now(), true),
             false => View::new(request.began.unwrap_or(arrived), arrived, is_alone),
         };
-        let info = self.info.as_ref().filter(|_| request.sources).and_then(|info| info());
-        let mut infos = Vec::from_iter(info.map(|text| Frame::Warning(Notice::info(text))));
+        let mut infos = Vec::new();
         let evicted = self.journal.evicted(&request.matchers, request.range);
         for notice in self.remarks.iter().flat_map(|remarks| remarks(&request)).chain(evicted) {
             match notice.is_info {
+                // As a warning, it would make rules wait.
+                true if notice.is_hint() => infos.extend(request.sources.then_some(Frame::Warning(notice))),
                 true => infos.extend(request.remark(notice)),
                 false => scope.missing.push(notice),
             }

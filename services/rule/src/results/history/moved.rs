@@ -6,22 +6,36 @@
 //!
 //! The invariant: no group takes the series of another one that still has the rule.
 
-use super::{EVALUATED, EXPRESSION_LABEL, History, alternatives, expression_hash, rule_of};
+use super::{EVALUATED, EXPRESSION_LABEL, History, Unreadable, alternatives, rule_of};
 use crate::book::{Book, GroupEntry};
 use crate::results::holds::RULE_SUFFIX;
 use crate::results::recent::Recent;
 use farview_model::{METRIC_NAME, MatchOp, Matcher, TimeRange};
 use farview_rules::Sample;
+use std::collections::HashSet;
 
 /// Maximum time between the last progress of two groups of a process, beside their intervals. In ms.
 const MAX_DISTANCE: i64 = 5 * 60_000;
 
 impl History {
+    /// Returns marks that most groups do not have. A query service that lacks a source and finds none does not fail the read.
+    async fn optional_marks(
+        &self,
+        journal: Option<&Recent>,
+        matchers: &[Matcher],
+        range: TimeRange,
+    ) -> Result<Vec<Sample>, Unreadable> {
+        match self.marks(journal, matchers, range).await {
+            Err(Unreadable::Incomplete(_)) => Ok(Vec::new()),
+            other => other,
+        }
+    }
+
     /// Returns the last evaluation time that any group has stored before a time, in ms.
-    pub(super) async fn last_evaluation(&self, before: i64) -> Option<i64> {
+    pub(super) async fn last_evaluation(&self, before: i64) -> Result<Option<i64>, Unreadable> {
         let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", "")];
         let range = TimeRange::new(before.saturating_sub(self.max_age), before);
-        self.past_of(self.marks(self.recent.as_deref(), &matchers, range).await.ok()?, before).evaluated
+        Ok(self.past_of(self.optional_marks(self.recent.as_deref(), &matchers, range).await?, before).evaluated)
     }
 
     /// Returns the last progress of the groups that are not in the book: those of earlier rule files, or of other rulers with the same labels.
@@ -30,11 +44,12 @@ impl History {
         journal: Option<&Recent>,
         book: &Book,
         range: TimeRange,
-    ) -> Option<Vec<Sample>> {
-        let known = alternatives(book.groups.iter().map(|group| &*group.id));
-        let others = Matcher::new(MatchOp::NotRegex, "rule_group", known).ok()?;
-        let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", ""), others];
-        self.marks(journal, &matchers, range).await.ok()
+    ) -> Result<Vec<Sample>, Unreadable> {
+        let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", "")];
+        let mut marks = self.optional_marks(journal, &matchers, range).await?;
+        let known = HashSet::<&str>::from_iter(book.groups.iter().map(|group| &*group.id));
+        marks.retain(|mark| !known.contains(mark.labels.get("rule_group").unwrap_or_default()));
+        Ok(marks)
     }
 
     /// Returns the series that other groups have left about the rules of a group. `own` is the time of its last progress, in ms.
@@ -44,32 +59,30 @@ impl History {
         (book, group): (&Book, &GroupEntry),
         range: TimeRange,
         own: Option<i64>,
-    ) -> Vec<Sample> {
+    ) -> Result<Vec<Sample>, Unreadable> {
         let names = alternatives(group.group.rules.iter().map(|rule| &*rule.name));
         let rules = Matcher::new(MatchOp::Regex, "rule", format!("({names})({})?", regex::escape(RULE_SUFFIX)));
-        let Ok(rules) = rules else { return Vec::new() };
+        let Ok(rules) = rules else { return Ok(Vec::new()) };
         let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), rules];
-        let mut marks = self.marks(journal, &matchers, range).await.unwrap_or_default();
+        let mut marks = self.optional_marks(journal, &matchers, range).await?;
         marks.retain(|mark| {
             let former = book.groups.iter().find(|other| mark.labels.get("rule_group") == Some(&other.id));
             let Some((former, name)) = former.zip(rule_of(&mark.labels)) else { return true };
             let has_expression = |one: &GroupEntry| {
                 let mut rules = one.group.rules.iter().filter(|rule| rule.name == name);
-                rules.any(|rule| mark.labels.get(EXPRESSION_LABEL) == Some(&expression_hash(rule)))
+                rules.any(|rule| mark.labels.get(EXPRESSION_LABEL) == Some(&rule.id().to_string()))
             };
             !former.has_rule(name) || has_expression(group) && !has_expression(former)
         });
         if marks.is_empty() {
-            return marks;
+            return Ok(marks);
         }
         // Older ones are from a process before the last one, which has continued them.
         let newest = match own {
             Some(time) => time,
-            None => {
-                self.other_groups(journal, book, range).await.iter().flatten().map(|mark| mark.t).max().unwrap_or(0)
-            }
+            None => self.other_groups(journal, book, range).await?.iter().map(|mark| mark.t).max().unwrap_or(0),
         };
         marks.retain(|mark| newest - mark.t <= MAX_DISTANCE + group.schedule.interval);
-        marks
+        Ok(marks)
     }
 }

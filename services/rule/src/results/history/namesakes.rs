@@ -1,4 +1,4 @@
-//! Keeps the progress of groups apart that have the same name in rulers with the same labels and journal.
+//! Keeps the progress of groups apart that have the same name in rulers with the same labels and destination.
 //!
 //! Both write the same series [`EVALUATED`](super::EVALUATED). A ruler that restarts would take the progress of the other one for its own, and
 //! skip the times that it has missed. Each group therefore also writes [`BY_RULES`], with a hash of the names of its rules. That series counts
@@ -20,22 +20,28 @@ pub(super) fn query_offset(set: &Sample) -> i64 {
     set.labels.get(OFFSET_LABEL).and_then(|text| text.parse().ok()).unwrap_or(0)
 }
 
-fn hash(group: &GroupEntry) -> String {
-    let hashes = group.group.rules.iter().map(|rule| xxh64(rule.name.as_bytes(), 0));
-    format!("{:016x}", hashes.fold(0, u64::wrapping_add))
-}
-
-/// Returns the labels of [`BY_RULES`] for a group.
-pub(crate) fn rule_set_labels(group: &GroupEntry) -> Labels {
-    Labels::from_pairs([
-        (METRIC_NAME, BY_RULES),
-        (OFFSET_LABEL, &group.query_offset.to_string()),
-        ("rule", &hash(group)),
-        ("rule_group", &group.id),
-    ])
-}
-
 impl History {
+    /// Returns the hash of the rules of a group. With remote write, it also tells of [edits](super::remote) in recording rules.
+    fn hash(&self, group: &GroupEntry) -> String {
+        let external = self.earlier.without_replica(&self.external);
+        let hashes = group.group.rules.iter().map(|rule| {
+            let has_content = self.recent.is_none() && rule.alerting.is_none();
+            let content = xxh64(rule.query.as_bytes(), external.with(&Labels::from_pairs(&rule.labels)).hash64());
+            xxh64(rule.name.as_bytes(), if has_content { content } else { 0 })
+        });
+        format!("{:016x}", hashes.fold(0, u64::wrapping_add))
+    }
+
+    /// Returns the labels of [`BY_RULES`] for a group.
+    pub(crate) fn rule_set_labels(&self, group: &GroupEntry) -> Labels {
+        Labels::from_pairs([
+            (METRIC_NAME, BY_RULES),
+            (OFFSET_LABEL, &group.query_offset.to_string()),
+            ("rule", &self.hash(group)),
+            ("rule_group", &group.id),
+        ])
+    }
+
     /// Returns the last sample of [`BY_RULES`] for the rules of a group, without their hash, and those for other rules.
     pub(super) async fn rule_sets(
         &self,
@@ -43,12 +49,9 @@ impl History {
         group: &GroupEntry,
         range: TimeRange,
     ) -> Result<(Option<Sample>, Vec<Sample>), Unreadable> {
-        if self.recent.is_none() {
-            return Ok(Default::default());
-        }
         let matchers = [Matcher::equal(METRIC_NAME, BY_RULES), Matcher::equal("rule_group", &group.id)];
         let mut all = self.marks(journal, &matchers, range).await?;
-        let hash = hash(group);
+        let hash = self.hash(group);
         let own = all.extract_if(.., |mark| mark.labels.get("rule") == Some(&hash)).max_by_key(|mark| mark.t);
         Ok((own.map(|own| Sample { labels: own.labels.without(|name| name == "rule"), ..own }), all))
     }

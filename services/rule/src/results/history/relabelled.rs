@@ -70,7 +70,7 @@ impl EarlierLabels {
         known.truncate(MAX_REMEMBERED);
     }
 
-    fn without_replica(&self, labels: &Labels) -> Labels {
+    pub(super) fn without_replica(&self, labels: &Labels) -> Labels {
         labels.without(|name| self.replica_labels.iter().any(|label| label == name))
     }
 

@@ -1,6 +1,7 @@
 //! Sends results by remote write 1.0 (`--remote-write.config`).
 
 use super::WriteError;
+use crate::results::old_series::OldSeries;
 use anyhow::Context;
 use farview_config::{PromDuration, Secret, redact_url};
 use farview_httpclient::{HttpClient, HttpClientConfig, add_header, describe};
@@ -116,7 +117,17 @@ impl RemoteWrite {
         Some(series)
     }
 
-    pub(super) async fn write(&self, samples: &[Sample]) -> Result<(), WriteError> {
+    /// Sends samples after the stale markers of the series that they replace. A marker that is refused must not cost a sample.
+    pub(super) async fn replace(&self, samples: &[Sample], ended: &[OldSeries]) -> Result<(), WriteError> {
+        for markers in ended.iter().flat_map(|old| old.markers.chunks(self.max_samples)) {
+            if let Err(error @ WriteError::Temporary(_)) = self.write(markers).await {
+                return Err(error);
+            }
+        }
+        self.write(samples).await
+    }
+
+    async fn write(&self, samples: &[Sample]) -> Result<(), WriteError> {
         let timeseries: Vec<TimeSeries> = samples.iter().filter_map(|sample| self.series(sample)).collect();
         if timeseries.is_empty() {
             return Ok(());
