@@ -166,12 +166,8 @@ pub fn has_used(folder: &std::path::Path) -> bool {
     folder.join(SCRATCH).exists()
 }
 
-/// Creates the clients for the buckets of the journal and of the blocks. Also returns the bucket of the blocks.
-fn open(
-    settings: &JournalSettings,
-    process: &Process,
-    metrics: &JournalMetrics,
-) -> anyhow::Result<(Arc<BucketStorage>, BucketBlocks, Bucket)> {
+/// Creates the clients for the buckets of the journal and of the blocks.
+fn open(settings: &JournalSettings, process: &Process) -> anyhow::Result<(Arc<BucketStorage>, Bucket)> {
     let bucket_metrics = process.registry.register(BucketMetrics::register);
     let bucket = settings.blocks.create(bucket_metrics.clone())?;
     let own = settings.journal.as_ref().map(|config| config.create(bucket_metrics)).transpose()?;
@@ -179,12 +175,16 @@ fn open(
     bucket.report_to(&process.facts, if own.is_some() { Rights::Write } else { Rights::Delete });
     own.iter().for_each(|own| own.report_to(&process.facts, Rights::Delete));
     let storage = BucketStorage::new(own.as_ref().unwrap_or(&bucket), &settings.name);
+    Ok((Arc::new(storage), bucket))
+}
 
+/// Creates the writer of blocks and its folder.
+fn block_writer(settings: &JournalSettings, bucket: &Bucket, metrics: &JournalMetrics) -> anyhow::Result<BucketBlocks> {
     let (folder, flag) = &settings.folder;
-    let blocks = BucketBlocks::new(&bucket, folder.join(SCRATCH), settings.source, metrics.clone());
+    let blocks = BucketBlocks::new(bucket, folder.join(SCRATCH), settings.source, metrics.clone());
     let mut blocks = blocks.with_context(|| format!("{flag}={}", folder.display()))?;
     (blocks.start_timestamps, blocks.hash) = (settings.start_timestamps, settings.hash);
-    Ok((Arc::new(storage), blocks, bucket))
+    Ok(blocks)
 }
 
 /// Joins a journal, and starts the tasks of a member.
@@ -199,18 +199,17 @@ pub async fn join(
 ) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let metrics = process.registry.register(JournalMetrics::register);
     let is_takeover = !has_used(&settings.folder.0) && settings.tsdbs.iter().any(|(tsdb, _)| tsdb.join("wal").exists());
-    let (storage, blocks, bucket) = open(&settings, process, &metrics)?;
+    let (storage, bucket) = open(&settings, process)?;
     let state = JournalState {
         name: settings.name.clone(),
         component: if settings.source == "ruler" { "rule" } else { settings.source }.to_owned(),
         labels: settings.labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
         ..JournalState::default()
     };
-    if is_takeover && let Ok(Err(error)) = tokio::time::timeout(OPEN_WAIT, state::check_owner(&state, &bucket)).await {
-        // The next start has to check it again.
-        let _ = std::fs::remove_dir_all(settings.folder.0.join(SCRATCH));
-        return Err(error);
+    if is_takeover {
+        state::check_owner(&state, &bucket).await?;
     }
+    let blocks = block_writer(&settings, &bucket, &metrics)?;
     let inherited = volume::take_over(&settings.tsdbs, &bucket, settings.source, process);
     let catalog = Catalog::new(Arc::<BucketStorage>::clone(&storage));
     let id = catalog.shared_id();
@@ -222,7 +221,7 @@ pub async fn join(
     };
     let Membership { shards, members, step_aside, .. } = membership.clone();
     let name = shards.info().member;
-    volume::record_losses(membership.inherited.clone(), (&name, &state), &bucket, process);
+    volume::record_losses(membership.inherited.clone(), &settings.folder.0, (&name, &state), &bucket, process);
     let peers = Arc::new(GrpcPeers { members: Arc::clone(&members), journal: Arc::clone(&id) });
     let (head, blocks) = (Head::new(settings.max_exemplars), Arc::new(blocks));
     let timing = settings.timing;

@@ -3,6 +3,7 @@
 //! A receiver acknowledges samples of any tenant and time without waiting for the state. Its state therefore covers all of these in advance,
 //! until the last member stops. Nobody waits for the results of a ruler, so its state follows them.
 
+use anyhow::Context;
 use farview_block::flushed::{COVERED, JournalState};
 use farview_journal::Journal;
 use farview_model::{Slots, TimeRange};
@@ -18,6 +19,8 @@ const RENEW_AFTER: i64 = 30_000;
 const RETRY_DELAY: Duration = Duration::from_secs(10);
 /// Maximum time for which a starting member waits for the first write.
 const FIRST_WAIT: Duration = Duration::from_secs(3);
+/// Maximum time for which a ruler waits for the states of the journals.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Fails if members with other labels use the default journal. Clusters of Thanos share only their blocks, but the members of a journal
 /// serve each other's series.
@@ -25,7 +28,12 @@ pub(crate) async fn check_owner(own: &JournalState, bucket: &Bucket) -> anyhow::
     if own.name != own.component {
         return Ok(());
     }
-    let Ok(all) = farview_block::flushed::read(bucket).await else { return Ok(()) };
+    let all = match timeout(CHECK_TIMEOUT, farview_block::flushed::read(bucket)).await {
+        Ok(Ok(all)) => all,
+        // Alerts must not wait for the bucket. Answers tell of a shared journal anyway.
+        _ if Role::of(&own.component) == Role::Rule => return Ok(()),
+        _ => farview_block::flushed::read(bucket).await.context("check which members use the journal")?,
+    };
     let is_in_use =
         |state: &JournalState| !state.is_flushed && state.times.is_some_and(|[_, last]| last >= all.read_at);
     for (other, _) in

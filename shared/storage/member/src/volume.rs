@@ -20,6 +20,10 @@ use tokio::sync::watch;
 const RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The file in which Thanos lists the blocks that it has uploaded.
 const UPLOADS: &str = "thanos.shipper.json";
+/// An empty file on a volume whose damage is recorded in the bucket. It tells a repaired volume from a new one.
+const DAMAGED: &str = "farview-damaged";
+/// Number of errors of the file system after which a block counts as damaged.
+const MAX_READ_ERRORS: u32 = 3;
 
 /// The folder of a TSDB, and its external labels.
 pub(crate) type Tsdb = (PathBuf, Labels);
@@ -68,6 +72,14 @@ fn recover(folder: &Path) -> TimeRange {
         lost = lost.union(TimeRange::new(last_read.min(last_write) - HEAD_SPAN, last_write));
     }
     lost
+}
+
+/// Reports whether further uploads would fail too, after this number of attempts.
+fn is_damage(error: &BlockError, attempts: u32) -> bool {
+    match error {
+        BlockError::Io { source, .. } => source.kind() == std::io::ErrorKind::NotFound || attempts >= MAX_READ_ERRORS,
+        other => matches!(other, BlockError::Corrupt { .. } | BlockError::Local(_) | BlockError::Meta { .. }),
+    }
 }
 
 /// Starts the uploads. Returns their state, if there are any blocks. It first changes when the logs are in blocks. The service is not ready during the first attempt.
@@ -127,7 +139,9 @@ pub(crate) fn take_over(
             state.lost = lost;
             state.last_times = last_times;
         });
+        let mut round = 0;
         while !left.is_empty() {
+            round += 1;
             for (mut shipper, labels) in std::mem::take(&mut left) {
                 let result = shipper.pass(&labels).await;
                 if !result.as_ref().is_ok_and(|shipped| shipped.uploaded.is_empty()) {
@@ -143,12 +157,7 @@ pub(crate) fn take_over(
                         let left_out = shipper.left_out().count();
                         tracing::info!(%labels, uploaded = shipped.uploaded.len(), left_out, "took over the blocks of Thanos");
                     }
-                    Err(
-                        error @ (BlockError::Io { .. }
-                        | BlockError::Corrupt { .. }
-                        | BlockError::Local(_)
-                        | BlockError::Meta { .. }),
-                    ) => {
+                    Err(error) if is_damage(&error, round) => {
                         tracing::error!(%labels, %error, "a block of Thanos cannot be taken over");
                         report.send_modify(|state| state.lost = state.lost.union(shipper.waiting_times()));
                     }
@@ -183,13 +192,18 @@ async fn write_if_needed(state: &JournalState, bucket: &Bucket) -> Result<(), Bu
 }
 
 /// Starts a task that stores the times of the samples which a member cannot take over, so that they stay missing without the member. If the
-/// volume has been repaired or emptied, it withdraws that. `own` has the component and the labels of the member.
+/// volume in `folder` has been repaired, it withdraws that. `own` has the component and the labels of the member.
 pub(crate) fn record_losses(
     mut volume: Option<watch::Receiver<Inherited>>,
+    folder: &Path,
     (member, own): (&str, &JournalState),
     bucket: &Bucket,
     process: &Process,
 ) {
+    let marker = folder.join(DAMAGED);
+    if volume.is_none() && !marker.exists() {
+        return;
+    }
     let mut state = JournalState { group: format!("{}{member}", Inherited::PREFIX), is_volume: true, ..own.clone() };
     let bucket = bucket.clone();
     let record = async move {
@@ -197,6 +211,11 @@ pub(crate) fn record_losses(
             drop(volume.wait_for(|volume| volume.in_bucket_since().is_some()).await);
             let lost = volume.borrow().lost;
             state.times = (!lost.is_empty()).then_some([lost.mint, lost.maxt]);
+        }
+        if state.times.is_some()
+            && let Err(error) = std::fs::write(&marker, "")
+        {
+            tracing::warn!(%error, path = %marker.display(), "cannot mark the volume as damaged");
         }
         while let Err(error) = write_if_needed(&state, &bucket).await {
             tracing::debug!(%error, "cannot record the state of the volume, retrying");
