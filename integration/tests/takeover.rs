@@ -9,6 +9,7 @@ use farview_integration::scrapes::{self, RECEIVER, Scrapes};
 use farview_integration::{Farview, binary};
 use farview_model::{Labels, Series, TimeRange};
 use farview_storeapi::{EndpointInfo, InfoOptions};
+use farview_testkit::dns::DnsServer;
 use farview_testkit::ports::free;
 use farview_testkit::prometheus::{Prometheus, Version};
 use farview_testkit::until;
@@ -227,6 +228,16 @@ async fn each_kind_of_damage_in_a_log_gives_a_warning_until_the_log_is_removed()
     store.restart().unwrap();
     let without_member = start(dir, "query", &endpoints[1..]).await;
     without_member.until("sum(logged)", &[], "a warning without the member", names_loss).await.unwrap();
+
+    std::fs::rename(&volume, dir.join("detached")).unwrap();
+    receiver.restart().unwrap();
+    receiver.ready().await.unwrap();
+    let without_volume = start(dir, "query", &endpoints).await;
+    without_volume.until("sum(logged)", &[], "a warning with an empty volume", names_loss).await.unwrap();
+    receiver.kill().await.unwrap();
+    assert!(has_stored_loss());
+    std::fs::remove_dir_all(&volume).unwrap();
+    std::fs::rename(dir.join("detached"), &volume).unwrap();
 
     std::fs::remove_dir_all(log).unwrap();
     receiver.restart().unwrap();
@@ -564,4 +575,36 @@ async fn a_store_that_returns_during_a_query_is_queried_or_reported() {
         };
         assert_eq!(tokio::join!(first_answer(), first_answer(), first_answer()), (2, 2, 2));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_store_tells_a_new_query_service_of_the_times_that_it_leaves_to_others() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let end = (now() / HOUR - 2) * HOUR;
+    let bucket = dir.join("bucket");
+    Mesh::SMALL.write_blocks(&bucket, &[("region", "east")], 0, TimeRange::new(end - 2 * HOUR, end - 1), HOUR).unwrap();
+    let store = async |limit: &str| {
+        let flags = [
+            format!("--objstore.config={}", folder_bucket(&bucket)),
+            format!("--data-dir={}/{limit}", dir.display()),
+            format!("--{limit}-time={}", farview_model::time::rfc3339_seconds(end - HOUR)),
+        ];
+        start(dir, "store", &flags).await
+    };
+    let recent = store("min").await;
+    let old = store("max").await;
+    let dns = DnsServer::start().await.unwrap();
+    dns.set_addresses("stores.test.", [recent.grpc.ip()]);
+    let flags = [
+        format!("--farview.dns-server={}", dns.addr()),
+        format!("--endpoint=dns+stores.test.:{}", recent.grpc.port()),
+        format!("--endpoint={}", old.grpc),
+    ];
+    let total = |range: &str| format!("sum(count_over_time({REQUESTS}[{range}] @ {}))", end / 1_000);
+    let query = start(dir, "query", &flags[..2]).await;
+    assert!(query.query(&total("30m"), &[]).await.unwrap().is_complete());
+    assert!(query.query(&total("2h"), &[]).await.unwrap().warnings().concat().contains("outside of --min-time"));
+    assert_ne!(query.query(&total("2h"), &[("partial_response", "false")]).await.unwrap().status, 200);
+    assert!(start(dir, "query", &flags).await.query(&total("2h"), &[]).await.unwrap().is_complete());
 }

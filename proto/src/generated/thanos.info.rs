@@ -107,7 +107,7 @@ pub struct FarviewInfo {
     /// Set by stores: they have found all blocks that receivers uploaded before this Unix time in ms.
     #[prost(int64, tag = "1103")]
     pub listed_until: i64,
-    /// Set by stores with deletions: the external labels of all blocks in the bucket, also of those that they do not serve.
+    /// Set by stores with deletions or a selector: the external labels of all blocks in the bucket, also of those that they do not serve.
     #[prost(message, repeated, tag = "1104")]
     pub bucket_streams: ::prost::alloc::vec::Vec<super::LabelSet>,
     /// The version of the rules by which the endpoint evaluates queries.
@@ -134,6 +134,9 @@ pub struct FarviewInfo {
     /// Set by stores whose selector divides the blocks by the hashes of their IDs.
     #[prost(message, optional, tag = "1112")]
     pub hash_shard: ::core::option::Option<HashShard>,
+    /// Set by stores: the times of the blocks in the bucket that --min-time and --max-time leave to other stores.
+    #[prost(message, repeated, tag = "1113")]
+    pub other_times: ::prost::alloc::vec::Vec<TsdbInfo>,
 }
 /// The part of the blocks that a store selects with the action hashmod.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -31,7 +31,7 @@ use farview_discovery::{
 };
 use farview_facts::Limits;
 use farview_model::{Labels, METRIC_NAME, Matcher, TimeRange};
-use farview_storeapi::{EndpointInfo, InfoOptions, MissingData, Role, StoreInfo, TsdbInfo};
+use farview_storeapi::{EndpointInfo, InfoOptions, MissingData, Notice, Role, StoreInfo, TsdbInfo, notice};
 use farview_telemetry::GrpcMetrics;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use selector::Selector;
@@ -438,15 +438,28 @@ impl Endpoints {
         all
     }
 
-    /// Selects the endpoints for a query, and finds missing data.
-    pub(crate) fn matching(&self, criteria: &EndpointCriteria<'_>) -> Matching {
+    /// Returns the endpoints, and a ledger that has seen the same stores. A store can tell of missing data.
+    fn ledger_and_endpoints(&self) -> (RwLockReadGuard<'_, Ledger>, Vec<Endpoint>) {
         // The endpoints are read under the lock. Otherwise, the ledger could expect one that is newer than the list.
         let ledger = self.ledger.read();
-        let mut all = self.all();
+        let all = self.all();
+        let is_store = |one: &&Endpoint| one.live.as_ref().is_some_and(|live| live.identity.role() == Role::Store);
+        if all.iter().filter(is_store).all(|store| ledger.is_present(&store.address)) {
+            return (ledger, all);
+        }
+        drop(ledger);
+        (RwLockWriteGuard::downgrade(self.current_ledger()), self.all())
+    }
+
+    /// Selects the endpoints for a query, and finds missing data.
+    pub(crate) fn matching(&self, criteria: &EndpointCriteria<'_>) -> Matching {
+        let (ledger, mut all) = self.ledger_and_endpoints();
         ignore_failed_probes(&mut all);
         let live: Vec<(String, Arc<EndpointInfo>)> = all.iter().filter_map(Endpoint::announcement).collect();
         let mut missing = ledger.missing(&live, criteria, farview_host::now());
-        let second_addresses = ledger.second_addresses(criteria);
+        let mut hints = Vec::from_iter(ledger.unseen_hint(criteria, farview_host::now()));
+        hints.extend(ledger.second_addresses(criteria).iter().map(|address| notice::second_address(address)));
+        let unserved_times = ledger.unserved_times(criteria, |labels| self.keeps(labels), farview_host::now());
         // While a receiver is away, it is unknown how far the senders have got.
         let has_receivers = missing.iter().all(|one| one.replica_answers || Role::of(&one.component) != Role::Receive);
         let asks_receivers = criteria.api == Api::Store && criteria.store_matchers.is_empty();
@@ -499,7 +512,19 @@ impl Endpoints {
         }
         let stale =
             self.targets().into_iter().filter(|target| target.stale).map(|target| target.target.to_string()).collect();
-        Matching { chosen, spares, missing, delayed, skipped, known, stale, unserved, lost_label, second_addresses }
+        Matching {
+            chosen,
+            spares,
+            missing,
+            delayed,
+            skipped,
+            known,
+            stale,
+            unserved,
+            unserved_times,
+            lost_label,
+            hints,
+        }
     }
 
     /// Fills in the reason why each source is missing: its last error, or the addresses that its DNS name has now.
@@ -568,10 +593,12 @@ pub(crate) struct Matching {
     pub(crate) stale: Vec<String>,
     /// The time until which matching samples of receivers are only in blocks that no endpoint serves. In ms.
     pub(crate) unserved: Option<i64>,
+    /// See [`Ledger::unserved_times`].
+    pub(crate) unserved_times: Option<Notice>,
     /// See [`unserved::lost_label`].
     pub(crate) lost_label: Option<String>,
-    /// Addresses that have never answered, and probably belong to servers that answer at an address of the other IP version.
-    pub(crate) second_addresses: Vec<String>,
+    /// Infos about servers of which DNS does not tell whether they exist.
+    pub(crate) hints: Vec<Notice>,
 }
 
 impl Matching {

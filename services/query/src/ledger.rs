@@ -5,7 +5,7 @@
 //! (`succession`), or until an operator declares it gone for good. Query services with the same configuration share
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
-//! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of.
+//! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` does that for stores.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
 
@@ -13,12 +13,13 @@ mod coverage;
 mod criteria;
 mod exchange;
 mod missing;
+mod partitions;
 mod pseudonym;
 mod record;
 mod rulers;
 mod senders;
 mod succession;
-pub(crate) mod takeover;
+mod takeover;
 #[cfg(test)]
 mod tests;
 mod unknown;
@@ -31,7 +32,7 @@ pub use missing::Missing;
 
 use exchange::Declaration;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::EndpointInfo;
+use farview_storeapi::{EndpointInfo, TsdbInfo};
 use record::{Record, State};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -131,6 +132,10 @@ pub struct Ledger {
     expect_for: Duration,
     replica_labels: Vec<String>,
     started: SystemTime,
+    /// The start of the oldest query service whose records this one has.
+    known_since: SystemTime,
+    /// The last result of [`Self::find_unserved_times`].
+    unserved_times: Vec<(String, TsdbInfo)>,
     /// The last time at which the stores had to look for the blocks of a member that Thanos has replaced, in Unix ms.
     thanos_returned: i64,
     /// The IDs of the receivers of Thanos that have answered here or to a sibling, or were declared gone.
@@ -158,6 +163,8 @@ impl Ledger {
             expect_for,
             replica_labels,
             started: now,
+            known_since: now,
+            unserved_times: Vec::new(),
             thanos_returned: 0,
             seen_receivers: HashSet::new(),
             seen_journals: HashMap::new(),
@@ -182,6 +189,7 @@ impl Ledger {
         self.record(names, now);
         self.expect_damaged();
         self.expect_unseen(now);
+        self.unserved_times = self.find_unserved_times(now);
         self.observe_senders(now);
     }
 
@@ -257,6 +265,11 @@ impl Ledger {
         others.peek().is_none() || others.any(|record| record.is_store() || record.is_query())
     }
 
+    /// Reports whether an endpoint was available at the last observation.
+    pub(crate) fn is_present(&self, address: &str) -> bool {
+        self.present.contains_key(address)
+    }
+
     /// Returns the configured replica labels.
     pub fn replica_labels(&self) -> &[String] {
         &self.replica_labels
@@ -279,6 +292,11 @@ impl Ledger {
     /// Returns those of `names` that are still configured.
     fn configured<'a>(&'a self, names: &'a [String]) -> impl Iterator<Item = &'a Configured> {
         names.iter().filter_map(|name| self.names.get(name))
+    }
+
+    /// Reports whether an endpoint that restarts may have been away for as long as this ledger has records.
+    fn is_new(&self, now: SystemTime) -> bool {
+        elapsed(self.known_since, now) < self.expect_for
     }
 
     fn expects(&self, name: &Name) -> bool {

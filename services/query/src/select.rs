@@ -167,6 +167,12 @@ impl Fanout {
             }
             run.warn(text);
         }
+        match matching.unserved_times.clone() {
+            Some(notice) if notice.is_info => run.add_info(notice),
+            Some(notice) if strict => return Err(StoreError::new(ErrorKind::Unavailable, notice.text).external()),
+            Some(notice) => run.warn(notice.text),
+            None => {}
+        }
         if let Some(label) =
             matching.lost_label.as_ref().filter(|label| !self.endpoints.ledger().replica_labels().contains(label))
         {
@@ -180,9 +186,7 @@ impl Fanout {
             run.warn(text);
         }
         run.add_skipped(&matching.skipped);
-        for address in &matching.second_addresses {
-            run.add_info(farview_storeapi::notice::second_address(address));
-        }
+        matching.hints.iter().for_each(|hint| run.add_info(hint.clone()));
         for name in &matching.stale {
             run.warn(format!("the addresses of {name} have not been confirmed by DNS for over an hour"));
         }

@@ -7,6 +7,7 @@ use crate::status::Status;
 use crate::sync::early::EarlySync;
 use crate::{announced, leaf};
 use arc_swap::ArcSwap;
+use farview_block::filter::Excluded;
 use farview_model::{ErrorKind, Labels, Slots, TimeRange, metric_of, rollup};
 use farview_proto::thanos::info::{HashShard, InfoRequest, InfoResponse, info_server::Info};
 use farview_shards::Shards;
@@ -77,9 +78,11 @@ impl Info for BucketInfo {
         let rollups = set.rollups.iter().map(|one| one.block.range.intersect(served)).filter(|range| !range.is_empty());
         let listed_until = status.listed_until.min(served.maxt);
         let deletions = self.deletions.all();
+        let drops_labels = status.excluded.values().any(|reason| *reason == Excluded::Label);
         let info = EndpointInfo {
+            other_times: status.other_times.clone(),
             rollups: rollups.reduce(TimeRange::union),
-            bucket_streams: if deletions.is_empty() { Vec::new() } else { status.streams.clone() },
+            bucket_streams: if deletions.is_empty() && !drops_labels { Vec::new() } else { status.streams.clone() },
             deletions,
             bucket_id: self.bucket_id,
             hash_shard: self.hash_shard.clone().map(|(modulus, kept)| HashShard {

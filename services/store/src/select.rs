@@ -110,8 +110,13 @@ impl Limits {
 
     /// Returns the time range that is currently served, in ms.
     pub(crate) fn range(&self) -> TimeRange {
+        self.range_within(0)
+    }
+
+    /// Returns the times that are served now or within the next `span` ms. Relative limits move.
+    pub(crate) fn range_within(&self, span: i64) -> TimeRange {
         let now = unix_millis(farview_host::now());
-        TimeRange::new(self.min_time.millis(now), self.max_time.millis(now))
+        TimeRange::new(self.min_time.millis(now), self.max_time.millis(now + span))
     }
 }
 

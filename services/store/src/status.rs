@@ -35,6 +35,8 @@ pub(crate) struct Status {
     pub(crate) fetched: Arc<Fetched>,
     /// The external labels of all blocks in the bucket, and of those that roll-ups were made of.
     pub(crate) streams: Vec<Labels>,
+    /// See [`farview_storeapi::EndpointInfo::other_times`].
+    pub(crate) other_times: Vec<farview_storeapi::TsdbInfo>,
     /// Blocks that were filtered out.
     pub(crate) excluded: BTreeMap<BlockId, Excluded>,
     /// Blocks without `meta.json`: they are being uploaded or deleted.

@@ -326,13 +326,16 @@ impl Syncer {
         let mut excluded = ExcludedBlocks::new();
         let count = self.vanished.len();
         let vanished: Arc<str> = format!("{count} blocks {VANISHED}").into();
-        filter::by_time(&mut blocks, &mut excluded, self.limits.range());
         filter::by_relabelling_like(&mut blocks, &mut excluded, &self.selection.rules, &inventory.blocks.blocks);
         let (now, delay) = (self.access.bucket.now(), self.selection.consistency_delay);
         let mut urgent = blocks.extract_if(.., |_, block| is_from_journal(block)).collect();
         filter::by_age(&mut urgent, &mut excluded, now, delay.min(MAX_JOURNAL_DELAY));
         filter::by_age(&mut blocks, &mut excluded, now, delay);
         blocks.append(&mut urgent);
+        let other_times = crate::announced::other_times(&blocks, self.limits.range());
+        // The store for the newer times can give up a block before the next sync of this one.
+        let soon_served = self.limits.range_within(2 * self.interval.as_millis() as i64);
+        filter::by_time(&mut blocks, &mut excluded, soon_served);
         filter::by_deletion_mark(&mut blocks, &mut excluded, &inventory, now - self.selection.deletion_mark_delay);
         filter::by_duplication(&mut blocks, &mut excluded);
         let slots = self.shards.as_ref().map_or(Some(Slots::ALL), |shards| *shards.held().borrow()).unwrap_or_default();
@@ -394,6 +397,7 @@ impl Syncer {
             unreadable: corrupt.chain(failed).collect(),
             fetched: Arc::clone(fetched),
             streams,
+            other_times,
             excluded,
             partial: fetched.partial.keys().copied().collect(),
             ..status
@@ -492,6 +496,18 @@ mod tests {
         (store, syncer)
     }
 
+    fn write_block(dir: &Path, source: &str, range: TimeRange) {
+        let id = BlockId::generate_at(unix_millis(farview_host::now()));
+        let labels = Labels::from_pairs([("from", source)]);
+        let meta = BlockMeta::new(id, range, Stats::default(), &labels, Source(source.to_owned()), Vec::new());
+        let folder = dir.join("bucket").join(id.to_string());
+        std::fs::create_dir_all(folder.join("chunks")).unwrap();
+        for file in ["index", "chunks/000001"] {
+            std::fs::write(folder.join(file), "unread").unwrap();
+        }
+        std::fs::write(folder.join("meta.json"), serde_json::to_vec(&meta).unwrap()).unwrap();
+    }
+
     #[tokio::test(start_paused = true)]
     async fn blocks_of_receivers_are_served_within_an_hour_despite_long_intervals() {
         let dir = tempfile::tempdir().unwrap();
@@ -499,27 +515,23 @@ mod tests {
         tokio::spawn(syncer.run(CancellationToken::new()));
         tokio::time::sleep(MINUTE).await;
         for source in ["receive", "sidecar"] {
-            let (id, labels) =
-                (BlockId::generate_at(unix_millis(farview_host::now())), Labels::from_pairs([("from", source)]));
-            let meta = BlockMeta::new(
-                id,
-                TimeRange::new(0, 1),
-                Stats::default(),
-                &labels,
-                Source(source.to_owned()),
-                Vec::new(),
-            );
-            let folder = dir.path().join("bucket").join(id.to_string());
-            std::fs::create_dir_all(folder.join("chunks")).unwrap();
-            for file in ["index", "chunks/000001"] {
-                std::fs::write(folder.join(file), "unread").unwrap();
-            }
-            std::fs::write(folder.join("meta.json"), serde_json::to_vec(&meta).unwrap()).unwrap();
+            write_block(dir.path(), source, TimeRange::new(0, 1));
         }
         tokio::time::sleep(50 * MINUTE).await;
         let served: Vec<_> = store.blocks.load().blocks.values().map(|block| block.meta.external_labels()).collect();
         assert_eq!(served.iter().map(|labels| labels.labels().get("from")).collect::<Vec<_>>(), [Some("receive")]);
         assert_eq!(store.status.load().missing_since(0), [""; 0]);
+    }
+
+    #[tokio::test]
+    async fn a_block_is_loaded_before_a_relative_limit_reaches_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, mut syncer) = store(dir.path(), &["--max-time=-1h"]);
+        let now = unix_millis(farview_host::now());
+        write_block(dir.path(), "receive", TimeRange::new(now - 58 * 60_000, now));
+        assert!(syncer.sync().await);
+        assert_eq!(store.blocks.load().blocks.len(), 1);
+        assert_eq!(store.status.load().other_times.len(), 1);
     }
 
     #[tokio::test(start_paused = true)]

@@ -4,7 +4,7 @@
 
 use super::Endpoint;
 use super::selector::Selector;
-use crate::ledger::{Api, EndpointCriteria, Ledger, Missing, takeover};
+use crate::ledger::{Api, EndpointCriteria, Ledger, Missing};
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::{Component, EndpointInfo, Inherited, Role};
 
@@ -46,18 +46,10 @@ pub(super) fn until(
     let inherited = announced().filter(|member| criteria.may_select(&member.metric_names)).filter_map(|member| {
         let inherited =
             member.shards.as_ref()?.inherited.as_ref().filter(|volume| volume.times.overlaps(criteria.range))?;
-        inherited.label_sets.iter().find(|set| criteria.may_match(set))?;
         let mut live = all.iter().filter_map(|endpoint| Some(&*endpoint.live.as_ref()?.identity));
-        let now = farview_host::now();
-        // A store that is away does not hold up its replicas.
-        let is_served = takeover::is_served(inherited, member.bucket_id, live.clone(), now)
-            || takeover::is_served(inherited, member.bucket_id, announced(), now);
         let is_wanted = |set: &Labels| criteria.may_match(set) && selector.keeps(set);
-        let is_served = is_served
-            && !takeover::without_store(inherited, announced()).into_iter().any(is_wanted)
-            && !ledger.lacks_store_of(inherited, member.bucket_id);
         let has_replica = member.role() == Role::Rule && live.any(|other| is_ruler_with(other, inherited, criteria));
-        (!is_served && !has_replica).then_some(inherited.times)
+        (!has_replica && ledger.lacks_blocks_of(member, is_wanted, farview_host::now())).then_some(inherited.times)
     });
     unserved.chain(inherited).filter(|range| range.overlaps(criteria.range)).map(|range| range.maxt).max()
 }

@@ -45,6 +45,9 @@ pub struct Expectations {
     /// Address, ID and age of each declaration.
     gone: Vec<(String, i64, Duration)>,
     records: Vec<SharedRecord>,
+    /// The time for which the records have been kept.
+    #[serde(skip_serializing_if = "Duration::is_zero")]
+    age: Duration,
     /// All current addresses, with the ages of those that are newcomers.
     listed: BTreeMap<String, Option<Duration>>,
     /// Their times are those of their samples.
@@ -231,6 +234,7 @@ impl Ledger {
         Expectations {
             gone,
             records: records.collect(),
+            age: elapsed(self.known_since, now),
             listed: listed.collect(),
             senders,
             seen_receivers: self.seen_receivers.clone(),
@@ -282,6 +286,7 @@ impl Ledger {
             self.declare(address, *id, before(now, *age));
         }
         self.apply_declarations(now);
+        self.known_since = self.known_since.min(before(now, sibling.age));
         self.learn_senders(&sibling.senders);
         self.seen_receivers.extend(sibling.seen_receivers.iter().cloned());
         self.expect_unseen(now);

@@ -32,12 +32,7 @@ fn all_recent(stores: &[&EndpointInfo], condition: impl Fn(&EndpointInfo) -> boo
 }
 
 /// Reports whether these endpoints serve the blocks of a volume, which are in the bucket with this ID.
-pub(crate) fn is_served<'a>(
-    volume: &Inherited,
-    bucket_id: u64,
-    endpoints: impl IntoIterator<Item = &'a EndpointInfo>,
-    now: SystemTime,
-) -> bool {
+pub(super) fn is_served(volume: &Inherited, bucket_id: u64, endpoints: &[&EndpointInfo], now: SystemTime) -> bool {
     let Some(since) = volume.in_bucket_since() else { return false };
     // A compactor may have removed replica labels.
     let is_own = |set: &Labels| !set.is_empty() && volume.label_sets.iter().any(|own| own.includes(set));
@@ -46,7 +41,7 @@ pub(crate) fn is_served<'a>(
     let is_recent = unix_millis(now) - since < THANOS_SYNC;
     let mut of_farview = Vec::new();
     let mut is_in_other = false;
-    for endpoint in endpoints {
+    for &endpoint in endpoints {
         let sets = &endpoint.label_sets;
         match endpoint.role() {
             Role::Store if !endpoint.version.is_empty() => {
@@ -67,25 +62,15 @@ pub(crate) fn is_served<'a>(
     all_recent(&of_farview, |store| store.listed_until >= since) || is_in_other && (of_farview.is_empty() || !is_recent)
 }
 
-/// Returns the label sets of a volume of which these endpoints serve no blocks, for example because the stores select other tenants. Samples
-/// that are older than all blocks may have passed their retention.
-pub(crate) fn without_store<'a, 'b>(
-    volume: &'a Inherited,
-    endpoints: impl IntoIterator<Item = &'b EndpointInfo>,
-) -> Vec<&'a Labels> {
-    let stores = Vec::from_iter(
-        endpoints.into_iter().filter(|info| matches!(info.role(), Role::Store | Role::Query | Role::Other)),
-    );
-    let oldest = stores
-        .iter()
-        .map(|info| info.range())
-        .filter(|range| !range.is_empty())
-        .map(|range| range.mint)
-        .min()
-        .unwrap_or(0);
-    let has_store = |own: &Labels| stores.iter().flat_map(|info| &info.label_sets).any(|set| own.includes(set));
-    let all = volume.label_sets.iter().zip(&volume.last_times);
-    all.filter(|(own, last)| **last >= oldest.max(0) && !has_store(own)).map(|(own, _)| own).collect()
+/// Reports whether no endpoint serves the blocks with these labels, for example because the stores select other tenants. `last` is the time
+/// of their last sample, in ms. Samples that are older than all blocks have passed their retention, unless a store sees them in its bucket.
+pub(super) fn lacks_store(own: &Labels, last: i64, stores: &[&EndpointInfo]) -> bool {
+    // A compactor may have removed replica labels.
+    let has = |sets: &[Labels]| sets.binary_search(own).is_ok() || sets.iter().any(|set| own.includes(set));
+    let oldest = stores.iter().map(|info| info.range()).filter(|range| !range.is_empty()).map(|range| range.mint).min();
+    last >= 0
+        && !stores.iter().any(|info| has(&info.label_sets))
+        && (Some(last) >= oldest || stores.iter().any(|info| has(&info.bucket_streams)))
 }
 
 /// Reports whether one of these absent stores may be the shard with some blocks of a volume, and was lost before it had announced them.
@@ -140,9 +125,34 @@ impl Ledger {
         }
     }
 
-    /// Reports whether some blocks of a volume may belong to a store that is away.
-    pub(crate) fn lacks_store_of(&self, volume: &Inherited, bucket_id: u64) -> bool {
-        may_be_in(&self.absent, volume, bucket_id)
+    /// Reports whether stores lack blocks of the volume of a member, with labels that a request wants.
+    pub(crate) fn lacks_blocks_of(
+        &self,
+        member: &EndpointInfo,
+        is_wanted: impl Fn(&Labels) -> bool,
+        now: SystemTime,
+    ) -> bool {
+        !self.unserved_sets(member, is_wanted, &self.absent, now).is_empty()
+    }
+
+    /// Returns the wanted label sets on the volume of a member whose blocks are not all served.
+    fn unserved_sets<'a>(
+        &self,
+        member: &'a EndpointInfo,
+        is_wanted: impl Fn(&Labels) -> bool,
+        lost_stores: &[Record],
+        now: SystemTime,
+    ) -> Vec<&'a Labels> {
+        let volume = member.shards.as_ref().and_then(|shards| shards.inherited.as_ref());
+        let Some(volume) = volume.filter(|volume| !volume.times.is_empty()) else { return Vec::new() };
+        let announced = self.present.values().map(|(_, info)| &**info);
+        let stores =
+            Vec::from_iter(announced.filter(|info| matches!(info.role(), Role::Store | Role::Query | Role::Other)));
+        if !is_served(volume, member.bucket_id, &stores, now) || may_be_in(lost_stores, volume, member.bucket_id) {
+            return volume.label_sets.iter().filter(|set| is_wanted(set)).collect();
+        }
+        let sets = volume.label_sets.iter().zip(&volume.last_times);
+        sets.filter(|(set, last)| is_wanted(set) && lacks_store(set, **last, &stores)).map(|(set, _)| set).collect()
     }
 
     /// Returns the time after which stores have to list their buckets, in Unix ms.
@@ -171,14 +181,9 @@ impl Ledger {
         if record.data.is_empty() || !record.role().has_journal() {
             return false;
         }
-        let announced = || self.present.values().map(|(_, info)| &**info);
-        for member in announced().filter(|info| info.component == record.component) {
-            if let Some(inherited) = member.shards.as_ref().and_then(|shards| shards.inherited.as_ref())
-                && (inherited.times.is_empty()
-                    || is_served(inherited, member.bucket_id, announced(), now)
-                        && !may_be_in(lost_stores, inherited, member.bucket_id))
-            {
-                let unserved = without_store(inherited, announced());
+        for (_, member) in self.present.values().filter(|(other, _)| other.component == record.component) {
+            if let Some(inherited) = member.shards.as_ref().and_then(|shards| shards.inherited.as_ref()) {
+                let unserved = self.unserved_sets(member, |set| record.data.contains_key(set), lost_stores, now);
                 record.data.retain(|labels, _| !inherited.label_sets.contains(labels) || unserved.contains(&labels));
             }
         }

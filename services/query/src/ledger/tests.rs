@@ -598,12 +598,12 @@ fn a_volume_is_served_when_all_stores_for_recent_times_have_listed_the_bucket() 
     };
     let store = |listed_until| EndpointInfo { listed_until, version: "1".to_owned(), ..info("store", &[], 0, 0) };
     let now = Service::new().now;
-    let is_served = |listings: [i64; 2]| takeover::is_served(&volume, 0, &listings.map(store), now);
+    let is_served = |listings: [i64; 2]| takeover::is_served(&volume, 0, &listings.map(store).each_ref(), now);
     assert!(!is_served([START, START - MINUTE]) && !is_served([START - DAY; 2]));
     assert!(is_served([START; 2]) && is_served([START, START - DAY]) && is_served([START + DAY, START - MINUTE]));
     let with_thanos = |set, minutes| {
         let stores = [store(START), info("store", &[set], 0, START - HOUR)];
-        takeover::is_served(&volume, 0, &stores, now + Duration::from_mins(minutes))
+        takeover::is_served(&volume, 0, &stores.each_ref(), now + Duration::from_mins(minutes))
     };
     assert!(!with_thanos("edge/1", 1) && with_thanos("edge/1", 20) && with_thanos("west", 1));
 }
@@ -915,14 +915,38 @@ fn a_receiver_that_is_loading_is_not_called_a_store() {
 
 #[test]
 fn the_other_shards_tell_of_a_store_that_is_not_in_dns() {
+    let whole = |mint| EndpointInfo { bucket_id: 1, ..info("store", &["edge"], mint, START) };
     let shard = |address, kept| {
         let hash_shard =
-            Some(farview_proto::thanos::info::HashShard { group: String::new(), modulus: 2, kept: vec![kept] });
-        up(address, EndpointInfo { hash_shard, ..info("store", &["edge"], 0, START) })
+            Some(farview_proto::thanos::info::HashShard { group: String::new(), modulus: 3, kept: vec![kept] });
+        up(address, EndpointInfo { hash_shard, ..whole(0) })
     };
-    assert_eq!(Service::new().set("stores", [shard("a", 0), shard("b", 0)]).named(), ["stores"]);
-    assert_eq!(Service::new().set("stores", [shard("a", 0), shard("b", 1)]).named(), NOTHING);
-    assert_eq!(Service::new().set("stores", [shard("a", 0), store("b", &["edge"], "1")]).named(), NOTHING);
+    let beside_first = |others: &[Member]| Service::new().set("stores", [&[shard("a", 0)], others].concat()).named();
+    let thanos = store("thanos", &["edge"], "1");
+    assert_eq!(beside_first(&[shard("b", 0), shard("c", 1)]), ["stores"]);
+    assert_eq!(beside_first(&[shard("b", 1), shard("c", 2)]), NOTHING);
+    assert_eq!(beside_first(&[shard("b", 1), thanos.clone()]), NOTHING);
+    assert_eq!(beside_first(&[thanos]), ["stores"]);
+    assert_eq!(beside_first(&[up("all", whole(0))]), NOTHING);
+    assert_eq!(beside_first(&[up("recent", whole(START - DAY))]), ["stores"]);
+}
+
+#[test]
+fn times_that_no_store_serves_give_a_warning_after_a_start_and_an_info_later() {
+    let old = info("store", &["edge/a"], 0, START - DAY);
+    let other_times = vec![TsdbInfo { labels: old.label_sets[0].clone(), range: TimeRange::new(START - DAY, START) }];
+    let old = up("old", EndpointInfo { other_times, ..old });
+    let is_info = |service: &Service, maxt| {
+        let criteria = EndpointCriteria { range: TimeRange::new(0, maxt), ..EndpointCriteria::ALL };
+        service.ledger.unserved_times(&criteria, |_| true, service.now).map(|notice| notice.is_info)
+    };
+    assert_eq!(is_info(Service::new().set("old", [old.clone()]), START), None);
+    let mut service = Service::new();
+    assert_eq!(is_info(service.set("stores", [old]), START), Some(false));
+    assert_eq!(is_info(&service.sibling(), START), Some(false));
+    assert_eq!(is_info(&service, START - DAY), None);
+    assert_eq!(is_info(&service.wait(HOUR).sibling(), START), Some(true));
+    assert_eq!(is_info(service.set("sidecars", [sidecar("s", "edge/b")]), START), None);
 }
 
 #[test]
@@ -954,19 +978,11 @@ fn a_volume_is_missing_while_a_store_is_away_that_may_have_its_blocks() {
 
 #[test]
 fn each_tenant_with_blocks_on_a_volume_needs_a_store_within_the_retention() {
-    let label_sets = info("receive", &["served/0", "unserved/0", "empty/0", "expired/0"], 0, 0).label_sets;
-    let last_times = vec![START, START, i64::MIN, START - 2 * DAY];
-    let volume = farview_storeapi::Inherited {
-        label_sets,
-        last_times,
-        times: TimeRange::ALL,
-        lost: TimeRange::EMPTY,
-        uploaded: 0,
-    };
-    assert_eq!(
-        takeover::without_store(&volume, [&info("store", &["served"], START - DAY, START)]),
-        [&volume.label_sets[1]]
-    );
+    let sets = info("receive", &["served/0", "unserved/0", "empty/0", "expired/0", "idle/0"], 0, 0).label_sets;
+    let last_times = [START, START, i64::MIN, START - 2 * DAY, START - 2 * DAY];
+    let store = EndpointInfo { bucket_streams: sets[4..].to_vec(), ..info("store", &["served"], START - DAY, START) };
+    let lacking = sets.iter().zip(last_times).map(|(set, last)| takeover::lacks_store(set, last, &[&store]));
+    assert_eq!(Vec::from_iter(lacking), [false, true, false, false, true]);
 }
 
 #[test]
@@ -977,4 +993,14 @@ fn thanos_replaces_a_ruler_with_remote_write_at_once() {
     assert_eq!(service.set("rulers", []).recent(), ["old"]);
     let thanos = EndpointInfo { store: None, ..info("rule", &["west"], 0, 0) };
     assert_eq!(service.set("rulers", [Member::up("new", Arc::new(thanos))]).recent(), NOTHING);
+}
+
+#[test]
+fn a_new_service_says_that_it_may_not_know_all_receivers_of_thanos() {
+    let thanos = [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], 0, i64::MAX)))];
+    let has_hint = |service: &Service| service.ledger.unseen_hint(&EndpointCriteria::ALL, service.now).is_some();
+    assert!(!has_hint(Service::new().set("a", thanos.clone())));
+    let mut service = Service::new();
+    assert!(has_hint(service.set("receivers", thanos)));
+    assert!(!has_hint(&service.wait(HOUR).sibling()));
 }

@@ -12,7 +12,7 @@ use std::time::{Duration, SystemTime};
 /// Time for the first answer of an endpoint that is added to a running service. Until then, it is not reported.
 const FIRST_ANSWER: Duration = Duration::from_secs(1);
 
-fn unknown(address: &str, component: &str, since: SystemTime, problem: &str) -> Missing {
+pub(super) fn unknown(address: &str, component: &str, since: SystemTime, problem: &str) -> Missing {
     Missing {
         address: address.to_owned(),
         component: component.to_owned(),
@@ -167,37 +167,6 @@ impl Ledger {
             all.push(Missing { replica_answers, ..unknown(&member.address, "", listing.since, &member.problem) });
         }
         all
-    }
-
-    /// Reports the stores that were not in DNS when this service started, if others select their blocks by `hashmod`.
-    pub(super) fn unseen_shards(&self, criteria: &EndpointCriteria<'_>) -> Vec<Missing> {
-        let mut groups: BTreeMap<_, (&Record, HashSet<u64>)> = BTreeMap::new();
-        for (record, info) in
-            self.present.values().filter(|_| criteria.api == Api::Store && criteria.store_matchers.is_empty())
-        {
-            if let Some(shard) = &info.hash_shard {
-                groups.entry((&shard.group, shard.modulus)).or_insert((record, HashSet::new())).1.extend(&shard.kept);
-            }
-        }
-        // A store of Thanos does not tell its shard, and one that is away has its own warning.
-        let modulus_of = |record: &Record| Some(self.present.get(&record.address)?.1.hash_shard.as_ref()?.modulus);
-        let may_be_shard =
-            |other: &Record, own: &Record| other.may_serve(own.bucket_id) && modulus_of(other) != modulus_of(own);
-        let describe = |((_, modulus), (record, kept)): ((&String, u64), (&Record, HashSet<u64>))| {
-            let shard = (0..modulus).find(|shard| !kept.contains(shard))?;
-            // With fixed addresses, the configuration tells which stores belong to this service.
-            let name = self
-                .configured(&record.names)
-                .map(|one| &one.name)
-                .find(|name| name.name != record.address && self.expects(name))?;
-            let problem = format!(
-                "no store has shard {shard} of the {modulus} in --selector.relabel-config of {}",
-                record.address
-            );
-            (!self.records().any(|other| may_be_shard(other, record)))
-                .then(|| unknown(&name.name, "", self.started, &problem))
-        };
-        groups.into_iter().filter_map(describe).collect()
     }
 
     /// Reports slots that no store has announced yet, with the address of a store that should do so. Stores announce a

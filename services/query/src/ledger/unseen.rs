@@ -11,10 +11,10 @@
 
 use super::record::{Record, State};
 use super::takeover::is_of_thanos;
-use super::{Api, Ledger};
-use farview_model::time::unix_millis;
+use super::{Api, EndpointCriteria, Ledger};
+use farview_model::time::{rfc3339_seconds, unix_millis};
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{EndpointInfo, Inherited, Role};
+use farview_storeapi::{EndpointInfo, Inherited, Notice, Role, notice};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::SystemTime;
 
@@ -38,7 +38,7 @@ impl Record {
 }
 
 impl Ledger {
-    fn is_replica_label(&self, name: &str) -> bool {
+    pub(super) fn is_replica_label(&self, name: &str) -> bool {
         name.ends_with("replica") || self.replica_labels.iter().any(|label| label == name)
     }
 
@@ -51,6 +51,21 @@ impl Ledger {
         let (name, pod) = labels.iter().find(|(name, _)| self.is_replica_label(name))?;
         let unnumbered = format!("{}*", pod.trim_end_matches(|c: char| c.is_ascii_digit()));
         Some((pod, self.without_tenant(labels).with(&Labels::from_pairs([(name, unnumbered)]))))
+    }
+
+    /// Returns a hint while a receiver of Thanos may be restarting of which nothing tells, because it has no recent block.
+    pub(crate) fn unseen_hint(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Option<Notice> {
+        if criteria.api != Api::Store || !self.is_new(now) {
+            return None;
+        }
+        let since = unix_millis(self.known_since);
+        let mut peers = self.present.values().filter(|(record, info)| {
+            let volume = info.shards.as_ref().and_then(|shards| shards.inherited.as_ref());
+            record.role() == Role::Receive
+                && (is_of_thanos(record) || volume.is_some_and(|volume| volume.times.maxt >= since - MAX_BLOCK_AGE))
+        });
+        let name = peers.find_map(|(record, _)| self.dns_name(record))?;
+        Some(notice::unseen_receivers(name, &rfc3339_seconds(since)))
     }
 
     /// Replaces the records of the data that only the bucket tells of.
@@ -105,11 +120,11 @@ impl Ledger {
         Some(Record { names: successor.names.clone(), instance: UNSEEN.to_owned(), state: State::Ended, ..record })
     }
 
-    /// Returns a record for the samples that a member could not take over. While the member answers, it has the newer state.
+    /// Returns a record for the samples that a member could not take over. While the member answers with that volume, it has the newer state.
     fn left_volume(&self, member: &str, volume: &EndpointInfo) -> Option<Record> {
         let is_member = |info: &EndpointInfo| {
             info.component == volume.component
-                && info.shards.as_ref().is_some_and(|shards| shards.member == member)
+                && info.shards.as_ref().is_some_and(|shards| shards.member == member && shards.inherited.is_some())
                 && volume
                     .label_sets
                     .iter()

@@ -29,7 +29,7 @@ impl Fanout {
                 return Err("series are being deleted");
             }
             let matching = self.endpoints.matching(&run.criteria(request.range, matchers, Api::Store));
-            if !matching.missing.is_empty() || matching.known == 0 {
+            if !matching.missing.is_empty() || matching.unserved_times.is_some() || matching.known == 0 {
                 return Err("an expected endpoint is missing");
             }
             if !matching.stale.is_empty() || matching.lost_label.is_some() || matching.without_labels().len() > 1 {

@@ -113,7 +113,7 @@ pub struct EndpointInfo {
     pub rollups: Option<TimeRange>,
     /// The series that are being deleted from the bucket of a store. Query services hide them.
     pub deletions: Vec<OpenDeletion>,
-    /// Set by a store with deletions: the external labels of all blocks in its bucket.
+    /// Set by a store with deletions or a selector: the external labels of all blocks in its bucket.
     pub bucket_streams: Vec<Labels>,
     /// A store has found all blocks that receivers uploaded before this time, in Unix ms; 0 if it is unknown.
     pub listed_until: i64,
@@ -124,6 +124,8 @@ pub struct EndpointInfo {
     pub journals: Vec<Self>,
     /// Set by a store whose selector divides the blocks by the hashes of their IDs.
     pub hash_shard: Option<farview_proto::thanos::info::HashShard>,
+    /// Set by a store: the times of the blocks that `--min-time` and `--max-time` leave to other stores.
+    pub other_times: Vec<TsdbInfo>,
     /// A hash of the location of the bucket that the endpoint serves or uploads to; 0 if it is unknown.
     pub bucket_id: u64,
     /// Set by a query service: those of its stores that announce deletions.
@@ -248,6 +250,21 @@ pub struct InfoOptions {
     pub list_after: i64,
 }
 
+impl TsdbInfo {
+    fn from_proto(tsdb: &info::TsdbInfo) -> Self {
+        let labels = tsdb.labels.as_ref().map(labels_from_proto).unwrap_or_default();
+        Self { labels, range: TimeRange::new(tsdb.min_time, tsdb.max_time) }
+    }
+
+    fn to_proto(&self) -> info::TsdbInfo {
+        info::TsdbInfo {
+            labels: Some(labels_to_proto(&self.labels)),
+            min_time: self.range.mint,
+            max_time: self.range.maxt,
+        }
+    }
+}
+
 impl EndpointInfo {
     /// Time for which one of [`Self::journals`] counts as running after a member has said so, in ms.
     pub const JOURNAL_RUNS_FOR: i64 = 60_000;
@@ -291,6 +308,7 @@ impl EndpointInfo {
             bucket_streams: farview.bucket_streams.iter().map(labels_from_proto).collect(),
             listed_until: farview.listed_until,
             flushed_members: farview.flushed_members,
+            other_times: farview.other_times.iter().map(TsdbInfo::from_proto).collect(),
             hash_shard: farview.hash_shard,
             journals: farview.journals.into_iter().map(Self::from_proto).collect(),
             bucket_id: farview.bucket_id,
@@ -303,14 +321,7 @@ impl EndpointInfo {
                 range: TimeRange::new(store.min_time, store.max_time),
                 supports_sharding: store.supports_sharding,
                 supports_without_replica_labels: store.supports_without_replica_labels,
-                tsdbs: store
-                    .tsdb_infos
-                    .iter()
-                    .map(|tsdb| TsdbInfo {
-                        labels: tsdb.labels.as_ref().map(labels_from_proto).unwrap_or_default(),
-                        range: TimeRange::new(tsdb.min_time, tsdb.max_time),
-                    })
-                    .collect(),
+                tsdbs: store.tsdb_infos.iter().map(TsdbInfo::from_proto).collect(),
             }),
             rules: response.rules.is_some(),
             metric_metadata: response.metric_metadata.is_some(),
@@ -399,15 +410,7 @@ impl EndpointInfo {
                 max_time: store.range.maxt,
                 supports_sharding: store.supports_sharding,
                 supports_without_replica_labels: store.supports_without_replica_labels,
-                tsdb_infos: store
-                    .tsdbs
-                    .iter()
-                    .map(|tsdb| info::TsdbInfo {
-                        labels: Some(labels_to_proto(&tsdb.labels)),
-                        min_time: tsdb.range.mint,
-                        max_time: tsdb.range.maxt,
-                    })
-                    .collect(),
+                tsdb_infos: store.tsdbs.iter().map(TsdbInfo::to_proto).collect(),
                 supports_projections: false,
             }),
             rules: self.rules.then(info::RulesInfo::default),
@@ -429,6 +432,7 @@ impl EndpointInfo {
                 bucket_streams: self.bucket_streams.iter().map(labels_to_proto).collect(),
                 listed_until: self.listed_until,
                 flushed_members: self.flushed_members.clone(),
+                other_times: self.other_times.iter().map(TsdbInfo::to_proto).collect(),
                 hash_shard: self.hash_shard.clone(),
                 journals: self.journals.iter().map(Self::to_proto).collect(),
                 bucket_id: self.bucket_id,

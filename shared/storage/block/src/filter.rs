@@ -75,21 +75,23 @@ pub fn by_relabelling(blocks: &mut Blocks, excluded: &mut ExcludedBlocks, rules:
 
 /// Like [`by_relabelling`], but a block also stays if the rules keep it with the replica label of a receiver among `others`. Farview's
 /// receivers leave out that label, so a selector from the time with Thanos would drop all new blocks.
+///
+/// If the pods of several StatefulSets have had the labels of the block, the rules must keep one of each. They may belong to different teams.
 pub fn by_relabelling_like(
     blocks: &mut Blocks,
     excluded: &mut ExcludedBlocks,
     rules: &[RelabelConfig],
     others: &Blocks,
 ) {
-    let mut of_receivers: BTreeMap<Labels, BTreeSet<Labels>> = BTreeMap::new();
+    let mut of_receivers: BTreeMap<Labels, BTreeMap<String, BTreeSet<Labels>>> = BTreeMap::new();
     for block in others.values().filter(|_| !rules.is_empty()) {
         let labels = block.meta.external_labels().labels().clone();
-        if labels.get("receive_replica").or(labels.get("tenant_id")).is_some() {
-            of_receivers
-                .entry(labels.without(|name| ["receive_replica", "replica"].contains(&name)))
-                .or_default()
-                .insert(labels);
-        }
+        let Some(pod) = labels.get("receive_replica").or(labels.get("tenant_id").and(labels.get("replica"))) else {
+            continue;
+        };
+        let stateful_set = pod.trim_end_matches(|c: char| c.is_ascii_digit()).to_owned();
+        let common = labels.without(|name| ["receive_replica", "replica"].contains(&name));
+        of_receivers.entry(common).or_default().entry(stateful_set).or_default().insert(labels);
     }
     exclude(blocks, excluded, Excluded::Label, |block| {
         let own = block.meta.external_labels();
@@ -98,7 +100,8 @@ pub fn by_relabelling_like(
             builder.set("__block_id", &block.meta.ulid.to_string());
             farview_model::relabel(&builder.build(), rules).is_none()
         };
-        is_dropped(own.labels()) && of_receivers.get(own.labels()).into_iter().flatten().all(is_dropped)
+        is_dropped(own.labels())
+            && of_receivers.get(own.labels()).is_none_or(|sets| sets.values().any(|pods| pods.iter().all(is_dropped)))
     });
 }
 
@@ -182,10 +185,12 @@ mod tests {
             of_receiver(2, "b", "other"),
             block(3, &[3], "a", 0),
             block(4, &[4], "b", 0),
+            of_receiver(5, "a", "kept1"),
+            of_receiver(6, "b", "kept"),
         ]);
         let rule = serde_json::from_str(r#"{"action": "keep", "source_labels": ["receive_replica"], "regex": "kept"}"#)
             .unwrap();
-        assert_eq!(left(blocks.clone(), |b, t| by_relabelling_like(b, t, &[rule], &blocks)), [1, 3].map(id));
+        assert_eq!(left(blocks.clone(), |b, t| by_relabelling_like(b, t, &[rule], &blocks)), [1, 3, 6].map(id));
     }
 
     #[test]
