@@ -167,7 +167,7 @@ pub(crate) struct CompactionFlags {
     #[arg(long = "farview.compact-memory", default_value = "256MiB")]
     pub(crate) memory: ByteSize,
     /// Merge overlapping blocks that have the same external labels.
-    #[arg(long = "compact.enable-vertical-compaction", hide = true)]
+    #[arg(long = "compact.enable-vertical-compaction")]
     pub(crate) vertical: bool,
     /// Maximum size of an index. Blocks are not merged if the result would exceed 85 % of it.
     #[arg(long = "compact.block-max-index-size", default_value = "64GiB", hide = true)]
@@ -335,7 +335,7 @@ pub(crate) struct SharingFlags {
     #[arg(long = "farview.compact-name")]
     pub(crate) name: Option<String>,
     /// Time after which others take over the work of a compactor that does not respond.
-    #[arg(long = "farview.claim-timeout", default_value = "10m", hide = true)]
+    #[arg(long = "farview.claim-timeout", default_value = "10m")]
     pub(crate) claim_timeout: PromDuration,
     /// Pause while another compactor than Farview's works on the bucket, and for a day after its last block. By default, blocks from before the start do
     /// not count, and an hour is enough.

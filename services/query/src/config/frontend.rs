@@ -98,10 +98,10 @@ pub(crate) struct FrontendFlags {
     #[arg(long = "query-frontend.tenant-certificate-field", hide = true)]
     pub(crate) frontend_certificate_field: Option<String>,
     /// HTTP header that identifies an organisation in the log of slow queries. Repeatable.
-    #[arg(long = "query-frontend.org-id-header", value_name = "HEADER", hide = true)]
+    #[arg(long = "query-frontend.org-id-header", value_name = "HEADER")]
     pub(crate) org_headers: Vec<String>,
     /// The same as --query.enable-x-functions.
-    #[arg(long = "query-frontend.enable-x-functions", hide = true)]
+    #[arg(long = "query-frontend.enable-x-functions")]
     pub(crate) frontend_x_functions: bool,
     /// URL of the query service to which `farview query-frontend` passes requests on. It has no effect on `farview query`.
     #[arg(long = "query-frontend.downstream-url", value_name = "URL")]

@@ -20,7 +20,7 @@ fn excluded(installation: &Installation<'_>) -> Vec<Finding> {
         let mut unserved = stream.stored.iter().flat_map(|stored| stored.without(&served[&stream.labels]));
         let finding = Finding::new(Critical,
             format!("No store serves the blocks of {} {}.", labels(&stream.labels), range(unserved.rfind(|part| part.duration() > TOLERANCE)?)),
-            "Queries lack these data and do not say so.",
+            "Queries lack these data, and may not say so.",
             "Correct `--min-time`, `--max-time` or `--selector.relabel-config` of the stores, or add a store for these blocks.");
         Some(finding.in_flags_of(store))
     });
