@@ -303,3 +303,30 @@ async fn a_renamed_group_continues_after_the_last_stored_results() {
     wait_for_results(&query, "clock").await;
     assert_one_clock(&query).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_returns_does_not_send_an_incident_again() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inboxes = [Inbox::start(None).await.unwrap(), Inbox::start(None).await.unwrap()];
+    let of_query = addresses();
+    let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time())}, {alert: Brief, expr: vector(time()) % 5 == 0}]}]";
+    let mut rulers = Vec::new();
+    for (name, inbox) in ["a", "b"].into_iter().zip(&inboxes) {
+        let mut args = arguments(dir, name, rules, of_query.0, inbox);
+        args.extend([format!("--label=replica=\"{name}\""), "--alert.label-drop=replica".to_owned()]);
+        rulers.push(start(dir, &format!("rule-{name}"), addresses(), &args).await);
+    }
+    let query =
+        start(dir, "query", of_query, &Vec::from_iter(rulers.iter().map(|one| format!("--endpoint={}", one.grpc))))
+            .await;
+    wait_for_results(&query, "clock{replica='a'}").await;
+    rulers[0].kill().await.unwrap();
+    let killed = now();
+    let missed = super::arrival(&inboxes[1], "Brief", killed, |alert| alert.starts_at > killed).await.starts_at;
+    super::arrival(&inboxes[1], "Brief", killed, |alert| alert.starts_at > missed + 5_000).await;
+    rulers[0].restart().unwrap();
+    let restarted = now();
+    super::arrival(&inboxes[0], "Brief", restarted, |alert| alert.starts_at > restarted).await;
+    assert!(inboxes[0].named("Brief").iter().all(|alert| alert.starts_at != missed));
+}

@@ -12,6 +12,7 @@ mod missing;
 mod other_rulers;
 mod outages;
 mod reference;
+mod remote_write;
 mod restarts;
 mod waiting;
 

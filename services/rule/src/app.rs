@@ -230,11 +230,20 @@ impl farview_bootstrap::App for App {
         };
         // Relabelling may remove external labels, and add others.
         let stored = destinations.iter().find_map(|(_, destination)| destination.stored_labels(&progress));
+        if stored.is_none() {
+            tracing::warn!("{}", crate::results::history::DROPPED_PROGRESS);
+        }
+        // With remote write, the ruler also works on a read-only file system.
+        if let Err(error) = std::fs::create_dir_all(&results.data_dir) {
+            tracing::info!(%error, "cannot create --data-dir, so firing alerts are not saved on this machine");
+        }
         let volume = membership.inherited.clone().map(|state| Volume::new(config.results.data_dir.clone(), state));
         let replica_labels = [config.replica_labels(), config.members.member_labels.clone()].concat();
         let earlier = Arc::new(EarlierLabels::open(&results.data_dir, &external, replica_labels));
         let history = History {
-            earlier: Arc::clone(&earlier),
+            earlier,
+            stores_progress: stored.is_some(),
+            folder: results.data_dir.clone(),
             recent: journal
                 .clone()
                 .zip(store.as_ref().map(|store| Arc::new(store.without_limits())))
@@ -305,7 +314,8 @@ impl farview_bootstrap::App for App {
             shared: Arc::clone(&shared),
             board: manager.board(),
         });
-        let missing = MissingSources { shared, board: manager.board(), members, missing_for, labels };
+        let missing =
+            MissingSources { shared: Arc::clone(&shared), board: manager.board(), members, missing_for, labels };
         process.tasks.spawn("missing data", async move |stop: CancellationToken| {
             stop.run_until_cancelled(async { tokio::join!(facts.watch_results(), missing.run()) }).await;
             Ok(())
@@ -320,7 +330,7 @@ impl farview_bootstrap::App for App {
             Api { board: manager.board(), reloads: requests, external: external.clone(), member: shards.info().member };
         let mut grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET)
             .add_service(InfoServer::new(RulerInfo {
-                earlier,
+                shared,
                 volume,
                 journal: journal.clone(),
                 shards: shards.clone(),

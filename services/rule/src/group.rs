@@ -124,7 +124,8 @@ impl GroupRun {
     /// Returns whether the group has missed times, and another member has evaluated one of them after the time `since`.
     async fn is_overtaken(&self, since: Option<i64>) -> bool {
         let (schedule, cursor) = (self.scope.group().schedule, self.rules.iter().filter_map(RuleRun::cursor).max());
-        cursor.is_some_and(|cursor| cursor < schedule.previous(schedule.latest(now())))
+        self.scope.shared.history.is_divided
+            && cursor.is_some_and(|cursor| cursor < schedule.previous(schedule.latest(now())))
             && self.scope.has_progress(|past| past.evaluated > cursor.max(since)).await
     }
 

@@ -1,7 +1,8 @@
 //! The Info API: announces the rules and their results.
 
 use super::waiting;
-use crate::results::history::{EarlierLabels, written_names};
+use crate::group::Shared;
+use crate::results::history::{DROPPED_PROGRESS, written_names};
 use crate::results::volume::Volume;
 use crate::status::Board;
 use farview_journal::{Journal, JournalTimeline, window_of};
@@ -26,7 +27,7 @@ pub(crate) struct RulerInfo {
     pub(crate) journal: Option<Arc<Journal>>,
     pub(crate) shards: Shards,
     pub(crate) external: Labels,
-    pub(crate) earlier: Arc<EarlierLabels>,
+    pub(crate) shared: Arc<Shared>,
     pub(crate) instance_id: String,
     pub(crate) bucket_id: u64,
     /// `None` unless Thanos has left results in `--data-dir`.
@@ -79,15 +80,16 @@ impl Info for RulerInfo {
             labels: self.external.clone(),
             names,
             expressions: book.expressions,
-            started: self.earlier.started,
-            member_labels: self.earlier.of_members.lock().clone(),
+            started: self.shared.history.earlier.started,
+            member_labels: self.shared.history.earlier.of_members.lock().clone(),
         });
         let data_version = JournalTimeline::version(shards.slots);
         let mut info = EndpointInfo {
             label_sets: vec![self.external.clone()],
             component: "rule".to_owned(),
             rules: true,
-            senders: waiting::results(&self.board.borrow(), &self.external),
+            senders: waiting::results(&self.board.borrow(), &self.external, self.shared.output.unsent_since()),
+            notices: Vec::from_iter((!self.shared.history.stores_progress).then(|| DROPPED_PROGRESS.to_owned())),
             instance_id: self.instance_id.clone(),
             bucket_id: self.bucket_id,
             version: env!("CARGO_PKG_VERSION").to_owned(),

@@ -20,13 +20,14 @@ fn sender(labels: Labels, complete_until: i64, is_backlog_new: bool) -> SenderIn
     SenderInfo { name, labels, backlog_after: Some(complete_until), is_backlog_new, ..SenderInfo::default() }
 }
 
-/// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned.
-pub(super) fn results(board: &Board, external: &Labels) -> Vec<SenderInfo> {
+/// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned. Those after
+/// the time `unsent_since` wait for their destination.
+pub(super) fn results(board: &Board, external: &Labels, unsent_since: Option<i64>) -> Vec<SenderInfo> {
     let mut all = BTreeMap::new();
     for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
         let entry = &board.book.rules[number];
         let group = &board.book.groups[entry.group];
-        if entry.rule.alerting.is_some() || group.strategy == Strategy::Warn {
+        if entry.rule.alerting.is_some() {
             continue;
         }
         let status = status.lock();
@@ -39,6 +40,18 @@ pub(super) fn results(board: &Board, external: &Labels) -> Vec<SenderInfo> {
             *until = (first - group.query_offset - 1).min(*until);
             *is_new &= now() - first < patience;
         };
+        if let Some(since) = unsent_since {
+            // A rare evaluation may have ended long before.
+            let earliest =
+                since - WAITING_AFTER.min(group.schedule.interval) - (status.attempt.seconds * 1_000.0) as i64;
+            let first = group.schedule.next(earliest);
+            if status.cursor >= Some(first) {
+                add(Labels::empty(), first);
+            }
+        }
+        if group.strategy == Strategy::Warn {
+            continue;
+        }
         if let Some(cursor) = status.cursor.filter(|cursor| is_starting && group.schedule.next(*cursor) <= now()) {
             add(Labels::empty(), group.schedule.next(cursor));
         }

@@ -1,7 +1,8 @@
 //! Finds the times that another member has evaluated while this one had the group too.
 //!
 //! This happens during a handover, and when a member was frozen or cut off. Results that both write count once. Alerts do not: an old
-//! notification after a newer one would make a resolved alert fire again, or resolve a firing one.
+//! notification after a newer one would make a resolved alert fire again, or resolve a firing one. A replica that catches up therefore
+//! also leaves the alerts of the missed times to the replica that has evaluated them.
 
 use crate::book::GroupEntry;
 use crate::clock::now;
@@ -18,11 +19,13 @@ const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum time between two reads of the progress of a group that makes up times.
 const MIN_PAUSE: Duration = Duration::from_secs(1);
 
-/// Returns how far any member has evaluated a group. The result is empty if that is unknown, so that no alert is lost.
+/// Returns how far any member, or else any replica, has evaluated a group. The result is empty if that is unknown, so that no alert is lost.
 pub(crate) async fn shared_progress(history: &History, group: &GroupEntry) -> Past {
-    if !history.is_divided || history.journal_error().is_some() {
+    if !history.is_divided && history.replica_labels.is_empty() || history.journal_error().is_some() {
         return Past::default();
     }
+    let of_replicas = (!history.is_divided).then(|| history.of_replicas());
+    let history = of_replicas.as_ref().unwrap_or(history);
     let now = now();
     let range = TimeRange::new((now - MAX_AGE).saturating_sub(group.schedule.interval), now);
     let error = match timeout(READ_TIMEOUT, history.furthest(group, range)).await {

@@ -433,7 +433,7 @@ impl RuleRun {
         let is_over = || is_past || now() - t >= scope.group().schedule.interval;
         // This is asked first, because the task must not be dropped between a change of the state and its notifications.
         let is_sent = self.state.rule().alerting.is_some()
-            && is_over()
+            && (is_past || scope.shared.history.is_divided && is_over())
             && scope.has_progress(|past| past.cursor(&self.state.rule().name) >= Some(t)).await;
         self.leave_alerts_to_namesakes(scope, t);
         self.keep_state_before_gap((!affected.is_empty() || self.state.rule().has_label_queries()).then_some(t));

@@ -29,7 +29,8 @@ async fn resend_group(shared: &Shared, board: &Board, number: usize, now: i64) {
     let interval = group.schedule.interval;
     let period = shared.resend_period(group);
     let is_outdated = |status: &RuleStatus| is_due(status, now) && status.cursor < Some(group.schedule.latest(now));
-    let may_overlap = board.rules_of(number).any(|(_, status)| is_outdated(&status.lock()));
+    let may_overlap =
+        shared.history.is_divided && board.rules_of(number).any(|(_, status)| is_outdated(&status.lock()));
     let past = if may_overlap { shared_progress(&shared.history, group).await } else { Past::default() };
     for (rule, status) in board.rules_of(number) {
         let (rule, mut status) = (&board.book.rules[rule].rule, status.lock());

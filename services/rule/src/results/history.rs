@@ -1,5 +1,6 @@
 //! Reads what any member has written about a group before: how far it was evaluated, and the state of its alerts.
 
+mod added;
 mod moved;
 mod namesakes;
 mod recorded;
@@ -33,6 +34,9 @@ pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 /// The label `rule` of [`EVALUATED`] for the progress of a group that has not read its past from the journal yet, or waits
 /// after a change of its `query_offset`. Nobody continues there.
 pub(crate) const WITHOUT_PAST: &str = "(without the journal)";
+/// The message of a ruler that cannot store [`EVALUATED`].
+pub(crate) const DROPPED_PROGRESS: &str = "write_relabel_configs drops the series farview_rule_*, so a restart leaves a gap in the results; \
+    keep these series and ALERTS_FOR_STATE";
 /// The labels of [`EVALUATED`] for a gap.
 const GAP_LABELS: [&str; 2] = ["missing_source", "missing_labels"];
 /// The label of a gap with the [ID](Rule::id) of its rule, if others have the same name.
@@ -101,6 +105,10 @@ pub(crate) struct History {
     /// The labels that the stored series of this ruler get.
     pub(crate) external: Labels,
     pub(crate) earlier: Arc<EarlierLabels>,
+    /// `--data-dir`
+    pub(crate) folder: std::path::PathBuf,
+    /// Whether relabelling keeps [`EVALUATED`].
+    pub(crate) stores_progress: bool,
     /// The result of [`Self::added_labels`].
     pub(crate) added: OnceLock<Labels>,
     /// Whether a query service has reached the journal of this process.
@@ -374,6 +382,10 @@ impl History {
         let range = TimeRange::new(oldest.saturating_sub(self.outage_tolerance).saturating_sub(interval), newest);
         let journal = journal.filter(|recent| oldest >= recent.journal.complete_from());
         past.alerts = self.alerts(journal, &names, range).await?;
+        if !past.alerts.states.is_empty() {
+            let added = Box::pin(self.added_labels(group)).await.unwrap_or_default();
+            past.alerts.unstored.extend(added.iter().map(|(name, _)| name.to_owned()));
+        }
         // The alerts are restored with the present offset.
         past.alerts.current_from = past.evaluated.map_or(0, |_| oldest + offset - group.query_offset - interval);
         let Saved { states, foreign_states, values, fired, kept, .. } = &mut past.alerts;
@@ -417,24 +429,6 @@ impl History {
         let text = format!("count({})", selector_text(&self.own(&[Matcher::equal(METRIC_NAME, name)])));
         let answer = self.client.query(Query::instant("restore", &text, time)).await;
         answer.is_ok_and(|answer| answer.samples.is_empty() && !answer.missing.iter().any(|lack| self.is_own(lack)))
-    }
-
-    /// Returns the labels that an endpoint of remote write adds to the results, such as that of its tenant.
-    pub(crate) async fn added_labels(&self, group: &GroupEntry) -> Result<Labels, Failure> {
-        if self.recent.is_some() {
-            return Ok(Labels::empty());
-        }
-        if let Some(added) = self.added.get() {
-            return Ok(added.clone());
-        }
-        // A new replica has not stored any progress yet.
-        let own = [&self.of_replicas().own(&progress_matchers(group))[..], &[Matcher::equal("rule", "")]].concat();
-        let text = selector_text(&own);
-        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
-        // Without a stored series, there is none from which the attached ones could differ.
-        let Some(stored) = self.client.query(query).await?.samples.pop() else { return Ok(Labels::empty()) };
-        let sent = progress_labels(&group.id, "").with(&self.external);
-        Ok(self.added.get_or_init(|| stored.labels.without(|name| sent.get(name).is_some())).clone())
     }
 
     /// Reads the furthest progress of a group that any member has written in the range, without the alerts.
@@ -601,7 +595,7 @@ impl History {
         let mut answer = ask(&selector).await?;
         if answer.samples.is_empty() {
             // One source has all series of a group, so the missing ones matter only if nothing was found. Most groups have no alerts.
-            let is_first = self.recent.is_none() && matchers[0].value() == EVALUATED;
+            let is_first = self.recent.is_none() && self.stores_progress && matchers[0].value() == EVALUATED;
             let missing = answer.missing.pop().filter(|_| is_first);
             return missing.map_or(Ok(Vec::new()), |lack| Err(Unreadable::Incomplete(lack.text)));
         }

@@ -88,6 +88,8 @@ struct Waiting {
     writing: Option<Instant>,
     /// The last time at which results were stored late.
     late_at: Option<Instant>,
+    /// The arrival of the first results that were stored late then.
+    late_from: Option<Instant>,
     /// The times of the results that were dropped in the last outage, in ms.
     lost: Option<TimeRange>,
 }
@@ -95,6 +97,12 @@ struct Waiting {
 impl Waiting {
     fn is_late(&self) -> bool {
         self.writing.is_some_and(|since| since.elapsed() > BEHIND_AFTER)
+    }
+
+    /// Returns the arrival of the oldest late results that queries may lack.
+    fn unstored_since(&self) -> Option<Instant> {
+        let is_recent = self.late_at.is_some_and(|time| time.elapsed() < BEHIND_AFTER);
+        self.late_from.filter(|_| is_recent).or(self.writing.filter(|_| self.is_late()))
     }
 
     fn lose(&mut self, samples: &[Sample]) {
@@ -228,6 +236,13 @@ impl Output {
         self.queues.iter().all(|queue| queue.is_behind())
     }
 
+    /// Returns the time from which no endpoint of remote write has taken the results, in ms. A journal reports that in its answers.
+    pub(crate) fn unsent_since(&self) -> Option<i64> {
+        let remote = self.queues.iter().filter(|queue| matches!(queue.destination, Destination::Remote(_)));
+        let waited = remote.map(|queue| queue.waiting.lock().unstored_since().map(|time| time.elapsed())).min()??;
+        Some(crate::clock::now() - waited.as_millis() as i64)
+    }
+
     /// Returns the times of the results that the only destination has not got because it failed for too long, in ms.
     pub(crate) fn lost(&self) -> Option<TimeRange> {
         let [queue] = &self.queues[..] else { return None };
@@ -292,6 +307,7 @@ impl Queue {
     fn take(&self) -> Option<Entry> {
         let mut waiting = self.waiting.lock();
         if waiting.is_late() {
+            waiting.late_from = waiting.unstored_since();
             waiting.late_at = Some(Instant::now());
         }
         waiting.writing = waiting.results.front().map(|entry| entry.arrived);

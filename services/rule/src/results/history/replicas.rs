@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 impl History {
     /// Returns a reader for the series of this ruler and of all its replicas.
-    pub(super) fn of_replicas(&self) -> Self {
+    pub(crate) fn of_replicas(&self) -> Self {
         self.with_labels(self.external.clone(), [&self.ignored[..], &self.replica_labels].concat())
     }
 
@@ -17,6 +17,7 @@ impl History {
         Self {
             recent: self.recent.clone(),
             volume: None,
+            folder: self.folder.clone(),
             client: Arc::clone(&self.client),
             external,
             earlier: Arc::clone(&self.earlier),

@@ -1,0 +1,78 @@
+//! Tests rulers whose endpoint of remote write fails, adds labels, or does not get all series.
+
+use super::bucket::{next_tick, tick};
+use super::{addresses, arrival, now, rule_arguments, start};
+use farview_integration::Farview;
+use farview_integration::alerts::{Inbox, Received};
+use farview_integration::process::Answer;
+use serde_json::{Value, json};
+
+/// A ruler that writes to a receiver, and a query service for both.
+struct Setup {
+    inbox: Inbox,
+    receiver: Farview,
+    ruler: Farview,
+    query: Farview,
+    _dir: tempfile::TempDir,
+}
+
+impl Setup {
+    async fn start(relabel: Value) -> Self {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path();
+        let (receiver, url) = crate::receive::start_all(path, &["--no-farview.compaction"]).await;
+        let inbox = Inbox::start(None).await.unwrap();
+        let rules = json!([{"record": "level", "expr": "vector(1)"}, {"alert": "High", "expr": "level"}, {"alert": "Always", "expr": "vector(1)"}, tick()]);
+        let mut args = rule_arguments(path, &json!({"groups": [{"name": "a", "rules": rules}]}).to_string(), &inbox);
+        let of_query = addresses();
+        let endpoint = json!({"url": format!("{url}/api/v1/receive"), "write_relabel_configs": relabel});
+        args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/ruler", path.display())]);
+        args.extend([
+            format!("--remote-write.config={}", json!({"remote_write": [endpoint]})),
+            "--label=ruler=\"a\"".to_owned(),
+        ]);
+        let ruler = start(path, "rule", addresses(), &args).await;
+        let query =
+            start(path, "query", of_query, &[receiver.grpc, ruler.grpc].map(|grpc| format!("--endpoint={grpc}"))).await;
+        query
+            .until("count_over_time(level[1h]) > 8", &[], "results", |answer| !answer.vector().is_empty())
+            .await
+            .unwrap();
+        Self { inbox, receiver, ruler, query, _dir: dir }
+    }
+
+    /// Restarts the ruler, and checks that an alert goes on with its labels and start.
+    async fn assert_restart_keeps(&mut self, name: &str) {
+        let before = arrival(&self.inbox, name, now(), Received::is_firing).await;
+        self.ruler.kill().await.unwrap();
+        let killed = now();
+        self.ruler.restart().unwrap();
+        next_tick(&self.inbox).await;
+        arrival(&self.inbox, name, now() + 4_000, Received::is_firing).await;
+        for alert in self.inbox.named(name).iter().filter(|alert| alert.arrived > killed && alert.is_firing()) {
+            assert_eq!((&alert.labels, alert.starts_at), (&before.labels, before.starts_at));
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn unsent_results_are_missing_and_their_alerts_survive_a_restart() {
+    let mut setup = Setup::start(json!([])).await;
+    setup.receiver.kill().await.unwrap();
+    setup.query.until("level", &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
+    setup.assert_restart_keeps("High").await;
+    setup.receiver.restart().unwrap();
+    setup.query.until("level", &[], "the end of the warning", Answer::is_complete).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_is_restored_without_the_labels_of_the_receiver() {
+    Setup::start(json!([])).await.assert_restart_keeps("Always").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_reports_that_relabelling_drops_the_progress() {
+    let setup = Setup::start(json!([{"action": "keep", "source_labels": ["__name__"], "regex": "level"}])).await;
+    let findings = setup.query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
+    assert!(findings.contains("write_relabel_configs drops"), "{findings}");
+}

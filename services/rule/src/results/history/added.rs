@@ -1,0 +1,54 @@
+//! Finds the labels that an endpoint of remote write adds to the results, such as that of its tenant.
+//!
+//! An alert on a recorded series has these labels. It must keep them while the endpoint is down and the ruler attaches the series itself.
+
+use super::{History, progress_labels, progress_matchers};
+use crate::book::{GroupEntry, selector_text};
+use crate::client::{Failure, Query};
+use farview_model::{Labels, Matcher};
+use std::collections::BTreeMap;
+
+/// The file in `--data-dir` that has the labels for the next process.
+const FILE: &str = "farview-added-labels.json";
+
+impl History {
+    pub(crate) async fn added_labels(&self, group: &GroupEntry) -> Result<Labels, Failure> {
+        if self.recent.is_some() {
+            return Ok(Labels::empty());
+        }
+        if let Some(added) = self.added.get() {
+            return Ok(added.clone());
+        }
+        // A new replica has not stored any progress yet.
+        let own = [&self.of_replicas().own(&progress_matchers(group))[..], &[Matcher::equal("rule", "")]].concat();
+        let text = selector_text(&own);
+        let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
+        let Some(stored) = self.client.query(query).await?.samples.pop() else {
+            let saved = std::fs::read(self.folder.join(FILE)).unwrap_or_default();
+            return Ok(Labels::from_pairs(
+                serde_json::from_slice::<BTreeMap<String, String>>(&saved).unwrap_or_default(),
+            ));
+        };
+        let sent = progress_labels(&group.id, "").with(&self.external);
+        let added = stored.labels.without(|name| sent.get(name).is_some());
+        if self.added.set(added.clone()).is_ok() {
+            self.save_added(&added);
+        }
+        Ok(added)
+    }
+
+    fn save_added(&self, added: &Labels) {
+        for (label, _) in added.iter().filter(|(name, _)| !self.is_ignored(name)) {
+            tracing::warn!(
+                label,
+                "the stored results get a label that restored alerts can keep; add it to --restore-ignored-label"
+            );
+        }
+        let content = serde_json::to_vec(&BTreeMap::from_iter(added.iter())).unwrap_or_default();
+        if self.folder.is_dir()
+            && let Err(error) = farview_mapped::replace(&self.folder.join(FILE), &content)
+        {
+            tracing::warn!(%error, "cannot save the labels of the stored results");
+        }
+    }
+}
