@@ -269,6 +269,11 @@ async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the
         .unwrap();
     let findings = query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
     assert!(findings.contains("Series have lost their label replica"), "{findings}");
+    let with_label = [format!("--endpoint={}", receiver.grpc), "--query.replica-label=replica".to_owned()];
+    let lower = start(dir.path(), "query", &with_label).await;
+    let global = start(dir.path(), "query", &[format!("--endpoint={}", lower.grpc)]).await;
+    let answer = global.query("sum(last_over_time(pushed[1h]))", &[]).await.unwrap();
+    assert!(answer.warnings().concat().contains("--query.replica-label=replica"), "{answer:?}");
 
     receiver.signal("TERM").await.unwrap();
     receiver.ended().await.unwrap();

@@ -254,7 +254,12 @@ impl Ledger {
     /// Returns the label sets and time ranges of all expected data, including those that are missing.
     pub fn expected(&self, now: SystemTime) -> Vec<(Labels, TimeRange)> {
         let stores = self.records().filter(|record| record.apis.contains(&Api::Store));
-        stores.flat_map(|record| record.data_at(now)).map(|(labels, range)| (labels.clone(), range)).collect()
+        let unserved = self.unserved_times.iter().map(|(_, tsdb)| (&tsdb.labels, tsdb.range));
+        stores
+            .flat_map(|record| record.data_at(now))
+            .chain(unserved)
+            .map(|(labels, range)| (labels.clone(), range))
+            .collect()
     }
 
     /// Reports whether an address that has not answered may serve blocks. The other members of its names show its role.

@@ -7,6 +7,7 @@
 
 pub(crate) mod attached;
 mod deleted;
+mod expired;
 mod gaps;
 mod labels;
 mod merge;
@@ -173,12 +174,13 @@ impl Fanout {
             Some(notice) => run.warn(notice.text),
             None => {}
         }
-        if let Some(label) =
-            matching.lost_label.as_ref().filter(|label| !self.endpoints.ledger().replica_labels().contains(label))
-        {
+        // A query service above this one may lack the label.
+        let shows_replicas = run.is_outermost && criteria.replica_labels.is_empty();
+        let is_intended = |label: &String| shows_replicas && self.endpoints.ledger().replica_labels().contains(label);
+        if let Some(label) = matching.lost_label.as_ref().filter(|label| !is_intended(label)) {
             let text = format!(
                 "series have lost their label {label} when Farview replaced Thanos, and count twice in the minutes after that; add \
-                 --query.replica-label={label}"
+                 --query.replica-label={label} to all query services"
             );
             if strict {
                 return Err(StoreError::new(ErrorKind::Unavailable, text).external());
@@ -216,6 +218,20 @@ impl Fanout {
     /// this function returns. Later failures are added to these warnings, or end the stream with an error if partial
     /// responses are not allowed.
     pub(crate) fn select(
+        self: &Arc<Self>,
+        run: &Arc<QueryRun>,
+        request: SelectRequest,
+    ) -> Result<BatchReceiver, StoreError> {
+        let streams = self.streams_of_thanos(run, &request);
+        if streams.is_empty() {
+            self.select_undeleted(run, request)
+        } else {
+            self.with_expired_times(run, request, streams)
+        }
+    }
+
+    /// Like [`Fanout::select`], without the check for [expired] times.
+    fn select_undeleted(
         self: &Arc<Self>,
         run: &Arc<QueryRun>,
         mut request: SelectRequest,
@@ -341,6 +357,22 @@ fn needed_range(info: &EndpointInfo, request: &SelectRequest) -> TimeRange {
 fn criteria<'a>(run: &'a QueryRun, request: &'a SelectRequest) -> EndpointCriteria<'a> {
     let replica_labels = &request.without_replica_labels;
     EndpointCriteria { replica_labels, ..run.criteria(request.range, &request.matchers, Api::Store) }
+}
+
+/// Runs a task that sends batches, until their receiver is dropped. Its error ends the stream.
+fn spawn_sender<T: Send + 'static>(
+    out: mpsc::Sender<Result<T, StoreError>>,
+    task: impl Future<Output = Result<(), StoreError>> + Send + 'static,
+) {
+    tokio::spawn(async move {
+        let result = tokio::select! {
+            () = out.closed() => Ok(()),
+            result = task => result,
+        };
+        if let Err(error) = result {
+            let _ = out.send(Err(error)).await;
+        }
+    });
 }
 
 fn cancelled() -> StoreError {

@@ -5,9 +5,11 @@ use farview_model::{Labels, Matcher, Samples, TimeRange};
 use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse, info_client::InfoClient};
 use farview_proto::thanos::{self, store_client::StoreClient};
-use farview_series::{AggrChunk, ChunkSeries};
+use farview_series::{AggrChunk, ChunkData, ChunkSeries};
 use farview_storeapi::info::labels_to_proto;
 use farview_storeapi::{Component, EndpointInfo, Frame, PartialResponse, SelectRequest};
+use farview_tsdb::Chunk;
+use farview_tsdb::segment::StoredChunk;
 use futures::stream::{self, BoxStream, StreamExt};
 use parking_lot::Mutex;
 use std::net::SocketAddr;
@@ -446,5 +448,53 @@ async fn replicas_within_the_series_of_thanos_count_once() {
         assert_eq!(answer.json()["data"]["result"][0]["value"][1], "10", "{component}: {answer:?}");
         let keeps_labels = thanos.fake.requests.lock().iter().any(|one| one.without_replica_labels.is_empty());
         assert!(keeps_labels || tenant.is_empty());
+    }
+}
+
+/// Starts a store of Thanos with downsampled data for ten hours, and raw data from the hour `raw_from` on.
+async fn store_with_retention(cluster: &'static str, first_hour: i64, raw_from: i64) -> RunningStore {
+    let script = move |request: &SelectRequest| {
+        let is_raw = request.max_resolution == 0;
+        let chunk = |hour: i64| {
+            let times = Vec::from_iter((1..=12).map(|window| hour * 3_600_000 + window * 300_000 - 1));
+            let ones = Chunk::encode_xor(&times, &[1.0; 12]);
+            let aggregates = [Some(ones.clone()), Some(ones.clone()), None, None, None];
+            let data =
+                ChunkData::from(if is_raw { StoredChunk::Raw(ones) } else { StoredChunk::Aggregated(aggregates) });
+            AggrChunk { mint: times[0], maxt: times[11], data, source: None }
+        };
+        let hours = (first_hour..10).filter(|hour| !is_raw || *hour >= raw_from);
+        let chunks = Vec::from_iter(hours.map(chunk).filter(|chunk| chunk.range().overlaps(request.range)));
+        let labels = Labels::from_pairs([("__name__", "up"), ("cluster", cluster)]);
+        Ok(stream::iter((!chunks.is_empty()).then(|| Ok(Frame::Series(vec![ChunkSeries { labels, chunks }])))).boxed())
+    };
+    store(EndpointInfo { component: Component::STORE.to_owned(), ..info(&[("cluster", cluster)]) }, Arc::new(script))
+        .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn expired_raw_data_of_thanos_are_replaced_by_downsampled_ones() {
+    let expired = store_with_retention("expired", 0, 6).await;
+    let whole = store_with_retention("whole", 0, 0).await;
+    let new = store_with_retention("new", 6, 6).await;
+    let query = query(&[&expired, &whole, &new], &["--query.auto-downsampling"]).await;
+    let graph = async |text| {
+        query.get(&format!("/api/v1/query_range?query={}&start=3600&end=36000&step=3600", encoded(text))).await
+    };
+    let answer = graph("up").await;
+    assert_eq!(answer.json()["data"]["result"][0]["values"].as_array().unwrap().len(), 10, "{answer:?}");
+    assert!(answer.warnings().contains("needs finer data"), "{answer:?}");
+    assert!(graph("up{cluster!='expired'}").await.is_complete());
+    assert_eq!(query.get("/api/v1/query?query=up&time=7200").await.values("cluster").len(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_service_above_learns_that_its_request_needs_a_tenant() {
+    for (tenant, is_refused) in [("shop", true), ("default-tenant", false)] {
+        let mut info = info(&[("cluster", "c")]);
+        info.label_sets.push(Labels::from_pairs([("tenant_id", tenant)]));
+        let store = store(info, answers(Vec::new())).await;
+        let answer = query_as(&query(&[&store], &["--query.enforce-tenancy"]).await, "grpc-go/1.73.0").await;
+        assert_eq!(answer.is_err_and(|error| error.message().contains("names no tenant")), is_refused);
     }
 }

@@ -90,6 +90,19 @@ impl Grpc {
         }
     }
 
+    /// Describes the problem if a request names no tenant, and the default one has no data. Thanos would return the series of all tenants.
+    fn forgotten_tenant(&self, run: &QueryRun, matchers: &[Matcher]) -> Option<String> {
+        let own = run.tenant.enforced.as_ref().filter(|_| run.tenant.id == self.tenancy.default_tenant)?;
+        let announced = self.endpoints.announcements();
+        let tenants =
+            Vec::from_iter(announced.iter().flat_map(|info| &info.label_sets).filter_map(|set| set.get(own.name())));
+        let is_named = matchers.iter().any(|matcher| matcher.name() == own.name() && matcher.value() == own.value());
+        (!is_named && !tenants.is_empty() && !tenants.contains(&own.value())).then(|| {
+            "the request names no tenant, and --query.enforce-tenancy hides the series of all but the default one; name a tenant, or \
+             enforce tenancy only in the query service at the top".to_owned()
+        })
+    }
+
     fn run(&self, partial: PartialResponse, tenant: &str) -> Result<Arc<QueryRun>, StoreError> {
         let tenant = self.tenancy.tenant(tenant)?;
         // Requests for series name their replica labels. All other APIs use those of the flag.
@@ -103,6 +116,12 @@ impl Grpc {
 impl Store for Grpc {
     async fn select(&self, mut request: SelectRequest) -> Result<SelectStream, StoreError> {
         let run = self.run(request.partial_response, &request.tenant)?;
+        if let Some(text) = self.forgotten_tenant(&run, &request.matchers) {
+            match request.partial_response {
+                PartialResponse::Abort => return Err(StoreError::new(ErrorKind::Invalid, text)),
+                PartialResponse::Warn => run.warn(text),
+            }
+        }
         let (mut answer, frames) = AnswerWriter::new(&request, self.limits);
         let (shard, takes_infos) = (request.shard.take(), request.takes_infos);
         // Shards are filtered here, because some stores do not support them. The limit applies to the filtered series.

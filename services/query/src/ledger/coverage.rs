@@ -123,7 +123,7 @@ impl Ledger {
                 }
                 let has_late = |((_, info), _): &&Holder<'_>| record.late_from.is_none() || info.role() != Role::Store;
                 let own = holders.get(labels).into_iter().flatten().filter(has_late);
-                let gaps = self.gaps_of((record, range), own, criteria, now);
+                let gaps = self.gaps_of((record, labels, range), own, criteria, now);
                 if gaps.is_empty() {
                     continue;
                 }
@@ -131,9 +131,19 @@ impl Ledger {
                 let is_replica =
                     |((_, info), _): &&Holder<'_>| may_be_replica(info, record, labels, origins.get(&common).copied());
                 let others = || replicas.get(&common).into_iter().flatten().filter(is_replica);
+                // A shard has only some blocks of the replica too.
+                let is_shard = record.is_hash_shard || record.holes.get(labels).is_some_and(|holes| !holes.is_empty());
+                let is_whole = |((address, info), _): &&Holder<'_>| {
+                    let has_holes =
+                        |(holder, _): &(Record, _)| holder.holes.values().any(|holes| holes.overlaps(range));
+                    info.role() != Role::Store
+                        || !record.is_store()
+                        || !is_shard && !self.present.get(address).is_some_and(has_holes)
+                };
+                let others = || others().filter(is_whole);
                 let replica_answers = common.len() < labels.len()
                     && others().any(|holder| has_late(&holder))
-                    && self.gaps_of((record, range), others(), criteria, now).is_empty();
+                    && self.gaps_of((record, labels, range), others(), criteria, now).is_empty();
                 // The endpoint that had these labels last stands for all that had them.
                 let first = *reported.entry((labels, &record.component)).or_insert(missing.len());
                 if let Some(first) = missing.get_mut(first).filter(|_| !labels.is_empty()) {
@@ -172,14 +182,21 @@ impl Ledger {
     /// Returns the requested parts of a record's time range that `holders` do not cover.
     fn gaps_of<'a>(
         &self,
-        (record, range): (&Record, TimeRange),
+        (record, labels, range): (&Record, &Labels, TimeRange),
         holders: impl Iterator<Item = &'a Holder<'a>>,
         criteria: &EndpointCriteria<'_>,
         now: SystemTime,
     ) -> Vec<TimeRange> {
         let needed = range.intersect(criteria.range);
         let mut covered = Vec::new();
-        for ((_, info), held) in holders.filter(|(holder, _)| self.may_hold(holder, record)) {
+        // Identities tell it better.
+        let is_other_shard = |(address, info): &Announcement| {
+            *address != record.address
+                && (info.data_identity.is_empty() || record.identities.is_empty())
+                && self.present.get(address).is_some_and(|(holder, _)| holder.may_be_other_shard(record, labels, range))
+        };
+        for ((_, info), held) in holders.filter(|(holder, _)| self.may_hold(holder, record) && !is_other_shard(holder))
+        {
             // Retention moves the start of the data. Only the same component shows how far: a sidecar has a shorter
             // retention than a store.
             let expired =

@@ -125,6 +125,8 @@ impl SharedRecord {
             instance: self.instance.clone(),
             apis: self.apis.clone(),
             data: data.map(|(pairs, mint, maxt)| (Labels::from_pairs(pairs), TimeRange::new(mint, maxt))).collect(),
+            holes: BTreeMap::new(),
+            is_hash_shard: false,
             metric_names: self.metric_names.clone(),
             rules: self.rules.clone().map(|(pairs, names, expressions)| RuleSet {
                 labels: Labels::from_pairs(pairs),

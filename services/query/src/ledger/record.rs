@@ -2,7 +2,7 @@
 
 use super::{Api, ROLLOUT, elapsed};
 use farview_model::time::{HEAD_SPAN, unix_millis};
-use farview_model::{Labels, Slots, TimeRange};
+use farview_model::{Labels, Slots, TimeRange, TimeSet};
 use farview_storeapi::{EndpointInfo, Extent, Role, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, HashMap};
@@ -41,6 +41,10 @@ pub(super) struct Record {
     pub(super) apis: Vec<Api>,
     /// The empty label set stands for data with any labels.
     pub(super) data: BTreeMap<Labels, TimeRange>,
+    /// The times within `data` for which a store of Thanos has no blocks. They may be those of another shard.
+    pub(super) holes: BTreeMap<Labels, TimeSet>,
+    /// Whether it announces that it has only some of the blocks of its times.
+    pub(super) is_hash_shard: bool,
     /// The names of its metrics. Empty if it may have any.
     pub(super) metric_names: Vec<String>,
     /// The rules of a ruler.
@@ -74,6 +78,8 @@ impl Record {
             instance: info.instance_id.clone(),
             apis: Api::ALL.into_iter().filter(|api| api.offered_by(info)).collect(),
             data: data.map(|(labels, range)| (labels.clone(), range)).collect(),
+            holes: holes(info),
+            is_hash_shard: info.hash_shard.is_some(),
             metric_names: info.metric_names.clone(),
             rules: info.shards.as_ref().and_then(|shards| shards.rules.clone()),
             rules_since: now,
@@ -138,6 +144,13 @@ impl Record {
         self.identities.keys().any(|identity| other.identities.contains_key(identity))
     }
 
+    /// Reports whether this endpoint may lack blocks of the store `other`, although it announces their labels and times.
+    pub(super) fn may_be_other_shard(&self, other: &Self, labels: &Labels, range: TimeRange) -> bool {
+        let nothing = TimeSet::default();
+        let lacking = self.holes.get(labels).unwrap_or(&nothing).without(other.holes.get(labels).unwrap_or(&nothing));
+        other.is_store() && (self.is_hash_shard || lacking.overlaps(range))
+    }
+
     pub(super) fn shares_labels(&self, other: &Self) -> bool {
         self.data.keys().any(|labels| other.data.contains_key(labels))
     }
@@ -177,6 +190,24 @@ impl Record {
             (labels, TimeRange::new(mint, range.maxt.saturating_add(growth).min(latest).max(range.maxt)))
         })
     }
+}
+
+fn holes(info: &EndpointInfo) -> BTreeMap<Labels, TimeSet> {
+    /// The blocks of Prometheus begin with their first sample. In ms.
+    const MAX_DISTANCE: i64 = 10 * 60_000;
+    let mut blocks: BTreeMap<&Labels, TimeSet> = BTreeMap::new();
+    for tsdb in info
+        .store
+        .iter()
+        .filter(|_| info.role() == Role::Store && info.version.is_empty())
+        .flat_map(|store| &store.tsdbs)
+    {
+        blocks
+            .entry(&tsdb.labels)
+            .or_default()
+            .add(TimeRange::new(tsdb.range.mint, tsdb.range.maxt.saturating_add(MAX_DISTANCE)));
+    }
+    blocks.into_iter().map(|(labels, times)| (labels.clone(), times.outside(times.hull()))).collect()
 }
 
 /// Returns the finished blocks and the head of a sidecar's Prometheus.

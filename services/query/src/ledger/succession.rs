@@ -125,7 +125,13 @@ impl Ledger {
     /// Lets the endpoint at `address` take the place of an absent one. Returns whether there is one.
     fn take_place(&mut self, address: &str, evidence: Evidence, now: SystemTime) -> bool {
         let Some((mut new, info)) = self.present.remove(address) else { return false };
-        let found = self.absent.iter().position(|old| old.is_vacancy() && self.shows(evidence, old, &new));
+        let mut places = (0..self.absent.len())
+            .filter(|at| self.absent[*at].is_vacancy() && self.shows(evidence, &self.absent[*at], &new));
+        let found = match evidence {
+            // Several shards of a bucket can restart at once.
+            Evidence::Bucket => places.min_by_key(|at| distance(&self.absent[*at], &new)),
+            _ => places.next(),
+        };
         if let Some(mut old) = found.map(|at| self.absent.remove(at)) {
             if evidence == Evidence::Replica {
                 let end = old.newest().max(unix_millis(now));
@@ -157,7 +163,11 @@ impl Ledger {
             (Evidence::Data, _) if old.is_store() => old.is_twin(new),
             (Evidence::Data, _) => old.shares_labels(new),
             (Evidence::Bucket, _) => {
-                let is_copy = || self.siblings(new).any(|other| other.is_twin(new));
+                // The replicas of a shard of Thanos are no known twins, so each needs its own successor.
+                let is_copy = || {
+                    !(old.instance.is_empty() && new.is_hash_shard)
+                        && self.siblings(new).any(|other| other.is_twin(new))
+                };
                 old.is_store() && is_similar() && (listing.is_some() || has_left()) && !is_copy()
             }
             (Evidence::Disk, Some(((_, before), (_, after)))) => {
@@ -241,6 +251,16 @@ impl Ledger {
             if labels.is_empty() {
                 return !self.siblings(record).any(|other| record.is_query() || other.is_twin(record));
             }
+            // Unlike that of Thanos, a query service that enforces tenancy does not announce its tenants.
+            let hides_tenant =
+                |other: &Record| !other.instance.is_empty() && other.data.contains_key(&self.without_tenant(labels));
+            if record.is_query()
+                && record.instance.is_empty()
+                && self.without_tenant(labels) != *labels
+                && self.siblings(record).any(hides_tenant)
+            {
+                return false;
+            }
             let mut covered = Vec::new();
             for (other, held) in holders.get(labels).into_iter().flatten() {
                 let is_same_source = other.is_sibling(record) && !record.is_store() || other.is_twin(record);
@@ -248,7 +268,9 @@ impl Ledger {
                     has_equal = true;
                     return false;
                 }
-                if other.component == record.component && (other.identities.is_empty() || record.identities.is_empty())
+                if other.component == record.component
+                    && (other.identities.is_empty() || record.identities.is_empty())
+                    && !other.may_be_other_shard(record, labels, *range)
                 {
                     covered.push(TimeRange::new(held.mint.saturating_sub(CLOCK_TOLERANCE), held.maxt));
                 }
@@ -308,6 +330,15 @@ impl Ledger {
         let may_return = [labels, &group].into_iter().any(|set| holders.contains_key(set) || unreadable.contains(set));
         is_uploaded || has_expired && !may_return
     }
+}
+
+/// Returns by how much the times of two endpoints differ, in ms.
+fn distance(old: &Record, new: &Record) -> u128 {
+    let of_set = |(labels, before): (&Labels, &TimeRange)| {
+        let after = new.data.get(labels).copied().unwrap_or(TimeRange::new(0, 0));
+        u128::from(before.mint.abs_diff(after.mint)) + u128::from(before.maxt.abs_diff(after.maxt))
+    };
+    old.data.iter().map(of_set).sum()
 }
 
 fn is_same_process(a: &Record, b: &Record) -> bool {

@@ -945,6 +945,7 @@ fn times_that_no_store_serves_give_a_warning_after_a_start_and_an_info_later() {
     assert_eq!(is_info(service.set("stores", [old]), START), Some(false));
     assert_eq!(is_info(&service.sibling(), START), Some(false));
     assert_eq!(is_info(&service, START - DAY), None);
+    assert!(service.ledger.expected(service.now).iter().any(|(_, times)| times.contains(START)));
     assert_eq!(is_info(&service.wait(HOUR).sibling(), START), Some(true));
     assert_eq!(is_info(service.set("sidecars", [sidecar("s", "edge/b")]), START), None);
 }
@@ -996,11 +997,60 @@ fn thanos_replaces_a_ruler_with_remote_write_at_once() {
 }
 
 #[test]
-fn a_new_service_says_that_it_may_not_know_all_receivers_of_thanos() {
+fn a_new_service_says_that_it_may_not_know_all_receivers_and_stores() {
     let thanos = [Member::up("a", Arc::new(info("receive", &["edge/ring-0"], 0, i64::MAX)))];
     let has_hint = |service: &Service| service.ledger.unseen_hint(&EndpointCriteria::ALL, service.now).is_some();
     assert!(!has_hint(Service::new().set("a", thanos.clone())));
     let mut service = Service::new();
     assert!(has_hint(service.set("receivers", thanos)));
     assert!(!has_hint(&service.wait(HOUR).sibling()));
+    let bucket_streams = info("store", &["edge", "west"], 0, 0).label_sets;
+    let shard = up("a", EndpointInfo { bucket_streams, ..info("store", &["edge"], 0, START) });
+    assert!(has_hint(Service::new().set("stores", [shard.clone()])));
+    assert!(!has_hint(Service::new().set("stores", [shard, store("b", &["west"], "1")])));
+}
+
+/// Returns a store of Thanos with a block for each of these days, which serves the times from `min_day` on.
+fn store_of_thanos(address: &str, days: &[i64], min_day: i64) -> Member {
+    let mut info = info("store", &["edge"], days[0].max(min_day) * DAY, (days[days.len() - 1] + 1) * DAY);
+    let labels = info.label_sets[0].clone();
+    let block = |day: &i64| TsdbInfo { labels: labels.clone(), range: TimeRange::new(day * DAY, (day + 1) * DAY) };
+    info.store.as_mut().unwrap().tsdbs = days.iter().map(block).collect();
+    Member::up(address, Arc::new(EndpointInfo::from_proto(info.to_proto())))
+}
+
+#[test]
+fn only_a_store_with_its_blocks_replaces_a_store_of_thanos() {
+    let missing_beside = |other: Member| {
+        let mut service = Service::new();
+        service.set("stores", [store_of_thanos("lost", &[2, 4], 0), other.clone()]);
+        service.set("stores", [other]).between(2 * DAY + HOUR, 3 * DAY - HOUR)
+    };
+    assert_eq!(missing_beside(store_of_thanos("replica", &[2, 4], 0)), NOTHING);
+    assert_eq!(missing_beside(store_of_thanos("shard", &[1, 3, 5], 0)), ["lost"]);
+    assert_eq!(missing_beside(store_of_thanos("recent", &[2, 3, 4], 3)), ["lost"]);
+    let whole = EndpointInfo { bucket_id: 1, ..info("store", &["edge"], 0, START) };
+    assert_eq!(missing_beside(up("whole", whole.clone())), NOTHING);
+    let hash_shard = Some(farview_proto::thanos::info::HashShard { group: String::new(), modulus: 2, kept: vec![0] });
+    assert_eq!(missing_beside(up("shard", EndpointInfo { hash_shard, ..whole })), ["lost"]);
+}
+
+#[test]
+fn a_query_service_that_hides_its_tenants_replaces_that_of_thanos() {
+    let mut thanos = info("query", &["edge"], 0, i64::MAX);
+    thanos.label_sets[0] = thanos.label_sets[0].with(&Labels::from_pairs([("tenant_id", "shop")]));
+    let mut service = Service::new();
+    service.set("q", [Member::up("q", Arc::new(thanos))]);
+    assert_eq!(service.set("q", [query("q", &["edge"])]).named(), NOTHING);
+}
+
+#[test]
+fn a_shard_that_returns_first_takes_its_own_place() {
+    for (days, missing) in [([1, 2], "recent"), ([3, 4], "old")] {
+        let mut service = Service::new();
+        service
+            .set("stores", [store_of_thanos("old", &[1, 2], 0), store_of_thanos("recent", &[3, 4], 0)])
+            .set("stores", []);
+        assert_eq!(service.set("stores", [store_of_thanos("new", &days, 0)]).named(), [missing]);
+    }
 }

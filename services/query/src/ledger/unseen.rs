@@ -42,7 +42,7 @@ impl Ledger {
         name.ends_with("replica") || self.replica_labels.iter().any(|label| label == name)
     }
 
-    fn without_tenant(&self, labels: &Labels) -> Labels {
+    pub(super) fn without_tenant(&self, labels: &Labels) -> Labels {
         labels.without(|name| name.contains("tenant") || self.tenant_label.as_deref() == Some(name))
     }
 
@@ -53,19 +53,28 @@ impl Ledger {
         Some((pod, self.without_tenant(labels).with(&Labels::from_pairs([(name, unnumbered)]))))
     }
 
-    /// Returns a hint while a receiver of Thanos may be restarting of which nothing tells, because it has no recent block.
+    /// Returns a hint while a receiver or store may be restarting of which nothing tells for certain.
     pub(crate) fn unseen_hint(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Option<Notice> {
         if criteria.api != Api::Store || !self.is_new(now) {
             return None;
         }
         let since = unix_millis(self.known_since);
-        let mut peers = self.present.values().filter(|(record, info)| {
-            let volume = info.shards.as_ref().and_then(|shards| shards.inherited.as_ref());
-            record.role() == Role::Receive
-                && (is_of_thanos(record) || volume.is_some_and(|volume| volume.times.maxt >= since - MAX_BLOCK_AGE))
-        });
-        let name = peers.find_map(|(record, _)| self.dns_name(record))?;
-        Some(notice::unseen_receivers(name, &rfc3339_seconds(since)))
+        let is_unserved = |stream: &Labels| {
+            criteria.may_match(stream) && !self.records().any(|record| record.data.contains_key(stream))
+        };
+        let may_have_peers = |record: &Record, info: &EndpointInfo| match record.role() {
+            Role::Receive => {
+                let volume = info.shards.as_ref().and_then(|shards| shards.inherited.as_ref());
+                is_of_thanos(record) || volume.is_some_and(|volume| volume.times.maxt >= since - MAX_BLOCK_AGE)
+            }
+            Role::Store => record.instance.is_empty() || info.bucket_streams.iter().any(is_unserved),
+            _ => false,
+        };
+        let name = self
+            .present
+            .values()
+            .find_map(|(record, info)| may_have_peers(record, info).then(|| self.dns_name(record))?)?;
+        Some(notice::unseen_servers(name, &rfc3339_seconds(since)))
     }
 
     /// Replaces the records of the data that only the bucket tells of.

@@ -73,32 +73,23 @@ impl Fanout {
         deletions.retain(|deletion| !is_of_one_replica(deletion, &request.without_replica_labels));
         let mut all = self.select_all(run, request.clone(), &[])?;
         let (fanout, run, (out, batches)) = (Arc::clone(self), Arc::clone(run), mpsc::channel(BATCHES_AHEAD));
-        tokio::spawn(async move {
-            let forward = async {
-                let (mut spared, mut held) = (Vec::new(), run.budget.reserve(0)?);
-                for deletion in &deletions {
-                    spared.push(fanout.spared(&run, &request, deletion, &mut held).await?);
-                }
-                while let Some(mut batch) = all.recv().await.transpose()? {
-                    batch.series.retain(|ChunkSeries { labels, .. }| {
-                        deletions
-                            .iter()
-                            .zip(&spared)
-                            .all(|(deletion, spared)| !deletion.matches(labels) || spared.contains(labels))
-                    });
-                    if !batch.series.is_empty() && out.send(Ok(batch)).await.is_err() {
-                        break;
-                    }
-                }
-                Ok(())
-            };
-            let result = tokio::select! {
-                () = out.closed() => Ok(()),
-                result = forward => result,
-            };
-            if let Err(error) = result {
-                let _ = out.send(Err(error)).await;
+        super::spawn_sender(out.clone(), async move {
+            let (mut spared, mut held) = (Vec::new(), run.budget.reserve(0)?);
+            for deletion in &deletions {
+                spared.push(fanout.spared(&run, &request, deletion, &mut held).await?);
             }
+            while let Some(mut batch) = all.recv().await.transpose()? {
+                batch.series.retain(|ChunkSeries { labels, .. }| {
+                    deletions
+                        .iter()
+                        .zip(&spared)
+                        .all(|(deletion, spared)| !deletion.matches(labels) || spared.contains(labels))
+                });
+                if !batch.series.is_empty() && out.send(Ok(batch)).await.is_err() {
+                    break;
+                }
+            }
+            Ok(())
         });
         Ok(batches)
     }

@@ -297,6 +297,18 @@ impl EndpointInfo {
         label_sets.retain(|set| set.get("@thanos_compatibility_store_type").is_none());
         label_sets.sort_unstable();
         label_sets.dedup();
+        let mut tsdbs =
+            Vec::from_iter(response.store.iter().flat_map(|store| &store.tsdb_infos).map(TsdbInfo::from_proto));
+        // Thanos announces whole blocks, also if --min-time or --max-time cuts them.
+        if let Some(store) = response
+            .store
+            .as_ref()
+            .filter(|_| farview.version.is_empty() && response.component_type == Component::STORE)
+        {
+            let served = TimeRange::new(store.min_time, store.max_time);
+            tsdbs.iter_mut().for_each(|tsdb| tsdb.range = tsdb.range.intersect(served));
+            tsdbs.retain(|tsdb| !tsdb.range.is_empty());
+        }
         let deletion = |one: &info::FarviewDeletion| {
             let matchers = matchers_from_proto(&one.matchers).ok().filter(|matchers| !matchers.is_empty())?;
             let deletion = Deletion { matchers, range: TimeRange::new(one.min_time, one.max_time) };
@@ -321,7 +333,7 @@ impl EndpointInfo {
                 range: TimeRange::new(store.min_time, store.max_time),
                 supports_sharding: store.supports_sharding,
                 supports_without_replica_labels: store.supports_without_replica_labels,
-                tsdbs: store.tsdb_infos.iter().map(TsdbInfo::from_proto).collect(),
+                tsdbs,
             }),
             rules: response.rules.is_some(),
             metric_metadata: response.metric_metadata.is_some(),

@@ -24,7 +24,7 @@ const UNITS: [(&str, i64); 4] = [("h", 3_600_000), ("m", 60_000), ("s", 1_000), 
 const EVICTED: &str = "; they are missing until a store has loaded the block that was uploaded at ";
 const SECOND_ADDRESS: &str = "has never answered. It counts as a second address of a server that answers with the other IP version. If it is \
      a server of its own, its data are missing";
-const UNSEEN_RECEIVERS: &str = "If a receiver of Thanos has not been in DNS since then and has no recent block, its data are missing; \
+const UNSEEN_SERVERS: &str = "If a receiver or store has not been in DNS since then, its data may be missing; \
      with --farview.query-service, a query service learns of it from the others";
 const SHARED_JOURNAL: &str = "so that each group serves only its own series";
 const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is slow, has \
@@ -100,7 +100,7 @@ impl Notice {
     /// Returns whether the answer is complete despite this message, as far as anyone can tell.
     pub fn is_hint(&self) -> bool {
         self.is_info
-            && [SECOND_ADDRESS, UNSEEN_RECEIVERS, PARTS_OF_WRITES, SHARED_JOURNAL]
+            && [SECOND_ADDRESS, UNSEEN_SERVERS, PARTS_OF_WRITES, SHARED_JOURNAL]
                 .iter()
                 .any(|end| self.text.ends_with(end))
     }
@@ -202,9 +202,9 @@ pub fn second_address(address: &str) -> Notice {
     Notice::info(format!("the address {address} {SECOND_ADDRESS}"))
 }
 
-/// Returns the hint of a new query service about a DNS name with receivers of Thanos. They do not tell how many they are.
-pub fn unseen_receivers(name: &str, since: &str) -> Notice {
-    Notice::info(format!("the addresses of {name} are known only since {since}. {UNSEEN_RECEIVERS}"))
+/// Returns the hint of a new query service about a DNS name whose servers do not tell how many they are.
+pub fn unseen_servers(name: &str, since: &str) -> Notice {
+    Notice::info(format!("the addresses of {name} are known only since {since}. {UNSEEN_SERVERS}"))
 }
 
 const NOT_SERVED: &str = " is not served";

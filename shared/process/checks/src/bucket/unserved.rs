@@ -2,6 +2,7 @@
 
 use crate::Severity::{Critical, Warning};
 use crate::finding::{labels, range};
+use crate::installation::{replica_labels, without};
 use crate::{Check, Finding, Installation};
 use farview_facts::bucket::TOLERANCE;
 use farview_facts::{Labels, Range, Service};
@@ -14,7 +15,12 @@ fn excluded(installation: &Installation<'_>) -> Vec<Finding> {
     let mut served: BTreeMap<&Labels, Vec<Range>> = BTreeMap::new();
     installation.streams().for_each(|(_, stream)| served.entry(&stream.labels).or_default().extend(&stream.selected));
     let recent = installation.endpoints().flat_map(|(_, endpoint)| &endpoint.data);
-    recent.for_each(|(external, times)| served.entry(external).or_default().push(*times));
+    let replica_labels = installation.queries().flat_map(|(query, _)| replica_labels(query)).collect();
+    for (external, times) in recent {
+        served.entry(external).or_default().push(*times);
+        // A compactor may have joined the replicas.
+        served.get_mut(&without(external, &replica_labels)).into_iter().for_each(|all| all.push(*times));
+    }
     served.values_mut().for_each(|all| *all = Range::joined(std::mem::take(all), TOLERANCE));
     let findings = installation.streams().filter_map(|(store, stream)| {
         let mut unserved = stream.stored.iter().flat_map(|stored| stored.without(&served[&stream.labels]));
