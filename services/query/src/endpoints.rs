@@ -421,9 +421,16 @@ impl Endpoints {
         self.matching(&criteria).missing
     }
 
-    /// See [`unserved::lost_label`].
-    pub(crate) fn lost_label(&self, replica_labels: &[String]) -> Option<String> {
-        unserved::lost_label(&self.all(), &EndpointCriteria { replica_labels, ..EndpointCriteria::ALL })
+    /// Returns all labels that [`unserved::lost_label`] finds.
+    pub(crate) fn lost_labels(&self) -> Vec<String> {
+        let all = self.all();
+        let mut found = Vec::new();
+        while let Some(label) =
+            unserved::lost_label(&all, &EndpointCriteria { replica_labels: &found, ..EndpointCriteria::ALL })
+        {
+            found.push(label);
+        }
+        found
     }
 
     /// Returns all data that are missing in this service and in the query services below it. Sends no requests.

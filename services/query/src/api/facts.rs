@@ -80,7 +80,7 @@ fn own_facts(inquiry: &Inquiry, engine: &QueryEngine) {
     });
     let query = facts::Query {
         missing: missing.collect(),
-        lost_label: endpoints.lost_label(&replica_labels),
+        lost_labels: endpoints.lost_labels(),
         costly: costly.collect(),
         ..facts::Query::default()
     };

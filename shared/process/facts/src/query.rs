@@ -13,8 +13,8 @@ pub struct Query {
     pub endpoints: Vec<Endpoint>,
     /// The data that it expects and that no endpoint announces.
     pub missing: Vec<Missing>,
-    /// A label that series had with Thanos, that they have lost at the takeover, and that is no replica label of this service.
-    pub lost_label: Option<String>,
+    /// The labels that the series of its endpoints had with Thanos, and have lost at the takeover.
+    pub lost_labels: Vec<String>,
     /// The queries that took most time in the last hour.
     pub costly: Vec<CostlyQuery>,
     /// The largest metrics. Only the query service that the doctor asks directly reports them.

@@ -2,7 +2,7 @@
 
 use crate::Severity::{Critical, Warning};
 use crate::finding::{labels, range};
-use crate::installation::{replica_labels, without};
+use crate::installation::without;
 use crate::{Check, Finding, Installation};
 use farview_facts::bucket::TOLERANCE;
 use farview_facts::{Labels, Range, Service};
@@ -15,7 +15,7 @@ fn excluded(installation: &Installation<'_>) -> Vec<Finding> {
     let mut served: BTreeMap<&Labels, Vec<Range>> = BTreeMap::new();
     installation.streams().for_each(|(_, stream)| served.entry(&stream.labels).or_default().extend(&stream.selected));
     let recent = installation.endpoints().flat_map(|(_, endpoint)| &endpoint.data);
-    let replica_labels = installation.queries().flat_map(|(query, _)| replica_labels(query)).collect();
+    let replica_labels = installation.replica_labels();
     for (external, times) in recent {
         served.entry(external).or_default().push(*times);
         // A compactor may have joined the replicas.

@@ -81,7 +81,10 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         }));
     }
     for (query, facts) in installation.queries() {
-        findings.extend(facts.lost_label.iter().map(|label| {
+        let below =
+            installation.queries().filter(|(other, _)| installation.reads(query, other)).map(|(_, facts)| facts);
+        let lost = BTreeSet::from_iter(below.chain([facts]).flat_map(|facts| &facts.lost_labels).map(String::as_str));
+        findings.extend(lost.difference(&replica_labels(query)).map(|label| {
             Finding::new(
                 Critical,
                 format!("Series have lost their label {label} when Farview replaced Thanos."),
