@@ -330,3 +330,29 @@ async fn a_replica_that_returns_does_not_send_an_incident_again() {
     super::arrival(&inboxes[0], "Brief", restarted, |alert| alert.starts_at > restarted).await;
     assert!(inboxes[0].named("Brief").iter().all(|alert| alert.starts_at != missed));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_returns_during_an_outage_continues_the_alerts_of_the_other() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inboxes = [Inbox::start(None).await.unwrap(), Inbox::start(None).await.unwrap()];
+    let (mut source, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
+    let of_query = addresses();
+    let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time())}, {alert: New, expr: flag}]}]";
+    let mut rulers = Vec::new();
+    for (name, inbox) in ["a", "b"].into_iter().zip(&inboxes) {
+        let mut args = arguments(dir, name, rules, of_query.0, inbox);
+        args.extend([format!("--label=replica=\"{name}\""), "--alert.label-drop=replica".to_owned()]);
+        rulers.push(start(dir, &format!("rule-{name}"), addresses(), &args).await);
+    }
+    let endpoints = Vec::from_iter(rulers.iter().chain([&source]).map(|one| format!("--endpoint={}", one.grpc)));
+    let query = start(dir, "query", of_query, &endpoints).await;
+    wait_for_results(&query, "clock{replica='a'}").await;
+    rulers[0].kill().await.unwrap();
+    super::bucket::push_zeros(&url, &[("flag", "west")], vec![now()]).await;
+    let began = super::arrival(&inboxes[1], "New", 0, |alert| alert.is_firing()).await.starts_at;
+    source.kill().await.unwrap();
+    wait_for_results(&query, "clock{replica='b'}").await;
+    rulers[0].restart().unwrap();
+    assert_eq!(super::arrival(&inboxes[0], "New", 0, |alert| alert.is_firing()).await.starts_at, began);
+}

@@ -59,7 +59,13 @@ impl Setup {
 async fn unsent_results_are_missing_and_their_alerts_survive_a_restart() {
     let mut setup = Setup::start(json!([])).await;
     setup.receiver.kill().await.unwrap();
-    setup.query.until("level", &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
+    for (selector, text) in [("level", "ruler@"), ("ALERTS", "ruler@"), ("ALERTS{alertname='High'}", "High")] {
+        setup
+            .query
+            .until(selector, &[], "a warning", |answer| answer.warnings().concat().contains(text))
+            .await
+            .unwrap();
+    }
     setup.assert_restart_keeps("High").await;
     setup.receiver.restart().unwrap();
     setup.query.until("level", &[], "the end of the warning", Answer::is_complete).await.unwrap();

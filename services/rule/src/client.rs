@@ -187,7 +187,7 @@ pub(crate) struct Client {
     pub(crate) address: OnceLock<String>,
     /// The value of [`METRICS_HEADER`]; 0 before the rules are loaded.
     pub(crate) metrics: AtomicU64,
-    /// The metrics that its rules write. It knows itself which of their results wait.
+    /// The metrics and alerts that its rules write. It knows itself which of their results wait.
     pub(crate) written: Mutex<BTreeSet<String>>,
     method: Method,
     only_prometheus_params: bool,
@@ -246,7 +246,7 @@ impl Client {
         // The future is large, and each group would have room for several.
         let mut answer = Box::pin(answer).await.map_err(|_| late())??;
         let is_own = |metric: &str| self.written.lock().contains(metric);
-        answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler) && !lack.waiting_metric().is_some_and(is_own));
+        answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler) && !lack.waiting_rule().is_some_and(is_own));
         Ok(answer)
     }
 

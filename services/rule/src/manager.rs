@@ -346,7 +346,8 @@ impl Manager {
             book: Arc::clone(&book),
         });
         let client = &self.shared.client;
-        *client.written.lock() = written_names(&board).into_iter().map(str::to_owned).collect();
+        let rule_names = book.rules.iter().map(|entry| &*entry.rule.name);
+        *client.written.lock() = written_names(&board).into_iter().chain(rule_names).map(str::to_owned).collect();
         client.metrics.store(hash(([&client.ruler], Vec::from_iter(written_names(&board)))), Ordering::Relaxed);
         let metrics = &self.shared.metrics;
         metrics.forget(

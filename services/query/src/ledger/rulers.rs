@@ -12,7 +12,7 @@ use super::record::Record;
 use super::{Announcement, Api, EndpointCriteria, Ledger, ROLLOUT, elapsed, without};
 use farview_model::time::unix_millis;
 use farview_model::{Labels, METRIC_NAME, TimeRange};
-use farview_storeapi::RuleSet;
+use farview_storeapi::{RuleSet, SenderInfo};
 
 /// The metric to which all alerting rules write.
 const ALERTS: &str = "ALERTS";
@@ -49,6 +49,26 @@ impl Ledger {
             let had_same_rules = a.is_twin(b) || first.expressions == second.expressions;
             self.have_same_labels(first, second) && had_same_rules || a.is_sibling(b) && first.labels == second.labels
         })
+    }
+
+    /// Returns the senders of an endpoint, without the waiting results that the replicas of a ruler have written.
+    pub(super) fn unreplicated<'a>(&self, record: &Record, senders: &'a [SenderInfo]) -> Vec<&'a SenderInfo> {
+        let Some(own) = record.rules.as_ref().filter(|_| !senders.is_empty()) else { return senders.iter().collect() };
+        let rulers = self.present.values().filter_map(|(other, info)| Some((other.rules.as_ref()?, info)));
+        let replicas = Vec::from_iter(rulers.filter(|(rules, _)| {
+            rules.labels != own.labels
+                && self.have_same_labels(rules, own)
+                && rules.expressions == own.expressions
+                && rules.names == own.names
+        }));
+        // A replica that has started later may not know its backlog yet.
+        let is_written = |sender: &SenderInfo| {
+            !replicas.is_empty()
+                && replicas
+                    .iter()
+                    .all(|(rules, info)| info.senders.is_empty() && Some(rules.started) < sender.backlog_after)
+        };
+        senders.iter().filter(|sender| !is_written(sender)).collect()
     }
 
     /// Reports whether a ruler evaluates the rules of an absent one, or has replaced it in a rollout that changes labels or rules.
@@ -95,9 +115,15 @@ impl Ledger {
         let mut stopped =
             rules.names.iter().filter(|name| !replicas.iter().any(|other| other.names.contains(*name))).peekable();
         stopped.peek()?;
+        let alert = stopped.clone().find(|name| criteria.names_alert(name)).map(|name| ("alertname", name.as_str()));
         let name = stopped.map(String::as_str).chain([ALERTS]).find(|name| criteria.matches_metric(name))?;
         // A ruler takes a warning with its own labels for one about its journal or its replica. By the metric, it can tell if that is true.
         let needs_metric = criteria.api == Api::Store && !(has_journal && others.is_empty());
-        Some((rules.labels.with(&Labels::from_pairs(needs_metric.then_some((METRIC_NAME, name)))), gap))
+        Some((
+            rules
+                .labels
+                .with(&Labels::from_pairs([(METRIC_NAME, name)].into_iter().chain(alert).filter(|_| needs_metric))),
+            gap,
+        ))
     }
 }

@@ -135,7 +135,8 @@ impl Ledger {
     pub(super) fn observe_senders(&mut self, now: SystemTime) {
         let now = unix_millis(now);
         let mut announced: BTreeMap<&str, Vec<&SenderInfo>> = BTreeMap::new();
-        for info in self.present.values().flat_map(|(_, info)| &info.senders).filter(|_| !self.expect_for.is_zero()) {
+        let all = self.present.values().flat_map(|(record, info)| self.unreplicated(record, &info.senders));
+        for info in Vec::from_iter(all).into_iter().filter(|_| !self.expect_for.is_zero()) {
             announced.entry(&info.name).or_default().push(info);
             let is_recent = info.last_scrape.is_some_and(|last| now.saturating_sub(last) < EXPECTED_FOR);
             if (info.is_steady && is_recent || info.backlog_after.is_some()) && !self.senders.contains_key(&info.name) {
@@ -185,6 +186,11 @@ impl Ledger {
             let (arrived, problem) = progress(sender)?;
             // These are the results of a ruler. Rules that select all metrics would wait for each other.
             if sender.labels.get(METRIC_NAME).is_some() && criteria.matches_metric(UNUSED_METRIC) {
+                return None;
+            }
+            if sender.labels.metric_name() == "ALERTS"
+                && sender.labels.get("alertname").is_some_and(|name| !criteria.names_alert(name))
+            {
                 return None;
             }
             // The other targets, and the other shards of its queue, may not have got that far.

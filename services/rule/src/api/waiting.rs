@@ -1,11 +1,11 @@
-//! Announces the recorded series that wait, as senders with a backlog.
+//! Announces the recorded series and the series `ALERTS` that wait, as senders with a backlog.
 //!
 //! They need not have the labels of the data that are missing, so their readers in other rulers would otherwise take them for ended.
 
 use crate::clock::now;
 use crate::status::{Board, Health};
 use farview_model::{Labels, METRIC_NAME};
-use farview_rules::Strategy;
+use farview_rules::{ALERTS, Strategy};
 use farview_storeapi::SenderInfo;
 use std::collections::BTreeMap;
 
@@ -27,15 +27,17 @@ pub(super) fn results(board: &Board, external: &Labels, unsent_since: Option<i64
     for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
         let entry = &board.book.rules[number];
         let group = &board.book.groups[entry.group];
-        if entry.rule.alerting.is_some() {
-            continue;
-        }
+        let name = &*entry.rule.name;
+        let own = match entry.rule.alerting {
+            Some(_) => Labels::from_pairs([(METRIC_NAME, ALERTS), ("alertname", name)]),
+            None => Labels::from_pairs([(METRIC_NAME, name)]),
+        };
         let status = status.lock();
         // A ruler that has taken over a group knows at once that it has missed times.
         let is_starting = matches!(status.health, Health::Unknown);
         let patience = if is_starting { group.schedule.interval.min(WAITING_AFTER) } else { WAITING_AFTER };
         let mut add = |labels: Labels, first: i64| {
-            let labels = labels.with(&Labels::from_pairs([(METRIC_NAME, &*entry.rule.name)]));
+            let labels = labels.with(&own);
             let (until, is_new) = all.entry(labels).or_insert((i64::MAX, true));
             *until = (first - group.query_offset - 1).min(*until);
             *is_new &= now() - first < patience;
@@ -67,5 +69,15 @@ pub(super) fn results(board: &Board, external: &Labels, unsent_since: Option<i64
             gap.unseen().patterns().iter().for_each(|pattern| add(pattern.labels.clone(), gap.first));
         }
     }
-    all.into_iter().map(|(labels, (until, is_new))| sender(labels, until, is_new)).collect()
+    if let Some(since) = unsent_since {
+        // Query services report the other entries for alerts only to requests that name them.
+        all.insert(
+            Labels::from_pairs([(METRIC_NAME, ALERTS)]),
+            (since - board.book.max_offset(), now() - since < WAITING_AFTER),
+        );
+    }
+    let mut senders = Vec::from_iter(all.into_iter().map(|(labels, (until, is_new))| sender(labels, until, is_new)));
+    // Only the first ones are announced.
+    senders.sort_by_key(|sender| sender.labels.get("alertname").is_some());
+    senders
 }

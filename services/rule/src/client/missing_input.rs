@@ -45,7 +45,8 @@ impl MissingInput {
         let endpoint = if let Cause::Missing(data) = &notice.cause { Some(data.clone()) } else { None };
         let is_replica = |name: &str| replica_labels.is_some_and(|all| all.split(',').any(|label| label == name));
         let labels = endpoint.as_ref().map_or(&notice.labels, |data| &data.labels);
-        let labels = labels.without(|name| is_replica(name) || name == farview_model::METRIC_NAME);
+        let labels =
+            labels.without(|name| is_replica(name) || [farview_model::METRIC_NAME, "alertname"].contains(&name));
         let source = match (&endpoint, notice.origin()) {
             _ if notice::quotes_journal_behind(&notice.text) => BUCKET.to_owned(),
             (Some(data), _) if data.labels.get(farview_model::METRIC_NAME).is_some() => RESULTS.to_owned(),
@@ -77,6 +78,12 @@ impl MissingInput {
     /// Returns the metric, if it is about results that a ruler has not written yet.
     pub(crate) fn waiting_metric(&self) -> Option<&str> {
         self.endpoint.as_ref()?.labels.get(farview_model::METRIC_NAME)
+    }
+
+    /// Returns the name of the alert or else of the metric, if it is about such results.
+    pub(crate) fn waiting_rule(&self) -> Option<&str> {
+        let metric = self.waiting_metric()?;
+        Some(self.endpoint.as_ref()?.labels.get("alertname").unwrap_or(metric))
     }
 
     /// Returns the time up to which a sender has delivered, in ms.

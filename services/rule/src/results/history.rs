@@ -278,7 +278,7 @@ impl History {
         }
         let past = self.read_from(book, group, until, true).await;
         if past.as_ref().is_ok_and(|past| past.evaluated.is_some() || !past.alerts.states.is_empty()) {
-            return past;
+            return Ok(Box::pin(self.with_alerts_of_replicas(past?, (book, group), until)).await);
         }
         // A renamed group has no progress in the journal, but its alerts are there. They must not wait for a cluster that is away.
         if self.recent.is_some()

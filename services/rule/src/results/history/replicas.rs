@@ -35,6 +35,33 @@ impl History {
         let past = self.of_replicas().read_from(book, group, until, true).await.ok()?;
         past.evaluated.map(|_| past.of_other_ruler(group))
     }
+
+    /// Lets the alerting rules continue where a replica is, if that has gone on and lacks data. This ruler could not catch up with it.
+    pub(super) async fn with_alerts_of_replicas(
+        &self,
+        mut own: Past,
+        (book, group): (&Book, &GroupEntry),
+        until: i64,
+    ) -> Past {
+        let Some(evaluated) = own.evaluated.filter(|time| !self.is_divided && group.schedule.next(*time) <= until)
+        else {
+            return own;
+        };
+        let Some(mut newer) = self.past_of_replicas(book, group, until).await else { return own };
+        let records =
+            Vec::from_iter(group.group.rules.iter().filter(|rule| rule.alerting.is_none()).map(|rule| &rule.name));
+        newer.gaps.retain(|gap| !records.contains(&&gap.rule));
+        newer.behind.retain(|name, _| !records.contains(&name));
+        if newer.evaluated <= own.evaluated
+            || newer.query_offset != own.query_offset
+            || newer.gaps.is_empty() && newer.behind.is_empty()
+        {
+            return own;
+        }
+        newer.behind.extend(records.iter().map(|name| ((*name).clone(), own.cursor(name).unwrap_or(evaluated))));
+        newer.gaps.extend(own.gaps.extract_if(.., |gap| records.contains(&&gap.rule)));
+        Past { marks: own.marks, series: own.series, earlier: own.earlier, ..newer }
+    }
 }
 
 impl Past {
