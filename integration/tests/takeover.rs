@@ -274,7 +274,7 @@ async fn the_log_on_a_volume_is_taken_over_and_all_samples_are_in_blocks_for_the
     let global = start(dir.path(), "query", &[format!("--endpoint={}", lower.grpc)]).await;
     let answer = global.query("sum(last_over_time(pushed[1h]))", &[]).await.unwrap();
     assert!(answer.warnings().concat().contains("--query.replica-label=replica"), "{answer:?}");
-    for (service, lacks_label) in [(lower, false), (global, true)] {
+    for (service, lacks_label) in [(&lower, false), (&global, true)] {
         let findings = service.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
         assert_eq!(findings.contains("Series have lost their label"), lacks_label, "{findings}");
     }

@@ -206,6 +206,11 @@ impl BucketStore {
                 plan.blocks.push((needed.block, needed.matchers));
             }
         }
+        if !plan.too_coarse.is_empty() {
+            let status = self.status.load();
+            let has_finer_copy = status.has_finer_copy(resolutions.max);
+            plan.too_coarse.retain(|needed| !has_finer_copy(&needed.block.meta));
+        }
         missing.extend(skipped.into_iter().map(|(why, gaps)| why + &times::describe(&gaps, range)));
         Ok(Plan { missing, ..plan })
     }

@@ -1,10 +1,11 @@
 //! The result of the last synchronization with the bucket.
 
 use farview_block::filter::Excluded;
-use farview_block::{BlockId, Fetched};
+use farview_block::lineage::{labels, sources};
+use farview_block::{BlockId, BlockMeta, Fetched};
 use farview_model::Labels;
 use farview_model::time::rfc3339;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::time::Instant;
@@ -44,6 +45,33 @@ pub(crate) struct Status {
 }
 
 impl Status {
+    /// Returns the blocks that the selector leaves to other stores.
+    fn unselected(&self) -> impl Iterator<Item = &BlockMeta> {
+        let ids = self.excluded.iter().filter(|(_, reason)| **reason == Excluded::Label);
+        ids.filter_map(|(id, _)| self.fetched.blocks.get(id))
+            .filter(|block| block.deletion.is_none())
+            .map(|block| &*block.meta)
+    }
+
+    /// Reports whether the selector leaves some blocks with the labels of the `served` ones to other stores.
+    pub(crate) fn divides<'a>(&self, served: impl Iterator<Item = &'a BlockMeta>) -> bool {
+        let streams = BTreeSet::from_iter(served.map(labels));
+        self.unselected().any(|meta| streams.contains(labels(meta)))
+    }
+
+    /// Returns a test of whether another shard has all series of a block with at most this resolution, in ms.
+    pub(crate) fn has_finer_copy(&self, resolution: i64) -> impl Fn(&BlockMeta) -> bool {
+        let is_fine =
+            |meta: &&BlockMeta| meta.thanos.as_ref().is_some_and(|thanos| thanos.downsample.resolution <= resolution);
+        let finer = Vec::from_iter(self.unselected().filter(is_fine));
+        move |own| {
+            // A retention by metric removes series from the finer block.
+            let is_copy =
+                |other: &BlockMeta| sources(other) == sources(own) && other.stats.num_series >= own.stats.num_series;
+            finer.iter().any(|other| other.range() == own.range() && labels(other) == labels(own) && is_copy(other))
+        }
+    }
+
     /// Records that a listing has failed at the time `now`, in ms.
     pub(crate) fn listing_failed(&mut self, error: String, now: i64) {
         self.listing_error = Some(error);

@@ -524,6 +524,22 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_shard_knows_which_blocks_the_others_have() {
+        let dir = tempfile::tempdir().unwrap();
+        let (store, mut syncer) = store(
+            dir.path(),
+            &["--selector.relabel-config=[{action: drop, source_labels: [__block_id], regex: '.+'}]"],
+        );
+        write_block(dir.path(), "receive", TimeRange::new(0, 1));
+        assert!(syncer.sync().await);
+        let status = store.status.load();
+        let mut own = BlockMeta::clone(&status.fetched.blocks.values().next().unwrap().meta);
+        assert!(status.divides([&own].into_iter()) && status.has_finer_copy(0)(&own));
+        own.stats.num_series += 1;
+        assert!(!status.has_finer_copy(0)(&own));
+    }
+
+    #[tokio::test]
     async fn a_block_is_loaded_before_a_relative_limit_reaches_it() {
         let dir = tempfile::tempdir().unwrap();
         let (store, mut syncer) = store(dir.path(), &["--max-time=-1h"]);

@@ -127,12 +127,17 @@ impl Ledger {
         let Some((mut new, info)) = self.present.remove(address) else { return false };
         let mut places = (0..self.absent.len())
             .filter(|at| self.absent[*at].is_vacancy() && self.shows(evidence, &self.absent[*at], &new));
-        let found = match evidence {
+        let mut found = places.next();
+        let has_data = |at: &usize| !self.absent[*at].data.is_empty();
+        if evidence == Evidence::Bucket && found.as_ref().is_some_and(has_data) {
             // Several shards of a bucket can restart at once.
-            Evidence::Bucket => places.min_by_key(|at| distance(&self.absent[*at], &new)),
-            _ => places.next(),
-        };
+            found = found.into_iter().chain(places.filter(has_data)).min_by_key(|at| distance(&self.absent[*at], &new));
+        }
         if let Some(mut old) = found.map(|at| self.absent.remove(at)) {
+            // The place may be that of another shard, whose replicas must not become twins of this store.
+            if evidence == Evidence::Bucket && old.is_hash_shard && (new.instance.is_empty() || old.data.is_empty()) {
+                old.identities.clear();
+            }
             if evidence == Evidence::Replica {
                 let end = old.newest().max(unix_millis(now));
                 old.data.values_mut().for_each(|range| range.maxt = end);

@@ -1054,3 +1054,46 @@ fn a_shard_that_returns_first_takes_its_own_place() {
         assert_eq!(service.set("stores", [store_of_thanos("new", &days, 0)]).named(), [missing]);
     }
 }
+
+#[test]
+fn a_store_with_the_same_last_block_replaces_that_of_thanos() {
+    let own = up("farview", info("store", &["edge"], DAY, 2 * DAY - 1));
+    let mut service = Service::new();
+    service.set("stores", [store_of_thanos("thanos", &[1], 0), own.clone()]);
+    assert_eq!(service.set("stores", [own]).named(), NOTHING);
+}
+
+#[test]
+fn shards_of_thanos_do_not_become_twins_by_the_places_that_they_take() {
+    let shard = |address| {
+        let hash_shard =
+            Some(farview_proto::thanos::info::HashShard { group: String::new(), modulus: 1, kept: vec![0] });
+        up(
+            address,
+            EndpointInfo { hash_shard, data_identity: "same".to_owned(), ..info("store", &["edge"], DAY, 6 * DAY) },
+        )
+    };
+    let odd = store_of_thanos("odd", &[1, 3, 5], 0);
+    let mut service = Service::new();
+    service.set("stores", [shard("a"), shard("b")]).set("stores", [odd.clone(), store_of_thanos("even", &[2, 4], 0)]);
+    assert_eq!(service.set("stores", [odd]).named(), ["even"]);
+}
+
+#[test]
+fn the_results_of_a_pair_of_rulers_wait_only_if_both_are_behind() {
+    let replica = |set: &str, is_behind: bool| {
+        let labels = Labels::from_pairs([("__name__", "x")]);
+        let waiting = farview_storeapi::SenderInfo { labels, backlog_after: Some(START - HOUR), ..Default::default() };
+        let senders = Vec::from_iter(is_behind.then_some(waiting));
+        up(set, EndpointInfo { senders, ..EndpointInfo::clone(&ruler(set, set, &["x"]).info.unwrap()) })
+    };
+    let matchers = [Matcher::equal("__name__", "x")];
+    for (other, expected) in
+        [(replica("west/b", false), 0), (replica("west/b", true), 1), (replica("east/b", false), 1)]
+    {
+        let mut service = Service::new();
+        service.set("rulers", [replica("west/a", true), other]);
+        let criteria = EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL };
+        assert_eq!(service.ledger.late_senders(&criteria, service.now).len(), expected);
+    }
+}

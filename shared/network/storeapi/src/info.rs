@@ -299,14 +299,16 @@ impl EndpointInfo {
         label_sets.dedup();
         let mut tsdbs =
             Vec::from_iter(response.store.iter().flat_map(|store| &store.tsdb_infos).map(TsdbInfo::from_proto));
-        // Thanos announces whole blocks, also if --min-time or --max-time cuts them.
+        // Thanos announces whole blocks, also if --min-time or --max-time cuts them. Their ends are exclusive.
         if let Some(store) = response
             .store
             .as_ref()
             .filter(|_| farview.version.is_empty() && response.component_type == Component::STORE)
         {
             let served = TimeRange::new(store.min_time, store.max_time);
-            tsdbs.iter_mut().for_each(|tsdb| tsdb.range = tsdb.range.intersect(served));
+            tsdbs.iter_mut().for_each(|TsdbInfo { range, .. }| {
+                *range = TimeRange::new(range.mint, range.maxt.saturating_sub(1)).intersect(served)
+            });
             tsdbs.retain(|tsdb| !tsdb.range.is_empty());
         }
         let deletion = |one: &info::FarviewDeletion| {

@@ -21,7 +21,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         Finding::new(
             Warning,
             format!("The service reports: {text}."),
-            "Answers that are affected have a warning.",
+            "Answers may lack data. Those that never reach the bucket are missing without a warning.",
             remedy,
         )
         .at(place)
