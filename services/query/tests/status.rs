@@ -65,7 +65,7 @@ async fn gaps_of_a_sidecar_below_exclude_the_times_that_stores_have() {
     let below = store(info(&[("region", "eu")]), answers(vec![Frame::Warning(Notice::parse(warning, 0))])).await;
     let mut bucket = info(WEST);
     "store".clone_into(&mut bucket.component);
-    let uploaded = TsdbInfo { labels: Labels::from_pairs(WEST.iter().copied()), range: TimeRange::new(0, 1_799_999) };
+    let uploaded = TsdbInfo { labels: Labels::from_pairs(WEST.iter().copied()), range: TimeRange::new(0, 1_800_000) };
     bucket.store.as_mut().unwrap().tsdbs.push(uploaded);
     let bucket = store(bucket, answers(Vec::new())).await;
     for (stores, from) in [(vec![&below], 1_200_000), (vec![&below, &bucket], 1_800_000)] {
@@ -77,7 +77,7 @@ async fn gaps_of_a_sidecar_below_exclude_the_times_that_stores_have() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sidecar_that_fails_during_a_request_names_the_times_that_the_bucket_may_lack() {
-    let (labels, uploaded) = (Labels::from_pairs(WEST.iter().copied()), TimeRange::new(0, 1_799_999));
+    let (labels, uploaded) = (Labels::from_pairs(WEST.iter().copied()), TimeRange::new(0, 1_800_000));
     let mut bucket = info(WEST);
     "store".clone_into(&mut bucket.component);
     bucket.store.as_mut().unwrap().tsdbs.push(TsdbInfo { labels: labels.clone(), range: uploaded });
