@@ -34,10 +34,11 @@ pub use state::{BlockState, Holders};
 
 use crate::deletions::{self, Listed};
 use crate::rollups::{self, Rollup};
-use crate::{BlockError, BlockId, Fetched, FetchedBlock, MetaFetcher};
+use crate::{BlockError, BlockId, Fetched, FetchedBlock, MarkReason, MetaFetcher};
 use farview_objstore::Bucket;
 use futures::FutureExt as _;
 use futures::future::BoxFuture;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -166,8 +167,27 @@ impl Inventory {
 
     /// Returns the roll-ups that readers use, compared with the blocks.
     pub fn assess_rollups(&self) -> Vec<Rollup> {
+        self.assess_against(&self.blocks.blocks)
+    }
+
+    /// Like [`Self::assess_rollups`], for a reader that serves [last copies](BlockState::LastCopy). These have not expired. A listing takes
+    /// time, so it can have the marks of merged blocks without their replacement.
+    pub fn assess_served_rollups(&self) -> Vec<Rollup> {
+        let mut blocks = Cow::Borrowed(&self.blocks.blocks);
+        for entry in self.entries().filter(|entry| entry.state == BlockState::LastCopy) {
+            if let Some(block) = blocks.to_mut().get_mut(&entry.id)
+                && matches!(block.objects.mark_reason, Some(MarkReason::ReplacedBy(_)))
+            {
+                block.deletion = None;
+                Arc::make_mut(&mut block.objects).deletion_mark = None;
+            }
+        }
+        self.assess_against(&blocks)
+    }
+
+    fn assess_against(&self, blocks: &BTreeMap<BlockId, FetchedBlock>) -> Vec<Rollup> {
         let in_use = self.described().filter(|(entry, _)| entry.kind == BlockKind::Rollup && entry.state.is_in_use());
-        rollups::assess(in_use.map(|(_, block)| block), &self.blocks.blocks)
+        rollups::assess(in_use.map(|(_, block)| block), blocks)
     }
 }
 

@@ -260,6 +260,24 @@ mod tests {
     }
 
     #[test]
+    fn blocks_whose_replacement_is_not_listed_yet_have_not_expired() {
+        use crate::inventory::testing::{self, id, listing};
+        let input = testing::block(1, &[1]);
+        let mut description = Description::default();
+        description.add_block(&input.meta, input.meta.range());
+        let provenance = Provenance { rollup: Some(description), ..Provenance::default() };
+        let rollup = testing::changed(testing::block(3, &[1]), |meta| provenance.store(meta));
+        let state = |reason| {
+            let blocks = listing([testing::marked(input.clone(), reason)]);
+            crate::Inventory::new(listing([rollup.clone()]).into(), blocks.into(), Default::default())
+                .assess_served_rollups()[0]
+                .state
+        };
+        assert_eq!(state(crate::MarkReason::ReplacedBy(Some(id(2)))), State::Current);
+        assert_eq!(state(crate::MarkReason::Order(String::new())), State::Final);
+    }
+
+    #[test]
     fn a_roll_up_is_outdated_only_by_changes_in_its_own_time() {
         let [early, before, own, after] =
             [(0, 6), (6, 8), (8, 16), (16, 24)].map(|(from, to)| block(hours(from, to), &[]));

@@ -255,8 +255,8 @@ impl Shipper {
             }
         }
         let here: BTreeSet<BlockId> = local.iter().map(|block| block.meta.ulid).collect();
-        self.skipped.retain(|id, _| here.contains(id));
         self.note_lost(&local);
+        self.skipped.retain(|id, _| here.contains(id));
         let wanted = self.wanted(local);
         self.waiting = wanted.iter().map(|block| block.meta.clone()).collect();
         shipped.backlog = wanted.len();
@@ -326,7 +326,7 @@ impl Shipper {
 
     /// Records the waiting blocks that Prometheus has deleted without merging them into one of the `local` blocks.
     fn note_lost(&mut self, local: &[Local]) {
-        self.waiting.retain(|meta| !self.uploaded.contains(&meta.ulid));
+        self.waiting.retain(|meta| !self.uploaded.contains(&meta.ulid) && !self.skipped.contains_key(&meta.ulid));
         if self.waiting.is_empty() {
             return;
         }

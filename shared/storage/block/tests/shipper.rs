@@ -392,6 +392,19 @@ async fn blocks_that_do_not_reach_the_bucket_are_named() {
 }
 
 #[tokio::test]
+async fn a_block_that_was_left_out_is_not_blamed_on_the_bucket() {
+    let setup = setup().await;
+    let mut oldest = setup.local().remove(0);
+    oldest.compaction.level = 2;
+    replace(&setup.data, &oldest, &oldest);
+    let mut shipper = setup.shipper(|_| {});
+    assert_eq!(shipper.pass(&labels()).await.unwrap().compacted, 1);
+    std::fs::remove_dir_all(setup.data.join(oldest.ulid.to_string())).unwrap();
+    shipper.pass(&labels()).await.unwrap();
+    assert!(shipper.left_out().all(|left| left.reason != LeftOutReason::Deleted));
+}
+
+#[tokio::test]
 async fn blocks_that_are_deleted_while_no_shipper_runs_are_named() {
     let setup = setup().await;
     let local = setup.local();
