@@ -53,4 +53,5 @@ async fn a_deletion_spares_another_bucket_with_the_same_external_labels() {
     }
     let pods = query.get("/api/v1/label/pod/values", &[]).await.unwrap();
     assert_eq!(pods.json["data"], serde_json::json!(["b"]));
+    assert!(pods.infos().concat().contains("until a deletion is final"), "{pods:?}");
 }

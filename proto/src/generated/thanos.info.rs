@@ -139,7 +139,7 @@ pub struct FarviewInfo {
     pub other_times: ::prost::alloc::vec::Vec<TsdbInfo>,
 }
 /// The part of the blocks that a store selects with the action hashmod.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HashShard {
     /// It is equal in the stores that divide the same blocks.
     #[prost(string, tag = "1")]
@@ -149,6 +149,21 @@ pub struct HashShard {
     /// The results of the action that the store keeps.
     #[prost(uint64, repeated, tag = "3")]
     pub kept: ::prost::alloc::vec::Vec<u64>,
+    /// Some blocks of the other shards. They show whether stores of Thanos, which do not announce their selectors, have these shards.
+    #[prost(message, repeated, tag = "4")]
+    pub other_blocks: ::prost::alloc::vec::Vec<ShardBlock>,
+}
+/// A block of one shard.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ShardBlock {
+    #[prost(uint64, tag = "1")]
+    pub shard: u64,
+    /// The hash of its external labels.
+    #[prost(fixed64, tag = "2")]
+    pub labels_hash: u64,
+    /// A time within the block, in Unix ms.
+    #[prost(int64, tag = "3")]
+    pub time: i64,
 }
 /// The progress of a sender, as one receiver sees it in its own series. Times are in Unix ms.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -136,6 +136,8 @@ pub struct Ledger {
     known_since: SystemTime,
     /// The last result of [`Self::find_unserved_times`].
     unserved_times: Vec<(String, TsdbInfo)>,
+    /// The last result of [`Self::find_unseen_shards`].
+    unseen_shards: Vec<Missing>,
     /// The last time at which the stores had to look for the blocks of a member that Thanos has replaced, in Unix ms.
     thanos_returned: i64,
     /// The IDs of the receivers of Thanos that have answered here or to a sibling, or were declared gone.
@@ -165,6 +167,7 @@ impl Ledger {
             started: now,
             known_since: now,
             unserved_times: Vec::new(),
+            unseen_shards: Vec::new(),
             thanos_returned: 0,
             seen_receivers: HashSet::new(),
             seen_journals: HashMap::new(),
@@ -190,6 +193,7 @@ impl Ledger {
         self.expect_damaged();
         self.expect_unseen(now);
         self.unserved_times = self.find_unserved_times(now);
+        self.unseen_shards = self.find_unseen_shards();
         self.observe_senders(now);
     }
 
@@ -247,7 +251,7 @@ impl Ledger {
         let live = coverage::Announcements::of(live, criteria.api);
         let mut missing = self.uncovered(&live, criteria, now);
         missing.extend(self.unknown(&live, criteria, now));
-        missing.extend(self.unseen_shards(criteria));
+        missing.extend(self.unseen_shards.iter().filter(|_| partitions::needs_all_stores(criteria)).cloned());
         missing
     }
 
@@ -328,6 +332,7 @@ fn elapsed(since: SystemTime, now: SystemTime) -> Duration {
     now.duration_since(since).unwrap_or_default()
 }
 
-fn without(labels: &Labels, names: &[String]) -> Labels {
+/// Returns labels without those that have these names.
+pub(crate) fn without(labels: &Labels, names: &[String]) -> Labels {
     labels.without(|name| names.iter().any(|label| label == name))
 }

@@ -490,9 +490,9 @@ async fn expired_raw_data_of_thanos_are_replaced_by_downsampled_ones() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_query_service_above_learns_that_its_request_needs_a_tenant() {
-    for (tenant, is_refused) in [("shop", true), ("default-tenant", false)] {
+    for (tenants, is_refused) in [("shop", true), ("default-tenant", false), ("default-tenant shop", true)] {
         let mut info = info(&[("cluster", "c")]);
-        info.label_sets.push(Labels::from_pairs([("tenant_id", tenant)]));
+        info.label_sets.extend(tenants.split(' ').map(|tenant| Labels::from_pairs([("tenant_id", tenant)])));
         let store = store(info, answers(Vec::new())).await;
         let answer = query_as(&query(&[&store], &["--query.enforce-tenancy"]).await, "grpc-go/1.73.0").await;
         assert_eq!(answer.is_err_and(|error| error.message().contains("names no tenant")), is_refused);

@@ -70,10 +70,6 @@ impl farview_bootstrap::App for App {
             BucketStore::new(&config, &process, Arc::clone(&blocks), Arc::clone(&status), Arc::clone(&access.memory));
         let syncer = Syncer::new(&config, &process, access, &store, shards.clone())?;
         let info = BucketInfo {
-            hash_shard: farview_model::hash_shard(
-                &config.bucket.selector.parse::<Vec<_>>()?.unwrap_or_default(),
-                "__block_id",
-            ),
             blocks: Arc::clone(&blocks),
             status: Arc::clone(&status),
             limits: store.limits.clone(),

@@ -30,8 +30,6 @@ pub(crate) struct BucketInfo {
     pub(crate) early_sync: EarlySync,
     pub(crate) instance_id: String,
     pub(crate) bucket_id: u64,
-    /// See [`farview_model::hash_shard`].
-    pub(crate) hash_shard: Option<(u64, Vec<u64>)>,
     /// Whether the store evaluates aggregations.
     pub(crate) is_leaf: bool,
     /// Set if the blocks are divided among stores.
@@ -79,20 +77,16 @@ impl Info for BucketInfo {
         let listed_until = status.listed_until.min(served.maxt);
         let deletions = self.deletions.all();
         let drops_labels = status.excluded.values().any(|reason| *reason == Excluded::Label);
-        // A selector can also divide the blocks by a pattern for their IDs. The number of such shards is unknown.
-        let by_pattern =
-            || (drops_labels && status.divides(set.blocks.values().map(|block| &*block.meta))).then(|| (1, vec![0]));
         let info = EndpointInfo {
             other_times: status.other_times.clone(),
             rollups: rollups.reduce(TimeRange::union),
             bucket_streams: if deletions.is_empty() && !drops_labels { Vec::new() } else { status.streams.clone() },
             deletions,
             bucket_id: self.bucket_id,
-            hash_shard: self.hash_shard.clone().or_else(by_pattern).map(|(modulus, kept)| HashShard {
-                group: format!("{:016x} {limits}", self.bucket_id),
-                modulus,
-                kept,
-            }),
+            hash_shard: status
+                .hash_shard
+                .clone()
+                .map(|shard| HashShard { group: format!("{:016x} {limits}", self.bucket_id), ..shard }),
             listed_until,
             flushed_members: self.early_sync.flushed_before(listed_until),
             journals: self.early_sync.unflushed_at(status.listed_until),

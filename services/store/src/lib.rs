@@ -19,6 +19,7 @@ mod deletions;
 mod downloads;
 mod error;
 mod facts;
+mod hash_shard;
 mod header;
 mod index_cache;
 mod info;

@@ -3,9 +3,10 @@
 use farview_block::filter::Excluded;
 use farview_block::lineage::{labels, sources};
 use farview_block::{BlockId, BlockMeta, Fetched};
-use farview_model::Labels;
 use farview_model::time::rfc3339;
-use std::collections::{BTreeMap, BTreeSet};
+use farview_model::{Labels, hashmod};
+use farview_proto::thanos::info::HashShard;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::time::Instant;
@@ -38,6 +39,8 @@ pub(crate) struct Status {
     pub(crate) streams: Vec<Labels>,
     /// See [`farview_storeapi::EndpointInfo::other_times`].
     pub(crate) other_times: Vec<farview_storeapi::TsdbInfo>,
+    /// The part of the blocks that the selector keeps, if it divides them by their IDs.
+    pub(crate) hash_shard: Option<HashShard>,
     /// Blocks that were filtered out.
     pub(crate) excluded: BTreeMap<BlockId, Excluded>,
     /// Blocks without `meta.json`: they are being uploaded or deleted.
@@ -45,25 +48,22 @@ pub(crate) struct Status {
 }
 
 impl Status {
-    /// Returns the blocks that the selector leaves to other stores.
-    fn unselected(&self) -> impl Iterator<Item = &BlockMeta> {
-        let ids = self.excluded.iter().filter(|(_, reason)| **reason == Excluded::Label);
+    /// Returns the blocks that a `hashmod` leaves to other stores. Other selectors may drop a block for good.
+    fn in_other_shards(&self) -> impl Iterator<Item = &BlockMeta> {
+        let is_of_others = |id: &BlockId| {
+            self.hash_shard.as_ref().is_some_and(|own| !own.kept.contains(&hashmod(&id.to_string(), own.modulus)))
+        };
+        let ids = self.excluded.iter().filter(move |(id, reason)| **reason == Excluded::Label && is_of_others(id));
         ids.filter_map(|(id, _)| self.fetched.blocks.get(id))
             .filter(|block| block.deletion.is_none())
             .map(|block| &*block.meta)
-    }
-
-    /// Reports whether the selector leaves some blocks with the labels of the `served` ones to other stores.
-    pub(crate) fn divides<'a>(&self, served: impl Iterator<Item = &'a BlockMeta>) -> bool {
-        let streams = BTreeSet::from_iter(served.map(labels));
-        self.unselected().any(|meta| streams.contains(labels(meta)))
     }
 
     /// Returns a test of whether another shard has all series of a block with at most this resolution, in ms.
     pub(crate) fn has_finer_copy(&self, resolution: i64) -> impl Fn(&BlockMeta) -> bool {
         let is_fine =
             |meta: &&BlockMeta| meta.thanos.as_ref().is_some_and(|thanos| thanos.downsample.resolution <= resolution);
-        let finer = Vec::from_iter(self.unselected().filter(is_fine));
+        let finer = Vec::from_iter(self.in_other_shards().filter(is_fine));
         move |own| {
             // A retention by metric removes series from the finer block.
             let is_copy =

@@ -328,6 +328,8 @@ impl Syncer {
         let vanished: Arc<str> = format!("{count} blocks {VANISHED}").into();
         filter::by_relabelling_like(&mut blocks, &mut excluded, &self.selection.rules, &inventory.blocks.blocks);
         let (now, delay) = (self.access.bucket.now(), self.selection.consistency_delay);
+        let hash_shard =
+            crate::hash_shard::describe(&self.selection.rules, &fetched.blocks, &blocks, self.limits.range(), now);
         let mut urgent = blocks.extract_if(.., |_, block| is_from_journal(block)).collect();
         filter::by_age(&mut urgent, &mut excluded, now, delay.min(MAX_JOURNAL_DELAY));
         filter::by_age(&mut blocks, &mut excluded, now, delay);
@@ -352,7 +354,7 @@ impl Syncer {
         let others = blocks.iter().map(|(id, block)| (*id, slots_of(block).1));
         let other_slots = others.filter(|(_, others)| !others.is_empty()).collect();
         let (before, all_before) = (self.blocks.load(), self.all_blocks.load());
-        let assessed = inventory.assess_rollups();
+        let assessed = inventory.assess_served_rollups();
         let of_rollups = assessed.iter().flat_map(|rollup| rollup.streams.keys());
         let of_blocks = inventory.blocks.blocks.values().map(|block| farview_block::lineage::labels(&block.meta));
         let streams = BTreeSet::from_iter(of_blocks.chain(of_rollups)).into_iter().map(Labels::from_pairs).collect();
@@ -398,6 +400,7 @@ impl Syncer {
             fetched: Arc::clone(fetched),
             streams,
             other_times,
+            hash_shard,
             excluded,
             partial: fetched.partial.keys().copied().collect(),
             ..status
@@ -523,20 +526,28 @@ mod tests {
         assert_eq!(store.status.load().missing_since(0), [""; 0]);
     }
 
-    #[tokio::test]
+    #[tokio::test(start_paused = true)]
     async fn a_shard_knows_which_blocks_the_others_have() {
-        let dir = tempfile::tempdir().unwrap();
-        let (store, mut syncer) = store(
-            dir.path(),
-            &["--selector.relabel-config=[{action: drop, source_labels: [__block_id], regex: '.+'}]"],
-        );
-        write_block(dir.path(), "receive", TimeRange::new(0, 1));
-        assert!(syncer.sync().await);
-        let status = store.status.load();
-        let mut own = BlockMeta::clone(&status.fetched.blocks.values().next().unwrap().meta);
-        assert!(status.divides([&own].into_iter()) && status.has_finer_copy(0)(&own));
-        own.stats.num_series += 1;
-        assert!(!status.has_finer_copy(0)(&own));
+        let by_hash = "{action: hashmod, source_labels: [__block_id], target_label: s, modulus: 2}, {action: keep, source_labels: [s], regex: '0'}";
+        let by_pattern = "{action: drop, source_labels: [__block_id], regex: '.+[0-9A-F]'}";
+        for rules in [by_hash, by_pattern] {
+            let dir = tempfile::tempdir().unwrap();
+            let (store, mut syncer) = store(dir.path(), &[&format!("--selector.relabel-config=[{rules}]")]);
+            (1..=64).for_each(|hour| {
+                write_block(dir.path(), "receive", TimeRange::new(hour * 3_600_000, (hour + 1) * 3_600_000 - 1))
+            });
+            let announced = || store.status.load().hash_shard.as_ref().unwrap().other_blocks.len();
+            assert!(syncer.sync().await);
+            assert_eq!(announced(), 0, "the other stores may not have listed the new blocks");
+            tokio::time::sleep(90 * MINUTE).await;
+            assert!(syncer.sync().await);
+            let status = store.status.load();
+            assert_eq!(announced(), if rules == by_hash { status.excluded.len() } else { 0 });
+            let mut own = BlockMeta::clone(&status.fetched.blocks[status.excluded.keys().next().unwrap()].meta);
+            assert_eq!(status.has_finer_copy(0)(&own), rules == by_hash);
+            own.stats.num_series += 1;
+            assert!(!status.has_finer_copy(0)(&own));
+        }
     }
 
     #[tokio::test]

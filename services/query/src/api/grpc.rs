@@ -22,8 +22,8 @@ use farview_proto::thanos::info::info_server::{Info, InfoServer};
 use farview_proto::thanos::info::{InfoRequest, InfoResponse};
 use farview_storeapi::federated::{Caller, FederatedApis, FederatedServer, WithWarnings};
 use farview_storeapi::{
-    AnswerLimits, AnswerWriter, EndpointInfo, Frame, LabelsAnswer, LabelsRequest, PartialResponse, SelectRequest,
-    SelectStream, Stop, Store, StoreError, StoreInfo, StoreServer, TsdbInfo,
+    AnswerLimits, AnswerWriter, EndpointInfo, Frame, LabelsAnswer, LabelsRequest, Notice, PartialResponse,
+    SelectRequest, SelectStream, Stop, Store, StoreError, StoreInfo, StoreServer, TsdbInfo,
 };
 use farview_storeapi::{fingerprints, server};
 use std::collections::BTreeMap;
@@ -90,17 +90,19 @@ impl Grpc {
         }
     }
 
-    /// Describes the problem if a request names no tenant, and the default one has no data. Thanos would return the series of all tenants.
-    fn forgotten_tenant(&self, run: &QueryRun, matchers: &[Matcher]) -> Option<String> {
+    /// Describes the problem if a request names no tenant, and others than the default one have data. Thanos would return all series.
+    fn forgotten_tenant(&self, run: &QueryRun, request: &SelectRequest) -> Option<Notice> {
         let own = run.tenant.enforced.as_ref().filter(|_| run.tenant.id == self.tenancy.default_tenant)?;
         let announced = self.endpoints.announcements();
         let tenants =
             Vec::from_iter(announced.iter().flat_map(|info| &info.label_sets).filter_map(|set| set.get(own.name())));
-        let is_named = matchers.iter().any(|matcher| matcher.name() == own.name() && matcher.value() == own.value());
-        (!is_named && !tenants.is_empty() && !tenants.contains(&own.value())).then(|| {
-            "the request names no tenant, and --query.enforce-tenancy hides the series of all but the default one; name a tenant, or \
-             enforce tenancy only in the query service at the top".to_owned()
-        })
+        let is_named =
+            request.matchers.iter().any(|matcher| matcher.name() == own.name() && matcher.value() == own.value());
+        tenants.iter().find(|tenant| !is_named && **tenant != own.value())?;
+        let text = "the request names no tenant, and --query.enforce-tenancy hides the series of all but the default one; name a tenant, or \
+             enforce tenancy only in the query service at the top";
+        let may_be_intended = tenants.contains(&own.value()) && request.takes_infos;
+        Some(if may_be_intended { Notice::info(text) } else { Notice::warning(text) })
     }
 
     fn run(&self, partial: PartialResponse, tenant: &str) -> Result<Arc<QueryRun>, StoreError> {
@@ -116,10 +118,11 @@ impl Grpc {
 impl Store for Grpc {
     async fn select(&self, mut request: SelectRequest) -> Result<SelectStream, StoreError> {
         let run = self.run(request.partial_response, &request.tenant)?;
-        if let Some(text) = self.forgotten_tenant(&run, &request.matchers) {
+        if let Some(notice) = self.forgotten_tenant(&run, &request) {
             match request.partial_response {
-                PartialResponse::Abort => return Err(StoreError::new(ErrorKind::Invalid, text)),
-                PartialResponse::Warn => run.warn(text),
+                _ if notice.is_info => run.add_info(notice),
+                PartialResponse::Abort => return Err(StoreError::new(ErrorKind::Invalid, notice.text)),
+                PartialResponse::Warn => run.warn(notice.text),
             }
         }
         let (mut answer, frames) = AnswerWriter::new(&request, self.limits);

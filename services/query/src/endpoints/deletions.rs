@@ -5,6 +5,7 @@
 //! Thanos, are judged by their labels alone.
 
 use super::{Endpoint, Endpoints};
+use crate::ledger::without;
 use farview_channels::Peer;
 use farview_model::{Labels, Matcher, OpenDeletion, TimeRange};
 use farview_storeapi::{EndpointInfo, Role};
@@ -23,10 +24,6 @@ pub(crate) struct Hidden {
     other_buckets: BTreeSet<u64>,
     /// Whether its stores are behind another query service, which hides their samples itself.
     is_indirect: bool,
-}
-
-fn without(labels: &Labels, replica_labels: &[String]) -> Labels {
-    labels.without(|name| replica_labels.iter().any(|label| label == name))
 }
 
 impl Hidden {

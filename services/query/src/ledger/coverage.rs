@@ -128,19 +128,14 @@ impl Ledger {
                     continue;
                 }
                 let common = without(labels, criteria.replica_labels);
-                let is_replica =
-                    |((_, info), _): &&Holder<'_>| may_be_replica(info, record, labels, origins.get(&common).copied());
-                let others = || replicas.get(&common).into_iter().flatten().filter(is_replica);
-                // A shard has only some blocks of the replica too.
-                let is_shard = record.is_hash_shard || record.holes.get(labels).is_some_and(|holes| !holes.is_empty());
-                let is_whole = |((address, info), _): &&Holder<'_>| {
-                    let has_holes =
-                        |(holder, _): &(Record, _)| holder.holes.values().any(|holes| holes.overlaps(range));
-                    info.role() != Role::Store
-                        || !record.is_store()
-                        || !is_shard && !self.present.get(address).is_some_and(has_holes)
+                let is_replica = |((address, info), _): &&Holder<'_>| {
+                    may_be_replica(info, record, labels, origins.get(&common).copied())
+                        && !self
+                            .present
+                            .get(address)
+                            .is_some_and(|(holder, _)| holder.may_divide_replica(record, labels, range))
                 };
-                let others = || others().filter(is_whole);
+                let others = || replicas.get(&common).into_iter().flatten().filter(is_replica);
                 let replica_answers = common.len() < labels.len()
                     && others().any(|holder| has_late(&holder))
                     && self.gaps_of((record, labels, range), others(), criteria, now).is_empty();
@@ -189,14 +184,7 @@ impl Ledger {
     ) -> Vec<TimeRange> {
         let needed = range.intersect(criteria.range);
         let mut covered = Vec::new();
-        // Identities tell it better.
-        let is_other_shard = |(address, info): &Announcement| {
-            *address != record.address
-                && (info.data_identity.is_empty() || record.identities.is_empty())
-                && self.present.get(address).is_some_and(|(holder, _)| holder.may_be_other_shard(record, labels, range))
-        };
-        for ((_, info), held) in holders.filter(|(holder, _)| self.may_hold(holder, record) && !is_other_shard(holder))
-        {
+        for ((_, info), held) in holders.filter(|(holder, _)| self.may_hold(holder, (record, labels, range))) {
             // Retention moves the start of the data. Only the same component shows how far: a sidecar has a shorter
             // retention than a store.
             let expired =
@@ -213,18 +201,22 @@ impl Ledger {
     }
 
     /// Reports whether an endpoint with the labels and times of a record has the same data.
-    fn may_hold(&self, (address, info): &Announcement, record: &Record) -> bool {
+    fn may_hold(&self, (address, info): &Announcement, (record, labels, range): (&Record, &Labels, TimeRange)) -> bool {
         let both_divide = record.shards.is_some() && info.shards.is_some();
         // A ruler may have the labels of a Prometheus, or none, but it has only its own results.
         let is_unrelated = info.role() == Role::Rule && !matches!(record.role(), Role::Rule | Role::Store);
+        let holder = self.present.get(address).map(|(holder, _)| holder);
+        let has_same_blocks = || match info.data_identity.is_empty() || record.identities.is_empty() {
+            true => !holder.is_some_and(|holder| holder.may_be_other_shard(record, labels, range)),
+            false => {
+                record.identities.contains_key(&info.data_identity)
+                    || holder.is_some_and(|holder| holder.is_twin(record))
+            }
+        };
         !both_divide
             && !is_unrelated
             && !is_receiver(&record.component, &record.shards)
-            && (*address == record.address
-                || info.data_identity.is_empty()
-                || record.identities.is_empty()
-                || record.identities.contains_key(&info.data_identity)
-                || self.present.get(address).is_some_and(|(holder, _)| holder.is_twin(record)))
+            && (*address == record.address || has_same_blocks())
     }
 }
 

@@ -4,7 +4,7 @@ use super::record::{Record, State};
 use super::senders::Sender;
 use super::{Api, Ledger, elapsed, pseudonym};
 use farview_model::time::unix_millis;
-use farview_model::{Labels, TimeRange};
+use farview_model::{Labels, TimeRange, TimeSet};
 use farview_storeapi::{EndpointInfo, RuleSet};
 use serde::{Deserialize, Serialize};
 use std::cell::LazyCell;
@@ -72,6 +72,11 @@ struct SharedRecord {
     instance: String,
     apis: Vec<Api>,
     data: Vec<(BTreeMap<String, String>, i64, i64)>,
+    /// For each entry of `data`.
+    #[serde(default)]
+    holes: Vec<Vec<(i64, i64)>>,
+    #[serde(default)]
+    is_hash_shard: bool,
     #[serde(default)]
     metric_names: Vec<String>,
     #[serde(default)]
@@ -94,7 +99,12 @@ struct SharedRecord {
 impl SharedRecord {
     fn new(record: &Record, is_present: bool, now: SystemTime) -> Self {
         let pairs = |labels: &Labels| labels.iter().map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        let holes = |labels| {
+            record.holes.get(labels).into_iter().flat_map(TimeSet::iter).map(|hole| (hole.mint, hole.maxt)).collect()
+        };
         Self {
+            holes: record.data.keys().filter(|_| !record.holes.is_empty()).map(holes).collect(),
+            is_hash_shard: record.is_hash_shard,
             address: record.address.clone(),
             names: record.names.clone(),
             component: record.component.clone(),
@@ -118,6 +128,9 @@ impl SharedRecord {
     fn record(&self, now: SystemTime) -> Record {
         let last_seen = before(now, self.age);
         let data = self.data.iter().cloned();
+        let holes = self.data.iter().zip(&self.holes).map(|((pairs, ..), holes)| {
+            (Labels::from_pairs(pairs), holes.iter().map(|(mint, maxt)| TimeRange::new(*mint, *maxt)).collect())
+        });
         Record {
             address: self.address.clone(),
             names: self.names.clone(),
@@ -125,8 +138,8 @@ impl SharedRecord {
             instance: self.instance.clone(),
             apis: self.apis.clone(),
             data: data.map(|(pairs, mint, maxt)| (Labels::from_pairs(pairs), TimeRange::new(mint, maxt))).collect(),
-            holes: BTreeMap::new(),
-            is_hash_shard: false,
+            holes: holes.collect(),
+            is_hash_shard: self.is_hash_shard,
             metric_names: self.metric_names.clone(),
             rules: self.rules.clone().map(|(pairs, names, expressions)| RuleSet {
                 labels: Labels::from_pairs(pairs),

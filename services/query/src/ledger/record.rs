@@ -151,6 +151,12 @@ impl Record {
         other.is_store() && (self.is_hash_shard || lacking.overlaps(range))
     }
 
+    /// Reports whether both are stores, and may each have only some blocks of the replicas of these labels.
+    pub(super) fn may_divide_replica(&self, other: &Self, labels: &Labels, range: TimeRange) -> bool {
+        let is_shard = other.is_hash_shard || other.holes.get(labels).is_some_and(|holes| !holes.is_empty());
+        self.is_store() && other.is_store() && (is_shard || self.holes.values().any(|holes| holes.overlaps(range)))
+    }
+
     pub(super) fn shares_labels(&self, other: &Self) -> bool {
         self.data.keys().any(|labels| other.data.contains_key(labels))
     }

@@ -2,6 +2,7 @@ use super::coverage::gaps;
 use super::*;
 use farview_model::time::unix_millis;
 use farview_model::{Matcher, Slots};
+use farview_proto::thanos::info::{HashShard, ShardBlock};
 use farview_storeapi::{Extent, Holding, RuleSet, ShardsInfo, StoreInfo, TsdbInfo};
 
 const MINUTE: i64 = 60_000;
@@ -917,8 +918,7 @@ fn a_receiver_that_is_loading_is_not_called_a_store() {
 fn the_other_shards_tell_of_a_store_that_is_not_in_dns() {
     let whole = |mint| EndpointInfo { bucket_id: 1, ..info("store", &["edge"], mint, START) };
     let shard = |address, kept| {
-        let hash_shard =
-            Some(farview_proto::thanos::info::HashShard { group: String::new(), modulus: 3, kept: vec![kept] });
+        let hash_shard = Some(HashShard { modulus: 3, kept: vec![kept], ..HashShard::default() });
         up(address, EndpointInfo { hash_shard, ..whole(0) })
     };
     let beside_first = |others: &[Member]| Service::new().set("stores", [&[shard("a", 0)], others].concat()).named();
@@ -1031,7 +1031,7 @@ fn only_a_store_with_its_blocks_replaces_a_store_of_thanos() {
     assert_eq!(missing_beside(store_of_thanos("recent", &[2, 3, 4], 3)), ["lost"]);
     let whole = EndpointInfo { bucket_id: 1, ..info("store", &["edge"], 0, START) };
     assert_eq!(missing_beside(up("whole", whole.clone())), NOTHING);
-    let hash_shard = Some(farview_proto::thanos::info::HashShard { group: String::new(), modulus: 2, kept: vec![0] });
+    let hash_shard = Some(HashShard { modulus: 2, kept: vec![0], ..HashShard::default() });
     assert_eq!(missing_beside(up("shard", EndpointInfo { hash_shard, ..whole })), ["lost"]);
 }
 
@@ -1066,8 +1066,7 @@ fn a_store_with_the_same_last_block_replaces_that_of_thanos() {
 #[test]
 fn shards_of_thanos_do_not_become_twins_by_the_places_that_they_take() {
     let shard = |address| {
-        let hash_shard =
-            Some(farview_proto::thanos::info::HashShard { group: String::new(), modulus: 1, kept: vec![0] });
+        let hash_shard = Some(HashShard { modulus: 1, kept: vec![0], ..HashShard::default() });
         up(
             address,
             EndpointInfo { hash_shard, data_identity: "same".to_owned(), ..info("store", &["edge"], DAY, 6 * DAY) },
@@ -1096,4 +1095,34 @@ fn the_results_of_a_pair_of_rulers_wait_only_if_both_are_behind() {
         let criteria = EndpointCriteria { matchers: &matchers, ..EndpointCriteria::ALL };
         assert_eq!(service.ledger.late_senders(&criteria, service.now).len(), expected);
     }
+}
+
+#[test]
+fn blocks_are_missing_while_the_number_of_shards_changes() {
+    let shard = |kept: u64, modulus: u64| {
+        let info = EndpointInfo { bucket_id: 1, ..info("store", &["edge"], 0, 6 * DAY) };
+        let labels_hash = info.label_sets[0].hash64();
+        let block = |day: u64| ShardBlock { shard: day % modulus, labels_hash, time: day as i64 * DAY + HOUR };
+        let other_blocks = (0..6).map(block).filter(|block| block.shard != kept).collect();
+        let hash_shard = Some(HashShard { group: String::new(), modulus, kept: vec![kept], other_blocks });
+        up(&format!("{kept} of {modulus}"), EndpointInfo { hash_shard, ..info })
+    };
+    let is_complete = |stores: [Member; 3]| Service::new().set("stores", stores).named().is_empty();
+    assert!(is_complete([shard(0, 2), shard(1, 2), shard(2, 3)]));
+    assert!(is_complete([shard(0, 2), shard(1, 4), shard(3, 4)]));
+    assert!(!is_complete([shard(0, 2), shard(1, 3), shard(2, 3)]));
+    let even = store_of_thanos("even", &[0, 2, 4], 0);
+    assert!(is_complete([even.clone(), store_of_thanos("odd", &[1, 3, 5], 0), shard(2, 3)]));
+    assert!(is_complete([store_of_thanos("first", &[0, 3], 0), shard(1, 3), shard(2, 3)]));
+    assert!(!is_complete([even, shard(1, 3), shard(2, 3)]));
+}
+
+#[test]
+fn a_sibling_learns_which_times_a_store_of_thanos_had() {
+    let mut second = Service::new();
+    second.set("stores", [store_of_thanos("other", &[1, 3, 5], 0)]);
+    let mut first = Service::new();
+    first.set("stores", [store_of_thanos("old", &[2, 4], 0), store_of_thanos("other", &[1, 3, 5], 0)]);
+    second.ledger.learn(&first.ledger.share(true, first.now), second.now);
+    assert_eq!(second.ledger.absent[0].holes, first.ledger.present["old"].0.holes);
 }

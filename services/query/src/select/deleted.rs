@@ -6,10 +6,17 @@ use crate::request::QueryRun;
 use farview_model::{ErrorKind, Labels, METRIC_NAME, Matcher, Reservation, TimeSet};
 use farview_series::cut::cut;
 use farview_series::{ChunkSeries, Source};
-use farview_storeapi::{LabelsRequest, SelectRequest, StoreError};
+use farview_storeapi::{LabelsRequest, Notice, SelectRequest, StoreError};
 use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use tokio::sync::mpsc;
+
+/// Notes that a list has become shorter. Lists have no chunks, and only these tell that they are exempt from a deletion.
+fn note_hidden(run: &QueryRun, before: usize, after: usize) {
+    if after < before {
+        run.add_info(Notice::info("until a deletion is final, this list lacks the series that it selects, also those that were imported again"));
+    }
+}
 
 /// Removes the deleted samples from the series of one endpoint, and the series that have no others.
 pub(super) fn hide(
@@ -79,12 +86,14 @@ impl Fanout {
                 spared.push(fanout.spared(&run, &request, deletion, &mut held).await?);
             }
             while let Some(mut batch) = all.recv().await.transpose()? {
+                let count = batch.series.len();
                 batch.series.retain(|ChunkSeries { labels, .. }| {
                     deletions
                         .iter()
                         .zip(&spared)
                         .all(|(deletion, spared)| !deletion.matches(labels) || spared.contains(labels))
                 });
+                note_hidden(&run, count, batch.series.len());
                 if !batch.series.is_empty() && out.send(Ok(batch)).await.is_err() {
                     break;
                 }
@@ -160,7 +169,9 @@ impl Fanout {
                 let pairs = labels.iter().filter(|(name, _)| label.is_empty() || *name == label);
                 remaining.extend(pairs.map(|(name, value)| if label.is_empty() { name } else { value }.to_owned()));
             }
+            let count = all.len();
             all.retain(|value| remaining.contains(value));
+            note_hidden(run, count, all.len());
         }
         Ok(all)
     }

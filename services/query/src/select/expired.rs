@@ -9,11 +9,13 @@
 //! The invariant: a time is reported only if a series has a downsampled point there, and no endpoint has its finer samples.
 
 use super::{BATCHES_AHEAD, BatchReceiver, Fanout};
+use crate::ledger::without;
 use crate::request::QueryRun;
 use farview_model::time::unix_millis;
 use farview_model::{Aggregate, Labels, MatchOp, Matcher, Resolution, Samples, TimeRange};
 use farview_series::{ChunkData, ChunkSeries};
 use farview_storeapi::{Notice, Role, SelectRequest, StoreError, notice};
+use futures::future::try_join_all;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 use tokio::sync::mpsc;
@@ -22,6 +24,8 @@ const FIVE_MINUTES: i64 = Resolution::FiveMinutes.millis();
 const ONE_HOUR: i64 = Resolution::OneHour.millis();
 /// Raw data are kept at least for this time, because they have to be downsampled first. In ms.
 const MIN_RETENTION: i64 = 40 * ONE_HOUR;
+/// Number of streams that are checked at a time.
+const CHECKS_AT_ONCE: usize = 16;
 
 /// The requested times that may have expired, by external labels.
 pub(super) type Streams = BTreeMap<Labels, TimeRange>;
@@ -58,7 +62,7 @@ impl Fanout {
             let times = info.range().intersect(old);
             if info.version.is_empty() && matches!(info.role(), Role::Store | Role::Query) && !times.is_empty() {
                 for set in info.label_sets.iter().filter(|set| criteria.may_match(set)) {
-                    let labels = set.without(|name| criteria.replica_labels.iter().any(|label| label == name));
+                    let labels = without(set, criteria.replica_labels);
                     streams.entry(labels).and_modify(|known| *known = known.union(times)).or_insert(times);
                 }
             }
@@ -138,19 +142,24 @@ impl Fanout {
             });
         }
         drop(batches);
-        let mut expired = TimeRange::EMPTY;
-        for (end, labels, times) in points {
-            if expired.union(times) == expired {
-                continue;
-            }
+        let check = |(end, labels, times): (i64, Labels, TimeRange)| async move {
             let matchers = Vec::from_iter(labels.iter().map(|(name, value)| Matcher::equal(name, value)));
             let window = |resolution| counts(TimeRange::new(end - ONE_HOUR, end), matchers.clone(), resolution);
-            if !self.has_series(run, window(request.max_resolution)).await? {
-                let resolution =
-                    if self.has_series(run, window(FIVE_MINUTES)).await? { FIVE_MINUTES } else { ONE_HOUR };
-                run.add_info(notice::coarser(times, resolution));
-                expired = times;
+            if self.has_series(run, window(request.max_resolution)).await? {
+                return Ok::<_, StoreError>(None);
             }
+            let resolution = if self.has_series(run, window(FIVE_MINUTES)).await? { FIVE_MINUTES } else { ONE_HOUR };
+            Ok(Some((times, resolution)))
+        };
+        // Usually all streams have the same retention, and the first check is enough.
+        let mut count = 1;
+        while !points.is_empty() {
+            let checks = Vec::from_iter(points.drain(..count.min(points.len())).map(check));
+            for (expired, resolution) in try_join_all(checks).await?.into_iter().flatten() {
+                run.add_info(notice::coarser(expired, resolution));
+                points.retain(|(.., times)| expired.union(*times) != expired);
+            }
+            count = CHECKS_AT_ONCE;
         }
         Ok(())
     }

@@ -238,7 +238,7 @@ impl RelabelConfig {
                 labels.set(&self.target_label, &source.to_uppercase());
             }
             RelabelAction::HashMod => {
-                labels.set(&self.target_label, &(hash(&source) % self.modulus.max(1)).to_string());
+                labels.set(&self.target_label, &hashmod(&source, self.modulus).to_string());
             }
             RelabelAction::LabelMap => self.map(labels),
             RelabelAction::LabelDrop => labels.retain(|name| !self.regex.is_match(name)),
@@ -285,6 +285,11 @@ pub fn only_choose(rules: &[RelabelConfig]) -> Result<(), RelabelError> {
         Some(rule) => Err(RelabelError::ChoosesNothing(rule.action.as_str())),
         None => Ok(()),
     }
+}
+
+/// Returns the result of the action `hashmod` for a value.
+pub fn hashmod(value: &str, modulus: u64) -> u64 {
+    hash(value) % modulus.max(1)
 }
 
 /// Returns the modulus and the results that are kept, if rules select label sets by the hash of a label.

@@ -69,7 +69,7 @@ impl Role {
 }
 
 /// The information about an endpoint. APIs that are `None` or `false` are not supported by it.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Default)]
 pub struct EndpointInfo {
     /// External label sets, sorted.
     pub label_sets: Vec<Labels>,
