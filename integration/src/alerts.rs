@@ -115,9 +115,13 @@ impl Inbox {
             log.send_modify(|all| all.extend(parsed));
             StatusCode::OK
         };
+        let list = async move |uri: axum::http::Uri| {
+            let url = format!("http://{}{uri}", alertmanager.ok_or(StatusCode::NOT_FOUND)?);
+            async { http().get(url).send().await?.text().await }.await.or(Err(StatusCode::BAD_GATEWAY))
+        };
         let listener = tokio::net::TcpListener::bind(free()?).await?;
         let url = format!("http://{}", listener.local_addr()?);
-        let routes = axum::Router::new().route("/api/v2/alerts", axum::routing::post(receive));
+        let routes = axum::Router::new().route("/api/v2/alerts", axum::routing::post(receive).get(list));
         Ok(Self { url, received, task: tokio::spawn(async move { drop(axum::serve(listener, routes).await) }) })
     }
 

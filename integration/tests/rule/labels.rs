@@ -234,7 +234,9 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
         let of_query = addresses();
         let (proxy, is_blocked) = blocking_proxy(of_query.0).await;
         let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time()), labels: {}}, {record: x, expr: blocked + clock}]}]";
-        let mut args = arguments(dir, "a", rules, proxy, &inbox);
+        let removed = "[{name: removed, rules: [{record: y, expr: vector(1)}]}, ";
+        let mut args =
+            arguments(dir, "a", &rules.replacen('[', if changes_rule { removed } else { "[" }, 1), proxy, &inbox);
         let mut endpoints = vec![format!("--endpoint={}", of_ruler.1)];
         let mut receiver = None;
         if has_remote_write {
@@ -304,31 +306,46 @@ async fn a_renamed_group_continues_after_the_last_stored_results() {
     assert_one_clock(&query).await;
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_replica_that_returns_does_not_send_an_incident_again() {
-    let dir = tempfile::tempdir().unwrap();
-    let dir = dir.path();
-    let inboxes = [Inbox::start(None).await.unwrap(), Inbox::start(None).await.unwrap()];
+/// Starts two replicas with an alerting rule, and a query service. Kills the first replica when it has results.
+async fn pair_without_first(
+    dir: &Path,
+    rule: &str,
+    inboxes: &[Inbox],
+    source: Option<&Farview>,
+) -> (Vec<Farview>, Farview) {
     let of_query = addresses();
-    let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time())}, {alert: Brief, expr: vector(time()) % 5 == 0}]}]";
+    let rules = format!("groups: [{{name: a, rules: [{{record: clock, expr: vector(time())}}, {rule}]}}]");
     let mut rulers = Vec::new();
-    for (name, inbox) in ["a", "b"].into_iter().zip(&inboxes) {
-        let mut args = arguments(dir, name, rules, of_query.0, inbox);
+    for (name, inbox) in ["a", "b"].into_iter().zip(inboxes) {
+        let mut args = arguments(dir, name, &rules, of_query.0, inbox);
         args.extend([format!("--label=replica=\"{name}\""), "--alert.label-drop=replica".to_owned()]);
         rulers.push(start(dir, &format!("rule-{name}"), addresses(), &args).await);
     }
-    let query =
-        start(dir, "query", of_query, &Vec::from_iter(rulers.iter().map(|one| format!("--endpoint={}", one.grpc))))
-            .await;
+    let endpoints = Vec::from_iter(rulers.iter().chain(source).map(|one| format!("--endpoint={}", one.grpc)));
+    let query = start(dir, "query", of_query, &endpoints).await;
     wait_for_results(&query, "clock{replica='a'}").await;
     rulers[0].kill().await.unwrap();
-    let killed = now();
-    let missed = super::arrival(&inboxes[1], "Brief", killed, |alert| alert.starts_at > killed).await.starts_at;
-    super::arrival(&inboxes[1], "Brief", killed, |alert| alert.starts_at > missed + 5_000).await;
-    rulers[0].restart().unwrap();
-    let restarted = now();
-    super::arrival(&inboxes[0], "Brief", restarted, |alert| alert.starts_at > restarted).await;
-    assert!(inboxes[0].named("Brief").iter().all(|alert| alert.starts_at != missed));
+    (rulers, query)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replica_that_returns_sends_an_incident_only_if_the_other_one_could_not() {
+    let run = async |is_cut_off: bool| {
+        let dir = tempfile::tempdir().unwrap();
+        let closed = is_cut_off.then(|| addresses().0);
+        let inboxes = [Inbox::start(None).await.unwrap(), Inbox::start(closed).await.unwrap()];
+        let rule = "{alert: Brief, expr: vector(time()) % 5 == 0}";
+        let (mut rulers, query) = pair_without_first(dir.path(), rule, &inboxes, None).await;
+        let missed = (now() / 5_000 + 1) * 5_000;
+        let later = format!("clock{{replica='b'}} > {}", missed / 1_000 + 9);
+        query.until(&later, &[], "later results", |answer| !answer.vector().is_empty()).await.unwrap();
+        rulers[0].restart().unwrap();
+        let restarted = now();
+        super::arrival(&inboxes[0], "Brief", restarted, |alert| alert.starts_at > restarted).await;
+        super::arrival(&inboxes[usize::from(!is_cut_off)], "Brief", 0, |alert| alert.starts_at == missed).await;
+        assert_eq!(inboxes[0].named("Brief").iter().any(|alert| alert.starts_at == missed), is_cut_off);
+    };
+    tokio::join!(run(false), run(true));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -337,18 +354,7 @@ async fn a_replica_that_returns_during_an_outage_continues_the_alerts_of_the_oth
     let dir = dir.path();
     let inboxes = [Inbox::start(None).await.unwrap(), Inbox::start(None).await.unwrap()];
     let (mut source, url) = crate::receive::start_all(dir, &["--no-farview.compaction"]).await;
-    let of_query = addresses();
-    let rules = "groups: [{name: a, rules: [{record: clock, expr: vector(time())}, {alert: New, expr: flag}]}]";
-    let mut rulers = Vec::new();
-    for (name, inbox) in ["a", "b"].into_iter().zip(&inboxes) {
-        let mut args = arguments(dir, name, rules, of_query.0, inbox);
-        args.extend([format!("--label=replica=\"{name}\""), "--alert.label-drop=replica".to_owned()]);
-        rulers.push(start(dir, &format!("rule-{name}"), addresses(), &args).await);
-    }
-    let endpoints = Vec::from_iter(rulers.iter().chain([&source]).map(|one| format!("--endpoint={}", one.grpc)));
-    let query = start(dir, "query", of_query, &endpoints).await;
-    wait_for_results(&query, "clock{replica='a'}").await;
-    rulers[0].kill().await.unwrap();
+    let (mut rulers, query) = pair_without_first(dir, "{alert: New, expr: flag}", &inboxes, Some(&source)).await;
     super::bucket::push_zeros(&url, &[("flag", "west")], vec![now()]).await;
     let began = super::arrival(&inboxes[1], "New", 0, |alert| alert.is_firing()).await.starts_at;
     source.kill().await.unwrap();

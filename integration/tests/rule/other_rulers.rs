@@ -8,7 +8,7 @@ use serde_json::json;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
-    let dirs = [(); 3].map(|()| tempfile::tempdir().unwrap());
+    let dirs = [(); 4].map(|()| tempfile::tempdir().unwrap());
     let inbox = Inbox::start(None).await.unwrap();
     let of_query = addresses();
     let ruler =
@@ -17,6 +17,8 @@ async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
         ruler(0, "{record: level, expr: vector(1)}").await,
         ruler(1, "{record: total, expr: sum(level)}").await,
         ruler(2, "{alert: High, expr: total > 0}").await,
+        // Its own rule with that name has no results.
+        ruler(3, "{record: total, expr: sum(none)}, {alert: Namesake, expr: total > 0}").await,
     ];
     let query =
         start(dirs[0].path(), "query", of_query, &rulers.each_ref().map(|one| format!("--endpoint={}", one.grpc)))
@@ -28,6 +30,7 @@ async fn an_alert_on_the_results_of_another_ruler_knows_that_they_wait() {
         query.until(selector, &[], "a warning", |answer| answer.warnings().concat().contains("ruler@")).await.unwrap();
     }
     arrival(&inbox, "High", now(), |alert| alert.annotations["missing_data"].is_string()).await;
+    arrival(&inbox, "Namesake", now(), |alert| alert.annotations["missing_data"].is_string()).await;
     // The next process knows since when its results wait.
     let in_outage = ((now() - 10_000) / 1_000).to_string();
     rulers[1].signal("TERM").await.unwrap();

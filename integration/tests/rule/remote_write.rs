@@ -3,8 +3,9 @@
 use super::bucket::{next_tick, tick};
 use super::{addresses, arrival, now, rule_arguments, start};
 use farview_integration::Farview;
-use farview_integration::alerts::{Inbox, Received};
+use farview_integration::alerts::{Inbox, Received, start_alertmanager};
 use farview_integration::process::Answer;
+use farview_testkit::poll;
 use serde_json::{Value, json};
 
 /// A ruler that writes to a receiver, and a query service for both.
@@ -81,4 +82,69 @@ async fn the_doctor_reports_that_relabelling_drops_the_progress() {
     let setup = Setup::start(json!([{"action": "keep", "source_labels": ["__name__"], "regex": "level"}])).await;
     let findings = setup.query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
     assert!(findings.contains("write_relabel_configs drops"), "{findings}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_alert_without_data_survives_a_restart_without_disk_and_destination() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path();
+    let (mut receiver, url) = crate::receive::start_all(path, &["--no-farview.compaction"]).await;
+    let alertmanager = start_alertmanager(path).await.unwrap();
+    let inbox = Inbox::start(Some(alertmanager.http)).await.unwrap();
+    let query = start(path, "query", addresses(), &[format!("--endpoint={}", receiver.grpc)]).await;
+    let rules = "groups: [{name: a, rules: [{alert: Flag (v1.0), expr: flag unless on () over, annotations: {value: '{{ $value }}'}}]}]";
+    let name = "Flag (v1.0)";
+    let mut args = rule_arguments(path, rules, &inbox);
+    args.retain(|flag| !flag.starts_with("--resend-delay"));
+    args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", path.display())]);
+    args.extend(["--resend-delay=8s", "--label=ruler=\"a\"", "--restore-ignored-label=tenant_id"].map(str::to_owned));
+    args.push(format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"));
+    let mut ruler = start(path, "rule", addresses(), &args).await;
+    super::bucket::push_zeros(&url, &[("flag", "west")], vec![now()]).await;
+    let first = arrival(&inbox, name, 0, Received::is_firing).await;
+    query
+        .until("count_over_time(ALERTS[1h]) > 2", &[], "the state", |answer| !answer.vector().is_empty())
+        .await
+        .unwrap();
+    receiver.kill().await.unwrap();
+    ruler.kill().await.unwrap();
+    std::fs::remove_dir_all(path.join("ruler")).unwrap();
+    ruler.restart().unwrap();
+    ruler.ready().await.unwrap();
+    let repeated = arrival(&inbox, name, now(), Received::is_firing).await;
+    assert_eq!((repeated.labels, repeated.annotations), (first.labels, first.annotations));
+    super::assert_uninterrupted(&inbox.named(name));
+
+    receiver.restart().unwrap();
+    receiver.ready().await.unwrap();
+    super::bucket::push_zeros(&url, &[("over", "west")], vec![now()]).await;
+    let has_ended =
+        async || inbox.named(name).pop().filter(|alert| alert.ends_at <= now()).ok_or("it fires".to_owned());
+    poll("the alert ends", has_ended).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn results_are_missing_only_if_the_destination_that_queries_read_lacks_them() {
+    let run = async |is_working_one_read: bool| {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path();
+        let (receiver, url) = crate::receive::start_all(path, &["--no-farview.compaction"]).await;
+        let inbox = Inbox::start(None).await.unwrap();
+        let of_query = addresses();
+        let mut args = rule_arguments(path, "groups: [{name: a, rules: [{record: level, expr: vector(1)}]}]", &inbox);
+        let endpoints =
+            [url, format!("http://{}", addresses().0)].map(|url| json!({"url": format!("{url}/api/v1/receive")}));
+        args.extend([format!("--query={}", of_query.0), format!("--data-dir={}/ruler", path.display())]);
+        args.push(format!("--remote-write.config={}", json!({"remote_write": endpoints})));
+        let ruler = start(path, "rule", addresses(), &args).await;
+        let read = [ruler.grpc].into_iter().chain(is_working_one_read.then_some(receiver.grpc));
+        let query =
+            start(path, "query", of_query, &Vec::from_iter(read.map(|grpc| format!("--endpoint={grpc}")))).await;
+        let is_expected = |answer: &Answer| match is_working_one_read {
+            true => !answer.vector().is_empty() && !answer.json.to_string().contains("ruler@"),
+            false => answer.warnings().concat().contains("ruler@"),
+        };
+        query.until("count_over_time(level[1h]) > 25", &[], "the right notes", is_expected).await.unwrap();
+    };
+    tokio::join!(run(false), run(true));
 }

@@ -198,10 +198,11 @@ impl farview_bootstrap::App for App {
         destinations
             .extend(journal.clone().map(|one| ("journal".to_owned(), Destination::Journal(one, external.clone()))));
         let limits = AnswerLimits { series: results.request_series, samples: results.request_samples };
+        let replica_labels = [config.replica_labels(), config.members.member_labels.clone()].concat();
+        let common_labels =
+            external.without(|name| name.ends_with("replica") || replica_labels.iter().any(|label| label == name));
         let store = journal.clone().map(|journal| {
-            let replica_labels = [config.replica_labels(), config.members.member_labels.clone()].concat();
-            let own =
-                external.without(|name| name.ends_with("replica") || replica_labels.iter().any(|label| label == name));
+            let own = common_labels.clone();
             let store = JournalStore::new(Arc::clone(&journal), limits, farview_bootstrap::memory_share(20));
             Arc::new(store.with_labels(external.clone()).with_remarks(Arc::new(move |_| {
                 Vec::from_iter(journal.other_writers(&own, "--farview.rule-journal").map(Notice::info))
@@ -238,10 +239,10 @@ impl farview_bootstrap::App for App {
             tracing::info!(%error, "cannot create --data-dir, so firing alerts are not saved on this machine");
         }
         let volume = membership.inherited.clone().map(|state| Volume::new(config.results.data_dir.clone(), state));
-        let replica_labels = [config.replica_labels(), config.members.member_labels.clone()].concat();
         let earlier = Arc::new(EarlierLabels::open(&results.data_dir, &external, replica_labels));
         let history = History {
             earlier,
+            notices: Arc::default(),
             stores_progress: stored.is_some(),
             folder: results.data_dir.clone(),
             recent: journal
@@ -255,6 +256,7 @@ impl farview_bootstrap::App for App {
             external: stored.map_or(external.clone(), |labels| labels.without(|name| progress.get(name).is_some())),
             is_reached: Default::default(),
             added: Default::default(),
+            saved_added: Default::default(),
             ignored: rules.ignored_labels.clone(),
             is_divided,
             outage_tolerance,
@@ -267,6 +269,7 @@ impl farview_bootstrap::App for App {
             parse: options.parse,
             strategy: rules.strategy,
             label_names: external.iter().map(|(name, _)| name.to_owned()).collect(),
+            common_labels,
         };
         let buffer = fit_memory("--farview.rule-buffer", results.buffer.get(), 25) as usize;
         let external_url = external_url(&config, &process)?;
@@ -317,7 +320,8 @@ impl farview_bootstrap::App for App {
         let missing =
             MissingSources { shared: Arc::clone(&shared), board: manager.board(), members, missing_for, labels };
         process.tasks.spawn("missing data", async move |stop: CancellationToken| {
-            stop.run_until_cancelled(async { tokio::join!(facts.watch_results(), missing.run()) }).await;
+            let expiring = crate::manager::expiring::run(&facts.shared, facts.board.clone());
+            stop.run_until_cancelled(async { tokio::join!(facts.watch_results(), missing.run(), expiring) }).await;
             Ok(())
         });
         let (requests, reloads) = mpsc::channel(1);

@@ -156,6 +156,7 @@ impl Backfill {
             parse: Options::all(),
             strategy: Strategy::Abort,
             label_names: Vec::new(),
+            common_labels: Default::default(),
         };
         let mut groups = Vec::new();
         for pattern in &self.rules {

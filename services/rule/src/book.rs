@@ -4,7 +4,7 @@ mod earlier;
 
 use crate::plan::{Circle, Split, Splitter, Subexpression};
 use earlier::without_same_time;
-use farview_model::{METRIC_NAME, MatchOp, Matcher};
+use farview_model::{Labels, METRIC_NAME, MatchOp, Matcher};
 use farview_promql::ast::Expr;
 use farview_promql::dependence::{KeptLabels, reaches};
 use farview_promql::parse::{Options, parse};
@@ -29,6 +29,8 @@ pub(crate) struct Defaults {
     pub(crate) strategy: Strategy,
     /// The names of the ruler's own labels.
     pub(crate) label_names: Vec<String>,
+    /// The labels that it has in common with its replicas.
+    pub(crate) common_labels: Labels,
 }
 
 /// The evaluation times of a group, in ms. They do not depend on its file or on the member that evaluates it.
@@ -103,6 +105,9 @@ pub(crate) struct RuleEntry {
     pub(crate) needed_past: i64,
     /// The labels in which a result has to differ from a missing source to be independent of it.
     pub(crate) kept: KeptLabels,
+    /// Tells its results from those that other rulers write under the same name. It is equal in replicas, and 0 for a rule that reads
+    /// its own results, because two such rules would wait for each other.
+    pub(crate) writer: u32,
     /// The rules with its name, including itself.
     pub(crate) namesakes: Arc<[usize]>,
     /// Whether a step of a range query may have another value than an instant query.
@@ -181,6 +186,7 @@ impl Book {
                 foreign_selectors: Vec::new(),
                 needed_past: 0,
                 kept: KeptLabels::none(),
+                writer: xxh64(rule.query.as_bytes(), defaults.common_labels.hash64()) as u32,
                 namesakes: Arc::default(),
                 needs_instant_queries: ["start()", "end()", "step()", "range()"].iter().any(|f| rule.query.contains(f)),
                 is_read: false,
@@ -311,6 +317,9 @@ impl Book {
                 .retain(|producer| !dependents.contains(&(*producer as usize)) || own.contains(&(*producer as usize)));
             self.rules[at].reads_unknown_rules |= producers.len() < count;
             let followers = self.rules[at].followers.clone();
+            if producers.len() < count || !followers.is_empty() {
+                self.rules[at].writer = 0;
+            }
             for producer in producers.iter().chain(&followers).map(|producer| *producer as usize) {
                 self.rules[producer].is_read = true;
                 self.rules[producer].is_read_in_group |= own.contains(&producer);
@@ -386,6 +395,7 @@ pub(crate) mod tests {
             parse: Options::default(),
             strategy: Strategy::Auto,
             label_names: vec!["ruler".to_owned()],
+            common_labels: Labels::empty(),
         };
         Book::new(farview_rules::parse_file(yaml, "test.yaml", &defaults.parse).unwrap(), &defaults)
     }

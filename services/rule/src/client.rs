@@ -189,6 +189,8 @@ pub(crate) struct Client {
     pub(crate) metrics: AtomicU64,
     /// The metrics and alerts that its rules write. It knows itself which of their results wait.
     pub(crate) written: Mutex<BTreeSet<String>>,
+    /// The [writers](crate::book::RuleEntry::writer) of its rules.
+    pub(crate) writers: Mutex<BTreeSet<u32>>,
     method: Method,
     only_prometheus_params: bool,
     timeout: Duration,
@@ -217,6 +219,7 @@ impl Client {
             address: OnceLock::new(),
             metrics: AtomicU64::new(0),
             written: Mutex::default(),
+            writers: Mutex::default(),
             method: if flags.method == "GET" { Method::GET } else { Method::POST },
             only_prometheus_params: flags.only_prometheus_params,
             timeout: flags.timeout.get(),
@@ -245,8 +248,11 @@ impl Client {
         let late = || Failure::Unavailable(format!("no answer within {limit:?} (--farview.rule-query-timeout)"));
         // The future is large, and each group would have room for several.
         let mut answer = Box::pin(answer).await.map_err(|_| late())??;
-        let is_own = |metric: &str| self.written.lock().contains(metric);
-        answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler) && !lack.waiting_rule().is_some_and(is_own));
+        let is_own = |lack: &MissingInput| {
+            lack.waiting_rule().is_some_and(|name| self.written.lock().contains(name))
+                && lack.writer().is_none_or(|writer| self.writers.lock().contains(&writer))
+        };
+        answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler) && !is_own(lack));
         Ok(answer)
     }
 

@@ -22,14 +22,16 @@ mod scope;
 mod sent;
 mod visibility;
 
+pub(crate) use inputs::affected;
 pub(crate) use overlap::shared_progress;
 pub(crate) use rule::RuleRun;
 pub(crate) use scope::{Scope, Shared};
 
 use crate::client::missing_input::{MissingInput, RESULTS};
 use crate::clock::{doubled, duration, now};
-use crate::results::history::{Past, Unreadable, WITHOUT_PAST, progress_labels};
+use crate::results::history::{CATCHING_UP, Past, Unreadable, WITHOUT_ALERTMANAGER, WITHOUT_PAST, progress_labels};
 use catch_up::{CatchUpOutcome, MAX_STEPS};
+use farview_model::{Labels, METRIC_NAME};
 use farview_rules::Sample;
 use futures::future::join_all;
 use rule::{Pass, Step};
@@ -50,6 +52,8 @@ const SLOW_AFTER: u32 = 3;
 const MAX_LOAD_WAIT: i64 = 60_000;
 /// The longest delay between two attempts during that time, in ms.
 const MAX_LOAD_DELAY: i64 = 1_000;
+/// Number of attempts to read the past while other queries succeed, before a group begins without it.
+const MAX_FAILED_READS: u32 = 3;
 
 pub(crate) struct GroupRun {
     pub(crate) scope: Scope,
@@ -140,12 +144,16 @@ impl GroupRun {
     async fn begin(&mut self) {
         self.reading = JoinSet::new();
         let (began, interval, mut delay) = (now(), self.scope.group().schedule.interval, RETRY_DELAYS.0);
+        let mut failed_reads = 0;
         while self.rules.iter().all(|rule| rule.cursor().is_none())
             && let Err(error) = self.restore().await
         {
             let patience = match error {
-                // No rule could be evaluated either.
-                Unreadable::Unavailable(_) => i64::MAX,
+                // Without a query service, no rule could be evaluated either.
+                Unreadable::Unavailable(_) => {
+                    failed_reads = if rebuild::outages(&self.scope).await.is_some() { failed_reads + 1 } else { 0 };
+                    if failed_reads < MAX_FAILED_READS { i64::MAX } else { interval.max(MIN_CATCH_UP) }
+                }
                 // It ends within an interval. Results under both labels would count twice.
                 Unreadable::Predecessor(_) => i64::MAX,
                 Unreadable::Loading(_) => MAX_LOAD_WAIT,
@@ -158,7 +166,7 @@ impl GroupRun {
                     }
                     i64::MAX
                 }
-                Unreadable::Incomplete(_) => interval.max(MIN_CATCH_UP),
+                Unreadable::Incomplete(_) | Unreadable::Refused(_) => interval.max(MIN_CATCH_UP),
             };
             let text = format!("the earlier state of the group cannot be read: {error}");
             if now() - began > patience {
@@ -242,6 +250,7 @@ impl GroupRun {
             // The present of other groups needs the connections to the query services too.
             let shared = Arc::clone(&self.scope.shared);
             let _turn = shared.fillers.acquire().await;
+            self.mark_catch_up();
             while self.fill().await {
                 self.starved = 0;
             }
@@ -326,6 +335,7 @@ impl GroupRun {
     /// Evaluates the times before `t` in order, because a remote write endpoint may refuse a sample after a newer one. Other groups are waited for
     /// until `patience`. Returns false if no query service answers.
     async fn catch_up(&mut self, t: i64, patience: Instant) -> bool {
+        self.mark_catch_up();
         while self.fill().await {}
         let schedule = self.scope.group().schedule;
         let mut behind: Vec<usize> = (0..self.rules.len()).collect();
@@ -385,6 +395,16 @@ impl GroupRun {
         }
     }
 
+    /// Tells the next process to look for [earlier results](crate::results::earlier), unless the progress is written first.
+    fn mark_catch_up(&self) {
+        let group = self.scope.group();
+        if group.group.rules.iter().any(|rule| rule.alerting.is_none()) {
+            let labels = Labels::from_pairs([(METRIC_NAME, CATCHING_UP), ("rule_group", &group.id)]);
+            // The progress can have the current millisecond.
+            self.scope.shared.output.push(vec![Sample::float(labels, now() + 1, 1.0)], false);
+        }
+    }
+
     /// Records how far the rules are evaluated, so that any member can continue there.
     fn write_progress(&mut self) {
         let Self { scope, rules, .. } = self;
@@ -403,6 +423,10 @@ impl GroupRun {
         }
         if !keeps_previous {
             marks.insert(scope.shared.history.rule_set_labels(scope.group()), Some(latest));
+        }
+        let history = &scope.shared.history;
+        if !history.is_divided && !history.replica_labels.is_empty() && scope.shared.notifier.is_failing() {
+            marks.insert(progress_labels(&scope.group().id, WITHOUT_ALERTMANAGER), Some(latest));
         }
         let now = now();
         let samples = marks.into_iter().map(|(labels, time)| match time {

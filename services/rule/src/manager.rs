@@ -1,5 +1,6 @@
 //! Runs the groups that belong to this member, and starts them again when the rules or the members change.
 
+pub(crate) mod expiring;
 mod files;
 pub(crate) mod missing;
 mod resend;
@@ -348,6 +349,9 @@ impl Manager {
         let client = &self.shared.client;
         let rule_names = book.rules.iter().map(|entry| &*entry.rule.name);
         *client.written.lock() = written_names(&board).into_iter().chain(rule_names).map(str::to_owned).collect();
+        // Query services have the previous announcement for some seconds.
+        let loaded = before.book.rules.iter().chain(&book.rules);
+        *client.writers.lock() = loaded.map(|entry| entry.writer).collect();
         client.metrics.store(hash(([&client.ruler], Vec::from_iter(written_names(&board)))), Ordering::Relaxed);
         let metrics = &self.shared.metrics;
         metrics.forget(

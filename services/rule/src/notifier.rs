@@ -1,5 +1,6 @@
 //! Sends alerts to all Alertmanagers, and repeats what one of them has not accepted.
 
+mod active;
 pub(crate) mod late;
 mod queue;
 
@@ -31,8 +32,8 @@ use tokio::time::{Instant, sleep};
 
 /// Maximum number of alerts in a request.
 const MAX_BATCH: usize = 256;
-/// Maximum size of the status of an Alertmanager, which has its whole configuration.
-const MAX_STATUS_BYTES: usize = 16 << 20;
+/// Maximum size of an answer of Alertmanager, which has its whole configuration or many alerts.
+const MAX_ANSWER_BYTES: usize = 32 << 20;
 const RETRY_DELAYS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(2));
 /// Interval at which the addresses of the Alertmanagers are compared with those in use.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -96,7 +97,7 @@ impl Set {
     async fn delay(&self, base: &str) -> Option<i64> {
         let request = self.servers.http.request(Method::GET, format!("{base}/api/v2/status")).timeout(self.timeout);
         let response = self.servers.http.send(request).await.ok()?;
-        late::longest_delay(&small_body(response, MAX_STATUS_BYTES).await.ok()?)
+        late::longest_delay(&small_body(response, MAX_ANSWER_BYTES).await.ok()?)
     }
 
     /// Sends a JSON list of alerts. The error tells whether they were refused for their content.
@@ -267,6 +268,16 @@ impl Notifier {
         futures::future::join_all(asked).await
     }
 
+    fn fails(&self, set: &Set) -> bool {
+        let problems = self.0.problems.lock();
+        set.servers.urls().iter().all(|url| problems.get(&set.key(url)).is_some_and(Option::is_some))
+    }
+
+    /// Returns whether some set of Alertmanagers has not accepted the last alerts.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.0.sets.iter().any(|set| self.fails(set))
+    }
+
     /// Returns a need for each set of Alertmanagers. One that works is enough, because those of a set pass alerts on to each other.
     pub(crate) fn needs(&self) -> Vec<Need> {
         let sets = &self.0.sets;
@@ -275,10 +286,7 @@ impl Notifier {
                 1 => "Alertmanager".to_owned(),
                 count => format!("Alertmanager (entry {} of {count})", position + 1),
             };
-            let problems = self.0.problems.lock();
-            let is_suspect =
-                set.servers.urls().iter().all(|url| problems.get(&set.key(url)).is_some_and(Option::is_some));
-            Need::new(Kind::Alertmanager, name, is_suspect, Arc::clone(set).try_any())
+            Need::new(Kind::Alertmanager, name, self.fails(set), Arc::clone(set).try_any())
         };
         sets.iter().enumerate().map(need).collect()
     }

@@ -27,7 +27,9 @@ pub(super) fn waiting_results(stream: &Stream, slots: Slots, now: i64) -> Vec<Se
     let recent = TimeRange::new(now - MAX_AGE, i64::MAX);
     let marks = stream.select(&[Matcher::equal(METRIC_NAME, PROGRESS)], recent, slots);
     let describe = |mark: SeriesRef<'_>| {
-        let metric = Labels::from_pairs([(METRIC_NAME, mark.get("rule")?)]);
+        // Other series about the progress have a remark in parentheses.
+        let name = mark.get("rule").filter(|name| !name.ends_with(')'))?;
+        let metric = Labels::from_pairs([(METRIC_NAME, name)]);
         let affected = mark.get("missing_labels").and_then(take_labels).unwrap_or_default().0;
         let labels = affected.with(stream.external()).with(&metric);
         let samples = super::scrapes::samples_of(stream, mark, recent);

@@ -74,9 +74,11 @@ impl Facts {
                 shared.output.stored(ticket).await;
             }
             sleep(VISIBILITY_INTERVAL).await;
-            let Some(probe) = probe else { continue };
+            let Some((probe, (_, sample))) = probe.zip(progress) else { continue };
             let header = if self.unseen_since.lock().is_some() { UNSEEN_HEADER } else { NAME_HEADER };
-            match probe.ask(&shared.client, false, Some((header, &self.name))).await {
+            let sighting = probe.ask(&shared.client, false, Some((header, &self.name))).await;
+            shared.output.note_probe(sample.t, matches!(sighting, Sighting::Found | Sighting::Relabelled));
+            match sighting {
                 // A query service may need some time to discover a new ruler.
                 Sighting::Absent if absent_since.is_none() => absent_since = Some(now()),
                 Sighting::Absent => *self.unseen_since.lock() = absent_since,

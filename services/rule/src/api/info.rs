@@ -88,7 +88,7 @@ impl Info for RulerInfo {
             label_sets: vec![self.external.clone()],
             component: "rule".to_owned(),
             rules: true,
-            senders: waiting::results(&self.board.borrow(), &self.external, self.shared.output.unsent_since()),
+            senders: waiting::results(&self.board.borrow(), &self.external, &self.shared.output),
             notices: Vec::from_iter((!self.shared.history.stores_progress).then(|| DROPPED_PROGRESS.to_owned())),
             instance_id: self.instance_id.clone(),
             bucket_id: self.bucket_id,
@@ -116,6 +116,7 @@ impl Info for RulerInfo {
                 false => info.shards = None,
             }
         }
+        info.notices.extend(self.shared.history.notices.lock().iter().cloned());
         info.senders.truncate(MAX_WAITING);
         Ok(Response::new(info.to_proto()))
     }

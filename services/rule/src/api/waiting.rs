@@ -3,6 +3,7 @@
 //! They need not have the labels of the data that are missing, so their readers in other rulers would otherwise take them for ended.
 
 use crate::clock::now;
+use crate::results::output::Output;
 use crate::status::{Board, Health};
 use farview_model::{Labels, METRIC_NAME};
 use farview_rules::{ALERTS, Strategy};
@@ -15,14 +16,15 @@ const WAITING_AFTER: i64 = 20_000;
 const MAX_RETRY_DELAY: i64 = 60_000;
 
 /// Returns a sender whose series are complete up to a time in ms.
-fn sender(labels: Labels, complete_until: i64, is_backlog_new: bool) -> SenderInfo {
-    let name = format!("ruler@{:08x}", labels.hash64() as u32);
+fn sender((labels, writer): (Labels, Option<u32>), complete_until: i64, is_backlog_new: bool) -> SenderInfo {
+    let suffix = writer.map(|writer| format!("-{writer:x}")).unwrap_or_default();
+    let name = format!("ruler@{:08x}{suffix}", labels.hash64() as u32);
     SenderInfo { name, labels, backlog_after: Some(complete_until), is_backlog_new, ..SenderInfo::default() }
 }
 
-/// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned. Those after
-/// the time `unsent_since` wait for their destination.
-pub(super) fn results(board: &Board, external: &Labels, unsent_since: Option<i64>) -> Vec<SenderInfo> {
+/// Returns the results that wait for missing data, or for the evaluation of the times for which these have returned. Others wait
+/// for their destination.
+pub(super) fn results(board: &Board, external: &Labels, output: &Output) -> Vec<SenderInfo> {
     let mut all = BTreeMap::new();
     for (number, status) in board.own_groups().flat_map(|group| board.rules_of(group)) {
         let entry = &board.book.rules[number];
@@ -38,11 +40,11 @@ pub(super) fn results(board: &Board, external: &Labels, unsent_since: Option<i64
         let patience = if is_starting { group.schedule.interval.min(WAITING_AFTER) } else { WAITING_AFTER };
         let mut add = |labels: Labels, first: i64| {
             let labels = labels.with(&own);
-            let (until, is_new) = all.entry(labels).or_insert((i64::MAX, true));
+            let (until, is_new) = all.entry((labels, Some(entry.writer))).or_insert((i64::MAX, true));
             *until = (first - group.query_offset - 1).min(*until);
             *is_new &= now() - first < patience;
         };
-        if let Some(since) = unsent_since {
+        if let Some(since) = output.unsent_since(&own) {
             // A rare evaluation may have ended long before.
             let earliest =
                 since - WAITING_AFTER.min(group.schedule.interval) - (status.attempt.seconds * 1_000.0) as i64;
@@ -69,14 +71,12 @@ pub(super) fn results(board: &Board, external: &Labels, unsent_since: Option<i64
             gap.unseen().patterns().iter().for_each(|pattern| add(pattern.labels.clone(), gap.first));
         }
     }
-    if let Some(since) = unsent_since {
+    let alerts = Labels::from_pairs([(METRIC_NAME, ALERTS)]);
+    if let Some(since) = output.unsent_since(&alerts) {
         // Query services report the other entries for alerts only to requests that name them.
-        all.insert(
-            Labels::from_pairs([(METRIC_NAME, ALERTS)]),
-            (since - board.book.max_offset(), now() - since < WAITING_AFTER),
-        );
+        all.insert((alerts, None), (since - board.book.max_offset(), now() - since < WAITING_AFTER));
     }
-    let mut senders = Vec::from_iter(all.into_iter().map(|(labels, (until, is_new))| sender(labels, until, is_new)));
+    let mut senders = Vec::from_iter(all.into_iter().map(|(key, (until, is_new))| sender(key, until, is_new)));
     // Only the first ones are announced.
     senders.sort_by_key(|sender| sender.labels.get("alertname").is_some());
     senders

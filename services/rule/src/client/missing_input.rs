@@ -86,6 +86,11 @@ impl MissingInput {
         Some(self.endpoint.as_ref()?.labels.get("alertname").unwrap_or(metric))
     }
 
+    /// Returns the [writer](crate::book::RuleEntry::writer) of such results, if the name of their sender has it.
+    pub(crate) fn writer(&self) -> Option<u32> {
+        u32::from_str_radix(self.endpoint.as_ref()?.endpoint.rsplit_once('-')?.1, 16).ok()
+    }
+
     /// Returns the time up to which a sender has delivered, in ms.
     pub(crate) fn delivered_until(&self) -> Option<i64> {
         self.endpoint.as_ref().filter(|data| data.component == SenderInfo::COMPONENT).map(|data| data.since)

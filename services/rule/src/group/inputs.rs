@@ -248,7 +248,7 @@ pub(super) fn unseen(scope: &Scope, reader: usize, t: i64) -> Vec<MissingInput> 
 }
 
 /// Returns the results of a rule that may be wrong without these data.
-pub(super) fn affected<'a>(entry: &RuleEntry, lacks: impl IntoIterator<Item = &'a MissingInput>) -> AffectedResults {
+pub(crate) fn affected<'a>(entry: &RuleEntry, lacks: impl IntoIterator<Item = &'a MissingInput>) -> AffectedResults {
     let narrow = |MissingInput { pattern, .. }: &MissingInput| Pattern {
         labels: pattern.labels.only(|name| entry.kept.keeps(name)),
         ..pattern.clone()

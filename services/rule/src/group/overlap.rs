@@ -2,7 +2,7 @@
 //!
 //! This happens during a handover, and when a member was frozen or cut off. Results that both write count once. Alerts do not: an old
 //! notification after a newer one would make a resolved alert fire again, or resolve a firing one. A replica that catches up therefore
-//! also leaves the alerts of the missed times to the replica that has evaluated them.
+//! also leaves the alerts of the missed times to the replica that has evaluated them, unless that has lacked an Alertmanager since.
 
 use crate::book::GroupEntry;
 use crate::clock::now;

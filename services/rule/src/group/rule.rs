@@ -434,7 +434,7 @@ impl RuleRun {
         // This is asked first, because the task must not be dropped between a change of the state and its notifications.
         let is_sent = self.state.rule().alerting.is_some()
             && (is_past || scope.shared.history.is_divided && is_over())
-            && scope.has_progress(|past| past.cursor(&self.state.rule().name) >= Some(t)).await;
+            && scope.has_progress(|past| past.has_sent(&self.state.rule().name, t)).await;
         self.leave_alerts_to_namesakes(scope, t);
         self.keep_state_before_gap((!affected.is_empty() || self.state.rule().has_label_queries()).then_some(t));
         let mut with_labels = affected.clone();

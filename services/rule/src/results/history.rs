@@ -24,6 +24,7 @@ use farview_rules::{
     ALERT_FIRED, ALERT_KEPT, ALERT_OWNER, ALERT_VALUE, ALERTS, ALERTS_FOR_STATE, Pattern, Rule, Sample, Saved,
 };
 use farview_storeapi::notice::take_labels;
+use parking_lot::Mutex;
 use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -34,6 +35,10 @@ pub(crate) const EVALUATED: &str = "farview_rule_evaluated_timestamp_seconds";
 /// The label `rule` of [`EVALUATED`] for the progress of a group that has not read its past from the journal yet, or waits
 /// after a change of its `query_offset`. Nobody continues there.
 pub(crate) const WITHOUT_PAST: &str = "(without the journal)";
+/// The label `rule` of [`EVALUATED`] for the last evaluation of a replica that reached no Alertmanager.
+pub(crate) const WITHOUT_ALERTMANAGER: &str = "(without Alertmanager)";
+/// The series that gets a sample before a group stores results for past times.
+pub(crate) const CATCHING_UP: &str = "farview_rule_catching_up";
 /// The message of a ruler that cannot store [`EVALUATED`].
 pub(crate) const DROPPED_PROGRESS: &str = "write_relabel_configs drops the series farview_rule_*, so a restart leaves a gap in the results; \
     keep these series and ALERTS_FOR_STATE";
@@ -54,7 +59,7 @@ const MAX_MARK_DELAY: i64 = 60_000;
 /// Returns the names of all metrics that the rules write.
 pub(crate) fn written_names(board: &Board) -> BTreeSet<&str> {
     let recorded = board.book.rules.iter().filter(|entry| entry.rule.alerting.is_none()).map(|entry| &*entry.rule.name);
-    recorded.chain(ALERT_METRICS).chain([EVALUATED, namesakes::BY_RULES]).collect()
+    recorded.chain(ALERT_METRICS).chain([EVALUATED, CATCHING_UP, namesakes::BY_RULES]).collect()
 }
 
 /// Returns the labels of [`EVALUATED`] for a group, and for one of its rules unless `rule` is empty.
@@ -107,10 +112,14 @@ pub(crate) struct History {
     pub(crate) earlier: Arc<EarlierLabels>,
     /// `--data-dir`
     pub(crate) folder: std::path::PathBuf,
+    /// The problems with the stored results, for the doctor.
+    pub(crate) notices: Arc<Mutex<BTreeSet<String>>>,
     /// Whether relabelling keeps [`EVALUATED`].
     pub(crate) stores_progress: bool,
     /// The result of [`Self::added_labels`].
     pub(crate) added: OnceLock<Labels>,
+    /// Its result in the previous process.
+    pub(crate) saved_added: OnceLock<Labels>,
     /// Whether a query service has reached the journal of this process.
     pub(crate) is_reached: AtomicBool,
     /// `--restore-ignored-label`
@@ -130,6 +139,8 @@ pub(crate) struct History {
 pub(crate) struct Past {
     /// The last evaluation time, if it is known.
     pub(crate) evaluated: Option<i64>,
+    /// The time at which that was stored.
+    stored_at: i64,
     /// The offset of that evaluation, if it is known.
     pub(crate) query_offset: Option<i64>,
     /// The last evaluation times of the rules that were behind, by name.
@@ -139,6 +150,8 @@ pub(crate) struct Past {
     pub(crate) former_names: Vec<(String, String)>,
     /// The last evaluation time of any group, if this one has none. It may have had another name.
     pub(crate) of_other_groups: Option<i64>,
+    /// See [`WITHOUT_ALERTMANAGER`].
+    pub(crate) unsent_until: Option<i64>,
     pub(crate) held: Vec<Hold>,
     /// The series that have these times.
     pub(crate) marks: Vec<Labels>,
@@ -154,6 +167,11 @@ impl Past {
     /// Returns the last evaluation time of a rule, if it is known.
     pub(crate) fn cursor(&self, rule: &str) -> Option<i64> {
         self.behind.get(rule).copied().or(self.evaluated)
+    }
+
+    /// Returns whether the alerts of a rule have been sent for an evaluation time.
+    pub(crate) fn has_sent(&self, rule: &str, time: i64) -> bool {
+        self.cursor(rule) >= Some(time) && self.unsent_until < Some(time)
     }
 
     /// Returns the last evaluation time up to which all results are stored, if it is known.
@@ -191,8 +209,10 @@ pub(crate) enum Unreadable {
     Predecessor(String),
     /// This member cannot use the bucket of the journal.
     NoJournal(String),
-    /// A source that may have it is missing, or the query is refused.
+    /// A source that may have it is missing.
     Incomplete(String),
+    /// The query is refused.
+    Refused(String),
 }
 
 impl std::fmt::Display for Unreadable {
@@ -201,6 +221,7 @@ impl std::fmt::Display for Unreadable {
         | Self::Loading(text)
         | Self::Predecessor(text)
         | Self::NoJournal(text)
+        | Self::Refused(text)
         | Self::Incomplete(text)) = self;
         f.write_str(text)
     }
@@ -210,7 +231,7 @@ impl From<Failure> for Unreadable {
     fn from(failure: Failure) -> Self {
         match failure {
             Failure::Unavailable(text) => Self::Unavailable(text),
-            Failure::Rejected(text) => Self::Incomplete(text),
+            Failure::Rejected(text) => Self::Refused(text),
         }
     }
 }
@@ -288,7 +309,7 @@ impl History {
         {
             return Ok(recent);
         }
-        if matches!(past, Ok(_) | Err(Unreadable::Incomplete(_)))
+        if matches!(past, Ok(_) | Err(Unreadable::Incomplete(_) | Unreadable::Refused(_)))
             && let Some(of_replicas) = Box::pin(self.past_of_replicas(book, group, until)).await
         {
             return Ok(of_replicas);
@@ -365,6 +386,7 @@ impl History {
         let is_of_group = |labels: &Labels| labels.get("rule_group") == Some(&group.id);
         marks.extend(moved.into_iter().filter(|mark| !is_of_group(&mark.labels)));
         let mut past = self.past_of(marks, until);
+        past.stored_at = newest;
         // The others are not ended, because they could be those of another ruler.
         past.marks.retain(is_of_group);
         past.query_offset = last_set.filter(|set| newest - set.t <= interval).map(|set| namesakes::query_offset(&set));
@@ -477,6 +499,7 @@ impl History {
             match (labels.get("rule"), GAP_LABELS.map(|name| labels.get(name))) {
                 _ if held.is_some() => past.held.extend(held),
                 (None, _) => past.evaluated = past.evaluated.max(Some(time)),
+                (Some(WITHOUT_ALERTMANAGER), _) => past.unsent_until = past.unsent_until.max(Some(time)),
                 (Some(rule), [Some(source), lacking]) => {
                     let rule_id = labels.get(EXPRESSION_LABEL).and_then(|id| id.parse().ok());
                     let labels = lacking.and_then(take_labels).unwrap_or_default().0;

@@ -92,6 +92,8 @@ struct Waiting {
     late_from: Option<Instant>,
     /// The times of the results that were dropped in the last outage, in ms.
     lost: Option<TimeRange>,
+    /// Whether queries have returned results while these were still waiting here.
+    is_redundant: bool,
 }
 
 impl Waiting {
@@ -236,11 +238,26 @@ impl Output {
         self.queues.iter().all(|queue| queue.is_behind())
     }
 
-    /// Returns the time from which no endpoint of remote write has taken the results, in ms. A journal reports that in its answers.
-    pub(crate) fn unsent_since(&self) -> Option<i64> {
+    /// Returns the time from which queries may lack a series because it waits for remote write, in ms. A journal reports that in its answers.
+    pub(crate) fn unsent_since(&self, series: &Labels) -> Option<i64> {
         let remote = self.queues.iter().filter(|queue| matches!(queue.destination, Destination::Remote(_)));
-        let waited = remote.map(|queue| queue.waiting.lock().unstored_since().map(|time| time.elapsed())).min()??;
-        Some(crate::clock::now() - waited.as_millis() as i64)
+        remote.clone().find(|queue| queue.unsent_since().is_some())?;
+        // Relabelling may depend on labels that only the results have.
+        let stores = |queue: &Queue| queue.destination.stored_labels(series).is_some();
+        let is_stored = remote.clone().any(|queue| stores(queue));
+        let own = remote.filter(|queue| !is_stored || stores(queue));
+        let needed = own.clone().filter(|queue| !queue.waiting.lock().is_redundant);
+        needed
+            .filter_map(|queue| queue.unsent_since())
+            .min()
+            .or_else(|| own.map(|queue| queue.unsent_since()).collect::<Option<Vec<_>>>()?.into_iter().max())
+    }
+
+    /// Notes whether a query has found a result of a time in ms. That shows whether queries need the destinations which lack it.
+    pub(crate) fn note_probe(&self, time: i64, is_found: bool) {
+        for queue in self.queues.iter().filter(|queue| queue.unsent_since().is_some_and(|since| since < time)) {
+            queue.waiting.lock().is_redundant = is_found;
+        }
     }
 
     /// Returns the times of the results that the only destination has not got because it failed for too long, in ms.
@@ -291,6 +308,11 @@ impl Queue {
         }
         self.pending.set(waiting.bytes as i64);
         self.arrived.notify_one();
+    }
+
+    /// Returns the arrival of the oldest late results that queries may lack, in ms.
+    fn unsent_since(&self) -> Option<i64> {
+        Some(crate::clock::now() - self.waiting.lock().unstored_since()?.elapsed().as_millis() as i64)
     }
 
     fn is_stalled(&self) -> bool {

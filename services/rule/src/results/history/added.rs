@@ -24,10 +24,7 @@ impl History {
         let text = selector_text(&own);
         let query = Query { lookback: self.outage_tolerance, ..Query::instant("probe", &text, crate::clock::now()) };
         let Some(stored) = self.client.query(query).await?.samples.pop() else {
-            let saved = std::fs::read(self.folder.join(FILE)).unwrap_or_default();
-            return Ok(Labels::from_pairs(
-                serde_json::from_slice::<BTreeMap<String, String>>(&saved).unwrap_or_default(),
-            ));
+            return Ok(self.saved_added.get_or_init(|| self.read_added()).clone());
         };
         let sent = progress_labels(&group.id, "").with(&self.external);
         let added = stored.labels.without(|name| sent.get(name).is_some());
@@ -35,6 +32,11 @@ impl History {
             self.save_added(&added);
         }
         Ok(added)
+    }
+
+    fn read_added(&self) -> Labels {
+        let saved = std::fs::read(self.folder.join(FILE)).unwrap_or_default();
+        Labels::from_pairs(serde_json::from_slice::<BTreeMap<String, String>>(&saved).unwrap_or_default())
     }
 
     fn save_added(&self, added: &Labels) {

@@ -6,7 +6,7 @@
 //!
 //! The invariant: no group takes the series of another one that still has the rule.
 
-use super::{EVALUATED, EXPRESSION_LABEL, History, Unreadable, alternatives, rule_of};
+use super::{EVALUATED, EXPRESSION_LABEL, History, Unreadable, alternatives, any_of, rule_of};
 use crate::book::{Book, GroupEntry};
 use crate::results::holds::RULE_SUFFIX;
 use crate::results::recent::Recent;
@@ -45,9 +45,11 @@ impl History {
         book: &Book,
         range: TimeRange,
     ) -> Result<Vec<Sample>, Unreadable> {
-        let matchers = [Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", "")];
-        let mut marks = self.optional_marks(journal, &matchers, range).await?;
         let known = HashSet::<&str>::from_iter(book.groups.iter().map(|group| &*group.id));
+        let mut matchers = vec![Matcher::equal(METRIC_NAME, EVALUATED), Matcher::equal("rule", "")];
+        // The matcher only saves work. Thousands of names exceed the size of a regular expression.
+        matchers.extend(any_of("rule_group", known.iter().copied()).map(|matcher| matcher.negated()));
+        let mut marks = self.optional_marks(journal, &matchers, range).await?;
         marks.retain(|mark| !known.contains(mark.labels.get("rule_group").unwrap_or_default()));
         Ok(marks)
     }

@@ -1,25 +1,42 @@
 //! Reads the series that the recording rules of a group have stored in the journal.
 
-use super::{History, Past, Unreadable, loading, names_of};
+use super::{CATCHING_UP, History, Past, Unreadable, loading, names_of};
 use crate::book::{Book, GroupEntry};
 use crate::results::earlier::{EarlierResults, periods};
 use crate::results::recent::Recent;
-use farview_model::{ErrorKind, Labels, METRIC_NAME, Samples, TimeRange};
+use farview_model::time::rfc3339_seconds;
+use farview_model::{ErrorKind, Labels, METRIC_NAME, Matcher, Samples, TimeRange};
 use farview_storeapi::StoreError;
 use std::collections::BTreeSet;
 
 /// Maximum number of gaps of a group before which the recorded series are read.
 const MAX_GAP_READS: usize = 4;
 
-pub(super) fn log_unread(group: &GroupEntry, error: &str) {
-    tracing::warn!(
-        group = group.id,
-        error,
-        "cannot read the stored results; if their labels have changed, some times may get two results"
-    );
-}
-
 impl History {
+    /// Returns whether a process has died while it caught up. It may have stored results for many times that its progress lacks.
+    pub(super) async fn was_interrupted(
+        &self,
+        group: &GroupEntry,
+        past: &Past,
+        until: i64,
+    ) -> Result<bool, Unreadable> {
+        let matchers = [Matcher::equal(METRIC_NAME, CATCHING_UP), Matcher::equal("rule_group", &group.id)];
+        let range = TimeRange::new(past.stored_at, until);
+        Ok(range.mint < until && !self.marks(self.recent.as_deref(), &matchers, range).await?.is_empty())
+    }
+
+    /// Reports that the results of such a process cannot be read.
+    pub(super) fn report_unread(&self, group: &GroupEntry, past: &Past, error: &str) {
+        let text = format!(
+            "a ruler has died while the group {} caught up, and its results cannot be read; if you have changed their labels, delete the old \
+             series from {} on, so that they do not count twice",
+            group.id,
+            rfc3339_seconds(past.complete_until().unwrap_or_default())
+        );
+        tracing::warn!(error, "{text}");
+        self.notices.lock().insert(text);
+    }
+
     /// Reads [`Past::series`] and [`Past::earlier`].
     pub(super) async fn read_recorded(
         &self,
@@ -54,7 +71,9 @@ impl History {
             Err(error)
                 if error.downcast_ref().is_some_and(|error: &StoreError| error.kind == ErrorKind::LimitExceeded) =>
             {
-                log_unread(group, &error.to_string());
+                if self.was_interrupted(group, past, until).await? {
+                    self.report_unread(group, past, &error.to_string());
+                }
                 return Ok(());
             }
             other => other.map_err(loading)?,
@@ -62,7 +81,9 @@ impl History {
         if stored.iter().flat_map(|(_, periods)| periods).all(|period| period.maxt <= range.mint) {
             return Ok(());
         }
-        if !self.is_only_ruler(recent, book, group, TimeRange::new(evaluated + interval, until)).await? {
+        if !self.is_only_ruler(recent, book, group, TimeRange::new(evaluated + interval, until)).await?
+            && !self.was_interrupted(group, past, until).await?
+        {
             // A series that goes on after one more evaluation may be that of the other ruler.
             stored.retain(|(_, periods)| periods.iter().all(|period| period.maxt + offset <= evaluated + interval));
         }

@@ -3,7 +3,6 @@
 //! Other senders may write the same metrics there. The ruler therefore looks for them only after an edit of the group, and takes only the
 //! samples with its labels and exact evaluation times. The queries return where a series begins and ends, so that the answers stay small.
 
-use super::recorded::log_unread;
 use super::{History, Past, Unreadable};
 use crate::book::{Book, GroupEntry, selector_text};
 use crate::client::{Failure, Query};
@@ -35,17 +34,18 @@ impl History {
         }
         // The series could be those of a ruler with the same labels and other groups.
         let others = self.other_groups(None, book, TimeRange::new(evaluated - interval, until)).await?;
-        if others.iter().any(|other| other.labels.get("rule_group") != Some(&group.id)) {
-            log_unread(group, "a group was removed, or another ruler has the same labels");
+        let was_interrupted = self.was_interrupted(group, past, until).await?;
+        if !was_interrupted && others.iter().any(|other| other.labels.get("rule_group") != Some(&group.id)) {
             return Ok(());
         }
         let range = TimeRange::new(complete - offset, until - offset);
         let read = try_join_all(names.iter().map(|name| self.query_periods(name, range, interval)));
         match tokio::time::timeout(TIMEOUT, read).await {
             Ok(Ok(stored)) => past.earlier = self.earlier_results(stored.concat()),
+            _ if !was_interrupted => {}
             Ok(Err(Failure::Unavailable(error))) => return Err(Unreadable::Unavailable(error)),
-            Ok(Err(Failure::Rejected(error))) => log_unread(group, &error),
-            Err(error) => log_unread(group, &error.to_string()),
+            Ok(Err(Failure::Rejected(error))) => self.report_unread(group, past, &error),
+            Err(error) => self.report_unread(group, past, &error.to_string()),
         }
         Ok(())
     }

@@ -17,11 +17,13 @@ impl History {
         Self {
             recent: self.recent.clone(),
             volume: None,
+            notices: Arc::clone(&self.notices),
             folder: self.folder.clone(),
             client: Arc::clone(&self.client),
             external,
             earlier: Arc::clone(&self.earlier),
             added: Default::default(),
+            saved_added: Default::default(),
             is_reached: Default::default(),
             ignored,
             replica_labels: Vec::new(),
