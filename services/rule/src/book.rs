@@ -99,8 +99,8 @@ pub(crate) struct RuleEntry {
     pub(crate) reach: i64,
     /// Whether it may read results of rules that it does not wait for, such as the alerts of other groups.
     pub(crate) reads_unknown_rules: bool,
-    /// Its selectors for metrics that this ruler does not record. Another ruler may do that.
-    pub(crate) foreign_selectors: Vec<String>,
+    /// Its selectors, each with its metric if this ruler records that.
+    pub(crate) selectors: Vec<(String, Option<String>)>,
     /// The time for which its past results decide which alerts fire, in ms: through `for`, and through the ranges of its readers.
     pub(crate) needed_past: i64,
     /// The labels in which a result has to differ from a missing source to be independent of it.
@@ -183,7 +183,7 @@ impl Book {
                 earlier: None,
                 reach: 0,
                 reads_unknown_rules: false,
-                foreign_selectors: Vec::new(),
+                selectors: Vec::new(),
                 needed_past: 0,
                 kept: KeptLabels::none(),
                 writer: xxh64(rule.query.as_bytes(), defaults.common_labels.hash64()) as u32,
@@ -230,9 +230,8 @@ impl Book {
             for (selector, reach) in reaches(&expr) {
                 let metric = farview_model::metric_of(&selector.matchers);
                 entry.reads_unknown_rules |= matches!(metric, None | Some(ALERTS | ALERTS_FOR_STATE));
-                if metric.is_none_or(|name| !recorders.contains_key(name)) {
-                    entry.foreign_selectors.push(selector_text(&selector.matchers));
-                }
+                let recorded = metric.filter(|name| recorders.contains_key(name));
+                entry.selectors.push((selector_text(&selector.matchers), recorded.map(str::to_owned)));
                 let names_alerts = |one: &Matcher| one.name() == "alertname" && !one.matches("");
                 let candidates = match metric {
                     // Waiting for all alerts would put all groups on one member, and keep an inhibiting alert firing in any outage.

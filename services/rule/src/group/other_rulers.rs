@@ -12,17 +12,21 @@ use tokio::time::timeout;
 /// A rule waits for the other rulers for half of its interval, or for this time if that is longer. In ms.
 const MIN_WAIT: i64 = 5_000;
 
-/// Returns whether another ruler may have results that an answer lacks.
-pub(super) fn may_have_more(entry: &RuleEntry, lacks: &[MissingInput]) -> bool {
-    !entry.foreign_selectors.is_empty()
-        && lacks.iter().any(|lack| lack.waiting_metric().is_some() || &*lack.pattern.source == BUCKET)
+/// Returns the selectors for which another ruler may have results that an answer lacks.
+pub(super) fn selectors(entry: &RuleEntry, lacks: &[MissingInput]) -> Vec<String> {
+    let may_have_more = |recorded: &Option<String>, lack: &MissingInput| match recorded {
+        Some(name) => lack.waiting_metric() == Some(name),
+        None => lack.waiting_metric().is_some() || &*lack.pattern.source == BUCKET,
+    };
+    let wanted = entry.selectors.iter().filter(|(_, recorded)| lacks.iter().any(|lack| may_have_more(recorded, lack)));
+    wanted.map(|(text, _)| text.clone()).collect()
 }
 
 /// Repeats the query of a rule for the time `t` with these results. Only the `affected` samples are replaced, because the others get stored.
 pub(super) async fn update(
     samples: &mut Vec<Sample>,
     scope: &Scope,
-    entry: &RuleEntry,
+    (entry, selectors): (&RuleEntry, &[String]),
     t: i64,
     inputs: &Inputs,
     affected: &AffectedResults,
@@ -30,7 +34,7 @@ pub(super) async fn update(
     let Ok(prepared) = inputs.prepare(scope).await else { return };
     let query = Query {
         attached: prepared.attached.as_deref(),
-        unstored: &entry.foreign_selectors,
+        unstored: selectors,
         ..Query::instant("rule", &entry.rule.expr, t - scope.group().query_offset)
     };
     let limit = duration((scope.group().schedule.interval / 2).max(MIN_WAIT));

@@ -314,11 +314,12 @@ impl RuleRun {
         self.forget(&returned);
         scope.metrics.with_warnings.inc_by(has_warnings.into());
         let is_late = !pass.may_catch_up || self.is_due(group.schedule.previous(t));
+        let selectors = other_rulers::selectors(entry, &lacks);
         if let Ok(samples) = &mut result
             && !affected.is_empty()
-            && other_rulers::may_have_more(entry, &lacks)
+            && !selectors.is_empty()
         {
-            Box::pin(other_rulers::update(samples, scope, entry, t, &inputs, &affected)).await;
+            Box::pin(other_rulers::update(samples, scope, (entry, &selectors), t, &inputs, &affected)).await;
         }
         self.add_outage_so_far(scope, t, &lacks, &affected).await;
         let applied = self.apply(scope, t, result, &affected, false).await;

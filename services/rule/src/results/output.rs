@@ -92,8 +92,8 @@ struct Waiting {
     late_from: Option<Instant>,
     /// The times of the results that were dropped in the last outage, in ms.
     lost: Option<TimeRange>,
-    /// Whether queries have returned results while these were still waiting here.
-    is_redundant: bool,
+    /// Whether queries have lacked results while these were waiting here, if that has been tried.
+    is_queried: Option<bool>,
 }
 
 impl Waiting {
@@ -233,9 +233,10 @@ impl Output {
         self.queues.iter().all(|queue| queue.is_stalled())
     }
 
-    /// Returns whether queries may lack results, because no destination has taken them in time.
+    /// Returns whether queries may lack results, because their destination has not taken them in time.
     pub(crate) fn is_behind(&self) -> bool {
         self.queues.iter().all(|queue| queue.is_behind())
+            || self.queues.iter().any(|queue| queue.is_behind() && queue.waiting.lock().is_queried == Some(true))
     }
 
     /// Returns the time from which queries may lack a series because it waits for remote write, in ms. A journal reports that in its answers.
@@ -246,7 +247,7 @@ impl Output {
         let stores = |queue: &Queue| queue.destination.stored_labels(series).is_some();
         let is_stored = remote.clone().any(|queue| stores(queue));
         let own = remote.filter(|queue| !is_stored || stores(queue));
-        let needed = own.clone().filter(|queue| !queue.waiting.lock().is_redundant);
+        let needed = own.clone().filter(|queue| queue.waiting.lock().is_queried != Some(false));
         needed
             .filter_map(|queue| queue.unsent_since())
             .min()
@@ -256,7 +257,7 @@ impl Output {
     /// Notes whether a query has found a result of a time in ms. That shows whether queries need the destinations which lack it.
     pub(crate) fn note_probe(&self, time: i64, is_found: bool) {
         for queue in self.queues.iter().filter(|queue| queue.unsent_since().is_some_and(|since| since < time)) {
-            queue.waiting.lock().is_redundant = is_found;
+            queue.waiting.lock().is_queried = Some(!is_found);
         }
     }
 
