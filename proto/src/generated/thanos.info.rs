@@ -152,6 +152,9 @@ pub struct HashShard {
     /// Some blocks of the other shards. They show whether stores of Thanos, which do not announce their selectors, have these shards.
     #[prost(message, repeated, tag = "4")]
     pub other_blocks: ::prost::alloc::vec::Vec<ShardBlock>,
+    /// The times of the blocks of all shards, for each set of external labels. Earlier versions do not send them.
+    #[prost(message, repeated, tag = "5")]
+    pub streams: ::prost::alloc::vec::Vec<TsdbInfo>,
 }
 /// A block of one shard.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]

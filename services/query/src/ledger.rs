@@ -5,13 +5,14 @@
 //! (`succession`), or until an operator declares it gone for good. Query services with the same configuration share
 //! records and declarations (`exchange`). `coverage` compares the records with the endpoints that a request can use.
 //! `senders` does the same for those who push samples to receivers, and `rulers` for the results of rules. `takeover` follows data from Thanos to
-//! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` does that for stores.
+//! Farview and back, and `unseen` finds the receivers and rulers that only the bucket tells of. `partitions` and `hash_shards` do that for stores.
 //!
 //! The ledger does no I/O and reads no clock, so that simulations can use it.
 
 mod coverage;
 mod criteria;
 mod exchange;
+mod hash_shards;
 mod missing;
 mod partitions;
 mod pseudonym;
@@ -137,7 +138,7 @@ pub struct Ledger {
     /// The last result of [`Self::find_unserved_times`].
     unserved_times: Vec<(String, TsdbInfo)>,
     /// The last result of [`Self::find_unseen_shards`].
-    unseen_shards: Vec<Missing>,
+    unseen_shards: Vec<hash_shards::UnseenShard>,
     /// The last time at which the stores had to look for the blocks of a member that Thanos has replaced, in Unix ms.
     thanos_returned: i64,
     /// The IDs of the receivers of Thanos that have answered here or to a sibling, or were declared gone.
@@ -251,7 +252,7 @@ impl Ledger {
         let live = coverage::Announcements::of(live, criteria.api);
         let mut missing = self.uncovered(&live, criteria, now);
         missing.extend(self.unknown(&live, criteria, now));
-        missing.extend(self.unseen_shards.iter().filter(|_| partitions::needs_all_stores(criteria)).cloned());
+        missing.extend(self.missing_shards(criteria));
         missing
     }
 
@@ -262,6 +263,7 @@ impl Ledger {
         stores
             .flat_map(|record| record.data_at(now))
             .chain(unserved)
+            .chain(self.unseen_shards.iter().flat_map(|shard| &shard.streams).map(|(labels, range)| (labels, *range)))
             .map(|(labels, range)| (labels.clone(), range))
             .collect()
     }

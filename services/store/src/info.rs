@@ -77,16 +77,21 @@ impl Info for BucketInfo {
         let listed_until = status.listed_until.min(served.maxt);
         let deletions = self.deletions.all();
         let drops_labels = status.excluded.values().any(|reason| *reason == Excluded::Label);
+        let mut hash_shard = status.hash_shard.clone();
+        if let Some(HashShard { group, streams, .. }) = &mut hash_shard {
+            *group = format!("{:016x} {limits}{group}", self.bucket_id);
+            for stream in streams {
+                stream.min_time = stream.min_time.max(served.mint);
+                stream.max_time = stream.max_time.min(served.maxt);
+            }
+        }
         let info = EndpointInfo {
             other_times: status.other_times.clone(),
             rollups: rollups.reduce(TimeRange::union),
             bucket_streams: if deletions.is_empty() && !drops_labels { Vec::new() } else { status.streams.clone() },
             deletions,
             bucket_id: self.bucket_id,
-            hash_shard: status
-                .hash_shard
-                .clone()
-                .map(|shard| HashShard { group: format!("{:016x} {limits}", self.bucket_id), ..shard }),
+            hash_shard,
             listed_until,
             flushed_members: self.early_sync.flushed_before(listed_until),
             journals: self.early_sync.unflushed_at(status.listed_until),

@@ -25,7 +25,7 @@ use farview_block::rollups::Rollup;
 use farview_block::{BlockError, BlockId, Fetched, FetchedBlock, Holders, Inventory, MetaFetcher};
 use farview_bootstrap::{CancellationToken, Process};
 use farview_model::time::unix_millis;
-use farview_model::{Labels, RelabelConfig, Slots, only_choose, relabel};
+use farview_model::{Labels, RelabelConfig, Slots, TimeRange, only_choose, relabel};
 use farview_objstore::Purpose;
 use farview_shards::Shards;
 use farview_storeapi::notice::not_served;
@@ -330,11 +330,14 @@ impl Syncer {
         let (now, delay) = (self.access.bucket.now(), self.selection.consistency_delay);
         let hash_shard =
             crate::hash_shard::describe(&self.selection.rules, &fetched.blocks, &blocks, self.limits.range(), now);
+        let of_other_shards =
+            crate::hash_shard::with_other_labels(&self.selection.rules, &fetched.blocks, &blocks, now);
         let mut urgent = blocks.extract_if(.., |_, block| is_from_journal(block)).collect();
         filter::by_age(&mut urgent, &mut excluded, now, delay.min(MAX_JOURNAL_DELAY));
         filter::by_age(&mut blocks, &mut excluded, now, delay);
         blocks.append(&mut urgent);
-        let other_times = crate::announced::other_times(&blocks, self.limits.range());
+        let mut other_times = crate::announced::other_times(&blocks, self.limits.range());
+        other_times.extend(crate::announced::other_times(&of_other_shards, TimeRange::EMPTY));
         // The store for the newer times can give up a block before the next sync of this one.
         let soon_served = self.limits.range_within(2 * self.interval.as_millis() as i64);
         filter::by_time(&mut blocks, &mut excluded, soon_served);
@@ -478,7 +481,6 @@ async fn changed(held: &mut Option<watch::Receiver<Option<Slots>>>) {
 mod tests {
     use super::*;
     use farview_block::{BlockMeta, Source, Stats};
-    use farview_model::{Labels, TimeRange};
     use farview_objstore::{BucketConfig, BucketMetrics};
     use std::path::Path;
 
@@ -548,6 +550,26 @@ mod tests {
             own.stats.num_series += 1;
             assert!(!status.has_finer_copy(0)(&own));
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_shard_tells_only_of_the_labels_that_its_group_keeps() {
+        let status = async |hashed: &str, kept: &str| {
+            let rules = format!(
+                "--selector.relabel-config=[{{action: keep, source_labels: [from], regex: {kept}}}, \
+                 {{action: hashmod, source_labels: [{hashed}], target_label: s, modulus: 2}}, {{action: drop, source_labels: [s]}}]"
+            );
+            let dir = tempfile::tempdir().unwrap();
+            let (store, mut syncer) = store(dir.path(), &[&rules]);
+            ["a", "b"].into_iter().for_each(|source| write_block(dir.path(), source, TimeRange::new(0, 1)));
+            tokio::time::sleep(90 * MINUTE).await;
+            assert!(syncer.sync().await);
+            Status::clone(&store.status.load())
+        };
+        let first = status("__block_id", "a").await.hash_shard.unwrap();
+        assert_eq!(first.streams.len(), 1);
+        assert_ne!(first.group, status("__block_id", "b").await.hash_shard.unwrap().group);
+        assert_eq!(status("from", "a").await.other_times.len(), 1);
     }
 
     #[tokio::test]

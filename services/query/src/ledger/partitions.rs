@@ -1,4 +1,4 @@
-//! Finds the stores that were not in DNS when this service started, if stores divide a bucket by hashes or times.
+//! Finds the stores that were not in DNS when this service started, if stores divide a bucket by labels or times.
 //!
 //! An upgrade of a Helm chart restarts the query service and all stores at once, and the stores can have one DNS name. The first one that
 //! is ready would then look like the only one. So each store announces what it leaves to others.
@@ -9,37 +9,19 @@
 //! The invariant: only stores that are found by DNS cause a report. With fixed addresses, the configuration tells which stores there are.
 
 use super::record::{CLOCK_TOLERANCE, Record};
-use super::unknown::unknown;
-use super::{Api, EndpointCriteria, Ledger, Missing, is_of_receiver};
+use super::{Api, EndpointCriteria, Ledger, is_of_receiver};
 use farview_model::{Labels, TimeRange, TimeSet};
-use farview_proto::thanos::info::{HashShard, ShardBlock};
-use farview_storeapi::{EndpointInfo, Notice, TsdbInfo, times};
+use farview_storeapi::{Notice, TsdbInfo, times};
 use std::cell::LazyCell;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::time::SystemTime;
 
 pub(super) fn needs_all_stores(criteria: &EndpointCriteria<'_>) -> bool {
     criteria.api == Api::Store && criteria.store_matchers.is_empty()
 }
 
-/// Reports whether a store that is no shard has the labels and times of one.
-fn is_undivided(other: &EndpointInfo, shard: &EndpointInfo) -> bool {
-    other.hash_shard.is_none()
-        && other.role() == shard.role()
-        && other.bucket_id == shard.bucket_id
-        && padded(other.range()).union(shard.range()) == padded(other.range())
-        && shard.label_sets.iter().all(|set| other.label_sets.binary_search(set).is_ok())
-}
-
-/// Reports whether the stores with one modulus keep a result of a `hashmod` with another one. Shard 1 of 4 is a part of shard 1 of 2.
-fn keeps(others: &[&HashShard], shard: u64, modulus: u64) -> bool {
-    let of_others = others[0].modulus.max(1);
-    let mut results = (0..of_others).map(|step| (shard + step * modulus) % of_others);
-    results.all(|result| others.iter().any(|other| other.kept.contains(&result)))
-}
-
 /// Endpoints announce their relative limits at different moments.
-fn padded(range: TimeRange) -> TimeRange {
+pub(super) fn padded(range: TimeRange) -> TimeRange {
     TimeRange::new(range.mint.saturating_sub(CLOCK_TOLERANCE), range.maxt.saturating_add(CLOCK_TOLERANCE))
 }
 
@@ -48,55 +30,6 @@ impl Ledger {
     pub(super) fn dns_name<'a>(&'a self, record: &'a Record) -> Option<&'a str> {
         let mut names = self.configured(&record.names).map(|one| &one.name);
         names.find(|name| name.name != record.address && self.expects(name)).map(|name| &*name.name)
-    }
-
-    /// Returns a result of the `hashmod` of a store that no known store keeps. `group` has the shards of its blocks, sorted by modulus.
-    fn unkept_shard(&self, bucket_id: u64, modulus: u64, group: &[&HashShard]) -> Option<u64> {
-        let by_modulus = || group.chunk_by(|a, b| a.modulus == b.modulus);
-        let unkept = Vec::from_iter((0..modulus).filter(|shard| !by_modulus().any(|all| keeps(all, *shard, modulus))));
-        let first = *unkept.first()?;
-        // A store of Thanos does not tell its shard, and one that is away has its own warning.
-        let untold = Vec::from_iter(self.records().filter(|other| {
-            other.may_serve(bucket_id) && (other.bucket_id == 0 || !self.present.contains_key(&other.address))
-        }));
-        let own = group.iter().filter(|one| one.modulus == modulus);
-        if unkept.len() > untold.len() * own.clone().map(|one| one.kept.len()).max()? {
-            return Some(first);
-        }
-        let mut held: HashMap<u64, TimeSet> = HashMap::new();
-        for store in untold {
-            for (labels, range) in &store.data {
-                let times = store.holes.get(labels).unwrap_or(&TimeSet::default()).outside(*range);
-                held.entry(labels.hash64()).or_default().extend(times.iter());
-            }
-        }
-        let is_held = |block: &ShardBlock| {
-            held.get(&block.labels_hash).is_some_and(|times| times.overlaps(TimeRange::new(block.time, block.time)))
-        };
-        own.flat_map(|one| &one.other_blocks)
-            .find(|block| unkept.contains(&block.shard) && !is_held(block))
-            .map(|block| block.shard)
-    }
-
-    /// Reports the results of a `hashmod` that no store keeps.
-    pub(super) fn find_unseen_shards(&self) -> Vec<Missing> {
-        let announced = || self.present.values().map(|(_, info)| &**info);
-        let mut groups = HashSet::new();
-        let describe = |(record, info): &(Record, std::sync::Arc<EndpointInfo>)| {
-            let own = info.hash_shard.as_ref().filter(|own| groups.insert((own.group.clone(), own.modulus)))?;
-            let shards = announced().filter_map(|other| other.hash_shard.as_ref());
-            // A modulus of 1 stands for a pattern.
-            let mut group = Vec::from_iter(shards.filter(|other| other.group == own.group && other.modulus > 1));
-            group.sort_by_key(|other| other.modulus);
-            let unkept = self.unkept_shard(record.bucket_id, own.modulus, &group)?;
-            let problem = format!(
-                "not all of the {} shards in --selector.relabel-config of {} have a store; none announces shard {unkept}",
-                own.modulus, record.address
-            );
-            let name = self.dns_name(record).filter(|_| !announced().any(|other| is_undivided(other, info)))?;
-            Some(unknown(name, "", self.started, &problem))
-        };
-        self.present.values().filter_map(describe).collect()
     }
 
     /// Returns the times that the known endpoints have, by their labels with and without replica labels.
@@ -155,7 +88,7 @@ impl Ledger {
         });
         let (names, gaps): (Vec<_>, Vec<_>) = unserved.map(|(name, tsdb)| (name, tsdb.range)).unzip();
         let text = format!(
-            "the bucket of {} has blocks outside of --min-time and --max-time of its stores, their data are not in this answer (if that \
+            "the bucket of {} has blocks outside of --min-time, --max-time or the hashmod of its stores, their data are not in this answer (if that \
              is intended, give the stores fixed addresses){}",
             names.first()?,
             times::describe(&gaps, criteria.range)

@@ -148,7 +148,9 @@ impl Record {
     pub(super) fn may_be_other_shard(&self, other: &Self, labels: &Labels, range: TimeRange) -> bool {
         let nothing = TimeSet::default();
         let lacking = self.holes.get(labels).unwrap_or(&nothing).without(other.holes.get(labels).unwrap_or(&nothing));
-        other.is_store() && (self.is_hash_shard || lacking.overlaps(range))
+        // The times of the blocks of a shard are unknown, and some are too short to leave a hole.
+        let is_untold = other.is_hash_shard && self.is_store() && self.instance.is_empty();
+        other.is_store() && (self.is_hash_shard || is_untold || lacking.overlaps(range))
     }
 
     /// Reports whether both are stores, and may each have only some blocks of the replicas of these labels.

@@ -61,6 +61,7 @@ impl Ledger {
                 }
                 None => {
                     self.remove_inherited_data(record, &lost_stores, now)
+                        || self.remove_resharded_data(record, now)
                         || self.remove_held_data(record, &holders)
                         || self.is_regrouped(record, &live)
                         || self.is_past_replica(record, (&holders, &replicas), &unreadable, now)

@@ -1003,7 +1003,9 @@ fn a_new_service_says_that_it_may_not_know_all_receivers_and_stores() {
     assert!(!has_hint(Service::new().set("a", thanos.clone())));
     let mut service = Service::new();
     assert!(has_hint(service.set("receivers", thanos)));
-    assert!(!has_hint(&service.wait(HOUR).sibling()));
+    let later = service.wait(HOUR).sibling();
+    let since_start = EndpointCriteria { range: TimeRange::new(START + 2 * HOUR, i64::MAX), ..EndpointCriteria::ALL };
+    assert!(has_hint(&later) && later.ledger.unseen_hint(&since_start, later.now).is_none());
     let bucket_streams = info("store", &["edge", "west"], 0, 0).label_sets;
     let shard = up("a", EndpointInfo { bucket_streams, ..info("store", &["edge"], 0, START) });
     assert!(has_hint(Service::new().set("stores", [shard.clone()])));
@@ -1097,16 +1099,51 @@ fn the_results_of_a_pair_of_rulers_wait_only_if_both_are_behind() {
     }
 }
 
+/// Returns a shard of six blocks. The hash of each block is the number of its day.
+fn shard_of(kept: u64, modulus: u64) -> Member {
+    let info = EndpointInfo { bucket_id: 1, ..info("store", &["edge"], 0, 6 * DAY) };
+    let labels = info.label_sets[0].clone();
+    let block =
+        |day: u64| ShardBlock { shard: day % modulus, labels_hash: labels.hash64(), time: day as i64 * DAY + HOUR };
+    let other_blocks = (0..6).map(block).filter(|block| block.shard != kept).collect();
+    let streams = vec![TsdbInfo { labels, range: info.range() }.to_proto()];
+    let hash_shard = Some(HashShard { group: String::new(), modulus, kept: vec![kept], other_blocks, streams });
+    let name = format!("{kept} of {modulus}");
+    up(&name, EndpointInfo { hash_shard, data_identity: name.clone(), ..info })
+}
+
+#[test]
+fn all_shards_of_a_new_modulus_replace_the_old_ones() {
+    let of_thanos = [0, 1, 2].map(|day| store_of_thanos(&day.to_string(), &[day, day + 3], 0));
+    for old in [of_thanos, [0, 1, 2].map(|kept| shard_of(kept, 3))] {
+        let mut service = Service::new();
+        assert_ne!(service.set("stores", old).set("stores", [shard_of(0, 2)]).named(), NOTHING);
+        assert_eq!(service.set("stores", [shard_of(0, 2), shard_of(1, 2)]).named(), NOTHING);
+    }
+}
+
+#[test]
+fn a_shard_is_missing_for_its_times_also_if_thanos_announces_them() {
+    let mut service = Service::new();
+    assert_eq!(service.set("stores", [shard_of(0, 2)]).between(0, DAY), ["stores"]);
+    assert_eq!(service.between(7 * DAY, START), NOTHING);
+    let thanos = store_of_thanos("thanos", &[0, 1, 2, 3, 4, 5], 0);
+    assert_eq!(service.set("stores", [shard_of(0, 2), thanos.clone()]).set("stores", [thanos]).named(), ["0 of 2"]);
+}
+
+#[test]
+fn answers_have_a_hint_while_a_store_of_thanos_may_be_a_shard() {
+    let has_hint = |stores: &[Member]| {
+        Service::new().set("stores", stores.to_vec()).wait(HOUR).ledger.shards_hint(&EndpointCriteria::ALL).is_some()
+    };
+    let [whole, replica] = ["a", "b"].map(|address| store_of_thanos(address, &[0, 1, 2], 0));
+    assert!(!has_hint(&[whole.clone(), replica]) && !has_hint(&[shard_of(0, 2), shard_of(1, 2)]));
+    assert!(has_hint(&[store_of_thanos("a", &[0, 2], 0)]) && has_hint(&[whole, shard_of(0, 2)]));
+}
+
 #[test]
 fn blocks_are_missing_while_the_number_of_shards_changes() {
-    let shard = |kept: u64, modulus: u64| {
-        let info = EndpointInfo { bucket_id: 1, ..info("store", &["edge"], 0, 6 * DAY) };
-        let labels_hash = info.label_sets[0].hash64();
-        let block = |day: u64| ShardBlock { shard: day % modulus, labels_hash, time: day as i64 * DAY + HOUR };
-        let other_blocks = (0..6).map(block).filter(|block| block.shard != kept).collect();
-        let hash_shard = Some(HashShard { group: String::new(), modulus, kept: vec![kept], other_blocks });
-        up(&format!("{kept} of {modulus}"), EndpointInfo { hash_shard, ..info })
-    };
+    let shard = shard_of;
     let is_complete = |stores: [Member; 3]| Service::new().set("stores", stores).named().is_empty();
     assert!(is_complete([shard(0, 2), shard(1, 2), shard(2, 3)]));
     assert!(is_complete([shard(0, 2), shard(1, 4), shard(3, 4)]));

@@ -53,16 +53,19 @@ impl Ledger {
         Some((pod, self.without_tenant(labels).with(&Labels::from_pairs([(name, unnumbered)]))))
     }
 
-    /// Returns a hint while a receiver or store may be restarting of which nothing tells for certain.
+    /// Returns a hint while a receiver or store may be away of which nothing tells for certain.
     pub(crate) fn unseen_hint(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Option<Notice> {
-        if criteria.api != Api::Store || !self.is_new(now) {
+        let since = unix_millis(self.known_since);
+        // A receiver that stays away has only samples from before the start.
+        let asks_for_start = criteria.range.overlaps(TimeRange::new(since - MAX_BLOCK_AGE, since));
+        if criteria.api != Api::Store || !self.is_new(now) && !asks_for_start {
             return None;
         }
-        let since = unix_millis(self.known_since);
         let is_unserved = |stream: &Labels| {
             criteria.may_match(stream) && !self.records().any(|record| record.data.contains_key(stream))
         };
         let may_have_peers = |record: &Record, info: &EndpointInfo| match record.role() {
+            role if !self.is_new(now) => role == Role::Receive && is_of_thanos(record),
             Role::Receive => {
                 let volume = info.shards.as_ref().and_then(|shards| shards.inherited.as_ref());
                 is_of_thanos(record) || volume.is_some_and(|volume| volume.times.maxt >= since - MAX_BLOCK_AGE)

@@ -47,7 +47,9 @@ pub use external::{ExternalLabels, operator_shard};
 pub use histogram::{CounterResetHint, FloatHistogram, HistogramError, HistogramMean, HistogramSum, Span};
 pub use labels::{Labels, LabelsBuilder, LabelsPacker};
 pub use matcher::{MatchOp, Matcher, MatcherError, metric_of};
-pub use relabel::{RelabelAction, RelabelConfig, RelabelError, hash_shard, hashmod, only_choose, relabel};
+pub use relabel::{
+    RelabelAction, RelabelConfig, RelabelError, hash_shard, hashmod, only_choose, relabel, rules_beside_hashes,
+};
 pub use resolution::{Aggregate, Resolution};
 pub use sample::{STALE_NAN_BITS, Samples, Series, Spare, is_stale_nan};
 pub use shard::ShardInfo;

@@ -199,6 +199,11 @@ fn check(action: RelabelAction, written: &RuleFields) -> Result<(), RelabelError
 }
 
 impl RelabelConfig {
+    /// Returns the label that it sets. It is empty for actions such as `keep`.
+    pub fn target_label(&self) -> &str {
+        &self.target_label
+    }
+
     /// Returns the action of the rule.
     pub fn action(&self) -> RelabelAction {
         self.action
@@ -302,6 +307,19 @@ pub fn hash_shard(rules: &[RelabelConfig], label: &str) -> Option<(u64, Vec<u64>
     let filters = Vec::from_iter(rules.iter().filter(|rule| rule.source_labels == [target] && !is_hash(rule)).cloned());
     let is_kept = |result: &u64| relabel(&Labels::from_pairs([(target, result.to_string())]), &filters).is_some();
     Some((hash.modulus, (0..hash.modulus).filter(is_kept).collect()))
+}
+
+/// Returns the rules that read neither a label nor the result of a `hashmod`.
+pub fn rules_beside_hashes(rules: &[RelabelConfig], label: &str) -> Vec<RelabelConfig> {
+    let is_hash = |rule: &RelabelConfig| matches!(rule.action, RelabelAction::HashMod);
+    let divides = |name: &String| name == label || rules.iter().any(|rule| is_hash(rule) && rule.target_label == *name);
+    rules.iter().filter(|rule| !is_hash(rule) && !rule.source_labels.iter().any(divides)).cloned().collect()
+}
+
+impl std::fmt::Display for RelabelConfig {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{:?} {} {}", self.action, self.source_labels.join(&self.separator), self.regex)
+    }
 }
 
 /// Applies the rules in order. Returns `None` if one of them drops the label set.

@@ -251,12 +251,14 @@ pub struct InfoOptions {
 }
 
 impl TsdbInfo {
-    fn from_proto(tsdb: &info::TsdbInfo) -> Self {
+    /// Converts the message of the Info API.
+    pub fn from_proto(tsdb: &info::TsdbInfo) -> Self {
         let labels = tsdb.labels.as_ref().map(labels_from_proto).unwrap_or_default();
         Self { labels, range: TimeRange::new(tsdb.min_time, tsdb.max_time) }
     }
 
-    fn to_proto(&self) -> info::TsdbInfo {
+    /// Returns the message for the Info API.
+    pub fn to_proto(&self) -> info::TsdbInfo {
         info::TsdbInfo {
             labels: Some(labels_to_proto(&self.labels)),
             min_time: self.range.mint,

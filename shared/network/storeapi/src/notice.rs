@@ -26,6 +26,8 @@ const SECOND_ADDRESS: &str = "has never answered. It counts as a second address 
      a server of its own, its data are missing";
 const UNSEEN_SERVERS: &str = "If a receiver or store has not been in DNS since then, its data may be missing; \
      with --farview.query-service, a query service learns of it from the others";
+const UNTOLD_SHARDS: &str =
+    "Thanos does not announce its shards, so this answer lacks blocks if one of them has no store";
 const SHARED_JOURNAL: &str = "so that each group serves only its own series";
 const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is slow, has \
      just loaded samples from elsewhere, or has a wrong clock; repeat the query";
@@ -100,7 +102,7 @@ impl Notice {
     /// Returns whether the answer is complete despite this message, as far as anyone can tell.
     pub fn is_hint(&self) -> bool {
         self.is_info
-            && [SECOND_ADDRESS, UNSEEN_SERVERS, PARTS_OF_WRITES, SHARED_JOURNAL]
+            && [SECOND_ADDRESS, UNSEEN_SERVERS, UNTOLD_SHARDS, PARTS_OF_WRITES, SHARED_JOURNAL]
                 .iter()
                 .any(|end| self.text.ends_with(end))
     }
@@ -205,6 +207,11 @@ pub fn second_address(address: &str) -> Notice {
 /// Returns the hint of a new query service about a DNS name whose servers do not tell how many they are.
 pub fn unseen_servers(name: &str, since: &str) -> Notice {
     Notice::info(format!("the addresses of {name} are known only since {since}. {UNSEEN_SERVERS}"))
+}
+
+/// Returns the hint about a DNS name with a store of Thanos that may have only some blocks.
+pub fn untold_shards(name: &str) -> Notice {
+    Notice::info(format!("a store of {name} has gaps between its blocks, or runs beside shards. {UNTOLD_SHARDS}"))
 }
 
 const NOT_SERVED: &str = " is not served";

@@ -23,9 +23,12 @@ fn excluded(installation: &Installation<'_>) -> Vec<Finding> {
     }
     served.values_mut().for_each(|all| *all = Range::joined(std::mem::take(all), TOLERANCE));
     let findings = installation.streams().filter_map(|(store, stream)| {
-        let mut unserved = stream.stored.iter().flat_map(|stored| stored.without(&served[&stream.labels]));
+        let unserved = stream.stored.iter().flat_map(|stored| stored.without(&served[&stream.labels]));
+        let mut unserved = unserved.filter(|part| part.duration() > TOLERANCE);
+        let last = range(unserved.next_back()?);
+        let earlier = if unserved.next().is_some() { ", and some earlier ones" } else { "" };
         let finding = Finding::new(Critical,
-            format!("No store serves the blocks of {} {}.", labels(&stream.labels), range(unserved.rfind(|part| part.duration() > TOLERANCE)?)),
+            format!("No store serves the blocks of {} {last}{earlier}.", labels(&stream.labels)),
             "Queries lack these data, and may not say so.",
             "Correct `--min-time`, `--max-time` or `--selector.relabel-config` of the stores, or add a store for these blocks.");
         Some(finding.in_flags_of(store))
