@@ -108,6 +108,63 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
     assert!(inbox.named("Old").iter().chain(&inbox.named("OldRecorded")).all(Received::is_firing));
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn alerts_that_hold_themselves_survive_a_restart_without_disk_and_bucket() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let server = empty_bucket(dir).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    // Only the first process has a condition that can begin the alerts.
+    let rules = |start: &str| {
+        let flapping = format!("{start} or vector(time()) % 4 < 2");
+        let own = format!("{start} or count(ALERTS{{alertname='Latched'}})");
+        let flapping = serde_json::json!({"alert": "Flapping", "expr": flapping, "for": "4s", "keep_firing_for": "8s"});
+        serde_json::json!({"groups": [
+            {"name": "a", "rules": [flapping, tick()]},
+            {"name": "b", "interval": "5s", "rules": [{"alert": "Latched", "expr": own}]},
+        ]})
+        .to_string()
+    };
+    let mut args = rule_arguments(dir, &rules("vector(1)"), &inbox);
+    args.extend(s3_arguments(dir, &server, of_query.0));
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    let firing = "count_over_time(ALERTS{alertstate='firing', alertname!='Tick'}[1h]) > 2";
+    query.until(firing, &[], "the stored alerts", |answer| answer.vector().len() == 2).await.unwrap();
+    server.inject(|_, _| Some(Fault::Refuse(503, None)));
+    ruler.kill().await.unwrap();
+    std::fs::remove_dir_all(dir.join("data")).unwrap();
+    rule_arguments(dir, &rules("vector(0) > 1"), &inbox);
+    ruler.restart().unwrap();
+    next_tick(&inbox).await;
+    next_tick(&inbox).await;
+    server.heal();
+    let healed = now();
+    for name in ["Flapping", "Latched"] {
+        arrival(&inbox, name, healed + 25_000, |alert| alert.annotations["missing_data"].is_null()).await;
+        assert!(inbox.named(name).iter().all(Received::is_firing), "{:?}", inbox.named(name));
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keep_firing_for_holds_an_alert_that_began_in_a_backlog() {
+    let dir = tempfile::tempdir().unwrap();
+    let (all, url) = silent_cluster(dir.path()).await;
+    let inbox = Inbox::start(None).await.unwrap();
+    let kept = serde_json::json!({"alert": "Kept", "expr": "last_over_time(flag[2s])", "keep_firing_for": "1h"});
+    let rules = serde_json::json!({"groups": [{"name": "a", "rules": [kept, tick()]}]}).to_string();
+    let ruler = ruler_over(&all, dir.path(), &rules, &inbox).await;
+    next_tick(&inbox).await;
+    let incident = now();
+    next_tick(&inbox).await;
+    push_zeros(&url, &[("flag", "west")], vec![incident]).await;
+    push_zeros(&url, &[("search_health", "logs"), ("up", "west")], scrapes(now() - 600_000, now() + 480_000)).await;
+    arrival(&inbox, "Kept", 0, Received::is_firing).await;
+    next_tick(&inbox).await;
+    assert_eq!(super::shown_rule(&ruler, "Kept").await["state"], "firing");
+}
+
 /// Sends a series for each pair of a metric and a cluster.
 pub(super) async fn push_zeros(url: &str, names: &[(&str, &str)], timestamps: Vec<i64>) {
     let series = names.iter().map(|(metric, cluster)| {

@@ -117,6 +117,18 @@ pub(crate) struct RuleEntry {
     pub(crate) is_read_in_group: bool,
 }
 
+impl RuleEntry {
+    /// Returns whether it is an alerting rule that may read its own series, directly or through other rules.
+    pub(crate) fn has_feedback(&self) -> bool {
+        self.rule.alerting.is_some() && self.is_read && !(self.producers.is_empty() && self.followers.is_empty())
+    }
+
+    /// Returns whether one of its alerts can go on firing on data that would not begin it.
+    pub(crate) fn has_hysteresis(&self) -> bool {
+        self.has_feedback() || self.rule.alerting.as_ref().is_some_and(|alerting| alerting.keep_firing_for > 0)
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct Book {
     pub(crate) groups: Vec<GroupEntry>,

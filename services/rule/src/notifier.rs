@@ -24,7 +24,7 @@ use queue::{Message, Queue};
 use reqwest::Method;
 use serde::Deserialize;
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Once};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -53,6 +53,8 @@ struct Set {
     servers: Servers,
     path: String,
     timeout: Duration,
+    /// Logs the first refusal to list alerts.
+    refusal: Once,
 }
 
 struct Inner {
@@ -124,7 +126,13 @@ fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Resul
             other => bail!("api_version: {other:?} is neither v1 nor v2"),
         };
         let timeout = config.timeout.filter(|time| !time.is_zero()).unwrap_or(flags.send_timeout).get();
-        Ok(Arc::new(Set { number, servers: Servers::start(config, finder, &process.tasks)?, path, timeout }))
+        Ok(Arc::new(Set {
+            number,
+            servers: Servers::start(config, finder, &process.tasks)?,
+            path,
+            timeout,
+            refusal: Once::new(),
+        }))
     };
     configs.into_iter().enumerate().map(start).collect::<Result<_, _>>().context("--alertmanagers.config")
 }
@@ -169,6 +177,11 @@ impl Notifier {
         Ok(Self(inner))
     }
 
+    /// Returns the end of the link in the alerts of a rule with this expression.
+    fn link_path(&self, query: &str) -> String {
+        self.0.query_template.expand_fields(&[("Expr", &query_escape(query))]).unwrap_or_default()
+    }
+
     /// Queues the alerts of a rule with the expression `query`. `period` is the time in ms after which firing ones are sent again.
     /// Returns those that are [held](late).
     pub(crate) fn push(&self, alerts: Vec<Notification>, query: &str, period: i64) -> Vec<(AlertId, PostedAlert)> {
@@ -177,8 +190,8 @@ impl Notifier {
         if alerts.is_empty() || this.sets.is_empty() {
             return held;
         }
-        let path = this.query_template.expand_fields(&[("Expr", &query_escape(query))]).unwrap_or_default();
-        let (link, now) = (format!("{}{path}", this.query_url), now());
+        let link = format!("{}{}", this.query_url, self.link_path(query));
+        let now = now();
         let mut late = this.late.lock();
         late.trim(now);
         let message = |alert: Notification| {

@@ -13,6 +13,7 @@ use super::inputs;
 use super::rule::RuleRun;
 use super::scope::Scope;
 use super::sent::changed_at;
+use crate::book::RuleEntry;
 use crate::client::{Answer, Failure, Query};
 use crate::clock::now;
 use crate::notifier::late::GROUP_WAIT;
@@ -37,6 +38,16 @@ pub(super) enum CatchUpOutcome {
     /// The group does not accept partial answers, and a time lacks data.
     Incomplete,
     Unavailable,
+}
+
+/// Returns whether the next evaluation of a rule may read one of its series. Others are not written twice, because Prometheus refuses a
+/// whole request if one sample has another value than a stored one.
+fn is_fed_back(entry: &RuleEntry, series: &Labels) -> bool {
+    entry.has_feedback()
+        && match series.metric_name() {
+            ALERTS => series.get(ALERT_STATE) == Some(AlertState::Firing.name()),
+            other => entry.rule.query.contains(other),
+        }
 }
 
 impl RuleRun {
@@ -237,6 +248,7 @@ impl RuleRun {
                 now(),
             );
         };
+        let entry = self.entry(scope);
         let earlier = self.replays.get(&first);
         let (is_recording, ends_gap) = (rule.alerting.is_none(), schedule.next(until) > gap.last);
         // The times around the gap tell which series end at its first time, and after its last one.
@@ -280,14 +292,17 @@ impl RuleRun {
                 unsettled = unsettled.union(&gap.affected.intersection(&affected));
                 affected = affected.union(&unsettled);
                 let unseen = gap.unseen();
-                samples.retain(|Sample { labels, .. }| {
-                    let is_late = || unseen.affects(labels) && self.is_late_alert(labels, time);
-                    !affected.affects(labels) && (self.unwritten.contains(time) || is_late())
+                samples.retain(|Sample { labels, value, .. }| {
+                    let is_late =
+                        || (unseen.affects(labels) || entry.has_feedback()) && self.is_late_alert(labels, time);
+                    let is_input = is_fed_back(entry, labels) && !is_stale_nan(*value);
+                    !affected.affects(labels) && (self.unwritten.contains(time) || is_input || is_late())
                 });
                 if time == self.unwritten.maxt {
                     // The first evaluation of this process did not know these series, so it has ended none of them.
                     let end = schedule.next(time) - scope.group().query_offset - 1;
-                    let series = state.series().iter().filter(|labels| !affected.affects(labels));
+                    let series =
+                        state.series().iter().filter(|labels| !affected.affects(labels) && !is_fed_back(entry, labels));
                     samples.extend(series.map(|labels| Sample::stale(labels.clone(), end)));
                 }
             }
@@ -303,14 +318,22 @@ impl RuleRun {
         scope.shared.metrics.caught_up.inc_by(left.len() as u64);
         self.gaps.fill(&gap, left, schedule.interval, now());
         let next = schedule.next(until);
+        // The later evaluations did not know the alerts of these times, so they could not continue them.
+        if ends_gap && entry.has_hysteresis() && state.alerts().any(|alert| !unsettled.affects(&alert.labels)) {
+            let later = self.gaps.iter().find(|other| other.first >= next);
+            let last = later.map_or(cursor, |other| schedule.previous(other.first));
+            self.gaps.add(Gap::new(next, last, gap.affected.clone()), 0);
+        }
         let begins_gap = |time: i64| !is_recording && self.gaps.iter().any(|gap| gap.first == time);
         self.replays.retain(|time, _| begins_gap(*time));
         if !ends_gap || begins_gap(next) {
             self.replays.insert(next, state);
         } else if !is_recording {
             let unseen = gap.unseen();
-            let late =
-                state.series().iter().filter(|labels| unseen.affects(labels) && self.is_late_alert(labels, next));
+            let late = state.series().iter().filter(|labels| {
+                is_fed_back(entry, labels) && until == cursor
+                    || unseen.affects(labels) && self.is_late_alert(labels, next)
+            });
             let late = Vec::from_iter(late.cloned());
             if until == cursor {
                 self.state.add_series(late);
@@ -325,7 +348,18 @@ impl RuleRun {
             state.remove_alerts(|labels| unsettled.affects(labels) && has_ended(labels));
             self.hold_unsent(scope, &state, until, |alert| unseen.affects(&alert.labels));
             let is_settled = |labels: &Labels| unseen.affects(labels) && !unsettled.affects(labels);
-            self.state.correct_by(&state, next, until < cursor, is_settled);
+            // Without the stored past, these times lack the alerts that have been kept firing since then.
+            if self.new_since.is_none() || !entry.has_hysteresis() {
+                self.state.correct_by(&state, next, until < cursor, is_settled);
+            }
+            if until == cursor && entry.has_hysteresis() {
+                let is_unknown = |labels: &Labels| self.state.fired_since(labels, i64::MAX).is_none();
+                let settled = state
+                    .alerts()
+                    .filter(|alert| gap.affected.affects(&alert.labels) && !unsettled.affects(&alert.labels));
+                let unknown = Vec::from_iter(settled.filter(|alert| is_unknown(&alert.labels)));
+                self.state.adopt(unknown.into_iter());
+            }
             self.state.continue_from(state, next, if until == cursor { Unknown::Offer } else { Unknown::Drop });
         } else if until == cursor {
             self.state.add_series(state.series().iter().filter(|labels| gap.affected.affects(labels)).cloned());

@@ -121,7 +121,8 @@ impl RuleRun {
         let is_recording = self.state.rule().alerting.is_none();
         self.resume_gaps(scope, past, if is_recording { stored } else { stored.min(cursor) }, change);
         self.unwritten = TimeRange::new(group.schedule.next(stored), self.last_uncertain(scope).min(cursor));
-        self.add_gap(scope, Gap::new(self.unwritten.mint, self.unwritten.maxt, AffectedResults::total(MISSED)));
+        let last = if self.entry(scope).has_hysteresis() { cursor } else { self.unwritten.maxt };
+        self.add_gap(scope, Gap::new(self.unwritten.mint, last, AffectedResults::total(MISSED)));
         let mut status = self.status.lock();
         if evaluated.is_some() {
             status.kept.remove_until(stored);
@@ -169,6 +170,7 @@ impl RuleRun {
             if self.first_time.is_some() {
                 let mut earlier = RuleState::new(Arc::clone(&rule));
                 restore(&mut earlier, next);
+                earlier.restart_keep_firing();
                 self.state.continue_from(earlier, next, Unknown::Keep);
             } else {
                 restore(&mut self.state, next);

@@ -437,7 +437,10 @@ impl RuleRun {
             && (is_past || scope.shared.history.is_divided && is_over())
             && scope.has_progress(|past| past.has_sent(&self.state.rule().name, t)).await;
         self.leave_alerts_to_namesakes(scope, t);
-        self.keep_state_before_gap((!affected.is_empty() || self.state.rule().has_label_queries()).then_some(t));
+        let missed = self.cursor().map(|cursor| scope.group().schedule.next(cursor)).filter(|next| *next < t);
+        self.keep_state_before_gap(
+            missed.or((!affected.is_empty() || self.state.rule().has_label_queries()).then_some(t)),
+        );
         let mut with_labels = affected.clone();
         let output = match result {
             Ok(samples) => Self::evaluate(&mut self.state, scope, t, samples, &mut with_labels)
@@ -572,7 +575,8 @@ impl RuleRun {
     fn memory(&self, scope: &Scope) -> i64 {
         let (catch_up, interval) = (scope.shared.catch_up, scope.group().schedule.interval);
         let lacks_samples = self.gaps.iter().any(|gap| gap.first <= self.unwritten.maxt);
-        let alerting = self.state.rule().alerting.as_ref().filter(|_| !lacks_samples);
+        let alerting =
+            self.state.rule().alerting.as_ref().filter(|_| !lacks_samples && !self.entry(scope).has_hysteresis());
         alerting.map_or(catch_up, |alerting| catch_up.min(alert_memory(&self.gaps, alerting.hold, interval)))
     }
 

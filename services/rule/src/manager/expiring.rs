@@ -26,7 +26,9 @@ fn may_lack_alerts(status: &RuleStatus) -> Option<bool> {
     match status.health {
         Health::Unknown => None,
         Health::Incomplete(_) => Some(true),
-        Health::Ok | Health::Failed(_) => Some(status.visible.gaps.iter().any(|gap| !gap.is_skipped)),
+        Health::Ok | Health::Failed(_) => {
+            Some(status.visible.awaits_journal || status.visible.gaps.iter().any(|gap| !gap.is_skipped))
+        }
     }
 }
 
@@ -38,17 +40,19 @@ fn may_be_true(shared: &Shared, entry: &RuleEntry, status: &RuleStatus) -> impl 
         Health::Incomplete(cause) => Some((cause.is_evaluated, affected(entry, &cause.lacks))),
         _ => None,
     };
+    let has_hysteresis = entry.has_hysteresis();
     move |labels| match known.get(labels) {
         // Its earlier times are in a gap.
         Some(state) => *state == AlertState::Pending,
+        None if has_hysteresis => true,
         None => lacking.as_ref().is_some_and(|(is_evaluated, affected)| !is_evaluated || affected.affects(labels)),
     }
 }
 
 /// Extends the alerts of these rules that would expire before long.
 async fn extend(shared: &Shared, board: &Board, rules: &[usize]) {
-    let names = Vec::from_iter(rules.iter().map(|number| &*board.book.rules[*number].rule.name));
-    let mut active = shared.notifier.active_alerts(&names).await;
+    let all = Vec::from_iter(rules.iter().map(|number| &*board.book.rules[*number].rule));
+    let mut active = shared.notifier.active_alerts(&all).await;
     for number in rules {
         let entry = &board.book.rules[*number];
         let Some((alerts, status)) = active.get_mut(&entry.rule.name).zip(board.rules[*number].as_ref()) else {

@@ -260,6 +260,11 @@ impl RuleState {
         earlier
     }
 
+    /// Lets `keep_firing_for` begin again, because the condition may have held at times that this state has not evaluated.
+    pub fn restart_keep_firing(&mut self) {
+        self.alerts.values_mut().for_each(|alert| alert.keep_firing_since = None);
+    }
+
     /// Forgets the alerts with these labels.
     pub fn remove_alerts(&mut self, is_removed: impl Fn(&Labels) -> bool) {
         self.alerts.retain(|labels, _| !is_removed(labels));
