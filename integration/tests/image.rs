@@ -36,9 +36,12 @@ fn pack(dir: &Path, name: &str) -> (PathBuf, Value) {
     (layout, serde_json::from_str(&index).unwrap())
 }
 
+fn blob_path(layout: &Path, digest: &Value) -> PathBuf {
+    layout.join("blobs").join(digest.as_str().unwrap().replace(':', "/"))
+}
+
 fn blob(layout: &Path, digest: &Value) -> Value {
-    let path = layout.join("blobs").join(digest.as_str().unwrap().replace(':', "/"));
-    serde_json::from_str(&std::fs::read_to_string(path).unwrap()).unwrap()
+    serde_json::from_str(&std::fs::read_to_string(blob_path(layout, digest)).unwrap()).unwrap()
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -48,7 +51,10 @@ async fn image_runs_as_any_user_with_a_read_only_root() {
     let (_, again) = pack(dir.path(), "again");
     assert_eq!(index, again, "builds are reproducible");
 
-    let config = blob(&layout, &blob(&layout, &index["manifests"][0]["digest"])["config"]["digest"]);
+    let manifest = blob(&layout, &index["manifests"][0]["digest"]);
+    let files = run(Command::new("tar").arg("-tf").arg(blob_path(&layout, &manifest["layers"][0]["digest"])));
+    assert!(files.contains("sbom.json"), "{files}");
+    let config = blob(&layout, &manifest["config"]["digest"]);
     assert_eq!(config["os"], "linux");
     let config = &config["config"];
     assert_eq!(config["Entrypoint"], serde_json::json!(["/usr/bin/farview"]));

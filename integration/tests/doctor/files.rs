@@ -33,6 +33,18 @@ async fn the_overlays_and_examples_are_healthy() {
 }
 
 #[tokio::test]
+async fn the_additional_arguments_of_an_operated_sidecar_are_checked() {
+    let stage = Stage::new();
+    let example = render("examples/prometheus-operator");
+    for (name, expected) in [("shipper.upload-compacted", ""), ("shipper.upload-compactd", "invalid-settings")] {
+        let arguments =
+            format!("\n  thanos:\n    additionalArgs: [{{name: {name}}}, {{name: log.level, value: debug}}]\n");
+        let (found, text) = check(&[&stage.file("changed.yaml", example.replace("\n  thanos:\n", &arguments))]).await;
+        assert_eq!(found.join(" "), expected, "{text}");
+    }
+}
+
+#[tokio::test]
 async fn an_empty_input_is_not_healthy() {
     let stage = Stage::new();
     let (code, text) = doctor::run(&binary().unwrap(), &["--check", &stage.file("empty.yaml", "\n")]).await.unwrap();

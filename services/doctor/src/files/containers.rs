@@ -33,7 +33,7 @@ pub(super) struct Container<'a> {
 pub(super) fn all<S: Services>(manifests: &Manifests) -> Vec<Container<'_>> {
     let pods = manifests.pods().into_iter();
     let containers = pods.flat_map(|pod| pod.containers().filter_map(move |container| farview::<S>(&pod, container)));
-    containers.chain(manifests.of_kind("Prometheus").flat_map(operated)).collect()
+    containers.chain(manifests.of_kind("Prometheus").flat_map(operated::<S>)).collect()
 }
 
 /// Checks the rules of the Prometheus Operator, and names the objects whose flags are unknown. Adds the results to the first file.
@@ -234,8 +234,21 @@ fn targets(workload: &str) -> Vec<u32> {
     vec![farview_model::Labels::from_pairs([("workload", workload)]).hash64() as u32]
 }
 
+/// Returns the error that a sidecar has with the entries of `additionalArgs`. Those with variables are left out.
+fn invalid_argument<S: Services>(arguments: &Value) -> Option<String> {
+    let word = |argument: &Value| match text(&argument["value"]).as_str() {
+        "" => format!("--{}", text(&argument["name"])),
+        value => format!("--{}={value}", text(&argument["name"])),
+    };
+    // A file of flags is in the container.
+    let is_known = |word: &String| !word.contains("$(") && !word.starts_with("--farview.config-file");
+    let words = Vec::from_iter(items(arguments).iter().map(word).filter(is_known));
+    let error = S::flags("sidecar", &words, &BTreeMap::new())?.err()?;
+    Some(format!("thanos.additionalArgs: {error}"))
+}
+
 /// Returns the sidecars that the Prometheus Operator creates for an object of the kind `Prometheus`.
-fn operated<'a>(object: &Value) -> Vec<Container<'a>> {
+fn operated<'a, S: Services>(object: &Value) -> Vec<Container<'a>> {
     let (spec, name) = (&object["spec"], format!("{}/{}", namespace(object), text(&object["metadata"]["name"])));
     let is_uploaded =
         ["objectStorageConfig", "objectStorageConfigFile"].iter().any(|key| !spec["thanos"][key].is_null());
@@ -273,6 +286,7 @@ fn operated<'a>(object: &Value) -> Vec<Container<'a>> {
             component,
             host,
             prometheus: Some(Ok(prometheus)),
+            invalid: Vec::from_iter(invalid_argument::<S>(&spec["thanos"]["additionalArgs"])),
             ..Service::default()
         };
         Container { service, pod: None, bucket: None }
