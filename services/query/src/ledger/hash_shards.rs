@@ -12,11 +12,15 @@ use super::partitions::{needs_all_stores, padded};
 use super::record::Record;
 use super::unknown::unknown;
 use super::{EndpointCriteria, Ledger, Missing};
+use farview_model::time::unix_millis;
 use farview_model::{Labels, TimeRange, TimeSet};
 use farview_proto::thanos::info::{HashShard, ShardBlock};
 use farview_storeapi::{EndpointInfo, Notice, TsdbInfo, notice};
 use std::collections::{BTreeMap, HashMap};
 use std::time::SystemTime;
+
+/// Age up to which sidecars and receivers serve their samples themselves, in ms.
+const MIN_BLOCK_AGE: i64 = 3_600_000;
 
 /// Reports whether a store that is no shard has the labels and times of one.
 fn is_undivided(other: &EndpointInfo, shard: &EndpointInfo) -> bool {
@@ -160,14 +164,13 @@ impl Ledger {
     pub(crate) fn shards_hint(&self, criteria: &EndpointCriteria<'_>) -> Option<Notice> {
         let stores = || self.present.values().map(|(record, _)| record).filter(|record| record.is_store());
         let may_be_shard = |store: &&Record| {
-            store.holes.iter().filter(|(labels, _)| criteria.may_match(labels)).any(|(labels, holes)| {
-                let is_requested =
-                    |other: &Record| other.data.get(labels).is_some_and(|range| range.overlaps(criteria.range));
+            // Another shard can have any labels and times that are old enough for a block.
+            let needs_blocks = criteria.range.mint < unix_millis(store.last_seen) - MIN_BLOCK_AGE;
+            store.holes.iter().any(|(labels, holes)| {
                 let divides = |other: &Record| {
                     other.is_hash_shard || other.holes.get(labels).is_some_and(|others| others != holes)
                 };
-                holes.overlaps(criteria.range)
-                    || stores().any(|other| (is_requested(store) || is_requested(other)) && divides(other))
+                needs_blocks && (!holes.is_empty() || stores().any(divides))
             })
         };
         let mut shards = stores().filter(|_| needs_all_stores(criteria)).filter(may_be_shard);

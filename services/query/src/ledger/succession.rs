@@ -174,7 +174,15 @@ impl Ledger {
                     !(old.instance.is_empty() && new.is_hash_shard)
                         && self.siblings(new).any(|other| other.is_twin(new))
                 };
-                old.is_store() && is_similar() && (listing.is_some() || has_left()) && !is_copy()
+                let is_of_other_times = || {
+                    has_other_times(old, new)
+                        && self.siblings(new).any(|other| other.shares_labels(new) && !has_other_times(other, new))
+                };
+                old.is_store()
+                    && is_similar()
+                    && !is_of_other_times()
+                    && (listing.is_some() || has_left())
+                    && !is_copy()
             }
             (Evidence::Disk, Some(((_, before), (_, after)))) => {
                 let follows = old.address == new.address
@@ -345,6 +353,14 @@ fn distance(old: &Record, new: &Record) -> u128 {
         u128::from(before.mint.abs_diff(after.mint)) + u128::from(before.maxt.abs_diff(after.maxt))
     };
     old.data.iter().map(of_set).sum()
+}
+
+/// Reports whether two stores have less than half of the shorter one's time in common, as those do that divide a bucket by time.
+fn has_other_times(a: &Record, b: &Record) -> bool {
+    let hulls = [a, b].map(|record| record.data.values().copied().reduce(TimeRange::union));
+    let [Some(first), Some(second)] = hulls else { return false };
+    let length = |range: TimeRange| range.maxt.saturating_sub(range.mint);
+    length(first.intersect(second)) < length(first).min(length(second)) / 2
 }
 
 fn is_same_process(a: &Record, b: &Record) -> bool {

@@ -1133,8 +1133,9 @@ fn a_shard_is_missing_for_its_times_also_if_thanos_announces_them() {
 
 #[test]
 fn answers_have_a_hint_while_a_store_of_thanos_may_be_a_shard() {
+    let after_blocks = EndpointCriteria { range: TimeRange::new(7 * DAY, START), ..EndpointCriteria::ALL };
     let has_hint = |stores: &[Member]| {
-        Service::new().set("stores", stores.to_vec()).wait(HOUR).ledger.shards_hint(&EndpointCriteria::ALL).is_some()
+        Service::new().set("stores", stores.to_vec()).wait(HOUR).ledger.shards_hint(&after_blocks).is_some()
     };
     let [whole, replica] = ["a", "b"].map(|address| store_of_thanos(address, &[0, 1, 2], 0));
     assert!(!has_hint(&[whole.clone(), replica]) && !has_hint(&[shard_of(0, 2), shard_of(1, 2)]));
@@ -1162,4 +1163,12 @@ fn a_sibling_learns_which_times_a_store_of_thanos_had() {
     first.set("stores", [store_of_thanos("old", &[2, 4], 0), store_of_thanos("other", &[1, 3, 5], 0)]);
     second.ledger.learn(&first.ledger.share(true, first.now), second.now);
     assert_eq!(second.ledger.absent[0].holes, first.ledger.present["old"].0.holes);
+}
+
+#[test]
+fn a_further_store_for_recent_times_does_not_replace_that_for_old_ones() {
+    let [first, second] = ["a", "b"].map(|address| store_of_thanos(address, &[3, 4], 0));
+    let mut service = Service::new();
+    service.set("stores", [store_of_thanos("old", &[1, 2], 0), first.clone()]).set("stores", [first.clone()]);
+    assert_eq!(service.set("stores", [first, second]).named(), ["old"]);
 }
