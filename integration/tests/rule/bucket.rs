@@ -22,6 +22,7 @@ const RULES: &str = r#"groups:
   - {record: "own:one", expr: "vector(1)"}
   - {alert: Old, expr: "vector(1)", for: 1h}
   - {alert: OldRecorded, expr: "min_over_time(own:one[1m])", for: 20m}
+  - {alert: Escalated, expr: "count(ALERTS{alertname='Old'})", for: 5m}
   - {record: "own:partial", expr: "absent(unknown)"}
   - {alert: OldPartial, expr: "own:partial", for: 20m}
 "#;
@@ -84,7 +85,7 @@ async fn alerts_on_recorded_series_begin_and_end_without_the_bucket_also_after_a
     ruler.kill().await.unwrap();
     let restarted = now();
     ruler.restart().unwrap();
-    for name in ["Old", "OldRecorded", "OldPartial", "FarviewRuleResultsNotStored"] {
+    for name in ["Old", "Escalated", "OldRecorded", "OldPartial", "FarviewRuleResultsNotStored"] {
         arrival(&inbox, name, restarted, Received::is_firing).await;
     }
     next_tick(&inbox).await;
@@ -120,8 +121,9 @@ async fn alerts_that_hold_themselves_survive_a_restart_without_disk_and_bucket()
         let flapping = format!("{start} or vector(time()) % 4 < 2");
         let own = format!("{start} or count(ALERTS{{alertname='Latched'}})");
         let flapping = serde_json::json!({"alert": "Flapping", "expr": flapping, "for": "4s", "keep_firing_for": "8s"});
+        let ended = serde_json::json!({"alert": "Ended", "expr": start, "keep_firing_for": "5s"});
         serde_json::json!({"groups": [
-            {"name": "a", "rules": [flapping, tick()]},
+            {"name": "a", "rules": [flapping, ended, tick()]},
             {"name": "b", "interval": "5s", "rules": [{"alert": "Latched", "expr": own}]},
         ]})
         .to_string()
@@ -131,7 +133,7 @@ async fn alerts_that_hold_themselves_survive_a_restart_without_disk_and_bucket()
     let mut ruler = start(dir, "rule", addresses(), &args).await;
     let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
     let firing = "count_over_time(ALERTS{alertstate='firing', alertname!='Tick'}[1h]) > 2";
-    query.until(firing, &[], "the stored alerts", |answer| answer.vector().len() == 2).await.unwrap();
+    query.until(firing, &[], "the stored alerts", |answer| answer.vector().len() == 3).await.unwrap();
     server.inject(|_, _| Some(Fault::Refuse(503, None)));
     ruler.kill().await.unwrap();
     std::fs::remove_dir_all(dir.join("data")).unwrap();
@@ -145,6 +147,7 @@ async fn alerts_that_hold_themselves_survive_a_restart_without_disk_and_bucket()
         arrival(&inbox, name, healed + 25_000, |alert| alert.annotations["missing_data"].is_null()).await;
         assert!(inbox.named(name).iter().all(Received::is_firing), "{:?}", inbox.named(name));
     }
+    assert!(!inbox.named("Ended").iter().any(|alert| alert.arrived > healed && alert.is_firing()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

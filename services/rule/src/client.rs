@@ -122,10 +122,11 @@ impl Answer {
     fn add_warning(&mut self, text: String, meaning: Option<&str>, replica_labels: Option<&str>) {
         let mut notice = Notice::parse(&text, crate::clock::now());
         meaning.inspect(|meaning| notice.decode_meaning(meaning));
-        // Refused series never arrive, so waiting for them would only stop the rules.
+        // Refused and expired series never arrive, so waiting for them would only stop the rules.
         let is_note = notice.is_info && !notice.is_about_delay()
             || text.starts_with("PromQL ")
             || matches!(notice.cause, Cause::NothingMatched | Cause::Refused)
+            || !matches!(notice.cause, Cause::Missing(_)) && farview_model::rollup::is_about_expiry(&text)
             || text.ends_with(" annotations omitted");
         if is_note { self.notes.push(text) } else { self.missing.push(MissingInput::new(notice, replica_labels)) }
     }

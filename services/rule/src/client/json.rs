@@ -192,6 +192,14 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_does_not_wait_for_expired_series() {
+        let text = farview_model::rollup::expired_series("m", 0, "they are read from roll-ups");
+        let warnings = format!(r#","warnings":["store:1: {text}"]"#);
+        let answer = read(r#""resultType":"vector","result":[]"#, &warnings, Some(false)).unwrap();
+        assert_eq!((answer.missing.len(), answer.notes.len()), (0, 1));
+    }
+
+    #[test]
     fn vectors_and_scalars_become_samples() {
         let vector = r#""resultType":"vector","result":[{"metric":{"a":"\"b"},"value":[1.001,"+Inf"]}],"analysis":{}"#;
         let sample = &read(vector, "", None).unwrap().samples[0];

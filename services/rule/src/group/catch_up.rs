@@ -126,7 +126,13 @@ impl RuleRun {
             || !scope.shared.output.is_stalled()
             || self.is_rebuilt && scope.shared.output.lost().is_none();
         let has_data = move |gap: &Gap| !self.affected_by_query.covers(&gap.affected) || Some(gap.first) <= delivered;
-        self.gaps.iter().filter(move |gap| has_room && gap.retry.0 <= now && has_data(gap))
+        // Readers get the rebuilt series of alerts only while their times are a gap.
+        let is_in_use = self.is_rebuilt
+            && self.new_since.is_some()
+            && self.state.rule().alerting.is_some()
+            && self.entry(scope).is_read
+            && scope.board.rules.iter().flatten().any(|status| status.lock().is_rebuilding);
+        self.gaps.iter().filter(move |gap| has_room && !is_in_use && gap.retry.0 <= now && has_data(gap))
     }
 
     /// Returns the last evaluation time for which the senders that are behind have delivered.
@@ -318,8 +324,9 @@ impl RuleRun {
         scope.shared.metrics.caught_up.inc_by(left.len() as u64);
         self.gaps.fill(&gap, left, schedule.interval, now());
         let next = schedule.next(until);
+        let is_filled = |alert: &&Alert| gap.affected.affects(&alert.labels) && !unsettled.affects(&alert.labels);
         // The later evaluations did not know the alerts of these times, so they could not continue them.
-        if ends_gap && entry.has_hysteresis() && state.alerts().any(|alert| !unsettled.affects(&alert.labels)) {
+        if ends_gap && entry.has_hysteresis() && state.alerts().any(|alert| is_filled(&alert)) {
             let later = self.gaps.iter().find(|other| other.first >= next);
             let last = later.map_or(cursor, |other| schedule.previous(other.first));
             self.gaps.add(Gap::new(next, last, gap.affected.clone()), 0);
@@ -354,10 +361,8 @@ impl RuleRun {
             }
             if until == cursor && entry.has_hysteresis() {
                 let is_unknown = |labels: &Labels| self.state.fired_since(labels, i64::MAX).is_none();
-                let settled = state
-                    .alerts()
-                    .filter(|alert| gap.affected.affects(&alert.labels) && !unsettled.affects(&alert.labels));
-                let unknown = Vec::from_iter(settled.filter(|alert| is_unknown(&alert.labels)));
+                let unknown =
+                    Vec::from_iter(state.alerts().filter(is_filled).filter(|alert| is_unknown(&alert.labels)));
                 self.state.adopt(unknown.into_iter());
             }
             self.state.continue_from(state, next, if until == cursor { Unknown::Offer } else { Unknown::Drop });

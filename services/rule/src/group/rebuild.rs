@@ -105,7 +105,7 @@ impl RuleRun {
                     .state
                     .evaluate_partly(&scope.context(time), answer.samples, &affected, &mut |_| Ok(Vec::new())),
             };
-            if let Some(output) = output.ok().filter(|_| !is_alerting) {
+            if let Some(output) = output.ok().filter(|_| !is_alerting || self.entry(scope).is_read) {
                 self.status.lock().kept.add(time, output.samples, true);
             }
         }

@@ -170,6 +170,10 @@ impl RuleRun {
             if self.first_time.is_some() {
                 let mut earlier = RuleState::new(Arc::clone(&rule));
                 restore(&mut earlier, next);
+                if !self.gaps.is_empty() && self.entry(scope).has_hysteresis() && !self.entry(scope).has_feedback() {
+                    // The gap shows which of the others are still kept firing.
+                    earlier.remove_alerts(|labels| !self.affected.affects(labels));
+                }
                 earlier.restart_keep_firing();
                 self.state.continue_from(earlier, next, Unknown::Keep);
             } else {

@@ -32,25 +32,43 @@ fn may_lack_alerts(status: &RuleStatus) -> Option<bool> {
     }
 }
 
-/// Returns a test of whether an alert in Alertmanager may still be true, although the rule does not send it.
-fn may_be_true(shared: &Shared, entry: &RuleEntry, status: &RuleStatus) -> impl Fn(&Labels) -> bool + use<> {
-    let known = status.alerts.iter().filter_map(|alert| Some((shared.notifier.labels(&alert.labels)?, alert.state)));
-    let known: HashMap<Labels, AlertState> = known.collect();
-    let lacking = match &status.health {
-        Health::Incomplete(cause) => Some((cause.is_evaluated, affected(entry, &cause.lacks))),
-        _ => None,
-    };
-    let has_hysteresis = entry.has_hysteresis();
-    move |labels| match known.get(labels) {
-        // Its earlier times are in a gap.
-        Some(state) => *state == AlertState::Pending,
-        None if has_hysteresis => true,
-        None => lacking.as_ref().is_some_and(|(is_evaluated, affected)| !is_evaluated || affected.affects(labels)),
+/// A rule that may lack alerts. Times are in ms.
+struct Watched {
+    since: i64,
+    /// The number of the last third of a period in which its alerts were read. Rules with the same period thus share their requests.
+    round: i64,
+    /// The last time at which each alert was pending, if the rule has `keep_firing_for`.
+    pending_at: HashMap<Labels, i64>,
+}
+
+fn keep_firing_for(entry: &RuleEntry) -> i64 {
+    entry.rule.alerting.as_ref().map_or(0, |alerting| alerting.keep_firing_for)
+}
+
+/// Returns the states of the alerts of a rule, by the labels with which they are sent.
+fn states(shared: &Shared, status: &RuleStatus) -> HashMap<Labels, AlertState> {
+    status.alerts.iter().filter_map(|alert| Some((shared.notifier.labels(&alert.labels)?, alert.state))).collect()
+}
+
+impl Watched {
+    fn note_pending(&mut self, shared: &Shared, entry: &RuleEntry, status: &RuleStatus, now: i64) {
+        if keep_firing_for(entry) > 0 {
+            self.pending_at.retain(|_, time| now - *time < keep_firing_for(entry));
+            let pending = states(shared, status).into_iter().filter(|(_, state)| *state == AlertState::Pending);
+            self.pending_at.extend(pending.map(|(labels, _)| (labels, now)));
+        }
+    }
+
+    /// Returns whether an alert in Alertmanager may still be true, although the rule does not have it.
+    fn may_be_true(&self, entry: &RuleEntry, health: &Health, labels: &Labels) -> bool {
+        entry.has_feedback()
+            || now() - self.pending_at.get(labels).unwrap_or(&self.since) < keep_firing_for(entry)
+            || matches!(health, Health::Incomplete(cause) if !cause.is_evaluated || affected(entry, &cause.lacks).affects(labels))
     }
 }
 
 /// Extends the alerts of these rules that would expire before long.
-async fn extend(shared: &Shared, board: &Board, rules: &[usize]) {
+async fn extend(shared: &Shared, board: &Board, rules: &[usize], watched: &HashMap<usize, Watched>) {
     let all = Vec::from_iter(rules.iter().map(|number| &*board.book.rules[*number].rule));
     let mut active = shared.notifier.active_alerts(&all).await;
     for number in rules {
@@ -61,7 +79,13 @@ async fn extend(shared: &Shared, board: &Board, rules: &[usize]) {
         let period = shared.resend_period(&board.book.groups[entry.group]);
         // An alert that is being repeated has at least two periods left.
         let soon = now().saturating_add(period.saturating_mul(3) / 2);
-        let may_be_true = may_be_true(shared, entry, &status.lock());
+        let known = states(shared, &status.lock());
+        let health = status.lock().health.clone();
+        let may_be_true = |labels: &Labels| match known.get(labels) {
+            // Its earlier times are in a gap.
+            Some(state) => *state == AlertState::Pending,
+            None => watched[number].may_be_true(entry, &health, labels),
+        };
         let expiring = alerts.extract_if(|labels, alert| alert.ends_at < soon && may_be_true(labels));
         shared.notifier.extend(expiring.map(|(_, alert)| alert), period);
     }
@@ -71,13 +95,13 @@ async fn extend(shared: &Shared, board: &Board, rules: &[usize]) {
 pub(crate) async fn run(shared: &Shared, boards: watch::Receiver<Arc<Board>>) {
     let mut board = Arc::clone(&boards.borrow());
     let mut confirmed = HashSet::new();
-    let mut checked_at = HashMap::new();
+    let mut watched = HashMap::new();
     loop {
         sleep(CHECK_INTERVAL).await;
         if !Arc::ptr_eq(&board, &boards.borrow()) {
             board = Arc::clone(&boards.borrow());
             confirmed.clear();
-            checked_at.clear();
+            watched.clear();
         }
         let now = now();
         let mut due = Vec::new();
@@ -86,18 +110,21 @@ pub(crate) async fn run(shared: &Shared, boards: watch::Receiver<Arc<Board>>) {
             if entry.rule.alerting.is_none() || confirmed.contains(&number) {
                 continue;
             }
-            let pause = shared.resend_period(&board.book.groups[entry.group]) / 3;
-            match may_lack_alerts(&status.lock()) {
-                Some(false) => _ = confirmed.insert(number),
-                // Rules with the same period share their requests.
-                Some(true)
-                    if checked_at.insert(number, now).is_none_or(|last| last / pause.max(1) != now / pause.max(1)) =>
-                {
-                    due.push(number)
-                }
-                _ => {}
+            let status = status.lock();
+            let Some(may_lack) = may_lack_alerts(&status) else { continue };
+            if !may_lack {
+                confirmed.insert(number);
+                watched.remove(&number);
+                continue;
+            }
+            let rule =
+                watched.entry(number).or_insert_with(|| Watched { since: now, round: 0, pending_at: HashMap::new() });
+            rule.note_pending(shared, entry, &status, now);
+            let round = now / (shared.resend_period(&board.book.groups[entry.group]) / 3).max(1);
+            if std::mem::replace(&mut rule.round, round) != round {
+                due.push(number);
             }
         }
-        extend(shared, &board, &due).await;
+        extend(shared, &board, &due, &watched).await;
     }
 }

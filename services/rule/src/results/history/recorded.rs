@@ -12,17 +12,22 @@ use std::collections::BTreeSet;
 /// Maximum number of gaps of a group before which the recorded series are read.
 const MAX_GAP_READS: usize = 4;
 
+/// Removes the series that go on after the last time for which a process can have stored results, in ms. Another ruler may write them.
+pub(super) fn remove_continued(stored: &mut Vec<(Labels, Vec<TimeRange>)>, last: i64) {
+    stored.retain(|(_, periods)| periods.iter().all(|period| period.maxt <= last));
+}
+
 impl History {
-    /// Returns whether a process has died while it caught up. It may have stored results for many times that its progress lacks.
-    pub(super) async fn was_interrupted(
+    /// Returns the start of a catch-up during which a process has died, in ms. Its results can reach up to that time, unlike its progress.
+    pub(super) async fn interrupted_at(
         &self,
         group: &GroupEntry,
         past: &Past,
         until: i64,
-    ) -> Result<bool, Unreadable> {
+    ) -> Result<Option<i64>, Unreadable> {
         let matchers = [Matcher::equal(METRIC_NAME, CATCHING_UP), Matcher::equal("rule_group", &group.id)];
-        let range = TimeRange::new(past.stored_at, until);
-        Ok(range.mint < until && !self.marks(self.recent.as_deref(), &matchers, range).await?.is_empty())
+        let range = TimeRange::new(past.stored_at.min(until - 1), until);
+        Ok(self.marks(self.recent.as_deref(), &matchers, range).await?.iter().map(|mark| mark.t).max())
     }
 
     /// Reports that the results of such a process cannot be read.
@@ -71,7 +76,7 @@ impl History {
             Err(error)
                 if error.downcast_ref().is_some_and(|error: &StoreError| error.kind == ErrorKind::LimitExceeded) =>
             {
-                if self.was_interrupted(group, past, until).await? {
+                if self.interrupted_at(group, past, until).await?.is_some() {
                     self.report_unread(group, past, &error.to_string());
                 }
                 return Ok(());
@@ -81,11 +86,9 @@ impl History {
         if stored.iter().flat_map(|(_, periods)| periods).all(|period| period.maxt <= range.mint) {
             return Ok(());
         }
-        if !self.is_only_ruler(recent, book, group, TimeRange::new(evaluated + interval, until)).await?
-            && !self.was_interrupted(group, past, until).await?
-        {
-            // A series that goes on after one more evaluation may be that of the other ruler.
-            stored.retain(|(_, periods)| periods.iter().all(|period| period.maxt + offset <= evaluated + interval));
+        if !self.is_only_ruler(recent, book, group, TimeRange::new(evaluated + interval, until)).await? {
+            let last = self.interrupted_at(group, past, until).await?.unwrap_or(0).max(evaluated + interval);
+            remove_continued(&mut stored, last - offset);
         }
         past.earlier = self.earlier_results(stored);
         Ok(())

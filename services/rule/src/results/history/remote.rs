@@ -3,6 +3,7 @@
 //! Other senders may write the same metrics there. The ruler therefore looks for them only after an edit of the group, and takes only the
 //! samples with its labels and exact evaluation times. The queries return where a series begins and ends, so that the answers stay small.
 
+use super::recorded::remove_continued;
 use super::{History, Past, Unreadable};
 use crate::book::{Book, GroupEntry, selector_text};
 use crate::client::{Failure, Query};
@@ -34,15 +35,20 @@ impl History {
         }
         // The series could be those of a ruler with the same labels and other groups.
         let others = self.other_groups(None, book, TimeRange::new(evaluated - interval, until)).await?;
-        let was_interrupted = self.was_interrupted(group, past, until).await?;
-        if !was_interrupted && others.iter().any(|other| other.labels.get("rule_group") != Some(&group.id)) {
+        let has_others = others.iter().any(|other| other.labels.get("rule_group") != Some(&group.id));
+        let interrupted_at = self.interrupted_at(group, past, until).await?;
+        if has_others && interrupted_at.is_none() {
             return Ok(());
         }
         let range = TimeRange::new(complete - offset, until - offset);
         let read = try_join_all(names.iter().map(|name| self.query_periods(name, range, interval)));
         match tokio::time::timeout(TIMEOUT, read).await {
-            Ok(Ok(stored)) => past.earlier = self.earlier_results(stored.concat()),
-            _ if !was_interrupted => {}
+            Ok(Ok(stored)) => {
+                let mut stored = stored.concat();
+                remove_continued(&mut stored, interrupted_at.filter(|_| has_others).unwrap_or(until) - offset);
+                past.earlier = self.earlier_results(stored);
+            }
+            _ if interrupted_at.is_none() => {}
             Ok(Err(Failure::Unavailable(error))) => return Err(Unreadable::Unavailable(error)),
             Ok(Err(Failure::Rejected(error))) => self.report_unread(group, past, &error),
             Err(error) => self.report_unread(group, past, &error.to_string()),
