@@ -127,11 +127,7 @@ impl RuleRun {
             || self.is_rebuilt && scope.shared.output.lost().is_none();
         let has_data = move |gap: &Gap| !self.affected_by_query.covers(&gap.affected) || Some(gap.first) <= delivered;
         // Readers get the rebuilt series of alerts only while their times are a gap.
-        let is_in_use = self.is_rebuilt
-            && self.new_since.is_some()
-            && self.state.rule().alerting.is_some()
-            && self.entry(scope).is_read
-            && scope.board.rules.iter().flatten().any(|status| status.lock().is_rebuilding);
+        let is_in_use = self.state.rule().alerting.is_some() && self.is_input_of_rebuild(scope);
         self.gaps.iter().filter(move |gap| has_room && !is_in_use && gap.retry.0 <= now && has_data(gap))
     }
 

@@ -128,6 +128,14 @@ impl RuleRun {
         true
     }
 
+    /// Returns whether a rule that is being rebuilt may still need the rebuilt results of this one.
+    pub(super) fn is_input_of_rebuild(&self, scope: &Scope) -> bool {
+        self.entry(scope).is_read
+            && self.is_rebuilt
+            && self.new_since.is_some()
+            && scope.board.rules.iter().flatten().any(|status| status.lock().is_rebuilding)
+    }
+
     fn end_rebuild(&mut self) {
         self.rebuild = None;
         self.status.lock().is_rebuilding = false;

@@ -514,11 +514,7 @@ impl RuleRun {
         }
         self.keep_earlier_results(scope, t, &mut samples);
         let is_behind = scope.shared.output.is_behind();
-        let is_rebuilding = |status: &Arc<Mutex<RuleStatus>>| status.lock().is_rebuilding;
-        let is_wanted = entry.is_read
-            && self.is_rebuilt
-            && self.new_since.is_some()
-            && scope.board.rules.iter().flatten().any(is_rebuilding);
+        let is_wanted = self.is_input_of_rebuild(scope);
         let mut status = self.status.lock();
         let oldest = if is_wanted { 0 } else { status.cursor.unwrap_or(t) - entry.needed_past - LOOKBACK };
         // Another ruler may read any recorded series.
