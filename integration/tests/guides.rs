@@ -375,7 +375,7 @@ fn the_values_for_kube_prometheus_stack_fit_the_manifests_of_the_example() {
 #[test]
 fn the_services_know_the_flags_of_the_move_from_thanos() {
     let is_known = |flag: &str| {
-        ["query", "query-frontend", "receive", "store", "rule"].into_iter().any(|service| {
+        ["query", "query-frontend", "receive", "store", "rule", "compact"].into_iter().any(|service| {
             // The last flag keeps the service from starting.
             let args = [service, &format!("{flag}=1"), "--unknown"];
             let output = Command::new(farview_integration::binary().unwrap()).args(args).output().unwrap();
