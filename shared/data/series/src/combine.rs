@@ -7,6 +7,7 @@
 //! Downsampled data are combined with the result window by window ([`windows`]).
 
 mod columns;
+mod copies;
 pub(crate) mod fill;
 pub(crate) mod lane;
 pub(crate) mod list;

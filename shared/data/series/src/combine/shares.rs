@@ -8,6 +8,7 @@
 //! between them is at most half an interval. Sources with the same number of replica labels are usually such servers. They are decoded
 //! and compared only if their scrapes have the same offset within a second, and they must keep the interval exactly.
 
+use super::copies::are_copies;
 use super::lane::interval_of;
 use super::list::List;
 use super::nearby::phase_difference;
@@ -18,10 +19,10 @@ use smallvec::SmallVec;
 /// Number of changes between two sources after which they can be told to be different servers.
 const ENOUGH_CHANGES: usize = 8;
 /// Maximum usual delay of a scrape, in ms.
-const JITTER: i64 = 10;
+pub(super) const JITTER: i64 = 10;
 
 /// The time of a sample in ms, and the bits of its value or count.
-type Sample = (i64, u64);
+pub(super) type Sample = (i64, u64);
 
 /// The places in the samples of two sources at which one that only the first has is next to one that only the second has.
 #[derive(Debug, Clone, Copy, Default)]
@@ -80,7 +81,7 @@ fn usual_interval(samples: &[Sample]) -> Option<i64> {
 }
 
 /// Returns `None` for a damaged chunk. Reading it reports the error.
-fn samples(chunk: &AggrChunk) -> Option<Vec<Sample>> {
+pub(super) fn samples(chunk: &AggrChunk) -> Option<Vec<Sample>> {
     let mut all = Samples::default();
     chunk.raw()?.decode(TimeRange::ALL, &mut all).ok()?;
     let floats = all.timestamps.iter().zip(&all.values).map(|(time, value)| (*time, value.to_bits()));
@@ -89,12 +90,12 @@ fn samples(chunk: &AggrChunk) -> Option<Vec<Sample>> {
 }
 
 /// Reports whether two chunks look like all scrapes of one server, without decoding them.
-fn are_copies(first: &AggrChunk, second: &AggrChunk) -> bool {
+fn have_same_scrapes(first: &AggrChunk, second: &AggrChunk) -> bool {
     let interval = first.interval().filter(|interval| second.interval() == Some(*interval));
     interval.is_some_and(|interval| phase_difference(first.mint.saturating_sub(second.mint), interval) <= JITTER)
 }
 
-fn have_one_offset(first: &AggrChunk, second: &AggrChunk) -> bool {
+pub(super) fn have_one_offset(first: &AggrChunk, second: &AggrChunk) -> bool {
     let distances = [first.mint.saturating_sub(second.mint), first.maxt.saturating_sub(second.maxt)];
     distances.into_iter().any(|distance| phase_difference(distance, 1_000) <= JITTER)
 }
@@ -107,7 +108,7 @@ fn continues(list: &List<'_>, earlier: &List<'_>) -> bool {
 }
 
 /// Returns the pairs of chunks that overlap.
-fn overlaps<'l, 'a>(
+pub(super) fn overlaps<'l, 'a>(
     first: &'l List<'a>,
     second: &'l List<'a>,
 ) -> impl Iterator<Item = (&'a AggrChunk, &'a AggrChunk)> + 'l {
@@ -123,7 +124,7 @@ fn are_shares<'a>(first: &List<'a>, second: &List<'a>, is_strict: bool) -> bool 
         if is_strict && changes.all == 0 && !have_one_offset(own, other) {
             return false;
         }
-        if are_copies(own, other) {
+        if have_same_scrapes(own, other) {
             continue;
         }
         let both = samples(own).zip(samples(other));
@@ -140,7 +141,7 @@ fn label_count(list: &List<'_>) -> Option<usize> {
     list.source.filter(|_| list.resolution == 0).map(|source| source.replica.len())
 }
 
-/// Moves the chunks of a source to each source that has another share of its samples, and at least as many replica labels.
+/// Moves the chunks of a source to each source that has another share or a copy of its samples, and at least as many replica labels.
 pub(super) fn unite<'a>(lists: &mut SmallVec<[List<'a>; 4]>) {
     let is_only = |own: &List<'_>| {
         let replica = own.source.map(|source| &source.replica);
@@ -152,22 +153,26 @@ pub(super) fn unite<'a>(lists: &mut SmallVec<[List<'a>; 4]>) {
     for at in (0..lists.len()).rev() {
         let own = &lists[at];
         let Some((count, source)) = label_count(own).zip(own.source) else { continue };
-        let is_share = |other: &List<'a>| {
-            if label_count(other) == Some(count) {
-                return other.source < own.source && are_shares(own, other, true);
-            }
+        let mut others = SmallVec::<[(usize, bool); 4]>::new();
+        for (number, other) in lists.iter().enumerate() {
+            let is_peer = label_count(other) == Some(count);
             // The two servers of a pair must not end up in one source, even if they scrape at the same times.
-            let fits = are_only[at] || other.source.is_some_and(|other| other.replica.includes(&source.replica));
-            label_count(other) > Some(count) && fits && (continues(own, other) || are_shares(own, other, false))
-        };
-        let others: SmallVec<[usize; 4]> = (0..lists.len()).filter(|other| is_share(&lists[*other])).collect();
+            let fits = || are_only[at] || other.source.is_some_and(|other| other.replica.includes(&source.replica));
+            let may_take = if is_peer { other.source < own.source } else { label_count(other) > Some(count) && fits() };
+            if !may_take {
+                continue;
+            }
+            let is_copy = are_copies(own, other);
+            if is_copy || !is_peer && continues(own, other) || are_shares(own, other, is_peer) {
+                others.push((number, own.has_shares || !is_peer && !is_copy));
+            }
+        }
         if others.is_empty() {
             continue;
         }
         let chunks = own.chunks.clone();
-        let has_shares = own.has_shares;
-        for other in others {
-            lists[other].has_shares |= has_shares || label_count(&lists[other]) > Some(count);
+        for (other, has_shares) in others {
+            lists[other].has_shares |= has_shares;
             lists[other].chunks.extend_from_slice(&chunks);
             lists[other].chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
         }

@@ -703,3 +703,68 @@ fn short_shares_that_both_lack_half_of_the_scrapes_lose_none() {
     chunks.extend([chunk(&at(&[11, 13]), source("r-0", 0)), chunk(&at(&[12, 14]), source("", 0))]);
     assert_eq!(pairs(&read(chunks, "count_over_time")), at(&Vec::from_iter(0..15)));
 }
+
+/// Returns the times in ms of samples that are pushed in bursts, as multiples of `unit`.
+fn irregular_times(seed: u64, unit: i64) -> Vec<i64> {
+    let distance = |number: u64| {
+        let mixed = (seed << 32 | number).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let random = ((mixed ^ mixed >> 29).wrapping_mul(0xbf58_476d_1ce4_e5b9) >> 33) as i64;
+        (random / 4 % if random % 4 == 0 { 2_000 } else { 40_000 } / unit + 1) * unit
+    };
+    Vec::from_iter((0..500).scan(0, |time, number| {
+        *time += distance(number);
+        Some(*time)
+    }))
+}
+
+/// Returns the times that a query and the compactor give for sources with these replica labels and times in ms.
+fn times_of_copies(sources: &[(&str, Vec<i64>)]) -> [Vec<i64>; 2] {
+    let mut chunks = Vec::new();
+    for (name, all) in sources {
+        chunks.extend(all.chunks(120).map(|times| {
+            let data = ChunkData::Raw(Chunk::encode_xor(times, &vec![1.0; times.len()]));
+            AggrChunk { mint: times[0], maxt: times[times.len() - 1], data, source: source(name, 0) }
+        }));
+    }
+    chunks.sort_by_key(|chunk| (chunk.mint, chunk.maxt));
+    chunks.dedup_by(|a, b| a.data == b.data);
+    [combine_replicas(&chunks, DedupFunc::Fill).unwrap(), chunks].map(|chunks| {
+        let mut out = Samples::default();
+        SeriesReader::new("", DedupFunc::Fill).read(&chunks, TimeRange::new(0, 100_000_000), &mut out).unwrap();
+        out.timestamps
+    })
+}
+
+#[test]
+fn replicated_receivers_lose_no_sample_of_an_irregular_series() {
+    for seed in 0..400 {
+        let all = irregular_times(seed as u64, [1, 1_000][seed % 2]);
+        let without = |first: usize, count: usize| [&all[..first], &all[(first + count).min(500)..]].concat();
+        let length = 1 + seed % 7;
+        let rollout = |names: [&'static str; 3]| [0, 1, 2].map(|at| (names[at], without(seed + at * length, length)));
+        let outage = [("r-0", without(seed, length)), ("r-1", all.clone())];
+        let lost = [("r-0", without(seed + 1, 500)), ("r-1", all.clone())];
+        let moved = [("r-0", without(seed + 1, 500)), ("r-1", without(0, seed + 1))];
+        let there_and_back = [("r-0", without(seed + 1, 30)), ("", all[seed + 1..][..30].to_vec())];
+        let cases = [
+            &rollout(["r-2", "r-1", "r-0"])[..],
+            &rollout(["", "r-1", "r-0"]),
+            &outage,
+            &lost,
+            &moved,
+            &there_and_back,
+        ];
+        for (case, sources) in cases.into_iter().enumerate() {
+            assert_eq!(times_of_copies(sources).map(|times| times.len()), [500; 2], "seed {seed}, case {case}");
+        }
+    }
+}
+
+#[test]
+fn servers_with_the_same_scrape_times_and_values_are_no_copies() {
+    let server = |delay: i64, missed: i64| {
+        let scrapes = (0..500).filter(|scrape| *scrape != missed);
+        Vec::from_iter(scrapes.map(|scrape| scrape * 15_000 + if scrape % 50 == 7 { delay } else { 0 }))
+    };
+    assert_eq!(times_of_copies(&[("a", server(0, 20)), ("b", server(30, 300))]).map(|times| times.len()), [500; 2]);
+}
