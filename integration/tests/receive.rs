@@ -361,7 +361,7 @@ impl Cluster {
     }
 
     /// Checks the requests that name no slots: those of Thanos get each series from two members, and statistics count it once.
-    async fn check_copies(&self) {
+    async fn check_copies(&self, dir: &Path) {
         let mut copies: BTreeMap<Labels, usize> = BTreeMap::new();
         for member in &self.receivers.members {
             let channel = Channel::from_shared(format!("http://{}", member.grpc)).unwrap().connect_lazy();
@@ -373,9 +373,18 @@ impl Cluster {
             }
         }
         assert_eq!(Vec::from_iter(copies.into_values()), [2; SERIES]);
-        let status = self.query.get("/api/v1/status/tsdb", &[("limit", "100")]).await.unwrap().json;
-        let metrics = status["data"]["seriesCountByMetricName"].as_array().unwrap();
-        assert!(metrics.contains(&json!({"name": "pushed", "value": SERIES})), "{status}");
+        // The receivers reach each other, but this query service has only two of them.
+        let args =
+            Vec::from_iter(self.receivers.members[1..].iter().map(|member| format!("--endpoint={}", member.grpc)));
+        let addresses = (free().unwrap(), free().unwrap());
+        let mut with_two = Farview::start(&binary().unwrap(), dir, "query-of-two", "query", addresses, &args).unwrap();
+        with_two.ready().await.unwrap();
+        with_two.until(COUNT, &[], "both receivers", Answer::is_complete).await.unwrap();
+        for query in [&self.query, &with_two] {
+            let status = query.get("/api/v1/status/tsdb", &[("limit", "100")]).await.unwrap().json;
+            let metrics = status["data"]["seriesCountByMetricName"].as_array().unwrap();
+            assert!(metrics.contains(&json!({"name": "pushed", "value": SERIES})), "{status}");
+        }
     }
 }
 
@@ -422,7 +431,7 @@ async fn survive_faults(dir: &Path, bucket: &str, are_agents: bool) {
     pushes.send_and_check(query).await;
     cluster.compare(dir, time).await;
     cluster.receivers.settled().await.unwrap();
-    cluster.check_copies().await;
+    cluster.check_copies(dir).await;
 }
 
 async fn s3(dir: &Path) -> S3Server {

@@ -78,13 +78,18 @@ impl FederatedApis for Metadata {
         not_offered()
     }
 
-    async fn tsdb_status(&self, _: Caller, limit: Option<u32>, matchers: Vec<Matcher>) -> Answer<Option<TsdbStatus>> {
+    async fn tsdb_status(
+        &self,
+        caller: Caller,
+        limit: Option<u32>,
+        matchers: Vec<Matcher>,
+    ) -> Answer<Option<TsdbStatus>> {
         let mut streams = self.0.journal.head().streams();
         streams.retain(|stream| ExternalLabels::new(stream.external().clone()).matches(&matchers));
         if streams.is_empty() {
             return Ok((None, Vec::new()));
         }
-        let status = crate::status::count(&self.0, streams, limit).await;
+        let status = crate::status::count(&self.0, streams, caller.slots, limit).await;
         Ok((Some(status.map_err(|refusal| StoreError::new(ErrorKind::Unavailable, refusal.text))?), Vec::new()))
     }
 }

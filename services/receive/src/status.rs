@@ -6,6 +6,7 @@ use axum::Json;
 use axum::extract::{Query, State};
 use axum::http::HeaderMap;
 use farview_head::{Stream, statistics};
+use farview_model::Slots;
 use farview_model::metadata::TsdbStatus;
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -27,18 +28,24 @@ pub(crate) struct Params {
     all_tenants: bool,
 }
 
-/// Returns the statistics of the share of `streams` that this member counts.
+/// Returns the statistics of some slots of `streams`. By default, these are the slots that no other member counts.
 pub(crate) async fn count(
     receiver: &Receiver,
     streams: Vec<Arc<Stream>>,
+    slots: Option<Slots>,
     limit: Option<u32>,
 ) -> Result<TsdbStatus, Refusal> {
-    let (turn, slots) = (TURN.acquire().await, receiver.journal.counted_slots());
+    let turn = TURN.acquire().await;
+    let slots = slots.unwrap_or_else(|| receiver.journal.counted_slots());
     let count = move || {
         let _turn = turn;
         statistics(&streams, slots, limit.unwrap_or(DEFAULT_ENTRIES) as usize)
     };
-    tokio::task::spawn_blocking(count).await.map_err(Refusal::unavailable)
+    let status = tokio::task::spawn_blocking(count).await.map_err(Refusal::unavailable)?;
+    if !receiver.journal.slots().contains_all(slots) {
+        return Err(Refusal::unavailable("some of its series have just moved to another receiver; try again"));
+    }
+    Ok(status)
 }
 
 /// Responds with a list, which has an entry for the tenant of the request or for each tenant.
@@ -60,7 +67,7 @@ pub(crate) async fn tsdb(
     }
     let mut data = Vec::new();
     for (tenant, streams) in streams {
-        let mut status = json!(count(&receiver, streams, params.limit.map(NonZeroU32::get)).await?);
+        let mut status = json!(count(&receiver, streams, None, params.limit.map(NonZeroU32::get)).await?);
         status["tenant"] = tenant.into();
         data.push(status);
     }

@@ -10,7 +10,7 @@ use farview_channels::Channel;
 use farview_model::metadata::{Count, ExemplarSeries, HeadStats, MetricMetadata, TsdbStatus};
 use farview_model::rules::{AlertState, Rule, RuleFilter, RuleGroup, RuleKind};
 use farview_model::targets::{ActiveTarget, TargetState, Targets};
-use farview_model::{Labels, LabelsBuilder, METRIC_NAME, Matcher, TimeRange};
+use farview_model::{Labels, LabelsBuilder, METRIC_NAME, Matcher, Slots, TimeRange};
 use farview_promql::ast::Expr;
 use farview_storeapi::federated::{FederatedClient, WithWarnings};
 use farview_storeapi::lists::{self, ListRequest};
@@ -31,6 +31,14 @@ pub(crate) struct Collector {
 }
 
 type Client = FederatedClient<GrpcMetricsService<Channel>>;
+
+/// Returns the slots that a receiver has to count, so that each series counts once. The receivers may reach members that this service does not.
+fn counted_slots(endpoint: &Endpoint, queried: &[Endpoint]) -> Option<Slots> {
+    let own = endpoint.info.as_ref()?.shards.as_ref()?;
+    let all = queried.iter().filter_map(|other| other.info.as_ref()?.shards.as_ref());
+    let members = all.filter(|other| other.group == own.group).map(|other| (other.member.as_str(), other.slots));
+    Some(own.slots.first_owned_by(&own.member, members))
+}
 
 impl Collector {
     /// Queries all endpoints at the same time that offer `api` and may have matching series, and returns their answers.
@@ -54,9 +62,11 @@ impl Collector {
                     || sets.clone().count() > 0 && sets.clone().all(|set| run.tenant.owns(|name| set.get(name)))
             });
         }
+        let slots = |endpoint: &Endpoint| (api == Api::Status).then(|| counted_slots(endpoint, &matching.chosen))?;
         let send = |Target { endpoint, channel, options }| {
-            let (tenant, partial_response) = (run.tenant.id.clone(), run.partial_response);
-            call(endpoint, FederatedClient { channel, tenant, partial_response, options })
+            let tenant = run.tenant.id.clone();
+            let partial_response = run.partial_response;
+            call(endpoint, FederatedClient { channel, tenant, partial_response, slots: slots(endpoint), options })
         };
         let (send, Fanout { endpoints, calls, .. }) = (&send, &*self.fanout);
         let all = matching.chosen.iter().map(|endpoint| async move {
@@ -72,6 +82,8 @@ impl Collector {
                     run.add_notices(&endpoint.address, warnings)?;
                     all.push(data);
                 }
+                // The other receivers have its series, but have not counted them.
+                Err(error) if slots(endpoint).is_some() => run.add_failure(endpoint, error, "")?,
                 Err(error) => self.fanout.handle_failure(run, &criteria, &matching.chosen, endpoint, error)?,
             }
         }

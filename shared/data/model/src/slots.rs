@@ -52,6 +52,16 @@ impl Slots {
         (0..Self::COUNT).filter(owns).collect()
     }
 
+    /// Returns those slots of `member` for which it has the highest weight of the `members` that have them.
+    #[must_use]
+    pub fn first_owned_by<'a>(self, member: &str, members: impl Iterator<Item = (&'a str, Self)> + Clone) -> Self {
+        let is_first = |slot: &u8| {
+            let owners = members.clone().filter(|(_, slots)| slots.contains(*slot)).map(|(name, _)| name);
+            Self::owned_by(member, owners, 1).contains(*slot)
+        };
+        self.iter().filter(is_first).collect()
+    }
+
     /// Returns whether the set contains a slot.
     pub fn contains(self, slot: u8) -> bool {
         slot < Self::COUNT && self.0 >> slot & 1 == 1

@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use farview_model::metadata::{ExemplarSeries, MetricMetadata, TsdbStatus};
 use farview_model::rules::{RuleFilter, RuleGroup};
 use farview_model::targets::{TargetState, Targets};
-use farview_model::{Matcher, TimeRange};
+use farview_model::{Matcher, Slots, TimeRange};
 use std::collections::BTreeMap;
 
 pub use client::FederatedClient;
@@ -33,6 +33,8 @@ pub struct Caller {
     pub partial_response: PartialResponse,
     /// For metadata, the matcher for the series that the tenant may see.
     pub restriction: Option<Matcher>,
+    /// For statistics, the slots that a receiver has to count.
+    pub slots: Option<Slots>,
 }
 
 /// A source of rules, targets, metadata, exemplars and TSDB statistics.

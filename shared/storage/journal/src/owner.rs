@@ -70,11 +70,7 @@ impl Journal {
     /// Returns the slots that this member counts in statistics, so that the sum of all members has each series once.
     pub fn counted_slots(&self) -> Slots {
         let others = self.peers.members();
-        let is_first = |slot: &u8| {
-            let owners = others.iter().filter(|(_, slots)| slots.contains(*slot)).map(|(name, _)| name.as_str());
-            Slots::owned_by(&self.name, owners, 1).contains(*slot)
-        };
-        self.slots().iter().filter(is_first).collect()
+        self.slots().first_owned_by(&self.name, others.iter().map(|(name, slots)| (name.as_str(), *slots)))
     }
 
     /// Estimates the number of series in all slots from the number that this member holds. It is too low while slots are loaded.

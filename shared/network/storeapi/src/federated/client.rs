@@ -8,7 +8,7 @@ use bytes::Bytes;
 use farview_model::metadata::{ExemplarSeries, MetricMetadata, TsdbStatus};
 use farview_model::rules::{RuleFilter, RuleGroup};
 use farview_model::targets::{TargetState, Targets};
-use farview_model::{Matcher, TimeRange};
+use farview_model::{Matcher, Slots, TimeRange};
 use farview_proto::thanos;
 use std::collections::BTreeMap;
 use tonic::body::Body;
@@ -24,6 +24,8 @@ pub struct FederatedClient<T> {
     pub tenant: String,
     /// Whether partial answers are allowed.
     pub partial_response: PartialResponse,
+    /// See [`Caller::slots`](super::Caller::slots).
+    pub slots: Option<Slots>,
     /// Options of each call.
     pub options: CallOptions,
 }
@@ -32,7 +34,7 @@ pub struct FederatedClient<T> {
 macro_rules! receive {
     ($self:ident, $client:path, $method:ident, $request:expr) => {{
         let max = $self.options.max_message_bytes.unwrap_or(StoreClient::<T>::DEFAULT_MAX_MESSAGE_BYTES);
-        let request = call($request, (&$self.tenant, None), &$self.options)?;
+        let request = call($request, (&$self.tenant, $self.slots), &$self.options)?;
         let mut client = $client($self.channel).max_decoding_message_size(max);
         let mut stream = client.$method(request).await?.into_inner();
         let mut results = Vec::new();

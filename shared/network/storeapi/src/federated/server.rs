@@ -29,6 +29,7 @@ fn caller(metadata: &MetadataMap, strategy: i32) -> Result<Caller, StoreError> {
         takes_infos: server::takes_infos(metadata),
         partial_response: partial_response(strategy, false),
         restriction: None,
+        slots: server::slots(metadata)?,
     })
 }
 
