@@ -465,7 +465,7 @@ impl Endpoints {
         let live: Vec<(String, Arc<EndpointInfo>)> = all.iter().filter_map(Endpoint::announcement).collect();
         let mut missing = ledger.missing(&live, criteria, farview_host::now());
         let mut hints = Vec::from_iter(ledger.unseen_hint(criteria, farview_host::now()));
-        hints.extend(ledger.shards_hint(criteria));
+        hints.extend(ledger.shards_hint(criteria, farview_host::now()));
         hints.extend(ledger.second_addresses(criteria).iter().map(|address| notice::second_address(address)));
         let unserved_times = ledger.unserved_times(criteria, |labels| self.keeps(labels), farview_host::now());
         // While a receiver is away, it is unknown how far the senders have got.

@@ -33,7 +33,7 @@ pub use missing::Missing;
 
 use exchange::Declaration;
 use farview_model::{Labels, TimeRange};
-use farview_storeapi::{EndpointInfo, TsdbInfo};
+use farview_storeapi::{EndpointInfo, Notice, TsdbInfo};
 use record::{Record, State};
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -139,6 +139,8 @@ pub struct Ledger {
     unserved_times: Vec<(String, TsdbInfo)>,
     /// The last result of [`Self::find_unseen_shards`].
     unseen_shards: Vec<hash_shards::UnseenShard>,
+    /// The last result of [`Self::find_shards_hint`].
+    shards_hint: Option<Notice>,
     /// The last time at which the stores had to look for the blocks of a member that Thanos has replaced, in Unix ms.
     thanos_returned: i64,
     /// The IDs of the receivers of Thanos that have answered here or to a sibling, or were declared gone.
@@ -169,6 +171,7 @@ impl Ledger {
             known_since: now,
             unserved_times: Vec::new(),
             unseen_shards: Vec::new(),
+            shards_hint: None,
             thanos_returned: 0,
             seen_receivers: HashSet::new(),
             seen_journals: HashMap::new(),
@@ -195,6 +198,7 @@ impl Ledger {
         self.expect_unseen(now);
         self.unserved_times = self.find_unserved_times(now);
         self.unseen_shards = self.find_unseen_shards();
+        self.shards_hint = self.find_shards_hint();
         self.observe_senders(now);
     }
 

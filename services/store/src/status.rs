@@ -1,10 +1,11 @@
 //! The result of the last synchronization with the bucket.
 
+use crate::hash_shard::shard_of;
 use farview_block::filter::Excluded;
 use farview_block::lineage::{labels, sources};
 use farview_block::{BlockId, BlockMeta, Fetched};
 use farview_model::time::rfc3339;
-use farview_model::{Labels, hashmod};
+use farview_model::{HashSelection, Labels};
 use farview_proto::thanos::info::HashShard;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -41,6 +42,8 @@ pub(crate) struct Status {
     pub(crate) other_times: Vec<farview_storeapi::TsdbInfo>,
     /// The part of the blocks that the selector keeps, if it divides them by their IDs.
     pub(crate) hash_shard: Option<HashShard>,
+    /// The `hashmod` that selects this part.
+    pub(crate) selection: Option<HashSelection>,
     /// Blocks that were filtered out.
     pub(crate) excluded: BTreeMap<BlockId, Excluded>,
     /// Blocks without `meta.json`: they are being uploaded or deleted.
@@ -50,13 +53,13 @@ pub(crate) struct Status {
 impl Status {
     /// Returns the blocks that a `hashmod` leaves to other stores. Other selectors may drop a block for good.
     fn in_other_shards(&self) -> impl Iterator<Item = &BlockMeta> {
-        let is_of_others = |id: &BlockId| {
-            self.hash_shard.as_ref().is_some_and(|own| !own.kept.contains(&hashmod(&id.to_string(), own.modulus)))
-        };
-        let ids = self.excluded.iter().filter(move |(id, reason)| **reason == Excluded::Label && is_of_others(id));
+        let is_of_others =
+            |meta: &&BlockMeta| self.selection.as_ref().is_some_and(|own| !own.kept.contains(&shard_of(own, meta)));
+        let ids = self.excluded.iter().filter(|(_, reason)| **reason == Excluded::Label && self.selection.is_some());
         ids.filter_map(|(id, _)| self.fetched.blocks.get(id))
             .filter(|block| block.deletion.is_none())
             .map(|block| &*block.meta)
+            .filter(is_of_others)
     }
 
     /// Returns a test of whether another shard has all series of a block with at most this resolution, in ms.

@@ -328,8 +328,19 @@ impl Syncer {
         let vanished: Arc<str> = format!("{count} blocks {VANISHED}").into();
         filter::by_relabelling_like(&mut blocks, &mut excluded, &self.selection.rules, &inventory.blocks.blocks);
         let (now, delay) = (self.access.bucket.now(), self.selection.consistency_delay);
-        let hash_shard =
-            crate::hash_shard::describe(&self.selection.rules, &fetched.blocks, &blocks, self.limits.range(), now);
+        let assessed = inventory.assess_served_rollups();
+        let rolled_up = assessed.iter().flat_map(|rollup| &rollup.streams);
+        let rolled_up = rolled_up.map(|(labels, times)| farview_storeapi::TsdbInfo {
+            labels: Labels::from_pairs(labels),
+            range: times.hull(),
+        });
+        let hash_shard = crate::hash_shard::describe(
+            &self.selection.rules,
+            (&fetched.blocks, &blocks),
+            rolled_up,
+            self.limits.range(),
+            now,
+        );
         let of_other_shards =
             crate::hash_shard::with_other_labels(&self.selection.rules, &fetched.blocks, &blocks, now);
         let mut urgent = blocks.extract_if(.., |_, block| is_from_journal(block)).collect();
@@ -357,7 +368,6 @@ impl Syncer {
         let others = blocks.iter().map(|(id, block)| (*id, slots_of(block).1));
         let other_slots = others.filter(|(_, others)| !others.is_empty()).collect();
         let (before, all_before) = (self.blocks.load(), self.all_blocks.load());
-        let assessed = inventory.assess_served_rollups();
         let of_rollups = assessed.iter().flat_map(|rollup| rollup.streams.keys());
         let of_blocks = inventory.blocks.blocks.values().map(|block| farview_block::lineage::labels(&block.meta));
         let streams = BTreeSet::from_iter(of_blocks.chain(of_rollups)).into_iter().map(Labels::from_pairs).collect();
@@ -404,6 +414,7 @@ impl Syncer {
             streams,
             other_times,
             hash_shard,
+            selection: crate::hash_shard::selection(&self.selection.rules),
             excluded,
             partial: fetched.partial.keys().copied().collect(),
             ..status
@@ -532,7 +543,7 @@ mod tests {
     async fn a_shard_knows_which_blocks_the_others_have() {
         let by_hash = "{action: hashmod, source_labels: [__block_id], target_label: s, modulus: 2}, {action: keep, source_labels: [s], regex: '0'}";
         let by_pattern = "{action: drop, source_labels: [__block_id], regex: '.+[0-9A-F]'}";
-        for rules in [by_hash, by_pattern] {
+        for rules in [by_hash, &by_hash.replace("__block_id", "__block_id, from"), by_pattern] {
             let dir = tempfile::tempdir().unwrap();
             let (store, mut syncer) = store(dir.path(), &[&format!("--selector.relabel-config=[{rules}]")]);
             (1..=64).for_each(|hour| {
@@ -544,9 +555,9 @@ mod tests {
             tokio::time::sleep(90 * MINUTE).await;
             assert!(syncer.sync().await);
             let status = store.status.load();
-            assert_eq!(announced(), if rules == by_hash { status.excluded.len() } else { 0 });
+            assert_eq!(announced(), if rules == by_pattern { 0 } else { status.excluded.len() });
             let mut own = BlockMeta::clone(&status.fetched.blocks[status.excluded.keys().next().unwrap()].meta);
-            assert_eq!(status.has_finer_copy(0)(&own), rules == by_hash);
+            assert_eq!(status.has_finer_copy(0)(&own), rules != by_pattern);
             own.stats.num_series += 1;
             assert!(!status.has_finer_copy(0)(&own));
         }

@@ -260,13 +260,14 @@ impl Ledger {
     fn without_tenants(&self, record: &Record) -> Record {
         let Some(label) = &self.tenant_label else { return record.clone() };
         let data = record.data.iter().map(|(labels, range)| (pseudonym::hide(labels, label), *range));
+        let holes = record.holes.iter().map(|(labels, holes)| (pseudonym::hide(labels, label), holes.clone()));
         let rules = record.rules.as_ref().map(|rules| RuleSet {
             labels: pseudonym::hide(&rules.labels, label),
             names: rules.names.iter().map(|name| pseudonym::of(name)).collect(),
             member_labels: Vec::new(),
             ..*rules
         });
-        Record { data: data.collect(), metric_names: Vec::new(), rules, ..record.clone() }
+        Record { data: data.collect(), holes: holes.collect(), metric_names: Vec::new(), rules, ..record.clone() }
     }
 
     /// Restores the names of those tenants and rules in adopted records that an available endpoint announces.
@@ -289,7 +290,10 @@ impl Ledger {
             }
             let hidden = Vec::from_iter(record.data.extract_if(.., |labels, _| pseudonym::is_hidden(labels, label)));
             for (labels, range) in hidden {
-                record.data.insert(known.get(&tenant(&labels)).map(|name| labels.with(name)).unwrap_or(labels), range);
+                let holes = record.holes.remove(&labels);
+                let labels = known.get(&tenant(&labels)).map(|name| labels.with(name)).unwrap_or(labels);
+                record.holes.extend(holes.map(|holes| (labels.clone(), holes)));
+                record.data.insert(labels, range);
             }
         }
     }

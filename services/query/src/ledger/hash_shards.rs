@@ -21,6 +21,8 @@ use std::time::SystemTime;
 
 /// Age up to which sidecars and receivers serve their samples themselves, in ms.
 const MIN_BLOCK_AGE: i64 = 3_600_000;
+/// Maximum time by which the new shards may start later than a lost store, because of a relative `--min-time`. In ms.
+const MAX_RESHARDING_TIME: i64 = 2 * 3_600_000;
 
 /// Reports whether a store that is no shard has the labels and times of one.
 fn is_undivided(other: &EndpointInfo, shard: &EndpointInfo) -> bool {
@@ -141,7 +143,7 @@ impl Ledger {
         if !record.is_store() || record.data.is_empty() {
             return false;
         }
-        let age = record.age(now);
+        let age = record.age(now).min(MAX_RESHARDING_TIME);
         for group in self.shard_groups().iter().filter(|group| group.is_complete()) {
             let has_bucket = |store: &Record| match record.bucket_id {
                 0 => store.is_sibling(record) || self.configured(&record.names).next().is_none(),
@@ -160,20 +162,30 @@ impl Ledger {
         record.data.is_empty()
     }
 
-    /// Returns a hint if a request needs a store of Thanos that may be a shard.
-    pub(crate) fn shards_hint(&self, criteria: &EndpointCriteria<'_>) -> Option<Notice> {
-        let stores = || self.present.values().map(|(record, _)| record).filter(|record| record.is_store());
-        let may_be_shard = |store: &&Record| {
-            // Another shard can have any labels and times that are old enough for a block.
-            let needs_blocks = criteria.range.mint < unix_millis(store.last_seen) - MIN_BLOCK_AGE;
+    /// Returns a hint if a store may be one of an unknown number of shards.
+    pub(super) fn find_shards_hint(&self) -> Option<Notice> {
+        let stores = || self.present.values().filter(|(record, _)| record.is_store());
+        let may_be_shard = |store: &Record| {
             store.holes.iter().any(|(labels, holes)| {
                 let divides = |other: &Record| {
                     other.is_hash_shard || other.holes.get(labels).is_some_and(|others| others != holes)
                 };
-                needs_blocks && (!holes.is_empty() || stores().any(divides))
+                !holes.is_empty() || stores().any(|(other, _)| divides(other))
             })
         };
-        let mut shards = stores().filter(|_| needs_all_stores(criteria)).filter(may_be_shard);
-        shards.find_map(|store| self.dns_name(store)).map(notice::untold_shards)
+        stores().find_map(|(store, info)| {
+            let name = self.dns_name(store)?;
+            let has_pattern = info.hash_shard.as_ref().is_some_and(|own| own.modulus == 1 && own.streams.is_empty());
+            if has_pattern && !stores().any(|(_, other)| is_undivided(other, info)) {
+                return Some(notice::shards_by_pattern(name));
+            }
+            may_be_shard(store).then(|| notice::untold_shards(name))
+        })
+    }
+
+    /// Returns that hint if a request needs blocks. Another shard can have any labels, and any times that are old enough.
+    pub(crate) fn shards_hint(&self, criteria: &EndpointCriteria<'_>, now: SystemTime) -> Option<Notice> {
+        let needs_blocks = needs_all_stores(criteria) && criteria.range.mint < unix_millis(now) - MIN_BLOCK_AGE;
+        self.shards_hint.as_ref().filter(|_| needs_blocks).cloned()
     }
 }

@@ -1132,11 +1132,17 @@ fn a_shard_is_missing_for_its_times_also_if_thanos_announces_them() {
 }
 
 #[test]
-fn answers_have_a_hint_while_a_store_of_thanos_may_be_a_shard() {
+fn answers_have_a_hint_while_the_number_of_shards_is_unknown() {
     let after_blocks = EndpointCriteria { range: TimeRange::new(7 * DAY, START), ..EndpointCriteria::ALL };
     let has_hint = |stores: &[Member]| {
-        Service::new().set("stores", stores.to_vec()).wait(HOUR).ledger.shards_hint(&after_blocks).is_some()
+        let mut service = Service::new();
+        service.set("stores", stores.to_vec()).wait(HOUR);
+        service.ledger.shards_hint(&after_blocks, service.now).is_some()
     };
+    let hash_shard = Some(HashShard { modulus: 1, kept: vec![0], ..HashShard::default() });
+    let by_pattern = up("pattern", EndpointInfo { hash_shard, ..info("store", &["edge"], 0, DAY) });
+    assert!(has_hint(std::slice::from_ref(&by_pattern)) && !has_hint(&[shard_of(0, 1)]));
+    assert!(!has_hint(&[by_pattern, up("whole", info("store", &["edge"], 0, DAY))]));
     let [whole, replica] = ["a", "b"].map(|address| store_of_thanos(address, &[0, 1, 2], 0));
     assert!(!has_hint(&[whole.clone(), replica]) && !has_hint(&[shard_of(0, 2), shard_of(1, 2)]));
     assert!(has_hint(&[store_of_thanos("a", &[0, 2], 0)]) && has_hint(&[whole, shard_of(0, 2)]));
@@ -1157,12 +1163,16 @@ fn blocks_are_missing_while_the_number_of_shards_changes() {
 
 #[test]
 fn a_sibling_learns_which_times_a_store_of_thanos_had() {
-    let mut second = Service::new();
-    second.set("stores", [store_of_thanos("other", &[1, 3, 5], 0)]);
-    let mut first = Service::new();
-    first.set("stores", [store_of_thanos("old", &[2, 4], 0), store_of_thanos("other", &[1, 3, 5], 0)]);
-    second.ledger.learn(&first.ledger.share(true, first.now), second.now);
-    assert_eq!(second.ledger.absent[0].holes, first.ledger.present["old"].0.holes);
+    for tenant_label in [None, Some("cluster".to_owned())] {
+        let mut second = Service::new();
+        second.ledger.tenant_label.clone_from(&tenant_label);
+        second.set("stores", [store_of_thanos("other", &[1, 3, 5], 0)]);
+        let mut first = Service::new();
+        first.ledger.tenant_label = tenant_label;
+        first.set("stores", [store_of_thanos("old", &[2, 4], 0), store_of_thanos("other", &[1, 3, 5], 0)]);
+        second.ledger.learn(&first.ledger.share(true, first.now), second.now);
+        assert_eq!(second.ledger.absent[0].holes, first.ledger.present["old"].0.holes);
+    }
 }
 
 #[test]
@@ -1171,4 +1181,12 @@ fn a_further_store_for_recent_times_does_not_replace_that_for_old_ones() {
     let mut service = Service::new();
     service.set("stores", [store_of_thanos("old", &[1, 2], 0), first.clone()]).set("stores", [first.clone()]);
     assert_eq!(service.set("stores", [first, second]).named(), ["old"]);
+}
+
+#[test]
+fn shards_for_later_times_never_replace_a_store_for_old_ones() {
+    let old = up("old", EndpointInfo { bucket_id: 1, ..info("store", &["edge"], -2 * DAY, -DAY) });
+    let mut service = Service::new();
+    service.set("stores", [old, shard_of(0, 2), shard_of(1, 2)]).set("stores", [shard_of(0, 2), shard_of(1, 2)]);
+    assert_eq!(service.wait(3 * DAY).between(-2 * DAY, -DAY), ["old"]);
 }

@@ -204,6 +204,11 @@ impl RelabelConfig {
         &self.target_label
     }
 
+    /// Returns whether a label is one of its `source_labels`.
+    pub fn reads(&self, label: &str) -> bool {
+        self.source_labels.iter().any(|name| name == label)
+    }
+
     /// Returns the action of the rule.
     pub fn action(&self) -> RelabelAction {
         self.action
@@ -243,7 +248,7 @@ impl RelabelConfig {
                 labels.set(&self.target_label, &source.to_uppercase());
             }
             RelabelAction::HashMod => {
-                labels.set(&self.target_label, &hashmod(&source, self.modulus).to_string());
+                labels.set(&self.target_label, &(hash(&source) % self.modulus.max(1)).to_string());
             }
             RelabelAction::LabelMap => self.map(labels),
             RelabelAction::LabelDrop => labels.retain(|name| !self.regex.is_match(name)),
@@ -292,21 +297,47 @@ pub fn only_choose(rules: &[RelabelConfig]) -> Result<(), RelabelError> {
     }
 }
 
-/// Returns the result of the action `hashmod` for a value.
-pub fn hashmod(value: &str, modulus: u64) -> u64 {
-    hash(value) % modulus.max(1)
+/// The part of all label sets that rules select by a `hashmod`.
+#[derive(Debug, Clone)]
+pub struct HashSelection {
+    /// The number of possible results.
+    pub modulus: u64,
+    /// The results that are kept.
+    pub kept: Vec<u64>,
+    /// A text that is equal for all selections which divide the same label sets by the same hash.
+    pub group: String,
+    rule: RelabelConfig,
 }
 
-/// Returns the modulus and the results that are kept, if rules select label sets by the hash of a label.
-pub fn hash_shard(rules: &[RelabelConfig], label: &str) -> Option<(u64, Vec<u64>)> {
+impl HashSelection {
+    /// Returns the result of the `hashmod` for a label set.
+    pub fn shard_of(&self, labels: &Labels) -> u64 {
+        let values = self.rule.source_labels.iter().map(|name| labels.get(name).unwrap_or_default());
+        hash(&Vec::from_iter(values).join(&self.rule.separator)) % self.modulus.max(1)
+    }
+}
+
+/// Returns the selection, if rules select label sets by a hash that includes this label.
+pub fn hash_shard(rules: &[RelabelConfig], label: &str) -> Option<HashSelection> {
     const MAX_MODULUS: u64 = 1_024;
-    let is_hash =
-        |rule: &&RelabelConfig| matches!(rule.action, RelabelAction::HashMod) && rule.source_labels == [label];
+    let is_hash = |rule: &&RelabelConfig| matches!(rule.action, RelabelAction::HashMod) && rule.reads(label);
     let hash = rules.iter().find(is_hash).filter(|rule| rule.modulus <= MAX_MODULUS)?;
     let target = hash.target_label.as_str();
-    let filters = Vec::from_iter(rules.iter().filter(|rule| rule.source_labels == [target] && !is_hash(rule)).cloned());
+    let filters = rules.iter().filter(|rule| rule.reads(target) && !is_hash(rule));
+    let filters = Vec::from_iter(filters.cloned());
+    // With further labels in a filter, the kept results depend on the label set.
+    if filters.iter().any(|rule| rule.source_labels.len() > 1) {
+        return None;
+    }
     let is_kept = |result: &u64| relabel(&Labels::from_pairs([(target, result.to_string())]), &filters).is_some();
-    Some((hash.modulus, (0..hash.modulus).filter(is_kept).collect()))
+    let common = rules_beside_hashes(rules, label);
+    let group = common.iter().chain((hash.source_labels.len() > 1).then_some(hash)).map(ToString::to_string);
+    Some(HashSelection {
+        modulus: hash.modulus,
+        kept: (0..hash.modulus).filter(is_kept).collect(),
+        group: Vec::from_iter(group).join(", "),
+        rule: hash.clone(),
+    })
 }
 
 /// Returns the rules that read neither a label nor the result of a `hashmod`.
@@ -335,11 +366,17 @@ mod tests {
     #[test]
     fn the_shards_of_a_selector_are_found() {
         let rules = [
-            rule(r#"{"action": "hashmod", "source_labels": ["id"], "target_label": "shard", "modulus": 3}"#),
+            rule(r#"{"action": "hashmod", "source_labels": ["id", "tenant"], "target_label": "shard", "modulus": 3}"#),
             rule(r#"{"action": "keep", "source_labels": ["cluster"], "regex": "east"}"#),
             rule(r#"{"action": "drop", "source_labels": ["shard"], "regex": "1"}"#),
         ];
-        assert_eq!([hash_shard(&rules, "id"), hash_shard(&rules, "cluster")], [Some((3, vec![0, 2])), None]);
+        assert!(hash_shard(&rules, "cluster").is_none());
+        let selection = hash_shard(&rules, "id").unwrap();
+        assert_eq!((selection.modulus, &selection.kept[..]), (3, &[0, 2][..]));
+        for id in 0..20 {
+            let labels = Labels::from_pairs([("cluster", "east"), ("id", &id.to_string()), ("tenant", "a")]);
+            assert_eq!(selection.shard_of(&labels) == 1, relabel(&labels, &rules).is_none());
+        }
     }
 
     fn rule(json: &str) -> RelabelConfig {

@@ -28,6 +28,7 @@ const UNSEEN_SERVERS: &str = "If a receiver or store has not been in DNS since t
      with --farview.query-service, a query service learns of it from the others";
 const UNTOLD_SHARDS: &str =
     "Thanos does not announce its shards, so this answer lacks blocks if one of them has no store";
+const ID_PATTERN: &str = "This answer lacks the other blocks unless another store has them";
 const SHARED_JOURNAL: &str = "so that each group serves only its own series";
 const PARTS_OF_WRITES: &str = "the write requests of the last seconds may be included only in part, because a receiver is slow, has \
      just loaded samples from elsewhere, or has a wrong clock; repeat the query";
@@ -102,7 +103,7 @@ impl Notice {
     /// Returns whether the answer is complete despite this message, as far as anyone can tell.
     pub fn is_hint(&self) -> bool {
         self.is_info
-            && [SECOND_ADDRESS, UNSEEN_SERVERS, UNTOLD_SHARDS, PARTS_OF_WRITES, SHARED_JOURNAL]
+            && [SECOND_ADDRESS, UNSEEN_SERVERS, UNTOLD_SHARDS, ID_PATTERN, PARTS_OF_WRITES, SHARED_JOURNAL]
                 .iter()
                 .any(|end| self.text.ends_with(end))
     }
@@ -212,6 +213,11 @@ pub fn unseen_servers(name: &str, since: &str) -> Notice {
 /// Returns the hint about a DNS name with a store of Thanos that may have only some blocks.
 pub fn untold_shards(name: &str) -> Notice {
     Notice::info(format!("a store of {name} has gaps between its blocks, or runs beside shards. {UNTOLD_SHARDS}"))
+}
+
+/// Returns the hint about a DNS name with a store whose selector does not tell which other stores there must be.
+pub fn shards_by_pattern(name: &str) -> Notice {
+    Notice::info(format!("a store of {name} selects some blocks by a pattern on __block_id. {ID_PATTERN}"))
 }
 
 const NOT_SERVED: &str = " is not served";
