@@ -172,3 +172,32 @@ async fn labels_that_differ_between_pods_must_be_left_out_or_dropped() {
         }
     }
 }
+
+#[tokio::test]
+async fn shards_and_times_without_a_store_are_found() {
+    let stage = Stage::new();
+    let shard = |kept: u32, modulus: u32| {
+        format!(
+            "'--selector.relabel-config=[{{action: hashmod, source_labels: [__block_id], target_label: s, modulus: {modulus}}}, \
+             {{action: keep, source_labels: [s], regex: {kept}}}]'"
+        )
+    };
+    let old = "--max-time=-6w".to_owned();
+    for (stores, expected) in [
+        (vec![shard(0, 3), shard(1, 3)], "shard 2 of a hashmod with the modulus 3"),
+        (vec![shard(0, 2), shard(1, 2)], ""),
+        (vec![shard(0, 2), shard(1, 4), shard(3, 4)], ""),
+        (vec![shard(0, 2), "--log.level=info".to_owned()], ""),
+        (vec![format!("--min-time=-6w, {}", shard(0, 2)), old.clone()], "shard 1 of"),
+        (vec![old.clone(), "--min-time=-2w".to_owned()], "the times between --max-time=-6w and --min-time=-2w"),
+        (vec![old, "--min-time=-42d".to_owned()], ""),
+    ] {
+        let commands = stores.iter().map(|flags| format!("store, --objstore.config-file=/bucket.yml, {flags}"));
+        let pods = commands.chain(["query, '--endpoint=dns+all:10901'".to_owned()]).enumerate().map(|(at, args)| {
+            let spec = format!("{{containers: [{{image: farview, args: [{args}]}}]}}");
+            format!("---\n{{apiVersion: v1, kind: Pod, metadata: {{name: p{at}}}, spec: {spec}}}\n")
+        });
+        let (found, text) = check(&[&stage.file("stores.yaml", String::from_iter(pods))]).await;
+        assert!(found.len() == usize::from(!expected.is_empty()) && text.contains(expected), "{stores:?}: {text}");
+    }
+}

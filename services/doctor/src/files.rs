@@ -7,6 +7,7 @@ mod containers;
 mod formats;
 mod links;
 mod manifests;
+mod partitions;
 mod prometheus;
 
 use crate::Services;
@@ -62,8 +63,9 @@ pub(crate) fn read<S: Services>(paths: &[PathBuf]) -> anyhow::Result<Report> {
     let mut containers = containers::all::<S>(&manifests);
     containers::check_others::<S>(&manifests, !containers.is_empty(), &mut files);
     links::connect(&manifests, &mut containers);
-    let (services, now) =
-        (containers.into_iter().map(|container| container.service).chain(files), farview_facts::now());
+    let now = farview_facts::now();
+    partitions::compare(&mut containers, now);
+    let services = containers.into_iter().map(|container| container.service).chain(files);
     Ok(Report { received: now, sent: now, services: services.collect() })
 }
 

@@ -5,9 +5,10 @@ use super::manifests::{Environment, Manifests, Pod, items, namespace, text};
 use super::prometheus;
 use crate::Services;
 use farview_bootstrap::flag_facts;
-use farview_config::{ByteSize, expand_env};
+use farview_config::{ByteSize, expand_env, yaml};
 use farview_facts::Service;
 use farview_facts::prometheus::Prometheus;
+use farview_model::RelabelConfig;
 use farview_model::error::with_causes;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,6 +28,8 @@ pub(super) struct Container<'a> {
     pub(super) pod: Option<Pod<'a>>,
     /// The text of its bucket configuration, or the object that has it.
     pub(super) bucket: Option<String>,
+    /// The rules of `--selector.relabel-config`, if they are in the manifests.
+    pub(super) selector: Vec<RelabelConfig>,
 }
 
 /// Returns the containers of all pods.
@@ -133,7 +136,14 @@ fn farview<'a, S: Services>(pod: &Pod<'a>, container: &'a Value) -> Option<Conta
     if service.component == "sidecar" && !service.flags.is_empty() {
         service.prometheus = beside(pod, container, &environment, bucket.is_some(), &mut service);
     }
-    Some(Container { service, pod: Some(pod.clone()), bucket })
+    let selector = selector(pod, container, &words, &service).unwrap_or_default();
+    Some(Container { service, pod: Some(pod.clone()), bucket, selector })
+}
+
+fn selector(pod: &Pod<'_>, container: &Value, words: &[String], service: &Service) -> Option<Vec<RelabelConfig>> {
+    let mounted = || Some(pod.files(container, service.flag("selector.relabel-config-file"))?.pop()?.1);
+    let text = prometheus::flags(words).remove("selector.relabel-config").or_else(mounted)?;
+    yaml::from_str_verbatim(&text, "").ok()
 }
 
 /// Checks the files that the flags name or contain. Returns the configuration of the bucket, or what stands for it.
@@ -289,7 +299,7 @@ fn operated<'a, S: Services>(object: &Value) -> Vec<Container<'a>> {
             invalid: Vec::from_iter(invalid_argument::<S>(&spec["thanos"]["additionalArgs"])),
             ..Service::default()
         };
-        Container { service, pod: None, bucket: None }
+        Container { service, pod: None, bucket: None, selector: Vec::new() }
     };
     replicas.map(sidecar).collect()
 }

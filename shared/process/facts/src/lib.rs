@@ -130,6 +130,8 @@ pub struct Service {
     pub prometheus: Option<Result<prometheus::Prometheus, String>>,
     /// For a store, the content of its bucket.
     pub inventory: Option<bucket::Inventory>,
+    /// For a store in manifests, the blocks that its flags leave to other stores which the manifests lack.
+    pub left_to_nobody: Vec<String>,
     /// For a compactor, its state.
     pub compactor: Option<bucket::Compactor>,
     /// For a query service, its endpoints and queries.

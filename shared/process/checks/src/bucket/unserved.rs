@@ -10,6 +10,10 @@ use std::collections::BTreeMap;
 
 pub(crate) const CHECK: Check = Check { id: "blocks-unserved", run };
 
+const EFFECT: &str = "Queries lack these data, and may not say so.";
+const REMEDY: &str =
+    "Correct `--min-time`, `--max-time` or `--selector.relabel-config` of the stores, or add a store for these blocks.";
+
 /// Finds blocks that the flags of all stores exclude.
 fn excluded(installation: &Installation<'_>) -> Vec<Finding> {
     let mut served: BTreeMap<&Labels, Vec<Range>> = BTreeMap::new();
@@ -27,10 +31,12 @@ fn excluded(installation: &Installation<'_>) -> Vec<Finding> {
         let mut unserved = unserved.filter(|part| part.duration() > TOLERANCE);
         let last = range(unserved.next_back()?);
         let earlier = if unserved.next().is_some() { ", and some earlier ones" } else { "" };
-        let finding = Finding::new(Critical,
+        let finding = Finding::new(
+            Critical,
             format!("No store serves the blocks of {} {last}{earlier}.", labels(&stream.labels)),
-            "Queries lack these data, and may not say so.",
-            "Correct `--min-time`, `--max-time` or `--selector.relabel-config` of the stores, or add a store for these blocks.");
+            EFFECT,
+            REMEDY,
+        );
         Some(finding.in_flags_of(store))
     });
     findings.collect()
@@ -64,9 +70,21 @@ fn only_on_volumes(installation: &Installation<'_>) -> Vec<Finding> {
     findings.collect()
 }
 
+/// Finds the shards and times for which manifests have no store. A file without a query service may be only one of several.
+fn not_planned(installation: &Installation<'_>) -> Vec<Finding> {
+    let stores = installation.all("store").filter(|_| installation.queries().next().is_some());
+    let findings = stores.flat_map(|store| {
+        store.left_to_nobody.iter().map(move |blocks| {
+            Finding::new(Warning, format!("No store serves {blocks}."), EFFECT, REMEDY).in_flags_of(store)
+        })
+    });
+    findings.collect()
+}
+
 fn run(installation: &Installation<'_>) -> Vec<Finding> {
+    let in_manifests = only_on_volumes(installation).into_iter().chain(not_planned(installation));
     if installation.has_blind_spots() || installation.queries().next().is_none() {
-        return only_on_volumes(installation);
+        return in_manifests.collect();
     }
     let has_store = |name: &str, prefix: &str| {
         installation.all("store").flat_map(|store| &store.buckets).any(|one| one.name == name && one.prefix == prefix)
@@ -96,5 +114,5 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         );
         Some(finding.in_flags_of(service))
     });
-    without_store.chain(excluded(installation)).chain(only_on_volumes(installation)).collect()
+    without_store.chain(excluded(installation)).chain(in_manifests).collect()
 }
