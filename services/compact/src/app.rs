@@ -100,6 +100,9 @@ pub(crate) fn service(config: &Config, process: &Process, bucket: Bucket, member
         );
     }
     let settings = config.rollups.read(&rules.replica_labels)?;
+    for text in rules.retention.outliving_rollups(rules.downsampling).filter(|_| settings.is_some()) {
+        tracing::warn!("{text}; set --retention.rollups if all data must expire");
+    }
     // Roll-ups are merged by a planner of their own.
     let (retention, replica_labels) = (rules.retention.of_rollups(), Vec::new());
     let of_rollups =
