@@ -203,13 +203,16 @@ async fn results_count_once_when_the_offset_changes_together_with_a_change_of_la
     assert_eq!(pending_since(&ruler).await, since);
 }
 
-/// Starts a proxy for a query service. While the flag is set, it does not answer queries for the metric `blocked`.
+/// Starts a proxy for a query service. While the flag is set, it does not answer queries for the metric `blocked`, and delays those for `costly`.
 async fn blocking_proxy(query: SocketAddr) -> (SocketAddr, Arc<AtomicBool>) {
     let is_blocked = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&is_blocked);
     let forward = async move |uri: axum::http::Uri, body: String| {
         if body.contains("blocked") && flag.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
+        }
+        if body.contains("costly") && flag.load(Ordering::Relaxed) {
+            tokio::time::sleep(std::time::Duration::from_secs(3)).await;
         }
         let request = farview_integration::process::http().post(format!("http://{query}{uri}"));
         let response = request.header("content-type", "application/x-www-form-urlencoded").body(body).send().await;
@@ -268,6 +271,26 @@ async fn results_count_once_if_the_labels_change_after_a_kill_during_a_catch_up(
         assert_one_clock(&query).await;
     };
     tokio::join!(run(false, false), run(true, false), run(true, true));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_next_process_evaluates_the_times_that_a_slow_group_has_just_skipped() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let inbox = Inbox::start(None).await.unwrap();
+    let of_query = addresses();
+    let (proxy, is_slow) = blocking_proxy(of_query.0).await;
+    let rules = "groups: [{name: a, rules: [{record: clock, expr: costly or vector(time())}]}]";
+    let mut ruler = start(dir, "rule", addresses(), &arguments(dir, "a", rules, proxy, &inbox)).await;
+    let query = start(dir, "query", of_query, &[format!("--endpoint={}", ruler.grpc)]).await;
+    wait_for_results(&query, "clock").await;
+    is_slow.store(true, Ordering::Relaxed);
+    wait_for_results(&query, "farview_rule_evaluated_timestamp_seconds{rule=''}").await;
+    assert!(ruler.metric("prometheus_rule_group_iterations_missed_total", "").await.unwrap() > 0.0);
+    ruler.kill().await.unwrap();
+    is_slow.store(false, Ordering::Relaxed);
+    ruler.restart().unwrap();
+    assert_one_clock(&query).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -99,6 +99,7 @@ async fn an_alert_without_data_survives_a_restart_without_disk_and_destination()
     args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", path.display())]);
     args.extend(["--resend-delay=8s", "--label=ruler=\"a\"", "--restore-ignored-label=tenant_id"].map(str::to_owned));
     args.push(format!("--remote-write.config={{remote_write: [{{url: '{url}/api/v1/receive'}}]}}"));
+    args.push("--farview.missing-data-for=1s".to_owned());
     let mut ruler = start(path, "rule", addresses(), &args).await;
     super::bucket::push_zeros(&url, &[("flag", "west")], vec![now()]).await;
     let first = arrival(&inbox, name, 0, Received::is_firing).await;
@@ -107,11 +108,21 @@ async fn an_alert_without_data_survives_a_restart_without_disk_and_destination()
         .await
         .unwrap();
     receiver.kill().await.unwrap();
+    let built_in = ["FarviewRuleDataMissing", "FarviewRuleResultsNotStored"];
+    let failed = now();
+    for name in built_in {
+        arrival(&inbox, name, failed, Received::is_firing).await;
+    }
     ruler.kill().await.unwrap();
     std::fs::remove_dir_all(path.join("ruler")).unwrap();
-    ruler.restart().unwrap();
-    ruler.ready().await.unwrap();
-    let repeated = arrival(&inbox, name, now(), Received::is_firing).await;
+    // The new process waits for longer than the alerts of the old one last.
+    *args.last_mut().unwrap() = "--farview.missing-data-for=1h".to_owned();
+    let _ruler = start(path, "rule", addresses(), &args).await;
+    let restarted = now();
+    for name in built_in {
+        arrival(&inbox, name, restarted, Received::is_firing).await;
+    }
+    let repeated = arrival(&inbox, name, restarted, Received::is_firing).await;
     assert_eq!((repeated.labels, repeated.annotations), (first.labels, first.annotations));
     super::assert_uninterrupted(&inbox.named(name));
 

@@ -215,3 +215,23 @@ async fn a_query_is_repeated_if_its_answer_may_have_a_part_of_a_write_request() 
     let _ruler = start(dir.path(), "rule", addresses(), &args).await;
     arrival(&inbox, "Slow", 0, |alert| alert.labels["first"] == "false").await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_doctor_reports_a_rule_that_reads_expired_series() {
+    let dir = tempfile::tempdir().unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let answer = async |Form(form): Form<HashMap<String, String>>| {
+        let warning = farview_model::rollup::expired_series("old", 0, "their roll-ups remain");
+        let warnings = Vec::from_iter((form["query"] == "old").then_some(warning));
+        Json(json!({"status": "success", "data": {"resultType": "vector", "result": []}, "warnings": warnings}))
+    };
+    let listener = tokio::net::TcpListener::bind(addresses().0).await.unwrap();
+    let mut args = rule_arguments(dir.path(), "groups: [{name: a, rules: [{record: copy, expr: old}]}]", &inbox);
+    args.push(format!("--query={}", listener.local_addr().unwrap()));
+    args.push(format!("--data-dir={}", dir.path().display()));
+    tokio::spawn(async move { axum::serve(listener, axum::Router::new().fallback(answer)).await });
+    let ruler = start(dir.path(), "rule", addresses(), &args).await;
+    let query = start(dir.path(), "query", addresses(), &[format!("--endpoint={}", ruler.grpc)]).await;
+    let findings = async || query.get("/api/v1/doctor", &[("max_age", "0s")]).await.unwrap().json.to_string();
+    until("the doctor names the metric", async || findings().await.contains("series of old have expired")).await;
+}

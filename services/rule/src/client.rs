@@ -146,6 +146,11 @@ impl Answer {
         self.notes.iter().find(|note| notice::quotes_parts_of_writes(note))
     }
 
+    /// Returns the warning that some of the requested series have expired.
+    fn expiry(&self) -> Option<&String> {
+        self.notes.iter().find(|note| farview_model::rollup::is_about_expiry(note) && !note.starts_with("PromQL info"))
+    }
+
     pub(crate) fn has_promql_warnings(&self) -> bool {
         self.notes.iter().any(|note| note.starts_with("PromQL warning"))
     }
@@ -202,6 +207,8 @@ pub(crate) struct Client {
     failed: Mutex<HashMap<String, Instant>>,
     /// Whether a query has failed or was slow since a query service last passed a check.
     has_failed: AtomicBool,
+    /// The last warning that a rule reads expired series, and its time.
+    expiry: Mutex<Option<(Instant, String)>>,
     queries: QueryCounts,
 }
 
@@ -229,6 +236,7 @@ impl Client {
             next: AtomicUsize::new(0),
             failed: Mutex::default(),
             has_failed: AtomicBool::new(false),
+            expiry: Mutex::default(),
             queries,
         }
     }
@@ -254,7 +262,19 @@ impl Client {
                 && lack.writer().is_none_or(|writer| self.writers.lock().contains(&writer))
         };
         answer.missing.retain(|lack| !lack.is_of_replica(&self.ruler) && !is_own(lack));
+        if let Some(text) = answer.expiry().filter(|_| query.kind != "restore") {
+            if self.expiry_notice().is_none() {
+                tracing::warn!(warning = text, "a rule reads further back than the retention");
+            }
+            *self.expiry.lock() = Some((Instant::now(), text.clone()));
+        }
         Ok(answer)
+    }
+
+    /// Returns a message for the doctor if a rule has recently read expired series. The middle of a long range is read once per hour.
+    pub(crate) fn expiry_notice(&self) -> Option<String> {
+        let (_, text) = self.expiry.lock().clone().filter(|(time, _)| time.elapsed() < Duration::from_mins(70))?;
+        Some(format!("a rule reads further back than the retention; shorten its range, or raise the retention: {text}"))
     }
 
     /// Evaluates a range query, and returns an answer for each step.

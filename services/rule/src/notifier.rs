@@ -1,6 +1,6 @@
 //! Sends alerts to all Alertmanagers, and repeats what one of them has not accepted.
 
-mod active;
+pub(crate) mod active;
 pub(crate) mod late;
 mod queue;
 
@@ -23,8 +23,8 @@ use parking_lot::Mutex;
 use queue::{Message, Queue};
 use reqwest::Method;
 use serde::Deserialize;
-use std::collections::HashMap;
-use std::sync::{Arc, Once};
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
@@ -53,8 +53,8 @@ struct Set {
     servers: Servers,
     path: String,
     timeout: Duration,
-    /// Logs the first refusal to list alerts.
-    refusal: Once,
+    /// The URLs whose last list of alerts has failed.
+    unlisted: Mutex<HashSet<String>>,
 }
 
 struct Inner {
@@ -131,7 +131,7 @@ fn sets(flags: &AlertFlags, finder: &Finder, process: &Process) -> anyhow::Resul
             servers: Servers::start(config, finder, &process.tasks)?,
             path,
             timeout,
-            refusal: Once::new(),
+            unlisted: Mutex::default(),
         }))
     };
     configs.into_iter().enumerate().map(start).collect::<Result<_, _>>().context("--alertmanagers.config")

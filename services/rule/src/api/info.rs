@@ -117,6 +117,7 @@ impl Info for RulerInfo {
             }
         }
         info.notices.extend(self.shared.history.notices.lock().iter().cloned());
+        info.notices.extend(self.shared.client.expiry_notice());
         info.senders.truncate(MAX_WAITING);
         Ok(Response::new(info.to_proto()))
     }

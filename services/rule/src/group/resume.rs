@@ -1,5 +1,6 @@
 //! Continues a rule where another process has left it, and stores what the next one needs for that.
 
+use super::catch_up::MAX_STEPS;
 use super::inputs;
 use super::rule::{MAX_IN_ORDER, RuleRun};
 use super::scope::Scope;
@@ -248,8 +249,10 @@ impl RuleRun {
             .cursor()
             .filter(|cursor| *cursor < latest)
             .map(|cursor| (progress_labels(&group.id, name), Some(cursor)));
-        let gaps = self.gaps.iter().filter(|gap| !gap.is_skipped).flat_map(|gap| {
-            let before = Some(group.schedule.previous(gap.first));
+        // A group is often slow just before its process dies. One that is always slow must not leave more than a query to the next process.
+        let recent = latest.saturating_sub(group.schedule.interval.saturating_mul(MAX_STEPS));
+        let gaps = self.gaps.iter().filter(|gap| !gap.is_skipped || gap.last >= recent).flat_map(|gap| {
+            let before = Some(group.schedule.previous(if gap.is_skipped { gap.first.max(recent) } else { gap.first }));
             gap.affected.patterns().iter().map(move |pattern| (gap_labels(&group.id, entry, pattern), before))
         });
         let mut marks: Vec<_> = behind.into_iter().chain(gaps).collect();

@@ -10,6 +10,7 @@
 use crate::book::RuleEntry;
 use crate::clock::now;
 use crate::group::{Shared, affected};
+use crate::notifier::active::AlertOrigin;
 use crate::status::{Board, Health, RuleStatus};
 use farview_model::Labels;
 use farview_model::rules::AlertState;
@@ -69,7 +70,8 @@ impl Watched {
 
 /// Extends the alerts of these rules that would expire before long.
 async fn extend(shared: &Shared, board: &Board, rules: &[usize], watched: &HashMap<usize, Watched>) {
-    let all = Vec::from_iter(rules.iter().map(|number| &*board.book.rules[*number].rule));
+    let all = rules.iter().map(|number| &board.book.rules[*number].rule);
+    let all = Vec::from_iter(all.map(|rule| AlertOrigin { name: &rule.name, query: &rule.query }));
     let mut active = shared.notifier.active_alerts(&all).await;
     for number in rules {
         let entry = &board.book.rules[*number];
@@ -77,8 +79,6 @@ async fn extend(shared: &Shared, board: &Board, rules: &[usize], watched: &HashM
             continue;
         };
         let period = shared.resend_period(&board.book.groups[entry.group]);
-        // An alert that is being repeated has at least two periods left.
-        let soon = now().saturating_add(period.saturating_mul(3) / 2);
         let known = states(shared, &status.lock());
         let health = status.lock().health.clone();
         let may_be_true = |labels: &Labels| match known.get(labels) {
@@ -86,7 +86,7 @@ async fn extend(shared: &Shared, board: &Board, rules: &[usize], watched: &HashM
             Some(state) => *state == AlertState::Pending,
             None => watched[number].may_be_true(entry, &health, labels),
         };
-        let expiring = alerts.extract_if(|labels, alert| alert.ends_at < soon && may_be_true(labels));
+        let expiring = alerts.extract_if(|labels, alert| alert.is_expiring(period) && may_be_true(labels));
         shared.notifier.extend(expiring.map(|(_, alert)| alert), period);
     }
 }

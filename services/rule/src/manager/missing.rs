@@ -1,8 +1,9 @@
 //! The built-in alerts: one for each outage that rules lack data from, and one for results that are not stored.
 
 use crate::client::missing_input::{BUCKET, MISSED, MissingInput, QUERY_SERVICE, RESULTS};
-use crate::clock::now;
+use crate::clock::{duration, now};
 use crate::group::Shared;
+use crate::notifier::active::AlertOrigin;
 use crate::status::{Board, Health, INCOMPLETE};
 use farview_model::Labels;
 use farview_proto::thanos::rules_client::RulesClient;
@@ -14,12 +15,15 @@ use farview_storeapi::federated::group_from_proto;
 use futures::future::join_all;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
 
 const NAME: &str = "FarviewRuleDataMissing";
 const NOT_STORED: &str = "FarviewRuleResultsNotStored";
+/// The expression in the link of both alerts.
+const QUERY: &str = "farview_rule_incomplete_rules";
 /// The components that have the data of many label sets. All their endpoints count as one source.
 const SHARED: [&str; 2] = ["receive", "store"];
 /// Maximum number of groups, of rules and of descriptions in an annotation.
@@ -128,7 +132,31 @@ impl MissingSources {
         if self.missing_for == 0 {
             return;
         }
-        tokio::join!(self.watch_sources(), self.watch_destinations());
+        let has_pending_outage = AtomicBool::new(false);
+        tokio::join!(
+            self.watch_sources(&has_pending_outage),
+            self.watch_destinations(),
+            self.keep_previous(NAME, || has_pending_outage.load(Ordering::Relaxed)),
+            self.keep_previous(NOT_STORED, || {
+                let since = self.shared.output.problems().iter().map(|(_, problem)| problem.since).min();
+                since.is_some_and(|since| now() - since < self.missing_for)
+            }),
+        );
+    }
+
+    /// Keeps the alerts of a previous process from [expiring](super::expiring) while this one waits to send its own.
+    async fn keep_previous(&self, name: &str, is_pending: impl Fn() -> bool) {
+        let period = self.shared.resend_delay.max(1_000);
+        let notifier = &self.shared.notifier;
+        let origin = [AlertOrigin { name: self.labels.get("alertname").unwrap_or(name), query: QUERY }];
+        loop {
+            sleep(CHECK_INTERVAL).await;
+            if is_pending() {
+                let active = notifier.active_alerts(&origin).await.into_values().flatten();
+                notifier.extend(active.map(|(_, alert)| alert).filter(|alert| alert.is_expiring(period)), period);
+                sleep(duration(period / 3)).await;
+            }
+        }
     }
 
     async fn watch_destinations(&self) {
@@ -164,7 +192,7 @@ impl MissingSources {
         }
     }
 
-    async fn watch_sources(&self) {
+    async fn watch_sources(&self, has_pending_outage: &AtomicBool) {
         let (period, mut known) = (self.shared.resend_delay.max(1_000), BTreeMap::<Arc<str>, Outage>::new());
         loop {
             sleep(CHECK_INTERVAL).await;
@@ -191,6 +219,7 @@ impl MissingSources {
                 }
                 self.send(alert, period);
             }
+            has_pending_outage.store(current.values().any(|outage| outage.sent_at.is_none()), Ordering::Relaxed);
             // The last member that lacks the source resolves its alert.
             for (source, mut ended) in std::mem::replace(&mut known, current) {
                 if !ended.add_others(&others) {
@@ -201,7 +230,7 @@ impl MissingSources {
     }
 
     fn send(&self, alert: Notification, period: i64) {
-        self.shared.notifier.push(vec![alert], "farview_rule_incomplete_rules", period);
+        self.shared.notifier.push(vec![alert], QUERY, period);
     }
 
     fn outages(&self, known: &BTreeMap<Arc<str>, Outage>) -> BTreeMap<Arc<str>, Outage> {

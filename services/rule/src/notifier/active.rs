@@ -6,14 +6,24 @@ use crate::clock::now;
 use crate::results::holds::PostedAlert;
 use farview_httpclient::small_body;
 use farview_model::Labels;
-use farview_rules::Rule;
 use futures::future::join_all;
 use reqwest::Method;
 use serde::Deserialize;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::time::Duration;
+use tokio::time::timeout;
 
 /// Maximum number of names in a request. It limits the length of the URL.
 const MAX_NAMES: usize = 50;
+/// Time for a long list on a slow line, once its answer has begun.
+const MAX_DOWNLOAD_TIME: Duration = Duration::from_mins(1);
+
+/// What identifies the alerts of a rule, or a built-in alert.
+pub(crate) struct AlertOrigin<'a> {
+    pub(crate) name: &'a str,
+    /// The expression in their link.
+    pub(crate) query: &'a str,
+}
 
 /// An entry in the answer of `GET /api/v2/alerts`.
 #[derive(Default, Deserialize)]
@@ -31,10 +41,15 @@ struct Listed {
 pub(crate) struct ActiveAlert {
     posted: PostedAlert,
     /// In ms.
-    pub(crate) ends_at: i64,
+    ends_at: i64,
 }
 
 impl ActiveAlert {
+    /// Returns whether nobody repeats it with this period in ms. It would otherwise have at least two periods left.
+    pub(crate) fn is_expiring(&self, period: i64) -> bool {
+        self.ends_at < now().saturating_add(period.saturating_mul(3) / 2)
+    }
+
     fn new(Listed { labels, annotations, starts_at, ends_at, link }: Listed) -> Option<Self> {
         let time = |text: String| text.parse().ok().map(jiff::Timestamp::as_millisecond);
         Some(Self {
@@ -45,23 +60,34 @@ impl ActiveAlert {
 }
 
 impl Set {
-    async fn list(&self, base: String, pattern: &str) -> Option<Vec<Listed>> {
+    async fn try_list(&self, base: &str, pattern: &str) -> Result<Vec<Listed>, String> {
         let filter = format!("alertname=~{pattern:?}");
         let request = self.servers.http.request(Method::GET, format!("{base}/api/v2/alerts"));
-        let response = self.servers.http.send(request.query(&[("filter", filter)]).timeout(self.timeout)).await.ok()?;
-        if response.status().is_client_error() {
-            self.refusal.call_once(|| {
-                tracing::warn!(alertmanager = base, status = %response.status(), "GET /api/v2/alerts is refused; allow it, so that alerts without data survive a restart");
-            });
+        let request = request.query(&[("filter", filter)]).timeout(self.timeout.max(MAX_DOWNLOAD_TIME));
+        let response = timeout(self.timeout, self.servers.http.send(request)).await;
+        let response = response.map_err(|_| format!("no answer within {:?}", self.timeout))??;
+        serde_json::from_slice(&small_body(response, MAX_ANSWER_BYTES).await?).map_err(|error| error.to_string())
+    }
+
+    async fn list(&self, base: String, pattern: &str) -> Option<Vec<Listed>> {
+        let listed = self.try_list(&base, pattern).await;
+        match &listed {
+            Ok(_) => drop(self.unlisted.lock().remove(&base)),
+            Err(error) if self.unlisted.lock().insert(base.clone()) => tracing::warn!(
+                alertmanager = base,
+                error,
+                "GET /api/v2/alerts has failed; without it, the alerts of a previous process can expire while their data are missing"
+            ),
+            Err(_) => {}
         }
-        serde_json::from_slice(&small_body(response, MAX_ANSWER_BYTES).await.ok()?).ok()
+        listed.ok()
     }
 }
 
 impl Notifier {
     /// Returns the labels with which all alerts of a rule are sent: its name and the labels of this ruler, unless relabelling sets them.
-    fn common_labels(&self, rule: &Rule) -> Labels {
-        let name = Labels::from_pairs([("alertname", &rule.name)]);
+    fn common_labels(&self, rule: &AlertOrigin<'_>) -> Labels {
+        let name = Labels::from_pairs([("alertname", rule.name)]);
         let own = name.with(&self.0.external).without(|name| self.0.dropped_labels.iter().any(|label| label == name));
         let sent = self.labels(&name).unwrap_or_else(|| own.clone());
         own.only(|name| {
@@ -70,9 +96,12 @@ impl Notifier {
     }
 
     /// Returns the alerts that any Alertmanager has from these rules, by the name of the rule. Those that are held are left out.
-    pub(crate) async fn active_alerts(&self, rules: &[&Rule]) -> HashMap<String, HashMap<Labels, ActiveAlert>> {
+    pub(crate) async fn active_alerts(
+        &self,
+        rules: &[AlertOrigin<'_>],
+    ) -> HashMap<String, HashMap<Labels, ActiveAlert>> {
         let common = Vec::from_iter(rules.iter().map(|rule| self.common_labels(rule)));
-        let paths = Vec::from_iter(rules.iter().map(|rule| self.link_path(&rule.query)));
+        let paths = Vec::from_iter(rules.iter().map(|rule| self.link_path(rule.query)));
         let names = common.iter().map(|labels| labels.get("alertname").map_or_else(|| ".*".to_owned(), regex::escape));
         let names = Vec::from_iter(BTreeSet::from_iter(names));
         let patterns = Vec::from_iter(names.chunks(MAX_NAMES).map(|names| names.join("|")));
@@ -85,7 +114,8 @@ impl Notifier {
         // A Prometheus can have a rule with the same name. A restart can change the expression or the host in the link.
         let has_link = |at: usize, PostedAlert { labels, link, .. }: &PostedAlert| {
             link.ends_with(&paths[at])
-                || labels.get("alertname") == Some(&rules[at].name) && link.starts_with(&self.0.query_url)
+                || labels.get("alertname").is_some_and(|name| name == rules[at].name)
+                    && link.starts_with(&self.0.query_url)
         };
         let listed = join_all(asked).await.into_iter().flatten().flatten();
         let mut listed = Vec::from_iter(listed.filter_map(ActiveAlert::new));
@@ -96,7 +126,7 @@ impl Notifier {
             if let Some(at) = (0..rules.len()).find(|at| labels.includes(&common[*at]) && has_link(*at, &alert.posted))
                 && self.held_until(labels.hash64()).is_none()
             {
-                by_rule.entry(rules[at].name.clone()).or_default().insert(labels, alert);
+                by_rule.entry(rules[at].name.to_owned()).or_default().insert(labels, alert);
             }
         }
         by_rule
