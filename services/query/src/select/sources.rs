@@ -57,6 +57,10 @@ pub(crate) fn split_by_replica(info: &EndpointInfo, request: &SelectRequest) -> 
         let replicas: Vec<&Labels> = replicas.iter().collect();
         split(&replicas, &request.without_replica_labels, &[], &mut parts);
     }
+    if parts.len() > MAX_PARTS && has_pushed_series(info) {
+        // Scrape times cannot tell receivers apart, so the series are read with their replica labels.
+        return vec![Subrequest { matchers: Vec::new(), replica: Some(Labels::empty()) }];
+    }
     if parts.is_empty() || parts.len() > MAX_PARTS { vec![Subrequest::default()] } else { parts }
 }
 
@@ -338,5 +342,15 @@ mod tests {
             let mislabelled = combined(&[("1", "a", &whole), ("2", "a", &[&b])], range);
             assert_eq!(mislabelled, expected, "seed {seed}");
         }
+    }
+
+    #[test]
+    fn a_store_with_many_receivers_is_read_with_their_labels() {
+        let label_sets = (0..9).map(|pod| Labels::from_pairs([("receive_replica", pod.to_string())])).collect();
+        let info = EndpointInfo { label_sets, component: "store".to_owned(), ..EndpointInfo::default() };
+        let mut request = SelectRequest::new(TimeRange::ALL, Vec::new());
+        request.sources = true;
+        request.without_replica_labels = vec!["receive_replica".to_owned()];
+        assert!(matches!(&split_by_replica(&info, &request)[..], [part] if part.may_have_several_replicas(&request)));
     }
 }

@@ -15,6 +15,7 @@ mod nearby;
 pub(crate) mod order;
 mod other_scrapes;
 mod patch;
+mod receivers;
 mod schedule;
 mod shares;
 mod steps;

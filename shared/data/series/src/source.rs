@@ -15,6 +15,14 @@ pub struct Source {
     pub endpoint: String,
 }
 
+impl Source {
+    /// Reports whether a replica label is that of a receiver. The charts of Thanos give it the name of the pod as its value.
+    pub fn is_receiver_label(name: &str, value: &str) -> bool {
+        name.starts_with("receive")
+            || !name.starts_with("prometheus") && (value.contains("receive") || value.contains("ingest"))
+    }
+}
+
 impl PartialOrd for Source {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))

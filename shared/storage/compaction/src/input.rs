@@ -4,6 +4,7 @@ use crate::spool::Numbers;
 use crate::window::{FileReader, Files};
 use crate::{CompactionError, Input, Progress};
 use farview_block::BlockId;
+use farview_model::Labels;
 use farview_model::TimeRange;
 use farview_objstore::{Bucket, BucketError};
 use farview_series::{AggrChunk, ChunkData};
@@ -23,7 +24,7 @@ pub(crate) struct Opened {
     files: Files,
     toc: Toc,
     replica: usize,
-    label_count: usize,
+    external: Labels,
     resolution: i64,
     tombstones: Tombstones,
 }
@@ -52,8 +53,8 @@ impl Opened {
             Err(error) if error.is_not_found() => Tombstones::default(),
             Err(error) => return Err(unreadable(error)),
         };
-        let label_count = input.meta.external_labels().labels().len();
-        Ok(Self { files, toc, replica: input.replica, label_count, resolution: input.meta.resolution(), tombstones })
+        let external = input.meta.external_labels().labels().clone();
+        Ok(Self { files, toc, replica: input.replica, external, resolution: input.meta.resolution(), tombstones })
     }
 
     /// Starts reading symbols, series and chunks. Chunks are read in windows of `window` bytes.
@@ -68,7 +69,7 @@ impl Opened {
         BlockReader {
             block: self.files.block,
             replica: self.replica,
-            label_count: self.label_count,
+            external: self.external.clone(),
             resolution: self.resolution,
             index,
             at: series.start,
@@ -139,8 +140,8 @@ impl InputChunk {
 pub(crate) struct BlockReader {
     pub(crate) block: BlockId,
     pub(crate) replica: usize,
-    /// Number of its external labels.
-    pub(crate) label_count: usize,
+    /// Its external labels.
+    pub(crate) external: Labels,
     /// Resolution of the block, in ms.
     pub(crate) resolution: i64,
     pub(crate) index: FileReader,

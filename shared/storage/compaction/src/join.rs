@@ -19,19 +19,30 @@ pub(crate) struct Joiner {
 
 impl Joiner {
     pub(crate) fn new(inputs: &[BlockReader], overlap: Overlap) -> Self {
-        let fewest_labels = inputs.iter().map(|input| input.label_count).min();
-        let source = |input: &BlockReader| {
-            // Replicas are preferred in the order of their numbers.
-            let number = ("replica", format!("{:020}", input.replica));
+        let without_receiver = |BlockReader { external, .. }: &BlockReader| {
+            let differs = |name: &str| inputs.iter().any(|other| other.external.get(name) != external.get(name));
+            external.without(|name| {
+                Source::is_receiver_label(name, external.get(name).unwrap_or_default()) && differs(name)
+            })
+        };
+        let senders = Vec::from_iter(inputs.iter().map(without_receiver));
+        let fewest_labels = senders.iter().map(Labels::len).min();
+        let source = |(input, sender): (&BlockReader, &Labels)| {
+            // Replicas are preferred in the order of their numbers. The receivers of one sender get the same one.
+            let receivers =
+                inputs.iter().zip(&senders).filter(|(other, own)| *own == sender && other.external != *sender);
+            let number = receivers.map(|(other, _)| other.replica).min().unwrap_or(input.replica);
+            let number = ("replica", format!("{number:020}"));
+            let receiver = (input.external != *sender).then(|| ("through", format!("receiver {:020}", input.replica)));
             // Only sources with different numbers of labels can be shares of one series, as those of receivers are.
-            let further = (Some(input.label_count) > fewest_labels).then(|| ("with_more_labels", "true".to_owned()));
-            let replica = Labels::from_pairs(std::iter::once(number).chain(further));
+            let further = (Some(sender.len()) > fewest_labels).then(|| ("with_more_labels", "true".to_owned()));
+            let replica = Labels::from_pairs(std::iter::once(number).chain(receiver).chain(further));
             Arc::new(Source { replica, resolution: input.resolution, endpoint: String::new() })
         };
         Self {
             overlap,
             blocks: inputs.iter().map(|input| input.block).collect(),
-            sources: inputs.iter().map(source).collect(),
+            sources: inputs.iter().zip(&senders).map(source).collect(),
         }
     }
 

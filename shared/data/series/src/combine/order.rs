@@ -2,7 +2,7 @@
 
 use super::lane::interval_of;
 use super::list::List;
-use super::{shares, unknown};
+use super::{receivers, shares, unknown};
 use crate::{AggrChunk, ChunkData};
 use smallvec::SmallVec;
 use std::cmp::Ordering;
@@ -31,6 +31,7 @@ pub(crate) fn lists<'a>(chunks: impl Iterator<Item = &'a AggrChunk>) -> SmallVec
     }
     lists.extend(unknown::lists(&unknown));
     if lists.len() > 1 {
+        receivers::unite(&mut lists);
         shares::limit_intervals(&mut lists);
         shares::unite(&mut lists);
         sort(&mut lists);

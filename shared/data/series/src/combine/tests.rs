@@ -768,3 +768,27 @@ fn servers_with_the_same_scrape_times_and_values_are_no_copies() {
     };
     assert_eq!(times_of_copies(&[("a", server(0, 20)), ("b", server(30, 300))]).map(|times| times.len()), [500; 2]);
 }
+
+#[test]
+fn receivers_that_are_known_by_their_labels_lose_no_sample() {
+    let names = ["thanos-receive-0", "", "thanos-receive-2"];
+    for jitter in [1, 50, 900, 14_000] {
+        let random = irregular_times(jitter as u64, 1);
+        let all = Vec::from_iter(random.iter().zip(0..).map(|(random, at)| at * 30_000 + random % jitter));
+        // A load balancer chooses in turn or at random.
+        for choose in [|at, _| at % 3, |_, random| random as usize / 7 % 3] as [fn(usize, i64) -> usize; 2] {
+            let share =
+                |receiver| (0..500).filter(|at| choose(*at, random[*at]) == receiver).map(|at| all[at]).collect();
+            assert_eq!(times_of_copies(&[0, 1, 2].map(|at| (names[at], share(at)))), [all.clone(), all.clone()]);
+        }
+    }
+    let sparse = [(names[0], vec![57_200, 160_300]), ("", vec![90_000, 122_300, 134_800, 147_200])];
+    assert_eq!(times_of_copies(&sparse).map(|times| times.len()), [6; 2]);
+}
+
+#[test]
+fn two_servers_with_a_receiver_each_stay_replicas() {
+    let server = |offset: i64| Vec::from_iter((0..500).map(|scrape| scrape * 15_000 + offset));
+    let pair = [("thanos-receive-0", server(120)), ("thanos-receive-1", server(4_567))];
+    assert_eq!(times_of_copies(&pair), [server(120), server(120)]);
+}
