@@ -184,13 +184,16 @@ async fn shards_and_times_without_a_store_are_found() {
     };
     let old = "--max-time=-6w".to_owned();
     for (stores, expected) in [
-        (vec![shard(0, 3), shard(1, 3)], "shard 2 of a hashmod with the modulus 3"),
-        (vec![shard(0, 2), shard(1, 2)], ""),
-        (vec![shard(0, 2), shard(1, 4), shard(3, 4)], ""),
-        (vec![shard(0, 2), "--log.level=info".to_owned()], ""),
+        (vec![shard(0, 3), shard(1, 3)], "shard 2 of the hashmod on __block_id with the modulus 3"),
+        (vec![shard(1, 2), shard(2, 2)], "shard 0 of"),
+        (vec![shard(0, 2).replace("__block_id", "cluster")], "shard 1 of the hashmod on cluster"),
+        (vec![shard(0, 2).replace("[s]", "[misspelt]")], "The check is incomplete"),
+        (vec![shard(0, 2), shard(1, 2)], "No problems"),
+        (vec![shard(0, 2), shard(1, 4), shard(3, 4)], "No problems"),
+        (vec![shard(0, 2), "--log.level=info".to_owned()], "No problems"),
         (vec![format!("--min-time=-6w, {}", shard(0, 2)), old.clone()], "shard 1 of"),
         (vec![old.clone(), "--min-time=-2w".to_owned()], "the times between --max-time=-6w and --min-time=-2w"),
-        (vec![old, "--min-time=-42d".to_owned()], ""),
+        (vec![old, "--min-time=-42d".to_owned()], "No problems"),
     ] {
         let commands = stores.iter().map(|flags| format!("store, --objstore.config-file=/bucket.yml, {flags}"));
         let pods = commands.chain(["query, '--endpoint=dns+all:10901'".to_owned()]).enumerate().map(|(at, args)| {
@@ -198,6 +201,9 @@ async fn shards_and_times_without_a_store_are_found() {
             format!("---\n{{apiVersion: v1, kind: Pod, metadata: {{name: p{at}}}, spec: {spec}}}\n")
         });
         let (found, text) = check(&[&stage.file("stores.yaml", String::from_iter(pods))]).await;
-        assert!(found.len() == usize::from(!expected.is_empty()) && text.contains(expected), "{stores:?}: {text}");
+        assert!(
+            found.len() == usize::from(expected.starts_with(char::is_lowercase)) && text.contains(expected),
+            "{stores:?}: {text}"
+        );
     }
 }

@@ -38,14 +38,14 @@ pub(crate) fn describe(
     now: i64,
 ) -> Option<HashShard> {
     rules.first()?;
-    let common = rules_beside_hashes(rules, BLOCK_ID);
-    let mut divided = of_all_shards(&common, all);
     let Some(selection) = selection(rules) else {
         // A selector can also have a pattern for the IDs. The number of such shards is unknown.
         let by_pattern = HashShard { modulus: 1, kept: vec![0], ..HashShard::default() };
         let reads_ids = rules.iter().any(|rule| rule.reads(BLOCK_ID));
-        return (reads_ids && divided.keys().any(|id| !selected.contains_key(id))).then_some(by_pattern);
+        let divided = || of_all_shards(&rules_beside_hashes(rules, BLOCK_ID), all);
+        return (reads_ids && divided().keys().any(|id| !selected.contains_key(id))).then_some(by_pattern);
     };
+    let mut divided = of_all_shards(&selection.common, all);
     filter::by_duplication(&mut divided, &mut ExcludedBlocks::new());
     let sample = |block: &FetchedBlock| {
         let shard = shard_of(&selection, &block.meta);
@@ -64,7 +64,7 @@ pub(crate) fn describe(
     let mut streams: BTreeMap<Labels, TimeRange> = BTreeMap::new();
     let metas = divided.values().map(|block| &block.meta);
     let of_blocks = metas.map(|meta| TsdbInfo { labels: meta.external_labels().labels().clone(), range: meta.range() });
-    let of_rollups = rolled_up.filter(|tsdb| relabel(&tsdb.labels, &common).is_some());
+    let of_rollups = rolled_up.filter(|tsdb| relabel(&tsdb.labels, &selection.common).is_some());
     for TsdbInfo { labels, range } in of_blocks.chain(of_rollups).filter(|tsdb| tsdb.range.overlaps(served)) {
         let times = streams.entry(labels).or_insert(TimeRange::EMPTY);
         *times = times.union(range);
@@ -83,10 +83,11 @@ fn of_all_shards(common: &[RelabelConfig], all: &Blocks) -> Blocks {
 
 /// Returns the blocks that a `hashmod` of external labels leaves to other stores, once these must have loaded them.
 pub(crate) fn with_other_labels(rules: &[RelabelConfig], all: &Blocks, selected: &Blocks, now: i64) -> Blocks {
-    if rules.iter().all(|rule| rule.target_label().is_empty()) || selection(rules).is_some() {
+    if rules.iter().all(|rule| rule.target_label().is_empty() || rule.reads(BLOCK_ID)) {
         return Blocks::new();
     }
-    let own = BTreeSet::from_iter(selected.values().map(|block| labels(&block.meta)));
+    let of_group = selection(rules).map(|selection| of_all_shards(&selection.common, all));
+    let own = BTreeSet::from_iter(of_group.as_ref().unwrap_or(selected).values().map(|block| labels(&block.meta)));
     let mut blocks = of_all_shards(&rules_beside_hashes(rules, BLOCK_ID), all);
     blocks.retain(|_, block| !own.contains(labels(&block.meta)) && now - block.objects.modified > LOADED_AFTER);
     blocks

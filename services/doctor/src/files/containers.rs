@@ -141,6 +141,11 @@ fn farview<'a, S: Services>(pod: &Pod<'a>, container: &'a Value) -> Option<Conta
 }
 
 fn selector(pod: &Pod<'_>, container: &Value, words: &[String], service: &Service) -> Option<Vec<RelabelConfig>> {
+    // A variable can give each pod another shard, and only the first pods are known.
+    let mut written = items(&container["args"]).iter().map(text);
+    if written.any(|word| word.contains("hashmod") && word.contains("$(")) {
+        return None;
+    }
     let mounted = || Some(pod.files(container, service.flag("selector.relabel-config-file"))?.pop()?.1);
     let text = prometheus::flags(words).remove("selector.relabel-config").or_else(mounted)?;
     yaml::from_str_verbatim(&text, "").ok()

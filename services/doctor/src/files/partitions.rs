@@ -1,44 +1,55 @@
 //! Finds the shards and times that the stores of a bucket leave to each other, and that none of them has.
 
+use super::UNKNOWN_FORMAT;
 use super::containers::Container;
 use farview_config::TimeOrDuration;
-use farview_model::{HashSelection, TimeRange, hash_shard};
+use farview_model::{HashSelection, TimeRange, hash_shard, hashed_labels};
+use std::collections::BTreeMap;
 
 /// A store in the manifests.
 struct Store<'a> {
     container: &'a Container<'a>,
     times: TimeRange,
-    shard: Option<HashSelection>,
+    /// By the hashed label.
+    shards: BTreeMap<&'a str, HashSelection>,
 }
 
 impl<'a> Store<'a> {
     fn new(container: &'a Container<'a>, now: i64) -> Option<Self> {
         let time = |flag| Some(container.service.flag(flag).parse::<TimeOrDuration>().ok()?.millis(now));
-        // A shard that depends on the pod is unknown.
-        let shard = hash_shard(&container.selector, "__block_id").filter(|shard| !shard.kept.is_empty());
+        let rules = &container.selector;
+        let shards = hashed_labels(rules).filter_map(|label| Some((label, hash_shard(rules, label)?))).collect();
         let times = TimeRange::new(time("min-time").unwrap_or(i64::MIN), time("max-time").unwrap_or(i64::MAX));
-        (container.service.component == "store").then_some(Self { container, times, shard })
+        (container.service.component == "store").then_some(Self { container, times, shards })
     }
 
-    /// Describes the first result of its `hashmod` that no store keeps at the middle of its times.
-    fn unkept_shard(&self, all: &[&Self], now: i64) -> Option<String> {
-        let own = self.shard.as_ref()?;
+    /// Reports whether its selector has a pattern on the IDs, or a `hashmod` that is not understood or has no effect.
+    fn has_unknown_shard(&self) -> bool {
+        let rules = &self.container.selector;
+        rules.iter().any(|rule| rule.reads("__block_id") && rule.target_label().is_empty())
+            || self.shards.len() < hashed_labels(rules).count()
+            || self.shards.values().any(|shard| shard.modulus > 1 && shard.kept.len() as u64 == shard.modulus)
+    }
+
+    /// Describes the first result of the `hashmod` on a label that no store keeps at the middle of its times.
+    fn unkept_shard(&self, label: &str, all: &[&Self], now: i64) -> Option<String> {
+        let own = &self.shards[label];
         let time = self.times.mint.midpoint(self.times.maxt.min(now));
-        let keeps = |other: &Self, result: u64| {
-            let is_kept = |shard: &HashSelection| {
-                shard.group == own.group
-                    && own.modulus.is_multiple_of(shard.modulus)
-                    && shard.kept.contains(&(result % shard.modulus))
-            };
-            other.times.contains(time) && other.shard.as_ref().is_none_or(is_kept)
-        };
+        let mut shards = Vec::new();
+        for other in all.iter().filter(|other| other.times.contains(time)) {
+            // A store without this hash may have all shards.
+            let shard = other.shards.get(label)?;
+            // One shard of a label may be divided further.
+            shards.extend((shard.group == own.group || other.shards.len() != self.shards.len()).then_some(shard));
+        }
         // The store with the larger modulus checks the shards of both.
-        let mut shards = all.iter().filter(|other| other.times.contains(time)).flat_map(|other| &other.shard);
-        if shards.any(|other| other.group == own.group && other.modulus > own.modulus) {
+        if shards.iter().any(|other| other.modulus > own.modulus) {
             return None;
         }
-        let result = (0..own.modulus).find(|result| !all.iter().any(|other| keeps(other, *result)))?;
-        Some(format!("shard {result} of a hashmod with the modulus {}", own.modulus))
+        shards.retain(|other| own.modulus.is_multiple_of(other.modulus));
+        let is_kept = |result: &u64| shards.iter().any(|other| other.kept.contains(&(result % other.modulus)));
+        let result = (0..own.modulus).find(|result| !is_kept(result))?;
+        Some(format!("shard {result} of the hashmod on {label} with the modulus {}", own.modulus))
     }
 
     /// Describes the times between its end and the start of the next store.
@@ -56,13 +67,19 @@ impl<'a> Store<'a> {
 /// Adds the facts about the blocks without a store. `now` is in ms.
 pub(super) fn compare(containers: &mut [Container<'_>], now: i64) {
     let stores = Vec::from_iter(containers.iter().map(|container| Store::new(container, now)));
-    let left_by = |store: &Store<'_>| {
-        let all =
-            Vec::from_iter(stores.iter().flatten().filter(|other| other.container.bucket == store.container.bucket));
-        Vec::from_iter(store.unkept_shard(&all, now).into_iter().chain(store.gap(&all)))
+    let endpoints = containers.iter().flat_map(|one| &one.service.query).flat_map(|query| &query.endpoints);
+    let may_be_read = |store: &Store<'_>| {
+        endpoints.clone().any(|endpoint| endpoint.service.as_ref().is_none_or(|id| *id == store.container.service.id))
     };
-    let found = Vec::from_iter(stores.iter().map(|store| store.as_ref().map(left_by).unwrap_or_default()));
-    for (container, blocks) in containers.iter_mut().zip(found) {
-        container.service.left_to_nobody = blocks;
+    let examine = |store: &Store<'_>| {
+        let all = stores.iter().flatten().filter(|other| other.container.bucket == store.container.bucket);
+        let all = Vec::from_iter(all.filter(|other| may_be_read(other) || !may_be_read(store)));
+        let shards = store.shards.keys().filter_map(|label| store.unkept_shard(label, &all, now));
+        (Vec::from_iter(shards.chain(store.gap(&all))), store.has_unknown_shard())
+    };
+    let found = Vec::from_iter(stores.iter().map(|store| store.as_ref().map(examine).unwrap_or_default()));
+    for (Container { service, .. }, (blocks, is_unknown)) in containers.iter_mut().zip(found) {
+        service.left_to_nobody = blocks;
+        service.unknown.extend(is_unknown.then(|| format!("the shard in --selector.relabel-config: {UNKNOWN_FORMAT}")));
     }
 }

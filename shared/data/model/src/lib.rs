@@ -48,7 +48,8 @@ pub use histogram::{CounterResetHint, FloatHistogram, HistogramError, HistogramM
 pub use labels::{Labels, LabelsBuilder, LabelsPacker};
 pub use matcher::{MatchOp, Matcher, MatcherError, metric_of};
 pub use relabel::{
-    HashSelection, RelabelAction, RelabelConfig, RelabelError, hash_shard, only_choose, relabel, rules_beside_hashes,
+    HashSelection, RelabelAction, RelabelConfig, RelabelError, hash_shard, hashed_labels, only_choose, relabel,
+    rules_beside_hashes,
 };
 pub use resolution::{Aggregate, Resolution};
 pub use sample::{STALE_NAN_BITS, Samples, Series, Spare, is_stale_nan};

@@ -204,6 +204,10 @@ impl RelabelConfig {
         &self.target_label
     }
 
+    fn is_hash(&self) -> bool {
+        matches!(self.action, RelabelAction::HashMod)
+    }
+
     /// Returns whether a label is one of its `source_labels`.
     pub fn reads(&self, label: &str) -> bool {
         self.source_labels.iter().any(|name| name == label)
@@ -306,6 +310,8 @@ pub struct HashSelection {
     pub kept: Vec<u64>,
     /// A text that is equal for all selections which divide the same label sets by the same hash.
     pub group: String,
+    /// The rules that all of them have in common. They may have a hash of other labels.
+    pub common: Vec<RelabelConfig>,
     rule: RelabelConfig,
 }
 
@@ -317,34 +323,42 @@ impl HashSelection {
     }
 }
 
-/// Returns the selection, if rules select label sets by a hash that includes this label.
+/// Returns the selection, if rules select label sets by one hash that includes this label.
 pub fn hash_shard(rules: &[RelabelConfig], label: &str) -> Option<HashSelection> {
     const MAX_MODULUS: u64 = 1_024;
-    let is_hash = |rule: &&RelabelConfig| matches!(rule.action, RelabelAction::HashMod) && rule.reads(label);
-    let hash = rules.iter().find(is_hash).filter(|rule| rule.modulus <= MAX_MODULUS)?;
+    let mut hashes = rules.iter().enumerate().filter(|(_, rule)| rule.is_hash() && rule.reads(label));
+    let (at, hash) = hashes.next().filter(|(_, rule)| rule.modulus <= MAX_MODULUS && hashes.next().is_none())?;
     let target = hash.target_label.as_str();
-    let filters = rules.iter().filter(|rule| rule.reads(target) && !is_hash(rule));
-    let filters = Vec::from_iter(filters.cloned());
+    // A later hash may use the same target label.
+    let end = (at + 1..rules.len()).find(|later| rules[*later].is_hash() && rules[*later].target_label == target);
+    let mut common = rules.to_vec();
+    let filters = Vec::from_iter(common.extract_if(at + 1..end.unwrap_or(rules.len()), |rule| rule.reads(target)));
     // With further labels in a filter, the kept results depend on the label set.
     if filters.iter().any(|rule| rule.source_labels.len() > 1) {
         return None;
     }
+    common.retain(|rule| !rule.reads(label));
     let is_kept = |result: &u64| relabel(&Labels::from_pairs([(target, result.to_string())]), &filters).is_some();
-    let common = rules_beside_hashes(rules, label);
     let group = common.iter().chain((hash.source_labels.len() > 1).then_some(hash)).map(ToString::to_string);
     Some(HashSelection {
         modulus: hash.modulus,
         kept: (0..hash.modulus).filter(is_kept).collect(),
         group: Vec::from_iter(group).join(", "),
+        common,
         rule: hash.clone(),
     })
 }
 
+/// Returns the first source label of each `hashmod`.
+pub fn hashed_labels(rules: &[RelabelConfig]) -> impl Iterator<Item = &str> {
+    rules.iter().filter(|rule| rule.is_hash()).filter_map(|rule| Some(rule.source_labels.first()?.as_str()))
+}
+
 /// Returns the rules that read neither a label nor the result of a `hashmod`.
 pub fn rules_beside_hashes(rules: &[RelabelConfig], label: &str) -> Vec<RelabelConfig> {
-    let is_hash = |rule: &RelabelConfig| matches!(rule.action, RelabelAction::HashMod);
-    let divides = |name: &String| name == label || rules.iter().any(|rule| is_hash(rule) && rule.target_label == *name);
-    rules.iter().filter(|rule| !is_hash(rule) && !rule.source_labels.iter().any(divides)).cloned().collect()
+    let divides =
+        |name: &String| name == label || rules.iter().any(|rule| rule.is_hash() && rule.target_label == *name);
+    rules.iter().filter(|rule| !rule.is_hash() && !rule.source_labels.iter().any(divides)).cloned().collect()
 }
 
 impl std::fmt::Display for RelabelConfig {
@@ -377,6 +391,20 @@ mod tests {
             let labels = Labels::from_pairs([("cluster", "east"), ("id", &id.to_string()), ("tenant", "a")]);
             assert_eq!(selection.shard_of(&labels) == 1, relabel(&labels, &rules).is_none());
         }
+    }
+
+    #[test]
+    fn the_shards_of_another_hash_are_separate_groups() {
+        let selection =
+            |of_cluster: u64, of_id: u64| {
+                let rules = [("id", of_id), ("cluster", of_cluster)].map(|(label, kept)| [
+                format!(r#"{{"action": "hashmod", "source_labels": ["{label}"], "target_label": "s", "modulus": 2}}"#),
+                format!(r#"{{"action": "keep", "source_labels": ["s"], "regex": "{kept}"}}"#),
+            ]);
+                hash_shard(&Vec::from_iter(rules.iter().flatten().map(|text| rule(text))), "id").unwrap()
+            };
+        assert_eq!((selection(0, 1).kept, selection(0, 1).group), (vec![1], selection(0, 0).group));
+        assert_ne!(selection(0, 1).group, selection(1, 1).group);
     }
 
     fn rule(json: &str) -> RelabelConfig {
