@@ -28,7 +28,7 @@ const RULES: &str = r#"groups:
 "#;
 
 /// Starts an S3 server with an empty bucket and conditional writes.
-async fn empty_bucket(dir: &std::path::Path) -> S3Server {
+pub(super) async fn empty_bucket(dir: &std::path::Path) -> S3Server {
     std::fs::create_dir(dir.join("bucket")).unwrap();
     let server = S3Server::start(dir).await.unwrap();
     server.create_atomically();
@@ -36,7 +36,7 @@ async fn empty_bucket(dir: &std::path::Path) -> S3Server {
 }
 
 /// Returns the arguments of a ruler with its journal in an [`empty_bucket`].
-fn s3_arguments(dir: &std::path::Path, server: &S3Server, query: std::net::SocketAddr) -> [String; 4] {
+pub(super) fn s3_arguments(dir: &std::path::Path, server: &S3Server, query: std::net::SocketAddr) -> [String; 4] {
     [
         format!("--query={query}"),
         format!("--data-dir={}/data", dir.display()),

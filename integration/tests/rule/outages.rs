@@ -1,9 +1,12 @@
 //! Tests that an outage stops only the results that it can affect.
 
+use super::bucket::{empty_bucket, s3_arguments};
 use super::{addresses, arrival, assert_each_second, assert_uninterrupted, now, rule_arguments, start};
 use farview_integration::Farview;
-use farview_integration::alerts::{Inbox, Received};
+use farview_integration::alerts::{Inbox, Received, start_alertmanager};
+use farview_integration::process::Answer;
 use farview_testkit::prometheus::{Prometheus, ScrapeTarget};
+use farview_testkit::s3::Fault;
 use std::path::Path;
 use std::time::Duration;
 
@@ -90,4 +93,75 @@ async fn rules_go_on_without_a_replica_a_ruler_and_a_cluster() {
     arrival(inbox, "Half", killed, |alert| !alert.is_firing()).await;
     next_tick(inbox, "edge").await;
     assert_uninterrupted(&inbox.named("Both"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_prometheus_that_refuses_samples_out_of_order_gets_the_results_of_an_outage() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let target = ScrapeTarget::start(1).await.unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (_edge, mut sidecar) = server(dir, &target, "edge", "0").await;
+    let builder = Prometheus::builder().external_label("cluster", "results").arg("--web.enable-remote-write-receiver");
+    let destination = builder.start().await.unwrap();
+    let of_results = start(dir, "sidecar", addresses(), &[format!("--prometheus.url={}", destination.url())]).await;
+    let query =
+        start(dir, "query", addresses(), &[sidecar.grpc, of_results.grpc].map(|at| format!("--endpoint={at}"))).await;
+    // The reader has the shorter interval, so it notices the return first.
+    let rules = "groups: [{name: a, interval: 6s, rules: [{record: one, expr: max(up)}]},
+        {name: b, interval: 3s, rules: [{record: clock, expr: time() * max(one)}]}]";
+    let mut args = rule_arguments(dir, rules, &inbox);
+    args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", dir.display())]);
+    args.push(format!("--remote-write.config={{remote_write: [{{url: '{}/api/v1/write'}}]}}", destination.url()));
+    args.push("--farview.missing-data-for=12s".to_owned());
+    let ruler = start(dir, "rule", addresses(), &args).await;
+    destination.wait_for("clock", 1).await.unwrap();
+    sidecar.kill().await.unwrap();
+    arrival(&inbox, "FarviewRuleDataMissing", now(), Received::is_firing).await;
+    sidecar.restart().unwrap();
+    destination.wait_for(&format!("clock > {}", now() / 1_000 + 15), 1).await.unwrap();
+    let is_complete = "(max_over_time(clock[1h]) - min_over_time(clock[1h])) / 3 + 1 == count_over_time(clock[1h])";
+    destination.wait_for(is_complete, 1).await.unwrap_or_else(|error| panic!("{error}: {}", ruler.log()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_relabelled_alert_and_its_series_survive_a_restart_without_disk_bucket_and_data() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let target = ScrapeTarget::start(1).await.unwrap();
+    let alertmanager = start_alertmanager(dir).await.unwrap();
+    let inbox = Inbox::start(Some(alertmanager.http)).await.unwrap();
+    let (_edge, mut sidecar) = server(dir, &target, "edge", "0").await;
+    let bucket = empty_bucket(dir).await;
+    let of_query = addresses();
+    let mut args = rule_arguments(dir, "groups: [{name: a, rules: [{alert: Up, expr: up}]}]", &inbox);
+    args.retain(|flag| !flag.starts_with("--resend-delay"));
+    args.extend(s3_arguments(dir, &bucket, of_query.0));
+    args.push("--resend-delay=10s".to_owned());
+    args.push(
+        "--alert.relabel-config=[{source_labels: [cluster], target_label: cluster, replacement: k8s-$1}]".to_owned(),
+    );
+    let mut ruler = start(dir, "rule", addresses(), &args).await;
+    let query = start(dir, "query", of_query, &[sidecar.grpc, ruler.grpc].map(|at| format!("--endpoint={at}"))).await;
+    let has_series = |answer: &Answer| !answer.vector().is_empty();
+    query.until("count_over_time(ALERTS[1h]) > 3", &[], "the state", has_series).await.unwrap();
+
+    sidecar.kill().await.unwrap();
+    bucket.inject(|_, _| Some(Fault::Refuse(503, None)));
+    ruler.kill().await.unwrap();
+    std::fs::remove_dir_all(dir.join("data")).unwrap();
+    ruler.restart().unwrap();
+    ruler.ready().await.unwrap();
+    let restarted = now();
+    let repeated = arrival(&inbox, "Up", restarted, Received::is_firing).await;
+    assert_eq!(repeated.labels["cluster"], "k8s-edge");
+
+    bucket.inject(|_, _| None);
+    query
+        .until(&format!("timestamp(ALERTS) > {}", now() / 1_000), &[], "the restored alert", has_series)
+        .await
+        .unwrap();
+    sidecar.restart().unwrap();
+    let history = format!("count_over_time(ALERTS[5s] @ {}) == 5", repeated.arrived / 1_000);
+    query.until(&history, &[], "the series of the outage", has_series).await.unwrap();
 }

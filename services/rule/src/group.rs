@@ -13,6 +13,7 @@ mod edits;
 mod held;
 mod inputs;
 mod offset;
+mod order;
 mod other_rulers;
 mod overlap;
 mod rebuild;
@@ -38,7 +39,7 @@ use rule::{Pass, Step};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 /// The first and the longest delay between two passes, in ms.
 const RETRY_DELAYS: (i64, i64) = (200, 30_000);
@@ -335,6 +336,10 @@ impl GroupRun {
     /// Evaluates the times before `t` in order, because a remote write endpoint may refuse a sample after a newer one. Other groups are waited for
     /// until `patience`. Returns false if no query service answers.
     async fn catch_up(&mut self, t: i64, patience: Instant) -> bool {
+        if self.scope.shared.history.recent.is_none() {
+            // The times that the previous process has left come first.
+            drop(timeout_at(patience, self.restore()).await);
+        }
         self.mark_catch_up();
         while self.fill().await {}
         let schedule = self.scope.group().schedule;

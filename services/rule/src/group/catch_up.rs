@@ -40,12 +40,17 @@ pub(super) enum CatchUpOutcome {
     Unavailable,
 }
 
+/// Returns whether a series is that of `ALERTS` for a firing alert.
+fn is_of_firing(series: &Labels) -> bool {
+    series.metric_name() == ALERTS && series.get(ALERT_STATE) == Some(AlertState::Firing.name())
+}
+
 /// Returns whether the next evaluation of a rule may read one of its series. Others are not written twice, because Prometheus refuses a
 /// whole request if one sample has another value than a stored one.
 fn is_fed_back(entry: &RuleEntry, series: &Labels) -> bool {
     entry.has_feedback()
         && match series.metric_name() {
-            ALERTS => series.get(ALERT_STATE) == Some(AlertState::Firing.name()),
+            ALERTS => is_of_firing(series),
             other => entry.rule.query.contains(other),
         }
 }
@@ -172,9 +177,7 @@ impl RuleRun {
     /// Returns whether a series is that of `ALERTS` for a firing alert, which did not fire when `time` was first evaluated.
     fn is_late_alert(&self, series: &Labels, time: i64) -> bool {
         let known = || self.state.fired_since(&series.without(|name| [METRIC_NAME, ALERT_STATE].contains(&name)), time);
-        series.metric_name() == ALERTS
-            && series.get(ALERT_STATE) == Some(AlertState::Firing.name())
-            && known().is_none_or(|alert| alert.fired_at > Some(time))
+        is_of_firing(series) && known().is_none_or(|alert| alert.fired_at > Some(time))
     }
 
     /// Sends the alerts that began or ended at a time in a gap, unless the rule knew them. `affected` are the results that still lack data.
@@ -298,7 +301,8 @@ impl RuleRun {
                     let is_late =
                         || (unseen.affects(labels) || entry.has_feedback()) && self.is_late_alert(labels, time);
                     let is_input = is_fed_back(entry, labels) && !is_stale_nan(*value);
-                    !affected.affects(labels) && (self.unwritten.contains(time) || is_input || is_late())
+                    let was_unknown = self.unrestored.contains(time) && unseen.affects(labels) && is_of_firing(labels);
+                    !affected.affects(labels) && (self.unwritten.contains(time) || was_unknown || is_input || is_late())
                 });
                 if time == self.unwritten.maxt {
                     // The first evaluation of this process did not know these series, so it has ended none of them.

@@ -122,6 +122,7 @@ impl RuleRun {
         let is_recording = self.state.rule().alerting.is_none();
         self.resume_gaps(scope, past, if is_recording { stored } else { stored.min(cursor) }, change);
         self.unwritten = TimeRange::new(group.schedule.next(stored), self.last_uncertain(scope).min(cursor));
+        self.unrestored = TimeRange::new(first, cursor);
         let last = if self.entry(scope).has_hysteresis() { cursor } else { self.unwritten.maxt };
         self.add_gap(scope, Gap::new(self.unwritten.mint, last, AffectedResults::total(MISSED)));
         let mut status = self.status.lock();

@@ -108,6 +108,8 @@ pub(crate) struct RuleRun {
     pub(super) stored_until: Option<i64>,
     /// The evaluation times between the stored progress and the start of this process. They have no samples of `ALERTS`.
     pub(super) unwritten: TimeRange,
+    /// The times that this process has evaluated without the stored alerts. `ALERTS` lacks those whose data were missing.
+    pub(super) unrestored: TimeRange,
     /// The times from the start of an outage to the end of the rebuild. Alerts that began then were first sent at the end.
     pub(super) unsent: TimeRange,
     /// See [`Visible::is_new`].
@@ -122,6 +124,8 @@ pub(crate) struct RuleRun {
     /// The series about this rule that the stored progress of the group has.
     pub(super) marks: Vec<Labels>,
     pub(super) visibility: Visibility,
+    /// The time since which complete results wait for [earlier ones](super::order), in ms.
+    pub(super) deferred_since: Option<i64>,
     is_slow: bool,
     /// The time since which each answer may have had a part of a write request, in ms.
     parts_since: Option<i64>,
@@ -153,6 +157,7 @@ impl RuleRun {
             query_offset: None,
             stored_until: None,
             unwritten: TimeRange::EMPTY,
+            unrestored: TimeRange::EMPTY,
             unsent: TimeRange::EMPTY,
             is_new: true,
             is_rebuilt: false,
@@ -161,6 +166,7 @@ impl RuleRun {
             holds_alerts: false,
             marks: Vec::new(),
             visibility: Visibility::default(),
+            deferred_since: None,
             is_slow: false,
             parts_since: None,
         }
@@ -308,7 +314,9 @@ impl RuleRun {
         let sources = self.affected.patterns().iter().map(|pattern| &pattern.source);
         let returned: Vec<_> =
             sources.filter(|source| affected.patterns().iter().all(|one| one.source != **source)).cloned().collect();
-        if may_catch_up || pass.may_catch_up && !returned.is_empty() && !self.gaps.is_empty() {
+        if may_catch_up
+            || pass.may_catch_up && (!returned.is_empty() || self.keeps_order(scope)) && !self.gaps.is_empty()
+        {
             return Ok(Step::CatchUp(returned));
         }
         self.forget(&returned);
@@ -441,6 +449,7 @@ impl RuleRun {
         self.keep_state_before_gap(
             missed.or((!affected.is_empty() || self.state.rule().has_label_queries()).then_some(t)),
         );
+        let affected = &self.deferred(scope, t, affected);
         let mut with_labels = affected.clone();
         let output = match result {
             Ok(samples) => Self::evaluate(&mut self.state, scope, t, samples, &mut with_labels)

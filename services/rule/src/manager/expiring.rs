@@ -11,9 +11,10 @@ use crate::book::RuleEntry;
 use crate::clock::now;
 use crate::group::{Shared, affected};
 use crate::notifier::active::AlertOrigin;
-use crate::status::{Board, Health, RuleStatus};
+use crate::status::{Board, Health, Incomplete, RuleStatus};
 use farview_model::Labels;
 use farview_model::rules::AlertState;
+use farview_rules::{AffectedResults, Pattern};
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -61,10 +62,17 @@ impl Watched {
     }
 
     /// Returns whether an alert in Alertmanager may still be true, although the rule does not have it.
-    fn may_be_true(&self, entry: &RuleEntry, health: &Health, labels: &Labels) -> bool {
+    fn may_be_true(&self, shared: &Shared, entry: &RuleEntry, health: &Health, labels: &Labels) -> bool {
+        let as_sent = |pattern: &Pattern| Pattern {
+            labels: shared.notifier.unchanged_labels(&pattern.labels),
+            ..pattern.clone()
+        };
+        let lacks_data = |cause: &Incomplete| {
+            AffectedResults::from_iter(affected(entry, &cause.lacks).patterns().iter().map(as_sent)).affects(labels)
+        };
         entry.has_feedback()
             || now() - self.pending_at.get(labels).unwrap_or(&self.since) < keep_firing_for(entry)
-            || matches!(health, Health::Incomplete(cause) if !cause.is_evaluated || affected(entry, &cause.lacks).affects(labels))
+            || matches!(health, Health::Incomplete(cause) if !cause.is_evaluated || lacks_data(cause))
     }
 }
 
@@ -84,7 +92,7 @@ async fn extend(shared: &Shared, board: &Board, rules: &[usize], watched: &HashM
         let may_be_true = |labels: &Labels| match known.get(labels) {
             // Its earlier times are in a gap.
             Some(state) => *state == AlertState::Pending,
-            None => watched[number].may_be_true(entry, &health, labels),
+            None => watched[number].may_be_true(shared, entry, &health, labels),
         };
         let expiring = alerts.extract_if(|labels, alert| alert.is_expiring(period) && may_be_true(labels));
         shared.notifier.extend(expiring.map(|(_, alert)| alert), period);

@@ -52,6 +52,14 @@ struct Outage {
     inherited_since: Option<i64>,
     /// The time at which its alert was last sent, in ms.
     sent_at: Option<i64>,
+    /// Whether its own source is missing, and not only what follows from it.
+    has_cause: bool,
+    /// The time up to which all of its senders have delivered, in ms.
+    delivered_until: Option<i64>,
+    /// The smallest delay of its senders since the end of the cause, and the time at which they had it. In ms.
+    recovery: Option<(i64, i64)>,
+    /// Whether late senders belong to it, because they may be sending its backlog.
+    has_backlog: bool,
     groups: BTreeSet<String>,
     rules: BTreeSet<String>,
     /// One for each endpoint, by its [`MissingInput::mark`].
@@ -98,8 +106,12 @@ fn outage_of<'a>(source: &'a str, all: &BTreeSet<&'a str>, known: &BTreeMap<Arc<
         return BUCKET;
     }
     // Without the bucket or the receivers, no sender can deliver and no result is stored.
-    let follows = own == SenderInfo::COMPONENT && !known.contains_key(source) || [RESULTS, MISSED].contains(&source);
-    cause.filter(|_| follows).unwrap_or(source)
+    let is_new_sender = |source: &str| source.starts_with(SenderInfo::COMPONENT) && !known.contains_key(source);
+    let follows = is_new_sender(source) || [RESULTS, MISSED].contains(&source);
+    let ended =
+        [BUCKET, SHARED[0]].into_iter().find(|cause| known.get(*cause).is_some_and(|outage| outage.has_backlog));
+    let ended = ended.filter(|_| follows && all.iter().any(|other| is_new_sender(other)));
+    cause.or(ended).filter(|_| follows).unwrap_or(source)
 }
 
 /// Gives the sources of one sender one name. It has a further source for each job whose series have their own label `cluster`.
@@ -116,6 +128,16 @@ fn is_hidden(source: &str, current: &BTreeMap<Arc<str>, Outage>) -> bool {
 }
 
 impl Outage {
+    /// Continues the state of the last check. Its alert inhibits others, so it ends if the senders do not catch up for the time `patience`.
+    /// Times are in ms.
+    fn continue_from(&mut self, before: &Self, now: i64, patience: i64) {
+        self.since = before.since;
+        self.sent_at = before.sent_at;
+        let current = self.delivered_until.filter(|_| !self.has_cause).map(|time| (now.saturating_sub(time), now));
+        self.recovery = current.map(|current| before.recovery.map_or(current, |best| best.min(current)));
+        self.has_backlog = self.sent_at.is_some() && self.recovery.is_none_or(|(_, time)| now - time < patience);
+    }
+
     /// Adds the rules of other members that lack the same source. Returns whether there are any.
     fn add_others(&mut self, others: &[Lacking]) -> bool {
         let same: Vec<_> =
@@ -198,10 +220,11 @@ impl MissingSources {
             sleep(CHECK_INTERVAL).await;
             let (now, mut current) = (now(), self.outages(&known));
             for (source, outage) in &mut current {
-                let since =
+                outage.since =
                     outage.inherited_since.map_or(now, |since| since.max(now + MIN_WAIT - self.missing_for).min(now));
-                (outage.since, outage.sent_at) =
-                    known.remove(source).map_or((since, None), |before| (before.since, before.sent_at));
+                if let Some(before) = known.remove(source) {
+                    outage.continue_from(&before, now, self.missing_for);
+                }
             }
             known.retain(|_, ended| ended.sent_at.is_some());
             let hidden = Vec::from_iter(known.extract_if(.., |source, _| is_hidden(source, &current)));
@@ -249,6 +272,10 @@ impl MissingSources {
             {
                 let source = senders.get(&*pattern.source).copied().unwrap_or(&pattern.source);
                 let outage = outages.entry(outage_of(source, &sources, known).into()).or_default();
+                let is_sender = source.starts_with(SenderInfo::COMPONENT);
+                outage.has_cause |= !is_sender && ![RESULTS, MISSED].contains(&source);
+                outage.delivered_until =
+                    lack.delivered_until().filter(|_| is_sender).into_iter().chain(outage.delivered_until).min();
                 outage.groups.insert(board.book.groups[entry.group].group.name.clone());
                 let history = &self.shared.history;
                 let is_of_rules = history.is_own(lack) || lack.waiting_metric().is_some();
@@ -321,5 +348,19 @@ mod tests {
             ["sender {cluster=\"west\"}", "sidecar {cluster=\"east\"}"].map(|source| is_hidden(source, &current))
         };
         assert_eq!([QUERY_SERVICE, "receive", BUCKET].map(hidden), [[true, true], [true, false], [false, false]]);
+    }
+
+    #[test]
+    fn an_outage_goes_on_while_its_senders_catch_up() {
+        let sender = "sender {cluster=\"west\"}";
+        let mut known = BTreeMap::from([(BUCKET.into(), Outage { sent_at: Some(0), ..Outage::default() })]);
+        for (now, delivered, expected) in [(600, 0, BUCKET), (700, 200, BUCKET), (800, 200, BUCKET), (900, 250, sender)]
+        {
+            let mut outage = Outage { delivered_until: Some(delivered), ..Outage::default() };
+            outage.continue_from(&known[BUCKET], now, 120);
+            known.insert(BUCKET.into(), outage);
+            assert_eq!(outage_of(sender, &[sender].into(), &known), expected, "{now}");
+            assert_eq!(outage_of(RESULTS, &[RESULTS].into(), &known), RESULTS);
+        }
     }
 }

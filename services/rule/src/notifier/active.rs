@@ -87,9 +87,13 @@ impl Set {
 impl Notifier {
     /// Returns the labels with which all alerts of a rule are sent: its name and the labels of this ruler, unless relabelling sets them.
     fn common_labels(&self, rule: &AlertOrigin<'_>) -> Labels {
-        let name = Labels::from_pairs([("alertname", rule.name)]);
-        let own = name.with(&self.0.external).without(|name| self.0.dropped_labels.iter().any(|label| label == name));
-        let sent = self.labels(&name).unwrap_or_else(|| own.clone());
+        self.unchanged_labels(&Labels::from_pairs([("alertname", rule.name)]).with(&self.0.external))
+    }
+
+    /// Returns those labels of an alert that it still has when it is sent.
+    pub(crate) fn unchanged_labels(&self, labels: &Labels) -> Labels {
+        let own = labels.without(|name| self.0.dropped_labels.iter().any(|label| label == name));
+        let sent = self.labels(labels).unwrap_or_else(|| own.clone());
         own.only(|name| {
             sent.get(name) == own.get(name) && self.0.relabel.iter().all(|rule| rule.target_label() != name)
         })

@@ -12,7 +12,7 @@ use farview_head::point::{put_histogram, put_sample};
 use farview_head::record::{MAX_KEY_BYTES, RecordWriter, put_key};
 use farview_journal::{Batch, Journal, window_of};
 use farview_model::{Labels, TimeRange, is_stale_nan};
-use farview_rules::{ALERTS_FOR_STATE, Sample};
+use farview_rules::Sample;
 use farview_siblings::{Kind, Need};
 use parking_lot::Mutex;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
@@ -363,10 +363,10 @@ impl Queue {
                 Destination::Journal(..) => MAX_BATCH.0,
                 Destination::Remote(remote) => remote.max_samples,
             };
-            let isolates_states = is_past && matches!(self.destination, Destination::Remote(_));
-            for samples in requests(&mut batch, length, isolates_states) {
+            for samples in batch.chunks(length).chain(batch.is_empty().then_some(&[][..])) {
                 let ended = std::mem::take(&mut ended);
-                let counter = if self.write(samples, &ended, arrived).await { &self.written } else { &self.dropped };
+                let counter =
+                    if self.write(samples, &ended, arrived, is_past).await { &self.written } else { &self.dropped };
                 counter.inc_by(samples.len() as u64);
             }
             self.stored.send_modify(|stored| *stored = ticket.max(*stored));
@@ -379,12 +379,12 @@ impl Queue {
     }
 
     /// Returns whether the samples were written.
-    async fn write(&self, samples: &[Sample], ended: &[OldSeries], arrived: Instant) -> bool {
+    async fn write(&self, samples: &[Sample], ended: &[OldSeries], arrived: Instant, is_past: bool) -> bool {
         let mut delay = RETRY_DELAYS.0;
         loop {
             let written = match &self.destination {
                 Destination::Journal(journal, external) => write_to_journal(journal, external, samples, ended).await,
-                Destination::Remote(remote) => remote.replace(samples, ended).await,
+                Destination::Remote(remote) => remote.replace(samples, ended, is_past).await,
             };
             let error =
                 written.as_ref().err().map(|(WriteError::Temporary(text) | WriteError::Refused(text))| text.clone());
@@ -410,17 +410,6 @@ impl Queue {
             }
         }
     }
-}
-
-/// Divides samples into at least one request.
-///
-/// The past can give an alert another start than the stored one. Prometheus then refuses the whole request, so with `isolates_states`, no
-/// other results are in it.
-fn requests(batch: &mut [Sample], length: usize, isolates_states: bool) -> Vec<&[Sample]> {
-    let is_isolated = |sample: &Sample| isolates_states && sample.labels.metric_name() == ALERTS_FOR_STATE;
-    batch.sort_by_key(is_isolated);
-    let (results, states) = batch.split_at(batch.partition_point(|sample| !is_isolated(sample)));
-    Vec::from_iter(results.chunks(length).chain(states.chunks(length)).chain(batch.is_empty().then_some(results)))
 }
 
 /// Removes the stale marker of a series that has moved to another rule.
@@ -496,15 +485,5 @@ mod tests {
         drop_replaced_markers(&mut batch);
         let kept: Vec<_> = batch.iter().map(|sample| (sample.labels.metric_name(), sample.value.is_nan())).collect();
         assert_eq!(kept, [("b", true), ("a", false)]);
-    }
-
-    #[test]
-    fn the_past_states_of_alerts_have_their_own_request() {
-        let names = ["a", ALERTS_FOR_STATE, "b"];
-        let mut batch = names.map(|name| Sample::float(Labels::from_pairs([("__name__", name)]), 1, 1.0));
-        assert_eq!([requests(&mut batch, 9, false).len(), requests(&mut [], 9, true).len()], [1, 1]);
-        let all = requests(&mut batch, 9, true).into_iter();
-        let names = all.map(|request| Vec::from_iter(request.iter().map(|sample| sample.labels.metric_name())));
-        assert_eq!(Vec::from_iter(names), [vec!["a", "b"], vec![ALERTS_FOR_STATE]]);
     }
 }

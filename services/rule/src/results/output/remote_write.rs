@@ -16,7 +16,11 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use tokio::time::Instant;
 use url::Url;
+
+/// Time after which a refused request is no longer divided by time, because the results of the present wait behind it.
+const MAX_DIVIDING_TIME: Duration = Duration::from_millis(500);
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -118,13 +122,46 @@ impl RemoteWrite {
     }
 
     /// Sends samples after the stale markers of the series that they replace. A marker that is refused must not cost a sample.
-    pub(super) async fn replace(&self, samples: &[Sample], ended: &[OldSeries]) -> Result<(), WriteError> {
+    pub(super) async fn replace(
+        &self,
+        samples: &[Sample],
+        ended: &[OldSeries],
+        is_past: bool,
+    ) -> Result<(), WriteError> {
         for markers in ended.iter().flat_map(|old| old.markers.chunks(self.max_samples)) {
             if let Err(error @ WriteError::Temporary(_)) = self.write(markers).await {
                 return Err(error);
             }
         }
-        self.write(samples).await
+        if is_past { self.write_in_parts(samples).await } else { self.write(samples).await }
+    }
+
+    /// Sends samples, and divides a request that is refused: by metric, and then by time. Prometheus refuses all of it for one sample
+    /// that is out of order, or has another value than a stored one.
+    async fn write_in_parts(&self, samples: &[Sample]) -> Result<(), WriteError> {
+        let began = Instant::now();
+        let mut sorted = samples.to_vec();
+        sorted.sort_by(|a, b| (a.labels.metric_name(), a.t).cmp(&(b.labels.metric_name(), b.t)));
+        let mut left = vec![&sorted[..]];
+        let mut result = Ok(());
+        while let Some(part @ [first, ..]) = left.pop() {
+            let refusal = match self.write(part).await {
+                Ok(()) => continue,
+                Err(refusal @ WriteError::Refused(_)) => refusal,
+                Err(error) => return Err(error),
+            };
+            let last = &part[part.len() - 1];
+            if first.labels.metric_name() != last.labels.metric_name() {
+                left.extend(part.chunk_by(|a, b| a.labels.metric_name() == b.labels.metric_name()));
+            } else if first.t < last.t && began.elapsed() < MAX_DIVIDING_TIME {
+                let (earlier, later) =
+                    part.split_at(part.partition_point(|sample| sample.t <= first.t.midpoint(last.t)));
+                left.extend([later, earlier]);
+            } else {
+                result = Err(refusal);
+            }
+        }
+        result
     }
 
     async fn write(&self, samples: &[Sample]) -> Result<(), WriteError> {
