@@ -7,6 +7,7 @@
 //! Both are read from the series in memory, so it does not matter which member gets the requests. Each member announces what its own slots
 //! show, and the query services put that together. [`outage`] follows the other series of a sender that is late.
 
+mod gaps;
 mod origins;
 mod outage;
 mod rulers;
@@ -33,7 +34,9 @@ const IDLE_FOR: i64 = 20_000;
 /// Time between two searches for interrupted series, in ms.
 const SEARCH_INTERVAL: i64 = 5_000;
 /// The labels of `up` that tell servers with different targets apart.
-const SHARD_LABELS: [&str; 3] = ["prometheus", "prometheus_shard", "shard"];
+const SHARD_LABELS: [&str; 3] = ["prometheus", "prometheus_shard", AMBIGUOUS_LABEL];
+/// The targets of a database may have this label too.
+const AMBIGUOUS_LABEL: &str = "shard";
 /// The shard of the probes of a sender. They must not hide that its other targets are silent.
 const PROBES: &str = "probes";
 /// Maximum number of series by which a backlog is followed.
@@ -114,11 +117,13 @@ impl Deliveries {
         all.without(|name| self.replica_labels.iter().any(|label| label == name))
     }
 
-    /// Returns the name of the shard that has scraped a series `up`. `names` are the labels that tell it.
-    fn shard(&self, external: &Labels, up: SeriesRef<'_>, names: &[&str]) -> String {
+    /// Returns the name of the shard that has scraped a series `up`. `is_external` tells whether it has set [`AMBIGUOUS_LABEL`].
+    fn shard(&self, external: &Labels, up: SeriesRef<'_>, is_external: bool) -> String {
+        let names = SHARD_LABELS.into_iter().filter(|name| is_external || *name != AMBIGUOUS_LABEL);
+        let values = names.filter(|name| !self.is_sender_label(name)).filter_map(|name| up.get(name));
         let mut replicas = self.replica_labels.iter().filter_map(|name| external.get(name).or_else(|| up.get(name)));
         let number = replicas.find_map(farview_model::operator_shard).map(|number| format!("shard-{number}"));
-        Vec::from_iter(names.iter().filter_map(|name| up.get(name)).chain(number.as_deref())).join("-")
+        Vec::from_iter(values.chain(number.as_deref())).join("-")
     }
 
     /// Records a request that arrived at a time and was refused or held up. This member holds the series of `slots`.
@@ -165,7 +170,7 @@ impl Deliveries {
         }
         let streams = head.streams();
         let found = Vec::from_iter(streams.iter().map(|stream| ScrapeSeries::select(stream, slots)));
-        let targets = self.targets(&found);
+        let targets = self.targets(&found, now);
         let scraping: BTreeSet<_> = targets.keys().filter(|(_, shard)| shard != PROBES).map(|key| &key.0).collect();
         let named = |key: &Key, info| SenderInfo { name: self.name(key), labels: key.0.clone(), ..info };
         let describe = |(labels, shard): &Key, all| match shard == PROBES && scraping.contains(labels) {
@@ -189,23 +194,25 @@ impl Deliveries {
         *self.announced.lock() = (senders.into_values().chain(results).collect(), slots);
     }
 
-    fn targets<'a>(&self, found: &'a [ScrapeSeries<'_>]) -> Targets<'a> {
+    fn targets<'a>(&self, found: &'a [ScrapeSeries<'_>], now: i64) -> Targets<'a> {
         let mut targets = Targets::new();
         for of_stream in found {
             let mut by_sender: BTreeMap<Labels, Vec<Target<'_>>> = BTreeMap::new();
-            for target in of_stream.targets() {
+            for target in of_stream.targets(now) {
                 by_sender.entry(self.sender(target.stream.external(), target.series.pairs())).or_default().push(target);
             }
             for (sender, all) in by_sender {
-                // An external label is on all series. The targets of a database may have a label `shard` too.
-                let is_external = |name: &&str| {
-                    !self.is_sender_label(name) && all.iter().all(|target| target.series.get(name).is_some())
-                };
-                let names = Vec::from_iter(SHARD_LABELS.into_iter().filter(is_external));
+                // An external label is on all targets. If only one agent has it, its jobs have a single value.
+                let mut values: BTreeMap<&str, BTreeSet<Option<&str>>> = BTreeMap::new();
+                for target in &all {
+                    values.entry(target.job()).or_default().insert(target.series.get(AMBIGUOUS_LABEL));
+                }
+                let is_on_all = values.values().all(|of_job| !of_job.contains(&None));
                 for target in all {
+                    let is_external = is_on_all || values[target.job()].len() == 1;
                     let shard = match target.is_probe {
                         true => PROBES.to_owned(),
-                        false => self.shard(target.stream.external(), target.series, &names),
+                        false => self.shard(target.stream.external(), target.series, is_external),
                     };
                     targets.entry((sender.clone(), shard)).or_default().push(target);
                 }
@@ -242,9 +249,10 @@ impl Deliveries {
                         && labels.with(&tenant) == *labels
                         && origins.may_be_from(own, stopped, labels, target)
                 };
-                outages
-                    .entry(key.clone())
-                    .and_modify(|outage| outage.update(&senders[key], &found, &tenant, is_other, now));
+                outages.entry(key.clone()).and_modify(|outage| {
+                    outage.update(&senders[key], &found, &tenant, is_other, now);
+                    outage.follow_gaps(&targets[key], now);
+                });
             }
         }
         outages.retain(|key, outage| senders.get_mut(key).is_some_and(|info| outage.announce(info, now)));
@@ -316,8 +324,19 @@ mod tests {
         times: impl IntoIterator<Item = i64>,
         value: f64,
     ) -> Sampled {
+        let labels = Labels::from_pairs([(METRIC_NAME, metric), ("cluster", cluster), ("job", job)]);
+        add_labels(head, replica, &labels, times, value)
+    }
+
+    fn add_labels(
+        head: &Head,
+        replica: &str,
+        labels: &Labels,
+        times: impl IntoIterator<Item = i64>,
+        value: f64,
+    ) -> Sampled {
         let external = Labels::from_pairs([("prometheus_replica", replica), ("tenant_id", "t")]);
-        let key = record::key(&Labels::from_pairs([(METRIC_NAME, metric), ("cluster", cluster), ("job", job)]));
+        let key = record::key(labels);
         let mut points = Vec::new();
         times.into_iter().for_each(|time| point::put_sample(&mut points, time, 0, value));
         let mut out = RecordWriter::new(&external);
@@ -442,6 +461,66 @@ mod tests {
                 true => assert_eq!(backlog(53, 53, 53), None),
                 false => assert_eq!([backlog(53, 40, 53), backlog(54, 40, 54)], [Some(40), None]),
             }
+        }
+    }
+
+    #[test]
+    fn a_backlog_beside_new_scrapes_lasts_until_it_has_arrived_or_makes_no_progress() {
+        for (is_oldest_first, delivered) in [(true, 40), (false, 40), (true, 20), (false, 20)] {
+            let head = Head::new(0);
+            let deliveries = deliveries();
+            let scrape = |number: i64| add(&head, "up", [number * 15_000], 1.0);
+            let complete_until = |number: i64| {
+                let info = announced(&deliveries, &head, number * 15_000).unwrap();
+                info.backlog_after.into_iter().chain(info.last_scrape).min().unwrap() / 15_000
+            };
+            (0..=100).for_each(|number| drop(scrape(number)));
+            assert_eq!(complete_until(140), 100);
+            for step in 0..delivered {
+                scrape(141 + step);
+                assert_eq!(complete_until(141 + step), if is_oldest_first { 100 + step } else { 100 }, "{step}");
+                scrape(if is_oldest_first { 101 + step } else { 140 - step });
+            }
+            let is_behind = |step: &i64| {
+                scrape(141 + delivered + step);
+                complete_until(141 + delivered + step) <= 140
+            };
+            let waited = (0..20).take_while(is_behind).count() as i64 * 15_000;
+            assert_eq!(waited, if delivered == 40 { 0 } else { DROPPED_AFTER }, "{is_oldest_first}");
+        }
+    }
+
+    #[test]
+    fn an_agent_with_a_further_label_is_a_sender_but_the_shards_of_a_database_are_none() {
+        for (label, values, expected) in [
+            ("prometheus", ["a", "a"], 2),
+            ("prometheus", ["a", ""], 2),
+            ("shard", ["1", "1"], 2),
+            ("shard", ["1", "2"], 1),
+        ] {
+            let head = Head::new(0);
+            add(&head, "up", minutes(0..=40), 1.0);
+            for (instance, value) in ["x", "y"].into_iter().zip(values) {
+                let of_target = [("job", "app"), ("instance", instance), (label, value)];
+                let labels =
+                    Labels::from_pairs([(METRIC_NAME, "up"), ("cluster", "far west")].into_iter().chain(of_target));
+                add_labels(&head, "a", &labels, minutes(0..=30), 1.0);
+            }
+            let deliveries = deliveries();
+            deliveries.round(&head, Slots::ALL, 40 * MINUTE);
+            let senders = deliveries.announced(Slots::ALL).unwrap();
+            assert_eq!(senders.len(), expected, "{label} {values:?}");
+            assert_eq!(senders[expected - 1].last_scrape, Some(if expected == 1 { 40 } else { 30 } * MINUTE));
+        }
+    }
+
+    #[test]
+    fn a_scrape_from_the_future_neither_causes_nor_hides_a_silence() {
+        let head = Head::new(0);
+        add(&head, "up", minutes(0..=30).chain([70 * MINUTE]), 1.0);
+        for minute in [30, 40] {
+            let info = first_sender(&head, minute);
+            assert_eq!((info.is_steady, info.last_scrape), (true, Some(30 * MINUTE)));
         }
     }
 

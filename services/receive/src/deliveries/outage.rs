@@ -4,6 +4,8 @@
 //! sender. And after an outage, one queue of a sender can deliver `up` long before another queue delivers the rest. Both show in the series that
 //! have stopped together with `up`, without a stale marker. They are searched only during an outage.
 
+use super::gaps::Gaps;
+use super::targets::Target;
 use super::times::{DROPPED_AFTER, MAX_INTERVAL, MIN_PAUSE};
 use farview_model::{Labels, TimeRange};
 use farview_storeapi::SenderInfo;
@@ -35,6 +37,7 @@ pub(super) struct Outage {
     outstanding: LastSamples,
     /// The last time at which these have made progress.
     active: i64,
+    gaps: Gaps,
 }
 
 impl Outage {
@@ -50,6 +53,7 @@ impl Outage {
             other_labels: BTreeSet::new(),
             outstanding: LastSamples::new(),
             active: now,
+            gaps: Gaps::default(),
         };
         (now - began > info.interval + late_after).then_some(outage)
     }
@@ -118,6 +122,11 @@ impl Outage {
         }
     }
 
+    /// Reads which scrapes of the outage have not arrived although later ones have.
+    pub(super) fn follow_gaps(&mut self, targets: &[Target<'_>], now: i64) {
+        self.gaps.update(targets, self.began - MAX_INTERVAL, now);
+    }
+
     /// Adds the findings to the announcement of the sender. Returns whether the outage goes on.
     pub(super) fn announce(&mut self, info: &mut SenderInfo, now: i64) -> bool {
         let is_late = self.is_late(info, now);
@@ -132,7 +141,7 @@ impl Outage {
             false => self.late_after == LATE_AFTER_START && now - self.active < LATE_AFTER,
         };
         let backlog = self.outstanding.keys().next().copied().filter(|_| has_backlog);
-        info.backlog_after = backlog.into_iter().chain(info.backlog_after).min();
+        info.backlog_after = backlog.into_iter().chain(self.gaps.backlog_after(now)).chain(info.backlog_after).min();
         info.other_labels = self.other_labels.iter().cloned().collect();
         if info.last_scrape == Some(self.began) {
             self.active = now;

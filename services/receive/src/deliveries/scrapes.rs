@@ -1,22 +1,19 @@
 //! Describes the progress of a sender by the scrapes of its targets.
 
 use super::targets::Target;
-use super::times::{MAX_INTERVAL, MIN_PAUSE, QUEUE_SPREAD};
-use farview_head::{SeriesRef, Stream};
-use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
+use super::times::{MAX_INTERVAL, MAX_SKEW, MIN_PAUSE, QUEUE_SPREAD};
+use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
 use farview_storeapi::SenderInfo;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Time for which a steady sender has sent `up`, in ms.
 const STEADY_AFTER: i64 = 15 * 60_000;
-/// Maximum time by which the clock of a sender is ahead, in ms.
-const MAX_SKEW: i64 = 60_000;
 /// Time after a pause in which its samples may still arrive, in ms.
 const BACKLOG_WITHIN: i64 = 60_000;
 /// Time after which a metric that all targets lack counts as dropped by relabelling, in ms.
 const RELABELLED_AFTER: i64 = 15 * 60_000;
 /// Maximum number of jobs of a sender whose intervals are compared.
-const MAX_JOBS: usize = 16;
+pub(super) const MAX_JOBS: usize = 16;
 
 /// Returns the time at which a part of the jobs has stopped, if the rest comes from another agent with the same labels. That is assumed
 /// if the rest is less than a quarter, or has other replica labels and has run beside them.
@@ -29,11 +26,8 @@ fn end_of_agent(going: &[Target<'_>]) -> Option<i64> {
     let (running, rest) = newest.split_at(newest.partition_point(|target| last - target.last() <= MIN_PAUSE));
     let latest = rest.first()?;
     let end = latest.last();
-    let is_overdue = |target: &&Target<'_>| {
-        Rhythm::of(target)
-            .and_then(|rhythm| rhythm.interval)
-            .is_some_and(|interval| last - target.last() > 2 * interval)
-    };
+    let is_overdue =
+        |target: &&Target<'_>| interval_of(target).is_some_and(|interval| last - target.last() > 2 * interval);
     let mut of_replica = going.iter().filter(|target| target.stream.external() == latest.stream.external());
     let is_other_agent = running.iter().any(|target| target.first() < end - MIN_PAUSE)
         && of_replica.all(|target| running.iter().all(|other| other.job() != target.job()));
@@ -50,7 +44,7 @@ fn end_of_queue(targets: &[&Target<'_>], now: i64) -> Option<i64> {
         .min_by_key(|(_, behind)| behind.range().maxt)?;
     let end = behind.range().maxt;
     // The series of one scrape arrive some seconds apart.
-    let interval = Rhythm::of(target)?.interval?;
+    let interval = interval_of(target)?;
     let newest = targets.iter().map(|target| target.last()).max()?.min(now);
     let is_late = now - end > interval + MIN_PAUSE || newest - end > interval + QUEUE_SPREAD;
     let goes_on = || {
@@ -113,22 +107,15 @@ pub(super) fn describe(all: &[Target<'_>], now: i64) -> SenderInfo {
     info
 }
 
-fn times_of(target: &Target<'_>, range: TimeRange) -> Vec<i64> {
-    samples_of(target.stream, target.series, range).timestamps
-}
-
-pub(super) fn samples_of(stream: &Stream, series: SeriesRef<'_>, range: TimeRange) -> Samples {
-    let mut samples = Samples::default();
-    for chunk in stream.chunks(&series.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
-        // Queries report a chunk that cannot be decoded.
-        let _ = chunk.decode(range, &mut samples);
-    }
-    samples
+/// Returns the scrape interval of a target, in ms.
+pub(super) fn interval_of(target: &Target<'_>) -> Option<i64> {
+    Rhythm::of(target)?.interval
 }
 
 /// Reports whether a target was steady before an earlier outage.
 fn was_steady(target: &Target<'_>) -> bool {
-    times_of(target, TimeRange::ALL)
+    target
+        .times(TimeRange::ALL)
         .chunk_by(|a, b| b - a <= MAX_INTERVAL)
         .any(|run| run[run.len() - 1] - run[0] >= STEADY_AFTER)
 }
@@ -149,9 +136,9 @@ struct Rhythm {
 
 impl Rhythm {
     fn of(target: &Target<'_>) -> Option<Self> {
-        let whole = target.series.range();
+        let whole = TimeRange::new(target.first(), target.last());
         let range = TimeRange::new(whole.maxt - STEADY_AFTER - MAX_INTERVAL, whole.maxt);
-        let mut times = times_of(target, range);
+        let mut times = target.times(range);
         let run = times.chunk_by(|a, b| b - a <= MAX_INTERVAL).next_back()?;
         let is_steady = run[run.len() - 1] - run[0] >= STEADY_AFTER;
         let mut distances = Vec::from_iter(run.array_windows().map(|[a, b]| b - a));

@@ -4,9 +4,9 @@
 //! over the slots of the receivers. So a member sees most targets although it has only some slots, and a series that is behind the others
 //! shows a queue that is stuck.
 
-use super::times::QUEUE_SPREAD;
+use super::times::{MAX_INTERVAL, MAX_SKEW, QUEUE_SPREAD};
 use farview_head::{Selection, SeriesRef, Stream};
-use farview_model::{Labels, METRIC_NAME, Matcher, Slots, TimeRange};
+use farview_model::{Labels, METRIC_NAME, Matcher, Samples, Slots, TimeRange};
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -36,6 +36,23 @@ pub(super) struct Target<'a> {
     pub(super) behind: Option<SeriesRef<'a>>,
     /// Whether its job consists of probes, which often come from the agent of another cluster.
     pub(super) is_probe: bool,
+    last: i64,
+}
+
+pub(super) fn samples_of(stream: &Stream, series: SeriesRef<'_>, range: TimeRange) -> Samples {
+    let mut samples = Samples::default();
+    for chunk in stream.chunks(&series.id(), range).iter().flatten().filter_map(|chunk| chunk.raw()) {
+        // Queries report a chunk that cannot be decoded.
+        let _ = chunk.decode(range, &mut samples);
+    }
+    samples
+}
+
+/// Returns the time of the last sample that is not from the future, if there is one. Times are in ms.
+fn last_until(stream: &Stream, series: SeriesRef<'_>, now: i64) -> i64 {
+    let last = series.range().maxt;
+    let since = |mint| samples_of(stream, series, TimeRange::new(mint, now + MAX_SKEW)).timestamps.pop();
+    if last <= now + MAX_SKEW { last } else { since(now - MAX_INTERVAL).or_else(|| since(i64::MIN)).unwrap_or(last) }
 }
 
 impl<'a> Target<'a> {
@@ -54,7 +71,12 @@ impl<'a> Target<'a> {
 
     /// Returns the time of its last scrape, in ms.
     pub(super) fn last(&self) -> i64 {
-        self.series.range().maxt
+        self.last
+    }
+
+    /// Returns the times of its scrapes in a range, in ms.
+    pub(super) fn times(&self, range: TimeRange) -> Vec<i64> {
+        samples_of(self.stream, self.series, range).timestamps
     }
 }
 
@@ -71,7 +93,7 @@ impl<'a> ScrapeSeries<'a> {
         Self { stream, of_scrapes: OF_SCRAPES.map(select), of_probes: OF_PROBES.map(select) }
     }
 
-    pub(super) fn targets(&self) -> impl Iterator<Item = Target<'_>> {
+    pub(super) fn targets(&self, now: i64) -> impl Iterator<Item = Target<'_>> {
         let probes = self.of_probes.iter().flat_map(Selection::iter);
         let probing_jobs: BTreeSet<_> = probes.map(|series| series.get("job")).collect();
         let last = |series: &SeriesRef<'_>| series.range().maxt;
@@ -88,6 +110,7 @@ impl<'a> ScrapeSeries<'a> {
             series: newest,
             behind: Some(oldest).filter(|oldest| !oldest.has_ended() && last(&newest) - last(oldest) > QUEUE_SPREAD),
             is_probe: probing_jobs.contains(&newest.get("job")),
+            last: last_until(self.stream, newest, now),
         })
     }
 }

@@ -8,3 +8,5 @@ pub(super) const MIN_PAUSE: i64 = 60_000;
 pub(super) const DROPPED_AFTER: i64 = 120_000;
 /// Maximum time by which one queue of a healthy sender is behind the others. Prometheus sends a batch after 5 seconds.
 pub(super) const QUEUE_SPREAD: i64 = 20_000;
+/// Maximum time by which the clock of a sender is ahead.
+pub(super) const MAX_SKEW: i64 = 60_000;
