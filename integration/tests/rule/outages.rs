@@ -95,6 +95,36 @@ async fn rules_go_on_without_a_replica_a_ruler_and_a_cluster() {
     assert_uninterrupted(&inbox.named("Both"));
 }
 
+/// A ruler that writes to a Prometheus without an out-of-order window.
+struct Writer {
+    ruler: Farview,
+    destination: Prometheus,
+    _others: [Farview; 2],
+}
+
+impl Writer {
+    async fn start(dir: &Path, sources: &[&Farview], rules: &str, inbox: &Inbox) -> Self {
+        let builder = Prometheus::builder().external_label("holds", "results");
+        let destination = builder.arg("--web.enable-remote-write-receiver").start().await.unwrap();
+        let sidecar = start(dir, "sidecar", addresses(), &[format!("--prometheus.url={}", destination.url())]).await;
+        let endpoints = sources.iter().copied().chain([&sidecar]).map(|source| format!("--endpoint={}", source.grpc));
+        let query = start(dir, "query", addresses(), &Vec::from_iter(endpoints)).await;
+        let mut args = rule_arguments(dir, rules, inbox);
+        args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", dir.display())]);
+        args.push(format!("--remote-write.config={{remote_write: [{{url: '{}/api/v1/write'}}]}}", destination.url()));
+        args.push("--restore-ignored-label=holds".to_owned());
+        args.push("--farview.missing-data-for=12s".to_owned());
+        Self { ruler: start(dir, "rule", addresses(), &args).await, destination, _others: [sidecar, query] }
+    }
+
+    /// Waits until a number of series `clock` reach 15 seconds beyond the present, with a sample in each interval of 3 seconds.
+    async fn assert_complete(&self, series: usize) {
+        self.destination.wait_for(&format!("clock > {}", now() / 1_000 + 15), series).await.unwrap();
+        let query = "(max_over_time(clock[1h]) - min_over_time(clock[1h])) / 3 + 1 == count_over_time(clock[1h])";
+        self.destination.wait_for(query, series).await.unwrap_or_else(|error| panic!("{error}: {}", self.ruler.log()));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_prometheus_that_refuses_samples_out_of_order_gets_the_results_of_an_outage() {
     let dir = tempfile::tempdir().unwrap();
@@ -102,26 +132,40 @@ async fn a_prometheus_that_refuses_samples_out_of_order_gets_the_results_of_an_o
     let target = ScrapeTarget::start(1).await.unwrap();
     let inbox = Inbox::start(None).await.unwrap();
     let (_edge, mut sidecar) = server(dir, &target, "edge", "0").await;
-    let builder = Prometheus::builder().external_label("cluster", "results").arg("--web.enable-remote-write-receiver");
-    let destination = builder.start().await.unwrap();
-    let of_results = start(dir, "sidecar", addresses(), &[format!("--prometheus.url={}", destination.url())]).await;
-    let query =
-        start(dir, "query", addresses(), &[sidecar.grpc, of_results.grpc].map(|at| format!("--endpoint={at}"))).await;
     // The reader has the shorter interval, so it notices the return first.
     let rules = "groups: [{name: a, interval: 6s, rules: [{record: one, expr: max(up)}]},
         {name: b, interval: 3s, rules: [{record: clock, expr: time() * max(one)}]}]";
-    let mut args = rule_arguments(dir, rules, &inbox);
-    args.extend([format!("--query={}", query.url()), format!("--data-dir={}/ruler", dir.display())]);
-    args.push(format!("--remote-write.config={{remote_write: [{{url: '{}/api/v1/write'}}]}}", destination.url()));
-    args.push("--farview.missing-data-for=12s".to_owned());
-    let ruler = start(dir, "rule", addresses(), &args).await;
-    destination.wait_for("clock", 1).await.unwrap();
+    let writer = Writer::start(dir, &[&sidecar], rules, &inbox).await;
+    writer.destination.wait_for("clock", 1).await.unwrap();
     sidecar.kill().await.unwrap();
     arrival(&inbox, "FarviewRuleDataMissing", now(), Received::is_firing).await;
     sidecar.restart().unwrap();
-    destination.wait_for(&format!("clock > {}", now() / 1_000 + 15), 1).await.unwrap();
-    let is_complete = "(max_over_time(clock[1h]) - min_over_time(clock[1h])) / 3 + 1 == count_over_time(clock[1h])";
-    destination.wait_for(is_complete, 1).await.unwrap_or_else(|error| panic!("{error}: {}", ruler.log()));
+    writer.assert_complete(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restart_between_two_outages_ends_no_series_where_the_second_one_begins() {
+    let dir = tempfile::tempdir().unwrap();
+    let dir = dir.path();
+    let target = ScrapeTarget::start(1).await.unwrap();
+    let inbox = Inbox::start(None).await.unwrap();
+    let (_east, mut east) = server(dir, &target, "east", "0").await;
+    let (_west, mut west) = server(dir, &target, "west", "0").await;
+    let rules = "groups: [{name: a, interval: 3s, rules: [{record: clock, expr: time() * max by (cluster) (up)}]}]";
+    let mut writer = Writer::start(dir, &[&east, &west], rules, &inbox).await;
+    writer.destination.wait_for("clock", 2).await.unwrap();
+    for (sidecar, cluster) in [(&mut east, "east"), (&mut west, "west")] {
+        sidecar.kill().await.unwrap();
+        let is_of_cluster = |alert: &Received| alert.labels["source"].to_string().contains(cluster);
+        arrival(&inbox, "FarviewRuleDataMissing", 0, is_of_cluster).await;
+    }
+    writer.ruler.kill().await.unwrap();
+    writer.ruler.restart().unwrap();
+    let progress = format!("farview_rule_evaluated_timestamp_seconds{{rule=''}} > {}", now() / 1_000 + 3);
+    writer.destination.wait_for(&progress, 1).await.unwrap();
+    east.restart().unwrap();
+    west.restart().unwrap();
+    writer.assert_complete(2).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

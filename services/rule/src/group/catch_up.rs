@@ -287,8 +287,8 @@ impl RuleRun {
             let mut samples = output.filter(|_| time >= first).unwrap_or_default().samples;
             if time < first {
                 state.add_series(self.outdated_before(first).into_iter().flatten().cloned());
-            } else if let Some(old) = self.outdated_after(until).filter(|_| time > until) {
-                samples.retain(|sample| is_stale_nan(sample.value) || !old.contains(&sample.labels));
+            } else if let Some(ends) = self.outdated_after(until, time).filter(|_| time > until) {
+                samples.retain(|sample| is_stale_nan(sample.value) || ends(&sample.labels));
                 samples.iter_mut().for_each(|sample| *sample = Sample::stale(sample.labels.clone(), sample.t));
             }
             if !is_recording {

@@ -59,10 +59,15 @@ impl RuleRun {
         outdated.gaps.iter().any(|gap| (gap.first..=gap.last).contains(&time)).then_some(&outdated.series)
     }
 
-    /// Returns the old series, if they go on after a time that the rule fills.
-    pub(super) fn outdated_after(&self, time: i64) -> Option<&HashSet<Labels>> {
+    /// Returns a test for the series that end at the time `next`, if the old series go on there after a `time` that the rule fills. A series
+    /// does not end where it waits in a further gap, because the marker would take the place of its result.
+    pub(super) fn outdated_after(&self, time: i64, next: i64) -> Option<impl Fn(&Labels) -> bool> {
         let outdated = self.outdated.as_deref()?;
-        (time < outdated.until && outdated.gaps.iter().any(|gap| gap.last == time)).then_some(&outdated.series)
+        let further = outdated.gaps.iter().find(|gap| (gap.first..=gap.last).contains(&next));
+        let ends = move |labels: &Labels| {
+            !outdated.series.contains(labels) && further.is_none_or(|gap| !gap.affected.affects(labels))
+        };
+        (time < outdated.until && outdated.gaps.iter().any(|gap| gap.last == time)).then_some(ends)
     }
 
     /// Returns a test for the stored series with the name of the rule. It is false for those that another rule may have written.
