@@ -263,10 +263,14 @@ async fn keep_the_volume_of_a_receiver() {
 
 #[tokio::test]
 async fn export_downsampled_history() {
-    let mut terminal = Terminal::with_history().await;
+    // This series begins and ends between two steps.
+    let brief = r#"seq 1767261660 30 1767261720 | sed 's/^/up{job="brief"} 7 /' | cat - history.om >all.om
+        farview tools import --from-openmetrics=all.om --label='cluster="east"' --objstore.config-file=bucket.yml"#;
+    let mut terminal = Terminal::after(&[FILES, brief]).await;
     terminal.run(EXPIRE_RAW_DATA).await;
     terminal.serve().await;
     terminal.follow("moving.md", "Downsampled history").await;
+    terminal.run("grep brief up.om\n# 7 1767261900").await;
 }
 
 #[tokio::test]

@@ -330,7 +330,7 @@ impl Block {
         }
         health.until.filter(|until| Instant::now() < *until)?;
         Some(format!(
-            "block {} is not read after {} failures, the last one: {}",
+            "block {0} is not read after {1} failures, the last one: {2}; check it with `farview tools bucket verify --id={0}`",
             self.id, health.failures, health.last_error
         ))
     }

@@ -21,7 +21,7 @@ fn run(installation: &Installation<'_>) -> Vec<Finding> {
         Finding::new(
             Warning,
             format!("The service reports: {text}."),
-            "Answers may lack data. Those that never reach the bucket are missing without a warning.",
+            "Answers may lack data. If samples never reach the bucket, they are missing without a warning.",
             remedy,
         )
         .at(place)
