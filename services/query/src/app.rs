@@ -13,7 +13,11 @@ use crate::endpoints::{EndpointCriteria, Endpoints};
 use crate::evaluate::QueryEngine;
 use crate::metrics::Metrics;
 use crate::select::Fanout;
+use anyhow::Context;
 use axum::Router;
+use axum::extract::{Request, State};
+use axum::http::{HeaderName, HeaderValue};
+use axum::middleware::map_request_with_state;
 use axum::routing::get;
 use farview_bootstrap::{Access, CancellationToken, HttpServer, Process, Right, Servers};
 use farview_discovery::Contact;
@@ -36,6 +40,17 @@ const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Interval at which a service that is not ready checks whether a name server has answered.
 const DNS_CHECK_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Without the configured header, the usual one names the tenant.
+async fn usual_tenant_header(State(header): State<HeaderName>, mut request: Request) -> Request {
+    let headers = request.headers_mut();
+    if headers.get(&header).is_none_or(HeaderValue::is_empty)
+        && let Some(tenant) = headers.get(frontend::TENANT).cloned()
+    {
+        headers.insert(header, tenant);
+    }
+    request
+}
+
 /// Returns the routes of the HTTP API and the web UI.
 fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<Router> {
     let mut routes = Router::new()
@@ -56,6 +71,11 @@ fn routes(config: &Config, api: Arc<Api>, process: &Process) -> anyhow::Result<R
             access
                 .protect(others, |request| if request.method().is_safe() { Right::QueryAll } else { Right::Administer })
         });
+    }
+    // The frontend of Thanos renames its header to the usual one. In the role of a frontend, only the configured header counts.
+    if config.frontend.frontend_tenant_header.is_none() {
+        let header = config.web.tenant_header.parse().context("--query.tenant-header")?;
+        routes = routes.layer(map_request_with_state(header, usual_tenant_header));
     }
     if !config.web.disable_cors {
         routes = routes.layer(CorsLayer::permissive());

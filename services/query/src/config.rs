@@ -37,7 +37,7 @@ impl Config {
         query.log_longer_than = frontend.frontend_log.unwrap_or(query.log_longer_than);
         web.enforce_tenancy |= web.access_file.is_some();
         query.x_functions |= frontend.frontend_x_functions;
-        web.tenant_header = frontend.frontend_tenant_header.take().unwrap_or(web.tenant_header.clone());
+        web.tenant_header = frontend.frontend_tenant_header.clone().unwrap_or(web.tenant_header.clone());
         web.default_tenant = frontend.frontend_default_tenant.take().unwrap_or(web.default_tenant.clone());
         web.tenant_certificate_field =
             frontend.frontend_certificate_field.take().or(web.tenant_certificate_field.take());

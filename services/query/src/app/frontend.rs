@@ -27,7 +27,7 @@ use url::Url;
 const HOP_HEADERS: [&str; 7] = ["connection", "keep-alive", "te", "trailer", "transfer-encoding", "upgrade", "host"];
 const IDLE_CONNECTIONS: usize = 100;
 /// The header in which a query service gets the tenant.
-const TENANT: &str = "thanos-tenant";
+pub(super) const TENANT: &str = "thanos-tenant";
 /// Parts of the names of the flags that have an effect here.
 const USED_FLAGS: [&str; 6] =
     ["downstream-", "tenant-header", "default-tenant-id", "max-query-length", "partial-response", "default-time-range"];
