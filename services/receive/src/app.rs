@@ -10,9 +10,10 @@ use crate::metadata::Metadata;
 use crate::metrics::Metrics;
 use crate::receiver::Receiver;
 use crate::refusal::Refusal;
-use crate::router::{ForwardMethod, Forwarder, forward};
+use crate::router::{ForwardMethod, Forwarder, divide, forward};
 use crate::tenants::Tenants;
 use axum::Router;
+use axum::middleware::from_fn_with_state;
 use axum::routing::{get, post};
 use farview_bootstrap::{Access, CancellationToken, GrpcServer, HttpFlags, HttpServer, Process, Servers, fit_memory};
 use farview_channels::ClientTlsConfig;
@@ -28,6 +29,7 @@ use farview_proto::thanos::status_server::StatusServer;
 use farview_siblings::Siblings;
 use farview_storeapi::federated::FederatedServer;
 use farview_storeapi::{AnswerLimits, Notice, SelectRequest};
+use farview_telemetry::Latch;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -184,6 +186,28 @@ async fn bind_for_senders(
     HttpServer::bind_additional("remote-write", http, tls, max_age, routes, process).await
 }
 
+/// Starts to follow the receivers to which requests are passed on.
+fn forwarder(
+    config: &Config,
+    siblings: Siblings,
+    rules: &Arc<Rules>,
+    ready: Option<Latch>,
+    process: &Process,
+) -> anyhow::Result<Arc<Forwarder>> {
+    let follower = siblings.follower(&config.as_ref().grpc, process)?;
+    let follow = move |endpoint: &String| {
+        let targets = farview_siblings::parse_services(std::slice::from_ref(endpoint), "--receive.hashrings");
+        targets.inspect_err(|error| tracing::error!("{}", with_causes(error.as_ref()))).ok().map(&follower)
+    };
+    let forwarder = Arc::new(Forwarder { rules: Arc::clone(rules), receivers: parking_lot::Mutex::default() });
+    let watched = Arc::clone(&forwarder);
+    process.tasks.spawn("receivers", move |stop| async move {
+        stop.run_until_cancelled(watched.watch(follow, ready)).await;
+        Ok(())
+    });
+    Ok(forwarder)
+}
+
 /// Builds a router instead of a receiver.
 async fn router(config: Config, rules: Arc<Rules>, access: Option<Access>, process: Process) -> anyhow::Result<App> {
     for (is_set, flags) in [
@@ -201,20 +225,11 @@ async fn router(config: Config, rules: Arc<Rules>, access: Option<Access>, proce
         );
     }
     let service = config.as_ref().clone();
-    let follower = siblings(&config)?.follower(&service.grpc, &process)?;
-    let follow = move |endpoint: &String| {
-        let targets = farview_siblings::parse_services(std::slice::from_ref(endpoint), "--receive.hashrings");
-        targets.inspect_err(|error| tracing::error!("{}", with_causes(error.as_ref()))).ok().map(&follower)
-    };
-    let forwarder = Arc::new(Forwarder { rules: Arc::clone(&rules), receivers: parking_lot::Mutex::default() });
-    let handler = post(forward).with_state(Arc::clone(&forwarder));
     let ready = process.readiness.latch("receivers");
-    process.tasks.spawn("receivers", move |stop| async move {
-        stop.run_until_cancelled(futures::future::join(
-            forwarder.rules.tenants.watch(),
-            forwarder.watch(follow, ready),
-        ))
-        .await;
+    let handler = post(forward).with_state(forwarder(&config, siblings(&config)?, &rules, Some(ready), &process)?);
+    let watched = Arc::clone(&rules);
+    process.tasks.spawn("tenants", move |stop| async move {
+        stop.run_until_cancelled(watched.tenants.watch()).await;
         Ok(())
     });
     let routes = crate::http::routes([handler.clone(), handler], rules, access, &process.http_metrics);
@@ -253,10 +268,12 @@ impl farview_bootstrap::App for App {
         let access = config.write.access_file.as_deref().map(open).transpose()?;
         access.iter().for_each(|access| access.report_to(&process.facts));
         let metrics = process.registry.register(Metrics::register);
-        let rules = rules(config.tenants.clone(), &config.write, &config.limits, &metrics)?;
+        let mut rules = rules(config.tenants.clone(), &config.write, &config.limits, &metrics)?;
         if process.shared_routes().is_none() && crate::members::is_router(&config).await? {
             return router(config, Arc::new(rules), access, process).await;
         }
+        let is_in_hashring = config.members.services.is_empty() && config.tenants.hashrings.is_set();
+        rules.tenants.own_endpoint = config.members.local_endpoint.clone().filter(|_| is_in_hashring);
         let (journal, membership) = join(&config, &rules.tenants, &process, &instance_id).await?;
         let labels = CommonLabels {
             own: config.tenants.common_labels(),
@@ -289,7 +306,12 @@ impl farview_bootstrap::App for App {
         let metadata = FederatedServer::new(Arc::new(Metadata(Arc::clone(&receiver))));
         let writes =
             WriteService { receiver: Arc::clone(&receiver), max_message: service.http.max_body_size.as_usize() };
-        let handlers = crate::http::handlers(&receiver, config.otlp);
+        let mut handlers = crate::http::handlers(&receiver, config.otlp.clone());
+        if receiver.rules.tenants.own_endpoint.is_some() {
+            let others = Siblings { dns_metrics: "farview_receive_hashrings", ..siblings(&config)? };
+            let forwarder = forwarder(&config, others, &receiver.rules, None, &process)?;
+            handlers = handlers.map(|handler| handler.route_layer(from_fn_with_state(Arc::clone(&forwarder), divide)));
+        }
         let routes = crate::http::routes(handlers, Arc::clone(&receiver.rules), access, &process.http_metrics);
         let grpc = GrpcServer::builder(farview_proto::FILE_DESCRIPTOR_SET);
         let grpc = farview_member::serve(grpc, Arc::new(store), shards.clone())

@@ -249,13 +249,13 @@ impl Deliveries {
                         && labels.with(&tenant) == *labels
                         && origins.may_be_from(own, stopped, labels, target)
                 };
-                outages.entry(key.clone()).and_modify(|outage| {
-                    outage.update(&senders[key], &found, &tenant, is_other, now);
-                    outage.follow_gaps(&targets[key], now);
-                });
+                outages
+                    .entry(key.clone())
+                    .and_modify(|outage| outage.update(&senders[key], &found, &tenant, is_other, now));
             }
         }
-        outages.retain(|key, outage| senders.get_mut(key).is_some_and(|info| outage.announce(info, now)));
+        outages
+            .retain(|key, outage| senders.get_mut(key).is_some_and(|info| outage.announce(info, &targets[key], now)));
     }
 
     /// Finds the series that have stopped at these times without a stale marker.

@@ -44,7 +44,7 @@ impl WriteService {
             return Ok(Outcome::default());
         }
         let rules = &self.receiver.rules;
-        let sender = Sender { tenant: rules.tenants.or_default(tenant)?, ..Sender::default() };
+        let sender = Sender { tenant: rules.tenants.or_default(tenant)?, is_relabelled: true, ..Sender::default() };
         let decode = move |intake: &mut _| remote_write::decode(Version::V1, &part, intake);
         self.receiver.store(sender, rules.memory.request()?, decode).await
     }

@@ -148,7 +148,8 @@ async fn accept(
         .and_then(|value| value.to_str().ok()?.split(',').next()?.trim().parse().ok());
     let peer = request.extensions().get::<ConnectInfo<SocketAddr>>().map(|peer| peer.ip().to_canonical());
     let address = forwarded.or(peer).map(|address| address.to_string()).unwrap_or_default();
-    let sender = Sender { tenant: tenant.clone(), address, grant: request.extensions().get().cloned() };
+    let sender =
+        Sender { tenant: tenant.clone(), address, grant: request.extensions().get().cloned(), is_relabelled: false };
     let encoding = normalised(&request, header::CONTENT_ENCODING).unwrap_or_else(|| default_encoding.to_owned());
     let (body, memory) = read_body(&receiver.rules, request).await?;
     let limit = tenants.limits(&tenant).bytes;

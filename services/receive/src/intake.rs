@@ -189,7 +189,7 @@ impl Intake {
         self.memory.work(labels.iter().map(|(name, value)| name.len() + value.len() + 2).sum())?;
         if let Some(fault) = fault.take().or_else(|| normalise(labels)) {
             self.outcome.reject(StatusCode::BAD_REQUEST, samples.len(), || format!("{}: {fault}", show(labels)));
-        } else if self.rules.relabel.is_empty() {
+        } else if self.rules.relabel.is_empty() || self.sender.is_relabelled {
             self.store(labels, samples, exemplars)?;
         } else if let Some(changed) = relabel(&Labels::from_pairs(labels.iter().copied()), &self.rules.relabel) {
             self.store(&changed.iter().collect::<Vec<_>>(), samples, exemplars)?;
@@ -212,6 +212,12 @@ impl Intake {
         put_key(&mut self.key, [("", tenant)].iter().chain(replica).copied());
         if let Some(place) = self.places.get(&self.key) {
             return Ok(*place);
+        }
+        if self.rules.tenants.is_of_others(tenant) {
+            return Err(Refusal::unavailable(format!(
+                "the tenant {tenant:?} belongs to another hashring; send its series to those receivers, or set --farview.receive-service \
+                 if this one may store them"
+            )));
         }
         let external = Labels::from_pairs(replica.iter().copied()).with(&self.rules.tenants.external_labels(tenant)?);
         self.memory.add(2 * external.size_bytes() + WINDOW_OVERHEAD)?;

@@ -25,7 +25,7 @@ pub(crate) fn services(config: &Config) -> anyhow::Result<Vec<String>> {
     Ok(flags
         .local_endpoint
         .as_deref()
-        .and_then(stateful_set)
+        .and_then(tenants::stateful_set)
         .map_or_else(|| endpoints.into_iter().collect(), |name| vec![name]))
 }
 
@@ -63,13 +63,6 @@ async fn may_be_own(endpoint: &str, listen: &ListenAddress) -> bool {
         None => address.port() == listen.port() && UdpSocket::bind((address.ip(), 0)).is_ok(),
     };
     tokio::net::lookup_host(endpoint).await.is_ok_and(|mut addresses| addresses.any(is_own))
-}
-
-/// Returns the headless service in the address of a pod of a StatefulSet, such as `receive-0.receive.monitoring.svc.cluster.local:10901`.
-fn stateful_set(address: &str) -> Option<String> {
-    let (pod, service) = address.split_once('.')?;
-    pod.rsplit_once('-')?.1.parse::<u32>().ok()?;
-    (service.split(['.', ':']).nth(2) == Some("svc")).then(|| format!("dns+{service}"))
 }
 
 /// The external labels of this member, and the other members. Each member gives its own labels to the samples that it accepts.

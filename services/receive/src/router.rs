@@ -1,7 +1,7 @@
 //! Stands in for a router of Thanos. Every receiver accepts every series, so a router passes each request on as a whole to one of them.
 //!
 //! A hashring has only gRPC addresses, so the HTTP request travels in a gRPC call. The sender gets the response of the receiver. A router
-//! stores nothing, and acknowledges nothing itself.
+//! stores nothing, and acknowledges nothing itself. A receiver does the same for the tenants of other hashrings.
 
 use crate::http::{Forwarded, read_body, tenant_of};
 use crate::intake::Rules;
@@ -9,7 +9,8 @@ use crate::refusal::Refusal;
 use axum::body::Body;
 use axum::extract::{ConnectInfo, Request, State};
 use axum::http::{HeaderMap, StatusCode};
-use axum::response::Response;
+use axum::middleware::Next;
+use axum::response::{IntoResponse, Response};
 use bytes::Bytes;
 use farview_bootstrap::{JsonMethod, call_json};
 use farview_channels::{ServicePeers, less_busy_first};
@@ -100,16 +101,18 @@ pub(crate) struct Forwarder {
 }
 
 impl Forwarder {
-    /// Follows the endpoints of the hashrings until it is dropped. The router is ready when a receiver of Farview has answered.
-    pub(crate) async fn watch(&self, follow: impl Fn(&String) -> Option<ServicePeers>, ready: Latch) {
-        ready.close(NO_RECEIVER);
+    /// Follows the endpoints of the hashrings until it is dropped. A router is `ready` when a receiver of Farview has answered.
+    pub(crate) async fn watch(&self, follow: impl Fn(&String) -> Option<ServicePeers>, ready: Option<Latch>) {
+        if let Some(ready) = &ready {
+            ready.close(NO_RECEIVER);
+        }
         loop {
-            let endpoints = Vec::from_iter(self.rules.tenants.endpoints());
+            let endpoints = Vec::from_iter(self.rules.tenants.other_endpoints());
             self.receivers.lock().retain(|endpoint, _| endpoints.contains(endpoint));
             for endpoint in &endpoints {
                 self.receivers.lock().entry(endpoint.clone()).or_insert_with_key(&follow);
             }
-            if !self.available(&endpoints).is_empty() {
+            if let Some(ready) = ready.as_ref().filter(|_| !self.available(&endpoints).is_empty()) {
                 ready.open();
             }
             tokio::time::sleep(Duration::from_secs(1)).await;
@@ -123,6 +126,16 @@ impl Forwarder {
             .filter_map(|endpoint| receivers.get(endpoint)?.as_ref())
             .flat_map(|one| one.peers().peers().to_vec());
         all.filter(|peer| peer.live().is_some_and(|live| live.identity.is_journal_member())).collect()
+    }
+}
+
+/// Passes the requests for the tenants of other hashrings on, and leaves the others to this receiver. No request is passed on twice.
+pub(crate) async fn divide(router: State<Arc<Forwarder>>, request: Request, next: Next) -> Response {
+    let is_of_others =
+        tenant_of(&router.rules, &request).is_ok_and(|tenant| router.rules.tenants.is_of_others(&tenant));
+    match is_of_others && request.extensions().get::<Forwarded>().is_none() {
+        true => forward(router, request).await.into_response(),
+        false => next.run(request).await,
     }
 }
 

@@ -22,6 +22,8 @@ pub(crate) struct Sender {
     pub(crate) address: String,
     /// The tenants of its user, if there are users.
     pub(crate) grant: Option<Grant>,
+    /// Whether its series are relabelled already. Thanos does that before it forwards them.
+    pub(crate) is_relabelled: bool,
 }
 
 impl Sender {

@@ -191,6 +191,13 @@ pub(crate) fn endpoints(flags: &TenantFlags) -> Result<BTreeSet<String>, farview
     Ok(flags.hashrings.parse::<Vec<Hashring>>()?.into_iter().flatten().flat_map(|ring| ring.endpoints).collect())
 }
 
+/// Returns the headless service in the address of a pod of a StatefulSet, such as `receive-0.receive.monitoring.svc.cluster.local:10901`.
+pub(crate) fn stateful_set(address: &str) -> Option<String> {
+    let (pod, service) = address.split_once('.')?;
+    pod.rsplit_once('-')?.1.parse::<u32>().ok()?;
+    (service.split(['.', ':']).nth(2) == Some("svc")).then(|| format!("dns+{service}"))
+}
+
 /// Checks the content of a file with hashrings or limits.
 ///
 /// # Errors
@@ -217,6 +224,8 @@ fn nested_tsdb(folder: &std::path::Path, depth: usize) -> Option<std::path::Path
 /// The settings of all tenants.
 pub(crate) struct Tenants {
     pub(crate) flags: TenantFlags,
+    /// The address of this receiver in the hashrings, if these decide which tenants it stores.
+    pub(crate) own_endpoint: Option<String>,
     hashrings: Watched<Vec<Hashring>>,
     limits: Watched<LimitsFile>,
     metrics: Metrics,
@@ -226,7 +235,7 @@ impl Tenants {
     pub(crate) fn new(flags: TenantFlags, metrics: Metrics) -> Result<Self, farview_config::Error> {
         let (hashrings, limits) =
             (Watched::new(&flags.hashrings, &metrics.hashrings)?, Watched::new(&flags.limits, &metrics.limits)?);
-        let this = Self { flags, hashrings, limits, metrics };
+        let this = Self { flags, own_endpoint: None, hashrings, limits, metrics };
         this.export_limits();
         Ok(this)
     }
@@ -318,9 +327,27 @@ impl Tenants {
         hashrings.iter().find(|ring| ring.has(tenant)).map(|ring| ring.endpoints.clone()).unwrap_or_default()
     }
 
-    /// Returns the endpoints of all hashrings.
-    pub(crate) fn endpoints(&self) -> BTreeSet<String> {
-        self.hashrings.content.load().iter().flat_map(|ring| &ring.endpoints).cloned().collect()
+    /// Returns whether a hashring has endpoints, and none of them is this receiver or a pod of its StatefulSet.
+    fn is_elsewhere(&self, ring: &Hashring) -> bool {
+        let Some(own) = &self.own_endpoint else { return false };
+        let group = stateful_set(own);
+        let is_member = |other: &String| other == own || group.is_some() && stateful_set(other) == group;
+        !ring.endpoints.is_empty() && !ring.endpoints.iter().any(is_member)
+    }
+
+    /// Returns whether a tenant belongs to the receivers of another hashring. These may have another bucket and other labels.
+    pub(crate) fn is_of_others(&self, tenant: &str) -> bool {
+        let hashrings = self.hashrings.content.load();
+        // The address of this receiver may be spelt differently in all hashrings.
+        hashrings.iter().find(|ring| ring.has(tenant)).is_some_and(|ring| self.is_elsewhere(ring))
+            && hashrings.iter().any(|ring| !self.is_elsewhere(ring))
+    }
+
+    /// Returns the endpoints to which this process may pass requests on.
+    pub(crate) fn other_endpoints(&self) -> BTreeSet<String> {
+        let hashrings = self.hashrings.content.load();
+        let others = hashrings.iter().filter(|ring| self.own_endpoint.is_none() || self.is_elsewhere(ring));
+        others.flat_map(|ring| &ring.endpoints).cloned().collect()
     }
 
     pub(crate) fn external_labels(&self, tenant: &str) -> Result<Labels, Refusal> {

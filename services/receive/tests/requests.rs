@@ -198,7 +198,7 @@ async fn arguments_of_thanos_set_tenants_and_labels() {
         "--receive.split-tenant-label-name=team",
         "--receive.relabel-config=[{action: drop, source_labels: [a], regex: secret}]",
         r#"--receive.hashrings=[{"hashring": "x", "tenants": ["e[a-u]-*"], "tenant_matcher_type": "glob", "external_labels": {"region": "eu"},
-            "endpoints": [{"address": "r-0.test:10901", "az": "a"}]}, {"tenants": ["us"], "endpoints": ["r-1.test:10901"]}]"#,
+            "endpoints": [{"address": "r-0.test:10901", "az": "a"}]}, {"tenants": ["us"], "endpoints": ["r-1.test:10901", "r-0.test:10901"]}]"#,
     ]);
     let stage = stage.await;
     let request = ["a=1", "a=2,team=eu-1", "a=secret"].map(|labels| series(labels, &sample(now(), 1.0))).concat();
@@ -210,8 +210,9 @@ async fn arguments_of_thanos_set_tenants_and_labels() {
 }
 
 #[tokio::test]
-async fn copies_from_a_router_count_once() {
-    let stage = Stage::start(&[]).await;
+async fn copies_from_a_router_count_once_and_are_not_relabelled_again() {
+    let stage =
+        Stage::start(&["--receive.relabel-config=[{source_labels: [a], target_label: a, replacement: x$1}]"]).await;
     let mut client = WriteableStoreClient::new(stage.channel.clone());
     let at = |time| WriteRequest::decode(&series("a=1", &sample(time, 1.0))[..]).unwrap();
     let mut request = WriteRequest { tenant: "t".to_owned(), ..at(now()) };

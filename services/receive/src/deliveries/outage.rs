@@ -122,13 +122,11 @@ impl Outage {
         }
     }
 
-    /// Reads which scrapes of the outage have not arrived although later ones have.
-    pub(super) fn follow_gaps(&mut self, targets: &[Target<'_>], now: i64) {
-        self.gaps.update(targets, self.began - MAX_INTERVAL, now);
-    }
-
     /// Adds the findings to the announcement of the sender. Returns whether the outage goes on.
-    pub(super) fn announce(&mut self, info: &mut SenderInfo, now: i64) -> bool {
+    pub(super) fn announce(&mut self, info: &mut SenderInfo, targets: &[Target<'_>], now: i64) -> bool {
+        if targets.iter().any(|target| target.last() > self.began) {
+            self.gaps.update(targets, self.began - MAX_INTERVAL, now);
+        }
         let is_late = self.is_late(info, now);
         if is_late {
             self.late_at = now;
