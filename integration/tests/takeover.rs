@@ -44,6 +44,77 @@ async fn a_router_passes_requests_on_and_acknowledges_nothing_itself() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_receiver_passes_the_tenants_of_another_hashring_on() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = |name: &str, address| {
+        vec![format!("--tsdb.path={}/{name}", dir.path().display()), format!("--remote-write.address={address}")]
+    };
+    let mut owner = start(dir.path(), "receive", &flags("owner", free().unwrap())).await;
+    let address = free().unwrap();
+    let own = free().unwrap();
+    let hashrings = json!([{"tenants": ["default-tenant"], "endpoints": [owner.grpc]}, {"endpoints": [own]}]);
+    let mut flags = flags("other", address);
+    flags.extend([format!("--receive.hashrings={hashrings}"), format!("--receive.local-endpoint={own}")]);
+    let other = start(dir.path(), "receive", &flags).await;
+    let url = format!("http://{address}");
+    let status_of = async |tenant: &str| {
+        let request = http().post(format!("{url}/api/v1/receive")).header("THANOS-TENANT", tenant);
+        request.body("text").send().await.unwrap().status()
+    };
+    until("the owner answers", async || status_of("").await == 400).await;
+    push(&url, now()).await;
+    wait_for_pushes(&start(dir.path(), "query", &[format!("--endpoint={}", owner.grpc)]).await, 1).await;
+    let query = start(dir.path(), "query", &[format!("--endpoint={}", other.grpc)]).await;
+    assert!(query.query("pushed", &[]).await.unwrap().vector().is_empty());
+    owner.kill().await.unwrap();
+    assert_eq!([status_of("").await, status_of("own").await], [503, 400]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn blocks_that_thanos_has_uploaded_to_another_bucket_are_uploaded_only_at_the_first_start() {
+    let dir = tempfile::tempdir().unwrap();
+    let tsdb = dir.path().join("volume/shop");
+    let bucket = dir.path().join("bucket");
+    let end = (now() / HOUR - 8) * HOUR;
+    Mesh::SMALL.write_blocks(&tsdb, &[], 0, TimeRange::new(end - HOUR, end - 1), HOUR).unwrap();
+    let id = std::fs::read_dir(&tsdb).unwrap().next().unwrap().unwrap().file_name().into_string().unwrap();
+    std::fs::write(tsdb.join("thanos.shipper.json"), json!({"version": 1, "uploaded": [id]}).to_string()).unwrap();
+    let flags = [
+        format!("--objstore.config={}", folder_bucket(&bucket)),
+        format!("--tsdb.path={}/volume", dir.path().display()),
+        format!("--remote-write.address={}", free().unwrap()),
+    ];
+    let mut receiver = start(dir.path(), "receive", &flags).await;
+    assert_eq!(blocks(&bucket).len(), 1);
+    receiver.kill().await.unwrap();
+    std::fs::remove_dir_all(bucket.join(id)).unwrap();
+    receiver.restart().unwrap();
+    receiver.ready().await.unwrap();
+    assert!(blocks(&bucket).is_empty());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_query_service_reads_the_header_that_the_frontend_of_thanos_sends() {
+    let dir = tempfile::tempdir().unwrap();
+    let flags = [format!("--tsdb.path={}/data", dir.path().display()), "--receive.default-tenant-id=bank".to_owned()];
+    let address = free().unwrap();
+    let receiver =
+        start(dir.path(), "receive", &[&flags[..], &[format!("--remote-write.address={address}")]].concat()).await;
+    push(&format!("http://{address}"), now()).await;
+    let flags = [&format!("--endpoint={}", receiver.grpc), "--query.enforce-tenancy", "--query.tenant-header=X-Org"];
+    let query = start(dir.path(), "query", &flags.map(str::to_owned)).await;
+    until("the tenant sees its series", async || sees_bank(&query, "", "bank").await).await;
+    assert!(!sees_bank(&query, "shop", "bank").await);
+}
+
+/// Returns whether a query with the headers `X-Org` and `THANOS-TENANT` gets series of the tenant `bank`.
+async fn sees_bank(service: &Farview, own: &str, usual: &str) -> bool {
+    let request = http().get(format!("{}/api/v1/query?query=pushed", service.url()));
+    let response = request.header("X-Org", own).header("THANOS-TENANT", usual).send().await.unwrap();
+    response.text().await.unwrap().contains("bank")
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn blocks_on_the_volume_of_a_receiver_are_missed_until_a_store_has_listed_them_on_request() {
     let dir = tempfile::tempdir().unwrap();
     let volume = dir.path().join("volume");
@@ -80,21 +151,8 @@ async fn only_the_configured_header_of_a_frontend_names_the_tenant() {
     let flags =
         [format!("--query-frontend.downstream-url={}", all.url()), "--query-frontend.tenant-header=X-Org".to_owned()];
     let frontend = start(dir.path(), "query-frontend", &flags).await;
-    let sees_bank = async |own: &str, forged: &str| {
-        let request = http().get(format!("{}/api/v1/query?query=pushed", frontend.url()));
-        request
-            .header("X-Org", own)
-            .header("THANOS-TENANT", forged)
-            .send()
-            .await
-            .unwrap()
-            .text()
-            .await
-            .unwrap()
-            .contains("bank")
-    };
-    until("the tenant sees its series", async || sees_bank("bank", "shop").await).await;
-    assert!(!sees_bank("shop", "bank").await && !sees_bank("", "bank").await);
+    until("the tenant sees its series", async || sees_bank(&frontend, "bank", "shop").await).await;
+    assert!(!sees_bank(&frontend, "shop", "bank").await && !sees_bank(&frontend, "", "bank").await);
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -419,7 +477,7 @@ async fn the_metadata_of_targets_and_the_alertmanagers_of_prometheus_are_listed(
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store() {
+async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store_and_leaves_them_there() {
     let dir = tempfile::tempdir().unwrap();
     let time = now() - 10_000;
     let active_at = (time - 2 * HOUR) / 1_000;
@@ -444,7 +502,7 @@ async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store() {
         format!("--alertmanagers.url={}", inbox.url),
         "--label=ruler=\"global\"".to_owned(),
     ];
-    let ruler = start(dir.path(), "rule", &flags).await;
+    let mut ruler = start(dir.path(), "rule", &flags).await;
     until("the alert is sent", async || !inbox.named("Old").is_empty()).await;
     assert_eq!(inbox.named("Old")[0].starts_at / 1_000, active_at + HOUR / 1_000);
 
@@ -453,6 +511,23 @@ async fn a_ruler_continues_the_alerts_on_its_volume_without_a_store() {
     let is_missed = |answer: &Answer| answer.warnings().concat().contains("only in the bucket");
     query.until("former:rule", &[], "a warning", is_missed).await.unwrap();
     query.until("up", &[], "a complete answer", Answer::is_complete).await.unwrap();
+
+    // Thanos reads its volume with the code of Prometheus.
+    let volume = thanos.dir().join("data");
+    let inherited = blocks(&volume).len();
+    assert!(http().post(format!("{}/-/flush", ruler.url())).send().await.unwrap().status().is_success());
+    ruler.signal("TERM").await.unwrap();
+    ruler.ended().await.unwrap();
+    let left = std::fs::read_to_string(volume.join("farview-block-for-thanos")).unwrap();
+    assert!(std::fs::read_to_string(volume.join("thanos.shipper.json")).unwrap().contains(&left));
+    assert_eq!(blocks(&volume).len(), inherited + 1);
+    thanos.restart().await.unwrap();
+    let later = format!("ALERTS_FOR_STATE == {active_at} and timestamp(ALERTS_FOR_STATE) > {}", time / 1_000 + 5);
+    thanos.wait_for(&later, 1).await.unwrap();
+    thanos.kill().await.unwrap();
+    ruler.restart().unwrap();
+    ruler.ready().await.unwrap();
+    assert!(!volume.join(&left).exists() && !dir.path().join("bucket").join(&left).exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,6 +14,7 @@ use crate::manager::{Manager, Reload, RuleFiles};
 use crate::metrics::Metrics;
 use crate::notifier::Notifier;
 use crate::results::checkpoint::Checkpoint;
+use crate::results::flush::Flusher;
 use crate::results::history::{EarlierLabels, History, progress_labels};
 use crate::results::output::{Destination, Output, RemoteWrite, RemoteWriteFile};
 use crate::results::recent::Recent;
@@ -147,19 +148,19 @@ async fn reload_on_hangup(mut hangups: watch::Receiver<()>, reloads: mpsc::Sende
 }
 
 /// Writes all stored results as blocks.
-async fn flush(journal: Option<Arc<Journal>>) -> (StatusCode, String) {
-    let Some(journal) = journal else {
+async fn flush(flusher: Option<Arc<Flusher>>) -> (StatusCode, String) {
+    let Some(flusher) = flusher else {
         return (StatusCode::NOT_FOUND, "the results are sent by remote write\n".to_owned());
     };
     // In a task of its own, an upload is not interrupted if the client disconnects.
-    match tokio::spawn(async move { journal.flush().await }).await {
+    match tokio::spawn(async move { flusher.flush().await }).await {
         Ok(Ok(())) => (StatusCode::OK, "all stored results are in blocks\n".to_owned()),
         Ok(Err(error)) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
         Err(error) => (StatusCode::SERVICE_UNAVAILABLE, format!("{error}\n")),
     }
 }
 
-fn routes(config: &Config, api: Api, journal: Option<Arc<Journal>>, process: &Process) -> anyhow::Result<Router> {
+fn routes(config: &Config, api: Api, flusher: Option<Arc<Flusher>>, process: &Process) -> anyhow::Result<Router> {
     let flags: serde_json::Map<_, _> = process.flags.0.iter().map(|one| (one.flag.clone(), json!(one.value))).collect();
     let build = process.build;
     let build = json!({"version": build.version, "revision": build.revision, "branch": build.branch, "buildDate": build.build_date});
@@ -170,7 +171,7 @@ fn routes(config: &Config, api: Api, journal: Option<Arc<Journal>>, process: &Pr
         .route("/api/v1/status/flags", get(async move || success(&flags.into())))
         .route("/api/v1/status/buildinfo", get(async move || success(&build)))
         .route("/api/v1/doctor/facts", get(facts))
-        .route("/-/flush", post(move || flush(journal)))
+        .route("/-/flush", post(move || flush(flusher)))
         .merge(farview_webui::router(Pages::Rule));
     if !config.web.disable_cors {
         routes = routes.layer(CorsLayer::permissive());
@@ -355,7 +356,8 @@ impl farview_bootstrap::App for App {
         if client.local.is_some() {
             client.address.get_or_init(|| grpc.address().to_string());
         }
-        let http = HttpServer::bind(&service.http, routes(&config, api, journal, &process)?, &process).await?;
+        let flusher = journal.map(|journal| Flusher::start(journal, manager.board(), &results.data_dir, &process));
+        let http = HttpServer::bind(&service.http, routes(&config, api, flusher, &process)?, &process).await?;
         Ok(Self { servers: Servers::new(process, service, http, Some(grpc)), manager, reloads })
     }
 

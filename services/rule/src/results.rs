@@ -5,6 +5,7 @@
 
 pub(crate) mod checkpoint;
 pub(crate) mod earlier;
+pub(crate) mod flush;
 pub(crate) mod history;
 pub(crate) mod holds;
 pub(crate) mod old_series;

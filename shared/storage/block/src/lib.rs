@@ -48,5 +48,5 @@ pub use listing::{BlockObjects, JOURNALS, Listing, list};
 pub use marks::{DeletionMark, MarkFile, MarkReason, NoCompactMark, NoDownsampleMark};
 pub use mirror::{Mirror, Mirrored};
 pub use renamed::Renamed;
-pub use shipper::{LeftOut, LeftOutReason, Shipped, Shipper, ShipperConfig, ShipperMetrics};
+pub use shipper::{LeftOut, LeftOutReason, Shipped, Shipper, ShipperConfig, ShipperMetrics, record_as_uploaded};
 pub use transfer::{describe, upload};

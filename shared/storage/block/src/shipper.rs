@@ -26,7 +26,7 @@ use prometheus_client::registry::Registry;
 use serde::{Deserialize, Serialize};
 use stage::Stage;
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 /// Maximum difference between the clocks of Prometheus and the bucket that the search for related blocks allows, in ms.
@@ -161,6 +161,36 @@ struct StateFile {
     uploaded: Vec<BlockId>,
 }
 
+fn read_state_file(path: &Path) -> BTreeSet<BlockId> {
+    let read = std::fs::read(path).map(|bytes| serde_json::from_slice::<StateFile>(&bytes));
+    match read {
+        Ok(Ok(state)) if state.version == 1 => state.uploaded.into_iter().collect(),
+        Ok(state) => {
+            let why = state.map_or_else(|error| error.to_string(), |state| format!("version {}", state.version));
+            tracing::warn!(path = %path.display(), why, "invalid state file, listing the bucket instead");
+            BTreeSet::new()
+        }
+        Err(_) => BTreeSet::new(),
+    }
+}
+
+fn write_state_file(path: &Path, uploaded: &BTreeSet<BlockId>) -> std::io::Result<()> {
+    let state = StateFile { version: 1, uploaded: uploaded.iter().copied().collect() };
+    let text = serde_json::to_vec_pretty(&state).expect("a list of block IDs can be serialised");
+    // Prometheus also reads the file (`--storage.tsdb.delay-compact-file.path`), possibly as another user.
+    farview_mapped::replace_synced(path, &text, 0o644)
+}
+
+/// Adds a block to the state file of a shipper, so that it is never uploaded.
+///
+/// # Errors
+/// If the file cannot be written.
+pub fn record_as_uploaded(path: &Path, id: BlockId) -> std::io::Result<()> {
+    let mut uploaded = read_state_file(path);
+    uploaded.insert(id);
+    write_state_file(path, &uploaded)
+}
+
 /// A block in the data folder.
 struct Local {
     folder: PathBuf,
@@ -195,6 +225,21 @@ impl Shipper {
             skipped: self.skipped.clone(),
             ..Self::new(self.bucket.clone(), config, self.metrics.clone())
         }
+    }
+
+    /// Before the first pass, makes it ignore the state file if the bucket lacks the newest block in there. That file may be about another
+    /// bucket.
+    ///
+    /// # Errors
+    /// [`BlockError`] if the bucket cannot be read.
+    pub async fn check_state(&mut self) -> Result<(), BlockError> {
+        let Some(newest) = self.read_state().pop_last().filter(|_| !self.is_initialised) else { return Ok(()) };
+        let listing = crate::listing::list_some(&self.bucket, &[newest].into()).await?;
+        if listing.blocks.get(&newest).is_none_or(|objects| objects.meta.is_none()) {
+            stage::clear(&self.config);
+            self.is_initialised = true;
+        }
+        Ok(())
     }
 
     /// Returns the blocks that are not going to be uploaded, although the bucket lacks their samples.
@@ -518,17 +563,7 @@ impl Shipper {
     }
 
     fn read_state(&self) -> BTreeSet<BlockId> {
-        let Some(path) = self.state_path() else { return BTreeSet::new() };
-        let read = std::fs::read(&path).map(|bytes| serde_json::from_slice::<StateFile>(&bytes));
-        match read {
-            Ok(Ok(state)) if state.version == 1 => state.uploaded.into_iter().collect(),
-            Ok(state) => {
-                let why = state.map_or_else(|error| error.to_string(), |state| format!("version {}", state.version));
-                tracing::warn!(path = %path.display(), why, "invalid state file, listing the bucket instead");
-                BTreeSet::new()
-            }
-            Err(_) => BTreeSet::new(),
-        }
+        self.state_path().map(|path| read_state_file(&path)).unwrap_or_default()
     }
 
     /// Writes the list of uploaded blocks that are still in the data folder. The state file is replaced atomically.
@@ -538,10 +573,7 @@ impl Shipper {
         if self.uploaded == self.read_state() && path.exists() {
             return Ok(());
         }
-        let state = StateFile { version: 1, uploaded: self.uploaded.iter().copied().collect() };
-        let text = serde_json::to_vec_pretty(&state).expect("a list of block IDs can be serialised");
-        // Prometheus also reads the file (`--storage.tsdb.delay-compact-file.path`), possibly as another user.
-        if let Err(error) = farview_mapped::replace_synced(&path, &text, 0o644) {
+        if let Err(error) = write_state_file(&path, &self.uploaded) {
             // Not an error: without the state file, the bucket is only listed more often.
             tracing::warn!(%error, path = %path.display(), "cannot write the state file");
         }

@@ -3,6 +3,8 @@
 mod state;
 mod volume;
 
+pub use volume::way_back::leave_for_thanos;
+
 use anyhow::Context;
 use farview_block::flushed::JournalState;
 use farview_bootstrap::{GrpcFlags, GrpcServerBuilder, Process, host_name};
@@ -39,7 +41,7 @@ const OPEN_INTERVAL: Duration = Duration::from_secs(2);
 /// Maximum time for writing blocks at shutdown.
 const FLUSH_TIMEOUT: Duration = Duration::from_mins(2);
 /// A member that stops within this time after `POST /-/flush` also writes the samples since then to blocks. In ms.
-const FLUSHED_FOR: i64 = 3_600_000;
+pub const FLUSHED_FOR: i64 = 3_600_000;
 /// Maximum time for ending the logs at shutdown.
 const END_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -198,7 +200,8 @@ pub async fn join(
     process: &Process,
 ) -> anyhow::Result<(Arc<Journal>, Membership)> {
     let metrics = process.registry.register(JournalMetrics::register);
-    let is_takeover = !has_used(&settings.folder.0) && settings.tsdbs.iter().any(|(tsdb, _)| tsdb.join("wal").exists());
+    let is_first_start = !has_used(&settings.folder.0);
+    let is_takeover = is_first_start && settings.tsdbs.iter().any(|(tsdb, _)| tsdb.join("wal").exists());
     let (storage, bucket) = open(&settings, process)?;
     let state = JournalState {
         name: settings.name.clone(),
@@ -210,7 +213,8 @@ pub async fn join(
         state::check_owner(&state, &bucket).await?;
     }
     let blocks = block_writer(&settings, &bucket, &metrics)?;
-    let inherited = volume::take_over(&settings.tsdbs, &bucket, settings.source, process);
+    settings.tsdbs.iter().for_each(|(tsdb, _)| volume::way_back::remove_block(tsdb));
+    let inherited = volume::take_over(&settings.tsdbs, &bucket, settings.source, is_first_start, process);
     let catalog = Catalog::new(Arc::<BucketStorage>::clone(&storage));
     let id = catalog.shared_id();
     let instance_id = member.instance_id.clone();

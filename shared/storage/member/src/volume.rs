@@ -4,6 +4,7 @@
 //! announces their times. Query services then ask the stores to list the bucket, and add a warning to answers until that is done.
 
 mod wal;
+pub(crate) mod way_back;
 
 use farview_block::flushed::JournalState;
 use farview_block::{BlockError, BlockId, BlockMeta, LeftOutReason, Shipper, ShipperConfig, ShipperMetrics, Source};
@@ -83,10 +84,12 @@ fn is_damage(error: &BlockError, attempts: u32) -> bool {
 }
 
 /// Starts the uploads. Returns their state, if there are any blocks. It first changes when the logs are in blocks. The service is not ready during the first attempt.
+/// With `is_first_start`, blocks that Thanos has uploaded to another bucket are uploaded again. Later, the bucket may lack them on purpose.
 pub(crate) fn take_over(
     tsdbs: &[Tsdb],
     bucket: &Bucket,
     source: &str,
+    is_first_start: bool,
     process: &Process,
 ) -> Option<watch::Receiver<Inherited>> {
     let has_data = |(folder, _): &&Tsdb| wal::unread(folder).is_some() || block_folders(folder).next().is_some();
@@ -143,7 +146,13 @@ pub(crate) fn take_over(
         while !left.is_empty() {
             round += 1;
             for (mut shipper, labels) in std::mem::take(&mut left) {
-                let result = shipper.pass(&labels).await;
+                let pass = async {
+                    if is_first_start {
+                        shipper.check_state().await?;
+                    }
+                    shipper.pass(&labels).await
+                };
+                let result = pass.await;
                 if !result.as_ref().is_ok_and(|shipped| shipped.uploaded.is_empty()) {
                     uploaded = bucket.now();
                 }

@@ -104,8 +104,8 @@ impl HttpService for Signer {
         };
         if makes_object {
             request.headers_mut().extend(signing.object_headers.clone());
-            // The objects of a journal are small and short-lived. Other classes charge for a minimum size and duration.
-            if request.uri().path().contains("/farview/journal/") {
+            // The objects and the state of a journal are small and short-lived. Other classes charge for a minimum size and duration.
+            if ["/farview/journal/", "/farview/flushed/"].iter().any(|folder| request.uri().path().contains(folder)) {
                 request.headers_mut().remove("x-amz-storage-class");
             }
         }

@@ -86,6 +86,23 @@ impl Replay {
     }
 }
 
+/// Adds a block to a TSDB, whose other samples end before a time in ms. Returns the number of its samples, if there are any.
+pub(super) fn write_block(tsdb: &Path, id: BlockId, head: &Head, others_end: i64) -> anyhow::Result<Option<u64>> {
+    let scratch = tsdb.join("farview-recovery.tmp");
+    // An earlier attempt may have left it.
+    let _ = std::fs::remove_dir_all(&scratch);
+    let Some(summary) = farview_journal::write_head(&scratch, head, 0)? else { return Ok(None) };
+    let mut meta =
+        BlockMeta::new(id, summary.range, stats_of(&summary), &Labels::empty(), Source::default(), Vec::new());
+    meta.thanos = None;
+    if summary.range.mint < others_end {
+        allow_overlap(&mut meta);
+    }
+    farview_mapped::replace(&scratch.join("meta.json"), &meta.to_json())?;
+    std::fs::rename(&scratch, tsdb.join(id.to_string()))?;
+    Ok(Some(summary.samples))
+}
+
 /// Writes the block. The other blocks end before the time `blocks_end`, in ms. A damaged log gives its readable samples, and an error.
 pub(super) fn recover(tsdb: &Path, blocks_end: i64) -> anyhow::Result<()> {
     let Some(segments) = unread(tsdb) else { return Ok(()) };
@@ -99,20 +116,8 @@ pub(super) fn recover(tsdb: &Path, blocks_end: i64) -> anyhow::Result<()> {
     for mut series in std::mem::take(&mut replay.series).into_values() {
         replay.note(series.flush(&replay.head));
     }
-    let scratch = tsdb.join("farview-recovery.tmp");
-    // An earlier attempt may have left it.
-    let _ = std::fs::remove_dir_all(&scratch);
-    if let Some(summary) = farview_journal::write_head(&scratch, &replay.head, 0)? {
-        let id = BlockId::generate();
-        let mut meta =
-            BlockMeta::new(id, summary.range, stats_of(&summary), &Labels::empty(), Source::default(), Vec::new());
-        meta.thanos = None;
-        if summary.range.mint < blocks_end {
-            allow_overlap(&mut meta);
-        }
-        farview_mapped::replace(&scratch.join("meta.json"), &meta.to_json())?;
-        std::fs::rename(&scratch, tsdb.join(id.to_string()))?;
-        tracing::info!(folder = %tsdb.display(), samples = summary.samples, "wrote the write-ahead log of Thanos to a block");
+    if let Some(samples) = write_block(tsdb, BlockId::generate(), &replay.head, blocks_end)? {
+        tracing::info!(folder = %tsdb.display(), samples, "wrote the write-ahead log of Thanos to a block");
     }
     replay.problem.map_or_else(|| Ok(std::fs::write(tsdb.join(DONE), segments)?), Err)
 }
