@@ -14,6 +14,7 @@ pub(crate) mod list;
 mod nearby;
 pub(crate) mod order;
 mod other_scrapes;
+mod pairs;
 mod patch;
 mod receivers;
 mod schedule;

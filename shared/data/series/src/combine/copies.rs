@@ -12,7 +12,7 @@ use super::columns::is_stale_marker;
 use super::lane::{Lane, median_distance};
 use super::list::List;
 use super::nearby::phase_difference;
-use super::shares::{JITTER, Sample, have_one_offset, overlaps, samples};
+use super::pairs::{JITTER, Sample, have_one_offset, overlaps, samples};
 use crate::{AggrChunk, Reading};
 use farview_model::TimeRange;
 

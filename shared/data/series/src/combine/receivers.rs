@@ -8,7 +8,7 @@
 //! The invariant: sources stay apart if they have the exact scrape times of two servers, each of which may write to its own receiver.
 
 use super::list::List;
-use super::shares::overlaps;
+use super::pairs::overlaps;
 use crate::{AggrChunk, Source};
 use smallvec::SmallVec;
 

@@ -12,17 +12,12 @@ use super::copies::are_copies;
 use super::lane::interval_of;
 use super::list::List;
 use super::nearby::phase_difference;
+use super::pairs::{JITTER, Sample, have_one_offset, overlaps, samples};
 use crate::AggrChunk;
-use farview_model::{Samples, TimeRange};
 use smallvec::SmallVec;
 
 /// Number of changes between two sources after which they can be told to be different servers.
 const ENOUGH_CHANGES: usize = 8;
-/// Maximum usual delay of a scrape, in ms.
-pub(super) const JITTER: i64 = 10;
-
-/// The time of a sample in ms, and the bits of its value or count.
-pub(super) type Sample = (i64, u64);
 
 /// The places in the samples of two sources at which one that only the first has is next to one that only the second has.
 #[derive(Debug, Clone, Copy, Default)]
@@ -80,24 +75,10 @@ fn usual_interval(samples: &[Sample]) -> Option<i64> {
     distances.get(distances.len() / 8).copied()
 }
 
-/// Returns `None` for a damaged chunk. Reading it reports the error.
-pub(super) fn samples(chunk: &AggrChunk) -> Option<Vec<Sample>> {
-    let mut all = Samples::default();
-    chunk.raw()?.decode(TimeRange::ALL, &mut all).ok()?;
-    let floats = all.timestamps.iter().zip(&all.values).map(|(time, value)| (*time, value.to_bits()));
-    let histograms = all.histogram_timestamps.iter().zip(&all.histograms);
-    Some(floats.chain(histograms.map(|(time, histogram)| (*time, histogram.count.to_bits()))).collect())
-}
-
 /// Reports whether two chunks look like all scrapes of one server, without decoding them.
 fn have_same_scrapes(first: &AggrChunk, second: &AggrChunk) -> bool {
     let interval = first.interval().filter(|interval| second.interval() == Some(*interval));
     interval.is_some_and(|interval| phase_difference(first.mint.saturating_sub(second.mint), interval) <= JITTER)
-}
-
-pub(super) fn have_one_offset(first: &AggrChunk, second: &AggrChunk) -> bool {
-    let distances = [first.mint.saturating_sub(second.mint), first.maxt.saturating_sub(second.maxt)];
-    distances.into_iter().any(|distance| phase_difference(distance, 1_000) <= JITTER)
 }
 
 /// Reports whether a source has taken over from one with more replica labels. Its samples may be too few or too irregular for an interval.
@@ -105,17 +86,6 @@ fn continues(list: &List<'_>, earlier: &List<'_>) -> bool {
     let begin = list.chunks.iter().map(|chunk| chunk.mint).min();
     let has_one_time = |list: &List<'_>| list.chunks.iter().all(|chunk| chunk.maxt == list.chunks[0].mint);
     earlier.chunks.iter().all(|chunk| Some(chunk.maxt) < begin) || has_one_time(list) && has_one_time(earlier)
-}
-
-/// Returns the pairs of chunks that overlap.
-pub(super) fn overlaps<'l, 'a>(
-    first: &'l List<'a>,
-    second: &'l List<'a>,
-) -> impl Iterator<Item = (&'a AggrChunk, &'a AggrChunk)> + 'l {
-    first.chunks.iter().flat_map(|own| {
-        let later = &second.chunks[second.chunks.partition_point(|other| other.maxt < own.mint)..];
-        later.iter().take_while(|other| other.mint <= own.maxt).map(|other| (*own, *other))
-    })
 }
 
 fn are_shares<'a>(first: &List<'a>, second: &List<'a>, is_strict: bool) -> bool {
