@@ -5,6 +5,8 @@ use super::{addresses, arrival, now, rule_arguments, start};
 use farview_integration::Farview;
 use farview_integration::alerts::{Inbox, Received, start_alertmanager};
 use farview_integration::process::Answer;
+use farview_integration::scrapes::{self, Scrapes};
+use farview_model::{Labels, TimeRange};
 use farview_testkit::poll;
 use serde_json::{Value, json};
 
@@ -14,7 +16,9 @@ struct Setup {
     receiver: Farview,
     ruler: Farview,
     query: Farview,
-    _dir: tempfile::TempDir,
+    /// The address for remote write.
+    url: String,
+    dir: tempfile::TempDir,
 }
 
 impl Setup {
@@ -39,7 +43,7 @@ impl Setup {
             .until("count_over_time(level[1h]) > 8", &[], "results", |answer| !answer.vector().is_empty())
             .await
             .unwrap();
-        Self { inbox, receiver, ruler, query, _dir: dir }
+        Self { inbox, receiver, ruler, query, url, dir }
     }
 
     /// Restarts the ruler, and checks that an alert goes on with its labels and start.
@@ -53,6 +57,39 @@ impl Setup {
         for alert in self.inbox.named(name).iter().filter(|alert| alert.arrived > killed && alert.is_firing()) {
             assert_eq!((&alert.labels, alert.starts_at), (&before.labels, before.starts_at));
         }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_times_that_thanos_has_evaluated_after_a_rollback_are_not_evaluated_again() {
+    let mut setup = Setup::start(json!([])).await;
+    let has_series = |answer: &Answer| !answer.vector().is_empty();
+    for has_volume in [false, true] {
+        setup.ruler.kill().await.unwrap();
+        let stopped = now() / 1_000 + 2;
+        let returned = stopped + 5;
+        setup
+            .receiver
+            .until(&format!("vector(time()) > {returned}"), &[], "the time of Thanos", has_series)
+            .await
+            .unwrap();
+        if has_volume {
+            std::fs::create_dir_all(setup.dir.path().join("ruler/wal")).unwrap();
+            std::fs::write(setup.dir.path().join("ruler/wal/00000000"), "").unwrap();
+        } else {
+            let last = setup.receiver.query("timestamp(level)", &[]).await.unwrap().vector().remove(0).1;
+            let time = (last.parse::<f64>().unwrap() * 1_000.0).round() as i64 + 4_500;
+            let level = Labels::from_pairs([("__name__", "level"), ("ruler", "a")]);
+            let of_thanos = Scrapes::from([(level, [(time, 2.0)].into())]);
+            scrapes::push(&setup.url, &of_thanos, TimeRange::new(time, time)).await.unwrap();
+            let is_there = |answer: &Answer| answer.vector().iter().any(|(_, value)| value == "2");
+            setup.query.until("level", &[], "the result of Thanos", is_there).await.unwrap();
+        }
+        setup.ruler.restart().unwrap();
+        let later = format!("timestamp(level) > {}", now() / 1_000 + 8);
+        setup.query.until(&later, &[], "new results", has_series).await.unwrap();
+        let own = format!("min_over_time(level[5s] @ {returned}) == 1");
+        assert_eq!(setup.query.query(&own, &[]).await.unwrap().vector(), [], "{has_volume}");
     }
 }
 

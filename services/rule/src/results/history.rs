@@ -7,6 +7,7 @@ mod recorded;
 mod relabelled;
 mod remote;
 mod replicas;
+mod thanos;
 
 pub(crate) use relabelled::EarlierLabels;
 
@@ -272,6 +273,14 @@ impl History {
         })?;
         if past.evaluated.is_none() && past.of_other_groups.is_none() {
             past.of_other_groups = self.last_evaluation(since).await?;
+        }
+        if Box::pin(self.has_thanos_gone_on(group, &past, until)).await {
+            tracing::info!(
+                group = group.id,
+                "Thanos has evaluated the group since its last progress, so it does not catch up"
+            );
+            let none = Marks { journal: None, range: TimeRange::EMPTY, own: Vec::new(), moved: Vec::new() };
+            past = Past { marks: past.marks, ..Box::pin(self.read_after(book, group, none, until)).await? };
         }
         Ok(past)
     }
